@@ -5,7 +5,8 @@ use crate::identify::reason;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use resources::{
-    document::{Authenticate, Method},
+    compile::Compiled,
+    document::{Authenticate, CustomError, ErrorValues, Method},
     key_header::KeyHeader,
 };
 use std::borrow::Cow;
@@ -158,6 +159,12 @@ impl ProblemType {
         }
     }
 
+    /// The entry of `errors` that applies on this route, or without a route.
+    #[must_use]
+    pub fn custom_error(self, compiled: &Compiled, route: Option<usize>) -> Option<&CustomError> {
+        compiled.custom_error(route, self.name(), self.status())
+    }
+
     /// A short human-readable summary.
     #[must_use]
     pub const fn title(self) -> &'static str {
@@ -279,24 +286,13 @@ impl Rejection {
         self.problem == ProblemType::Unauthenticated && reason::GUESSES.contains(&self.reason)
     }
 
-    /// Builds the response, without the headers that every response carries.
+    /// Builds the response, without the headers that every response carries. `custom` replaces its status or body.
     #[must_use]
-    pub fn response(self, request_id: &str) -> Response<Bytes> {
+    pub fn response(mut self, request_id: &str, custom: Option<&CustomError>) -> Response<Bytes> {
         let problem = self.problem;
-        let mut text = serde_json::Map::new();
-        text.insert("type".to_owned(), problem.name().into());
-        text.insert("title".to_owned(), problem.title().into());
-        text.insert("status".to_owned(), problem.status().as_u16().into());
-        if !self.detail.is_empty() {
-            text.insert("detail".to_owned(), self.detail.into());
-        }
-        if let Some(errors) = self.errors {
-            text.insert("errors".to_owned(), *errors);
-        }
-        text.insert("request_id".to_owned(), request_id.into());
-        let bytes = Bytes::from(serde_json::Value::Object(text).to_string());
-        let mut response = Response::new(bytes);
-        *response.status_mut() = problem.status();
+        let status = custom.and_then(|custom| custom.status).unwrap_or(problem.status());
+        let mut response = Response::new(Bytes::new());
+        *response.status_mut() = status;
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -316,7 +312,7 @@ impl Rejection {
                 }
             }
             ProblemType::MethodNotAllowed => {
-                headers.insert(header::ALLOW, self.allow.unwrap_or(HeaderValue::from_static("")));
+                headers.insert(header::ALLOW, self.allow.take().unwrap_or(HeaderValue::from_static("")));
             }
             ProblemType::Isolated
             | ProblemType::IdentityUnavailable
@@ -330,6 +326,33 @@ impl Rejection {
             }
             _ => {}
         }
+        let retry_after = if headers.contains_key(header::RETRY_AFTER) { self.retry_after } else { 0 };
+        let (problem, title, detail) = (problem.name(), problem.title(), &*self.detail);
+        let values = ErrorValues { request_id, status, problem, title, detail, retry_after };
+        let body = match custom.and_then(|custom| custom.body(&values)) {
+            Some((content_type, body)) => {
+                headers.insert(header::CONTENT_TYPE, content_type);
+                body
+            }
+            None => standard_body(&values, self.errors.map(|errors| *errors)),
+        };
+        *response.body_mut() = body.into();
         response
     }
+}
+
+/// The `application/problem+json` of a rejection.
+fn standard_body(values: &ErrorValues<'_>, errors: Option<serde_json::Value>) -> String {
+    let mut text = serde_json::Map::new();
+    text.insert("type".to_owned(), values.problem.into());
+    text.insert("title".to_owned(), values.title.into());
+    text.insert("status".to_owned(), values.status.as_u16().into());
+    if !values.detail.is_empty() {
+        text.insert("detail".to_owned(), values.detail.into());
+    }
+    if let Some(errors) = errors {
+        text.insert("errors".to_owned(), errors);
+    }
+    text.insert("request_id".to_owned(), values.request_id.into());
+    serde_json::Value::Object(text).to_string()
 }

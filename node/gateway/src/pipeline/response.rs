@@ -190,7 +190,8 @@ pub(crate) fn of_rejection(
     if context.facts.is_grpc {
         grpc::reject(rejection, context.facts.request_id())
     } else {
-        rejection.response(context.facts.request_id()).map(ResponseBody::text)
+        let custom = rejection.problem.custom_error(&context.record.snapshot.plan.compiled, context.record.route);
+        rejection.response(context.facts.request_id(), custom).map(ResponseBody::text)
     }
 }
 
@@ -259,7 +260,8 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     // A rejected gRPC call has HTTP status 200, so the status of the problem is recorded instead.
-    context.record.status = context.record.problem.map_or(response.status(), ProblemType::status).as_u16();
+    let grpc_problem = context.record.problem.filter(|_| context.facts.is_grpc);
+    context.record.status = grpc_problem.map_or(response.status(), ProblemType::status).as_u16();
     response.body_mut().carry(context);
 }
 
