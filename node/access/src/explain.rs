@@ -3,6 +3,7 @@
 
 mod assumed;
 mod counted;
+mod customized;
 #[cfg(test)]
 mod documented;
 mod suspended;
@@ -117,14 +118,14 @@ fn explained(
     let client = request.client.unwrap_or(LOOPBACK);
     let asked =
         AccessRequest { target: &target, method: &method, presented, scheme, client, certificate: request.certificate };
-    let (registry, suspensions) = (&view.registry, &compiled.suspensions);
+    let registry = &view.registry;
     Ok(match decide(rules, asked, || now) {
         Ok(access) => {
             let (identity, route) = (access.identity.as_ref(), Some(&access.route.name));
             let explanation = permitted(view, &access, &target, &uri, request.client);
             ExplainedCaller { client: request.client, identity, route }.unless_suspended(
                 registry,
-                suspensions,
+                compiled,
                 now,
                 explanation,
             )
@@ -134,7 +135,7 @@ fn explained(
             let explanation = rejected(compiled, &target, *denied);
             let (identity, route) = (identity.as_ref(), explanation.route.clone());
             let caller = ExplainedCaller { client: request.client, identity, route: route.as_ref() };
-            caller.unless_suspended(registry, suspensions, now, explanation)
+            caller.unless_suspended(registry, compiled, now, explanation)
         }
     })
 }
@@ -216,6 +217,7 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
         _ if rejection.detail().is_empty() => format!(": {}", rejection.reason),
         _ => format!(": {}", rejection.detail()),
     };
+    let because = because + &customized::note(compiled, denied.route, rejection.problem);
     Explanation {
         stage: denied.stage.name(),
         reason: format!("{} {}{because}", rejection.problem.status().as_u16(), rejection.problem.name()),

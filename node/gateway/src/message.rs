@@ -4,7 +4,8 @@
 pub(crate) mod charset;
 mod content;
 pub(crate) mod decode;
+pub(crate) mod encode;
 pub(crate) mod form;
 pub(crate) mod media;
 
-pub(crate) use content::{BodyTransform, ResponseContent, drop_body, remove_body_headers};
+pub(crate) use content::{BodyTransform, ResponseContent, add_vary, drop_body, remove_body_headers};

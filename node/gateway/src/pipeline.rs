@@ -21,6 +21,7 @@ use crate::{
         limit::LimitsPassed,
     },
     client::{client_body::ClientBody, in_flight},
+    filter::compress,
     forward::{UploadBody, UpstreamPool, headers},
     message::ResponseContent,
     request::{context::RequestContext, grpc, response_body::ResponseBody, upload::upload},
@@ -101,6 +102,9 @@ async fn pass(
     };
     let passed = admission::charge(worker, &context.facts, &mut context.record, &routed.access, &parts.headers).await?;
 
+    if let Some(settings) = routed.access.route.compression().filter(|_| !context.facts.is_grpc) {
+        context.coding = compress::negotiate(settings, parts);
+    }
     let Some(pool) = routed.pool else {
         let exchanged = token_exchange::answer(context, routed.access.route, routed.access.identity.as_ref());
         return exchanged
@@ -152,6 +156,9 @@ async fn fetch(
     affinity: u64,
     passed: LimitsPassed,
 ) -> Result<Response<ResponseBody>, Rejection> {
+    if routed.access.route.compression().is_some() {
+        compress::restore_conditions(context.coding.as_deref_mut(), parts);
+    }
     let outgoing = outgoing::write_head(context, routed, pool, parts, !body.is_empty(), passed)?;
     if !headers::count_hop(&mut parts.headers, &parts.method) {
         context.leaves_unread = context.is_uploading();

@@ -10,6 +10,7 @@
 
 mod certificate;
 mod client_identity;
+mod errors;
 mod introspection;
 mod issuer;
 mod limit;

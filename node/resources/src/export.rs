@@ -340,6 +340,8 @@ mod tests {
                 } else {
                     Vec::new()
                 },
+                compress: bits[2].then(Default::default),
+                errors: Default::default(),
                 // A cache cannot be combined with a firewall that inspects responses.
                 cache: (bits[0] != bits[1]).then(|| RouteCache {
                     ttl: bits[0].then(|| Span::from_ms(30_000)),

@@ -3,10 +3,12 @@
 
 pub(crate) mod authenticate;
 pub(crate) mod cache;
+pub(crate) mod compress;
 pub(crate) mod cors;
 pub(crate) mod cost;
 pub(crate) mod deprecated;
 pub(crate) mod destination;
+pub(crate) mod errors;
 pub(crate) mod firewall;
 pub(crate) mod headers;
 pub(crate) mod mask;
@@ -126,6 +128,8 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
         FieldSpec::new("mask", Is::List(&Is::Table(&mask::MASK)), "Response data to hide from callers.")
             .upstream_only(),
         FieldSpec::new("cache", Is::Table(&cache::CACHE), "Response caching.").upstream_only(),
+        compress::FIELD,
+        errors::FIELD,
         FieldSpec::new("cors", Is::Table(&cors::CORS), "Which other origins may call the route from a browser."),
         FieldSpec::new("deprecated", Is::Table(&deprecated::DEPRECATED), "Tells callers that the route is deprecated."),
         FieldSpec::new(
@@ -237,6 +241,12 @@ pub struct Route {
     /// The settings for caching responses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache: Option<RouteCache>,
+    /// The settings for compressing responses.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "compress::serialize")]
+    pub compress: Option<compress::ResponseCompression>,
+    /// Custom responses for rejections.
+    #[serde(skip_serializing_if = "errors::CustomErrors::is_empty")]
+    pub errors: errors::CustomErrors,
     /// The CORS settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cors: Option<Cors>,
@@ -370,6 +380,8 @@ impl DocumentReader<'_> {
             headers: self.field(&fields, path, "headers", Self::header_rules).unwrap_or_default(),
             mask: self.field(&fields, path, "mask", Self::masks).unwrap_or_default(),
             cache: self.field(&fields, path, "cache", Self::cache),
+            compress: self.field(&fields, path, "compress", Self::compression),
+            errors: self.field(&fields, path, "errors", Self::custom_errors).unwrap_or_default(),
             cors,
             deprecated: self.field(&fields, path, "deprecated", Self::deprecated),
             validate: self.field(&fields, path, "validate", Self::request_validation),
@@ -547,6 +559,8 @@ impl CompiledRoute {
             split_return: _,
             mirror: _,
             rewrite: _,
+            compress: _,
+            errors: _,
             cors: _,
             deprecated: _,
             key_headers: _,

@@ -198,6 +198,8 @@ mod tests {
             headers: HeaderRules::default(),
             mask: Vec::new(),
             cache: None,
+            compress: None,
+            errors: Default::default(),
             cors: None,
             deprecated: None,
             priority: Priority::Normal,

@@ -3,7 +3,7 @@
 use super::Explanation;
 use crate::{decide::Stage, identify::Identity, problem::ProblemType};
 use machine::{Name, Registry, Wall, suspension::Suspended};
-use resources::compile::{Suspensions, suspended_address};
+use resources::compile::{Compiled, suspended_address};
 use std::net::IpAddr;
 
 /// The known facts about a caller.
@@ -20,7 +20,7 @@ impl ExplainedCaller<'_> {
     pub(super) fn unless_suspended(
         &self,
         registry: &Registry,
-        rules: &Suspensions,
+        compiled: &Compiled,
         now: Wall,
         explanation: Explanation,
     ) -> Explanation {
@@ -31,7 +31,7 @@ impl ExplainedCaller<'_> {
             self.identity.and_then(|identity| identity.token()?.counted_subject().cloned()).map(Suspended::Subject);
         let found = [address, key, consumer, subject].into_iter().flatten().find_map(|who| {
             let suspension = registry.suspension(&who).filter(|one| one.until > now)?;
-            let rule = rules.rules.iter().find(|rule| rule.name == suspension.rule);
+            let rule = compiled.suspensions.rules.iter().find(|rule| rule.name == suspension.rule);
             let is_left_out =
                 rule.zip(self.route).is_some_and(|(rule, route)| rule.document.except.routes.contains(route));
             (!is_left_out).then_some((who, suspension))
@@ -49,6 +49,9 @@ impl ExplainedCaller<'_> {
             suspension.rule,
             suspension.id,
         );
+        // A suspended address is rejected before its request has a route.
+        let route = compiled.routes.iter().position(|route| who.kind() != "ip" && Some(&route.name) == self.route);
+        let reason = reason + &super::customized::note(compiled, route, problem);
         Explanation { allowed: false, stage: stage.name(), reason, limits: Vec::new(), ..explanation }
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     admission::{cost::Metering, trace_notes::TracedStage},
     forward::{UploadBody, upstream_body::ContentError},
     io::held::HeldBytes,
-    message::{ResponseContent, decode},
+    message::{ResponseContent, decode, encode::NegotiatedCoding},
     request::{context::RequestContext, upload::read_whole},
     state::{filters::ActiveMasks, worker::Shared},
 };
@@ -45,6 +45,11 @@ impl<'c> FilterContext<'c> {
 
     pub(crate) const fn masks(&self) -> ActiveMasks {
         self.request.record.masks
+    }
+
+    /// Takes what [`super::compress::negotiate`] chose for the response.
+    pub(super) const fn take_coding(&mut self) -> Option<Box<NegotiatedCoding>> {
+        self.request.coding.take()
     }
 
     pub(super) fn shared(&self) -> &Arc<Shared> {

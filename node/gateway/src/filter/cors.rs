@@ -1,7 +1,10 @@
 //! CORS (<https://fetch.spec.whatwg.org/#http-cors-protocol>): which origins may read a route's responses, including
 //! rejections, and the responses to preflight requests.
 
-use crate::request::{context::RequestContext, response_body::ResponseBody};
+use crate::{
+    message::add_vary,
+    request::{context::RequestContext, response_body::ResponseBody},
+};
 use access::{
     AccessRequest, FieldsSeen,
     target::{self, RequestTarget},
@@ -93,7 +96,8 @@ pub(crate) fn write(context: &RequestContext, parts: &Parts, seen: FieldsSeen, a
         // Also sent to requests without an `Origin`, because a cache may serve the same response to a browser.
         Some(HeaderValue::from_static("*"))
     } else {
-        add_vary(answer);
+        // Even if the request had no `Origin`: a cache could otherwise serve the response to one that has.
+        add_vary(answer, header::ORIGIN);
         context.facts.origin.clone().filter(|origin| cors.allows(origin))
     };
     let Some(allowed) = allowed else { return };
@@ -108,16 +112,4 @@ pub(crate) fn write(context: &RequestContext, parts: &Parts, seen: FieldsSeen, a
 fn policy<'c>(compiled: &'c Compiled, request: &AccessRequest<'_>) -> Option<(usize, &'c CorsPolicy)> {
     let RouteMatch::Route(index) = request.route_at(compiled, &request.target.path) else { return None };
     Some((index, compiled.routes.get(index)?.cors.as_deref()?))
-}
-
-/// Adds `Vary: origin`, even if the request had no `Origin`: a cache could otherwise serve the response to one that
-/// has.
-fn add_vary(answer: &mut HeaderMap) {
-    let is_said = |value: &HeaderValue| {
-        let mut names = value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
-        names.any(|name| name == b"*" || name.eq_ignore_ascii_case(b"origin"))
-    };
-    if !answer.get_all(header::VARY).iter().any(is_said) {
-        answer.append(header::VARY, HeaderValue::from_static("origin"));
-    }
 }

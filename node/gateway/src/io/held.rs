@@ -46,8 +46,18 @@ impl HeldBytes {
 
     /// Reserves `bytes` more. Returns false, and reserves nothing, if the budget does not allow it.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
+        self.grow_within(bytes, self.bodies.bytes_max)
+    }
+
+    /// Like [`Self::grow`], for work that can be skipped. It sees only half of the budget, so that it leaves room for
+    /// the bodies that must be buffered.
+    pub(crate) fn grow_if_spare(&mut self, bytes: usize) -> bool {
+        self.grow_within(bytes, self.bodies.bytes_max / 2)
+    }
+
+    fn grow_within(&mut self, bytes: usize, bytes_max: usize) -> bool {
         let mut held = self.bodies.held.lock();
-        let Some(free) = self.bodies.bytes_max.checked_sub(held.bytes.saturating_add(bytes)) else { return false };
+        let Some(free) = bytes_max.checked_sub(held.bytes.saturating_add(bytes)) else { return false };
         if let Some(client) = self.client.filter(|_| bytes > 0) {
             let of_client = held.clients.get(&client).copied().unwrap_or(0).saturating_add(bytes);
             if of_client > free / CLIENT_PART {

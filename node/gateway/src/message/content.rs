@@ -6,7 +6,7 @@ use crate::{
     io::held::HeldBytes,
 };
 use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, HeaderName, Response, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use std::{
@@ -60,6 +60,17 @@ pub(crate) trait BodyTransform: Send {
 pub(crate) fn remove_body_headers(headers: &mut HeaderMap) {
     for name in &OF_BYTES {
         headers.remove(name);
+    }
+}
+
+/// Adds a request header to `Vary`, unless that covers it already.
+pub(crate) fn add_vary(headers: &mut HeaderMap, request_header: HeaderName) {
+    let is_said = |value: &HeaderValue| {
+        let mut names = value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
+        names.any(|name| name == b"*" || name.eq_ignore_ascii_case(request_header.as_ref()))
+    };
+    if !headers.get_all(header::VARY).iter().any(is_said) {
+        headers.append(header::VARY, request_header.into());
     }
 }
 

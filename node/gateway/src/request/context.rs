@@ -11,6 +11,7 @@ use crate::{
     forward::balance::affinity,
     forward::{Upload, headers},
     io::memory,
+    message::encode::NegotiatedCoding,
     request::connection::Connection,
 };
 use access::FieldsSeen;
@@ -37,6 +38,8 @@ pub(crate) struct RequestContext {
     pub(crate) agreed: Option<NegotiatedUpgrade>,
     /// The HTTP/2 stream that is to become a WebSocket.
     pub(crate) upgrade: Option<Box<StreamUpgrade>>,
+    /// `None` if the route does not compress, or the client accepts none of its codings.
+    pub(crate) coding: Option<Box<NegotiatedCoding>>,
     /// Whether part of the request body will never be read, so that the connection must close after the response.
     pub(crate) leaves_unread: bool,
 }
@@ -89,6 +92,7 @@ impl RequestContext {
             guard: None,
             agreed: None,
             upgrade,
+            coding: None,
             leaves_unread: false,
             connection,
             stream,

@@ -1,9 +1,9 @@
-//! A response body as the client gets it: its content, metered, and then passed through a chain of transforms.
+//! A response body as the client gets it: its content, metered, passed through a chain of transforms, and compressed.
 
 use crate::{
     admission::cost::Metering,
     forward::upstream_body::ContentError,
-    message::{BodyTransform, ResponseContent},
+    message::{BodyTransform, ResponseContent, encode::BodyEncoder},
 };
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
@@ -33,6 +33,8 @@ pub(crate) struct FilteredBody {
     pub(crate) origin: ResponseOrigin,
     /// `None` without transforms, and once they have seen the end of the content.
     chain: Option<Box<TransformChain>>,
+    /// `None` without compression, and once the encoder has passed on its last frame.
+    encoder: Option<Box<BodyEncoder>>,
 }
 
 #[derive(Default)]
@@ -40,7 +42,7 @@ struct TransformChain(Vec<Box<dyn BodyTransform>>);
 
 impl FilteredBody {
     pub(crate) const fn new(content: ResponseContent, origin: ResponseOrigin) -> Self {
-        Self { content, origin, chain: None }
+        Self { content, origin, chain: None, encoder: None }
     }
 
     /// Appends a transform, which gets the output of those before it.
@@ -48,14 +50,19 @@ impl FilteredBody {
         self.chain.get_or_insert_default().0.push(Box::new(transform));
     }
 
+    /// Compresses the output of the transforms.
+    pub(crate) fn encode(&mut self, encoder: BodyEncoder) {
+        self.encoder = Some(Box::new(encoder));
+    }
+
     #[inline]
     pub(crate) fn is_end_stream(&self) -> bool {
-        self.chain.is_none() && self.content.is_end_stream()
+        self.chain.is_none() && self.encoder.is_none() && self.content.is_end_stream()
     }
 
     #[inline]
     pub(crate) fn size_hint(&self) -> SizeHint {
-        if self.is_changed() { SizeHint::default() } else { self.content.size_hint() }
+        if self.encoder.is_some() || self.is_changed() { SizeHint::default() } else { self.content.size_hint() }
     }
 
     fn is_changed(&self) -> bool {
@@ -67,23 +74,43 @@ impl FilteredBody {
     pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
-        call: Option<Metering<'_>>,
+        mut call: Option<Metering<'_>>,
     ) -> Poll<Option<Result<Frame<Bytes>, ContentError>>> {
+        if self.encoder.is_some() {
+            return self.poll_encoded(cx, &mut call);
+        }
         if (call.is_none() && self.chain.is_none()) || self.origin == ResponseOrigin::Gateway {
             return Pin::new(&mut self.content).poll_frame(cx);
         }
-        self.poll_filtered(cx, call)
+        self.poll_filtered(cx, &mut call)
+    }
+
+    #[inline(never)]
+    fn poll_encoded(
+        &mut self,
+        cx: &mut Context<'_>,
+        call: &mut Option<Metering<'_>>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ContentError>>> {
+        let Some(mut encoder) = self.encoder.take() else { return Poll::Ready(None) };
+        let polled = encoder.poll_frame(cx, |cx| self.poll_filtered(cx, call));
+        if !encoder.is_end_stream() || matches!(polled, Poll::Ready(Some(Err(_)))) {
+            // After an error, the body must not count as ended.
+            self.encoder = Some(encoder);
+        } else {
+            *self = Self::default();
+        }
+        polled
     }
 
     #[inline(never)]
     fn poll_filtered(
         &mut self,
         cx: &mut Context<'_>,
-        mut call: Option<Metering<'_>>,
+        call: &mut Option<Metering<'_>>,
     ) -> Poll<Option<Result<Frame<Bytes>, ContentError>>> {
         loop {
             let frame = ready!(Pin::new(&mut self.content).poll_frame(cx)).transpose()?;
-            if let (Some(call), Some(frame)) = (&mut call, &frame) {
+            if let (Some(call), Some(frame)) = (call.as_mut(), &frame) {
                 if frame.data_ref().is_some_and(|data| !call.see(data)) {
                     return Poll::Ready(Some(Err(ContentError::Overrun)));
                 }

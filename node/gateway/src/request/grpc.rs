@@ -96,7 +96,7 @@ pub(crate) fn reject(rejection: Rejection, request_id: &str) -> Response<Respons
         "" => problem.title().to_owned(),
         detail => format!("{}: {detail}", problem.title()),
     };
-    let mut response = rejection.response(request_id).map(|_| ResponseBody::text(Bytes::new()));
+    let mut response = rejection.response(request_id, None).map(|_| ResponseBody::text(Bytes::new()));
     *response.status_mut() = StatusCode::OK;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

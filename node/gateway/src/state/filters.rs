@@ -25,6 +25,7 @@ pub(crate) struct RouteFilters {
 }
 
 pub(crate) enum Filter {
+    Compress,
     Deprecation(Arc<DeprecationHeaders>),
     Mask(Arc<MaskRules>),
     Headers,
@@ -63,6 +64,7 @@ impl RouteFilters {
             && route.validation.as_ref().is_some_and(|one| matches!(one.schema.rules, RequestRules::Body(_)));
         let validate = || route.validation.clone().map(Filter::Validate);
         let list = [
+            route.compression().map(|_| Filter::Compress),
             route.deprecated.clone().map(Filter::Deprecation),
             route.masks.clone().map(Filter::Mask),
             (!route.headers().response.is_empty()).then_some(Filter::Headers),
@@ -104,7 +106,7 @@ impl Filter {
     fn needs(&self, masks: ActiveMasks) -> FilterNeeds {
         let whole_if = |reads| if reads { BodyNeed::Whole } else { BodyNeed::Nothing };
         let (inspects, body, excludes_websockets) = match self {
-            Self::Deprecation(_) | Self::Headers | Self::Cors => (false, BodyNeed::Nothing, false),
+            Self::Compress | Self::Deprecation(_) | Self::Headers | Self::Cors => (false, BodyNeed::Nothing, false),
             Self::Mask(_) => (false, whole_if(masks.bodies != 0), masks.bodies != 0),
             Self::Firewall(firewall) => (true, firewall.as_ref().map_or(BodyNeed::Nothing, |one| one.need()), false),
             Self::Validate(validation) => (true, whole_if(validation.answers.is_some()), true),

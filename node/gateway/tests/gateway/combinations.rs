@@ -230,7 +230,11 @@ impl CombinationRig {
         let stream = TcpStream::connect(self.cluster.address()).await.unwrap();
         stream.set_nodelay(true).unwrap();
         let mut client = if is_http2 { Client::http2(stream).await } else { Client::http1(stream).await };
-        client.ask(request.body(full(body.unwrap_or_default())).unwrap()).await
+        let mut reply = client.ask(request.body(full(body.unwrap_or_default())).unwrap()).await;
+        if fields.contains_key("compress") {
+            reply.body = crate::compression::decoded(&reply.headers, &reply.body).0;
+        }
+        reply
     }
 }
 

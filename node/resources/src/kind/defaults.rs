@@ -1,7 +1,7 @@
 //! The settings that routes inherit.
 
 use crate::{
-    document::{UnusualCallers, as_texts},
+    document::{CustomErrors, UnusualCallers, as_texts},
     field::{FieldShape as Is, FieldSpec, FieldTable},
     key_header::KeyHeader,
     read::{DocumentReader, Fields, Path},
@@ -69,6 +69,7 @@ pub(crate) const DEFAULTS: FieldTable = FieldTable::new(
             Is::Choice(&["report"]),
             "Logs callers that deviate from their usual behaviour.",
         ),
+        crate::route::errors::FIELD,
     ],
 );
 
@@ -99,6 +100,9 @@ pub struct Defaults {
     /// How unusual caller behaviour is handled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unusual_callers: Option<UnusualCallers>,
+    /// Custom responses for the rejections that the route, if there is one, has no entry for.
+    #[serde(skip_serializing_if = "CustomErrors::is_empty")]
+    pub errors: CustomErrors,
 }
 
 /// What an isolated node does.
@@ -138,6 +142,7 @@ impl DocumentReader<'_> {
             unusual_callers: self.field(&fields, path, "unusual_callers", |reader, node, path| {
                 reader.one_of(node, path, &[("report", UnusualCallers::Report)])
             }),
+            errors: self.field(&fields, path, "errors", Self::custom_errors).unwrap_or_default(),
         };
         (self.places.len() == before).then_some(defaults)
     }

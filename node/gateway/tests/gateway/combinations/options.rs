@@ -75,6 +75,12 @@ pub const OPTIONS: &[RouteOption] = &[
     ]),
     option(&[("mask", "[{ headers: [X-Pin] }]")], &[GuardProbe { holds: |r| has(r, "x-pin", "***"), ..GET }]),
     option(&[("cache", "{}")], &[GuardProbe { is_repeated: true, holds: |r| has(r, "cache-status", "hit"), ..GET }]),
+    option(&[("compress", "{ types: ['*/*'], bytes_min: 0 }"), UPSTREAM], &[
+        GuardProbe { header: ("x-coding", ""), holds: |r| has(r, "content-encoding", "zstd") && hides(r, "\0"), ..GET },
+    ]),
+    option(&[("errors", "{ 401: { body: 'custom {status}' } }"), KEYS], &[
+        GuardProbe { header: ("x-api-key", "wrong"), holds: |r| r.body == "custom 401", ..GET },
+    ]),
     option(&[("cors", "{ origins: ['https://a.test'] }")], &[
         GuardProbe { header: ("origin", "https://a.test"), holds: |r| has(r, "access-control-allow-origin", "a."), ..GET },
         GuardProbe { header: ("origin", "https://b.test"), holds: |r| !has(r, "access-control-allow-origin", ""), ..GET },
