@@ -431,7 +431,7 @@ impl AdminClient {
                      so the request was not sent{told}"
                 ),
                 "if a node was removed, take it out of the endpoints; if the cluster has replaced all voters that the \
-                 context knew, run quoratectl cluster trust",
+                 context knew, or has only one left, run quoratectl cluster trust",
             );
         }
         if let Some(lost) = reasons.iter().find(|failure| failure.kind == NO_MAJORITY) {
