@@ -3,7 +3,7 @@
 
 use super::{
     background::{self, BackgroundError},
-    caller_token,
+    caller_token, header_rules,
 };
 use crate::{
     action::routed::RoutedRequest,
@@ -63,8 +63,7 @@ impl Mirror {
         }
         let (registry, compiled) = (&snapshot.view.registry, &snapshot.plan.compiled);
         access::remove_spare_credentials(&mut fields, route, registry, compiled, upstream.forwards_token);
-        headers::remove_named(&mut fields, &upstream.remove_headers);
-        route.headers().request.apply(&mut fields);
+        header_rules::change_request(context, routed, upstream, &mut fields).ok()?;
         if let Some(credential) = self.pool.targets().credential() {
             credential.write(&mut fields).ok()?;
         }

@@ -100,6 +100,21 @@ pub(crate) fn remove_named(headers: &mut HeaderMap, names: &[HeaderName]) {
     }
 }
 
+/// Removes headers in every spelling that an upstream may take for them. CGI and its heirs turn all punctuation into
+/// `_`, so `X-User`, `X_User` and `X.User` are one variable.
+pub(crate) fn remove_spellings<'n>(headers: &mut HeaderMap, names: impl IntoIterator<Item = &'n HeaderName>) {
+    for name in names {
+        let found = headers.keys().filter(|there| is_spelling(there, name)).cloned().collect();
+        remove(headers, &found);
+    }
+}
+
+/// Whether two names differ at most in their punctuation.
+pub(crate) fn is_spelling(one: &HeaderName, other: &HeaderName) -> bool {
+    let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
+    one.as_str().len() == other.as_str().len() && one.as_str().bytes().map(fold).eq(other.as_str().bytes().map(fold))
+}
+
 fn remove(headers: &mut HeaderMap, names: &Names) {
     for name in names {
         headers.remove(name);

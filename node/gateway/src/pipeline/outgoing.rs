@@ -1,7 +1,7 @@
 //! Builds the request that is sent to the upstream.
 
 use crate::{
-    action::{caller_token, mirror::MirroredRequest, proxy::UpstreamRequest, routed::RoutedRequest},
+    action::{caller_token, header_rules, mirror::MirroredRequest, proxy::UpstreamRequest, routed::RoutedRequest},
     admission::limit::LimitsPassed,
     forward::{
         self, UploadBody, UpstreamHead, UpstreamPool,
@@ -27,7 +27,7 @@ pub(crate) struct Outgoing {
 /// Writes the head for the upstream into `parts`.
 ///
 /// # Errors
-/// If the upstream's own credential is unavailable.
+/// If the upstream's own credential is unavailable, or the values of the header rules are too long.
 pub(crate) fn write_head(
     context: &mut RequestContext,
     routed: &RoutedRequest<'_>,
@@ -37,42 +37,17 @@ pub(crate) fn write_head(
     _: LimitsPassed,
 ) -> Result<Outgoing, Rejection> {
     context.record.confirm_admission();
-    let (route, seen) = (routed.access.route, context.facts.seen);
-    let forwards_token = pool.upstream().forwards_token;
-    let keeps_token = forwards_token && routed.access.identity.as_ref().and_then(Identity::token).is_some();
-    let mut wants_websocket = false;
-    if seen.upgrade {
-        wants_websocket =
-            routed.access.state.filters.allows_websocket(context.record.masks) && tunnel::is_wanted(parts);
-        access::remove_subprotocol_token(&mut parts.headers, route, keeps_token);
-    }
-
-    let facts = headers::ForwardedRequest {
-        is_trusted: context.connection.is_trusted,
-        peer: &context.connection.peer_header,
-        scheme: context.connection.scheme(),
-        version: parts.version,
-        host: &routed.authority,
-        credential: if keeps_token { CredentialLocation::Nowhere } else { routed.access.credential },
-        key_headers: &route.key_headers,
-        caller: routed.caller(),
-        request_id: &context.facts.request_id,
-        trace: &context.facts.trace_parent,
-    };
+    let seen = context.facts.seen;
+    let wants_websocket =
+        seen.upgrade && routed.access.state.filters.allows_websocket(context.record.masks) && tunnel::is_wanted(parts);
     let mut lines = can_write_raw_lines(context, routed, pool).then(PooledBuffer::take);
-    headers::for_upstream(&mut parts.headers, lines.as_deref_mut(), facts);
-    if let Some(subject) = routed.access.identity.as_ref().and_then(access::Identity::subject_behind_consumer) {
-        headers::add_subject(&mut parts.headers, subject);
-    }
+    let keeps_token = clean_head(context, routed, pool, parts, lines.as_deref_mut());
     if let Some(public_url) = &routed.public_url {
         public_url.write_prefix(&mut parts.headers);
     }
-    let (registry, compiled) = (&context.record.snapshot.view.registry, &context.record.snapshot.plan.compiled);
-    access::remove_spare_credentials(&mut parts.headers, route, registry, compiled, forwards_token);
     let mirror = routed.access.state.mirror.as_ref().filter(|_| !wants_websocket);
     let mirrored = mirror.and_then(|mirror| mirror.copy(context, routed, &parts.headers, keeps_token));
-    headers::remove_named(&mut parts.headers, &pool.upstream().remove_headers);
-    route.headers().request.apply(&mut parts.headers);
+    header_rules::change_request(context, routed, pool.upstream(), &mut parts.headers)?;
     routed.access.state.filters.ask(context.record.masks, &mut parts.headers);
     if let Some(costs) = &routed.access.limits.told {
         costs.ask(&mut parts.headers);
@@ -88,7 +63,8 @@ pub(crate) fn write_head(
     if let Some(name) = &context.record.snapshot.plan.compiled.cdn_name {
         lines.as_deref_mut().map_or(OwnFields::Map(&mut parts.headers), OwnFields::Lines).add(CDN_LOOP, name);
     }
-    let logs_in = seen.authorization && forward::authenticates_connection(&parts.headers);
+    let may_log_in = seen.authorization || !routed.access.state.caller_headers.keyed.is_empty();
+    let logs_in = may_log_in && forward::authenticates_connection(&parts.headers);
     // A trusted proxy's login ends with its response, so it does not apply to later requests.
     if logs_in && !context.connection.is_trusted {
         context.connection.pinned.note_login();
@@ -96,11 +72,50 @@ pub(crate) fn write_head(
     Ok(Outgoing { wants_websocket, lines: lines.unwrap_or_default(), logs_in, mirrored })
 }
 
+/// Removes the credentials and the untrusted headers that `pool` must not get, and adds the gateway's own headers.
+/// Returns whether the caller's token was kept.
+#[inline(always)]
+pub(super) fn clean_head(
+    context: &RequestContext,
+    routed: &RoutedRequest<'_>,
+    pool: &UpstreamPool,
+    parts: &mut Parts,
+    lines: Option<&mut Vec<u8>>,
+) -> bool {
+    let route = routed.access.route;
+    let forwards_token = pool.upstream().forwards_token;
+    let keeps_token = forwards_token && routed.access.identity.as_ref().and_then(Identity::token).is_some();
+    if context.facts.seen.upgrade {
+        access::remove_subprotocol_token(&mut parts.headers, route, keeps_token);
+    }
+
+    let facts = headers::ForwardedRequest {
+        is_trusted: context.connection.is_trusted,
+        peer: &context.connection.peer_header,
+        scheme: context.connection.scheme(),
+        version: parts.version,
+        host: &routed.authority,
+        credential: if keeps_token { CredentialLocation::Nowhere } else { routed.access.credential },
+        key_headers: &route.key_headers,
+        caller: routed.caller(),
+        request_id: &context.facts.request_id,
+        trace: &context.facts.trace_parent,
+    };
+    headers::for_upstream(&mut parts.headers, lines, facts);
+    if let Some(subject) = routed.access.identity.as_ref().and_then(access::Identity::subject_behind_consumer) {
+        headers::add_subject(&mut parts.headers, subject);
+    }
+    let (registry, compiled) = (&context.record.snapshot.view.registry, &context.record.snapshot.plan.compiled);
+    access::remove_spare_credentials(&mut parts.headers, route, registry, compiled, forwards_token);
+    keeps_token
+}
+
 /// Whether the gateway's headers can be written as raw lines: nothing reads or changes them later, and the upstream
 /// uses HTTP/1.
 fn can_write_raw_lines(context: &RequestContext, routed: &RoutedRequest<'_>, pool: &UpstreamPool) -> bool {
     let upstream = pool.upstream();
     let is_changed = !routed.access.route.headers().request.is_empty()
+        || routed.copied.is_some()
         || !upstream.remove_headers.is_empty()
         || upstream.title_case_headers
         || pool.targets().credential().is_some();
@@ -121,6 +136,10 @@ impl Outgoing {
     ) -> UpstreamRequest<'r> {
         let most = routed.access.route.response_timeout.unwrap_or(pool.upstream().response_timeout);
         let deadline = if context.facts.is_grpc { grpc::deadline(&parts.headers) } else { None };
+        // Written last, so that neither the mirror nor the cache has seen it.
+        if let Some(key) = &routed.forwarded_key {
+            key.write(&mut parts.headers);
+        }
         UpstreamRequest {
             head: UpstreamHead {
                 method: &parts.method,

@@ -3,15 +3,33 @@
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     read::{DocumentReader, Path, header::header_name},
-    route::CompiledRoute,
+    route::{
+        CompiledRoute, Route,
+        variable::{HEADER_VALUE, RequestVariable, RuleValue, literal},
+    },
     tree::YamlNode,
 };
-use http::{HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::collections::BTreeMap;
 
 /// Maximum header changes per message. Each adds work to every request.
 const CHANGES_MAX: usize = 64;
+/// The feature level from which a rule may name `X-Forwarded-*`.
+const FORWARDED_LEVEL: u32 = 13;
+
+const VALUES: Is = Is::Map(&Is::Either(&[Is::Text, Is::Table(&HEADER_VALUE)]));
+
+type NameParser = fn(&str) -> Result<HeaderName, String>;
+
+pub(crate) const FORWARD_KEY: FieldSpec = FieldSpec::new(
+    "forward_key",
+    Is::Switch,
+    "Whether the upstream gets the API key or password that identified the caller.",
+)
+.or("`false`")
+.upstream_only()
+.since(13);
 
 pub(crate) const HEADERS: FieldTable = FieldTable::new(
     "headers",
@@ -28,7 +46,8 @@ pub(crate) const HEADERS: FieldTable = FieldTable::new(
 pub(crate) const HEADER_CHANGES: FieldTable = FieldTable::new(
     "header_changes",
     &[
-        FieldSpec::new("set", Is::Map(&Is::Text), "Headers to set, with their values."),
+        FieldSpec::new("set", VALUES, "Headers to set, with their values."),
+        FieldSpec::new("set_if_absent", VALUES, "Headers to set unless the message already has them.").since(13),
         FieldSpec::new("remove", Is::List(&Is::Text), "Headers to remove."),
     ],
 );
@@ -44,9 +63,20 @@ pub struct HeaderRules {
     pub response: HeaderChanges,
 }
 
-/// Headers to set, or to remove where the value is `None`.
+/// Changes to the headers of one message. Each header is named once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HeaderChanges(pub Vec<(HeaderName, Option<HeaderValue>)>);
+pub struct HeaderChanges(pub Vec<(HeaderName, HeaderAction)>);
+
+/// What a rule does to its header.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HeaderAction {
+    /// Replaces the header. If the value is missing, the header is removed.
+    Set(RuleValue),
+    /// Sets the header unless the message has it.
+    SetIfAbsent(RuleValue),
+    /// Removes the header.
+    Remove,
+}
 
 impl HeaderRules {
     /// Whether nothing is changed.
@@ -62,27 +92,78 @@ impl HeaderChanges {
         self.0.is_empty()
     }
 
-    /// Applies the changes.
-    pub fn apply(&self, headers: &mut http::HeaderMap) {
-        for (name, value) in &self.0 {
-            match value {
-                Some(value) => drop(headers.insert(name, value.clone())),
-                None => drop(headers.remove(name)),
+    /// Whether any value depends on the request.
+    pub fn has_variables(&self) -> bool {
+        self.0.iter().any(|(_, action)| action.variables().next().is_some())
+    }
+
+    /// The changes for one request, with literal values only. `write` is as for [`RuleValue::fill`].
+    #[must_use]
+    pub fn filled(&self, write: impl Fn(&RequestVariable, &mut Vec<u8>) -> Option<()>) -> Self {
+        let fill = |value: &RuleValue| value.fill(&write).map(RuleValue::Literal);
+        let filled = self.0.iter().filter_map(|(name, action)| {
+            let action = match action {
+                HeaderAction::Set(value) => fill(value).map_or(HeaderAction::Remove, HeaderAction::Set),
+                HeaderAction::SetIfAbsent(value) => HeaderAction::SetIfAbsent(fill(value)?),
+                HeaderAction::Remove => HeaderAction::Remove,
+            };
+            Some((name.clone(), action))
+        });
+        Self(filled.collect())
+    }
+
+    /// The headers that `set` takes from variables. A client must not be able to supply them.
+    pub fn computed(&self) -> impl Iterator<Item = &HeaderName> {
+        let is_computed =
+            |action: &HeaderAction| matches!(action, HeaderAction::Set(RuleValue::From(_) | RuleValue::Template(_)));
+        self.0.iter().filter(move |(_, action)| is_computed(action)).map(|(name, _)| name)
+    }
+
+    /// Applies the changes. A value that has not been [filled](Self::filled) counts as missing.
+    pub fn apply(&self, headers: &mut HeaderMap) {
+        for (name, action) in &self.0 {
+            match action {
+                HeaderAction::Set(RuleValue::Literal(value)) => drop(headers.insert(name, value.clone())),
+                HeaderAction::SetIfAbsent(RuleValue::Literal(value)) => {
+                    headers.entry(name).or_insert_with(|| value.clone());
+                }
+                HeaderAction::Set(_) | HeaderAction::Remove => drop(headers.remove(name)),
+                HeaderAction::SetIfAbsent(_) => {}
             }
         }
     }
 }
 
+impl HeaderAction {
+    /// The value that is set, if any.
+    pub const fn value(&self) -> Option<&RuleValue> {
+        match self {
+            Self::Set(value) | Self::SetIfAbsent(value) => Some(value),
+            Self::Remove => None,
+        }
+    }
+
+    /// The variables that the value depends on.
+    pub fn variables(&self) -> impl Iterator<Item = &RequestVariable> {
+        self.value().into_iter().flat_map(RuleValue::variables)
+    }
+}
+
 impl Serialize for HeaderChanges {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let text = |value: &HeaderValue| value.to_str().unwrap_or_default().to_owned();
-        let set: BTreeMap<&str, String> =
-            self.0.iter().filter_map(|(name, value)| Some((name.as_str(), text(value.as_ref()?)))).collect();
-        let remove: Vec<&str> =
-            self.0.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.as_str()).collect();
+        let (mut set, mut set_if_absent, mut remove) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        for (name, action) in &self.0 {
+            match action {
+                HeaderAction::Set(value) => set.extend([(name.as_str(), value)]),
+                HeaderAction::SetIfAbsent(value) => set_if_absent.extend([(name.as_str(), value)]),
+                HeaderAction::Remove => remove.push(name.as_str()),
+            }
+        }
         let mut map = serializer.serialize_map(None)?;
-        if !set.is_empty() {
-            map.serialize_entry("set", &set)?;
+        for (key, values) in [("set", set), ("set_if_absent", set_if_absent)] {
+            if !values.is_empty() {
+                map.serialize_entry(key, &values)?;
+            }
         }
         if !remove.is_empty() {
             map.serialize_entry("remove", &remove)?;
@@ -94,27 +175,34 @@ impl Serialize for HeaderChanges {
 impl DocumentReader<'_> {
     pub(crate) fn header_rules(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<HeaderRules> {
         let fields = self.fields(node, path, &HEADERS)?;
-        Some(HeaderRules {
-            request: self.field(&fields, path, "request", Self::header_changes).unwrap_or_default(),
-            response: self.field(&fields, path, "response", Self::header_changes).unwrap_or_default(),
-        })
+        let request = self.field(&fields, path, "request", Self::request_changes);
+        let response =
+            self.field(&fields, path, "response", |reader, node, path| reader.header_changes(node, path, header_name));
+        Some(HeaderRules { request: request.unwrap_or_default(), response: response.unwrap_or_default() })
     }
 
-    fn header_changes(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<HeaderChanges> {
+    pub(crate) fn request_changes(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<HeaderChanges> {
+        self.header_changes(node, path, request_header_name)
+    }
+
+    fn header_changes(&mut self, node: &YamlNode, path: &Path<'_>, name_of: NameParser) -> Option<HeaderChanges> {
         let fields = self.fields(node, path, &HEADER_CHANGES)?;
-        let mut changes = Vec::new();
-        if let Some(node) = fields.get("set") {
-            let set = self.header_values(node, &Path::Key(path, "set"))?;
-            changes.extend(set.into_iter().map(|(name, value)| (name, Some(value))));
-        }
+        let mut values = |key| {
+            let read = |reader: &mut Self, node: &YamlNode, path: &Path<'_>| {
+                reader.header_map(node, path, name_of, Self::rule_value)
+            };
+            self.field(&fields, path, key, read).unwrap_or_default().into_iter()
+        };
+        let mut changes: Vec<_> = values("set").map(|(name, value)| (name, HeaderAction::Set(value))).collect();
+        let if_absent = values("set_if_absent").map(|(name, value)| (name, HeaderAction::SetIfAbsent(value)));
         let removed = self.field(&fields, path, "remove", |reader, node, path| {
-            reader.list(node, path, |reader, node, path| reader.parsed(node, path, header_name))
+            reader.list(node, path, |reader, node, path| reader.parsed(node, path, name_of))
         });
-        for name in removed.unwrap_or_default() {
+        for (name, action) in if_absent.chain(removed.into_iter().flatten().map(|name| (name, HeaderAction::Remove))) {
             if changes.iter().any(|(there, _)| *there == name) {
                 self.wrong(node.position, path, format!("duplicate header {name:?}"));
             }
-            changes.push((name, None));
+            changes.push((name, action));
         }
         if changes.len() > CHANGES_MAX {
             self.wrong(
@@ -126,16 +214,23 @@ impl DocumentReader<'_> {
         Some(HeaderChanges(changes))
     }
 
-    /// Reads headers with their values, sorted by name.
+    /// Reads headers with literal values, sorted by name.
     pub(crate) fn header_values(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<(HeaderName, HeaderValue)>> {
+        self.header_map(node, path, header_name, |reader, node, path| reader.parsed(node, path, literal))
+    }
+
+    fn header_map<T>(
+        &mut self,
+        node: &YamlNode,
+        path: &Path<'_>,
+        name_of: NameParser,
+        value_of: impl Fn(&mut Self, &YamlNode, &Path<'_>) -> Option<T>,
+    ) -> Option<Vec<(HeaderName, T)>> {
         let mut headers = Vec::new();
         for entry in self.entries(node, path)? {
             let path = Path::Key(path, &entry.key);
-            let value = self.parsed(&entry.value, &path, |text| {
-                let value = HeaderValue::from_str(text).ok().filter(|value| value.to_str().is_ok());
-                value.ok_or_else(|| "a header value must be printable ASCII".to_owned())
-            });
-            match header_name(&entry.key) {
+            let value = value_of(self, &entry.value, &path);
+            match name_of(&entry.key) {
                 Ok(name) => headers.extend(value.map(|value| (name, value))),
                 Err(message) => self.wrong(entry.key_position, &path, message),
             }
@@ -149,11 +244,50 @@ impl DocumentReader<'_> {
         }
         Some(headers)
     }
+
+    /// Rejects header rules that read a parameter which none of the route's paths has.
+    pub(crate) fn check_header_parameters(&mut self, route: &Route, node: &YamlNode, path: &Path<'_>) {
+        let of_service = route.forward_auth.iter().map(|service| &service.headers);
+        let rules = [&route.headers.request, &route.headers.response].into_iter().chain(of_service);
+        for (name, action) in rules.flat_map(|changes| &changes.0) {
+            for variable in action.variables() {
+                if let RequestVariable::PathParameter(parameter) = variable
+                    && !route.paths.iter().any(|pattern| pattern.parameters().any(|one| one == parameter))
+                {
+                    let message = format!("the header {name:?} reads {variable}, but no path has {{{parameter}}}");
+                    self.wrong(node.position, path, message);
+                }
+            }
+        }
+    }
+}
+
+/// Parses the name of a request header that a route may change. Unlike elsewhere, `X-Forwarded-*` is allowed.
+pub(crate) fn request_header_name(text: &str) -> Result<HeaderName, String> {
+    text.parse().ok().filter(|name: &HeaderName| is_forwarded(name.as_str())).map_or_else(|| header_name(text), Ok)
+}
+
+fn is_forwarded(name: &str) -> bool {
+    name.starts_with("x-forwarded-")
+}
+
+/// The feature level that the header names in a stored route need. The field tables do not see the keys of a map.
+pub(crate) fn names_level(route: &serde_json::Value) -> u32 {
+    let set = route.pointer("/headers/request/set").and_then(serde_json::Value::as_object);
+    let removed = route.pointer("/headers/request/remove").and_then(serde_json::Value::as_array);
+    let set = set.into_iter().flatten().map(|(name, _)| name.as_str());
+    let removed = removed.into_iter().flatten().filter_map(serde_json::Value::as_str);
+    if set.chain(removed).any(is_forwarded) { FORWARDED_LEVEL } else { 0 }
 }
 
 impl CompiledRoute {
     /// The changes to request and response headers.
     pub fn headers(&self) -> &HeaderRules {
         &self.source.1.headers
+    }
+
+    /// Whether the upstream gets the API key or password that identified the caller.
+    pub fn forwards_key(&self) -> bool {
+        self.source.1.forward_key
     }
 }

@@ -1,0 +1,244 @@
+//! Applies a route's header rules with the values of one request, and keeps the key that a route forwards. Response
+//! rules are only filled in here: `filter.rs` applies them.
+
+use crate::{
+    action::routed::RoutedRequest,
+    admission::authorize::AuthorizedRequest,
+    forward::headers::{self, FORWARDED_PROTO},
+    request::context::RequestContext,
+};
+use access::{
+    Caller,
+    problem::{ProblemType, Rejection},
+    target,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use machine::key::{KeyId, KeyOrigin};
+use resources::{
+    compile::CompiledUpstream,
+    document::{HeaderChanges, RequestVariable},
+};
+use serde_json::Value;
+use std::{cell::Cell, io::Write as _};
+
+/// Maximum bytes that variables add to one message. Rules can repeat a long value of the client's many times.
+const VALUE_BYTES_MAX: usize = 64 * 1024;
+
+/// Applies the route's and the upstream's changes to a cleaned request head.
+///
+/// # Errors
+/// If the values are too long.
+#[inline]
+pub(crate) fn change_request(
+    context: &RequestContext,
+    routed: &RoutedRequest<'_>,
+    upstream: &CompiledUpstream,
+    headers: &mut HeaderMap,
+) -> Result<(), Rejection> {
+    if let (Some(copied), Some(service)) = (&routed.copied, routed.access.route.forward_auth()) {
+        headers::remove_spellings(headers, &service.copy_headers);
+        headers.extend(HeaderMap::clone(copied));
+    }
+    headers::remove_named(headers, &upstream.remove_headers);
+    let rules = &routed.access.route.headers().request;
+    if rules.is_empty() { Ok(()) } else { apply(rules, context, routed, headers) }
+}
+
+/// Applies request rules. All variables are read before any header changes.
+///
+/// # Errors
+/// If the values are too long.
+pub(crate) fn apply(
+    rules: &HeaderChanges,
+    context: &RequestContext,
+    routed: &RoutedRequest<'_>,
+    headers: &mut HeaderMap,
+) -> Result<(), Rejection> {
+    if rules.has_variables() {
+        let filled = RequestValues { context, routed, headers }.fill(rules)?;
+        headers::remove_spellings(headers, rules.computed());
+        filled.apply(headers);
+    } else {
+        rules.apply(headers);
+    }
+    Ok(())
+}
+
+/// Fills in the route's response rules now, because the request's headers are gone when the response arrives.
+///
+/// # Errors
+/// If the values are too long.
+#[inline]
+pub(crate) fn prepare_response(
+    context: &mut RequestContext,
+    routed: &RoutedRequest<'_>,
+    headers: &HeaderMap,
+) -> Result<(), Rejection> {
+    let rules = &routed.access.route.headers().response;
+    if !rules.is_empty() && rules.has_variables() {
+        context.response_rules = Some(RequestValues { context, routed, headers }.fill(rules)?);
+    }
+    Ok(())
+}
+
+/// The values of the variables for one request.
+pub(crate) struct RequestValues<'r> {
+    pub(crate) context: &'r RequestContext,
+    pub(crate) routed: &'r RoutedRequest<'r>,
+    pub(crate) headers: &'r HeaderMap,
+}
+
+impl RequestValues<'_> {
+    fn fill(&self, rules: &HeaderChanges) -> Result<HeaderChanges, Rejection> {
+        let left = Cell::new(Some(VALUE_BYTES_MAX));
+        let filled = rules.filled(|variable, text| {
+            let (room, before) = (left.get()?, text.len());
+            self.write(variable, text)?;
+            left.set(room.checked_sub(text.len() - before));
+            Some(())
+        });
+        // Omitting a header could lift a restriction that it carries.
+        left.get().map(|_| filled).ok_or(Rejection::new(ProblemType::HeadersTooLarge, "header-values-too-long"))
+    }
+
+    /// Appends the value of a variable, or returns `None` if the request has none.
+    pub(crate) fn write(&self, variable: &RequestVariable, text: &mut Vec<u8>) -> Option<()> {
+        let (facts, access) = (&self.context.facts, &self.routed.access);
+        let identity = access.identity.as_ref();
+        let authority = self.routed.authority.to_str().unwrap_or_default();
+        match variable {
+            RequestVariable::Ip => write!(text, "{}", facts.client).ok()?,
+            RequestVariable::Scheme => text.extend(self.scheme().bytes()),
+            RequestVariable::Host => text.extend(target::host_of(authority)?.bytes()),
+            RequestVariable::Port => {
+                let named = authority.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+                write!(text, "{}", named.unwrap_or(if self.scheme() == "https" { 443 } else { 80 })).ok()?;
+            }
+            RequestVariable::Method => text.extend(facts.method.as_str().bytes()),
+            RequestVariable::Path => text.extend(facts.path().bytes()),
+            RequestVariable::Query => text.extend(facts.uri.query().unwrap_or_default().bytes()),
+            RequestVariable::Uri => {
+                text.extend(facts.path().bytes());
+                text.extend(facts.uri.query().into_iter().flat_map(|query| "?".bytes().chain(query.bytes())));
+            }
+            RequestVariable::RequestId => text.extend_from_slice(&facts.request_id),
+            RequestVariable::Route => text.extend(access.route.name.as_str().bytes()),
+            RequestVariable::Consumer => text.extend(identity?.caller.consumer()?.as_str().bytes()),
+            RequestVariable::Subject => write_escaped(identity?.token()?.subject()?, false, text),
+            RequestVariable::KeyId => write!(text, "{}", identity?.key_id()?).ok()?,
+            RequestVariable::Roles => {
+                write_list(identity?.roles(), text, |role, text| write_escaped(role, true, text))?
+            }
+            RequestVariable::Header(name) => {
+                write_list(self.headers.get_all(name), text, |value, text| text.extend_from_slice(value.as_bytes()))?;
+            }
+            RequestVariable::QueryParameter(name) => {
+                let mut pairs = facts.uri.query()?.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+                text.extend(pairs.find(|(key, _)| key == name)?.1.bytes());
+            }
+            RequestVariable::PathParameter(name) => {
+                let values = access.route.pattern(facts.path())?.values(facts.path());
+                text.extend(values.iter().find(|(key, _)| key == name)?.1.bytes());
+            }
+            RequestVariable::Claim(path) => match identity?.token()?.token.claim(path)? {
+                Value::Array(items) => write_list(items, text, |item, text| write_claim(item, true, text))?,
+                claim => write_claim(claim, false, text),
+            },
+            RequestVariable::Attribute(name) => {
+                let Caller::Consumer(consumer) = &identity?.caller else { return None };
+                write_escaped(consumer.attributes.get(name)?, false, text);
+            }
+        }
+        Some(())
+    }
+
+    /// The scheme that the client used, as reported by a trusted proxy if there is one.
+    fn scheme(&self) -> &'static str {
+        let reported = self.headers.get(FORWARDED_PROTO).filter(|_| self.context.connection.is_trusted);
+        let is_reported =
+            |scheme: &&str| reported.is_some_and(|one| one.as_bytes().eq_ignore_ascii_case(scheme.as_bytes()));
+        ["http", "https"].into_iter().find(is_reported).unwrap_or(self.context.facts.scheme)
+    }
+}
+
+/// Appends items with `, ` between them, or returns `None` if there are none.
+fn write_list<T>(
+    items: impl IntoIterator<Item = T>,
+    text: &mut Vec<u8>,
+    write: impl Fn(T, &mut Vec<u8>),
+) -> Option<()> {
+    let mut items = items.into_iter();
+    write(items.next()?, text);
+    for item in items {
+        text.extend_from_slice(b", ");
+        write(item, text);
+    }
+    Some(())
+}
+
+fn write_claim(claim: &Value, is_item: bool, text: &mut Vec<u8>) {
+    match claim {
+        Value::String(string) => write_escaped(string, is_item, text),
+        other => write_escaped(&other.to_string(), is_item, text),
+    }
+}
+
+/// Appends free text, percent-encoded so that different texts stay different: HTTP would drop the space from `admin `,
+/// and a comma would split an item of a list.
+fn write_escaped(value: &str, is_item: bool, text: &mut Vec<u8>) {
+    for (index, byte) in value.bytes().enumerate() {
+        let is_plain = match byte {
+            b' ' => index > 0 && index + 1 < value.len(),
+            b',' => !is_item,
+            b'%' => false,
+            _ => byte.is_ascii_graphic(),
+        };
+        if is_plain {
+            text.push(byte);
+        } else {
+            text.extend(percent_encoding::percent_encode_byte(byte).bytes());
+        }
+    }
+}
+
+/// The header with the key or password that identified the caller. It is kept apart from the request's headers, so that
+/// only the route's upstream gets it.
+pub(crate) struct ForwardedKey {
+    pub(crate) id: KeyId,
+    name: HeaderName,
+    value: HeaderValue,
+}
+
+impl ForwardedKey {
+    /// `None` if no key identified the caller, or the route or the upstream has its own rule for the key's header.
+    pub(crate) fn of(
+        access: &AuthorizedRequest<'_>,
+        upstream: &CompiledUpstream,
+        headers: &HeaderMap,
+    ) -> Option<Box<Self>> {
+        let (route, (key, _)) = (access.route, access.identity.as_ref()?.credential.key()?);
+        let name = if key.origin == KeyOrigin::Password {
+            header::AUTHORIZATION
+        } else {
+            let mut places = route.key_headers.iter();
+            let place = places.find(|place| {
+                headers.get(&place.name).is_some_and(|value| place.credential(value.as_bytes()).is_some())
+            });
+            place?.name.clone()
+        };
+        let changed = route.headers().request.0.iter().map(|(name, _)| name);
+        let copied = route.forward_auth().into_iter().flat_map(|service| &service.copy_headers);
+        let mut taken = changed.chain(copied).chain(&upstream.remove_headers);
+        if taken.any(|other| headers::is_spelling(other, &name)) {
+            return None;
+        }
+        let mut value = headers.get(&name)?.clone();
+        value.set_sensitive(true);
+        Some(Box::new(Self { id: key.id, name, value }))
+    }
+
+    /// Adds the header, unless the upstream's own credential has taken its place.
+    pub(crate) fn write(&self, headers: &mut HeaderMap) {
+        headers.entry(&self.name).or_insert_with(|| self.value.clone());
+    }
+}
