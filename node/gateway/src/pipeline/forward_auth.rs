@@ -1,0 +1,240 @@
+//! `forward_auth`: asks a route's authorization service about a request that the gateway would admit. Only a 2xx response
+//! lets the request continue.
+//!
+//! The stage follows the limits, so that they protect the service too. It precedes the filters and the cache, so that a
+//! refused caller learns nothing from either.
+
+use super::outgoing;
+use crate::{
+    action::{
+        caller_token,
+        header_rules::{self, RequestValues},
+        proxy::{self, UpstreamRequest},
+        routed::RoutedRequest,
+    },
+    admission::{authorize::UNREADABLE, isolation, limit::LimitsPassed},
+    client::in_flight::unless_cancelled,
+    forward::{
+        self, UploadBody, UpstreamPool,
+        headers::{self, FORWARDED_HOST},
+    },
+    io::held::HeldBytes,
+    message::{self, ResponseContent},
+    request::{
+        context::RequestContext,
+        filtered_body::{FilteredBody, ResponseOrigin},
+        grpc,
+        response_body::ResponseBody,
+    },
+    state::forward_auth::AuthService,
+};
+use access::{
+    CDN_LOOP, Stage,
+    problem::{ProblemType, Rejection},
+};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts};
+use resources::document::{ForwardAuth, RequestVariable};
+use std::{pin::pin, sync::Arc};
+
+/// Maximum bytes of the service's response body that are read. A refusal with a longer body is relayed without it.
+const BODY_BYTES_MAX: u64 = 64 * 1024;
+const DENIED: &str = "forward-auth-denied";
+const TIMED_OUT: &str = "forward-auth-timeout";
+const UNREACHABLE: &str = "forward-auth-unreachable";
+
+/// The headers that describe the client's request, by the names that Traefik and the usual nginx setup use.
+static DESCRIBING: [(HeaderName, RequestVariable); 4] = [
+    (HeaderName::from_static("x-forwarded-method"), RequestVariable::Method),
+    (HeaderName::from_static("x-forwarded-uri"), RequestVariable::Uri),
+    (HeaderName::from_static("x-original-method"), RequestVariable::Method),
+    (HeaderName::from_static("x-original-uri"), RequestVariable::Uri),
+];
+
+/// The client's headers that do not apply to a request without a body, or to the service's response.
+static WITHHELD: [HeaderName; 6] = [
+    header::ACCEPT_ENCODING,
+    header::CONNECTION,
+    header::CONTENT_ENCODING,
+    header::CONTENT_LENGTH,
+    header::TE,
+    header::TRAILER,
+];
+
+/// The headers of a refusal that the client gets.
+static RELAYED: [HeaderName; 6] = [
+    header::CONTENT_ENCODING,
+    header::CONTENT_TYPE,
+    header::LOCATION,
+    header::RETRY_AFTER,
+    header::SET_COOKIE,
+    header::WWW_AUTHENTICATE,
+];
+
+/// Asks the service. Returns the response for the client if the service refuses the request.
+///
+/// # Errors
+/// If the service gives no verdict, or the caller loses its access or the node its lease during the wait.
+pub(super) async fn check(
+    context: &mut RequestContext,
+    routed: &mut RoutedRequest<'_>,
+    service: &AuthService,
+    parts: &Parts,
+    passed: LimitsPassed,
+) -> Result<Option<Box<Response<ResponseBody>>>, Rejection> {
+    context.record.withhold_admission(Stage::ForwardAuth);
+    let (Some(settings), Some(pool), Some(uri)) = (routed.access.route.forward_auth(), &service.pool, &service.uri)
+    else {
+        return Err(UNREADABLE);
+    };
+    let mut head = describe(context, routed, settings, pool, parts)?;
+    head.uri = uri.clone();
+    let affinity = routed.affinity(context, pool, &parts.headers);
+    let asked = unless_cancelled(routed.access.guard.as_ref(), pin!(ask(context, pool, head, affinity, passed))).await;
+    end_wait(context);
+    let response = asked?.inspect_err(|_| service.failed.increment(1))?;
+    // The log names the service's target only if it failed. Cost metering must not take it for the route's upstream.
+    context.record.upstream = None;
+    if let Some(call) = &mut context.record.call {
+        call.unreachable = None;
+    }
+    if !response.status().is_success() {
+        service.denied.increment(1);
+        return Ok(Some(Box::new(relay(context, response))));
+    }
+    service.admitted.increment(1);
+    // The guard does not cover a route with `on_revoke: finish`, a changed policy, or a lease that expired meanwhile.
+    isolation::check_again(&context.connection.worker, &context.facts, &mut context.record, &parts.headers)?;
+    if !settings.copy_headers.is_empty() {
+        routed.copied = Some(Box::new(selected(response.headers(), &settings.copy_headers)));
+    }
+    context.record.confirm_admission();
+    Ok(None)
+}
+
+/// The head of the request to the service: what an upstream would get, and the client's method and URL.
+fn describe(
+    context: &RequestContext,
+    routed: &RoutedRequest<'_>,
+    settings: &ForwardAuth,
+    pool: &UpstreamPool,
+    parts: &Parts,
+) -> Result<Parts, Rejection> {
+    let mut head = parts.clone();
+    head.method = Method::GET;
+    outgoing::clean_head(context, routed, pool, &mut head, None);
+    let headers = &mut head.headers;
+    for name in &WITHHELD {
+        headers.remove(name);
+    }
+    // The service would evaluate them against its own response.
+    cache::remove_conditions(headers);
+    // A service that echoes headers would turn the client's copies into its own. It must still get the client's
+    // credentials, even if it replaces them.
+    let is_credential = |name: &HeaderName| matches!(*name, header::AUTHORIZATION | header::COOKIE);
+    headers::remove_spellings(headers, settings.copy_headers.iter().filter(|name| !is_credential(name)));
+    // The service must judge the request that was routed, whatever a proxy in front has passed on.
+    headers.insert(FORWARDED_HOST, routed.authority.clone());
+    for (name, variable) in &DESCRIBING {
+        let mut text = Vec::new();
+        RequestValues { context, routed, headers }.write(variable, &mut text);
+        let value = HeaderValue::from_bytes(&text).map_err(|_| Rejection::new(ProblemType::BadRequest, "path"))?;
+        headers::remove_spellings(headers, [name]);
+        headers.insert(name, value);
+    }
+    headers::remove_named(headers, &pool.upstream().remove_headers);
+    header_rules::apply(&settings.headers, context, routed, headers)?;
+    if let Some(credential) = pool.targets().credential() {
+        credential.write(headers)?;
+    }
+    caller_token::write(context, pool, routed.access.identity.as_ref(), headers)?;
+    if let Some(name) = &context.record.snapshot.plan.compiled.cdn_name {
+        headers.append(CDN_LOOP, name.clone());
+    }
+    Ok(head)
+}
+
+/// Sends the request, and returns a response that admits or refuses. Its body is read, which frees the connection.
+async fn ask(
+    context: &mut RequestContext,
+    pool: &Arc<UpstreamPool>,
+    mut head: Parts,
+    affinity: u64,
+    passed: LimitsPassed,
+) -> Result<Response<ResponseContent>, Rejection> {
+    let response_timeout = pool.upstream().response_timeout;
+    let mut request = UpstreamRequest {
+        has_host: head.headers.get(header::HOST).is_some_and(|host| !host.is_empty()),
+        logs_in: forward::authenticates_connection(&head.headers),
+        head: (&mut head).into(),
+        body: UploadBody::empty(),
+        affinity,
+        response_timeout,
+        is_timeout_shortened: false,
+        mirrored: None,
+    };
+    let mut answer =
+        proxy::forward(context, pool, &mut request, passed).await.map_err(|rejection| match rejection.problem {
+            ProblemType::Overloaded => rejection,
+            ProblemType::UpstreamTimeout => unavailable(TIMED_OUT),
+            _ => unavailable(UNREACHABLE),
+        })?;
+    answer.read_fields();
+    let mut response = answer.response.map(ResponseContent::upstream);
+    // A 304 would tell the client that its cached copy is still valid.
+    if !(200..500).contains(&response.status().as_u16()) || response.status() == StatusCode::NOT_MODIFIED {
+        return Err(unavailable("forward-auth-status"));
+    }
+    headers::clean_answer(&mut response).map_err(|_| unavailable(UNREACHABLE))?;
+    let held = HeldBytes::new(&context.connection.worker.shared.held_bodies, context.facts.counted_client());
+    let read = tokio::time::timeout(response_timeout, response.body_mut().peek(BODY_BYTES_MAX, held)).await;
+    let (_, is_whole) = read.map_err(|_| unavailable(TIMED_OUT))?.map_err(|_| unavailable(UNREACHABLE))?;
+    if !is_whole {
+        message::drop_body(&mut response);
+    }
+    Ok(response)
+}
+
+fn unavailable(reason: &'static str) -> Rejection {
+    Rejection::new(ProblemType::UpstreamUnavailable { sent: false }, reason)
+        .telling("the authorization service is unavailable")
+}
+
+/// Counts the wait as part of the decision, and not as the upstream's time. The tick stays that of the gateway's own
+/// decision.
+fn end_wait(context: &mut RequestContext) {
+    let (record, now_us) = (&mut context.record, context.connection.worker.shared.clock.boot_us());
+    if let Some(decided) = &mut record.decided {
+        decided.wall.0 = decided.wall.0.saturating_add(now_us.saturating_sub(record.decided_us) / 1000);
+    }
+    (record.decided_us, record.answered_us) = (now_us, 0);
+}
+
+/// Turns the service's refusal into the response for the client.
+fn relay(context: &mut RequestContext, refusal: Response<ResponseContent>) -> Response<ResponseBody> {
+    context.record.reason = DENIED;
+    context.leaves_unread = context.is_uploading();
+    if context.facts.is_grpc {
+        let problem = match refusal.status() {
+            StatusCode::UNAUTHORIZED => ProblemType::Unauthenticated,
+            StatusCode::TOO_MANY_REQUESTS => ProblemType::RateLimited,
+            _ => ProblemType::Forbidden,
+        };
+        context.record.problem = Some(problem);
+        return grpc::reject(Rejection::new(problem, DENIED), context.facts.request_id());
+    }
+    let (head, content) = refusal.into_parts();
+    let mut response = Response::new(ResponseBody::new(FilteredBody::new(content, ResponseOrigin::Gateway)));
+    *response.status_mut() = head.status;
+    *response.headers_mut() = selected(&head.headers, &RELAYED);
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+/// Every value of the headers with these names.
+fn selected(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
+    let mut selected = HeaderMap::new();
+    for (name, value) in headers.iter().filter(|(name, _)| names.contains(name)) {
+        selected.append(name, value.clone());
+    }
+    selected
+}

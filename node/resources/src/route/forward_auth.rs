@@ -1,0 +1,92 @@
+//! `forward_auth`: a service that must also admit each request that the gateway would admit.
+
+use crate::{
+    field::{FieldShape as Is, FieldSpec, FieldTable},
+    read::{DocumentReader, Path},
+    route::{
+        CompiledRoute,
+        headers::{self, HEADER_CHANGES, HeaderChanges},
+    },
+    tree::YamlNode,
+};
+use http::{HeaderName, uri::PathAndQuery};
+use machine::Name;
+use serde::Serialize;
+
+/// Maximum headers in `copy_headers`. Each is compared with every header of a request.
+const COPIED_MAX: usize = 32;
+
+pub(crate) const FIELD: FieldSpec =
+    FieldSpec::new("forward_auth", Is::Table(&FORWARD_AUTH), "A service that must also admit each request.").since(13);
+
+const FORWARD_AUTH: FieldTable = FieldTable::new(
+    "forward_auth",
+    &[
+        FieldSpec::new("upstream", Is::Name, "The upstream of the authorization service.").required(),
+        FieldSpec::new("path", Is::Text, "The path, with an optional query, that is requested from it.").or("`/`"),
+        FieldSpec::new(
+            "copy_headers",
+            Is::List(&Is::Text),
+            "Headers of its 2xx response that the route's upstream gets. A client's own copies are removed.",
+        ),
+        FieldSpec::new("headers", Is::Table(&HEADER_CHANGES), "Changes to the request that the service gets."),
+    ],
+);
+
+/// The authorization service of a route.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ForwardAuth {
+    /// The service's upstream.
+    pub upstream: Name,
+    /// The path and query that are requested. Defaults to `/`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The headers of an admitting response that are added to the request.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "crate::document::as_texts")]
+    pub copy_headers: Vec<HeaderName>,
+    /// The changes to the request that the service gets.
+    #[serde(skip_serializing_if = "HeaderChanges::is_empty")]
+    pub headers: HeaderChanges,
+}
+
+impl DocumentReader<'_> {
+    /// `forward_auth: { upstream: checker, path: /check, copy_headers: [X-Tenant] }`
+    pub(crate) fn forward_auth(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<ForwardAuth> {
+        let fields = self.fields(node, path, &FORWARD_AUTH)?;
+        let upstream = self.required(&fields, node, path, "upstream", Self::name);
+        let requested = self.field(&fields, path, "path", |reader, node, path| reader.parsed(node, path, check_path));
+        let copy_headers = self.field(&fields, path, "copy_headers", |reader, node, path| {
+            let names = reader
+                .list(node, path, |reader, node, path| reader.parsed(node, path, headers::request_header_name))?;
+            reader.reject_duplicates(node, path, &names, |name| format!("the header {name:?}"));
+            if names.len() > COPIED_MAX {
+                reader.wrong(node.position, path, format!("too many headers: {} (maximum {COPIED_MAX})", names.len()));
+            }
+            Some(names)
+        });
+        let headers = self.field(&fields, path, "headers", Self::request_changes).unwrap_or_default();
+        Some(ForwardAuth {
+            upstream: upstream?,
+            path: requested.filter(|path| path != "/"),
+            copy_headers: copy_headers.unwrap_or_default(),
+            headers,
+        })
+    }
+}
+
+fn check_path(text: &str) -> Result<String, String> {
+    if text.contains(['{', '}']) {
+        return Err("the path is literal: the service reads the client's path from X-Forwarded-Uri".to_owned());
+    }
+    match text.parse::<PathAndQuery>() {
+        Ok(parsed) if text.starts_with('/') && text.is_ascii() && parsed.as_str() == text => Ok(text.to_owned()),
+        _ => Err(format!("{text:?} is not a path with an optional query: write /check or /check?group=staff")),
+    }
+}
+
+impl CompiledRoute {
+    /// The route's authorization service, if it has one.
+    pub fn forward_auth(&self) -> Option<&ForwardAuth> {
+        self.source.1.forward_auth.as_ref()
+    }
+}
