@@ -30,6 +30,8 @@ pub enum Stage {
     Authorize,
     /// Checking rate limits.
     Limit,
+    /// Asking the route's authorization service.
+    ForwardAuth,
     /// Validating the body against the route's requirements.
     Validate,
     /// Searching for attacks with the firewall rules.
@@ -130,6 +132,7 @@ impl Stage {
             Self::Identify => "identify",
             Self::Authorize => "authorize",
             Self::Limit => "limit",
+            Self::ForwardAuth => "forward_auth",
             Self::Validate => "validate",
             Self::Firewall => "firewall",
             Self::Forward => "forward",

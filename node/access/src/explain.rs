@@ -159,6 +159,9 @@ fn permitted(
         (Some(_), None) => "the route skips policies".to_owned(),
         (Some(_), Some(policy)) => format!("permitted by {}{}", policy.policies.join(", "), failures(policy)),
     };
+    if let Some(service) = access.route.forward_auth() {
+        reason.push_str(&format!("; the upstream {} must also admit the request (forward_auth)", service.upstream));
+    }
     if let Some(answer) = own_answer(access.route, target, uri) {
         reason.push_str(&format!("; the gateway itself responds with {answer}"));
     }

@@ -1,6 +1,8 @@
 //! Finds which consumers gain or lose access to which routes when resources change, by comparing each decision before
 //! and after. A decision that reads the request is not guessed: it is reported as depending on the request.
 
+mod forward_auth;
+
 use crate::authorize;
 use machine::{Name, Registry, consumer::Consumer, resource::Kind};
 use policy::{Outlook, PolicyOutlook, Principal, document_of};
@@ -70,6 +72,7 @@ pub fn access_impact(before: &Registry, after: &Registry, stop: impl Fn() -> boo
         if stop() {
             return impact;
         }
+        impact.notes.extend(forward_auth::note(old_route, new_route));
         let compared = if differ(before, after, &policies, name, old_route, new_route) { &consumers } else { &changed };
         if compared.is_empty() {
             continue;
@@ -178,6 +181,7 @@ fn compare(
     let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(RouteVersion::methods).collect();
     // A condition that reads the request can also read these.
     let has_same_inputs = was.roles == is.roles
+        && forward_auth::service(old) == forward_auth::service(new)
         && was.attributes == is.attributes
         && old.map(|side| &side.document.attributes) == new.map(|side| &side.document.attributes);
     for method in methods {
@@ -186,6 +190,7 @@ fn compare(
         };
         let ((then, old_policies), (now, new_policies)) = (decide(old, was), decide(new, is));
         let because = |policies: &[String]| policies.iter().any(|policy| changed.contains(document_of(policy)));
+        let (then, now) = forward_auth::outlooks((old, then), (new, now));
         let list = match (then, now) {
             (Outlook::Denied, Outlook::Allowed) => &mut difference.gains,
             (Outlook::Allowed, Outlook::Denied) => &mut difference.loses,

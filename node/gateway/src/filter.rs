@@ -94,7 +94,7 @@ impl RouteFilters {
             match filter {
                 Filter::Validate(validation) => validate::observe(&cx, validation, response),
                 Filter::Cors => cors::clean_answer(response.headers_mut()),
-                Filter::Headers => cx.route.headers().response.apply(response.headers_mut()),
+                Filter::Headers => cx.response_rules().apply(response.headers_mut()),
                 Filter::Mask(rules) => mask::change(&mut cx, rules, response)?,
                 Filter::Deprecation(headers) => headers.write(response.headers_mut()),
                 Filter::Meter => meter::change(&mut cx, response),

@@ -1,6 +1,7 @@
 //! The stages of a request, in order: see [`pass`].
 
 mod assess;
+mod forward_auth;
 mod loops;
 mod outgoing;
 pub(crate) mod response;
@@ -10,7 +11,7 @@ mod unread;
 use crate::{
     action::{
         caching::{self, CacheDecision},
-        proxy, respond,
+        header_rules, proxy, respond,
         routed::RoutedRequest,
         token_exchange,
     },
@@ -94,6 +95,7 @@ async fn pass(
     };
     routed.check_length(&parts.headers, incoming.as_ref())?;
     routed.check_throttle(context, &parts.method)?;
+    header_rules::prepare_response(context, &routed, &parts.headers)?;
 
     // Charge the limits. All other checks on the head have run, so a request that fails one spends no tokens.
     let read = match &routed.access.limits.told {
@@ -105,6 +107,13 @@ async fn pass(
     if let Some(settings) = routed.access.route.compression().filter(|_| !context.facts.is_grpc) {
         context.coding = compress::negotiate(settings, parts);
     }
+    // Ask the route's authorization service, which the limits protect. Boxed so that the future stays small without one.
+    if let Some(service) = &routed.access.state.auth_service
+        && let Some(refusal) = Box::pin(forward_auth::check(context, &mut routed, service, parts, passed)).await?
+    {
+        return Ok(*refusal);
+    }
+
     let Some(pool) = routed.pool else {
         let exchanged = token_exchange::answer(context, routed.access.route, routed.access.identity.as_ref());
         return exchanged

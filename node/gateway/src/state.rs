@@ -8,6 +8,8 @@ pub(crate) mod connections;
 pub(crate) mod date;
 pub(crate) mod draining;
 pub(crate) mod filters;
+pub(crate) mod forward_auth;
+pub(crate) mod header_rules;
 pub(crate) mod limit;
 pub(crate) mod log;
 pub(crate) mod meter;

@@ -27,6 +27,8 @@ pub use crate::{
     },
 };
 
+pub use crate::route::{ForwardAuth, HeaderAction, RequestVariable, RuleValue, VariableTemplate};
+
 use machine::consumer::ConsumerSpec;
 use serde::{Serialize, Serializer};
 use serde_saphyr::FlowSeq;

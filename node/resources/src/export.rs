@@ -133,6 +133,7 @@ mod tests {
         parse::parse,
         pattern::{HostPattern, PathPattern},
         plan::plan,
+        route::{HeaderAction, RuleValue},
         rule,
     };
     use costs::{Amount, PriceTable};
@@ -308,6 +309,8 @@ mod tests {
                 },
                 split_by: (!bits[1] && bits[0]).then(|| SplitBy(Per::Consumer)),
                 mirror: bits[0].then(|| MirrorTo { upstream: upstream.clone(), percent: bits[1].then_some(7) }),
+                forward_key: bits[2],
+                forward_auth: None,
                 split_return: (!bits[1]).then(|| SplitReturn {
                     to: upstream.clone(),
                     errors: Some(RequestShare(55)),
@@ -319,8 +322,11 @@ mod tests {
                 headers: HeaderRules {
                     request: HeaderChanges(if bits[3] {
                         vec![
-                            ("x-env".parse().unwrap(), Some("prod: a".parse().unwrap())),
-                            ("x-b".parse().unwrap(), None),
+                            (
+                                "x-env".parse().unwrap(),
+                                HeaderAction::Set(RuleValue::Literal("prod: a".parse().unwrap())),
+                            ),
+                            ("x-b".parse().unwrap(), HeaderAction::Remove),
                         ]
                     } else {
                         Vec::new()
@@ -462,6 +468,8 @@ mod tests {
             split_return: None,
             priority: Priority::Normal,
             mirror: None,
+            forward_key: false,
+            forward_auth: None,
             rewrite: None,
             mask: Vec::new(),
             cache: None,

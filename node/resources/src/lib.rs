@@ -145,7 +145,7 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
     if !matches!(shape, FieldShape::Table(_)) {
         return 0;
     }
-    serde_json::from_slice(bytes).map_or(0, |json| shape.level(&json))
+    serde_json::from_slice(bytes).map_or(0, |json| shape.level(&json).max(route::headers::names_level(&json)))
 }
 
 /// A kind of resource that does not exist.

@@ -10,6 +10,7 @@ pub(crate) mod deprecated;
 pub(crate) mod destination;
 pub(crate) mod errors;
 pub(crate) mod firewall;
+pub(crate) mod forward_auth;
 pub(crate) mod headers;
 pub(crate) mod mask;
 pub(crate) mod mirror;
@@ -19,6 +20,7 @@ pub(crate) mod rewrite;
 pub(crate) mod split;
 pub(crate) mod translate;
 pub(crate) mod validate;
+pub(crate) mod variable;
 
 pub use authenticate::{Authenticate, Method, RequiredCredential};
 pub use cache::RouteCache;
@@ -27,7 +29,8 @@ pub use cost::{Cost, MeteredCost, OnOverrun};
 pub use deprecated::{Deprecated, DeprecationHeaders, Moment};
 pub use destination::Destination;
 pub use firewall::{FirewallExclusion, RequestFirewall};
-pub use headers::{HeaderChanges, HeaderRules};
+pub use forward_auth::ForwardAuth;
+pub use headers::{HeaderAction, HeaderChanges, HeaderRules};
 pub use mask::Mask;
 pub use mirror::MirrorTo;
 pub use priority::Priority;
@@ -36,6 +39,7 @@ pub use rewrite::{PathTemplate, Rewrite};
 pub use split::{RequestShare, SplitBy, SplitReturn};
 pub use translate::BodyForm;
 pub use validate::{RequestDescription, RequestValidation, ValidationMode};
+pub use variable::{RequestVariable, RuleValue, VariableTemplate};
 
 use crate::{
     compile::{CHECKED_BYTES_MAX, CompiledLimit, CompiledUpstream, RouteValidation},
@@ -154,6 +158,8 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
         )
         .or("`[api_key]`"),
         crate::kind::defaults::KEY_HEADERS,
+        headers::FORWARD_KEY,
+        forward_auth::FIELD,
         FieldSpec::new(
             "policies",
             Is::Either(&[Is::Choice(&["on", "off"]), Is::Switch]),
@@ -265,6 +271,12 @@ pub struct Route {
     /// The headers that may carry an API key. Empty inherits the defaults.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub key_headers: Vec<KeyHeader>,
+    /// Whether the upstream gets the API key or password that identified the caller.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub forward_key: bool,
+    /// A service that must also admit each request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forward_auth: Option<ForwardAuth>,
     /// Whether policies authorize callers.
     #[serde(skip_serializing_if = "PolicyMode::is_default")]
     pub policies: PolicyMode,
@@ -358,6 +370,8 @@ impl DocumentReader<'_> {
             paths_may_hold: self.field(&fields, path, "allow_in_path", Self::ambiguities).unwrap_or_default(),
             authenticate: self.field(&fields, path, "authenticate", Self::authenticate).unwrap_or_default(),
             key_headers: self.field(&fields, path, "key_headers", Self::key_headers).unwrap_or_default(),
+            forward_key: self.field(&fields, path, "forward_key", Self::switch).unwrap_or_default(),
+            forward_auth: self.field(&fields, path, "forward_auth", Self::forward_auth),
             policies: self.field(&fields, path, "policies", Self::policy_mode).unwrap_or_default(),
             attributes: self.field(&fields, path, "attributes", Self::attributes).unwrap_or_default(),
             limits: self.field(&fields, path, "limits", Self::route_limits).unwrap_or_default(),
@@ -388,6 +402,7 @@ impl DocumentReader<'_> {
             firewall: self.field(&fields, path, "firewall", Self::request_firewall),
             destination: destination?,
         };
+        self.check_header_parameters(&route, node, path);
         self.check_cost(&route, fields.get("cost").unwrap_or(node), path);
         if route.limit_messages && (route.limits.is_empty() || !route.cost.told().is_empty()) {
             let message = match route.limits.as_slice() {
@@ -533,6 +548,7 @@ impl CompiledRoute {
         // Every field is named, so that a new one does not compile until it is classified here.
         let Route {
             headers,
+            forward_auth,
             mask,
             validate,
             firewall,
@@ -564,6 +580,7 @@ impl CompiledRoute {
             cors: _,
             deprecated: _,
             key_headers: _,
+            forward_key: _,
             translate: _,
             response_timeout: _,
             priority: _,
@@ -574,6 +591,7 @@ impl CompiledRoute {
         forwards(other)
             && changes(&own.headers.request, &headers.request)
             && changes(&own.headers.response, &headers.response)
+            && (forward_auth.is_none() || own.forward_auth == *forward_auth)
             // Policies may lift a mask on one route and not on the other.
             && mask.iter().all(|mask| mask.unless_permitted.is_none() && own.mask.contains(mask))
             && (validate.is_none() || own.validate == *validate)

@@ -194,6 +194,8 @@ mod tests {
             destination: Destination::Upstream(Name::new("u").unwrap()),
             split_by: None,
             mirror: None,
+            forward_key: false,
+            forward_auth: None,
             rewrite: None,
             headers: HeaderRules::default(),
             mask: Vec::new(),

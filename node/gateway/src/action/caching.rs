@@ -19,6 +19,7 @@ mod filling;
 mod refresh;
 
 use crate::{
+    action::header_rules::ForwardedKey,
     admission::trace_notes::TracedStage,
     client::in_flight::{RevocationGuard, unless_cancelled},
     forward::UpstreamPool,
@@ -61,6 +62,10 @@ pub(crate) struct CacheLookup<'r> {
     pub(crate) pool: &'r Arc<UpstreamPool>,
     pub(crate) target: &'r CacheTarget,
     pub(crate) caller: Option<&'r Caller>,
+    /// The headers whose values the route computes for each request.
+    pub(crate) keyed: &'r [HeaderName],
+    /// The key that the upstream gets. It is not among `headers`, whose values the cache may store.
+    pub(crate) forwarded_key: Option<&'r ForwardedKey>,
     pub(crate) method: &'r Method,
     /// The URI for the upstream.
     pub(crate) uri: &'r Uri,
@@ -131,16 +136,15 @@ pub(crate) async fn find(
 ) -> Result<CacheDecision, Rejection> {
     let worker = Arc::clone(&context.connection.worker);
     let cache = &worker.shared.cache;
-    let CacheLookup { route, pool, target, caller, method, uri, headers } = question;
+    let is_masked = context.record.masks.bodies != 0;
+    let (own, shared) = audience::keys(&cache.keys, &question, is_masked);
+    let CacheLookup { route, pool, target, forwarded_key, method, uri, headers, .. } = question;
     let Some(rules) = &route.cache else {
         return Err(Rejection::new(ProblemType::RouteUnavailable, "the route has no cache"));
     };
     let wishes = RequestDirectives::of(headers);
     let view = &context.record.snapshot.view;
     let since = view.registry.purges.get(&route.name).map_or(0, |purges| purges.since(&target.path));
-    let is_masked = context.record.masks.bodies != 0;
-    let (own, shared) =
-        audience::keys(&cache.keys, (target.digest, uri.path()), route, pool.upstream(), caller, headers, is_masked);
     let is_conditional = [header::IF_MATCH, header::IF_UNMODIFIED_SINCE].iter().any(|name| headers.contains_key(name));
     let is_part = headers.contains_key(header::RANGE);
     let mut conditions = remove_conditions(headers);
@@ -191,7 +195,11 @@ pub(crate) async fn find(
                         fetching: Some(fetching),
                         may_store: true,
                     };
-                    refresh::refresh(&worker, pool, uri, headers.clone(), context.facts.client, fetch);
+                    let mut fields = headers.clone();
+                    if let Some(key) = forwarded_key {
+                        key.write(&mut fields);
+                    }
+                    refresh::refresh(&worker, pool, uri, fields, context.facts.client, fetch);
                 }
                 if condition != CacheCondition::Stale {
                     let is_fresh = condition == CacheCondition::Fresh;

@@ -3,6 +3,7 @@
 use crate::{
     action::{
         caching::{CacheLookup, CacheTarget},
+        header_rules::ForwardedKey,
         public_url::PublicUrl,
     },
     admission::authorize::{AuthorizedRequest, UNREADABLE},
@@ -40,6 +41,10 @@ pub(crate) struct RoutedRequest<'s> {
     pub(crate) cache_target: Option<Box<CacheTarget>>,
     /// How the client's URL differs from the upstream's, if it does.
     pub(crate) public_url: Option<Box<PublicUrl>>,
+    /// The caller's key, if the route forwards it.
+    pub(crate) forwarded_key: Option<Box<ForwardedKey>>,
+    /// The headers that `forward_auth` copies from its service's response.
+    pub(crate) copied: Option<Box<HeaderMap>>,
 }
 
 impl<'s> RoutedRequest<'s> {
@@ -70,6 +75,8 @@ impl<'s> RoutedRequest<'s> {
             bytes_max: route.body_bytes_max.unwrap_or(shared.settings.caps.body_bytes_max),
             cache_target: may_matter.then(|| Box::new(CacheTarget::new(shared, target, &parts.uri))),
             public_url: None,
+            forwarded_key: None,
+            copied: None,
         };
         if !matches!(route.upstream, Ok(None)) {
             let choice = || match route.split_by() {
@@ -80,6 +87,9 @@ impl<'s> RoutedRequest<'s> {
             };
             let pool = state.pool(&snapshot.view.registry, choice).ok_or(UNREADABLE)?;
             routed.pool = Some(pool);
+            if route.forwards_key() {
+                routed.forwarded_key = ForwardedKey::of(&routed.access, pool.upstream(), &parts.headers);
+            }
             routed.public_url =
                 PublicUrl::of(route, pool.upstream(), target, connection.is_trusted.then_some(&parts.headers));
         }
@@ -170,6 +180,8 @@ impl<'s> RoutedRequest<'s> {
             pool,
             target,
             caller: self.caller(),
+            keyed: &self.access.state.caller_headers.keyed,
+            forwarded_key: self.forwarded_key.as_deref(),
             method,
             uri: &self.uri,
             headers,

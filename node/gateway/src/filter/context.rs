@@ -43,6 +43,11 @@ impl<'c> FilterContext<'c> {
         self.request.facts.client
     }
 
+    /// The route's changes to response headers, with the values for this request.
+    pub(super) fn response_rules(&self) -> &resources::document::HeaderChanges {
+        self.request.response_rules.as_ref().unwrap_or(&self.route.headers().response)
+    }
+
     pub(crate) const fn masks(&self) -> ActiveMasks {
         self.request.record.masks
     }

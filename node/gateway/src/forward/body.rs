@@ -1,6 +1,9 @@
 //! Streams a request body one frame at a time, only as fast as the upstream takes it.
 
-use super::{buffer::BodyBuffer, headers::clean_trailers};
+use super::{
+    buffer::BodyBuffer,
+    headers::{clean_trailers, remove_spellings},
+};
 use crate::{
     client::{
         client_body::ClientBody, grpc_sizes::MessageSizes, in_flight::RevocationGuard, stream::Stream,
@@ -14,6 +17,7 @@ use access::{
     target,
 };
 use bytes::Bytes;
+use http::HeaderName;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use std::{
     pin::Pin,
@@ -94,6 +98,8 @@ struct StreamingUpload {
     expects_grpc: bool,
     /// Set if `bytes_max` applies to each gRPC message instead of the whole body.
     messages: Option<MessageSizes>,
+    /// The headers that the route supplies itself, and that the client must not send as trailers.
+    protected: Option<Arc<[HeaderName]>>,
 }
 
 /// The result of trying to buffer a whole body.
@@ -130,6 +136,7 @@ impl UploadBody {
         bytes_max: u64,
         client: (Arc<ConnectionUploads>, Option<Arc<Stream>>),
         guard: Option<RevocationGuard>,
+        protected: Option<Arc<[HeaderName]>>,
     ) -> Self {
         let buffer = BodyBuffer::default();
         let incoming = Some(incoming);
@@ -145,6 +152,7 @@ impl UploadBody {
             held: None,
             expects_grpc: false,
             messages: None,
+            protected,
         })))
     }
 
@@ -168,6 +176,7 @@ impl UploadBody {
             held: None,
             expects_grpc: moving.expects_grpc,
             messages: None,
+            protected: None,
         }))))
     }
 
@@ -374,6 +383,7 @@ impl StreamingUpload {
         };
         if let Some(trailers) = frame.trailers_mut() {
             clean_trailers(trailers);
+            remove_spellings(trailers, self.protected.as_deref().unwrap_or_default());
             self.upload.state.store(RECEIVED, Ordering::Relaxed);
             return Poll::Ready(Some(Ok(frame)));
         }

@@ -16,7 +16,7 @@ use crate::{
 };
 use access::FieldsSeen;
 use http::{header, request::Parts};
-use resources::document::Priority;
+use resources::document::{HeaderChanges, Priority};
 use smallvec::SmallVec;
 use std::{
     net::IpAddr,
@@ -42,6 +42,8 @@ pub(crate) struct RequestContext {
     pub(crate) coding: Option<Box<NegotiatedCoding>>,
     /// Whether part of the request body will never be read, so that the connection must close after the response.
     pub(crate) leaves_unread: bool,
+    /// The route's response rules with this request's values, if they have variables.
+    pub(crate) response_rules: Option<HeaderChanges>,
 }
 
 impl RequestContext {
@@ -94,6 +96,7 @@ impl RequestContext {
             upgrade,
             coding: None,
             leaves_unread: false,
+            response_rules: None,
             connection,
             stream,
         })

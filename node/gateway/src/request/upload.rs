@@ -25,7 +25,9 @@ pub(crate) fn upload(
     let upload = Arc::new(Upload::default());
     context.upload = Some(Arc::clone(&upload));
     let client = (Arc::clone(&context.connection.uploads), context.stream.clone());
-    UploadBody::new(incoming, upload, bytes_max, client, guard.cloned())
+    let state = context.record.route.and_then(|route| context.record.snapshot.plan.route_states.get(route));
+    let protected = state.and_then(|state| state.caller_headers.protected.clone());
+    UploadBody::new(incoming, upload, bytes_max, client, guard.cloned(), protected)
 }
 
 /// Buffers a whole body, which stays in `body` for forwarding. The inner error says why the body cannot be inspected.

@@ -24,7 +24,10 @@ use crate::{
     forward::{Deadlines, UpstreamPool, discovery::Discovery, health::NodeTargets},
     io::{held::HeldBodies, random::Random},
     options::{GatewayClock, GatewayOptions},
-    state::{cache::NodeCache, connections::ClientConnections, date::DateField, filters::RouteFilters, mirror::Mirror},
+    state::{
+        cache::NodeCache, connections::ClientConnections, date::DateField, filters::RouteFilters,
+        forward_auth::AuthService, header_rules::CallerHeaders, mirror::Mirror,
+    },
 };
 use ::firewall::FirewallRules;
 use access::{CallerTokens, DecisionCache, KeyCache, LimitSelection, TokenCache};
@@ -190,6 +193,9 @@ pub(crate) struct RouteState {
     pub(crate) split_meter: Option<Arc<SplitMeter>>,
     /// The destination of request copies, if the route is mirrored.
     pub(crate) mirror: Option<Arc<Mirror>>,
+    /// `None` if the route has no `forward_auth`.
+    pub(crate) auth_service: Option<Box<AuthService>>,
+    pub(crate) caller_headers: CallerHeaders,
     pub(crate) meter: RouteMeter,
     /// `None` if the route has no cache.
     pub(crate) cache_meter: Option<CacheMeter>,
@@ -210,7 +216,8 @@ impl RouteState {
     /// All pools that the route sends requests to.
     pub(crate) fn pools(&self) -> impl Iterator<Item = &Arc<UpstreamPool>> {
         let split = self.split.iter().map(|(pool, _)| pool);
-        self.pool.iter().chain(split).chain(self.mirror.iter().map(|mirror| mirror.pool()))
+        let service = self.auth_service.iter().flat_map(|service| &service.pool);
+        self.pool.iter().chain(split).chain(self.mirror.iter().map(|mirror| mirror.pool())).chain(service)
     }
 
     /// The pool for a request, or `None` if a required document cannot be read. `choice` selects the part of a split.
@@ -373,6 +380,8 @@ impl RoutingPlan {
                     let pool = pools.get(&Arc::as_ptr(upstream)).cloned()?;
                     Some(Arc::new(Mirror::new(route, pool, *percent)))
                 }),
+                auth_service: AuthService::of(route, pools.values()),
+                caller_headers: CallerHeaders::of(route),
                 meter: RouteMeter::new(route.name.as_str(), worker),
                 cache_meter: route.cache.as_ref().map(|_| CacheMeter::new(route.name.as_str())),
                 filters: RouteFilters::of(

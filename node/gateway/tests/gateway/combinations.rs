@@ -262,6 +262,8 @@ async fn respond(request: Request<Incoming>) -> Response<AnyBody> {
     let mut response = Response::builder()
         .status(if says("error") {
             404
+        } else if says("check") && header("x-deny") == "yes" {
+            403
         } else if is_undescribed {
             203
         } else {

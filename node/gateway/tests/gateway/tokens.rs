@@ -24,6 +24,7 @@ use tokens::Algorithm;
 mod signer;
 use signer::Signer;
 
+mod claim_headers;
 mod exchanged;
 
 static SIGNER: LazyLock<Signer> = LazyLock::new(Signer::new);

@@ -68,7 +68,8 @@ impl Route {
     /// The upstreams that the route names, each with the field that names it.
     pub fn upstreams(&self) -> impl Iterator<Item = (&Name, String)> {
         let parts = self.destination.parts().into_iter().map(|(name, _)| (name, self.destination.field(name)));
-        parts.chain(self.mirror.iter().map(|mirror| (&mirror.upstream, "mirror.upstream".to_owned())))
+        let service = self.forward_auth.iter().map(|service| (&service.upstream, "forward_auth.upstream".to_owned()));
+        parts.chain(self.mirror.iter().map(|mirror| (&mirror.upstream, "mirror.upstream".to_owned()))).chain(service)
     }
 }
 

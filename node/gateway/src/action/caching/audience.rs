@@ -2,10 +2,12 @@
 //! and headers that they send themselves. All of those are part of the key, except for responses that are shared by
 //! everyone.
 
+use super::CacheLookup;
 use access::{API_KEY, Caller};
-use cache::{CacheKey, CacheKeys, TargetDigest};
-use http::{HeaderMap, HeaderName, header};
-use resources::compile::{CompiledRoute, CompiledUpstream};
+use cache::{CacheKey, CacheKeys};
+use http::{HeaderName, header};
+use resources::compile::CompiledRoute;
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// Headers that tell the upstream the URL that the client used. A response can contain it, in a link or a redirect.
@@ -36,32 +38,29 @@ const IDENTITY_NAME_PARTS: [&str; 13] = [
 ];
 
 /// Returns two keys: one for callers with the same identity, and one for all callers.
-pub(crate) fn keys(
-    keys: &CacheKeys,
-    (target, upstream_path): (TargetDigest, &str),
-    route: &CompiledRoute,
-    upstream: &CompiledUpstream,
-    caller: Option<&Caller>,
-    headers: &HeaderMap,
-    is_masked: bool,
-) -> (CacheKey, CacheKey) {
+pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) -> (CacheKey, CacheKey) {
+    let (route, upstream, headers) = (lookup.route, lookup.pool.upstream(), &*lookup.headers);
+    let target = lookup.target.digest;
     let revisions = [route.revision().to_le_bytes(), upstream.revision.to_le_bytes()];
     let mut parts: Vec<&[u8]> = vec![route.name.as_str().as_bytes(), upstream.name.as_str().as_bytes()];
     parts.extend(revisions.iter().map(<[u8; 8]>::as_slice));
     // The upstream can tell spellings of a path apart. They share `target`, so that a write invalidates all of them.
-    parts.push(upstream_path.as_bytes());
+    parts.push(lookup.uri.path().as_bytes());
     parts.push(if is_masked { b"masked" } else { b"" });
-    let counts = CLIENT_URL_HEADERS.each_ref().map(|name| headers.get_all(name).iter().count().to_le_bytes());
-    for (name, count) in CLIENT_URL_HEADERS.iter().zip(&counts) {
+    // What the route itself tells the upstream about a request separates even responses that are marked as shared.
+    let names = || CLIENT_URL_HEADERS.iter().chain(lookup.keyed);
+    let counts: SmallVec<[_; 8]> = names().map(|name| headers.get_all(name).iter().count().to_le_bytes()).collect();
+    for (name, count) in names().zip(&counts) {
         parts.push(count);
         parts.extend(headers.get_all(name).iter().map(|value| value.as_bytes()));
     }
+    parts.push(lookup.forwarded_key.map_or(&[], |key| key.id.0.as_slice()));
     parts.push(b"caller");
     let shared = keys.key(target, parts.iter().copied());
     if route.shares_responses() {
         return (shared, shared);
     }
-    match caller {
+    match lookup.caller {
         Some(Caller::Consumer(consumer)) => parts.extend([b"consumer".as_slice(), consumer.name.as_str().as_bytes()]),
         Some(Caller::Subject(subject)) => parts.extend([b"subject".as_slice(), subject.as_bytes()]),
         None => parts.push(b"anyone"),

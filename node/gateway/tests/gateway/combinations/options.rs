@@ -66,6 +66,9 @@ pub const OPTIONS: &[RouteOption] = &[
     option(&[("headers", "{ request: { set: { X-Env: prod } } }")], &[
         GuardProbe { holds: |r| has(r, "x-got", "prod"), ..POST },
     ]),
+    option(&[("headers", "{ request: { set: { X-Client: { from: ip } } }, response: { set: { X-Via: { from: route } } } }")], &[
+        GuardProbe { header: ("x-client", "forged"), holds: |r| has(r, "x-via", "r") && !has(r, "x-got", "forged"), ..GET },
+    ]),
     option(&[("headers", "{ response: { remove: [X-Server] } }")], &[
         GuardProbe { holds: |r| !has(r, "x-server", ""), ..GET },
     ]),
@@ -104,6 +107,10 @@ pub const OPTIONS: &[RouteOption] = &[
     option(&[KEYS], &[GuardProbe { header: ("x-api-key", "wrong"), holds: |r| r.status == 401, ..GET }]),
     option(&[("key_headers", "[X-Api-Key, X-Key]"), KEYS], &[
         GuardProbe { header: ("x-key", "KEY"), holds: |r| !has(r, "x-got", "x-key"), ..GET },
+    ]),
+    option(&[("forward_key", "true"), KEYS], &[GuardProbe { holds: |r| has(r, "x-got", "x-api-key"), ..GET }]),
+    option(&[("forward_auth", "{ upstream: w, path: '/?check' }")], &[
+        GuardProbe { header: ("x-deny", "yes"), holds: |r| r.status == 403, ..GET },
     ]),
     option(&[("policies", "on"), KEYS], &[GuardProbe { target: "private", holds: |r| r.status == 403, ..GET }]),
     option(&[("attributes", "{ team: a }")], &[]),
