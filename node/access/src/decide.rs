@@ -8,12 +8,14 @@ use crate::{
     readings,
     target::{self, RequestTarget},
 };
-use http::Method;
+use http::{HeaderMap, Method};
 use machine::{View, Wall};
 use parking_lot::Mutex;
 use policy::PolicyDecision;
 use resources::{
     compile::{Compiled, CompiledRoute},
+    document::Destination,
+    route::conditions::ConditionInputs,
     table::RouteMatch,
 };
 use std::{net::IpAddr, sync::Arc};
@@ -73,8 +75,12 @@ pub struct AccessRequest<'r> {
     pub method: &'r Method,
     /// The credential.
     pub presented: Presented<'r>,
-    /// `http` or `https`.
+    /// The headers, for the conditions of routes.
+    pub headers: &'r HeaderMap,
+    /// `http` or `https`: the scheme of the connection to this gateway.
     pub scheme: &'r str,
+    /// Whether the peer is a trusted proxy.
+    pub is_trusted: bool,
     /// The client's address.
     pub client: IpAddr,
     /// The certificate that the client presented in the TLS handshake.
@@ -113,13 +119,32 @@ pub struct Denied {
     pub policy: Option<Box<PolicyDecision>>,
 }
 
-impl AccessRequest<'_> {
-    /// The route that this request would take if its canonical path were `path`. Every route lookup for a request goes
-    /// through here, so that routing, the readings of an ambiguous path and preflights apply the same conditions.
+impl<'r> AccessRequest<'r> {
+    /// The route that this request would take if its canonical path were `path`. Routing and the readings of an
+    /// ambiguous path both go through here, so that they apply the same conditions.
     #[inline]
     #[must_use]
     pub fn route_at<'c>(&self, compiled: &'c Compiled, path: &str) -> RouteMatch<'c> {
-        compiled.find(&self.target.host, path, self.method)
+        compiled.table.find_by(&self.target.host, path, self.method, |route| route.check(path, &self.inputs()))
+    }
+
+    /// The route of the request that this CORS preflight announces. The values of its headers are unknown, so a route
+    /// that tests them is taken only if it allows the `origin`.
+    #[must_use]
+    pub fn announced_route<'c>(&self, compiled: &'c Compiled, origin: &http::HeaderValue) -> RouteMatch<'c> {
+        compiled.table.find_by(&self.target.host, &self.target.path, self.method, |route| {
+            let cors = compiled.routes.get(route.route).and_then(|route| route.cors.as_ref());
+            route.check_preflight(&self.target.path, &self.inputs(), cors.is_some_and(|cors| cors.allows(origin)))
+        })
+    }
+
+    pub(crate) fn inputs(&self) -> ConditionInputs<'r> {
+        ConditionInputs {
+            headers: Some(self.headers),
+            query: self.target.query,
+            is_tls: self.scheme == "https",
+            is_trusted: self.is_trusted,
+        }
     }
 }
 
@@ -172,6 +197,11 @@ pub fn decide<'s>(
     };
     if !rules.has_lease && !route.serves_isolated {
         return Err(denied.into());
+    }
+    // An exchange moves its credential into a header, which a condition may test. Only an exchange accepts assertions.
+    if rules.is_exchange && !matches!(route.destination(), Destination::Exchange(_)) {
+        let rejection = Rejection::new(ProblemType::BadRequest, "ambiguous-match");
+        return Err(denied.because(rejection.telling("the credential in the form selects another route")));
     }
     let readings = match readings::find(compiled, &request, index) {
         Ok(readings) => readings,

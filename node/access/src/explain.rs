@@ -6,6 +6,7 @@ mod counted;
 mod customized;
 #[cfg(test)]
 mod documented;
+mod routing;
 mod suspended;
 
 pub use assumed::{AssumedCaller, AssumedRequest, Explainer};
@@ -71,27 +72,41 @@ pub struct Explanation {
     pub upstream: Option<Name>,
     /// The settings that give up a guarantee for the request during an outage.
     pub opt_outs: Vec<String>,
+    /// The routes that were tried first, each with a condition that the request fails.
+    pub skipped_routes: Vec<String>,
 }
 
 /// Explains how a request would be handled, without sending it.
 #[must_use]
 pub fn explain(registry: &Registry, now: Wall, request: &HypotheticalRequest<'_>) -> Explanation {
+    explain_with_headers(registry, now, request, &[])
+}
+
+/// Like [`explain`], with headers (`Name: value`) for the conditions of routes. They are not searched for credentials.
+#[must_use]
+pub fn explain_with_headers(
+    registry: &Registry,
+    now: Wall,
+    request: &HypotheticalRequest<'_>,
+    headers: &[String],
+) -> Explanation {
     let compiled = Compiled::new(registry, &Compiled::default());
     let view = View { registry: registry.clone(), ..View::default() };
-    explained(&compiled, &view, None, now, request).unwrap_or_else(Explanation::none)
+    explained(&compiled, &view, None, now, request, headers).unwrap_or_else(Explanation::none)
 }
 
 /// The default client address.
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// # Errors
-/// The URL or method is invalid.
+/// The URL, the method or a header is invalid.
 fn explained(
     compiled: &Compiled,
     view: &View,
     tokens: Option<&Mutex<TokenCache>>,
     now: Wall,
     request: &HypotheticalRequest<'_>,
+    headers: &[String],
 ) -> Result<Explanation, String> {
     let uri: Uri = request.url.parse().map_err(|error| format!("{:?} is not a URL: {error}", request.url))?;
     let method: Method = request.method.parse().map_err(|_| format!("{:?} is not a method", request.method))?;
@@ -116,10 +131,19 @@ fn explained(
     let scheme = uri.scheme_str().unwrap_or("http");
     let presented = request.credential;
     let client = request.client.unwrap_or(LOOPBACK);
-    let asked =
-        AccessRequest { target: &target, method: &method, presented, scheme, client, certificate: request.certificate };
+    let (headers, certificate) = (&routing::header_map(headers)?, request.certificate);
+    let asked = AccessRequest {
+        target: &target,
+        method: &method,
+        presented,
+        headers,
+        scheme,
+        is_trusted: false,
+        client,
+        certificate,
+    };
     let registry = &view.registry;
-    Ok(match decide(rules, asked, || now) {
+    let explanation = match decide(rules, asked, || now) {
         Ok(access) => {
             let (identity, route) = (access.identity.as_ref(), Some(&access.route.name));
             let explanation = permitted(view, &access, &target, &uri, request.client);
@@ -137,7 +161,8 @@ fn explained(
             let caller = ExplainedCaller { client: request.client, identity, route: route.as_ref() };
             caller.unless_suspended(registry, compiled, now, explanation)
         }
-    })
+    };
+    Ok(Explanation { skipped_routes: routing::skipped_routes(compiled, &asked), ..explanation })
 }
 
 impl Explanation {
@@ -175,6 +200,7 @@ fn permitted(
         policies: access.policy.as_ref().map(|policy| policy.policies.clone()).unwrap_or_default(),
         limits: counted::counted(&view.registry, access.route, access.identity.as_ref(), client),
         opt_outs: counted::opt_outs(access.route, access.identity.as_ref()),
+        skipped_routes: Vec::new(),
         upstream: access.route.upstream.as_ref().ok().and_then(Option::as_ref).map(|upstream| upstream.name.clone()),
     }
 }

@@ -22,6 +22,8 @@ const CONSUMERS_MAX: usize = 1_000;
 const PAIRS_MAX: usize = 50_000;
 /// Maximum differences reported.
 const DIFFERENCES_MAX: usize = 1_000;
+/// Maximum notes about routes whose conditions change.
+const NOTES_MAX: usize = 20;
 /// The methods that are tested on a route that accepts every method.
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
@@ -74,6 +76,15 @@ pub fn access_impact(before: &Registry, after: &Registry, stop: impl Fn() -> boo
         }
         impact.notes.extend(forward_auth::note(old_route, new_route));
         let compared = if differ(before, after, &policies, name, old_route, new_route) { &consumers } else { &changed };
+        if let (Some(old), Some(new)) = (old_route, new_route)
+            && old.conditions() != new.conditions()
+            && impact.notes.len() < NOTES_MAX
+        {
+            impact.notes.push(format!(
+                "the conditions of the route {name} change, so some requests move to or from other routes: \
+                 check them with `quoratectl policies test`"
+            ));
+        }
         if compared.is_empty() {
             continue;
         }
@@ -184,6 +195,8 @@ fn compare(
         && forward_auth::service(old) == forward_auth::service(new)
         && was.attributes == is.attributes
         && old.map(|side| &side.document.attributes) == new.map(|side| &side.document.attributes);
+    let has_other_conditions =
+        old.zip(new).is_some_and(|(old, new)| old.document.conditions != new.document.conditions);
     for method in methods {
         let decide = |side: Option<&RouteVersion>, consumer: &Consumer| {
             side.map_or((Outlook::Denied, Vec::new()), |side| side.decide(consumer, method))
@@ -194,6 +207,7 @@ fn compare(
         let list = match (then, now) {
             (Outlook::Denied, Outlook::Allowed) => &mut difference.gains,
             (Outlook::Allowed, Outlook::Denied) => &mut difference.loses,
+            (Outlook::Allowed | Outlook::Depends, _) if has_other_conditions => &mut difference.depends,
             (Outlook::Depends, Outlook::Depends)
                 if has_same_inputs && !because(&old_policies) && !because(&new_policies) =>
             {
@@ -328,6 +342,15 @@ policies:
             (
                 "routes: { new: { paths: [/new], upstream: u, methods: [GET] } }",
                 vec!["acme new +[GET] -[] ?[] [readers]", "beta new +[GET] -[] ?[] [readers]"],
+            ),
+            (
+                "routes: { billing: { paths: [/billing], upstream: u, match: { scheme: https } } }",
+                vec![
+                    "acme billing +[] -[] ?[GET] [readers]",
+                    "beta billing +[] -[] ?[GET] [readers]",
+                    "the conditions of the route billing change, so some requests move to or from other routes: \
+                     check them with `quoratectl policies test`",
+                ],
             ),
         ] {
             assert_eq!(told(change), expected, "{change}");

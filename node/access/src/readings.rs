@@ -40,10 +40,18 @@ pub(crate) fn find(
 ) -> Result<Vec<PathReading>, PathError> {
     let target = request.target;
     let mut readings = ambiguous(compiled, request, index)?;
+    if let Some(route) = compiled.routes.get(index).filter(|route| route.rewrite().is_some()) {
+        let paths = readings.iter().map(|one| one.path.as_str()).chain([&*target.path]);
+        for path in paths.filter_map(|path| route.rewritten_alike(path)).collect::<Vec<_>>() {
+            // The rewrite would turn `/api../x` into `/../x`.
+            path::canonical(&path)?;
+            readings.push(PathReading { route: route_of(compiled, request, &path, index)?, path });
+        }
+    }
     if target.path.contains('+') || target.path.contains(ENCODED_PLUS) {
         let own = PathReading { path: target.path.to_string(), route: index };
         let others = readings.iter().chain([&own]).flat_map(|one| of_plus(compiled, request, one));
-        let others: Vec<PathReading> = others.collect();
+        let others: Vec<PathReading> = others.collect::<Result<_, _>>()?;
         readings.extend(others);
     }
     Ok(readings)
@@ -51,17 +59,22 @@ pub(crate) fn find(
 
 /// The readings of a path with its plus signs in the other spelling. The canonical form keeps `+` and `%2B` apart,
 /// but most upstreams do not. The encoded spelling counts only if a route names it.
-fn of_plus(compiled: &Compiled, request: &AccessRequest<'_>, of: &PathReading) -> impl Iterator<Item = PathReading> {
+fn of_plus(
+    compiled: &Compiled,
+    request: &AccessRequest<'_>,
+    of: &PathReading,
+) -> impl Iterator<Item = Result<PathReading, PathError>> {
     let routed = |path: String| match request.route_at(compiled, &path) {
-        RouteMatch::Route(route) => PathReading { path, route },
-        RouteMatch::Nothing | RouteMatch::OtherMethods(_) => PathReading { path, route: of.route },
+        RouteMatch::Route(route) => Ok(PathReading { path, route }),
+        RouteMatch::Nothing | RouteMatch::OtherMethods(_) => Ok(PathReading { path, route: of.route }),
+        RouteMatch::Ambiguous(_) => Err(PathError::OtherRoute),
     };
     let is_named = |one: &PathReading| {
         compiled.routes.get(one.route).is_some_and(|route| route.matches_by(&one.path, ENCODED_PLUS))
     };
     let decoded = (of.path.contains(ENCODED_PLUS) && !is_named(of)).then(|| routed(of.path.replace(ENCODED_PLUS, "+")));
-    let encoded = of.path.contains('+').then(|| routed(of.path.replace('+', ENCODED_PLUS))).filter(is_named);
-    decoded.into_iter().chain(encoded)
+    let encoded = of.path.contains('+').then(|| routed(of.path.replace('+', ENCODED_PLUS)));
+    decoded.into_iter().chain(encoded.filter(|one| one.as_ref().ok().is_none_or(is_named)))
 }
 
 /// The readings of `%2F`, `;` and `//`.
@@ -77,12 +90,7 @@ fn ambiguous(compiled: &Compiled, request: &AccessRequest<'_>, index: usize) -> 
     }
     let read = |path: String| {
         let holds = path::canonical(&path)?.holds;
-        let route = match request.route_at(compiled, &path) {
-            RouteMatch::Route(route) => route,
-            // No route matches this interpretation, so only the request's own route leads there.
-            RouteMatch::Nothing => index,
-            RouteMatch::OtherMethods(_) => return Err(PathError::OtherRoute),
-        };
+        let route = route_of(compiled, request, &path, index)?;
         if route == index {
             holds.check(permitted(index))?;
         } else if (target.holds | holds).check(permitted(route)).is_err() {
@@ -91,6 +99,16 @@ fn ambiguous(compiled: &Compiled, request: &AccessRequest<'_>, index: usize) -> 
         Ok(PathReading { path, route })
     };
     ambiguity::readings(&target.path).into_iter().map(read).collect()
+}
+
+/// The route that authorizes a reading of a request whose route is `own`.
+fn route_of(compiled: &Compiled, request: &AccessRequest<'_>, path: &str, own: usize) -> Result<usize, PathError> {
+    match request.route_at(compiled, path) {
+        RouteMatch::Route(route) => Ok(route),
+        // No route matches this interpretation, so only the request's own route leads there.
+        RouteMatch::Nothing => Ok(own),
+        RouteMatch::OtherMethods(_) | RouteMatch::Ambiguous(_) => Err(PathError::OtherRoute),
+    }
 }
 
 /// Rejects a request if the caller is not permitted one of the interpretations of its path, or if one of them has

@@ -84,9 +84,11 @@ pub fn find(compiled: &Compiled, request: &AccessRequest<'_>) -> Result<usize, R
     }
     match found {
         RouteMatch::Route(index) => Ok(index),
-        RouteMatch::OtherMethods(slot) => {
-            Err(Rejection::new(ProblemType::MethodNotAllowed, "other-methods").allowing(slot.methods()))
+        RouteMatch::OtherMethods(methods) => {
+            Err(Rejection::new(ProblemType::MethodNotAllowed, "other-methods").allowing(methods.into_iter()))
         }
+        RouteMatch::Ambiguous(condition) => Err(Rejection::new(ProblemType::BadRequest, "ambiguous-match")
+            .telling(format!("{} is ambiguous: send it once, under exactly this name", condition.subject))),
         RouteMatch::Nothing => Err(Rejection::new(ProblemType::NoRoute, "no-match")),
     }
 }
@@ -107,10 +109,12 @@ pub fn forwarded_path<'p>(
         return Cow::Borrowed(raw);
     }
     let spelled = path::forwarded(raw);
-    if route.authenticate.is_open()
-        && let RouteMatch::Route(other) = request.route_at(compiled, &spelled)
-        && compiled.routes.get(other).is_some_and(|other| !other.authenticate.is_open())
-    {
+    let may_need_credential = || match request.route_at(compiled, &spelled) {
+        RouteMatch::Route(other) => compiled.routes.get(other).is_some_and(|other| !other.authenticate.is_open()),
+        RouteMatch::Ambiguous(_) => true,
+        RouteMatch::Nothing | RouteMatch::OtherMethods(_) => false,
+    };
+    if route.authenticate.is_open() && may_need_credential() {
         return Cow::Borrowed(&target.path);
     }
     spelled

@@ -9,7 +9,8 @@ const PATTERN_BYTES_MAX: usize = 1024;
 const SEGMENTS_MAX: usize = 32;
 
 /// A path pattern. A segment is a literal, `{name}` (exactly one segment) or, at the end, `{*name}` (the rest of the
-/// path, possibly empty: `/a/{*rest}` matches `/a/` but not `/a`).
+/// path, possibly empty: `/a/{*rest}` matches `/a/` but not `/a`). A literal may precede the catch-all in its
+/// segment: `/a{*rest}` matches `/a`, `/a.json` and `/as/b`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathPattern {
     text: String,
@@ -17,6 +18,8 @@ pub struct PathPattern {
     shape: String,
     /// Segments before a catch-all.
     catch_all: Option<usize>,
+    /// Bytes of the literal that precedes the catch-all in its segment.
+    prefix_bytes: usize,
 }
 
 impl PathPattern {
@@ -32,12 +35,17 @@ impl PathPattern {
             return Err(format!("a path must have at most {SEGMENTS_MAX} segments"));
         }
         let mut shape = String::with_capacity(text.len());
-        let mut catch_all = None;
+        let (mut catch_all, mut prefix_bytes) = (None, 0);
         let mut names: Vec<&str> = Vec::new();
         for (place, segment) in segments.iter().enumerate() {
             let last = place + 1 == segments.len();
             shape.push('/');
-            if let Some(parameter) = segment.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) {
+            let (prefix, braced) = split_prefix(segment);
+            if prefix.contains(['?', '#']) || (!braced.contains(['{', '}']) && braced.contains(['?', '#'])) {
+                return Err("a path must not contain '?' or '#': use `match.query` to match the query".to_owned());
+            }
+            shape.push_str(prefix);
+            if let Some(parameter) = braced.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) {
                 let name = parameter.strip_prefix('*').unwrap_or(parameter);
                 if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
                     return Err(format!(
@@ -54,15 +62,13 @@ impl PathPattern {
                             "{segment:?} matches the rest of the path, so it must be the last segment"
                         ));
                     }
-                    catch_all = Some(place);
+                    (catch_all, prefix_bytes) = (Some(place), prefix.len());
                     shape.push_str("{*r}");
                 } else {
                     shape.push_str("{p}");
                 }
             } else if segment.contains(['{', '}']) {
                 return Err(format!("{segment:?}: a parameter must be a whole segment"));
-            } else if segment.contains(['?', '#']) {
-                return Err("a path must not contain '?' or '#': routes do not match the query".to_owned());
             } else {
                 shape.push_str(segment);
             }
@@ -81,7 +87,7 @@ impl PathPattern {
             }
             Err(error) => return Err(format!("no request can have this path: {error}")),
         }
-        Ok(Self { text: text.to_owned(), shape, catch_all })
+        Ok(Self { text: text.to_owned(), shape, catch_all, prefix_bytes })
     }
 
     /// The names of the pattern's parameters.
@@ -95,8 +101,8 @@ impl PathPattern {
         let mut left = path.strip_prefix('/');
         for segment in self.text.split('/').skip(1) {
             let rest = left?;
-            if let Some(name) = parameter(segment).filter(|_| segment.starts_with("{*")) {
-                found.push((name, rest));
+            if let Some(name) = parameter(segment).filter(|_| segment.contains("{*")) {
+                found.push((name, rest.strip_prefix(split_prefix(segment).0)?));
                 return Some(found);
             }
             let (first, behind) = rest.split_once('/').map_or((rest, None), |(first, behind)| (first, Some(behind)));
@@ -110,11 +116,37 @@ impl PathPattern {
         left.is_none().then_some(found)
     }
 
-    /// The values of the parameters in another spelling of a path that matches. Both have the same segments.
-    pub fn values<'p>(&'p self, spelled: &'p str) -> Vec<(&'p str, &'p str)> {
+    /// The value of a parameter in any spelling of a path that matches. All spellings have the same segments.
+    pub fn value<'p>(&self, name: &str, spelled: &'p str) -> Option<&'p str> {
         let count = self.catch_all.map_or(usize::MAX, |before| before + 2);
-        let segments = self.text.split('/').zip(spelled.splitn(count, '/'));
-        segments.filter_map(|(segment, value)| Some((parameter(segment)?, value))).collect()
+        let mut segments = self.text.split('/').zip(spelled.splitn(count, '/'));
+        let (segment, mut value) = segments.find(|(segment, _)| parameter(segment) == Some(name))?;
+        // Each spelling may escape other characters of the prefix.
+        let behind = |text: &str| if text.starts_with('%') { 3 } else { 1 };
+        let mut prefix = split_prefix(segment).0;
+        while !prefix.is_empty() {
+            (prefix, value) = (prefix.get(behind(prefix)..)?, value.get(behind(value)..)?);
+        }
+        Some(value)
+    }
+
+    /// What a template's `{name}` stands for. `{*name}` is the value as it is. `{name}` follows a slash of the template,
+    /// so it omits the slash that the rest may begin with if the catch-all begins inside a segment.
+    pub fn filling<'p>(&self, name: &str, spelled: &'p str) -> Option<&'p str> {
+        let value = self.value(name.trim_start_matches('*'), spelled)?;
+        let is_rest = self.splits_segment() && self.parameters().last() == Some(name);
+        Some(value.strip_prefix('/').filter(|_| is_rest).unwrap_or(value))
+    }
+
+    /// Whether the catch-all begins inside a segment.
+    pub const fn splits_segment(&self) -> bool {
+        self.prefix_bytes > 0
+    }
+
+    /// Splits a canonical path where the catch-all begins, if that is inside a segment of the pattern.
+    pub fn split_at_rest<'p>(&self, path: &'p str) -> Option<(&'p str, &'p str)> {
+        let (slash, _) = path.match_indices('/').nth(self.catch_all.filter(|_| self.splits_segment())?)?;
+        path.split_at_checked(slash + 1 + self.prefix_bytes)
     }
 
     /// How many segments of this pattern and of a template come before the ending that they share. `None` if the
@@ -123,7 +155,7 @@ impl PathPattern {
         let ours = self.text.split('/').skip(1).count();
         let theirs = template.split('/').skip(1).count();
         let is_same = |(one, other): &(&str, &str)| match parameter(one) {
-            Some(name) => parameter(other) == Some(name),
+            Some(name) => parameter(other) == Some(name) && other.starts_with('{'),
             None => one == other,
         };
         let pairs = self.text.rsplit('/').zip(template.rsplit('/')).take(ours.min(theirs));
@@ -158,10 +190,16 @@ impl PathPattern {
     }
 }
 
-/// The name in a parameter segment: `id` for both `{id}` and `{*id}`.
+/// The name in a parameter segment: `id` for `{id}`, `{*id}` and `a{*id}`.
 fn parameter(segment: &str) -> Option<&str> {
-    let name = segment.strip_prefix('{')?.strip_suffix('}')?;
+    let name = split_prefix(segment).1.strip_prefix('{')?.strip_suffix('}')?;
     Some(name.strip_prefix('*').unwrap_or(name))
+}
+
+/// Splits `a{*rest}` into the literal and the catch-all. The literal is empty for every other kind of segment.
+pub(crate) fn split_prefix(segment: &str) -> (&str, &str) {
+    let split = segment.find(['{', '}']).and_then(|at| segment.split_at_checked(at));
+    split.filter(|(_, braced)| braced.starts_with("{*")).unwrap_or(("", segment))
 }
 
 impl fmt::Display for PathPattern {
@@ -238,6 +276,12 @@ mod tests {
             "/a{b}",
             "/{a}.json",
             "/{*a}/b",
+            "/a{*b}/c",
+            "/a{*b}c",
+            "/{a}{*b}",
+            "/a%2{*b}",
+            "/a;{*b}",
+            "/a?{*b}",
             "/{a}/{a}",
             "/{a b}",
             "/a?b",

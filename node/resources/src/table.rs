@@ -5,14 +5,24 @@
 //! catch-all after more segments beats one after fewer, and literal segments beat parameters, from the left. The method
 //! is checked last. A path that exists only for other methods gives 405 and does not fall through to a less specific
 //! path. Two routes that these rules cannot distinguish are ambiguous and are rejected when applied.
+//!
+//! On one path, routes with conditions (`match`) come first, by their rank and then by their index. A route whose
+//! conditions a request fails counts as absent, so the lookup goes on to less specific paths and hosts.
+
+mod tree;
 
 use super::{
     document::Route,
     pattern::{HostPattern, PathPattern},
+    route::conditions::{ConditionInputs, ConditionOutcome, ConditionalPath, RouteCondition},
 };
-use http::Method;
+use http::{HeaderValue, Method};
 use matchit::Router;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use tree::PatternTree;
+
+/// Maximum routes with conditions on one host and path. A request may be tested against each of them.
+pub(crate) const CONDITIONAL_ROUTES_MAX: usize = 256;
 
 /// All routes of a node.
 #[derive(Debug, Default)]
@@ -22,11 +32,14 @@ pub struct RouteTable {
     below: HashMap<String, HostTable>,
     any: HostTable,
     slots: Vec<MethodTable>,
+    /// Whether any route has a condition on a header.
+    reads_headers: bool,
 }
 
 /// The routes that share a host and a shape of path.
 #[derive(Debug, Default)]
-pub struct MethodTable {
+struct MethodTable {
+    /// In the order in which they are tried.
     choices: Vec<RouteCandidate>,
 }
 
@@ -37,6 +50,7 @@ struct RouteCandidate {
     route: usize,
     /// Index into the route's paths.
     path: usize,
+    conditional: Option<Box<ConditionalPath>>,
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +58,8 @@ struct HostTable {
     exact: Router<usize>,
     /// Patterns with a catch-all by the number of segments before it, the largest first.
     catch_all: Vec<(usize, Router<usize>)>,
+    /// Replaces the routers if a route of the host has conditions, or a prefix that ends inside a segment.
+    tree: Option<Box<PatternTree>>,
     /// Slot indexes keyed by pattern shape. Used only while building.
     by_shape: HashMap<String, usize>,
 }
@@ -53,8 +69,10 @@ struct HostTable {
 pub enum RouteMatch<'a> {
     /// The index of the matching route.
     Route(usize),
-    /// The path matches, but the method does not.
-    OtherMethods(&'a MethodTable),
+    /// The path matches, but only for these methods.
+    OtherMethods(Vec<&'a Method>),
+    /// Upstreams may read the request as one that meets this condition, or as one that fails it.
+    Ambiguous(&'a RouteCondition),
     /// No route has this host and path.
     Nothing,
 }
@@ -69,13 +87,21 @@ pub struct Overlap {
 }
 
 impl RouteTable {
-    /// Builds the table. Routes are identified by their index in `routes`. If two overlap, the first is kept.
+    /// Builds the table. Routes are identified by their index in `routes`. If two overlap, the first wins.
     pub fn build<'r>(routes: impl Iterator<Item = &'r Route>) -> (Self, Vec<Overlap>) {
         let mut table = Self::default();
         let mut overlaps = Vec::new();
         for (index, route) in routes.enumerate() {
+            table.reads_headers |= route.conditions.as_ref().is_some_and(|all| all.headers().next().is_some());
             for (place, path) in route.paths.iter().enumerate() {
-                let choice = || RouteCandidate { methods: route.methods.clone(), route: index, path: place };
+                let conditional =
+                    |conditions| Box::new(ConditionalPath { route: index, conditions, pattern: path.clone() });
+                let choice = || RouteCandidate {
+                    methods: route.methods.clone(),
+                    route: index,
+                    path: place,
+                    conditional: route.conditions.clone().map(conditional),
+                };
                 if route.hosts.is_empty() {
                     overlaps.extend(table.any.insert(path, choice(), &mut table.slots));
                 }
@@ -92,59 +118,171 @@ impl RouteTable {
         (table, overlaps)
     }
 
-    /// Finds the route for a host (lower case, without port), a canonical path and a method.
+    /// Like [`Self::find_by`], for a plain HTTP request without headers or a query.
     pub fn find(&self, host: &str, path: &str, method: &Method) -> RouteMatch<'_> {
-        let slot = self.slot(host, path).and_then(|slot| self.slots.get(slot));
-        let Some(slot) = slot else { return RouteMatch::Nothing };
-        slot.choices
-            .iter()
-            .find(|choice| choice.methods.is_empty() || choice.methods.contains(method))
-            .map_or(RouteMatch::OtherMethods(slot), |choice| RouteMatch::Route(choice.route))
+        self.find_by(host, path, method, |route| route.check(path, &ConditionInputs::default()))
     }
 
-    fn slot(&self, host: &str, path: &str) -> Option<usize> {
+    /// Finds the route for a host (lower case, without port), a canonical path and a method. `check` is called for each
+    /// route with conditions that is tried.
+    #[inline]
+    pub fn find_by<'t>(
+        &'t self,
+        host: &str,
+        path: &str,
+        method: &Method,
+        mut check: impl FnMut(&'t ConditionalPath) -> ConditionOutcome<'t>,
+    ) -> RouteMatch<'t> {
+        self.search(host, path, |slot| slot.choose(method, &mut check)).unwrap_or(RouteMatch::Nothing)
+    }
+
+    /// The headers that can affect which route serves a host and path, as a value for `Vary`.
+    #[inline]
+    pub fn vary(&self, host: &str, path: &str) -> Option<HeaderValue> {
+        if !self.reads_headers {
+            return None;
+        }
+        let mut names = BTreeSet::new();
+        self.search(host, path, |slot| {
+            let conditional = slot.choices.iter().filter_map(|choice| choice.conditional.as_ref());
+            names.extend(conditional.flat_map(|one| one.conditions.headers()).map(|name| name.as_str()));
+            // A route without conditions ends every lookup.
+            slot.choices.last().filter(|last| last.conditional.is_none())
+        });
+        HeaderValue::try_from(Vec::from_iter(names).join(", ")).ok().filter(|value| !value.is_empty())
+    }
+
+    /// Pairs of routes with different conditions that only their order tells apart, the winner first.
+    pub(crate) fn ties(&self) -> BTreeSet<(usize, usize)> {
+        let mut ties = BTreeSet::new();
+        for slot in &self.slots {
+            for (place, second) in slot.choices.iter().enumerate().take(CONDITIONAL_ROUTES_MAX) {
+                let Some(theirs) = &second.conditional else { break };
+                let first = slot.choices.iter().take(place).find(|first| {
+                    let may_tie = |own: &ConditionalPath| own.conditions != theirs.conditions && !own.excludes(theirs);
+                    first.rank() == second.rank()
+                        && first.shares_method(second)
+                        && first.conditional.as_deref().is_some_and(may_tie)
+                });
+                ties.extend(first.map(|first| (first.route, second.route)));
+            }
+        }
+        ties
+    }
+
+    /// The routes with conditions that exceed the maximum on a host and path.
+    pub(crate) fn crowded(&self) -> BTreeSet<usize> {
+        let beyond = self.slots.iter().flat_map(|slot| slot.choices.iter().skip(CONDITIONAL_ROUTES_MAX));
+        beyond.filter(|choice| choice.conditional.is_some()).map(|choice| choice.route).collect()
+    }
+
+    /// Visits the slots that match, the most specific first, until `visit` has a result. It must have one for a slot
+    /// with a route without conditions.
+    #[inline]
+    fn search<'t, T>(
+        &'t self,
+        host: &str,
+        path: &str,
+        mut visit: impl FnMut(&'t MethodTable) -> Option<T>,
+    ) -> Option<T> {
+        let mut of_host = |table: &HostTable| match &table.tree {
+            None => visit(self.slots.get(table.find(path)?)?),
+            Some(tree) => tree.find(path).find_map(|slot| visit(self.slots.get(slot)?)),
+        };
         if !self.exact.is_empty()
-            && let Some(slot) = self.exact.get(host).and_then(|table| table.find(path))
+            && let Some(found) = self.exact.get(host).and_then(&mut of_host)
         {
-            return Some(slot);
+            return Some(found);
         }
         if !self.below.is_empty() {
             let mut rest = host;
             while let Some((_, domain)) = rest.split_once('.') {
-                if let Some(slot) = self.below.get(domain).and_then(|table| table.find(path)) {
-                    return Some(slot);
+                if let Some(found) = self.below.get(domain).and_then(&mut of_host) {
+                    return Some(found);
                 }
                 rest = domain;
             }
         }
-        self.any.find(path)
+        of_host(&self.any)
     }
 }
 
 impl MethodTable {
-    /// The methods that are allowed, for the `Allow` header.
-    pub fn methods(&self) -> impl Iterator<Item = &Method> {
-        self.choices.iter().flat_map(|choice| &choice.methods)
+    /// `None` if the request fails the conditions of every route here.
+    #[inline]
+    fn choose<'t>(
+        &'t self,
+        method: &Method,
+        check: &mut impl FnMut(&'t ConditionalPath) -> ConditionOutcome<'t>,
+    ) -> Option<RouteMatch<'t>> {
+        let takes = |choice: &&RouteCandidate| choice.methods.is_empty() || choice.methods.contains(method);
+        let mut outcome =
+            |choice: &'t RouteCandidate| choice.conditional.as_deref().map_or(ConditionOutcome::Met, &mut *check);
+        for choice in self.choices.iter().filter(takes) {
+            match outcome(choice) {
+                ConditionOutcome::Met => return Some(RouteMatch::Route(choice.route)),
+                ConditionOutcome::Ambiguous(condition) => return Some(RouteMatch::Ambiguous(condition)),
+                ConditionOutcome::Unmet(_) => {}
+            }
+        }
+        let mut allowed = Vec::new();
+        for choice in self.choices.iter().filter(|choice| !takes(choice)) {
+            if !matches!(outcome(choice), ConditionOutcome::Unmet(_)) {
+                let new: Vec<&Method> = choice.methods.iter().filter(|method| !allowed.contains(method)).collect();
+                allowed.extend(new);
+            }
+        }
+        (!allowed.is_empty()).then_some(RouteMatch::OtherMethods(allowed))
+    }
+
+    fn insert(&mut self, choice: RouteCandidate) -> Option<Overlap> {
+        let rank = choice.rank();
+        let from = self.choices.partition_point(|there| there.rank() > rank);
+        let to = self.choices.partition_point(|there| there.rank() >= rank);
+        let is_same = |there: &&RouteCandidate| {
+            let [own, theirs] = [&choice, *there].map(|one| one.conditional.as_ref().map(|path| &path.conditions));
+            own == theirs && there.shares_method(&choice)
+        };
+        let compared = if choice.conditional.is_some() { CONDITIONAL_ROUTES_MAX } else { usize::MAX };
+        let taken = self.choices.iter().take(to).skip(from).take(compared).find(is_same);
+        let overlap = taken.map(|there| Overlap { one: (choice.route, choice.path), other: (there.route, there.path) });
+        // Unreadable conditions compare equal, and each such route must keep its methods.
+        if overlap.is_none() || choice.conditional.is_some() {
+            self.choices.insert(to, choice);
+        }
+        overlap
+    }
+}
+
+impl RouteCandidate {
+    fn rank(&self) -> Option<[usize; 3]> {
+        self.conditional.as_ref().map(|path| path.conditions.rank())
+    }
+
+    fn shares_method(&self, other: &Self) -> bool {
+        self.methods.is_empty()
+            || other.methods.is_empty()
+            || self.methods.iter().any(|one| other.methods.contains(one))
     }
 }
 
 impl HostTable {
     fn insert(&mut self, path: &PathPattern, choice: RouteCandidate, slots: &mut Vec<MethodTable>) -> Option<Overlap> {
+        if self.tree.is_none() && (choice.conditional.is_some() || path.splits_segment()) {
+            let mut tree = PatternTree::default();
+            self.by_shape.iter().for_each(|(shape, slot)| tree.insert(shape, *slot));
+            (self.tree, self.exact, self.catch_all) = (Some(Box::new(tree)), Router::new(), Vec::new());
+        }
         if let Some(slot) = self.by_shape.get(path.shape()).and_then(|slot| slots.get_mut(*slot)) {
-            let taken = slot.choices.iter().find(|there| {
-                there.methods.is_empty()
-                    || choice.methods.is_empty()
-                    || there.methods.iter().any(|method| choice.methods.contains(method))
-            });
-            let overlap =
-                taken.map(|there| Overlap { one: (choice.route, choice.path), other: (there.route, there.path) });
-            if overlap.is_none() {
-                slot.choices.push(choice);
-            }
-            return overlap;
+            return slot.insert(choice);
         }
         let index = slots.len();
+        slots.push(MethodTable { choices: vec![choice] });
         self.by_shape.insert(path.shape().to_owned(), index);
+        if let Some(tree) = &mut self.tree {
+            tree.insert(path.shape(), index);
+            return None;
+        }
         let router = match path.catch_all() {
             None => &mut self.exact,
             Some(depth) => {
@@ -166,7 +304,6 @@ impl HostTable {
             is_in |= router.insert(empty, index).is_ok();
         }
         debug_assert!(is_in, "{path}");
-        slots.push(MethodTable { choices: vec![choice] });
         None
     }
 
@@ -191,6 +328,7 @@ mod tests {
             paths: paths.iter().map(|path| PathPattern::new(path).unwrap()).collect(),
             paths_may_hold: Default::default(),
             methods: methods.iter().map(|method| method.parse().unwrap()).collect(),
+            conditions: None,
             destination: Destination::Upstream(Name::new("u").unwrap()),
             split_by: None,
             mirror: None,
@@ -227,11 +365,11 @@ mod tests {
     fn found(table: &RouteTable, host: &str, path: &str, method: &str) -> String {
         match table.find(host, path, &method.parse().unwrap()) {
             RouteMatch::Route(index) => index.to_string(),
-            RouteMatch::OtherMethods(slot) => {
-                let methods: Vec<&str> = slot.methods().map(Method::as_str).collect();
+            RouteMatch::OtherMethods(methods) => {
+                let methods: Vec<&str> = methods.into_iter().map(Method::as_str).collect();
                 format!("only {}", methods.join(" "))
             }
-            RouteMatch::Nothing => "nothing".to_owned(),
+            RouteMatch::Nothing | RouteMatch::Ambiguous(_) => "nothing".to_owned(),
         }
     }
 
@@ -306,6 +444,33 @@ mod tests {
             (vec![route(&[], &["/a", "/a"], &[])], vec![overlap((0, 1), (0, 0))]),
         ] {
             assert_eq!(RouteTable::build(routes.iter()).1, expected);
+        }
+    }
+
+    #[test]
+    fn the_tree_finds_what_the_routers_find() {
+        let extend = |paths: &[String], segments: &[&str]| -> Vec<String> {
+            paths.iter().flat_map(|path| segments.iter().map(move |segment| format!("{path}/{segment}"))).collect()
+        };
+        let (mut patterns, mut stems) = (Vec::new(), vec![String::new()]);
+        let (mut paths, mut longest) = (Vec::new(), vec![String::new()]);
+        for parameter in ["{a}", "{b}", "{c}", ""] {
+            longest = extend(&longest, &["x", "xy", "q", ""]);
+            paths.extend(longest.clone());
+            if !parameter.is_empty() {
+                patterns.extend(extend(&stems, &["x", "xy", "", parameter, "{*r}"]));
+                stems = extend(&stems, &["x", "xy", parameter]);
+            }
+        }
+        for step in 1..8 {
+            let mut routes: Vec<Route> = patterns.iter().step_by(step).map(|text| route(&[], &[text], &[])).collect();
+            let routers = RouteTable::build(routes.iter()).0;
+            routes.push(route(&[], &["/other{*r}"], &[]));
+            let tree = RouteTable::build(routes.iter()).0;
+            assert!(routers.any.tree.is_none() && tree.any.tree.is_some());
+            for path in &paths {
+                assert_eq!(found(&tree, "", path, "GET"), found(&routers, "", path, "GET"), "{path} in step {step}");
+            }
         }
     }
 

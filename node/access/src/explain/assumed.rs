@@ -39,6 +39,8 @@ pub struct AssumedRequest {
     pub url: String,
     /// The client's address. Defaults to loopback.
     pub client: Option<IpAddr>,
+    /// Headers for the conditions of routes, each as `Name: value`.
+    pub headers: Vec<String>,
 }
 
 /// Explains many requests against the same state, which is compiled once.
@@ -63,7 +65,7 @@ impl Explainer {
     }
 
     fn explained(&self, request: &AssumedRequest) -> Result<Explanation, String> {
-        let AssumedRequest { caller, method, url, client } = request;
+        let AssumedRequest { caller, method, url, client, headers } = request;
         let mut view = self.view.clone();
         let mut certificate = None;
         let mut credential = Presented::Nothing;
@@ -92,7 +94,7 @@ impl Explainer {
         }
         let certificate = certificate.as_ref();
         let request = HypotheticalRequest { credential, certificate, method, url, client: *client };
-        let explain = |view: &View| explained(&self.compiled, view, tokens.as_ref(), self.now, &request);
+        let explain = |view: &View| explained(&self.compiled, view, tokens.as_ref(), self.now, &request, headers);
         let explanation = explain(&view)?;
         match &caller.consumer {
             // The consumer could also have a password, so try again with one.
@@ -194,7 +196,8 @@ policies:
             (none(), "GET", "/open", "127.0.0.1", true, "the route is open"),
         ] {
             let client = Some(client.parse().unwrap());
-            let request = AssumedRequest { caller, method: method.to_owned(), url: url.to_owned(), client };
+            let request =
+                AssumedRequest { caller, method: method.to_owned(), url: url.to_owned(), client, headers: Vec::new() };
             let explained = explainer.explain(&request);
             assert_eq!(explained.allowed, allowed, "{request:?}: {explained:?}");
             assert!(explained.reason.starts_with(reason), "{request:?}: {explained:?}");

@@ -32,6 +32,7 @@ fn request(case: &Value) -> AssumedRequest {
         caller: AssumedCaller { consumer: text("consumer").map(|consumer| name(&consumer)), scopes, token },
         method: text("method").unwrap_or_else(|| "GET".to_owned()),
         url: text("url").unwrap(),
+        headers: Vec::new(),
         client: text("ip").map(|address| address.parse().unwrap()),
     }
 }

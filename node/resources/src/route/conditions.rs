@@ -1,0 +1,336 @@
+//! `match`: the conditions that a request must meet besides its host, path and method. `check.rs` evaluates them, and
+//! [`crate::table`] orders the routes that have them.
+
+mod check;
+#[cfg(test)]
+mod tests;
+
+pub use check::{ConditionInputs, ConditionOutcome, ConditionalPath};
+
+use crate::{
+    field::{FieldShape as Is, FieldSpec, FieldTable},
+    pattern::PathPattern,
+    read::{DocumentReader, Path, header::header_name},
+    route::CompiledRoute,
+    tree::{TreeEntry, Value, YamlNode},
+};
+use http::HeaderName;
+use regex::bytes::{Regex, RegexBuilder};
+use serde::{Serialize, Serializer, ser::SerializeMap};
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+/// The feature level that adds conditions, and prefixes that end inside a segment.
+pub(crate) const MATCH_LEVEL: u32 = 13;
+/// Maximum conditions per route. Each reads the request's headers or its query once.
+const CONDITIONS_MAX: usize = 16;
+/// Maximum bytes of a name, a value or a regular expression.
+const TEXT_BYTES_MAX: usize = 512;
+/// Maximum bytes of a compiled expression, and of its cache in each thread. Matching time grows with this size.
+const COMPILED_BYTES_MAX: usize = 64 * 1024;
+
+const TEST: Is = Is::Either(&[Is::Text, Is::List(&Is::Text), Is::Table(&CONDITION)]);
+
+pub(crate) const MATCH: FieldTable = FieldTable::new(
+    "match",
+    &[
+        FieldSpec::new("headers", Is::Map(&TEST), "For each header, its value, a list of values or a condition."),
+        FieldSpec::new("query", Is::Map(&TEST), "The same for query parameters, after percent-decoding."),
+        FieldSpec::new("params", Is::Map(&TEST), "The same for path parameters, after percent-decoding."),
+        FieldSpec::new(
+            "scheme",
+            Is::Choice(&["http", "https"]),
+            "The scheme that the client used, to this gateway or to a trusted proxy.",
+        )
+        .or("any"),
+    ],
+);
+
+const CONDITION: FieldTable = FieldTable::new(
+    "condition",
+    &[
+        FieldSpec::new("regex", Is::Text, "A regular expression that must match the whole value."),
+        FieldSpec::new("present", Is::Switch, "Whether the header or query parameter must be present or absent."),
+    ],
+);
+
+/// The conditions of a route, sorted by subject. A request must meet all of them. The list is empty only if this release
+/// cannot read the conditions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RouteConditions(Arc<[RouteCondition]>);
+
+/// One condition of a route.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RouteCondition {
+    /// The part of the request that is tested.
+    pub subject: ConditionSubject,
+    test: ValueTest,
+}
+
+/// The part of a request that a condition tests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConditionSubject {
+    /// A header.
+    Header(HeaderName),
+    /// A query parameter.
+    Query(String),
+    /// A path parameter.
+    Param(String),
+    /// `http` or `https`.
+    Scheme,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum ValueTest {
+    /// Sorted, and not empty.
+    OneOf(Vec<String>),
+    Regex(WholeRegex),
+    Present(bool),
+}
+
+/// A regular expression that is anchored at both ends.
+#[derive(Clone, Debug)]
+struct WholeRegex {
+    text: String,
+    anchored: Regex,
+}
+
+impl RouteConditions {
+    /// The conditions among the fields of a route that this release cannot read. If they are unreadable too, the route
+    /// takes every request on its paths, because any of them could be its own.
+    pub(crate) fn of_unreadable(fields: &[TreeEntry], paths: &[PathPattern]) -> Option<Self> {
+        let node = &fields.iter().find(|field| field.key == "match")?.value;
+        Some(DocumentReader::new("").conditions(node, &Path::Root, paths).unwrap_or_else(|| Self(Arc::default())))
+    }
+
+    /// Of the routes on one path, the one with the highest rank is tried first.
+    pub(crate) fn rank(&self) -> [usize; 3] {
+        let count = |is: fn(&ValueTest) -> bool| self.0.iter().filter(|one| is(&one.test)).count();
+        [
+            if self.0.is_empty() { usize::MAX } else { self.0.len() },
+            count(|test| matches!(test, ValueTest::OneOf(_))),
+            count(|test| matches!(test, ValueTest::Regex(_))),
+        ]
+    }
+
+    /// The headers that the conditions test.
+    pub(crate) fn headers(&self) -> impl Iterator<Item = &HeaderName> {
+        self.0.iter().filter_map(|condition| match &condition.subject {
+            ConditionSubject::Header(name) => Some(name),
+            _ => None,
+        })
+    }
+
+    /// Whether a caller can fail the conditions without changing the path.
+    pub(crate) fn are_optional_for_callers(&self) -> bool {
+        self.0.iter().any(|condition| !matches!(condition.subject, ConditionSubject::Param(_)))
+    }
+}
+
+impl CompiledRoute {
+    /// The route's `match`, if it has one.
+    pub fn conditions(&self) -> Option<&RouteConditions> {
+        self.source.1.conditions.as_ref()
+    }
+}
+
+/// The feature level that the patterns and templates of a stored route need.
+pub(crate) fn patterns_level(route: &serde_json::Value) -> u32 {
+    let paths = route.get("paths").and_then(serde_json::Value::as_array).into_iter().flatten();
+    let templates = ["/rewrite/path", "/redirect/to"].into_iter().filter_map(|pointer| route.pointer(pointer));
+    let is_new = |text: &str| text.split_once("{*").is_some_and(|(before, _)| !before.ends_with('/'));
+    if paths.chain(templates).filter_map(serde_json::Value::as_str).any(is_new) { MATCH_LEVEL } else { 0 }
+}
+
+impl ConditionSubject {
+    /// The field of `match` that holds the subject, and its name there.
+    fn place(&self) -> (&'static str, &str) {
+        match self {
+            Self::Header(name) => ("headers", name.as_str()),
+            Self::Query(name) => ("query", name),
+            Self::Param(name) => ("params", name),
+            Self::Scheme => ("scheme", ""),
+        }
+    }
+}
+
+impl WholeRegex {
+    fn new(text: &str) -> Result<Self, String> {
+        // Expressions match bytes, so that a value cannot escape `.*` with a line break or invalid UTF-8.
+        let build = |text: &str| {
+            let mut builder = RegexBuilder::new(text);
+            builder.unicode(false).dot_matches_new_line(true);
+            builder.size_limit(COMPILED_BYTES_MAX).dfa_size_limit(COMPILED_BYTES_MAX).build()
+        };
+        // Compiled alone first: `a)|(b` is invalid, but would be valid and unanchored inside the group.
+        match build(&bounded(text)?).and_then(|_| build(&format!(r"\A(?:{text})\z"))) {
+            Ok(anchored) => Ok(Self { text: text.to_owned(), anchored }),
+            Err(regex::Error::CompiledTooBig(_)) => {
+                Err("the regular expression is too complex: use smaller repetition counts".to_owned())
+            }
+            Err(error) => {
+                let error = error.to_string();
+                let cause = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
+                Err(format!("invalid regular expression: {cause}"))
+            }
+        }
+    }
+}
+
+impl PartialEq for WholeRegex {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for WholeRegex {}
+
+impl fmt::Display for ConditionSubject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Header(name) => write!(f, "the header {name}"),
+            Self::Query(name) => write!(f, "the query parameter {name}"),
+            Self::Param(name) => write!(f, "the path parameter {name}"),
+            Self::Scheme => f.write_str("the scheme"),
+        }
+    }
+}
+
+impl fmt::Display for RouteCondition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} must ", self.subject)?;
+        match &self.test {
+            ValueTest::OneOf(values) => write!(f, "be \"{}\"", values.join("\" or \"")),
+            ValueTest::Regex(regex) => write!(f, "match {}", regex.text),
+            ValueTest::Present(true) => f.write_str("be present"),
+            ValueTest::Present(false) => f.write_str("be absent"),
+        }
+    }
+}
+
+impl Serialize for RouteConditions {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        for group in self.0.chunk_by(|one, other| one.subject.place().0 == other.subject.place().0) {
+            match group {
+                [] => {}
+                [RouteCondition { subject: ConditionSubject::Scheme, test }] => map.serialize_entry("scheme", test)?,
+                [first, ..] => {
+                    let tests: BTreeMap<_, _> = group.iter().map(|one| (one.subject.place().1, &one.test)).collect();
+                    map.serialize_entry(first.subject.place().0, &tests)?;
+                }
+            }
+        }
+        map.end()
+    }
+}
+
+impl Serialize for ValueTest {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::OneOf(values) => match values.as_slice() {
+                [value] => value.serialize(serializer),
+                values => values.serialize(serializer),
+            },
+            Self::Regex(regex) => BTreeMap::from([("regex", &regex.text)]).serialize(serializer),
+            Self::Present(is_present) => BTreeMap::from([("present", is_present)]).serialize(serializer),
+        }
+    }
+}
+
+impl DocumentReader<'_> {
+    pub(crate) fn conditions(
+        &mut self,
+        node: &YamlNode,
+        path: &Path<'_>,
+        paths: &[PathPattern],
+    ) -> Option<RouteConditions> {
+        let before = self.places.len();
+        let fields = self.fields(node, path, &MATCH)?;
+        let mut list = Vec::new();
+        let mut read = |key, subject: &dyn Fn(&str) -> Result<ConditionSubject, String>| {
+            self.field(&fields, path, key, |reader, node, path| reader.named_conditions(node, path, subject, &mut list))
+        };
+        read("headers", &|name| header_name(name).map(ConditionSubject::Header));
+        read("query", &|name| Ok(ConditionSubject::Query(name.to_owned())));
+        read("params", &|name| match paths.iter().find(|pattern| pattern.parameters().all(|one| one != name)) {
+            Some(without) => Err(format!("{{{name}}} is not a parameter of the path {without}")),
+            None => Ok(ConditionSubject::Param(name.to_owned())),
+        });
+        let scheme = self.field(&fields, path, "scheme", |reader, node, path| {
+            reader.one_of(node, path, &[("http", "http"), ("https", "https")])
+        });
+        list.extend(scheme.map(|scheme| RouteCondition {
+            subject: ConditionSubject::Scheme,
+            test: ValueTest::OneOf(vec![scheme.to_owned()]),
+        }));
+        if list.is_empty() && self.places.len() == before {
+            self.wrong(node.position, path, "at least one condition is required: add one, or remove `match`");
+        } else if list.len() > CONDITIONS_MAX {
+            self.wrong(node.position, path, format!("too many conditions (maximum {CONDITIONS_MAX})"));
+        }
+        list.sort_by(|one, other| one.subject.place().cmp(&other.subject.place()));
+        (self.places.len() == before).then(|| RouteConditions(list.into()))
+    }
+
+    fn named_conditions(
+        &mut self,
+        node: &YamlNode,
+        path: &Path<'_>,
+        subject: &dyn Fn(&str) -> Result<ConditionSubject, String>,
+        list: &mut Vec<RouteCondition>,
+    ) -> Option<()> {
+        for entry in self.entries(node, path)?.iter().take(CONDITIONS_MAX + 1) {
+            let path = Path::Key(path, &entry.key);
+            let Some(test) = self.value_test(&entry.value, &path) else { continue };
+            let condition = bounded(&entry.key).and_then(|name| subject(&name)).and_then(|subject| match subject {
+                ConditionSubject::Query(name) if name.is_empty() => Err("the name must not be empty".to_owned()),
+                ConditionSubject::Param(_) if matches!(test, ValueTest::Present(_)) => {
+                    Err("a path parameter is always present: use a value or `regex`".to_owned())
+                }
+                _ if list.iter().any(|other| other.subject == subject) => {
+                    Err(format!("duplicate condition on {subject}"))
+                }
+                _ => Ok(RouteCondition { subject, test }),
+            });
+            list.extend(condition.map_err(|message| self.wrong(entry.key_position, &path, message)).ok());
+        }
+        Some(())
+    }
+
+    fn value_test(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<ValueTest> {
+        match &node.value {
+            Value::Map(entries) => {
+                let fields = self.fields(node, path, &CONDITION)?;
+                if entries.len() != 1 {
+                    self.wrong(node.position, path, "must have exactly one of `regex` and `present`");
+                    return None;
+                }
+                let regex =
+                    self.field(&fields, path, "regex", |reader, node, path| reader.parsed(node, path, WholeRegex::new));
+                let present = self.field(&fields, path, "present", Self::switch);
+                regex.map(ValueTest::Regex).or(present.map(ValueTest::Present))
+            }
+            Value::List(items) if items.is_empty() => {
+                self.wrong(node.position, path, "the list is empty, so no request would match this route");
+                None
+            }
+            Value::List(_) => {
+                let mut values = self.list(node, path, |reader, node, path| reader.parsed(node, path, bounded))?;
+                values.sort();
+                values.dedup();
+                Some(ValueTest::OneOf(values))
+            }
+            _ => self.parsed(node, path, bounded).map(|value| ValueTest::OneOf(vec![value])),
+        }
+    }
+}
+
+fn bounded(text: &str) -> Result<String, String> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(format!("too long: {} bytes (maximum {TEXT_BYTES_MAX})", text.len()));
+    }
+    if text.contains(char::is_control) {
+        return Err("must not contain control characters".to_owned());
+    }
+    Ok(text.to_owned())
+}
