@@ -508,6 +508,9 @@ pub struct Explain {
     /// Client IP address, used by policies and to check for a suspension.
     #[arg(long, value_name = "ADDRESS")]
     pub client: Option<IpAddr>,
+    /// Request header, for routes with `match`. Repeat it for several headers.
+    #[arg(long = "header", short = 'H', value_name = "NAME: VALUE")]
+    pub headers: Vec<String>,
     /// HTTP method of the request.
     pub method: String,
     /// URL or path of the request.

@@ -28,6 +28,8 @@ struct ExplanationData {
     limits: Vec<LimitUse>,
     upstream: Option<String>,
     opt_outs: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    skipped_routes: Vec<String>,
 }
 
 /// Asks the cluster to explain the request.
@@ -38,14 +40,14 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
     };
     let (key, token) = (credential(explain.key.as_deref())?, credential(explain.token.as_deref())?);
     session.client.restart();
-    let Explain { key_id, method, url, certificate, client, .. } = explain;
+    let Explain { key_id, method, url, certificate, client, headers, .. } = explain;
     let client = client.map(|client| client.to_string()).unwrap_or_default();
     let certificate = match &certificate {
         Some(file) => file::read_text(file, CERTIFICATE_BYTES_MAX)?.0,
         None => String::new(),
     };
     let key_id = crate::keys::resolve(session, &key_id.unwrap_or_default()).await?;
-    let request = ExplainRequest { key, key_id, method, url, token, certificate, client };
+    let request = ExplainRequest { key, key_id, method, url, token, certificate, client, headers };
     let call = async |channel| ResourcesClient::new(channel).explain(request.clone()).await;
     let reply = session.client.read(call).await?;
     let named = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
@@ -67,6 +69,7 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
     if !reply.opt_outs.is_empty() {
         pairs.push(("opt-outs", listed(&reply.opt_outs)));
     }
+    pairs.extend(reply.skipped_routes.iter().map(|route| ("skipped", route.clone())));
     let rows = reply
         .limits
         .iter()
@@ -89,6 +92,7 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
         limits: reply.limits,
         upstream: named(&reply.upstream),
         opt_outs: reply.opt_outs,
+        skipped_routes: reply.skipped_routes,
     };
     Ok(CommandOutput::new(data, vec![Block::Pairs(pairs), Block::Table(columns, rows, none)]))
 }

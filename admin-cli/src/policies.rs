@@ -38,6 +38,8 @@ struct Case {
     url: String,
     #[serde(default)]
     ip: String,
+    #[serde(default)]
+    headers: std::collections::BTreeMap<String, String>,
     expect: ExpectedDecision,
     /// A policy that must be among the deciding policies.
     policy: Option<String>,
@@ -128,6 +130,7 @@ impl Case {
             method: self.method.clone(),
             url: self.url.clone(),
             client: self.ip.clone(),
+            headers: self.headers.iter().map(|(name, value)| format!("{name}: {value}")).collect(),
         }
     }
 

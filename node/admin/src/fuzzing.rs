@@ -198,7 +198,7 @@ fn read(verb: u8, message: &[u8], view: &View) -> Result<(), Problem> {
                 url: &request.url,
                 client: None,
             };
-            drop(access::explain::explain(&view.registry, view.at.wall, &imagined));
+            drop(access::explain::explain_with_headers(&view.registry, view.at.wall, &imagined, &request.headers));
         }
         _ => {
             let request: LimitUsageRequest = decode(message)?;

@@ -88,7 +88,7 @@ fn read_cases(cases: &[PolicyCase]) -> Result<Vec<AssumedRequest>, Problem> {
 }
 
 fn read_case(case: &PolicyCase) -> Result<AssumedRequest, String> {
-    let PolicyCase { consumer, scopes, issuer, claims, method, url, client } = case;
+    let PolicyCase { consumer, scopes, issuer, claims, method, url, client, headers } = case;
     if url.is_empty() || url.len() > URL_BYTES_MAX || method.is_empty() {
         return Err("it needs a method and a URL of bounded length".to_owned());
     }
@@ -109,7 +109,7 @@ fn read_case(case: &PolicyCase) -> Result<AssumedRequest, String> {
         scopes: scopes.iter().map(|scope| named(scope)).collect::<Result<_, _>>()?,
         token,
     };
-    Ok(AssumedRequest { caller, method: method.clone(), url: url.clone(), client })
+    Ok(AssumedRequest { caller, method: method.clone(), url: url.clone(), client, headers: headers.clone() })
 }
 
 #[cfg(test)]

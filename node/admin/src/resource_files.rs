@@ -213,7 +213,7 @@ impl Resources for Admin {
             };
             let (method, url) = (&request.method, &request.url);
             let imagined = HypotheticalRequest { credential, certificate, method, url, client };
-            access::explain::explain(&view.registry, now, &imagined)
+            access::explain::explain_with_headers(&view.registry, now, &imagined, &request.headers)
         };
         let explained = self.jobs.run(&caller, explain).await?;
         Ok(Response::new(self.with_live_state(explained).await))
@@ -502,6 +502,7 @@ pub(super) fn explain_reply(explained: Explanation) -> ExplainReply {
         limits: explained.limits.into_iter().map(limit_use).collect(),
         upstream: explained.upstream.map(|name| name.to_string()).unwrap_or_default(),
         opt_outs: explained.opt_outs,
+        skipped_routes: explained.skipped_routes,
     }
 }
 

@@ -32,7 +32,9 @@ use crate::{
     document::{CertificateDocument, Defaults, Resource, Route},
     read::{DocumentReader, Path},
     resource_set,
-    route::{RouteSource, RouteUpstream, compile_route, is_judged, mirror, serves_isolated},
+    route::{
+        RouteSource, RouteUpstream, compile_route, conditions::RouteConditions, is_judged, mirror, serves_isolated,
+    },
     table::{RouteMatch, RouteTable},
     tree::{self, Value},
 };
@@ -55,7 +57,8 @@ use tokens::TrustedIssuer;
 pub struct Compiled {
     /// The resources revision that this was compiled from.
     pub revision: u64,
-    table: RouteTable,
+    /// Finds the index of a request's route in [`Compiled::routes`].
+    pub table: RouteTable,
     /// Sorted by name, with unreadable routes first.
     pub routes: Vec<Arc<CompiledRoute>>,
     /// Masks the logged path of a request that has no route. It finds what the masks of any route find.
@@ -218,7 +221,7 @@ impl Compiled {
         }
     }
 
-    /// Finds the route of a request.
+    /// Finds the route of a plain HTTP request without headers or a query.
     pub fn find(&self, host: &str, path: &str, method: &Method) -> RouteMatch<'_> {
         self.table.find(host, path, method)
     }
@@ -296,9 +299,9 @@ fn first(parts: &[(Arc<CompiledUpstream>, u32)]) -> RouteUpstream {
 /// failing that its hosts and paths for any method.
 fn match_of_unreadable(document: &Document) -> Option<Route> {
     let json = serde_json::from_slice(&document.bytes).ok()?;
-    let Value::Map(entries) = tree::from_json(json).value else { return None };
+    let Value::Map(all) = tree::from_json(json).value else { return None };
     [["hosts", "paths", "methods"].as_slice(), ["hosts", "paths"].as_slice()].into_iter().find_map(|kept| {
-        let mut entries: Vec<_> = entries.iter().filter(|entry| kept.contains(&entry.key.as_str())).cloned().collect();
+        let mut entries: Vec<_> = all.iter().filter(|entry| kept.contains(&entry.key.as_str())).cloned().collect();
         let upstream = tree::from_json(serde_json::json!({"upstream": "unknown"}));
         if let Value::Map(upstream) = upstream.value {
             entries.extend(upstream);
@@ -306,7 +309,9 @@ fn match_of_unreadable(document: &Document) -> Option<Route> {
         let node = tree::YamlNode { value: Value::Map(entries), position: tree::Position::default() };
         let mut reader = DocumentReader::new("");
         match reader.resource(super::ResourceKind::Document(Kind::Route), &node, &Path::Root) {
-            Some(Resource::Route(route)) => Some(*route),
+            Some(Resource::Route(route)) => {
+                Some(Route { conditions: RouteConditions::of_unreadable(&all, &route.paths), ..*route })
+            }
             _ => None,
         }
     })

@@ -297,6 +297,7 @@ mod tests {
                     PathPattern::new(&format!("/r{index}/{{*rest}}")).unwrap(),
                 ],
                 methods: if bits[0] { vec!["GET".parse().unwrap(), "M-SEARCH".parse().unwrap()] } else { Vec::new() },
+                conditions: None,
                 paths_may_hold: if bits[1] {
                     Ambiguities::ENCODED_SLASH | Ambiguities::EMPTY_SEGMENT
                 } else {

@@ -145,7 +145,10 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
     if !matches!(shape, FieldShape::Table(_)) {
         return 0;
     }
-    serde_json::from_slice(bytes).map_or(0, |json| shape.level(&json).max(route::headers::names_level(&json)))
+    let Ok(json) = serde_json::from_slice(bytes) else { return 0 };
+    // The field tables cannot see a new form of value in an old field.
+    let forms = [route::headers::names_level(&json), route::conditions::patterns_level(&json)];
+    forms.into_iter().fold(shape.level(&json), u32::max)
 }
 
 /// A kind of resource that does not exist.

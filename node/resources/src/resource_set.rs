@@ -1,6 +1,7 @@
 //! All documents of a cluster, current or planned, and the checks that need the whole set: references, overlapping
 //! routes, limits and the routes that use them, and the entities that policies name.
 
+mod conditions;
 mod limit;
 mod policy_text;
 mod suspension;
@@ -399,7 +400,8 @@ impl ResourceSet {
 
     fn check_overlaps(&self, findings: &mut Findings) {
         let routes: Vec<(&Name, &Route)> = self.routes().collect();
-        let (_, overlaps) = RouteTable::build(routes.iter().map(|(_, route)| *route));
+        let (table, overlaps) = RouteTable::build(routes.iter().map(|(_, route)| *route));
+        conditions::check(&table, &routes, findings);
         for overlap in overlaps {
             let (Some((name, route)), Some((other_name, other))) =
                 (routes.get(overlap.one.0), routes.get(overlap.other.0))

@@ -4,6 +4,7 @@
 pub(crate) mod authenticate;
 pub(crate) mod cache;
 pub(crate) mod compress;
+pub mod conditions;
 pub(crate) mod cors;
 pub(crate) mod cost;
 pub(crate) mod deprecated;
@@ -75,7 +76,8 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             "paths",
             Is::List(&Is::Text),
             "Patterns. A segment is a literal, `{name}` (exactly one segment) or, at the end, `{*name}` (the \
-         rest of the path; `/a/{*rest}` matches `/a/` but not `/a`).",
+         rest of the path; `/a/{*rest}` matches `/a/` but not `/a`). From feature level 13, `/a{*rest}` matches \
+         every path that begins with `/a`.",
         )
         .required(),
         FieldSpec::new(
@@ -84,6 +86,8 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             "If the path matches only for other methods, the response is 405 with `Allow`.",
         )
         .or("any"),
+        FieldSpec::new("match", Is::Table(&conditions::MATCH), "Further conditions that a request must meet.")
+            .since(conditions::MATCH_LEVEL),
         FieldSpec::new(
             "allow_in_path",
             Is::List(&Is::Choice(&["encoded-slash", "semicolon", "empty-segment"])),
@@ -220,6 +224,9 @@ pub struct Route {
     /// The methods to match. Empty matches any method.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub methods: Vec<http::Method>,
+    /// The further conditions that a request must meet.
+    #[serde(rename = "match", skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<conditions::RouteConditions>,
     /// The path ambiguities that are permitted, although upstreams interpret them in different ways.
     #[serde(skip_serializing_if = "Ambiguities::is_empty")]
     pub paths_may_hold: Ambiguities,
@@ -364,6 +371,8 @@ impl DocumentReader<'_> {
             reader.cors(node, path, methods.as_deref().unwrap_or_default())
         });
         let route = Route {
+            conditions: self
+                .field(&fields, path, "match", |reader, node, path| reader.conditions(node, path, places.1)),
             hosts: hosts.unwrap_or_default(),
             paths: paths.unwrap_or_default(),
             methods: methods.unwrap_or_default(),
@@ -529,7 +538,10 @@ pub(crate) type RouteSource = (u64, Arc<Route>);
 impl CompiledRoute {
     /// The route's path pattern that matches this path.
     pub fn pattern(&self, path: &str) -> Option<&PathPattern> {
-        self.source.1.paths.iter().find(|pattern| pattern.captures(path).is_some())
+        let Route { paths, conditions, .. } = &*self.source.1;
+        let is_met =
+            |pattern: &PathPattern| conditions.as_ref().is_none_or(|all| all.unmet_by_path(pattern, path).is_none());
+        paths.iter().find(|pattern| pattern.captures(path).is_some() && is_met(pattern))
     }
 
     /// The revision of the route's document.
@@ -566,6 +578,7 @@ impl CompiledRoute {
             hosts: _,
             paths: _,
             methods: _,
+            conditions: _,
             paths_may_hold: _,
             authenticate: _,
             policies: _,

@@ -34,11 +34,12 @@ pub(super) fn form(visit: &Visit) -> Html {
     let id = visit.fields.get("credential");
     let id = if kind(id) == CredentialKind::KeyId { id } else { "" };
     html!(
-        "<form class=\"filter\" method=\"post\" action=\"/explain\">{}{}{}{}<button class=\"primary\">Explain</button></form>",
+        "<form class=\"filter\" method=\"post\" action=\"/explain\">{}{}{}{}{}<button class=\"primary\">Explain</button></form>",
         input("Key or token", "credential", id, "the id of a key, a whole key, or a token"),
         choice("Method", "method", visit.fields.get("method"), &METHODS),
         input("URL or path", "url", visit.fields.get("url"), "/orders/42"),
         input("Client address", "client", visit.fields.get("client"), "127.0.0.1"),
+        input("Headers", "headers", visit.fields.get("headers"), "X-Version: 2 | X-Env: test"),
     )
 }
 
@@ -65,7 +66,9 @@ async fn answer(visit: &Visit, url: &str) -> Result<Html, ApiFailure> {
     let credential = visit.fields.get("credential");
     let of = |wanted: CredentialKind| if kind(credential) == wanted { credential.to_owned() } else { String::new() };
     let method = Some(visit.fields.get("method")).filter(|method| !method.is_empty()).unwrap_or("GET");
+    let headers = visit.fields.get("headers").split(" | ").map(str::trim).filter(|header| !header.is_empty());
     let request = ExplainRequest {
+        headers: headers.map(str::to_owned).collect(),
         key: of(CredentialKind::Key),
         key_id: of(CredentialKind::KeyId),
         token: of(CredentialKind::Token),
@@ -108,6 +111,7 @@ fn explained(request: &str, reply: &ExplainReply, next: &Html) -> Html {
     let decided = facts(&[
         ("Decided at", html!("{}", stage(&reply.stage))),
         ("Route", named("/routes", &reply.route)),
+        ("Skipped routes", html!("{}", reply.skipped_routes.join("; "))),
         ("Consumer", named("/consumers", &reply.consumer)),
         ("Subject", html!("{}", reply.subject)),
         ("Policies", policies),

@@ -39,6 +39,7 @@ const VIEWS: [ResourceView; 6] = [
             ("Paths", "paths"),
             ("Hosts", "hosts"),
             ("Methods", "methods"),
+            ("Match", "match"),
             ("Upstream", "upstream"),
             ("Limits", "limits"),
         ],

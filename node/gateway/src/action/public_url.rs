@@ -13,6 +13,7 @@ use access::target::{self, RequestTarget};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use resources::{
     compile::{CompiledRoute, CompiledUpstream},
+    route::conditions::ConditionInputs,
     table::RouteMatch,
 };
 use strict_http::path;
@@ -183,11 +184,16 @@ impl UrlMapper<'_> {
     fn routes(&self, canonical: &str) -> impl Iterator<Item = &CompiledRoute> {
         let compiled = &self.context.record.snapshot.plan.compiled;
         let host = self.routed.authority.to_str().ok().and_then(target::host_of).unwrap_or_default();
-        let found =
-            [&Method::GET, &self.context.facts.method].map(|method| match compiled.find(&host, canonical, method) {
-                RouteMatch::Route(index) => compiled.routes.get(index).map(|route| &**route),
-                RouteMatch::Nothing | RouteMatch::OtherMethods(_) => None,
+        // The client's next request is assumed to meet the conditions that this one met, and to have no other headers.
+        let inputs = ConditionInputs { is_tls: self.context.facts.scheme == "https", ..ConditionInputs::default() };
+        let found = [&Method::GET, &self.context.facts.method].map(|method| {
+            let found = compiled.table.find_by(&host, canonical, method, |other| {
+                let is_own = other.route == self.routed.access.route.index;
+                if is_own { other.check_params(canonical) } else { other.check(canonical, &inputs) }
             });
+            let RouteMatch::Route(index) = found else { return None };
+            compiled.routes.get(index).map(|route| &**route)
+        });
         found.into_iter().flatten()
     }
 }

@@ -31,6 +31,10 @@ pub(crate) struct AdmissionFacts {
     pub(crate) scheme: &'static str,
     /// The client's certificate, if it presented one.
     pub(crate) certificate: Option<Arc<ClientCertificate>>,
+    /// Whether the peer is a trusted proxy.
+    pub(crate) is_trusted: bool,
+    /// The headers that routes on this path have conditions on, for the response's `Vary`.
+    pub(crate) vary: Option<HeaderValue>,
     /// Whether `client` is a trusted proxy that does not name its own client.
     pub(crate) is_proxy: bool,
     /// The id of the connection that the worker ends if the request ignores a revocation.
@@ -64,7 +68,9 @@ impl AdmissionFacts {
             target,
             method: &self.method,
             presented: Presented::Headers(headers),
+            headers,
             scheme: self.scheme,
+            is_trusted: self.is_trusted,
             client: self.client,
             certificate: self.certificate.as_ref(),
         }

@@ -42,10 +42,8 @@ pub(crate) fn preflight(
     let origin = context.facts.origin.clone()?;
     let method = Method::from_bytes(asked.as_bytes()).ok()?;
     let plan = Arc::clone(&context.record.snapshot.plan);
-    let (index, cors) = policy(
-        &plan.compiled,
-        &AccessRequest { method: &method, ..context.facts.access_request(target, &parts.headers) },
-    )?;
+    let request = AccessRequest { method: &method, ..context.facts.access_request(target, &parts.headers) };
+    let (index, cors) = policy(&plan.compiled, request.announced_route(&plan.compiled, &origin))?;
     context.record.route = Some(index);
     context.record.reason = PREFLIGHT;
     context.record.admit(&context.connection.worker);
@@ -85,9 +83,9 @@ pub(crate) fn write(context: &RequestContext, parts: &Parts, seen: FieldsSeen, a
         None if context.facts.origin.is_some() => {
             let limits = context.connection.worker.shared.settings.caps.head_limits();
             let target = target::read(parts, seen, limits).ok();
-            target
-                .and_then(|target| policy(compiled, &context.facts.access_request(&target, &parts.headers)))
-                .map(|(_, cors)| cors)
+            let found = target
+                .map(|target| context.facts.access_request(&target, &parts.headers).route_at(compiled, &target.path));
+            found.and_then(|found| policy(compiled, found)).map(|(_, cors)| cors)
         }
         None => None,
     };
@@ -109,7 +107,7 @@ pub(crate) fn write(context: &RequestContext, parts: &Parts, seen: FieldsSeen, a
 }
 
 /// The index and CORS policy of the matching route, if it has `cors`.
-fn policy<'c>(compiled: &'c Compiled, request: &AccessRequest<'_>) -> Option<(usize, &'c CorsPolicy)> {
-    let RouteMatch::Route(index) = request.route_at(compiled, &request.target.path) else { return None };
+fn policy<'c>(compiled: &'c Compiled, found: RouteMatch<'_>) -> Option<(usize, &'c CorsPolicy)> {
+    let RouteMatch::Route(index) = found else { return None };
     Some((index, compiled.routes.get(index)?.cors.as_deref()?))
 }

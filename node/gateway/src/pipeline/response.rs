@@ -238,6 +238,9 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
     let mut lines = response.body_mut().lines.take();
     let mut ours = lines.as_deref_mut().map_or(OwnFields::Map(response.headers_mut()), OwnFields::Lines);
     headers::add_ours(&mut ours, &context.facts.request_id, node);
+    if let Some(vary) = &context.facts.vary {
+        ours.add(header::VARY, vary);
+    }
     if let Some(limits) = context.record.limits() {
         limits.fields().write(&mut ours, context.record.limited.statuses());
     }

@@ -86,6 +86,8 @@ impl RequestContext {
                 exchange: None,
                 scheme: connection.scheme(),
                 certificate: connection.tls.as_ref().and_then(|tls| tls.client.clone()),
+                is_trusted: connection.is_trusted,
+                vary: None,
                 is_proxy: connection.is_trusted && client == connection.peer,
                 connection_id: connection.id,
             },

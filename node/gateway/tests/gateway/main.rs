@@ -12,6 +12,7 @@ mod caching;
 mod client_shares;
 mod combinations;
 mod compression;
+mod conditions;
 mod connections;
 mod cors;
 mod costs;

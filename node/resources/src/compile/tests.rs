@@ -43,7 +43,7 @@ fn state(compiled: &Compiled, path: &str) -> String {
             }
         }
         RouteMatch::OtherMethods(_) => "other methods".to_owned(),
-        RouteMatch::Nothing => "nothing".to_owned(),
+        RouteMatch::Nothing | RouteMatch::Ambiguous(_) => "nothing".to_owned(),
     }
 }
 

@@ -5,7 +5,7 @@ use crate::{
     document::{FixedResponse, Redirect, Route, TokenExchange},
     pattern::{HostPattern, PathPattern},
     read::{DocumentReader, Fields, Path},
-    route::{CompiledRoute, rewrite::value},
+    route::CompiledRoute,
     tree::YamlNode,
 };
 use machine::Name;
@@ -140,8 +140,8 @@ impl CompiledRoute {
         spelled: &str,
         query: Option<&str>,
     ) -> Option<String> {
-        let values = self.pattern(path)?.values(spelled);
-        redirect.to.fill(host, query, |name| value(&values, name))
+        let pattern = self.pattern(path)?;
+        redirect.to.fill(host, query, |name| pattern.filling(name, spelled))
     }
 
     /// Whether a pattern that contains `text` matches this path.

@@ -2,7 +2,7 @@
 
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
-    pattern::PathPattern,
+    pattern::{PathPattern, split_prefix},
     read::{DocumentReader, Path},
     route::CompiledRoute,
     tree::YamlNode,
@@ -37,7 +37,7 @@ pub struct Rewrite {
     pub reverse: Option<bool>,
 }
 
-/// A path with parameters of the route's paths: `/v2/{rest}`.
+/// A path with parameters of the route's paths: `/v2/{rest}`, or `/v2{*rest}` to continue the last segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathTemplate(String);
 
@@ -51,14 +51,18 @@ impl PathTemplate {
         if text.contains("//") {
             return Err("a path must not have empty segments".to_owned());
         }
-        for segment in inner.split('/') {
-            let is_parameter = parameter(segment).is_some_and(|name| !name.is_empty() && !name.contains('*'));
-            if !is_parameter && segment.contains(['{', '}', '?', '#', '*']) {
+        let mut segments = inner.split('/').peekable();
+        while let Some(segment) = segments.next() {
+            let (prefix, braced) = split_prefix(segment);
+            let is_appended = !prefix.is_empty() && segments.peek().is_none();
+            let name = parameter(braced).map(|name| name.strip_prefix('*').filter(|_| is_appended).unwrap_or(name));
+            let is_parameter = name.is_some_and(|name| !name.is_empty() && !name.contains('*'));
+            if (if is_parameter { prefix } else { segment }).contains(['{', '}', '?', '#', '*']) {
                 return Err(format!("{segment:?}: a parameter must be a whole segment: /v2/{{rest}}"));
             }
         }
         let template = Self(text.to_owned());
-        let literal = template.fill(|_| Some("p")).unwrap_or_default();
+        let literal = template.fill(|name| Some(if name.starts_with('*') { "" } else { "p" })).unwrap_or_default();
         match path::canonical(&literal) {
             Ok(canonical) if canonical.path == literal && canonical.holds.is_empty() => Ok(template),
             _ => Err("the path must be normalised: remove '..', '//' and unnecessary escapes".to_owned()),
@@ -72,21 +76,23 @@ impl PathTemplate {
 
     /// The names of the template's parameters.
     pub fn parameters(&self) -> impl Iterator<Item = &str> {
-        self.0.split('/').filter_map(parameter)
+        self.0.split('/').filter_map(|segment| Some(parameter(split_prefix(segment).1)?.trim_start_matches('*')))
     }
 
-    /// The path, if there is a value for every parameter.
+    /// The path, if there is a value for every parameter. `value` is asked for `*rest` in `/v2{*rest}`.
     pub fn fill<'v>(&self, value: impl Fn(&str) -> Option<&'v str>) -> Option<String> {
         let mut path = String::with_capacity(self.0.len() + 32);
         let mut segments = self.0.split('/').skip(1).peekable();
         while let Some(segment) = segments.next() {
-            let filled = match parameter(segment) {
+            let (prefix, braced) = split_prefix(segment);
+            let filled = match parameter(braced) {
                 Some(name) => value(name)?,
                 None => segment,
             };
             // A catch-all can be empty. Skip it then, because `//` would be a different path.
             if !filled.is_empty() || segments.peek().is_none() {
                 path.push('/');
+                path.push_str(prefix);
                 path.push_str(filled);
             }
         }
@@ -143,8 +149,21 @@ impl CompiledRoute {
     /// which is the same path in any spelling.
     pub fn rewritten(&self, path: &str, spelled: &str) -> Option<String> {
         let template = &self.source.1.rewrite.as_ref()?.path;
-        let values = self.pattern(path)?.values(spelled);
-        template.fill(|name| value(&values, name))
+        let pattern = self.pattern(path)?;
+        template.fill(|name| pattern.filling(name, spelled))
+    }
+
+    /// The other path that the route's rewrite turns into the same one as this canonical path: `/api/admin` for
+    /// `/apiadmin`, if `/api{*rest}` is rewritten to `/{rest}`.
+    pub fn rewritten_alike(&self, path: &str) -> Option<String> {
+        let template = &self.rewrite()?.path;
+        if !self.source.1.paths.iter().any(PathPattern::splits_segment) {
+            return None;
+        }
+        let pattern = self.pattern(path)?;
+        let (prefix, rest) = pattern.split_at_rest(path)?;
+        let is_segment = template.0.split('/').any(|segment| parameter(segment) == pattern.parameters().last());
+        (is_segment && !rest.is_empty() && !rest.starts_with('/')).then(|| format!("{prefix}/{rest}"))
     }
 
     /// The route's `rewrite`, if it has one.
@@ -155,18 +174,21 @@ impl CompiledRoute {
     /// The prefix that the route's rewrite removes from a canonical path, and the prefix that it adds. Neither ends
     /// with a slash. `None` if the rewrite does not replace a prefix.
     pub fn replaced_prefix(&self, path: &str) -> Option<(String, String)> {
-        let (removed, added) = self.pattern(path)?.leading_segments(self.rewrite()?.path.as_str())?;
+        let (pattern, template) = (self.pattern(path)?, &self.rewrite()?.path);
+        if let Some((removed, rest)) = pattern.split_at_rest(path) {
+            let keeps_rest = template.0.ends_with('}') && template.parameters().last() == pattern.parameters().last();
+            let rewritten = self.rewritten(path, path)?;
+            let added = rewritten.strip_suffix(rest)?.trim_end_matches('/');
+            return (keeps_rest && (rest.is_empty() || rest.starts_with('/')))
+                .then(|| (removed.to_owned(), added.to_owned()));
+        }
+        let (removed, added) = pattern.leading_segments(template.as_str())?;
         let prefix = |path: &str, segments: usize| {
             let end = path.match_indices('/').nth(segments).map_or(path.len(), |(at, _)| at);
             path.get(..end).unwrap_or_default().trim_end_matches('/').to_owned()
         };
         Some((prefix(path, removed), prefix(&self.rewritten(path, path)?, added)))
     }
-}
-
-/// The captured value of a path parameter.
-pub(crate) fn value<'p>(captures: &[(&'p str, &'p str)], name: &str) -> Option<&'p str> {
-    captures.iter().find(|(of, _)| *of == name).map(|(_, value)| *value)
 }
 
 #[cfg(test)]
@@ -179,8 +201,23 @@ mod tests {
         assert_eq!(fill("/v2/{rest}").unwrap(), "/v2/a/b");
         assert_eq!(fill("/v2").unwrap(), "/v2");
         assert_eq!(fill("/{other}"), None);
-        for text in ["", "v2", "/v{rest}", "/..", "/../{rest}", "/{rest}/..", "//a", "/{}", "/{*rest}", "/a?b", "/%61"]
-        {
+        for text in [
+            "",
+            "v2",
+            "/v{rest}",
+            "/..",
+            "/../{rest}",
+            "/{rest}/..",
+            "//a",
+            "/{}",
+            "/{*rest}",
+            "/a{*rest}/b",
+            "/..{*rest}",
+            "/a?{*rest}",
+            "/a{*}",
+            "/a?b",
+            "/%61",
+        ] {
             assert!(PathTemplate::new(text).is_err(), "{text}");
         }
     }

@@ -60,6 +60,8 @@ async fn admit(worker: &Worker, path: &str, host: u8) -> Result<u64, ProblemType
         exchange: None,
         scheme: "https",
         certificate: None,
+        is_trusted: false,
+        vary: None,
         is_proxy: false,
         connection_id: 0,
     };

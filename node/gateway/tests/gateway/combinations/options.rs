@@ -52,6 +52,10 @@ const fn option(fields: &'static [(&str, &str)], probes: &'static [GuardProbe]) 
 pub const OPTIONS: &[RouteOption] = &[
     option(&[("hosts", "[api.test]")], &[GuardProbe { header: ("host", "b.test"), holds: |r| r.status == 404, ..GET }]),
     option(&[("methods", "[GET, POST]")], &[GuardProbe { method: "DELETE", holds: |r| r.status == 405, ..GET }]),
+    option(&[("match", "{ headers: { X-Skip: { present: false } }, scheme: http }")], &[
+        GuardProbe { header: ("x-skip", "1"), holds: |r| r.status == 404, ..GET },
+        GuardProbe { holds: |r| r.headers.get_all("vary").iter().any(|names| names == "x-skip"), ..GET },
+    ]),
     option(&[("paths_may_hold", "[semicolon]")], &[GuardProbe { target: "x;v=1", holds: |r| r.status != 400, ..GET }]),
     option(&[UPSTREAM], &[]),
     option(&[SPLIT], &[]),
