@@ -1,6 +1,8 @@
 //! Tokens from a real identity provider on a real cluster. Every node accepts its tokens even while the provider is
 //! down, and rejects a revoked token by the time the command returns.
 
+mod unpublished_keys;
+
 use aws_lc_rs::{
     digest::{SHA256, digest},
     rand::{self, SystemRandom},

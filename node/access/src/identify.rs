@@ -1,6 +1,7 @@
 //! Identifies the caller. Each authentication method has its own file. This one tries the route's methods in order and
 //! uses the first that succeeds.
 
+mod all;
 mod api_key;
 mod basic;
 mod client_certificate;
@@ -26,7 +27,7 @@ use machine::{
     consumer::Consumer,
     key::{Key, KeyId, KeyOrigin, Secret},
 };
-use resources::{compile::CompiledRoute, document::Method};
+use resources::{compile::CompiledRoute, document::Method, key_header::KeyHeader};
 use std::{fmt, sync::Arc};
 use tokens::TokenError;
 
@@ -146,6 +147,8 @@ pub enum Presented<'a> {
     Text(&'a str),
     /// The id of a key, treated as if its newest secret had been presented.
     Id(KeyId),
+    /// Several credentials. A method that requires two looks at all of them, any other only at the first.
+    Several(&'a [Presented<'a>]),
     /// No credential.
     Nothing,
 }
@@ -179,7 +182,7 @@ pub(crate) fn identify<'r>(
     }
     let mut refused = Unidentified::from(reason::NONE);
     for method in route.authenticate.methods() {
-        match identify_by(method, rules, route, request, &now) {
+        match identify_by(method, rules, &route.key_headers, request, &now) {
             Ok((identity, place)) => return Ok((Some(identity), place)),
             Err(error) if error.weight() > refused.weight() => refused = error,
             Err(_) => {}
@@ -189,33 +192,25 @@ pub(crate) fn identify<'r>(
 }
 
 fn identify_by<'r>(
-    method: &Method,
-    rules: &Rules<'r>,
-    route: &'r CompiledRoute,
+    method: &'r Method,
+    rules: &Rules<'_>,
+    key_headers: &'r [KeyHeader],
     request: &AccessRequest<'_>,
     now: &dyn Fn() -> Wall,
 ) -> Result<(Identity, CredentialLocation<'r>), Unidentified> {
+    if let (Presented::Several([first, ..]), [_]) = (request.presented, method.each()) {
+        return identify_by(method, rules, key_headers, &AccessRequest { presented: *first, ..*request }, now);
+    }
     match method {
-        Method::ApiKey => api_key::identify(rules.view, rules.keys, request.presented, &route.key_headers, now),
-        Method::Token(issuer) => token::identify(rules, issuer.as_ref(), request, now),
+        Method::ApiKey => api_key::identify(rules.view, rules.keys, request.presented, key_headers, now),
+        Method::Token(issuer) => token::identify(rules, issuer.as_ref(), None, request, now),
+        Method::TokenIn(issuer, name) => token::identify(rules, issuer.as_ref(), Some(name), request, now),
         Method::Basic => basic::identify(rules, request.presented, now),
         Method::ClientCertificate => {
             let identity = client_certificate::identify(rules, request.certificate, now)?;
             Ok((identity, CredentialLocation::Nowhere))
         }
-        Method::All(methods) => {
-            let (mut first, mut place, mut credentials) = (None, CredentialLocation::Nowhere, Vec::new());
-            for method in methods {
-                let (identity, stood) = identify_by(method, rules, route, request, now)?;
-                if stood != CredentialLocation::Nowhere {
-                    place = stood;
-                }
-                first.get_or_insert(identity.caller);
-                credentials.push(identity.credential);
-            }
-            let caller = first.ok_or(reason::NONE)?;
-            Ok((Identity { caller, credential: CredentialRef::All(credentials) }, place))
-        }
+        Method::All(methods) => all::identify(methods, rules, key_headers, request, now),
     }
 }
 
@@ -235,9 +230,14 @@ impl Unidentified {
         }
     }
 
-    /// The rejection for the client: the same problem type for every reason.
+    /// The rejection for the client: the same problem type for every reason that lies with the credential.
     pub(crate) const fn rejection(&self) -> Rejection {
-        Rejection::new(ProblemType::Unauthenticated, self.reason)
+        // A 401 would make the client discard a token that may be valid.
+        let is_ours = matches!(self.token, Some(TokenError::SecretUnavailable));
+        Rejection::new(
+            if is_ours { ProblemType::IdentityUnavailable } else { ProblemType::Unauthenticated },
+            self.reason,
+        )
     }
 }
 
@@ -346,7 +346,7 @@ impl CredentialRef {
         match (self, method) {
             (Self::Key { key, .. }, Method::ApiKey) => key.origin != KeyOrigin::Password,
             (Self::Key { key, .. }, Method::Basic) => key.origin == KeyOrigin::Password,
-            (Self::Token { known, .. }, Method::Token(only)) => {
+            (Self::Token { known, .. }, Method::Token(only) | Method::TokenIn(only, _)) => {
                 only.as_ref().is_none_or(|only| *only == known.token.issuer)
             }
             (Self::Other(credential), method) => credential.method() == *method,
@@ -361,7 +361,12 @@ impl CredentialRef {
     /// The API key, if one was presented, and the secret that was used.
     #[must_use]
     pub fn key(&self) -> Option<(&Key, &Secret)> {
-        self.each().iter().find_map(|credential| match credential {
+        self.keys().next()
+    }
+
+    /// The API keys and passwords that were presented, each with the secret that was used.
+    pub fn keys(&self) -> impl Iterator<Item = (&Key, &Secret)> {
+        self.each().iter().filter_map(|credential| match credential {
             Self::Key { key, shown } => Some((key, shown)),
             _ => None,
         })
@@ -418,6 +423,7 @@ impl fmt::Debug for Presented<'_> {
             Self::Headers(_) => f.write_str("Headers(…)"),
             Self::Text(_) => f.write_str("Text(…)"),
             Self::Id(id) => write!(f, "Id({id})"),
+            Self::Several(each) => f.debug_list().entries(each.iter()).finish(),
             Self::Nothing => f.write_str("Nothing"),
         }
     }

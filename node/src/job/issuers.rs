@@ -169,8 +169,7 @@ impl IssuerKeys {
         }
         let fetching =
             due.iter().map(async |(name, document)| match resource_set::stored(Kind::Issuer, name, document) {
-                // Introspection and SAML issuers have no keys to fetch.
-                Ok(Resource::Issuer(issuer)) if issuer.introspection.is_some() || issuer.saml.is_some() => Ok(()),
+                Ok(Resource::Issuer(issuer)) if !issuer.has_stored_keys() => Ok(()),
                 Ok(Resource::Issuer(issuer)) => self.fetch(name, &issuer).await,
                 _ => Err("this release cannot read the issuer's document".to_owned()),
             });

@@ -1,5 +1,5 @@
-//! The accepted signature algorithms (RFC 7518, RFC 8037, RFC 9864). All are public-key algorithms, because a shared
-//! secret would let every node that verifies tokens also create them.
+//! The accepted signature algorithms (RFC 7518, RFC 8037, RFC 9864). An issuer uses either the public-key algorithms or
+//! those with a shared secret, never both, so a public key cannot be passed off as a secret.
 
 use std::fmt;
 
@@ -18,6 +18,9 @@ pub enum Algorithm {
     Es512,
     /// With Ed25519, the only such curve in use.
     EdDsa,
+    Hs256,
+    Hs384,
+    Hs512,
 }
 
 /// A curve of ECDSA keys.
@@ -29,7 +32,10 @@ pub(crate) enum Curve {
 }
 
 impl Algorithm {
-    /// All supported algorithms.
+    /// The algorithms with a shared secret.
+    pub const SHARED: [Self; 3] = [Self::Hs256, Self::Hs384, Self::Hs512];
+
+    /// All public-key algorithms.
     pub const ALL: [Self; 10] = [
         Self::Rs256,
         Self::Rs384,
@@ -57,7 +63,16 @@ impl Algorithm {
             Self::Es384 => "ES384",
             Self::Es512 => "ES512",
             Self::EdDsa => "EdDSA",
+            Self::Hs256 => "HS256",
+            Self::Hs384 => "HS384",
+            Self::Hs512 => "HS512",
         }
+    }
+
+    /// Whether the algorithm uses a shared secret.
+    #[must_use]
+    pub const fn is_shared(self) -> bool {
+        matches!(self, Self::Hs256 | Self::Hs384 | Self::Hs512)
     }
 
     /// Looks up an algorithm by name. `Ed25519` is RFC 9864's name for what `EdDSA` means here.
@@ -65,11 +80,11 @@ impl Algorithm {
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
             "Ed25519" => Some(Self::EdDsa),
-            _ => Self::ALL.into_iter().find(|algorithm| algorithm.as_str() == name),
+            _ => Self::ALL.into_iter().chain(Self::SHARED).find(|algorithm| algorithm.as_str() == name),
         }
     }
 
-    /// The same algorithm in `jsonwebtoken`, which lacks ES512.
+    /// The same public-key algorithm in `jsonwebtoken`, which lacks ES512.
     pub(crate) const fn in_library(self) -> Option<jsonwebtoken::Algorithm> {
         use jsonwebtoken::Algorithm as Library;
         Some(match self {
@@ -81,7 +96,7 @@ impl Algorithm {
             Self::Ps512 => Library::PS512,
             Self::Es256 => Library::ES256,
             Self::Es384 => Library::ES384,
-            Self::Es512 => return None,
+            Self::Es512 | Self::Hs256 | Self::Hs384 | Self::Hs512 => return None,
             Self::EdDsa => Library::EdDSA,
         })
     }

@@ -7,10 +7,13 @@ use crate::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use machine::{Wall, cap::REVOKED_TEXT_BYTES_MAX};
 use serde_json::{Map, Value};
-use std::{fmt, sync::OnceLock};
+use std::{borrow::Cow, fmt, sync::OnceLock};
 
 /// The last second of the year 9999. A later date is a mistake, such as milliseconds instead of seconds.
 const DATE_MAX: f64 = 253_402_300_799.0;
+
+/// The expiry of a token without `exp`: [`DATE_MAX`].
+const NO_EXPIRY: Wall = Wall(253_402_300_799_000);
 
 /// The claims of a token, by name.
 pub type Claims = Map<String, Value>;
@@ -41,7 +44,7 @@ pub enum Confirmation {
 /// The registered claims (RFC 7519, section 4.1).
 #[derive(Debug)]
 pub(crate) struct Registered<'c> {
-    pub(crate) subject: Option<&'c str>,
+    pub(crate) subject: Option<Cow<'c, str>>,
     pub(crate) id: Option<&'c str>,
     pub(crate) issued_at: Option<Wall>,
     pub(crate) expires: Wall,
@@ -169,7 +172,8 @@ pub(crate) fn check<'c>(
     now: Wall,
 ) -> Result<Registered<'c>, TokenError> {
     let skew = u64::try_from(settings.clock_skew.as_millis()).unwrap_or(u64::MAX);
-    let expires = date(claims, "exp")?.ok_or(TokenError::ClaimMissing("exp"))?;
+    let expires =
+        date(claims, "exp")?.or(settings.any_lifetime.then_some(NO_EXPIRY)).ok_or(TokenError::ClaimMissing("exp"))?;
     if now >= expires.plus_ms(skew) {
         return Err(TokenError::Expired);
     }
@@ -178,7 +182,12 @@ pub(crate) fn check<'c>(
     if issued_at.is_some_and(is_ahead) || date(claims, "nbf")?.is_some_and(is_ahead) {
         return Err(TokenError::NotYetValid);
     }
-    let (subject, id) = (revocable(claims, "sub")?, revocable(claims, "jti")?);
+    let subject = match claims.get("sub") {
+        // Applications that sign their own tokens often write a user's numeric id.
+        Some(Json::Number(number)) if settings.as_consumer.is_some() => Some(Cow::Owned(number.to_string())),
+        _ => revocable(claims, "sub")?.map(Cow::Borrowed),
+    };
+    let id = revocable(claims, "jti")?;
     if settings.profile == TokenProfile::Rfc9068 {
         let has = [
             ("sub", subject.is_some()),
@@ -220,7 +229,9 @@ fn texts<'v>(value: &'v Json<'_>) -> Option<Vec<&'v str>> {
 
 /// The consumer that the token names. An unverified address names none.
 pub(crate) fn consumer(claims: &Members<'_>, settings: &IssuerSettings) -> Result<Option<Box<str>>, TokenError> {
-    let Some(path) = &settings.consumer else { return Ok(None) };
+    let Some(path) = &settings.consumer else {
+        return Ok(settings.as_consumer.as_ref().map(|name| name.as_str().into()));
+    };
     match path.find(claims) {
         None | Some(Json::Null) => Ok(None),
         Some(Json::Text(name)) => Ok((!is_unverified(claims, path.as_str(), name)).then(|| (**name).into())),
@@ -247,7 +258,7 @@ pub(crate) fn is_unverified(claims: &Members<'_>, path: &str, value: &str) -> bo
 
 /// The roles that the token lists.
 pub(crate) fn roles(claims: &Members<'_>, settings: &IssuerSettings) -> Result<Vec<Box<str>>, TokenError> {
-    let roles = match settings.roles.find(claims) {
+    let roles = match settings.roles.find(claims).filter(|_| !settings.ignores_roles) {
         None | Some(Json::Null) => Some(Vec::new()),
         Some(Json::Text(role)) => Some(vec![(**role).into()]),
         Some(Json::List(items)) => items.iter().filter(|item| !is_disabled(item)).map(role).collect(),

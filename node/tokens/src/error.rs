@@ -24,9 +24,14 @@ pub enum TokenError {
     /// `alg` is `none`, in any letter case.
     #[error("the token is not signed: its algorithm is \"none\"")]
     Unsigned,
-    /// `alg` names a shared secret.
-    #[error("the token is signed with a shared secret (HS256 and the like): have the issuer sign with a private key")]
+    /// `alg` names a shared secret, and the token names no issuer that has one.
+    #[error("the token is signed with a shared secret (HS256 and the like), but names no issuer with `shared_secret`")]
     SharedSecret,
+    /// The issuer's shared secret is not loaded.
+    #[error(
+        "the issuer's shared secret is unreadable or too short: see the node's log (explain can read only secret:NAME)"
+    )]
+    SecretUnavailable,
     /// `alg` is missing or unknown.
     #[error("the algorithm of the token is unknown")]
     UnknownAlgorithm,
@@ -106,6 +111,7 @@ impl TokenError {
             Self::DuplicateMember => "duplicate-member",
             Self::Unsigned => "unsigned-token",
             Self::SharedSecret => "shared-secret-algorithm",
+            Self::SecretUnavailable => "shared-secret-unavailable",
             Self::UnknownAlgorithm => "unknown-algorithm",
             Self::AlgorithmNotAllowed => "algorithm-not-allowed",
             Self::Extension => "unknown-extension",

@@ -14,9 +14,15 @@ pub struct IssuerSettings {
     pub name: Name,
     /// The `iss` of its tokens, compared byte by byte.
     pub issuer: Arc<str>,
+    /// The claim that holds [`Self::issuer`], if it is not `iss`.
+    pub issuer_claim: Option<String>,
     /// Each token's `aud` must contain one of these.
     pub audiences: Vec<String>,
-    /// The accepted signature algorithms. Empty accepts all of [`Algorithm::ALL`].
+    /// Whether `aud` is not checked.
+    pub any_audience: bool,
+    /// Whether `exp` may be missing, or any distance away.
+    pub any_lifetime: bool,
+    /// The accepted signature algorithms. Empty accepts all that fit the keys.
     pub algorithms: Vec<Algorithm>,
     /// How far the issuer's clock and ours may differ.
     pub clock_skew: Duration,
@@ -28,6 +34,10 @@ pub struct IssuerSettings {
     pub is_cluster: bool,
     /// The claim that names the consumer.
     pub consumer: Option<ClaimPath>,
+    /// The consumer that every token stands for.
+    pub as_consumer: Option<Name>,
+    /// Whether tokens give no roles. A consumer that signs its own tokens could otherwise take any role.
+    pub ignores_roles: bool,
     /// The claim that lists roles.
     pub roles: ClaimPath,
     /// The claim that lists scopes. Defaults to `scope`, then `scp`.
@@ -60,13 +70,18 @@ impl IssuerSettings {
         Self {
             name,
             issuer: issuer.into(),
+            issuer_claim: None,
             audiences,
+            any_audience: false,
+            any_lifetime: false,
             algorithms: Vec::new(),
             clock_skew: CLOCK_SKEW_DEFAULT,
             profile: TokenProfile::default(),
             bound_only: false,
             is_cluster: false,
             consumer: None,
+            as_consumer: None,
+            ignores_roles: false,
             roles: ClaimPath::new("roles"),
             scopes: None,
         }

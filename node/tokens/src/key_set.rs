@@ -1,10 +1,12 @@
-//! The keys that an issuer publishes. Keys that cannot verify tokens are dropped when they are fetched, so they never
-//! reach the replicated state or a request.
+//! The keys of an issuer: those that it publishes, those in its settings, or its shared secrets. Published keys that
+//! cannot verify tokens are dropped when they are fetched, so they never reach the replicated state or a request.
 
 use crate::{
-    Algorithm, TokenError,
+    Algorithm, SharedKey, TokenError,
     json::{self, InvalidJson},
+    jws::{Jws, JwsHeader},
     key::VerifyingKey,
+    pem,
 };
 use machine::cap::KEY_SET_BYTES_MAX;
 use serde_json::{Value, json};
@@ -19,7 +21,29 @@ const KEYS_TRIED_MAX: usize = 4;
 /// The keys of one issuer.
 #[derive(Clone, Debug, Default)]
 pub struct KeySet {
+    /// Empty with [`KeySetKind::Shared`].
     keys: Vec<VerifyingKey>,
+    kind: KeySetKind,
+}
+
+/// Where the keys of a set come from.
+#[derive(Clone, Debug, Default)]
+enum KeySetKind {
+    #[default]
+    Published,
+    Fixed,
+    /// Empty while no secret is loaded.
+    Shared(Vec<SharedKey>),
+}
+
+/// The key that verified a token.
+#[derive(Clone, Debug)]
+pub(crate) enum SignedWith {
+    /// A published key, which the token's header names.
+    Published,
+    /// The fixed key with this thumbprint.
+    Fixed([u8; 32]),
+    Shared(SharedKey),
 }
 
 /// The result of parsing a published key set.
@@ -87,7 +111,7 @@ impl KeySet {
         // Some issuers list their keys in a different order each time.
         keys.sort_by(|(one, _), (other, _)| one.cmp(other));
         keys.dedup_by(|(one, _), (other, _)| one == other);
-        let keys = Self { keys: keys.into_iter().map(|(_, key)| key).collect() };
+        let keys = Self { keys: keys.into_iter().map(|(_, key)| key).collect(), kind: KeySetKind::Published };
         if keys.keys.is_empty() {
             return Err(InvalidKeySet::Empty);
         }
@@ -95,6 +119,44 @@ impl KeySet {
             return Err(InvalidKeySet::TooMany);
         }
         Ok(Import { keys, skipped })
+    }
+
+    /// Parses the public keys in an issuer's settings. Each text is PEM, a JSON Web Key or a JSON Web Key Set.
+    ///
+    /// # Errors
+    /// Why a key is unusable. Unlike a published key, it is not skipped.
+    pub fn fixed(texts: &[impl AsRef<str>]) -> Result<Self, String> {
+        let mut keys = Vec::new();
+        for text in texts {
+            for key in web_keys(text.as_ref())? {
+                let members = key.as_object().ok_or("it is not a JSON object")?;
+                if members.contains_key("d") || members.contains_key("k") {
+                    return Err("it is a private key or a secret: give the public key, or use shared_secret".to_owned());
+                }
+                if keys.len() == KEYS_MAX {
+                    return Err(format!("there are more than {KEYS_MAX} keys"));
+                }
+                keys.push(VerifyingKey::read(members)?);
+            }
+        }
+        if keys.iter().filter(|key| key.id.is_none()).count() > KEYS_TRIED_MAX {
+            return Err(format!("more than {KEYS_TRIED_MAX} keys have no `kid`: write them as JSON Web Keys with one"));
+        }
+        // A key that a token names is tried first.
+        keys.sort_by_key(|key| key.id.is_none());
+        Ok(Self { keys, kind: KeySetKind::Fixed })
+    }
+
+    /// A set that accepts tokens signed with one of these secrets, and no others.
+    #[must_use]
+    pub const fn shared(secrets: Vec<SharedKey>) -> Self {
+        Self { keys: Vec::new(), kind: KeySetKind::Shared(secrets) }
+    }
+
+    /// The shared secrets, or `None` for a set of public keys.
+    #[must_use]
+    pub fn secrets(&self) -> Option<&[SharedKey]> {
+        if let KeySetKind::Shared(secrets) = &self.kind { Some(secrets) } else { None }
     }
 
     /// The canonical JSON of the set, independent of key order and of anything else that the issuer publishes.
@@ -109,7 +171,7 @@ impl KeySet {
         self.keys.len()
     }
 
-    /// Whether the set is empty, which means that the keys have not been fetched yet.
+    /// Whether the set has no public keys. Published ones have then not been fetched yet.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
@@ -120,8 +182,35 @@ impl KeySet {
         self.keys.iter().filter_map(|key| key.id.as_deref())
     }
 
+    /// Finds the key that signed a token.
+    pub(crate) fn verify(&self, jws: &Jws<'_>) -> Result<SignedWith, TokenError> {
+        let (id, algorithm) = (jws.header.key_id.as_deref(), jws.header.algorithm);
+        if let Some(secrets) = self.secrets() {
+            let refused = if secrets.is_empty() { TokenError::SecretUnavailable } else { TokenError::Signature };
+            return secrets.iter().find(|key| key.has_signed(jws)).cloned().map(SignedWith::Shared).ok_or(refused);
+        }
+        let key = self.candidates(id, algorithm)?.find(|key| key.has_signed(jws, algorithm));
+        let key = key.ok_or_else(|| self.error_for(id, TokenError::Signature))?;
+        let is_fixed = matches!(self.kind, KeySetKind::Fixed);
+        Ok(if is_fixed { SignedWith::Fixed(key.thumbprint()) } else { SignedWith::Published })
+    }
+
+    /// Whether the set still has the key that verified a token with this header.
+    pub(crate) fn still_has(&self, signed_with: &SignedWith, header: &JwsHeader) -> bool {
+        let candidates = || self.candidates(header.key_id.as_deref(), header.algorithm);
+        match (signed_with, &self.kind) {
+            // There are no keys between a change of their URL and the next fetch.
+            (SignedWith::Published, KeySetKind::Published) => self.is_empty() || candidates().is_ok(),
+            (SignedWith::Fixed(thumbprint), KeySetKind::Fixed) => {
+                candidates().is_ok_and(|mut keys| keys.any(|key| key.thumbprint() == *thumbprint))
+            }
+            (SignedWith::Shared(secret), KeySetKind::Shared(secrets)) => secrets.contains(secret),
+            _ => false,
+        }
+    }
+
     /// The keys that may have signed a token: those for its algorithm that have its `kid` or none.
-    pub(crate) fn candidates(
+    fn candidates(
         &self,
         id: Option<&str>,
         algorithm: Algorithm,
@@ -141,8 +230,28 @@ impl KeySet {
     }
 
     /// The error for a token that no key verifies: `if_known` if a key has the token's `kid`. Otherwise the issuer may
-    /// have signed it with a new key, and only [`TokenError::UnknownKey`] triggers a fetch.
-    pub(crate) fn error_for(&self, id: Option<&str>, if_known: TokenError) -> TokenError {
-        if self.key_ids().any(|known| Some(known) == id) { if_known } else { TokenError::UnknownKey }
+    /// have signed it with a new key, and only [`TokenError::UnknownKey`] triggers a fetch. Fixed keys are never
+    /// fetched.
+    fn error_for(&self, id: Option<&str>, if_known: TokenError) -> TokenError {
+        let is_known = matches!(self.kind, KeySetKind::Fixed) || self.key_ids().any(|known| Some(known) == id);
+        if is_known { if_known } else { TokenError::UnknownKey }
+    }
+}
+
+/// The keys in a text, as JSON Web Keys.
+fn web_keys(text: &str) -> Result<Vec<Value>, &'static str> {
+    let keys = if text.trim_start().starts_with('{') {
+        let mut members = json::object(text.as_bytes()).map_err(|_| "it is not valid JSON")?;
+        match members.remove("keys") {
+            Some(Value::Array(keys)) => keys,
+            _ => vec![Value::Object(members)],
+        }
+    } else {
+        pem::web_keys(text)?
+    };
+    if keys.is_empty() {
+        Err("it holds no key: expected PEM (-----BEGIN PUBLIC KEY-----) or a JSON Web Key")
+    } else {
+        Ok(keys)
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! [`introspected`] parses an issuer's introspection response for an opaque token (RFC 7662).
 //!
-//! [`KeySet::import`] extracts the usable keys from an issuer's published key set. [`verify`] checks a token against
-//! the trusted issuers. [`dpop`] and [`certificate`] check that the client that presents a token is the one it was
-//! issued to.
+//! [`KeySet::import`] extracts the usable keys from an issuer's published key set. [`KeySet::fixed`] and
+//! [`KeySet::shared`] take them from its settings instead. [`verify`] checks a token against the trusted issuers.
+//! [`dpop`] and [`certificate`] check that the client that presents a token is the one it was issued to.
 //!
 //! [`SigningKeys`] are the keys with which the cluster signs its own tokens.
 //!
@@ -12,7 +12,7 @@
 //! verified tokens.
 //!
 //! The signature library receives a key, an algorithm and bytes. This crate decides which keys and algorithms are
-//! acceptable, from the issuer's published keys and its settings, never from what the token requests.
+//! acceptable, from the issuer's keys and its settings, never from what the token requests.
 
 mod algorithm;
 pub mod certificate;
@@ -25,6 +25,8 @@ mod json;
 mod jws;
 mod key;
 mod key_set;
+mod pem;
+mod shared_key;
 mod signing;
 mod verify;
 
@@ -34,8 +36,9 @@ pub use error::TokenError;
 pub use introspection::{claimed_issuer, introspected};
 pub use issuer::{CLOCK_SKEW_DEFAULT, IssuerSettings, TokenProfile, TrustedIssuer};
 pub use key_set::{Import, InvalidKeySet, KeySet, Skipped};
+pub use shared_key::SharedKey;
 pub use signing::{SIGNED_LIFE_MAX, SigningError, SigningKeys};
-pub use verify::{COUNTED_CLAIMS, TokenVerifier, VerifiedToken, assume, verify};
+pub use verify::{COUNTED_CLAIMS, TokenVerifier, VerifiedToken, assume, names_issuer, verify};
 
 /// Maximum bytes of a token. Large tokens list hundreds of groups, and a larger one would hardly fit in a request head.
 pub const TOKEN_BYTES_MAX: usize = 16 * 1024;

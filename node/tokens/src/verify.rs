@@ -3,8 +3,9 @@
 use crate::{
     ClaimPath, Confirmation, IssuerSettings, TOKEN_BYTES_MAX, TokenError, TokenProfile, TrustedIssuer,
     claims::{self, Claims, TokenClaims},
-    json::{self, Members},
-    jws::{EmbeddedKey, Jws, JwsHeader},
+    json::{self, Json, Members},
+    jws::{self, EmbeddedKey, Jws, JwsHeader},
+    key_set::SignedWith,
 };
 use machine::{Name, Wall, cap::TOKEN_LIFE_MAX_MS, revocation::RevocableToken};
 use serde_json::{Value, json};
@@ -35,6 +36,8 @@ pub struct VerifiedToken {
     pub refused_from: Wall,
     /// The consumer that the token names, if the issuer's settings specify a claim for it.
     pub consumer: Option<Box<str>>,
+    /// Whether the token is valid only as that consumer, because its issuer stands for it.
+    pub needs_consumer: bool,
     /// The token's roles.
     pub roles: Vec<Box<str>>,
     /// The token's scopes.
@@ -45,8 +48,10 @@ pub struct VerifiedToken {
     pub claims: TokenClaims,
     /// Whether the cluster signed the token, in an exchange.
     pub is_exchanged: bool,
-    /// Names the signing key. `None` for a token that was not verified by its signature.
-    header: Option<Arc<JwsHeader>>,
+    /// Whether the token is accepted only because its issuer allows any lifetime.
+    is_long_lived: bool,
+    /// The signing key, and the header that names it. `None` for a token that was not verified by its signature.
+    signature: Option<(SignedWith, Arc<JwsHeader>)>,
 }
 
 /// Verifies a token against the trusted issuers.
@@ -83,7 +88,6 @@ impl TokenVerifier {
         let jws = Jws::parse(token, TOKEN_BYTES_MAX, EmbeddedKey::Refused, &self.headers)?;
         let mut token = accepted(&jws, &jws.claims()?, issuers, now)?;
         token.claims.text = jws.payload;
-        token.header = Some(Arc::clone(&jws.header));
         if !self.headers.iter().any(|known| Arc::ptr_eq(known, &jws.header)) {
             if self.headers.len() == HEADERS_MAX {
                 self.headers.remove(0);
@@ -100,18 +104,41 @@ fn accepted<'i>(
     issuers: impl IntoIterator<Item = &'i TrustedIssuer>,
     now: Wall,
 ) -> Result<VerifiedToken, TokenError> {
-    // `iss` must be a string. A list is rejected even if it contains a trusted issuer.
-    let named = claims::text(claims, "iss")?.ok_or(TokenError::ClaimMissing("iss"))?;
-    let mut refused = TokenError::UnknownIssuer;
-    for issuer in issuers.into_iter().filter(|issuer| *issuer.settings.issuer == *named) {
+    let (key_id, is_shared) = (jws.header.key_id.as_deref(), jws.header.algorithm.is_shared());
+    let mut refused = None;
+    for issuer in issuers {
+        if !is_named(&issuer.settings, claims, key_id) || (is_shared && issuer.keys.secrets().is_none()) {
+            continue;
+        }
         match check(jws, claims, issuer, now) {
             Ok(token) => return Ok(token),
             // This error triggers a fetch of the keys, so another issuer's error must not replace it.
-            Err(_) if refused == TokenError::UnknownKey => {}
-            Err(error) => refused = error,
+            Err(_) if refused == Some(TokenError::UnknownKey) => {}
+            Err(error) => refused = Some(error),
         }
     }
-    Err(refused)
+    Err(match refused {
+        Some(error) => error,
+        None if is_shared => TokenError::SharedSecret,
+        None => claims::text(claims, "iss")?.map_or(TokenError::ClaimMissing("iss"), |_| TokenError::UnknownIssuer),
+    })
+}
+
+/// Whether a token names this issuer. The claim must be a string: a list does not count even if it contains the issuer.
+fn is_named(settings: &IssuerSettings, claims: &Members<'_>, key_id: Option<&str>) -> bool {
+    let name = settings.issuer_claim.as_deref().unwrap_or("iss");
+    let named = claims.get(name).map_or_else(|| key_id.filter(|_| name == "kid"), Json::as_text);
+    named == Some(&*settings.issuer)
+}
+
+/// Whether a token names one of these issuers. Nothing is verified.
+#[must_use]
+pub fn names_issuer<'i>(token: &str, issuers: impl IntoIterator<Item = &'i IssuerSettings>) -> bool {
+    let mut parts = token.split('.').map(|part| jws::decode(part.as_bytes()).unwrap_or_default());
+    let (Some(header), Some(payload)) = (parts.next(), parts.next()) else { return false };
+    let (header, Ok(claims)) = (json::members(&header).ok(), json::members(&payload)) else { return false };
+    let key_id = header.as_ref().and_then(|header| header.get("kid")?.as_text());
+    issuers.into_iter().any(|settings| is_named(settings, &claims, key_id))
 }
 
 /// The lifetime of an assumed token.
@@ -126,7 +153,7 @@ pub fn assume(mut claims: Claims, issuer: &TrustedIssuer, now: Wall) -> Result<V
     let settings = &issuer.settings;
     let seconds = now.0 / 1_000;
     for (name, value) in [
-        ("iss", json!(*settings.issuer)),
+        (settings.issuer_claim.as_deref().unwrap_or("iss"), json!(*settings.issuer)),
         ("aud", json!(settings.audiences)),
         ("iat", json!(seconds)),
         ("exp", json!(seconds + ASSUMED_LIFE_MS / 1_000)),
@@ -135,7 +162,7 @@ pub fn assume(mut claims: Claims, issuer: &TrustedIssuer, now: Wall) -> Result<V
     }
     let text = serde_json::to_vec(&claims).map_err(|_| TokenError::Claims)?;
     let claims = json::members(&text).map_err(|_| TokenError::Claims)?;
-    if claims::text(&claims, "iss")? != Some(&*settings.issuer) {
+    if !is_named(settings, &claims, None) {
         return Err(TokenError::UnknownIssuer);
     }
     // Issuers that use introspection may have no audiences.
@@ -143,7 +170,7 @@ pub fn assume(mut claims: Claims, issuer: &TrustedIssuer, now: Wall) -> Result<V
         claims::check_audience(&claims, &settings.audiences)?;
     }
     let mut token = read_claims(&claims, issuer, now)?;
-    token.check_life(now)?;
+    token.check_allowed_life(settings, now)?;
     token.claims.text = text;
     Ok(token)
 }
@@ -160,16 +187,17 @@ fn check(jws: &Jws<'_>, claims: &Members<'_>, issuer: &TrustedIssuer, now: Wall)
     if !is_access_token {
         return Err(TokenError::OtherType);
     }
-    if !settings.allows(header.algorithm) {
+    if !settings.allows(header.algorithm) || header.algorithm.is_shared() != issuer.keys.secrets().is_some() {
         return Err(TokenError::AlgorithmNotAllowed);
     }
-    claims::check_audience(claims, &settings.audiences)?;
-    let token = read_claims(claims, issuer, now)?;
-    token.check_life(now)?;
+    if !settings.any_audience {
+        claims::check_audience(claims, &settings.audiences)?;
+    }
+    let mut token = read_claims(claims, issuer, now)?;
+    token.check_allowed_life(settings, now)?;
     token.check_bound(settings)?;
-    let mut keys = issuer.keys.candidates(header.key_id.as_deref(), header.algorithm)?;
-    let is_signed = keys.any(|key| key.has_signed(jws, header.algorithm));
-    if is_signed { Ok(token) } else { Err(issuer.keys.error_for(header.key_id.as_deref(), TokenError::Signature)) }
+    token.signature = Some((issuer.keys.verify(jws)?, Arc::clone(header)));
+    Ok(token)
 }
 
 /// Checks the claims and extracts the token's fields. The caller must move the text of the claims in.
@@ -190,17 +218,20 @@ pub(crate) fn read_claims(
         expires: registered.expires,
         refused_from: registered.expires.plus_ms(skew),
         consumer: claims::consumer(claims, settings)?,
+        needs_consumer: settings.as_consumer.is_some(),
         roles: claims::roles(claims, settings)?,
         scopes: claims::scopes(claims, settings)?,
         confirmation: claims::confirmation(claims)?,
         claims: TokenClaims::without_text(claims),
         is_exchanged: settings.is_cluster,
-        header: None,
+        is_long_lived: false,
+        signature: None,
     })
 }
 
 impl VerifiedToken {
-    /// Checks that the token lives for at most [`TOKEN_LIFE_MAX_MS`]. A signed token always does.
+    /// Checks that the token lives for at most [`TOKEN_LIFE_MAX_MS`]. A signed token does, unless its issuer allows
+    /// any lifetime.
     ///
     /// # Errors
     /// [`TokenError::LivesTooLong`].
@@ -209,28 +240,35 @@ impl VerifiedToken {
         if self.expires > latest { Err(TokenError::LivesTooLong) } else { Ok(()) }
     }
 
+    fn check_allowed_life(&mut self, settings: &IssuerSettings, now: Wall) -> Result<(), TokenError> {
+        let life = self.check_life(now);
+        self.is_long_lived = life.is_err();
+        if settings.any_lifetime { Ok(()) } else { life }
+    }
+
     /// Rejects an unbound token if the issuer requires bound ones.
     pub(crate) const fn check_bound(&self, settings: &IssuerSettings) -> Result<(), TokenError> {
         if settings.bound_only && self.confirmation.is_none() { Err(TokenError::Unbound) } else { Ok(()) }
     }
 
-    /// Whether the issuer still has the token's `iss`, audience, algorithm and key id. The signature is not verified again.
+    /// Whether the issuer's current settings and keys still accept the token. The signature is not verified again.
     #[must_use]
     pub fn fits(&self, issuer: &TrustedIssuer) -> bool {
         let TrustedIssuer { settings, keys } = issuer;
-        let is_signed = self.header.as_ref().is_none_or(|header| {
-            // There are no keys between a change of their URL and the next fetch.
-            settings.allows(header.algorithm)
-                && (keys.is_empty() || keys.candidates(header.key_id.as_deref(), header.algorithm).is_ok())
-        });
-        let has_audience = || {
-            json::members(&self.claims.text)
-                .is_ok_and(|claims| claims::check_audience(&claims, &settings.audiences).is_ok())
+        let signature = self.signature.as_ref();
+        let is_signed =
+            signature.is_none_or(|(key, header)| settings.allows(header.algorithm) && keys.still_has(key, header));
+        let fits_claims = |claims: &Members<'_>| {
+            signature.is_none_or(|(_, header)| is_named(settings, claims, header.key_id.as_deref()))
+                && (settings.audiences.is_empty() || claims::check_audience(claims, &settings.audiences).is_ok())
         };
         is_signed
             && self.issuer_url == settings.issuer
+            && (settings.any_lifetime || !self.is_long_lived)
+            && settings.as_consumer.as_ref().map(Name::as_str)
+                == self.consumer.as_deref().filter(|_| self.needs_consumer)
             && self.check_bound(settings).is_ok()
-            && (settings.audiences.is_empty() || has_audience())
+            && json::members(&self.claims.text).is_ok_and(|claims| fits_claims(&claims))
     }
 
     /// The token's attributes that a revocation can match.

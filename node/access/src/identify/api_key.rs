@@ -41,7 +41,7 @@ pub(super) fn identify<'p>(
     view: &View,
     cache: Option<&Mutex<KeyCache>>,
     presented: Presented<'_>,
-    places: &'p [KeyHeader],
+    places: impl IntoIterator<Item = &'p KeyHeader>,
     now: impl FnOnce() -> Wall,
 ) -> Result<(Identity, CredentialLocation<'p>), Unidentified> {
     let found = match presented {
@@ -54,7 +54,7 @@ pub(super) fn identify<'p>(
             let key = view.registry.keys.get(&id).filter(|key| key.origin != KeyOrigin::Password);
             key.ok_or(reason::UNKNOWN).and_then(|key| check(view, key, None, now))
         }
-        Presented::Nothing => Err(reason::NONE),
+        Presented::Several(_) | Presented::Nothing => Err(reason::NONE),
     };
     Ok((found?, CredentialLocation::Nowhere))
 }
@@ -141,7 +141,7 @@ fn valid_secret(key: &Key, shown: Option<&SecretHash>, now: impl FnOnce() -> Wal
 /// Returns a request's credential and its header: the first of `places` that holds one.
 fn in_headers<'h, 'p>(
     headers: &'h HeaderMap,
-    places: &'p [KeyHeader],
+    places: impl IntoIterator<Item = &'p KeyHeader>,
 ) -> Result<(Cow<'h, str>, CredentialLocation<'p>), &'static str> {
     for place in places {
         let mut values = headers.get_all(&place.name).iter();

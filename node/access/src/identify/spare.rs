@@ -11,7 +11,7 @@ use resources::{
 };
 
 /// Removes the credentials of all of a route's methods, except tokens if `keeps_token` is set. Does nothing on a route
-/// with a single method. The caller removes the accepted credential, and all keys in Quorate's own format.
+/// that takes one credential. The caller removes the accepted credential, and all keys in Quorate's own format.
 #[inline]
 pub fn remove_spare_credentials(
     headers: &mut HeaderMap,
@@ -20,7 +20,7 @@ pub fn remove_spare_credentials(
     compiled: &Compiled,
     keeps_token: bool,
 ) {
-    if route.authenticate.methods().len() > 1 {
+    if route.authenticate.takes_several() {
         remove_all(headers, route, registry, compiled, keeps_token);
     }
 }
@@ -45,14 +45,18 @@ fn remove_all(
                 }
             }
             Method::Token(only) if !keeps_token => remove_if(headers, &AUTHORIZATION, |value| {
-                token_in(value).is_some_and(|token| match tokens::claimed_issuer(token) {
-                    Some(named) => compiled.issuers.iter().any(|issuer| *issuer.settings.issuer == *named),
-                    None => compiled.introspections.iter().any(|one| {
-                        matches!(one.source, ClaimSource::Server(_))
-                            && only.as_ref().is_none_or(|only| *only == one.issuer.settings.name)
-                    }),
+                token_in(value).is_some_and(|token| {
+                    let may_be_opaque = || {
+                        compiled.introspections.iter().any(|one| {
+                            matches!(one.source, ClaimSource::Server(_))
+                                && only.as_ref().is_none_or(|only| *only == one.issuer.settings.name)
+                        })
+                    };
+                    tokens::names_issuer(token, compiled.issuers.iter().map(|issuer| &issuer.settings))
+                        || (may_be_opaque() && tokens::claimed_issuer(token).is_none())
                 })
             }),
+            Method::TokenIn(_, name) if !keeps_token => drop(headers.remove(name)),
             Method::Basic if basic::names_user(headers, registry) => drop(headers.remove(AUTHORIZATION)),
             _ => {}
         }

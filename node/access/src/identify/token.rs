@@ -12,7 +12,7 @@ use crate::{
     recent::RecentMap,
     traded::{ExchangeOrigin, ExchangeSource},
 };
-use http::{HeaderMap, header};
+use http::{HeaderMap, HeaderName, header};
 use machine::{Name, View, Wall, key::KeyId, resource::Kind, revocation::RevocableToken};
 use parking_lot::Mutex;
 use policy::ContextUse;
@@ -62,20 +62,26 @@ struct CachedToken {
     known: Arc<KnownToken>,
 }
 
-/// Verifies the presented token against the issuer `only`, or against any trusted issuer.
-pub(super) fn identify(
+/// Verifies the presented token against the issuer `only`, or against any trusted issuer. `header` is where the token is,
+/// if not in `Authorization`.
+pub(super) fn identify<'r>(
     rules: &Rules<'_>,
     only: Option<&Name>,
+    header: Option<&'r HeaderName>,
     request: &AccessRequest<'_>,
     now: impl Fn() -> Wall,
-) -> Result<(Identity, CredentialLocation<'static>), Unidentified> {
-    let (scheme, text, place) = match request.presented {
-        Presented::Headers(headers) => {
+) -> Result<(Identity, CredentialLocation<'r>), Unidentified> {
+    // An exchange passes its token on in `Authorization`.
+    let (scheme, text, place) = match (request.presented, header.filter(|_| !rules.is_exchange)) {
+        (Presented::Headers(headers), Some(name)) => {
+            (Scheme::Bearer, in_header(headers, name)?, CredentialLocation::Elsewhere(name))
+        }
+        (Presented::Headers(headers), None) => {
             let (scheme, text) = authorization(headers, rules.is_exchange)?;
             (scheme, text, CredentialLocation::Authorization)
         }
-        Presented::Text(text) => (Scheme::Bearer, text, CredentialLocation::Nowhere),
-        Presented::Id(_) | Presented::Nothing => return Err(reason::NONE.into()),
+        (Presented::Text(text), _) => (Scheme::Bearer, text, CredentialLocation::Nowhere),
+        (Presented::Id(_) | Presented::Several(_) | Presented::Nothing, _) => return Err(reason::NONE.into()),
     };
     let issuers = rules.compiled.issuers.iter().filter(|issuer| only.is_none_or(|only| issuer.settings.name == *only));
     let now = now();
@@ -163,6 +169,20 @@ fn authorization(headers: &HeaderMap, is_exchange: bool) -> Result<(Scheme, &str
     }
 }
 
+/// The token in a header of its own, where `Bearer` is optional.
+fn in_header<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Result<&'h str, Unidentified> {
+    let mut values = headers.get_all(name).iter();
+    let value = values.next().ok_or(reason::NONE)?.to_str().map_err(|_| TokenError::Malformed)?;
+    if values.next().is_some() {
+        return Err(reason::SEVERAL.into());
+    }
+    let after_scheme = value.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    match after_scheme.map_or(value, |(_, token)| token).trim() {
+        "" => Err(reason::NONE.into()),
+        token => Ok(token),
+    }
+}
+
 /// Returns the token from the cache, or verifies and caches it.
 fn known<'r>(
     rules: &Rules<'_>,
@@ -216,6 +236,7 @@ fn caller(view: &View, known: &KnownToken) -> Result<Caller, Unidentified> {
     match known.consumer.as_ref().and_then(|name| view.registry.consumers.get(name)) {
         Some(consumer) if consumer.enabled => Ok(Caller::Consumer(Arc::clone(consumer))),
         Some(_) => Err(reason::DISABLED.into()),
+        None if known.token.needs_consumer => Err(reason::DISABLED.into()),
         None => {
             let subject = known.subject.as_ref().ok_or(TokenError::ClaimMissing("sub"))?;
             Ok(Caller::Subject(Arc::clone(subject)))

@@ -26,6 +26,8 @@ use signer::Signer;
 
 mod claim_headers;
 mod exchanged;
+pub mod shared_secrets;
+mod two_methods;
 
 static SIGNER: LazyLock<Signer> = LazyLock::new(Signer::new);
 

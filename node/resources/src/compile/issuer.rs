@@ -1,17 +1,67 @@
-//! Issuers, ready to verify tokens: their settings, and the keys that were fetched for them.
+//! Issuers, ready to verify tokens: their settings, and their keys or secrets.
 
 use super::{Compiled, CompiledIntrospection};
 use crate::{
-    document::{self, Resource},
+    document::{self, Resource, SecretReference, SharedSecret},
     resource_set,
 };
 use machine::{Name, Registry, resource::Kind};
 use std::{sync::Arc, time::Duration};
-use tokens::{ClaimPath, IssuerSettings, KeySet, TrustedIssuer};
+use tokens::{ClaimPath, IssuerSettings, KeySet, SharedKey, TrustedIssuer};
 use units::Span;
+use zeroize::Zeroizing;
 
-/// The revisions of an issuer's document and of its keys, if they were fetched.
-pub(super) type Revisions = (u64, Option<u64>);
+/// The revisions of an issuer's document and of its keys, if they were fetched, and the secret that the document names.
+pub(super) type Revisions = ((u64, Option<u64>), Option<SharedSecret>);
+
+/// Returns the value of a secret, or why it is unavailable.
+type ReadSecret<'a> = &'a dyn Fn(&SecretReference) -> Result<Zeroizing<Vec<u8>>, String>;
+
+impl Compiled {
+    /// Whether any issuer has a shared secret.
+    #[must_use]
+    pub fn has_shared_secrets(&self) -> bool {
+        self.issuer_revisions.iter().any(|(_, secret)| secret.is_some())
+    }
+
+    /// Whether [`Self::load_shared_secrets`] would change an issuer.
+    #[must_use]
+    pub fn are_shared_secrets_stale(&self, read: ReadSecret<'_>) -> bool {
+        self.issuers.iter().zip(&self.issuer_revisions).any(|(issuer, (_, secret))| {
+            secret.as_ref().is_some_and(|secret| issuer.keys.secrets() != Some(load(secret, read).0.as_slice()))
+        })
+    }
+
+    /// Gives issuers the current values of their shared secrets. Returns the secrets that are unusable, and why.
+    ///
+    /// INVARIANT: an issuer whose secrets change is replaced, because caches and requests in flight notice a change by
+    /// the issuer's address. `a_replaced_secret_ends_cached_tokens_and_streams` checks this.
+    pub fn load_shared_secrets(&mut self, read: ReadSecret<'_>) -> Vec<String> {
+        let mut unusable = Vec::new();
+        for (issuer, (_, secret)) in self.issuers.iter_mut().zip(&self.issuer_revisions) {
+            let Some(secret) = secret else { continue };
+            let (keys, problems) = load(secret, read);
+            unusable.extend(problems.iter().map(|problem| format!("issuer {}: {problem}", issuer.settings.name)));
+            if issuer.keys.secrets() != Some(keys.as_slice()) {
+                *issuer = Arc::new(TrustedIssuer { settings: issuer.settings.clone(), keys: KeySet::shared(keys) });
+            }
+        }
+        unusable
+    }
+}
+
+/// The usable secrets, and what is wrong with the others.
+fn load(secret: &SharedSecret, read: ReadSecret<'_>) -> (Vec<SharedKey>, Vec<String>) {
+    let (mut keys, mut problems) = (Vec::new(), Vec::new());
+    for (reference, _) in secret.references() {
+        let key = read(reference).and_then(|value| Ok(SharedKey::new(&value, secret.base64, secret.allow_short)?));
+        match key {
+            Ok(key) => keys.push(key),
+            Err(reason) => problems.push(format!("{reference}: {reason}")),
+        }
+    }
+    (keys, problems)
+}
 
 /// Compiles all readable issuers. Tokens of unreadable issuers are rejected.
 pub(super) fn compile_all(
@@ -19,20 +69,23 @@ pub(super) fn compile_all(
     before: &Compiled,
     unreadable: &mut Vec<String>,
 ) -> (Vec<Arc<TrustedIssuer>>, Vec<Revisions>, Vec<Arc<CompiledIntrospection>>) {
-    let known = || before.issuers.iter().zip(&before.issuer_revisions);
+    let known = |name: &Name| {
+        let index = before.issuers.binary_search_by(|there| there.settings.name.cmp(name)).ok()?;
+        before.issuers.get(index).zip(before.issuer_revisions.get(index))
+    };
     let (mut compiled, mut introspections) = (Vec::new(), Vec::new());
     for (name, document) in registry.documents_of(Kind::Issuer) {
         let revisions = (document.revision, registry.key_sets.get(name).map(|key_set| key_set.revision));
-        if let Some((there, _)) = known().find(|(there, of)| there.settings.name == *name && **of == revisions) {
+        if let Some((there, of)) = known(name).filter(|(_, (of, _))| *of == revisions) {
             introspections.extend(before.introspection_of(name).cloned());
-            compiled.push((Arc::clone(there), revisions));
+            compiled.push((Arc::clone(there), of.clone()));
             continue;
         }
         match resource_set::stored(Kind::Issuer, name, document) {
             Ok(Resource::Issuer(mut issuer)) => {
+                let keys = keys(registry, name, &issuer, unreadable);
+                let revisions = (revisions, issuer.shared_secret.take());
                 let (introspection, ca, saml) = (issuer.introspection.take(), issuer.ca.take(), issuer.saml.take());
-                let has_keys = introspection.is_none() && saml.is_none();
-                let keys = if has_keys { keys(registry, name, &issuer, unreadable) } else { KeySet::default() };
                 let trusted = Arc::new(TrustedIssuer { settings: settings(name, issuer), keys });
                 let asked = introspection.map(|one| CompiledIntrospection::new(&trusted, one, ca.as_deref()));
                 let asked = asked.or_else(|| saml.map(|saml| Ok(CompiledIntrospection::saml(&trusted, saml))));
@@ -52,12 +105,17 @@ pub(super) fn compile_all(
     (issuers, revisions, introspections)
 }
 
-/// The keys of an issuer. Empty if they were fetched from a source that its document no longer names.
+/// The keys of an issuer. Empty if they were fetched from a source that its document no longer names. Shared
+/// secrets are loaded later.
 fn keys(registry: &Registry, name: &Name, issuer: &document::Issuer, unreadable: &mut Vec<String>) -> KeySet {
-    let Some(stored) = registry.key_sets.get(name).filter(|stored| *stored.source == *issuer.key_source()) else {
-        return KeySet::default();
+    let is_current = |source: &str| issuer.has_stored_keys() && source == issuer.key_source();
+    let keys = match registry.key_sets.get(name).filter(|stored| is_current(&stored.source)) {
+        Some(stored) => KeySet::import(&stored.keys).map(|import| import.keys).map_err(|error| error.to_string()),
+        None if issuer.shared_secret.is_some() => Ok(KeySet::shared(Vec::new())),
+        None if issuer.public_keys.is_empty() => Ok(KeySet::default()),
+        None => KeySet::fixed(&issuer.public_keys),
     };
-    KeySet::import(&stored.keys).map(|import| import.keys).unwrap_or_else(|error| {
+    keys.unwrap_or_else(|error| {
         unreadable.push(format!("keys of issuer {name}: {error}"));
         KeySet::default()
     })
@@ -73,16 +131,20 @@ impl document::Issuer {
 
 fn settings(name: &Name, issuer: document::Issuer) -> IssuerSettings {
     let (clock_skew, is_cluster) = (issuer.skew(), issuer.has_own_keys());
-    let document::Issuer { issuer, audiences, algorithms, profile, bound_tokens, consumer, roles, scopes, .. } = issuer;
     IssuerSettings {
-        algorithms,
-        profile,
-        bound_only: bound_tokens,
+        issuer_claim: issuer.issuer_claim,
+        any_audience: issuer.any_audience,
+        any_lifetime: issuer.any_lifetime,
+        algorithms: issuer.algorithms,
+        profile: issuer.profile,
+        bound_only: issuer.bound_tokens,
         is_cluster,
-        consumer,
-        roles: roles.unwrap_or_else(|| ClaimPath::new("roles")),
-        scopes,
+        consumer: issuer.consumer,
+        ignores_roles: issuer.as_consumer.is_some() && issuer.roles.is_none(),
+        as_consumer: issuer.as_consumer,
+        roles: issuer.roles.unwrap_or_else(|| ClaimPath::new("roles")),
+        scopes: issuer.scopes,
         clock_skew,
-        ..IssuerSettings::new(name.clone(), &issuer, audiences)
+        ..IssuerSettings::new(name.clone(), &issuer.issuer, issuer.audiences)
     }
 }

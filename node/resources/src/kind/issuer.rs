@@ -1,16 +1,21 @@
 //! Trusted token issuers.
 
 pub(crate) mod introspection;
+pub(crate) mod keys;
 
 use introspection::Introspection;
+use keys::SharedSecret;
 
 use crate::{
-    document::{Target, as_text, as_texts},
+    document::{SecretReference, Target, as_text, as_texts},
     field::{FieldShape as Is, FieldSpec, FieldTable},
-    read::{DocumentReader, Path},
-    tree::YamlNode,
+    read::{DocumentReader, Fields, Path},
+    tree::{Value, YamlNode},
 };
-use machine::cap::{CLOCK_SKEW_MAX_MS, KEY_SET_SOURCE_BYTES_MAX};
+use machine::{
+    Name,
+    cap::{CLOCK_SKEW_MAX_MS, KEY_SET_SOURCE_BYTES_MAX},
+};
 use serde::Serialize;
 use tokens::{Algorithm, ClaimPath, TokenProfile};
 use units::Span;
@@ -20,10 +25,23 @@ pub const OWN_KEYS: &str = "cluster";
 /// The path of the discovery document below an issuer's URL (OpenID Connect Discovery 1.0, section 4).
 const DISCOVERY: &str = "/.well-known/openid-configuration";
 
+/// The fields that cannot be combined with the first.
+const CONFLICTS: [(&str, &[&str]); 6] = [
+    ("saml", &["jwks_url", "introspection", "algorithms", "profile", "bound_tokens", "ca"]),
+    ("introspection", &["jwks_url", "algorithms", "profile"]),
+    ("shared_secret", &["jwks_url", "introspection", "saml", "public_keys", "ca"]),
+    ("public_keys", &["jwks_url", "introspection", "saml", "ca"]),
+    ("any_audience", &["audiences"]),
+    ("as_consumer", &["consumer"]),
+];
+/// The fields that apply only to tokens that another party signs.
+const OPT_INS: [&str; 4] = ["issuer_claim", "any_audience", "any_lifetime", "as_consumer"];
+
 pub(crate) const ISSUER: FieldTable = FieldTable::new(
     "issuer",
     &[
         FieldSpec::new("issuer", Is::Text, "The exact `iss` of the tokens.").required(),
+        FieldSpec::new("issuer_claim", Is::Text, "The claim that holds `issuer`.").or("`iss`").since(13),
         FieldSpec::new(
             "jwks_url",
             Is::Text,
@@ -35,16 +53,33 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
             Is::Table(&introspection::INTROSPECTION),
             "Asks the issuer about each token instead of verifying it with keys.",
         ),
+        FieldSpec::new(
+            "shared_secret",
+            Is::Either(&[Is::Secret, Is::Table(&keys::SHARED_SECRET)]),
+            "The secret with which the issuer signs tokens (HS256, HS384, HS512).",
+        )
+        .since(13),
+        FieldSpec::new(
+            "public_keys",
+            Is::List(&Is::Either(&[Is::Text, Is::Embedded])),
+            "The issuer's public keys, each as PEM, a JSON Web Key or a JSON Web Key Set.",
+        )
+        .since(13),
         FieldSpec::new("saml", Is::Text, "The PEM signing certificates of a SAML issuer."),
         FieldSpec::new(
             "audiences",
             Is::List(&Is::Text),
-            "One must be in a token's `aud`. Required without `introspection`.",
+            "One must be in a token's `aud`. Required without `introspection` or `any_audience`.",
         ),
+        FieldSpec::new("any_audience", Is::Switch, "Does not check `aud`.").or("`false`").since(13),
+        FieldSpec::new("any_lifetime", Is::Switch, "Accepts tokens without `exp`, or that live longer than 400 days.")
+            .or("`false`")
+            .since(13),
         FieldSpec::new(
             "algorithms",
             Is::List(&Is::Suggested(&[
-                "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
+                "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA", "HS256",
+                "HS384", "HS512",
             ])),
             "The accepted signature algorithms.",
         )
@@ -62,7 +97,8 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
         )
         .or("`false`"),
         FieldSpec::new("consumer", Is::Text, "The claim that names a consumer."),
-        FieldSpec::new("roles", Is::Text, "The claim that lists roles.").or("`roles`"),
+        FieldSpec::new("as_consumer", Is::Name, "The consumer that every token of this issuer stands for.").since(13),
+        FieldSpec::new("roles", Is::Text, "The claim that lists roles.").or("`roles`; none with `as_consumer`"),
         FieldSpec::new("scopes", Is::Text, "The claim that lists scopes.").or("`scope`, or else `scp`"),
         FieldSpec::new("clock_skew", Is::Duration, "How far the issuer's clock and the cluster's may differ.")
             .or("30s"),
@@ -71,22 +107,37 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
 );
 
 /// A trusted token issuer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Issuer {
     /// The exact `iss` of the issuer's tokens.
     pub issuer: String,
+    /// The claim that holds [`Self::issuer`], if it is not `iss`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub issuer_claim: Option<String>,
     /// The URL of the issuer's keys, or [`OWN_KEYS`]. With `None`, OpenID Connect Discovery finds it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jwks_url: Option<String>,
     /// The introspection settings. With `None`, tokens are verified with the issuer's keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub introspection: Option<Introspection>,
+    /// The secret with which the issuer signs, if it has no public keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_secret: Option<SharedSecret>,
+    /// The issuer's public keys as PEM or JSON, if they are not fetched.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub public_keys: Vec<String>,
     /// The PEM certificates with which the issuer signs SAML assertions, or `None` if it does not use SAML.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saml: Option<String>,
     /// A token's `aud` must contain one of these. With introspection the list may be empty, which accepts any audience.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub audiences: Vec<String>,
+    /// Whether `aud` is not checked.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub any_audience: bool,
+    /// Whether `exp` may be missing, or any distance away.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub any_lifetime: bool,
     /// The accepted signature algorithms. Empty accepts all supported ones.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub algorithms: Vec<Algorithm>,
@@ -99,6 +150,9 @@ pub struct Issuer {
     /// The claim that names the consumer.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_text")]
     pub consumer: Option<ClaimPath>,
+    /// The consumer that every token stands for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub as_consumer: Option<Name>,
     /// The claim that lists roles. Defaults to `roles`.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_text")]
     pub roles: Option<ClaimPath>,
@@ -117,6 +171,37 @@ impl Issuer {
     /// The source of the issuer's keys: [`machine::key_set::StoredKeySet::source`].
     pub fn key_source(&self) -> &str {
         self.jwks_url.as_ref().unwrap_or(&self.issuer)
+    }
+
+    /// Whether the leader stores the issuer's keys in the replicated state.
+    #[must_use]
+    pub const fn has_stored_keys(&self) -> bool {
+        self.introspection.is_none()
+            && self.saml.is_none()
+            && self.shared_secret.is_none()
+            && self.public_keys.is_empty()
+    }
+
+    /// Whether the issuer's keys are fetched without TLS.
+    pub(crate) fn has_plain_key_source(&self) -> bool {
+        self.shared_secret.is_none() && self.public_keys.is_empty() && self.key_source().starts_with("http://")
+    }
+
+    /// The secrets that the issuer needs, each with the field that names it.
+    pub(crate) fn secrets(&self) -> impl Iterator<Item = (&SecretReference, &'static str)> {
+        let client = self.introspection.iter().map(|one| (&one.client_secret, "introspection.client_secret"));
+        client.chain(self.shared_secret.iter().flat_map(SharedSecret::references))
+    }
+
+    /// The settings that weaken the issuer's tokens, each with its field.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let short = "a short secret can be guessed from one token: replace it with 32 or more random bytes";
+        let audience = "tokens that this provider issues for other services are accepted too: set audiences instead";
+        let is_short = self.shared_secret.as_ref().is_some_and(|secret| secret.allow_short);
+        let is_open = self.any_audience && self.has_stored_keys();
+        [is_short.then_some(("shared_secret.allow_short", short)), is_open.then_some(("any_audience", audience))]
+            .into_iter()
+            .flatten()
     }
 
     /// Whether the cluster signs this issuer's tokens.
@@ -158,20 +243,10 @@ impl DocumentReader<'_> {
         let introspection = self.field(&fields, path, "introspection", Self::introspection);
         let saml = self.field(&fields, path, "saml", Self::certificates);
         let is_introspected = fields.get("introspection").is_some();
-        let is_saml = fields.get("saml").is_some();
-        for field in ["jwks_url", "introspection", "algorithms", "profile", "bound_tokens", "ca"] {
-            if let Some(node) = fields.get(field).filter(|_| is_saml) {
-                let message = "cannot be combined with saml: remove one of them";
-                self.wrong(node.position, &Path::Key(path, field), message);
-            }
-        }
-        for field in ["jwks_url", "algorithms", "profile"] {
-            if let Some(node) = fields.get(field).filter(|_| is_introspected) {
-                let message = "cannot be combined with introspection: remove one of them";
-                self.wrong(node.position, &Path::Key(path, field), message);
-            }
-        }
-        let is_discovered = fields.get("jwks_url").is_none() && !is_introspected && !is_saml;
+        let is_shared = fields.get("shared_secret").is_some();
+        self.reject_issuer_conflicts(&fields, path, jwks_url.as_deref() == Some(OWN_KEYS));
+        let sources = ["jwks_url", "introspection", "saml", "shared_secret", "public_keys"];
+        let is_discovered = sources.into_iter().all(|field| fields.get(field).is_none());
         let issuer = self.required(&fields, node, path, "issuer", |reader, node, path| {
             reader.parsed(node, path, |text| issuer_name(text, is_discovered))
         });
@@ -188,13 +263,15 @@ impl DocumentReader<'_> {
             reader.reject_duplicates(node, path, &list, |audience| format!("{audience:?}"));
             Some(list)
         };
-        let audiences = if is_introspected {
+        let any_audience = self.field(&fields, path, "any_audience", Self::switch).unwrap_or_default();
+        let audiences = if is_introspected || any_audience {
             self.field(&fields, path, "audiences", read_audiences)
         } else {
             self.required(&fields, node, path, "audiences", read_audiences)
         };
         let algorithms = self.field(&fields, path, "algorithms", |reader, node, path| {
-            let list = reader.list(node, path, |reader, node, path| reader.parsed(node, path, algorithm))?;
+            let list = reader
+                .list(node, path, |reader, node, path| reader.parsed(node, path, |text| algorithm(text, is_shared)))?;
             if list.is_empty() {
                 reader.wrong(node.position, path, "the list is empty, so no signature would be accepted");
             }
@@ -209,14 +286,22 @@ impl DocumentReader<'_> {
         let (consumer, roles, scopes) = (claim("consumer"), claim("roles"), claim("scopes"));
         let issuer = Issuer {
             issuer: issuer.unwrap_or_default(),
+            issuer_claim: self
+                .field(&fields, path, "issuer_claim", |reader, node, path| reader.parsed(node, path, claim_name))
+                .filter(|name| name != "iss"),
             jwks_url,
             introspection,
+            shared_secret: self.field(&fields, path, "shared_secret", Self::shared_secret),
+            public_keys: self.field(&fields, path, "public_keys", Self::public_keys).unwrap_or_default(),
             saml,
             audiences: audiences.unwrap_or_default(),
+            any_audience,
+            any_lifetime: self.field(&fields, path, "any_lifetime", Self::switch).unwrap_or_default(),
             algorithms: algorithms.unwrap_or_default(),
             profile: profile.unwrap_or_default(),
             bound_tokens: self.field(&fields, path, "bound_tokens", Self::switch).unwrap_or_default(),
             consumer,
+            as_consumer: self.field(&fields, path, "as_consumer", Self::name),
             roles,
             scopes,
             clock_skew: self.field(&fields, path, "clock_skew", |reader, node, path| {
@@ -225,6 +310,23 @@ impl DocumentReader<'_> {
             ca: self.field(&fields, path, "ca", Self::certificates),
         };
         (self.places.len() == before).then_some(issuer)
+    }
+
+    fn reject_issuer_conflicts(&mut self, fields: &Fields<'_>, path: &Path<'_>, is_own: bool) {
+        let is_on = |field: &str| fields.get(field).is_some_and(|node| !matches!(node.value, Value::Bool(false)));
+        let mut reject = |field: &str, other: &str| {
+            if let Some(node) = fields.get(field) {
+                let message = format!("cannot be combined with {other}: remove one of them");
+                self.wrong(node.position, &Path::Key(path, field), message);
+            }
+        };
+        for (first, others) in CONFLICTS.into_iter().filter(|(first, _)| is_on(first)) {
+            others.iter().for_each(|field| reject(field, first));
+        }
+        let source = ["saml", "introspection"].into_iter().find(|field| is_on(field));
+        if let Some(source) = source.or(is_own.then_some("jwks_url: cluster")) {
+            OPT_INS.into_iter().filter(|field| is_on(field)).for_each(|field| reject(field, source));
+        }
     }
 }
 
@@ -252,14 +354,19 @@ pub(crate) fn http_url(text: &str) -> Result<String, String> {
         .ok_or_else(|| "must be an HTTP or HTTPS URL without a user or password: https://id.example.com".to_owned())
 }
 
-fn algorithm(text: &str) -> Result<Algorithm, String> {
-    Algorithm::from_name(text).ok_or_else(|| {
-        let known: Vec<&str> = Algorithm::ALL.iter().map(|algorithm| algorithm.as_str()).collect();
-        format!(
-            "{text:?} is an unsupported algorithm: expected one of {} (shared secrets and none are not supported)",
-            known.join(", ")
-        )
-    })
+fn algorithm(text: &str, is_shared: bool) -> Result<Algorithm, String> {
+    let fitting: &[Algorithm] = if is_shared { &Algorithm::SHARED } else { &Algorithm::ALL };
+    let known = fitting.iter().map(|algorithm| algorithm.as_str()).collect::<Vec<_>>().join(", ");
+    match Algorithm::from_name(text) {
+        Some(algorithm) if algorithm.is_shared() == is_shared => Ok(algorithm),
+        Some(_) if is_shared => Err(format!("{text} cannot be used with shared_secret: expected one of {known}")),
+        Some(_) => Err(format!("{text} needs a secret: set shared_secret, or use one of {known}")),
+        None => Err(format!("{text:?} is an unsupported algorithm: expected one of {known}")),
+    }
+}
+
+fn claim_name(text: &str) -> Result<String, String> {
+    claim_path(text).map(|_| text.to_owned()).map_err(|_| "must name a claim, such as key".to_owned())
 }
 
 /// Parses the path to a claim.

@@ -3,20 +3,24 @@
 
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
-    read::{DocumentReader, Path},
+    read::{DocumentReader, Path, header::header_name},
     tree::{Value, YamlNode},
 };
+use http::{HeaderName, header};
 use machine::Name;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::fmt;
+
+/// Separates a token method from its header.
+const IN_HEADER: &str = " in ";
 
 pub(crate) const ALL_OF: FieldTable = FieldTable::new(
     "all_of",
     &[FieldSpec::new(
         "all",
         Is::List(&Is::Suggested(&["client_certificate", "api_key", "token", "basic"])),
-        "`client_certificate` and one other method. Both must succeed.",
+        "Two methods. Both must succeed, and the first identifies the caller.",
     )
     .required()],
 );
@@ -43,7 +47,35 @@ impl Authenticate {
 
     /// Whether any method accepts a token.
     pub fn takes_tokens(&self) -> bool {
-        self.0.iter().flat_map(Method::each).any(|method| matches!(method, Method::Token(_)))
+        self.0.iter().flat_map(Method::each).any(|method| matches!(method, Method::Token(_) | Method::TokenIn(..)))
+    }
+
+    /// The headers other than `Authorization` that carry tokens.
+    pub fn token_headers(&self) -> impl Iterator<Item = &HeaderName> {
+        self.0.iter().flat_map(Method::each).filter_map(|method| match method {
+            Method::TokenIn(_, name) => Some(name),
+            _ => None,
+        })
+    }
+
+    /// Whether a request can carry more than one credential in its headers.
+    pub fn takes_several(&self) -> bool {
+        match self.0.as_slice() {
+            [Method::All(methods)] => !methods.contains(&Method::ClientCertificate),
+            [] | [_] => false,
+            _ => true,
+        }
+    }
+
+    /// The feature level that the methods of a stored document need.
+    pub(crate) fn level(document: &serde_json::Value) -> u32 {
+        let has_header = |method: &serde_json::Value| method.as_str().is_some_and(|text| text.contains(IN_HEADER));
+        let is_new = |method: &serde_json::Value| match method.get("all").and_then(serde_json::Value::as_array) {
+            Some(all) => all.iter().any(has_header) || all.iter().all(|one| one != "client_certificate"),
+            None => has_header(method),
+        };
+        let methods = document.get("authenticate").and_then(serde_json::Value::as_array);
+        if methods.is_some_and(|methods| methods.iter().any(is_new)) { 13 } else { 0 }
     }
 
     pub(super) fn is_default(&self) -> bool {
@@ -63,7 +95,7 @@ impl Serialize for Authenticate {
     }
 }
 
-/// Defines [`Method`] from a list of the methods without arguments, and adds `Token` and `All`.
+/// Defines [`Method`] from a list of the methods without arguments, and adds the others.
 macro_rules! methods {
     ($($(#[$doc:meta])* $variant:ident { name: $name:literal, requires: $required:ident },)*) => {
         /// An authentication method.
@@ -72,6 +104,8 @@ macro_rules! methods {
             $($(#[$doc])* $variant,)*
             /// A token of this issuer, or of any issuer if `None`.
             Token(Option<Name>),
+            /// Like [`Self::Token`], but in this header instead of `Authorization`.
+            TokenIn(Option<Name>, HeaderName),
             /// All of these methods together. The first identifies the caller.
             All(Vec<Method>),
         }
@@ -84,7 +118,7 @@ macro_rules! methods {
             pub fn requires(&self) -> RequiredCredential {
                 match self {
                     $(Self::$variant => RequiredCredential::$required,)*
-                    Self::Token(_) | Self::All(_) => RequiredCredential::Nothing,
+                    Self::Token(_) | Self::TokenIn(..) | Self::All(_) => RequiredCredential::Nothing,
                 }
             }
 
@@ -102,6 +136,7 @@ macro_rules! methods {
                     $(Self::$variant => f.write_str($name),)*
                     Self::Token(None) => f.write_str("token"),
                     Self::Token(Some(issuer)) => write!(f, "token:{issuer}"),
+                    Self::TokenIn(issuer, name) => write!(f, "{}{IN_HEADER}{name}", Self::Token(issuer.clone())),
                     Self::All(methods) => {
                         let methods: Vec<String> = methods.iter().map(ToString::to_string).collect();
                         write!(f, "all of {}", methods.join(", "))
@@ -144,10 +179,37 @@ impl Method {
         }
     }
 
+    /// The only issuer whose tokens the method accepts.
+    pub const fn issuer(&self) -> Option<&Name> {
+        match self {
+            Self::Token(issuer) | Self::TokenIn(issuer, _) => issuer.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// The header that the method reads, unless the route chooses it.
+    pub fn header(&self) -> Option<HeaderName> {
+        match self {
+            Self::Token(_) | Self::Basic => Some(header::AUTHORIZATION),
+            Self::TokenIn(_, name) => Some(name.clone()),
+            Self::ApiKey | Self::ClientCertificate | Self::All(_) => None,
+        }
+    }
+
     /// Parses any method except `All`, which is written as a map.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if let Some(method) = Self::without_arguments(text) {
             return Ok(method);
+        }
+        if let Some((method, name)) = text.split_once(IN_HEADER) {
+            let Self::Token(issuer) = Self::parse(method)? else {
+                return Err("only a token can name its header: for API keys, set key_headers".to_owned());
+            };
+            return match header_name(name)? {
+                header::AUTHORIZATION => Ok(Self::Token(issuer)),
+                header::COOKIE => Err("tokens in cookies are not supported: name another header".to_owned()),
+                name => Ok(Self::TokenIn(issuer, name)),
+            };
         }
         if let Some(issuer) = text.strip_prefix("token:") {
             let issuer = Name::new(issuer).map_err(|error| format!("invalid issuer name: {error}"))?;
@@ -208,14 +270,27 @@ impl DocumentReader<'_> {
         let methods = self.required(&fields, node, path, "all", |reader, node, path| {
             reader.list(node, path, |reader, node, path| reader.parsed(node, path, Method::parse))
         })?;
-        // Only one method may use headers, because keys and tokens can share the same header.
-        let in_headers = methods.iter().filter(|method| **method != Method::ClientCertificate).count();
-        if methods.len() != 2 || in_headers != 1 {
-            let wanted = "all takes client_certificate and one other method: { all: [client_certificate, token] }";
-            self.wrong(node.position, path, wanted);
-            return None;
-        }
+        check_together(&methods).map_err(|message| self.wrong(node.position, path, message)).ok()?;
         Some(Method::All(methods))
+    }
+}
+
+/// Checks that one request can satisfy the methods, and only with two different credentials.
+fn check_together(methods: &[Method]) -> Result<(), String> {
+    let (first, second) = match methods {
+        [first, second] if first != second => (first, second),
+        _ => return Err("all takes two different methods: { all: [api_key, token] }".to_owned()),
+    };
+    if let Some(name) = first.header().filter(|name| second.header().as_ref() == Some(name)) {
+        return Err(format!("both methods read the header {name}: give a token its own, as in \"token in X-Token\""));
+    }
+    match (first, second) {
+        (Method::Token(one) | Method::TokenIn(one, _), Method::Token(other) | Method::TokenIn(other, _))
+            if one.is_none() || other.is_none() || one == other =>
+        {
+            Err("one token would satisfy both methods: name two different issuers, as in \"token:corp\"".to_owned())
+        }
+        _ => Ok(()),
     }
 }
 
@@ -225,7 +300,7 @@ mod tests {
 
     #[test]
     fn every_method_is_stored_as_the_text_that_it_is_parsed_from() {
-        for name in NAMES.iter().copied().chain(["token", "token:corp"]) {
+        for name in NAMES.iter().copied().chain(["token", "token:corp", "token:corp in x-token"]) {
             assert_eq!(serde_json::to_string(&Method::parse(name).unwrap()).unwrap(), format!("{name:?}"));
         }
     }

@@ -97,6 +97,7 @@ impl Signer {
             Algorithm::Es384 => ec(&self.p384),
             Algorithm::Es512 => ec(&self.p521),
             Algorithm::EdDsa => self.ed25519.sign(message).as_ref().to_vec(),
+            Algorithm::Hs256 | Algorithm::Hs384 | Algorithm::Hs512 => panic!("the signer has no shared secret"),
         }
     }
 

@@ -1,0 +1,135 @@
+//! Routes that require two credentials in their headers.
+
+use super::{
+    shared_secrets::{SECRET, signed},
+    *,
+};
+use access::explain::{AssumedCaller, AssumedRequest, Explainer};
+use machine::{
+    Wall,
+    key::{ImportedKey, KeyId},
+};
+
+const KEY: (&str, &str) = ("x-api-key", "legacy");
+const KEY_ID: KeyId = KeyId([1; 10]);
+/// `till:open sesame`
+const BASIC: (&str, &str) = ("authorization", "Basic dGlsbDpvcGVuIHNlc2FtZQ==");
+const PASSWORD_ID: KeyId = KeyId([2; 10]);
+
+/// The key is `acme`'s, the password is `shop`'s, and the issuer `app` stands for `shop`.
+async fn start(upstream: &Upstream, methods: &str, more: &str) -> Cluster {
+    let mut cluster = super::start(upstream).await;
+    cluster
+        .apply(&format!(
+            "consumers: {{ shop: {{}} }}
+issuers: {{ app: {{ issuer: app, shared_secret: 'env:{SECRET}', any_audience: true, any_lifetime: true, as_consumer: shop }} }}
+routes: {{ r: {{ paths: [/r], authenticate: {{ all: [{methods}] }}, {more} }} }}"
+        ))
+        .await;
+    let (consumer, hash) = (Name::new("acme").unwrap(), access::credential::hash_of_text(KEY.1));
+    let key = ImportedKey { id: KEY_ID, consumer, label: None, scopes: [].into(), hash, not_after: None };
+    cluster.command(Command::ImportKeys(vec![key])).await;
+    if methods.contains("basic") {
+        let (id, consumer, user) = (PASSWORD_ID, Name::new("shop").unwrap(), "till".to_owned());
+        let hash = access::password::hash(id, b"open sesame").unwrap();
+        cluster.command(Command::CreatePassword { id, consumer, user, scopes: [].into(), hash, not_after: None }).await;
+    }
+    cluster
+}
+
+fn request(headers: &[(&str, &str)]) -> Request<AnyBody> {
+    let request = headers.iter().fold(Request::get("/r"), |request, (name, value)| request.header(*name, *value));
+    request.body(full("")).unwrap()
+}
+
+fn bearer(changes: Value) -> String {
+    format!("Bearer {}", token(changes))
+}
+
+#[tokio::test]
+async fn both_credentials_are_required_and_removed_and_the_first_is_the_caller() {
+    let upstream = Upstream::echo().await;
+    let (alice, app) = (bearer(json!({})), signed(SECRET, &json!({ "iss": "app" })));
+    let (alice, app) = (("authorization", alice.as_str()), ("x-app", app.as_str()));
+    for (methods, headers, consumer) in [
+        ("api_key, token", [KEY, alice], Some("acme")),
+        ("token, api_key", [KEY, alice], None),
+        ("api_key, basic", [KEY, BASIC], Some("acme")),
+        ("basic, api_key", [KEY, BASIC], Some("shop")),
+        ("basic, token in X-App", [BASIC, app], Some("shop")),
+        ("'token:corp', 'token:app in X-App'", [alice, app], None),
+        ("'token:app in X-App', 'token:corp'", [alice, app], Some("shop")),
+    ] {
+        let cluster = start(&upstream, methods, "upstream: u, policies: off").await;
+        let reply = ask(cluster.address(), request(&headers)).await;
+        assert_eq!(reply.status, 200, "{methods}");
+        assert_eq!(reply.received("x-quorate-consumer").as_deref(), consumer, "{methods}");
+        for header in headers {
+            assert_eq!(reply.received(header.0), None, "{methods}");
+            assert_eq!(ask(cluster.address(), request(&[header])).await.status, 401, "{methods}: {header:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_forwarded_token_does_not_take_the_key_along() {
+    let upstream = Upstream::echo().await;
+    let more = "upstream: trusting, policies: off, key_headers: ['Authorization: Bearer', X-Api-Key]";
+    let (cluster, alice) = (start(&upstream, "api_key, token", more).await, bearer(json!({})));
+    let reply = ask(cluster.address(), request(&[KEY, ("authorization", &alice)])).await;
+    assert_eq!((reply.received(KEY.0), reply.received("authorization")), (None, Some(alice)));
+}
+
+#[tokio::test]
+async fn revoking_either_credential_ends_the_request() {
+    let upstream = endless().await;
+    for is_key_revoked in [true, false] {
+        let mut cluster = start(&upstream, "api_key, token", "upstream: u, policies: off").await;
+        let both = || request(&[KEY, ("authorization", &bearer(json!({})))]);
+        let mut body = Client::connect(cluster.address()).await.send(both()).await.unwrap().into_body();
+        assert!(soon("a piece", body.frame()).await.unwrap().is_ok());
+        if is_key_revoked {
+            cluster.revoke_key(KEY_ID).await;
+        } else {
+            revoke(&mut cluster, Revoked::Issuer { issuer: ISSUER.into() }).await;
+        }
+        assert_cut(body).await;
+        assert_eq!(ask(cluster.address(), both()).await.status, 401);
+    }
+}
+
+#[tokio::test]
+async fn policies_and_their_tests_see_the_consumer_and_the_claims() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = start(&upstream, "api_key, token", "upstream: u").await;
+    let policy = r#"permit(principal == Consumer::"acme", action, resource) when { context.claims.tenant == "blue" };"#;
+    cluster.apply(&json!({ "policies": { "both": policy } }).to_string()).await;
+    let explainer = Explainer::new(&cluster.state.registry, Wall(NOW_MS));
+    for (tenant, status) in [("blue", 200), ("red", 403)] {
+        let claims = json!({ "sub": "alice", "tenant": tenant });
+        let reply = ask(cluster.address(), request(&[KEY, ("authorization", &bearer(claims.clone()))])).await;
+        assert_eq!(reply.status, status);
+        let token = Some((Name::new("corp").unwrap(), claims.as_object().unwrap().clone()));
+        let caller = AssumedCaller { consumer: Name::new("acme").ok(), token, ..AssumedCaller::default() };
+        let explained =
+            explainer.explain(&AssumedRequest { caller, method: "GET".into(), url: "/r".into(), client: None });
+        assert_eq!(explained.allowed, status == 200, "{explained:?}");
+    }
+}
+
+#[tokio::test]
+async fn users_behind_one_key_do_not_share_cached_responses() {
+    let upstream = Upstream::start(|request| async {
+        let mut response = echo(request).await;
+        response.headers_mut().insert("cache-control", "max-age=60".parse().unwrap());
+        response.headers_mut().insert("date", crate::filters::NOW_DATE.parse().unwrap());
+        response
+    })
+    .await;
+    let cluster = start(&upstream, "api_key, token", "upstream: u, policies: off, cache: {}").await;
+    for (user, is_hit) in [("alice", false), ("alice", true), ("bob", false)] {
+        let reply = ask(cluster.address(), request(&[KEY, ("authorization", &bearer(json!({ "sub": user })))])).await;
+        assert_eq!(reply.headers["cache-status"].to_str().unwrap().contains("hit"), is_hit, "{reply:?}");
+        assert_eq!(reply.received("x-quorate-subject"), Some(format!("corp/{user}")));
+    }
+}
