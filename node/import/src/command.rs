@@ -12,10 +12,11 @@ use serde::Serialize;
 use std::{
     collections::BTreeMap,
     fs::{self, File, OpenOptions},
-    io::{self, Read, Write},
+    io::{self, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
+use units::text_file;
 
 /// Maximum files that one `include` may match.
 const INCLUDED_MAX: usize = 1_000;
@@ -96,12 +97,12 @@ pub fn perform(options: &ImportOptions) -> Result<(), ImportError> {
 /// # Errors
 /// A file cannot be read or written, or the configuration is invalid.
 pub fn run(options: &ImportOptions) -> Result<String, ImportError> {
-    let text = read(&options.file).map_err(|error| ImportError::File(options.file.clone(), error))?;
+    let text = read(&options.file, options.source).map_err(|error| ImportError::File(options.file.clone(), error))?;
     let folder = options.file.parent().unwrap_or(Path::new("")).to_path_buf();
     let values = environment(&options.env)?;
     let text = variables::fill(&text, &values)
         .map_err(|reason| ImportError::File(options.file.clone(), io::Error::other(reason)))?;
-    let find = |pattern: &str| included(&folder, pattern, &values);
+    let find = |pattern: &str| included(&folder, pattern, options.source, &values);
     let translation = translate_with(options.source, &shown(&options.file), &text, &find, &options.choices)
         .map_err(ImportError::Configuration)?;
     if let (Some(file), Some(keys)) = (&options.keys, &translation.keys) {
@@ -134,16 +135,36 @@ fn shown(file: &Path) -> String {
     if file == Path::new("-") { "standard input".to_owned() } else { file.display().to_string() }
 }
 
-fn read(file: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    // Read one byte more than the maximum, to detect input that is too long.
-    let most = u64::try_from(TEXT_BYTES_MAX).unwrap_or(u64::MAX).saturating_add(1);
-    if file == Path::new("-") {
-        io::stdin().take(most).read_to_string(&mut text)?;
+fn read(file: &Path, source: ImportSource) -> io::Result<String> {
+    let most = u64::try_from(TEXT_BYTES_MAX).unwrap_or(u64::MAX);
+    let mut bytes = if file == Path::new("-") {
+        text_file::bytes(io::stdin(), most)?
     } else {
-        File::open(file)?.take(most).read_to_string(&mut text)?;
+        text_file::bytes(File::open(file)?, most)?
+    };
+    // Only UTF-16 has zero bytes.
+    if matches!(source, ImportSource::Nginx) && !bytes.contains(&0) && str::from_utf8(&bytes).is_err() {
+        mask_comments(&mut bytes);
     }
-    Ok(text)
+    text_file::decode(bytes)
+}
+
+/// Replaces the bytes in comments that are not ASCII. nginx reads bytes, so its comments may be in any encoding.
+fn mask_comments(bytes: &mut [u8]) {
+    let (mut quote, mut is_comment, mut is_escaped, mut begins_word) = (None, false, false, true);
+    for byte in bytes {
+        match *byte {
+            b'\n' if is_comment => is_comment = false,
+            0x80.. if is_comment => *byte = b'?',
+            _ if is_comment || is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            other if quote.is_some() => quote = quote.filter(|quote| *quote != other),
+            b'"' | b'\'' if begins_word => quote = Some(*byte),
+            b'#' if begins_word => is_comment = true,
+            _ => {}
+        }
+        begins_word = byte.is_ascii_whitespace() || b";{}".contains(byte);
+    }
 }
 
 /// Writes a file that only its owner can read, because a guessable key can be recovered from its hash.
@@ -157,7 +178,12 @@ fn write_secret(file: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Reads the files that a configuration includes. Wildcards are supported only in the last path component.
-fn included(folder: &Path, pattern: &str, values: &BTreeMap<String, String>) -> Result<Vec<(String, String)>, String> {
+fn included(
+    folder: &Path,
+    pattern: &str,
+    source: ImportSource,
+    values: &BTreeMap<String, String>,
+) -> Result<Vec<(String, String)>, String> {
     let path = folder.join(pattern);
     let wrong = |path: &Path, error: &io::Error| format!("{}: {error}", path.display());
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
@@ -185,7 +211,7 @@ fn included(folder: &Path, pattern: &str, values: &BTreeMap<String, String>) -> 
     }
     let mut bytes = 0;
     let named = files.into_iter().map(|file| {
-        let text = variables::fill(&read(&file).map_err(|error| wrong(&file, &error))?, values)?;
+        let text = variables::fill(&read(&file, source).map_err(|error| wrong(&file, &error))?, values)?;
         bytes += text.len();
         if bytes > TEXT_BYTES_MAX {
             return Err(format!(

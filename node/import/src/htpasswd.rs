@@ -23,7 +23,9 @@ const GROUP: &str = "users";
 /// # Errors
 /// If a line has a different format.
 pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
-    let lines = (1u32..).zip(text.lines().map(|line| line.trim_end_matches('\r')));
+    // Joined files may have a byte-order mark on any line, and mixed line ends.
+    let lines = (1u32..).zip(text.lines().flat_map(|line| line.trim_end_matches('\r').split('\r')));
+    let lines = lines.map(|(number, line)| (number, line.trim_start_matches('\u{feff}')));
     let mut users = Vec::new();
     let mut mistakes = Vec::new();
     for (number, line) in lines.filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#')) {

@@ -67,7 +67,7 @@ pub fn parse_all<'a>(
     let mut compile_budget = CompileBudget::default();
     let attached_bytes = Cell::new(0);
     for (name, text) in files {
-        let root = match tree::read(name, text) {
+        let root = match tree::read_strictly(name, text) {
             Ok(root) => root,
             Err(place) => {
                 wrong.push(place);
@@ -88,6 +88,7 @@ pub fn parse_all<'a>(
         let resources = reader.file(&root);
         compile_budget = reader.compile_budget;
         reader.places.sort_by_key(|place| (place.line, place.column));
+        tree::note_lookalikes(&mut reader.places, text);
         wrong.append(&mut reader.places);
         let source = SourceFile { name: name.to_owned(), text: Arc::from(text), positions: reader.positions };
         for (resource_kind, name, resource) in resources {

@@ -1,6 +1,12 @@
 //! Parses YAML or JSON into a tree in which every node has its line and column. Only size, depth and syntax are checked
 //! here. [`super::read`] interprets the nodes.
 
+mod causes;
+mod indentation;
+
+pub use causes::lookalike_note;
+pub(crate) use causes::note_lookalikes;
+
 use super::Diagnostic;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{Location, Spanned};
@@ -85,11 +91,24 @@ impl Value {
     }
 }
 
-/// Parses a YAML text, which includes JSON.
+/// Parses YAML or JSON that was written for another product. Unlike in a resource file, the lines of a quoted string may
+/// have any indentation.
 ///
 /// # Errors
 /// The first syntax error, or the size limit that was exceeded.
 pub fn read(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
+    read_strictly(file, text).or_else(|error| indentation::read_indented(text, &error).ok_or(error))
+}
+
+/// Parses a YAML text, which includes JSON.
+pub(crate) fn read_strictly(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
+    parse(file, text).map_err(|mut error| {
+        note_lookalikes(std::slice::from_mut(&mut error), text);
+        error
+    })
+}
+
+fn parse(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
     let place = |line, column, message: String| Diagnostic {
         file: file.to_owned(),
         line,
@@ -99,6 +118,10 @@ pub fn read(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
     };
     if text.len() > TEXT_BYTES_MAX {
         return Err(place(0, 0, format!("the file is too large: {} bytes (maximum {TEXT_BYTES_MAX})", text.len())));
+    }
+    // YAML would read such a comment as part of the next key, and the field would count as absent.
+    if let Some((line, column)) = causes::json_comment(text) {
+        return Err(place(line, column, "JSON has no comments: remove this one".to_owned()));
     }
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! {

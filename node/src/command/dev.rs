@@ -252,7 +252,8 @@ async fn supervise(
 }
 
 fn read(file: &Path) -> Result<String, DevError> {
-    std::fs::read_to_string(file).map_err(|source| DevError::File { file: file.to_owned(), source })
+    units::text_file::open(file, resources::TEXT_BYTES_MAX as u64)
+        .map_err(|source| DevError::File { file: file.to_owned(), source })
 }
 
 /// Prints a text for the user. If standard output is closed, the text is lost and the cluster goes on.

@@ -361,9 +361,12 @@ fn already(directory: &Directory, identity: &NodeIdentity) -> Result<Prepared, I
     })
 }
 
+/// Far more than a certificate chain or a key takes.
+const PEM_BYTES_MAX: u64 = 1024 * 1024;
+
 fn authority_from_files(certificate: &Path, key: &Path) -> Result<SigningAuthority, InitError> {
     let read = |file: &Path| {
-        std::fs::read_to_string(file)
+        units::text_file::open(file, PEM_BYTES_MAX)
             .map(Zeroizing::new)
             .map_err(|source| PkiError::File { file: file.to_owned(), source })
     };

@@ -201,7 +201,7 @@ fn read_token(file: PathBuf) -> Result<Zeroizing<String>, JoinCommandError> {
     if std::fs::metadata(&file).map_err(failed)?.len() > TOKEN_FILE_BYTES_MAX {
         return Err(InvalidToken.into());
     }
-    std::fs::read_to_string(&file).map(Zeroizing::new).map_err(failed)
+    units::text_file::open(&file, TOKEN_FILE_BYTES_MAX).map(Zeroizing::new).map_err(failed)
 }
 
 impl Joined {

@@ -21,7 +21,7 @@ use resources::compile::Compiled;
 use std::{
     collections::BTreeMap,
     fs::{self, File},
-    io::{self, Read},
+    io,
     path::{Path, PathBuf},
 };
 use storage::layout::DataDir;
@@ -130,8 +130,7 @@ fn read_keys(
         let remedy = "collect the output of `quorate migrate --print-certificate` from every stopped node";
         MigrateError::Unfit(file.to_owned(), format!("{why}: {remedy}"))
     };
-    let mut text = String::new();
-    File::open(file).and_then(|open| open.take(CERTIFICATES_BYTES_MAX).read_to_string(&mut text)).map_err(at(file))?;
+    let text = units::text_file::open(file, CERTIFICATES_BYTES_MAX).map_err(at(file))?;
     let certificates = read_all(&text.replace('\u{feff}', "")).map_err(|error| unfit(error.to_string()))?;
     let (authorities, mut keys) = (store.trusted()?, BTreeMap::new());
     for (number, certificate) in (1_usize..).zip(&certificates) {

@@ -5,6 +5,7 @@
 //! year of exactly 365 days as in Prometheus, and errors that say what to write.
 
 pub mod text;
+pub mod text_file;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::{fmt, str::FromStr, time::Duration};
