@@ -2,14 +2,13 @@
 //! locally and by the cluster, before any key is imported. An interrupted import can be repeated: existing keys are
 //! left unchanged.
 
-use super::{keys, users};
+use super::{csv::CsvColumns, keys, users};
 use crate::exit::{Exit, Failure};
 use crate::file;
 use crate::moment;
 use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
-use csv_core::{ReadFieldResult, ReaderBuilder, Terminator};
 use proto::admin::{ImportKey, ImportKeysRequest, Place};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -23,7 +22,8 @@ const BATCH_KEYS: usize = 2_000;
 const PLACES_MAX: usize = 100;
 /// The hint for an interrupted import.
 const AGAIN: &str = "repeat the same import: existing keys are left unchanged";
-const COLUMNS: [&str; 5] = ["sha256", "consumer", "name", "scopes", "expires"];
+const COLUMNS: CsvColumns =
+    CsvColumns { known: &["sha256", "consumer", "name", "scopes", "expires"], required: ["sha256", "consumer"] };
 
 /// A key and its position in the file.
 #[derive(Debug)]
@@ -120,7 +120,6 @@ fn partly(failure: Failure, done: usize, total: usize) -> Failure {
 
 /// Parses either format. JSON lines are recognized by a leading brace.
 fn parse(text: &str, file: &str) -> Result<Vec<Row>, Failure> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut places = Vec::new();
     let found = if text.trim_start().starts_with('{') {
         parse_json_lines(text, &mut places)
@@ -173,7 +172,7 @@ fn parse_json_lines(text: &str, places: &mut Vec<Place>) -> Vec<Row> {
                     let begin = line.get(..line.find(&format!("\"{field}\""))?)?;
                     Some((*field, column_after(begin)))
                 };
-                found.extend(checked(key, number, COLUMNS.iter().filter_map(column).collect(), places));
+                found.extend(checked(key, number, COLUMNS.known.iter().filter_map(column).collect(), places));
             }
             Err(error) => {
                 let column = u32::try_from(error.column()).unwrap_or(0);
@@ -188,50 +187,19 @@ fn parse_json_lines(text: &str, places: &mut Vec<Place>) -> Vec<Row> {
 
 fn parse_csv(text: &str, places: &mut Vec<Place>) -> Vec<Row> {
     let mut found = Vec::new();
-    let mut columns: Option<Vec<&'static str>> = None;
-    for (number, record) in csv_records(text, places) {
-        let Some(names) = &columns else {
-            let known = |cell: &Cell| {
-                let name = cell.text.trim().to_ascii_lowercase();
-                COLUMNS.into_iter().find(|known| *known == name).ok_or((cell.column, name))
-            };
-            let names = match record.iter().map(known).collect::<Result<Vec<&'static str>, _>>() {
-                Ok(names) => names,
-                Err((column, name)) => {
-                    let message = format!("unknown column `{name}`");
-                    places.push(Place { line: number, column, message, ..Place::default() });
-                    return found;
-                }
-            };
-            if let Some(missing) = ["sha256", "consumer"].into_iter().find(|name| !names.contains(name)) {
-                let message = format!("the header has no column `{missing}`");
-                places.push(Place { line: number, message, ..Place::default() });
-                return found;
-            }
-            columns = Some(names);
-            continue;
-        };
-        if record.len() != names.len() {
-            let message = format!("{} fields, but the header has {}", record.len(), names.len());
-            places.push(Place { line: number, message, ..Place::default() });
-            continue;
-        }
-        let field = |wanted: &str| {
-            let value = names.iter().zip(&record).find(|(name, _)| **name == wanted).map(|(_, cell)| cell.text.trim());
-            value.unwrap_or_default().to_owned()
-        };
-        let scopes =
-            field("scopes").split([' ', ';', ',', '|']).filter(|scope| !scope.is_empty()).map(str::to_owned).collect();
-        let line = KeyRecord {
+    COLUMNS.read(text, places, |row, places| {
+        let field = |name: &str| row.text(name).trim().to_owned();
+        let scopes = row.text("scopes").split(|letter: char| letter.is_whitespace() || ";,|".contains(letter));
+        let record = KeyRecord {
             sha256: field("sha256"),
             consumer: field("consumer"),
             name: field("name"),
-            scopes,
+            scopes: scopes.filter(|scope| !scope.is_empty()).map(str::to_owned).collect(),
             expires: Some(field("expires")),
         };
-        let columns = names.iter().zip(&record).map(|(name, cell)| (*name, cell.column)).collect();
-        found.extend(checked(line, number, columns, places));
-    }
+        let columns = row.cells.iter().map(|(name, cell)| (*name, cell.column)).collect();
+        found.extend(checked(record, row.line, columns, places));
+    });
     found
 }
 
@@ -250,7 +218,7 @@ fn checked(line: KeyRecord, number: u32, columns: Vec<(&'static str, u32)>, plac
         wrong("consumer", "empty".into());
         good = false;
     }
-    let expires_at_ms = match moment::parse_expiry(line.expires.as_deref().unwrap_or_default()) {
+    let expires_at_ms = match expiry(line.expires.as_deref().unwrap_or_default()) {
         Ok(ms) => ms,
         Err(message) => {
             wrong("expires", message);
@@ -262,48 +230,27 @@ fn checked(line: KeyRecord, number: u32, columns: Vec<(&'static str, u32)>, plac
     good.then_some(Row { key, line: number, columns })
 }
 
-/// A CSV field and the column at which it begins, in characters, 1-based.
-#[derive(Debug)]
-pub(super) struct Cell {
-    pub(super) text: String,
-    column: u32,
+/// Parses an expiry. A plain date is midnight UTC, as in resource files.
+fn expiry(text: &str) -> Result<u64, String> {
+    let parsed =
+        moment::parse_expiry(text).or_else(|error| moment::parse(&format!("{text}T00:00:00Z")).map_err(|_| error));
+    let is_date = text.starts_with(|first: char| first.is_ascii_digit()) && text.matches(['/', '.', '-']).count() >= 2;
+    match parsed {
+        // 0 means that the key never expires.
+        Ok(0) if is_date => Ok(1),
+        Err(_) if text.parse::<jiff::civil::DateTime>().is_ok() && text.contains(':') => {
+            Err(format!("`{text}` has no time zone: add Z for UTC, or an offset such as +01:00"))
+        }
+        Err(_) if is_date => {
+            Err(format!("`{text}` is ambiguous or not a date: write year, month and day, as in 2026-01-31"))
+        }
+        other => other,
+    }
 }
 
 /// The 1-based column that follows this line prefix.
 fn column_after(begin: &str) -> u32 {
     u32::try_from(begin.chars().count()).unwrap_or(u32::MAX).saturating_add(1)
-}
-
-/// The records of a CSV text (RFC 4180), each with the line it begins on. Blank lines are skipped.
-pub(super) fn csv_records(mut text: &str, places: &mut Vec<Place>) -> Vec<(u32, Vec<Cell>)> {
-    let mut reader = ReaderBuilder::new().terminator(Terminator::Any(b'\n')).build();
-    let (mut records, mut record) = (Vec::new(), Vec::<Cell>::new());
-    let mut field = vec![0; text.len() + 1];
-    let (mut line, mut column, mut began) = (1, 1, 1);
-    while !(text.trim_start().is_empty() && record.is_empty()) {
-        // Allow whitespace before an opening quote.
-        let rest = if record.is_empty() { text.trim_start() } else { text.trim_start_matches([' ', '\t']) };
-        let blanks = text.len() - rest.len();
-        let (result, read, written) = reader.read_field(rest.as_bytes(), &mut field);
-        let mut start = column;
-        for (at, letter) in text.char_indices().take_while(|(at, _)| *at < blanks + read) {
-            if at == blanks && record.is_empty() {
-                (began, start) = (line, column);
-            }
-            (line, column) = if letter == '\n' { (line + 1, 1) } else { (line, column + 1) };
-        }
-        // The CSV reader accepts an unterminated quote, and the field would swallow the rest of the file.
-        if result == ReadFieldResult::InputEmpty && rest.starts_with('"') && rest.matches('"').count() % 2 == 1 {
-            places.push(Place { line: began, message: "unterminated quoted field".into(), ..Place::default() });
-        }
-        let value = String::from_utf8_lossy(field.get(..written).unwrap_or_default());
-        record.push(Cell { text: value.trim_end_matches('\r').to_owned(), column: start });
-        if result != (ReadFieldResult::Field { record_end: false }) {
-            records.push((began, std::mem::take(&mut record)));
-        }
-        text = rest.get(read..).unwrap_or_default();
-    }
-    records
 }
 
 #[cfg(test)]
@@ -339,15 +286,12 @@ mod tests {
     }
 
     #[test]
-    fn csv_records_carry_their_line_numbers() {
-        let read = |text| {
-            let cells = |record: Vec<Cell>| record.into_iter().map(|cell| cell.text).collect::<Vec<_>>().join("|");
-            let records = csv_records(text, &mut Vec::new()).into_iter();
-            records.map(|(line, record)| format!("{line}:{}", cells(record))).collect::<Vec<_>>()
-        };
-        assert_eq!(read("\n \r\nä, \"b,\nc\"\r\n\nd,"), ["3:ä|b,\nc", "6:d|"]);
-        assert_eq!(read(",\n\"a\""), ["1:|", "2:a"]);
-        assert!(read(" \n").is_empty());
+    fn a_plain_date_is_midnight_utc_and_an_ambiguous_one_is_an_error() {
+        let found = parse(&format!("sha256;consumer;expires\n{SHA};acme;2030-01-01\n"), "f").unwrap();
+        assert_eq!(found[0].key.expires_at_ms, 1_893_456_000_000);
+        assert_eq!(expiry("1970-01-01"), Ok(1));
+        assert!(expiry("03/04/2030").unwrap_err().contains("write year, month and day"));
+        assert!(expiry("2030-03-04 12:00:00").unwrap_err().contains("no time zone"));
     }
 
     #[test]

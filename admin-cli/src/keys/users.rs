@@ -1,7 +1,7 @@
 //! `quoratectl keys import` for a user list written by `quorate import htpasswd`. Each user gets a new password, which
 //! is printed once. Password hashes from other gateways are not imported.
 
-use super::{all, import, keys};
+use super::{all, csv::CsvColumns, keys};
 use crate::exit::{Exit, Failure};
 use crate::render::{Block, CommandOutput};
 use crate::session::Session;
@@ -9,7 +9,7 @@ use proto::admin::{CreateKeyRequest, ListKeysRequest, Place};
 use serde::Serialize;
 use std::collections::HashSet;
 
-const COLUMNS: [&str; 2] = ["basic_user", "consumer"];
+const COLUMNS: CsvColumns = CsvColumns { known: &["basic_user", "consumer"], required: ["basic_user", "consumer"] };
 
 #[derive(Serialize)]
 struct UserData {
@@ -21,7 +21,7 @@ struct UserData {
 
 /// Whether a file lists users rather than keys.
 pub(super) fn is_list(text: &str) -> bool {
-    text.trim_start_matches('\u{feff}').lines().next().is_some_and(|header| header.trim() == COLUMNS.join(","))
+    COLUMNS.find_header(text).is_some()
 }
 
 /// Prints each new password immediately, so that none is lost if the command is interrupted. Safe to repeat.
@@ -56,16 +56,17 @@ pub(super) async fn run(session: &Session, text: &str, file: &str) -> Result<Com
 /// Parses the list into pairs of user name and consumer.
 fn parse(text: &str, file: &str) -> Result<Vec<(String, String)>, Failure> {
     let mut places = Vec::new();
-    let records = import::csv_records(text, &mut places);
     let mut users = Vec::new();
-    for (line, record) in records.into_iter().skip(1) {
-        match record.as_slice() {
-            [user, consumer] if !user.text.is_empty() && !consumer.text.trim().is_empty() => {
-                users.push((user.text.clone(), consumer.text.trim().to_owned()));
-            }
-            _ => places.push(Place { line, message: "expected a user name and a consumer".into(), ..Place::default() }),
+    COLUMNS.read(text, &mut places, |row, places| match (row.text("basic_user"), row.text("consumer").trim()) {
+        ("", _) | (_, "") => {
+            places.push(Place {
+                line: row.line,
+                message: "expected a user name and a consumer".into(),
+                ..Place::default()
+            });
         }
-    }
+        (user, consumer) => users.push((user.to_owned(), consumer.to_owned())),
+    });
     if places.is_empty() {
         return Ok(users);
     }
