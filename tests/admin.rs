@@ -8,6 +8,7 @@ mod command_line;
 mod compliance;
 mod console;
 mod resources;
+mod saved_settings;
 pub mod secrets;
 mod snapshot;
 mod top;

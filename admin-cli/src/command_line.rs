@@ -494,13 +494,13 @@ pub struct Validate {
 #[derive(Args, Debug)]
 pub struct Explain {
     /// Full API key. Use `-` to read it from standard input, which hides it from other users of the machine.
-    #[arg(long, allow_hyphen_values = true, conflicts_with = "key_id")]
+    #[arg(long, allow_hyphen_values = true)]
     pub key: Option<String>,
     /// ID of an API key.
     #[arg(long, value_name = "ID")]
     pub key_id: Option<String>,
-    /// Bearer token. Use `-` to read it from standard input.
-    #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["key", "key_id"])]
+    /// Bearer token, or two separated by a space. Use `-` to read it from standard input.
+    #[arg(long, allow_hyphen_values = true)]
     pub token: Option<String>,
     /// Client certificate (PEM), for routes that ask for one.
     #[arg(long, value_name = "FILE")]
@@ -596,7 +596,6 @@ mod tests {
     #[test]
     fn invalid_argument_combinations_are_rejected() {
         let parse = |line: &str| CommandLine::try_parse_from(line.split(' '));
-        assert!(parse("quoratectl explain --key a --key-id b GET /").is_err());
         assert!(parse("quoratectl explain --key-id b GET / -o json").is_ok());
         // A missing value must not turn the next option into what is revoked.
         assert!(parse("quoratectl tokens revoke --issuer corp --subject --issued-before=1h").is_err());

@@ -15,14 +15,10 @@ pub fn read_text(path: &Path, bytes_max: u64) -> Result<(String, String), Failur
         let file = File::open(path).map_err(|error| unreadable(path, &error))?;
         (path.display().to_string(), Box::new(file))
     };
-    let mut text = String::new();
-    source
-        .take(bytes_max.saturating_add(1))
-        .read_to_string(&mut text)
-        .map_err(|error| unreadable(Path::new(&name), &error))?;
-    if text.len() as u64 > bytes_max {
-        return Err(Failure::usage(format!("{name} is larger than {bytes_max} bytes"), ""));
-    }
+    let text = units::text_file::read(source, bytes_max).map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => Failure::usage(format!("{name} is larger than {bytes_max} bytes"), ""),
+        _ => unreadable(Path::new(&name), &error),
+    })?;
     Ok((text, name))
 }
 

@@ -1,5 +1,6 @@
 //! `quoratectl keys`: API keys. A secret is printed once, by the command that created it.
 
+mod csv;
 mod import;
 mod renew;
 mod users;

@@ -4,6 +4,7 @@
 
 mod backup;
 pub mod check;
+mod position;
 mod telemetry;
 pub mod value;
 pub mod written;
@@ -251,23 +252,22 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// # Errors
 /// The first error, with its location.
 pub fn load(file: Option<&Path>, over: WrittenSettings) -> Result<NodeConfig, ConfigError> {
-    let under = match file {
-        Some(file) => parse(file, &read(file)?)?,
+    let source = file.map(|file| read(file, FILE_BYTES_MAX).map(|text| (file, text))).transpose()?;
+    let under = match &source {
+        Some((file, text)) => parse(file, text)?,
         None => WrittenSettings::default(),
     };
     let mut written = over.or(under);
     written.telemetry = written.telemetry.or(WrittenTelemetry::from_otel_env(|name| std::env::var(name).ok())?);
-    settle(written)
+    settle(written).map_err(|error| match &source {
+        Some((file, text)) => position::in_file(error, file, text),
+        None => error,
+    })
 }
 
 /// Reads a file of bounded size.
-fn read(file: &Path) -> Result<String, ConfigError> {
-    let unreadable = |source| ConfigError::Unreadable { file: file.to_owned(), source };
-    let length = std::fs::metadata(file).map_err(unreadable)?.len();
-    if length > FILE_BYTES_MAX {
-        return Err(unreadable(std::io::Error::other("the file is larger than 1 MiB")));
-    }
-    std::fs::read_to_string(file).map_err(unreadable)
+fn read(file: &Path, bytes_max: u64) -> Result<String, ConfigError> {
+    units::text_file::open(file, bytes_max).map_err(|source| ConfigError::Unreadable { file: file.to_owned(), source })
 }
 
 /// Parses settings from TOML. Relative paths are resolved against the file's folder.
@@ -277,7 +277,12 @@ fn read(file: &Path) -> Result<String, ConfigError> {
 pub fn parse(file: &Path, text: &str) -> Result<WrittenSettings, ConfigError> {
     let mut written: WrittenSettings = toml::from_str(text).map_err(|error| {
         let (line, column) = place(text, error.span().map_or(0, |span| span.start));
-        ConfigError::Invalid { file: file.to_owned(), line, column, message: error.message().to_owned() }
+        ConfigError::Invalid {
+            file: file.to_owned(),
+            line,
+            column,
+            message: position::explained(error.message(), text, line),
+        }
     })?;
     let folder = file.parent().unwrap_or(Path::new(""));
     if let Some(data_dir) = &mut written.data_dir {

@@ -90,9 +90,20 @@ pub fn explain_with_headers(
     request: &HypotheticalRequest<'_>,
     headers: &[String],
 ) -> Explanation {
-    let compiled = Compiled::new(registry, &Compiled::default());
+    explain_with(&Compiled::new(registry, &Compiled::default()), registry, now, request, headers)
+}
+
+/// Like [`explain_with_headers`], with resources that the caller has compiled and given their shared secrets.
+#[must_use]
+pub fn explain_with(
+    compiled: &Compiled,
+    registry: &Registry,
+    now: Wall,
+    request: &HypotheticalRequest<'_>,
+    headers: &[String],
+) -> Explanation {
     let view = View { registry: registry.clone(), ..View::default() };
-    explained(&compiled, &view, None, now, request, headers).unwrap_or_else(Explanation::none)
+    explained(compiled, &view, None, now, request, headers).unwrap_or_else(Explanation::none)
 }
 
 /// The default client address.

@@ -132,6 +132,10 @@ fn lists(claim: &Value, audience: &str) -> bool {
 /// The entries of [`SOURCES`], or `None` if the credential cannot be exchanged. The first is the [`ExchangeOrigin`].
 fn sources(identity: &Identity, issuer: &IssuerSettings) -> Option<Vec<Value>> {
     let mut sources = Vec::new();
+    // A token has one origin, so it cannot stand for two credentials.
+    if matches!(identity.credential, CredentialRef::All(_)) {
+        return None;
+    }
     for credential in identity.credential.each() {
         let (mut source, earlier, is_origin) = match credential {
             CredentialRef::Key { key, shown } => {

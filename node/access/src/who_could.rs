@@ -166,7 +166,7 @@ fn tokens(
 fn subjects(authenticate: &Authenticate, past: &PastRegistry) -> Vec<String> {
     let accepts = |issuer: &Name| {
         let mut methods = authenticate.methods().iter().flat_map(Method::each);
-        methods.any(|method| matches!(method, Method::Token(only) if only.as_ref().is_none_or(|only| only == issuer)))
+        methods.any(|method| matches!(method, Method::Token(only) | Method::TokenIn(only, _) if only.as_ref().is_none_or(|only| only == issuer)))
     };
     let issuers = past.registry.documents_of(Kind::Issuer).filter(|(name, _)| accepts(name));
     let unnamed: Vec<String> = issuers.map(|(name, _)| format!("{name}/")).collect();

@@ -204,16 +204,25 @@ impl Resources for Admin {
             "" => None,
             text => Some(text.parse().map_err(|_| Problem::invalid(format!("{text:?} is not an IP address")))?),
         };
+        let sealing = self.registrar.sealing().clone();
         let explain = move |_: &_| {
             let certificate = certificate.as_ref();
-            let credential = match (key_id, request.key.as_str(), request.token.as_str()) {
-                (Some(id), ..) => Presented::Id(id),
-                (None, "", "") => Presented::Nothing,
-                (None, "", text) | (None, text, _) => Presented::Text(text),
-            };
+            // A route with `all` may need two tokens, which are separated by white space.
+            let texts = [request.key.as_str()].into_iter().chain(request.token.split_whitespace().take(2));
+            let texts = texts.filter(|text| !text.is_empty()).map(Presented::Text);
+            let credentials: Vec<Presented<'_>> = key_id.map(Presented::Id).into_iter().chain(texts).collect();
+            let credential = Presented::Several(&credentials);
             let (method, url) = (&request.method, &request.url);
             let imagined = HypotheticalRequest { credential, certificate, method, url, client };
-            access::explain::explain_with_headers(&view.registry, now, &imagined, &request.headers)
+            let mut compiled =
+                resources::compile::Compiled::new(&view.registry, &resources::compile::Compiled::default());
+            compiled.load_shared_secrets(&|reference| match reference {
+                resources::document::SecretReference::Sealed(name) => {
+                    sealing.value(&view.registry, name).map_err(|error| error.to_string())
+                }
+                _ => Err("only the gateway reads it".to_owned()),
+            });
+            access::explain::explain_with(&compiled, &view.registry, now, &imagined, &request.headers)
         };
         let explained = self.jobs.run(&caller, explain).await?;
         Ok(Response::new(self.with_live_state(explained).await))

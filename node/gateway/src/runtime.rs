@@ -1,6 +1,7 @@
 //! Starts and stops the workers, publishes views to them, and runs their background tasks.
 
 mod health_checks;
+mod issuer_secrets;
 pub(crate) mod maintenance;
 mod name_lookups;
 pub(crate) mod running;

@@ -34,7 +34,7 @@ pub fn audited(registry: &Registry, now: Wall) -> (Vec<AuditedResource>, Vec<Str
             Ok(Resource::Route(one)) => add("Route", name.as_str(), route(one)),
             Ok(Resource::Upstream(one)) => add("Upstream", name.as_str(), upstream(one)),
             Ok(Resource::Issuer(one)) => {
-                add("Issuer", name.as_str(), json!({ "plain": one.key_source().starts_with("http://") }));
+                add("Issuer", name.as_str(), json!({ "plain": one.has_plain_key_source() }));
             }
             Ok(_) => {}
             Err(reason) => unreadable.push(format!("{kind} {name}: {reason}")),

@@ -10,7 +10,7 @@ pub use crate::{
         certificate::{AcmeChallenge, CertificateDocument, CertificateOrder, ExternalAccount},
         consumer::ConsumerDocument,
         defaults::{Defaults, OnRevoke, WhenIsolated},
-        issuer::{Issuer, OWN_KEYS, introspection::Introspection},
+        issuer::{Issuer, OWN_KEYS, introspection::Introspection, keys::SharedSecret},
         limit::{LimitDocument, LimitMode, Per, Scope, WhenUnavailable},
         suspension::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions, UnusualCallers},
         upstream::{

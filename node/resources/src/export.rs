@@ -205,7 +205,7 @@ mod tests {
                 roles: roles.as_deref().map(ClaimPath::new),
                 scopes: scopes.as_deref().map(ClaimPath::new),
                 clock_skew: skew.map(Span::from_ms),
-                ca: None,
+                ..Issuer::default()
             },
         )
     }
@@ -593,7 +593,7 @@ mod tests {
                     roles: None,
                     scopes: None,
                     clock_skew: None,
-                    ca: None,
+                    ..Issuer::default()
                 };
                 put(Kind::Issuer, Name::new("own").unwrap(), Resource::Issuer(own));
                 let schema = serde_json::json!({

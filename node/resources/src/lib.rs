@@ -147,7 +147,11 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
     }
     let Ok(json) = serde_json::from_slice(bytes) else { return 0 };
     // The field tables cannot see a new form of value in an old field.
-    let forms = [route::headers::names_level(&json), route::conditions::patterns_level(&json)];
+    let forms = [
+        route::headers::names_level(&json),
+        route::conditions::patterns_level(&json),
+        document::Authenticate::level(&json),
+    ];
     forms.into_iter().fold(shape.level(&json), u32::max)
 }
 

@@ -278,10 +278,17 @@ impl<'a> DocumentReader<'a> {
     }
 
     pub(crate) fn integer(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<i64> {
-        if let Value::Integer(number) = node.value {
-            return Some(number);
-        }
-        self.wrong(node.position, path, format!("must be a whole number, not {}", node.value.describe()));
+        let found = match &node.value {
+            Value::Integer(number) => return Some(*number),
+            // Programs that write JSON often write 20 as `20.0`, whose printed form is `20`.
+            Value::Number(text) => match text.parse::<i32>() {
+                Ok(number) => return Some(number.into()),
+                Err(_) if text.contains('.') => text.as_str(),
+                Err(_) => "a number of this size",
+            },
+            other => other.describe(),
+        };
+        self.wrong(node.position, path, format!("must be a whole number, not {found}"));
         None
     }
 

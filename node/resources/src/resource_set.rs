@@ -151,10 +151,7 @@ impl ResourceSet {
                         .map(named)
                         .collect()
                 }
-                Ok(Resource::Issuer(document)) => {
-                    let secret = document.introspection.as_ref().map(|introspection| &introspection.client_secret);
-                    secret.into_iter().map(|secret| named((secret, "introspection.client_secret"))).collect()
-                }
+                Ok(Resource::Issuer(document)) => document.secrets().map(named).collect(),
                 Ok(Resource::Route(document)) => {
                     let masks = document.mask.iter().enumerate();
                     masks.filter_map(|(index, mask)| Some((mask.key.as_ref()?, format!("mask[{index}].key")))).collect()
@@ -220,12 +217,12 @@ impl ResourceSet {
                     .collect()
             }
             Kind::Issuer => {
-                let wanted = Method::Token(Some(name.clone()));
+                let names = |method: &Method| method.each().iter().any(|one| one.issuer() == Some(name));
                 let takes = |(needs, one): (&Name, &Route)| {
                     if let Some((_, field)) = one.destination.issuer().filter(|(issuer, _)| *issuer == name) {
                         return Some(route(needs, field.to_owned()));
                     }
-                    let index = one.authenticate.methods().iter().position(|method| method.each().contains(&wanted))?;
+                    let index = one.authenticate.methods().iter().position(names)?;
                     Some(route(needs, format!("authenticate[{index}]")))
                 };
                 let upstreams = self.of_kind(Kind::Upstream).filter_map(|(needs, resource)| match resource {
@@ -262,12 +259,13 @@ impl ResourceSet {
     fn check_issuers(&self, findings: &mut Findings) {
         for (name, resource) in self.of_kind(Kind::Issuer) {
             let Ok(Resource::Issuer(issuer)) = resource else { continue };
+            issuer.warnings().for_each(|(field, text)| findings.warning(Kind::Issuer, name, field, text.to_owned()));
             if let Some(introspection) = &issuer.introspection {
                 if introspection.url.starts_with("http://") {
                     let message = "the introspection endpoint does not use TLS: an attacker on the network can read tokens and the client secret";
                     findings.warning(Kind::Issuer, name, "introspection.url", message.to_owned());
                 }
-            } else if issuer.key_source().starts_with("http://") {
+            } else if issuer.has_plain_key_source() {
                 let field = if issuer.jwks_url.is_some() { "jwks_url" } else { "issuer" };
                 let message =
                     "its keys are fetched without TLS: an attacker on the network can replace them, and then sign tokens"
@@ -318,10 +316,12 @@ impl ResourceSet {
             {
                 let field = format!("authenticate[{index}]");
                 match method {
-                    Method::Token(Some(issuer)) if !self.has(Kind::Issuer, issuer) => {
+                    Method::Token(Some(issuer)) | Method::TokenIn(Some(issuer), _)
+                        if !self.has(Kind::Issuer, issuer) =>
+                    {
                         findings.error(Kind::Route, name, &field, format!("unknown issuer {issuer:?}"));
                     }
-                    Method::Token(None) if !self.has_issuers() => {
+                    Method::Token(None) | Method::TokenIn(None, _) if !self.has_issuers() => {
                         let message = "no issuer is defined, so no token is accepted: add one under issuers".to_owned();
                         findings.warning(Kind::Route, name, &field, message);
                     }

@@ -1,7 +1,7 @@
 //! `quorate check FILE`: validates a file without a cluster. The kind of file is detected from its name or content.
 //! Checks that need a running cluster, such as whether a referenced name exists there, are skipped.
 
-use super::{ConfigError, parse, read, settle};
+use super::{ConfigError, parse, position, read, settle};
 use crate::{attached, certificate_files::CertificateStore};
 use clock::SystemClock;
 use std::{fmt, path::Path};
@@ -42,7 +42,7 @@ impl fmt::Display for FileErrors {
 /// # Errors
 /// All errors found, with their locations.
 pub fn check(file: &Path, clock: SystemClock) -> Result<Checked, FileErrors> {
-    let text = read(file).map_err(one)?;
+    let text = read(file, resources::TEXT_BYTES_MAX as u64).map_err(one)?;
     if is_toml(file, &text) { check_settings(file, &text, clock) } else { check_resources(file, &text) }
 }
 
@@ -57,7 +57,7 @@ fn is_toml(file: &Path, text: &str) -> bool {
 }
 
 fn check_settings(file: &Path, text: &str, clock: SystemClock) -> Result<Checked, FileErrors> {
-    let settings = parse(file, text).and_then(settle).map_err(one)?;
+    let settings = parse(file, text).and_then(settle).map_err(|error| one(position::in_file(error, file, text)))?;
     let errors = settings.gateway.tls.map(|tls| CertificateStore::new(&tls).read(clock.utc_ms())).unwrap_or_default();
     if errors.is_empty() {
         let Some(folder) = settings.gateway.firewall_rules else { return Ok(Checked::NodeSettings) };

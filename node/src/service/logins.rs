@@ -27,7 +27,7 @@ use raft::Fence;
 use resources::document::Issuer;
 use serde::{Deserialize, de::DeserializeOwned};
 use std::{fmt, sync::Arc, time::Duration};
-use tokens::{ClaimPath, IssuerSettings, TokenProfile, TrustedIssuer, VerifiedToken};
+use tokens::{ClaimPath, IssuerSettings, TrustedIssuer, VerifiedToken};
 use tokio::{sync::Semaphore, time::timeout};
 use tonic::{Code, Request, Response, Status, metadata::MetadataValue};
 
@@ -289,21 +289,7 @@ fn escaped(text: &str) -> String {
 
 /// A minimal issuer document, only used to fetch keys by discovery.
 fn described(issuer: &str) -> Issuer {
-    Issuer {
-        issuer: issuer.to_owned(),
-        jwks_url: None,
-        introspection: None,
-        saml: None,
-        audiences: Vec::new(),
-        algorithms: Vec::new(),
-        profile: TokenProfile::Any,
-        bound_tokens: false,
-        consumer: None,
-        roles: None,
-        scopes: None,
-        clock_skew: None,
-        ca: None,
-    }
+    Issuer { issuer: issuer.to_owned(), ..Issuer::default() }
 }
 
 fn form(fields: &[(&str, &str)]) -> String {

@@ -24,7 +24,7 @@ pub struct AssumedCaller {
     /// The scopes of the consumer's key.
     pub scopes: BTreeSet<Name>,
     /// An issuer and the claims of its token. If a consumer is set too, the token is presented together with the
-    /// consumer's certificate.
+    /// consumer's other credentials.
     pub token: Option<(Name, Claims)>,
 }
 
@@ -68,11 +68,11 @@ impl Explainer {
         let AssumedRequest { caller, method, url, client, headers } = request;
         let mut view = self.view.clone();
         let mut certificate = None;
-        let mut credential = Presented::Nothing;
+        let mut credentials = Vec::new();
         if let Some(name) = &caller.consumer {
             let consumer = view.registry.consumers.get(name).ok_or_else(|| format!("there is no consumer {name}"))?;
             let key = key(name, &caller.scopes, KeyOrigin::Issued);
-            credential = Presented::Id(key.id);
+            credentials.extend([key.id, PASSWORD].map(Presented::Id));
             certificate = (!consumer.certificates.is_empty()).then(|| {
                 Arc::new(ClientCertificate {
                     subject: String::new(),
@@ -82,6 +82,7 @@ impl Explainer {
                 })
             });
             view.registry.keys.insert(key);
+            view.registry.keys.insert(self::key(name, &caller.scopes, KeyOrigin::Password));
         }
         let mut tokens = None;
         if let Some((issuer, claims)) = &caller.token {
@@ -90,27 +91,31 @@ impl Explainer {
             let token = tokens::assume(claims.clone(), trusted, self.now)
                 .map_err(|error| format!("{issuer} would issue no such token: {error}"))?;
             tokens = Some(Mutex::new(TokenCache::assuming(TOKEN, trusted, token)));
-            credential = Presented::Text(TOKEN);
+            credentials.insert(0, Presented::Text(TOKEN));
         }
         let certificate = certificate.as_ref();
-        let request = HypotheticalRequest { credential, certificate, method, url, client: *client };
-        let explain = |view: &View| explained(&self.compiled, view, tokens.as_ref(), self.now, &request, headers);
-        let explanation = explain(&view)?;
-        match &caller.consumer {
-            // The consumer could also have a password, so try again with one.
-            Some(name) if caller.token.is_none() && explanation.stage == Stage::Identify.name() => {
-                view.registry.keys.insert(key(name, &caller.scopes, KeyOrigin::Password));
-                explain(&view)
-            }
-            _ => Ok(explanation),
+        let explain = |credentials: &[Presented<'_>]| {
+            let credential = Presented::Several(credentials);
+            let request = HypotheticalRequest { credential, certificate, method, url, client: *client };
+            explained(&self.compiled, &view, tokens.as_ref(), self.now, &request, headers)
+        };
+        let explanation = explain(&credentials)?;
+        if caller.token.is_none() && explanation.stage == Stage::Identify.name() {
+            // The consumer could also have a password, so try again with that first.
+            credentials.reverse();
+            return explain(&credentials);
         }
+        Ok(explanation)
     }
 }
+
+/// The id of an assumed password.
+const PASSWORD: KeyId = KeyId([1; 10]);
 
 /// A key that the consumer could have.
 fn key(consumer: &Name, scopes: &BTreeSet<Name>, origin: KeyOrigin) -> Key {
     Key::from(KeyFields {
-        id: KeyId([0; 10]),
+        id: if origin == KeyOrigin::Password { PASSWORD } else { KeyId([0; 10]) },
         consumer: consumer.clone(),
         label: None,
         scopes: (!scopes.is_empty()).then(|| Arc::new(scopes.clone())),

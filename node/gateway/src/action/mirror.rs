@@ -60,6 +60,7 @@ impl Mirror {
         let mut fields = fields.clone();
         if holds_token && !upstream.forwards_token {
             fields.remove(header::AUTHORIZATION);
+            routed.access.route.authenticate.token_headers().for_each(|name| drop(fields.remove(name)));
         }
         let (registry, compiled) = (&snapshot.view.registry, &snapshot.plan.compiled);
         access::remove_spare_credentials(&mut fields, route, registry, compiled, upstream.forwards_token);

@@ -154,7 +154,7 @@ impl AccessRecord {
         self.key_end = None;
         if let Some((key, shown)) = identity.credential.key() {
             let Worker { shared, key_uses, .. } = worker;
-            key_uses.note(&shared.key_uses, &shown.hash, self.began_us);
+            identity.credential.keys().for_each(|(_, one)| key_uses.note(&shared.key_uses, &one.hash, self.began_us));
             self.key = Some(key.id);
             self.key_end = shown.not_after.filter(|end| {
                 let notice_ms = u64::try_from(shared.settings.key_notice.as_millis()).unwrap_or(u64::MAX);

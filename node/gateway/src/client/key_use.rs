@@ -87,7 +87,7 @@ impl KeyUses {
 
     /// Records a use of the key, if any, in the credential of a request in flight.
     pub(crate) fn note_all(&self, credential: &CredentialRef, now_us: u64) {
-        if let Some((_, shown)) = credential.key() {
+        for (_, shown) in credential.keys() {
             self.note(&shown.hash, now_us);
         }
     }

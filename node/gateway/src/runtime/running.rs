@@ -139,7 +139,7 @@ pub fn start(
         filter::export_rules_metric(rules, None);
     }
     let (log, buffers) = LogWriter::start(&settings.access_log, count)?;
-    let compiled = Arc::new(Compiled::new(&first.registry, &Compiled::default()));
+    let compiled = Arc::new(super::issuer_secrets::compile(&first.registry, &Compiled::default(), &*settings.secrets));
     note(&compiled);
     splits::export_returns_metric(&first.registry);
     let limits = Arc::new(NodeLimits::of(&compiled.limits, &NodeLimits::default()));
@@ -260,7 +260,8 @@ impl GatewayHandle {
             suspension::announce(of_before, registry, running.shared.node, running.shared.clock.time().wall);
             let has_same_rules = registry.resources_revision == before.compiled.revision
                 && registry.feature_level == of_before.feature_level
-                && registry.key_sets.ptr_eq(&of_before.key_sets);
+                && registry.key_sets.ptr_eq(&of_before.key_sets)
+                && (registry.secrets.ptr_eq(&of_before.secrets) || !before.compiled.has_shared_secrets());
             let may_end = !registry.keys.ptr_eq(&of_before.keys)
                 || !registry.consumers.ptr_eq(&of_before.consumers)
                 || !registry.revocations.ptr_eq(&of_before.revocations)
@@ -269,7 +270,7 @@ impl GatewayHandle {
             let (compiled, limits, targets) = if has_same_rules {
                 (Arc::clone(&before.compiled), Arc::clone(&before.limits), Arc::clone(&before.targets))
             } else {
-                let compiled = compile(Arc::clone(&view), Arc::clone(&before.compiled)).await;
+                let compiled = compile(&running.shared, Arc::clone(&view), Arc::clone(&before.compiled)).await;
                 let limits = NodeLimits::of(&compiled.limits, &before.limits);
                 let targets = NodeTargets::of(&compiled.upstreams, &before.targets, &running.shared.discovery);
                 (compiled, Arc::new(limits), Arc::new(targets))
@@ -295,14 +296,17 @@ impl GatewayHandle {
         })
     }
 
-    /// Reloads upstream credentials, mask keys and certificates. A file may have changed, or the key that opens sealed
-    /// secrets may have arrived.
+    /// Reloads upstream credentials, mask keys, shared secrets and certificates. A file may have changed, or the key
+    /// that opens sealed secrets may have arrived.
     pub fn refresh_credentials(&self) -> BoxFuture<'static, ()> {
         let running = Arc::clone(self.running());
         Box::pin(async move {
             let _turn = running.turn.lock().await;
             let published = running.shared.published.load_full();
             running.find_credentials(&published.view, &published.compiled, &published.targets).await;
+            if published.compiled.has_shared_secrets() {
+                running.refresh_shared_secrets(published).await;
+            }
         })
     }
 
@@ -500,6 +504,23 @@ impl RunningGateway {
         }
     }
 
+    /// Publishes the resources again if a shared secret has changed. The caller holds the turn.
+    async fn refresh_shared_secrets(&self, before: Arc<Published>) {
+        let (of, source) = (Arc::clone(&before), Arc::clone(&self.shared.settings.secrets));
+        let are_stale = move || super::issuer_secrets::are_stale(&of.compiled, &of.view.registry, &*source);
+        if !tokio::task::spawn_blocking(are_stale).await.unwrap_or(true) {
+            return;
+        }
+        let view = Arc::clone(&before.view);
+        let compiled = compile(&self.shared, Arc::clone(&view), Arc::clone(&before.compiled)).await;
+        let limits = Arc::new(NodeLimits::of(&compiled.limits, &before.limits));
+        let targets = Arc::new(NodeTargets::of(&compiled.upstreams, &before.targets, &self.shared.discovery));
+        self.find_credentials(&view, &compiled, &targets).await;
+        let firewall = before.firewall.clone();
+        self.shared.published.store(Arc::new(Published { view, compiled, limits, targets, firewall }));
+        self.cancel_revoked().await;
+    }
+
     async fn find_credentials(&self, view: &Arc<View>, compiled: &Arc<Compiled>, targets: &Arc<NodeTargets>) {
         let signs = compiled.signs_tokens();
         let masks = compiled.routes.iter().any(|route| route.mask_keys().next().is_some());
@@ -551,8 +572,10 @@ impl Drop for RunningGateway {
     }
 }
 
-async fn compile(view: Arc<View>, before: Arc<Compiled>) -> Arc<Compiled> {
-    let compiling = tokio::task::spawn_blocking(move || Compiled::new(&view.registry, &before));
+async fn compile(shared: &Shared, view: Arc<View>, before: Arc<Compiled>) -> Arc<Compiled> {
+    let source = Arc::clone(&shared.settings.secrets);
+    let compiling =
+        tokio::task::spawn_blocking(move || super::issuer_secrets::compile(&view.registry, &before, &*source));
     let compiled = compiling.await.unwrap_or_else(|error| {
         // Serve no routes rather than an outdated configuration.
         tracing::error!(%error, "the resources could not be compiled: no route is served");

@@ -7,6 +7,7 @@ mod options;
 use crate::{
     filters::{FORM, JSON, NOW_DATE, compressed, with_rules},
     harness::*,
+    tokens::shared_secrets::{SECRET, signed},
 };
 use bytes::Bytes;
 use http::{Request, Response};
@@ -131,7 +132,10 @@ impl CombinationRig {
             "consumers": { "acme": {} },
             "schemas": { "s": { "required": ["id"] } },
             "apis": { "a": { "openapi": "3.1.0", "paths": { "/{name}": { "get": operation, "post": operation } } } },
-            "issuers": { "own": { "issuer": "https://api.test", "jwks_url": "cluster", "audiences": ["api"] } },
+            "issuers": {
+                "own": { "issuer": "https://api.test", "jwks_url": "cluster", "audiences": ["api"] },
+                "app": { "issuer": "app", "shared_secret": format!("env:{SECRET}"), "audiences": ["api"] },
+            },
             "limits": {
                 "calls": { "rate": "1/hour", "burst": 1, "per": "header:x-call", "scope": "node" },
                 "tokens": { "rate": "1/hour", "burst": 1000, "per": "header:x-budget", "scope": "node" },
@@ -199,7 +203,9 @@ impl CombinationRig {
         };
         let unique = self.random(usize::MAX).to_string();
         let value = probe.header.1.replace("PROBE", &id.to_string()).replace("KEY", &self.key);
+        let token = signed(SECRET, &json!({ "iss": "app", "aud": "api", "sub": "ann", "exp": NOW_MS / 1000 + 60 }));
         let mut headers = BTreeMap::from([
+            ("x-app", if fields["authenticate"].contains("X-App") { token.as_str() } else { "" }),
             ("host", "api.test"),
             ("accept-encoding", "gzip, zstd"),
             ("x-coding", ["", "", "gzip", "zstd"][self.random(4)]),

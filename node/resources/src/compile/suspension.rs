@@ -73,6 +73,7 @@ impl Suspensions {
             credential_headers.push(http::header::AUTHORIZATION);
             let of_keys = routes.iter().flat_map(|route| route.key_headers.iter());
             credential_headers.extend(of_keys.map(|header| header.name.clone()));
+            credential_headers.extend(routes.iter().flat_map(|route| route.authenticate.token_headers()).cloned());
             credential_headers.sort_by(|one, other| one.as_str().cmp(other.as_str()));
             credential_headers.dedup();
         }

@@ -75,7 +75,11 @@ pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) 
 /// because the upstream may not have received the header.
 pub(super) fn credentials(route: &CompiledRoute) -> Arc<[HeaderName]> {
     let of_route = route.key_headers.iter().map(|header| header.name.clone());
-    [header::AUTHORIZATION, API_KEY].into_iter().chain(of_route).collect()
+    [header::AUTHORIZATION, API_KEY]
+        .into_iter()
+        .chain(of_route)
+        .chain(route.authenticate.token_headers().cloned())
+        .collect()
 }
 
 fn is_of_caller(name: &HeaderName, route: &CompiledRoute) -> bool {
@@ -83,5 +87,8 @@ fn is_of_caller(name: &HeaderName, route: &CompiledRoute) -> bool {
     let is_plain = *name == header::USER_AGENT || text.starts_with("sec-");
     let is_named = IDENTITY_NAME_PARTS.iter().any(|part| text.contains(part)) && !is_plain;
     // Users of one consumer get different responses if the upstream is told who they are.
-    is_named || *name == crate::forward::headers::SUBJECT || route.key_headers.iter().any(|header| header.name == *name)
+    is_named
+        || *name == crate::forward::headers::SUBJECT
+        || route.key_headers.iter().any(|header| header.name == *name)
+        || route.authenticate.token_headers().any(|header| header == name)
 }

@@ -109,6 +109,10 @@ pub const OPTIONS: &[RouteOption] = &[
     ]),
     option(&[("firewall", "{ responses: true, mode: report }")], &[]),
     option(&[KEYS], &[GuardProbe { header: ("x-api-key", "wrong"), holds: |r| r.status == 401, ..GET }]),
+    option(&[("authenticate", "{ all: [api_key, 'token:app in X-App'] }")], &[
+        GuardProbe { header: ("x-app", ""), holds: |r| r.status == 401, ..GET },
+        GuardProbe { header: ("x-api-key", ""), holds: |r| r.status == 401, ..GET },
+    ]),
     option(&[("key_headers", "[X-Api-Key, X-Key]"), KEYS], &[
         GuardProbe { header: ("x-key", "KEY"), holds: |r| !has(r, "x-got", "x-key"), ..GET },
     ]),
