@@ -137,8 +137,7 @@ impl RequestValues<'_> {
                 text.extend(pairs.find(|(key, _)| key == name)?.1.bytes());
             }
             RequestVariable::PathParameter(name) => {
-                let values = access.route.pattern(facts.path())?.values(facts.path());
-                text.extend(values.iter().find(|(key, _)| key == name)?.1.bytes());
+                text.extend(access.route.pattern(facts.path())?.value(name, facts.path())?.bytes());
             }
             RequestVariable::Claim(path) => match identity?.token()?.token.claim(path)? {
                 Value::Array(items) => write_list(items, text, |item, text| write_claim(item, true, text))?,
