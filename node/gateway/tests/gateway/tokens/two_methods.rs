@@ -111,8 +111,13 @@ async fn policies_and_their_tests_see_the_consumer_and_the_claims() {
         assert_eq!(reply.status, status);
         let token = Some((Name::new("corp").unwrap(), claims.as_object().unwrap().clone()));
         let caller = AssumedCaller { consumer: Name::new("acme").ok(), token, ..AssumedCaller::default() };
-        let explained =
-            explainer.explain(&AssumedRequest { caller, method: "GET".into(), url: "/r".into(), client: None });
+        let explained = explainer.explain(&AssumedRequest {
+            caller,
+            method: "GET".into(),
+            url: "/r".into(),
+            client: None,
+            headers: Vec::new(),
+        });
         assert_eq!(explained.allowed, status == 200, "{explained:?}");
     }
 }
