@@ -96,7 +96,8 @@ pub fn find(compiled: &Compiled, request: &AccessRequest<'_>) -> Result<usize, R
 /// The spelling of a request's path for the upstream of `route`, before any rewrite. `raw` is the client's.
 ///
 /// An upstream that routes before it decodes tells `/%40me` from `/@me`. So if an open route matches only the decoded
-/// path, and the encoded one belongs to a route that needs a credential, the upstream gets the decoded one.
+/// path, and the encoded one belongs to a route that needs a credential, the upstream gets the decoded one. The same
+/// holds if that route has an authorization service that this one does not ask.
 #[must_use]
 pub fn forwarded_path<'p>(
     compiled: &Compiled,
@@ -109,12 +110,16 @@ pub fn forwarded_path<'p>(
         return Cow::Borrowed(raw);
     }
     let spelled = path::forwarded(raw);
-    let may_need_credential = || match request.route_at(compiled, &spelled) {
-        RouteMatch::Route(other) => compiled.routes.get(other).is_some_and(|other| !other.authenticate.is_open()),
-        RouteMatch::Ambiguous(_) => true,
+    let skips_check_of = |other: &CompiledRoute| {
+        (route.authenticate.is_open() && !other.authenticate.is_open())
+            || other.forward_auth().is_some_and(|service| route.forward_auth() != Some(service))
+    };
+    let may_skip_check = match request.route_at(compiled, &spelled) {
+        RouteMatch::Route(other) => compiled.routes.get(other).is_some_and(|other| skips_check_of(other)),
+        RouteMatch::Ambiguous(_) => route.authenticate.is_open(),
         RouteMatch::Nothing | RouteMatch::OtherMethods(_) => false,
     };
-    if route.authenticate.is_open() && may_need_credential() {
+    if may_skip_check {
         return Cow::Borrowed(&target.path);
     }
     spelled

@@ -2,9 +2,7 @@
 //! rules are only filled in here: `filter.rs` applies them.
 
 use crate::{
-    action::routed::RoutedRequest,
-    admission::authorize::AuthorizedRequest,
-    forward::headers::{self, FORWARDED_PROTO},
+    action::routed::RoutedRequest, admission::authorize::AuthorizedRequest, forward::headers,
     request::context::RequestContext,
 };
 use access::{
@@ -17,6 +15,7 @@ use machine::key::{KeyId, KeyOrigin};
 use resources::{
     compile::CompiledUpstream,
     document::{HeaderChanges, RequestVariable},
+    route::conditions::ConditionInputs,
 };
 use serde_json::Value;
 use std::{cell::Cell, io::Write as _};
@@ -153,10 +152,9 @@ impl RequestValues<'_> {
 
     /// The scheme that the client used, as reported by a trusted proxy if there is one.
     fn scheme(&self) -> &'static str {
-        let reported = self.headers.get(FORWARDED_PROTO).filter(|_| self.context.connection.is_trusted);
-        let is_reported =
-            |scheme: &&str| reported.is_some_and(|one| one.as_bytes().eq_ignore_ascii_case(scheme.as_bytes()));
-        ["http", "https"].into_iter().find(is_reported).unwrap_or(self.context.facts.scheme)
+        let facts = &self.context.facts;
+        let (is_tls, is_trusted) = (facts.scheme == "https", facts.is_trusted);
+        ConditionInputs { headers: Some(self.headers), query: None, is_tls, is_trusted }.scheme()
     }
 }
 

@@ -111,8 +111,7 @@ pub(crate) fn remove_spellings<'n>(headers: &mut HeaderMap, names: impl IntoIter
 
 /// Whether two names differ at most in their punctuation.
 pub(crate) fn is_spelling(one: &HeaderName, other: &HeaderName) -> bool {
-    let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
-    one.as_str().len() == other.as_str().len() && one.as_str().bytes().map(fold).eq(other.as_str().bytes().map(fold))
+    resources::route::conditions::is_alike(one.as_ref(), other.as_ref())
 }
 
 fn remove(headers: &mut HeaderMap, names: &Names) {

@@ -241,3 +241,15 @@ fn mistakes_are_reported_with_their_remedy() {
         assert!(errors.len() == 1 && errors[0].message.contains(message), "{options}: {errors:?}");
     }
 }
+
+#[tokio::test]
+async fn the_scheme_variable_is_the_scheme_that_conditions_test() {
+    let upstream = Upstream::echo().await;
+    let rules = "authenticate: [none], headers: { request: { set: { X-S: { from: scheme } } } }";
+    let options = GatewayOptions { trusted_proxies: vec!["127.0.0.1/32".parse().unwrap()], ..settings() };
+    let cluster = Cluster::start_with(options, &file(&upstream.url(), rules)).await;
+    for (reported, scheme) in [("https, https", "https"), ("wss", "https"), ("https, http", "http")] {
+        let reply = ask(cluster.address(), with_headers("/a/1", "", &[("x-forwarded-proto", reported)])).await;
+        assert_eq!(reply.received("x-s").as_deref(), Some(scheme), "{reported}");
+    }
+}

@@ -12,6 +12,8 @@ limits: {{ once: {{ quota: 1/day, per: route, scope: node }} }}
 routes:
   closed: {{ paths: ['/{{*rest}}', '/open/a:b', '/open/c++/{{*rest}}', '/open/d%2Be'], upstream: u }}
   open: {{ paths: ['/open/{{*rest}}', '/@me', '/open/f:g'], {open} }}
+  checked: {{ paths: ['/open/checked/{{*rest}}'], {open}, forward_auth: {{ upstream: u }} }}
+  unchecked: {{ paths: ['/open/checked/@me'], {open} }}
   limited: {{ paths: ['/open/l:1'], {open}, limits: [once] }}
   moved: {{ paths: ['/open/m:1/{{id}}/{{*rest}}'], {open}, rewrite: {{ path: '/v2/{{id}}/{{rest}}' }} }}
   away: {{ paths: ['/away/{{*rest}}'], authenticate: [none], redirect: {{ to: '/open/{{rest}}' }} }}
@@ -38,6 +40,7 @@ async fn escapes_are_kept_and_pass_no_route_that_the_plain_path_meets() {
         ("/open/d+e", 403, ""),
         // As it is spelled, this path belongs to the closed route.
         ("/%40me", 200, "/@me"),
+        ("/open/checked/%40me", 200, "/open/checked/@me"),
     ] {
         let reply = client.get(path, "").await;
         let json = reply.json();

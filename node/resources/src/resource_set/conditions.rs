@@ -43,7 +43,8 @@ pub(super) fn check(table: &RouteTable, routes: &[(&Name, &Route)], findings: &m
 /// An open route to the same upstream, which a caller of a protected `route` reaches by failing its conditions. Tries
 /// one request for each host and path.
 fn open_fallback<'r>(table: &RouteTable, routes: &[(&'r Name, &Route)], route: &Route) -> Option<&'r Name> {
-    if route.authenticate.is_open() || !route.conditions.as_ref()?.are_optional_for_callers() {
+    let is_open = |route: &Route| route.authenticate.is_open() && route.forward_auth.is_none();
+    if is_open(route) || !route.conditions.as_ref()?.are_optional_for_callers() {
         return None;
     }
     let host = |host: &HostPattern| host.to_string();
@@ -53,8 +54,9 @@ fn open_fallback<'r>(table: &RouteTable, routes: &[(&'r Name, &Route)], route: &
         RouteMatch::Route(index) => routes.get(index),
         _ => None,
     };
+    let own = route.destination.parts();
     let is_exposed = |other: &Route| {
-        other.authenticate.is_open() && other.upstreams().any(|(one, _)| route.upstreams().any(|(own, _)| own == one))
+        is_open(other) && other.destination.parts().iter().any(|(one, _)| own.iter().any(|(own, _)| own == one))
     };
     // No literal equals `*.domain` or `{p}`, so these patterns match only themselves and less specific ones.
     let mut found = hosts.filter_map(|host| {

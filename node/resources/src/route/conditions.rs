@@ -5,7 +5,7 @@ mod check;
 #[cfg(test)]
 mod tests;
 
-pub use check::{ConditionInputs, ConditionOutcome, ConditionalPath};
+pub use check::{ConditionInputs, ConditionOutcome, ConditionalPath, is_alike};
 
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},

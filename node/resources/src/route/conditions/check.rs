@@ -7,6 +7,7 @@
 use super::{ConditionSubject, RouteCondition, RouteConditions, ValueTest};
 use crate::pattern::PathPattern;
 use http::{HeaderMap, HeaderName, header};
+use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -132,9 +133,10 @@ impl RouteConditions {
 }
 
 impl ConditionInputs<'_> {
-    /// Behind a chain of proxies the scheme is `https` only if every entry says so, because the client may have written
-    /// the first one.
-    fn scheme(&self) -> &'static str {
+    /// The scheme that the client used. Behind a chain of proxies it is `https` only if every entry says so, because the
+    /// client may have written the first one.
+    #[must_use]
+    pub fn scheme(&self) -> &'static str {
         let of_proxy = self.headers.filter(|_| self.is_trusted);
         let mut said = of_proxy.into_iter().flat_map(|headers| items(headers, FORWARDED_PROTO)).peekable();
         let is_tls = match said.peek() {
@@ -166,7 +168,7 @@ impl ValueTest {
     }
 
     fn of_param(&self, name: &str, pattern: &PathPattern, path: &str) -> bool {
-        self.holds(pattern.value(name, path).map(|value| decoded(value, b'+')).as_deref())
+        self.holds(pattern.value(name, path).map(|value| Cow::from(percent_decode_str(value))).as_deref())
     }
 
     /// `None` if the readings disagree.
@@ -191,12 +193,12 @@ impl ValueTest {
             let parts = pair.contains(';').then(|| pair.split(';')).into_iter().flatten();
             for (place, part) in std::iter::once(pair).chain(parts).enumerate() {
                 let (key, value) = part.split_once('=').unwrap_or((part, ""));
-                let key = decoded(key, b' ');
+                let key = decoded(key);
                 is_certain |= place == 0 && *key == *name.as_bytes();
                 // ASP.NET ignores case. PHP drops leading spaces, and reads `a.b` as `a_b` and `a[]` as `a`.
                 let mut stems = key.trim_ascii_start().split(|byte| matches!(byte, b'[' | 0));
                 if is_alike(&key, name.as_bytes()) || stems.next().is_some_and(|stem| is_alike(stem, name.as_bytes())) {
-                    values.push(decoded(value, b' '));
+                    values.push(decoded(value));
                 }
             }
         }
@@ -215,9 +217,10 @@ impl ValueTest {
     }
 }
 
-/// Whether two names differ at most in case and in the separators between their words.
-fn is_alike(one: &[u8], other: &[u8]) -> bool {
-    let fold = |byte: &u8| if b"-. [".contains(byte) { b'_' } else { byte.to_ascii_lowercase() };
+/// Whether two names differ at most in case, punctuation and spaces. CGI and its heirs turn all of those into `_`.
+#[must_use]
+pub fn is_alike(one: &[u8], other: &[u8]) -> bool {
+    let fold = |byte: &u8| if byte.is_ascii_punctuation() || *byte == b' ' { b'_' } else { byte.to_ascii_lowercase() };
     one.len() == other.len() && one.iter().map(fold).eq(other.iter().map(fold))
 }
 
@@ -231,24 +234,10 @@ fn lists(headers: &HeaderMap, list: HeaderName, name: &HeaderName) -> bool {
     items(headers, list).any(|item| item.eq_ignore_ascii_case(name.as_ref()))
 }
 
-/// Decodes percent escapes once, and replaces `+` with `plus`. An invalid escape stays as it is.
-fn decoded(text: &str, plus: u8) -> Cow<'_, [u8]> {
-    if !text.contains(['%', '+']) {
-        return Cow::Borrowed(text.as_bytes());
+/// Decodes a name or a value of a query, in which `+` is a space. An invalid escape stays as it is.
+fn decoded(text: &str) -> Cow<'_, [u8]> {
+    if !text.contains('+') {
+        return percent_decode_str(text).into();
     }
-    let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
-    while let Some((&byte, behind)) = rest.split_first() {
-        let mut escaped = [0];
-        rest = match behind.split_at_checked(2) {
-            Some((digits, behind)) if byte == b'%' && hex::decode_to_slice(digits, &mut escaped).is_ok() => {
-                bytes.extend(escaped);
-                behind
-            }
-            _ => {
-                bytes.push(if byte == b'+' { plus } else { byte });
-                behind
-            }
-        };
-    }
-    Cow::Owned(bytes)
+    Cow::Owned(percent_decode_str(&text.replace('+', " ")).collect())
 }

@@ -142,6 +142,7 @@ fn readings_that_disagree_are_ambiguous() {
             ("GET /h|x-mode:a|x-mode:admin", "ambiguous"),
             ("GET /h|x-mode:admin|x-mode:admin", "ambiguous"),
             ("GET /h|x_mode:admin", "ambiguous"),
+            ("GET /h|x~mode:admin", "ambiguous"),
             ("GET /h|x-mode:admin|connection:close, X-Mode", "ambiguous"),
             ("GET /b|x_mode:admin", "open"),
             ("GET /c|cookie:a=1|cookie:b=2", "cookie"),
@@ -246,6 +247,9 @@ fn ties_and_open_fallbacks_are_reported() {
         (pair("headers: { V: a }", "query: { V: b }"), "and then goes to \"a\""),
         (guarded.to_owned(), "without a credential, through the route \"b\""),
         (format!("{guarded}\nc: paths: ['/x/{{id}}'], authenticate: [api_key]"), ""),
+        // An authorization service protects a route too.
+        (guarded.replace("authenticate: [api_key]", "forward_auth: { upstream: u }"), "through the route \"b\""),
+        (format!("{guarded}, forward_auth: {{ upstream: u }}"), ""),
         (crowd.collect(), "routes.r256.match: too many routes"),
     ] {
         let remarks = remarks(&routes);
