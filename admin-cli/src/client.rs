@@ -162,12 +162,17 @@ impl AdminClient {
     /// Forgets the voters known to the context and trusts those that the endpoints report. Returns their number.
     pub async fn trust_endpoints(&self) -> Result<usize, Failure> {
         self.voters.borrow_mut().clear();
-        self.elsewhere();
-        self.read(async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await).await?;
-        match self.voters.borrow().len() {
-            0 => Err(Failure::new(Exit::Refused, NOT_VOUCHED, "the responding node cannot prove that it may vote", "")),
-            voters => Ok(voters),
+        // A learner responds too, but cannot prove who votes.
+        for _ in 0..self.endpoints_len() {
+            self.elsewhere();
+            self.read(async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await).await?;
+            let voters = self.voters.borrow().len();
+            if voters > 0 {
+                return Ok(voters);
+            }
         }
+        let hint = "name a voter with --endpoint";
+        Err(Failure::new(Exit::Refused, NOT_VOUCHED, "no responding node can prove that it may vote", hint))
     }
 
     /// Refreshes the voter set from the node used last. Called after a voter change, because the remaining voters may
