@@ -31,7 +31,7 @@ struct CheckedGateway {
     cluster: Cluster,
     upstream: Upstream,
     checker: Upstream,
-    checks: mpsc::UnboundedReceiver<(Parts, Verdict)>,
+    checks: mpsc::Receiver<(Parts, Verdict)>,
     key: String,
     folder: tempfile::TempDir,
 }
@@ -48,10 +48,10 @@ fn verdict(status: u16, headers: &[(&str, &str)], body: impl Into<Bytes>) -> Res
 
 impl CheckedGateway {
     async fn start(options: &str) -> Self {
-        let (report, checks) = mpsc::unbounded_channel();
+        let (report, checks) = mpsc::channel(256);
         let checker = Upstream::start(move |request: Request<Incoming>| {
             let (verdict, decided) = oneshot::channel();
-            report.send((request.into_parts().0, verdict)).unwrap();
+            report.try_send((request.into_parts().0, verdict)).unwrap();
             async move { decided.await.unwrap_or_else(|_| Response::new(full(""))) }
         })
         .await;

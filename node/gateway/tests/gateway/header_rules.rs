@@ -39,10 +39,10 @@ pub fn is_hit(reply: &Reply) -> bool {
 }
 
 /// An upstream that also reports the headers of each request.
-async fn reporting() -> (Upstream, mpsc::UnboundedReceiver<HeaderMap>) {
-    let (report, reports) = mpsc::unbounded_channel();
+async fn reporting() -> (Upstream, mpsc::Receiver<HeaderMap>) {
+    let (report, reports) = mpsc::channel(256);
     let upstream = Upstream::start(move |request: Request<Incoming>| {
-        report.send(request.headers().clone()).unwrap();
+        report.try_send(request.headers().clone()).unwrap();
         public_echo(request)
     });
     (upstream.await, reports)
