@@ -1,0 +1,184 @@
+#!/usr/bin/env python3
+"""Counts the instructions that a worker spends on one request, in each given build of quorate.
+
+    tests/bench/instructions.py --quoratectl target/release/quoratectl baseline/quorate target/release/quorate
+
+One node runs under callgrind, in front of nginx. One client sends requests in turn on one connection. Unlike a time,
+the count hardly depends on the machine's load. Needs valgrind, nginx and openssl.
+"""
+
+import argparse
+import contextlib
+import hashlib
+import http.client
+import os
+import re
+import socket
+import ssl
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+KEY = "instructions-benchmark-key-0123456789abcdef"
+REQUESTS = 1_000
+# A worker's timers add to a round, and more so on a busy machine, so the cheapest round counts.
+ROUNDS = 4
+START_SECONDS_MAX = 300
+
+
+@dataclass(frozen=True)
+class Row:
+    """One kind of request. A full-stack request also has TLS and an access log."""
+
+    route: str
+    full_stack: bool = False
+
+
+ROWS = {
+    "plain": Row("authenticate: [none], policies: off"),
+    "key": Row("policies: off"),
+    "full": Row("limits: [calls]", full_stack=True),
+}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("builds", nargs="+", type=Path, help="quorate programs; the first is the baseline")
+    parser.add_argument("--quoratectl", required=True, type=Path)
+    parser.add_argument("--row", action="append", choices=ROWS, help="default: all")
+    options = parser.parse_args()
+    for name in options.row or ROWS:
+        counts = [count(build.resolve(), options.quoratectl.resolve(), ROWS[name]) for build in options.builds]
+        cells = (f"{each:>9,} ({each / counts[0] - 1:+.1%})" for each in counts[1:])
+        print(f"{name:<6}{counts[0]:>9,}", *cells, flush=True)
+
+
+def count(quorate: Path, quoratectl: Path, row: Row) -> int:
+    """Returns the worker's instructions for one request."""
+    with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as processes:
+        folder = Path(temporary)
+        upstream, gateway, cluster = free_ports(3)
+        processes.enter_context(running(nginx(folder, upstream)))
+        settings = write_settings(folder, row, gateway, cluster)
+        run(quorate, "init", "--config", settings, "--context-dir", folder / "context")
+        callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--separate-threads=yes", "--fair-sched=yes"]
+        callgrind += ["--compress-strings=no", f"--callgrind-out-file={folder}/counts"]
+        node = processes.enter_context(running([*callgrind, quorate, "run", "--config", settings]))
+        configure(folder, quoratectl, row, upstream)
+
+        client = connect(folder, row, gateway)
+        eventually(lambda: request(client))
+        totals = []
+        for _ in range(ROUNDS + 1):
+            for _ in range(REQUESTS):
+                request(client)
+            run("callgrind_control", "--dump", str(node.pid))
+            totals.append(take_worker_total(folder))
+        # The first round includes the start of the node.
+        return min(totals[1:]) // REQUESTS
+
+
+def nginx(folder: Path, port: int) -> list[str | Path]:
+    server = f"server {{ listen 127.0.0.1:{port}; keepalive_requests 1000000; return 200 {'x' * 1024}; }}"
+    text = f"daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; {server} }}"
+    (folder / "nginx.conf").write_text(text)
+    return ["nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr"]
+
+
+def write_settings(folder: Path, row: Row, gateway: int, cluster: int) -> Path:
+    listener = f'bind = "127.0.0.1:{gateway}"'
+    if row.full_stack:
+        subject = ["-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1"]
+        files = ["-keyout", folder / "key.pem", "-out", folder / "chain.pem"]
+        run("openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "group:P-256", *subject, *files)
+        certificates = 'certificates = [{ certificate = "chain.pem", key = "key.pem" }]'
+        listener = f'bind = "off"\n[gateway_tls]\n{listener}\n{certificates}'
+    log = "./access.log" if row.full_stack else "off"
+    path = folder / "node.toml"
+    path.write_text(
+        f'name = "counted"\ndata_dir = "data"\nvoters = 1\ntiming = "wan"\nlog_level = "error"\naccess_log = "{log}"\n'
+        f'[cluster]\nbind = "127.0.0.1:{cluster}"\n[ops]\nbind = "off"\n[gateway]\nworkers = 1\n{listener}\n'
+    )
+    return path
+
+
+def configure(folder: Path, quoratectl: Path, row: Row, upstream: int) -> None:
+    (folder / "resources.yaml").write_text(
+        f"upstreams: {{ up: {{ targets: ['http://127.0.0.1:{upstream}'] }} }}\n"
+        "consumers: { acme: { roles: [caller] } }\n"
+        "policies: { callers: 'permit(principal in Role::\"caller\", action, resource);' }\n"
+        "limits: { calls: { rate: 1000000/s, per: key } }\n"
+        f"routes: {{ all: {{ paths: [/], upstream: up, {row.route} }} }}\n"
+    )
+    digest = hashlib.sha256(KEY.encode()).hexdigest()
+    (folder / "keys.csv").write_text(f"sha256,consumer,name,scopes,expires\n{digest},acme,,,\n")
+    os.environ["QUORATE_CONTEXT"] = str(folder / "context" / "context.toml")
+    eventually(lambda: run(quoratectl, "apply", "-f", folder / "resources.yaml"))
+    run(quoratectl, "keys", "import", folder / "keys.csv")
+
+
+def connect(folder: Path, row: Row, port: int) -> http.client.HTTPConnection:
+    if not row.full_stack:
+        return http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+    trust = ssl.create_default_context(cafile=folder / "chain.pem")
+    return http.client.HTTPSConnection("127.0.0.1", port, timeout=60, context=trust)
+
+
+def request(client: http.client.HTTPConnection) -> None:
+    client.request("GET", "/", headers={"X-Api-Key": KEY})
+    response = client.getresponse()
+    body = response.read()
+    if response.status != 200:
+        raise RuntimeError(f"the gateway responded with {response.status}: {body!r}")
+
+
+def take_worker_total(folder: Path) -> int:
+    """Reads and removes callgrind's last dump, which has a file for each thread."""
+    total = 0
+    for path in folder.glob("counts.*-*"):
+        text = path.read_text()
+        path.unlink()
+        summary = re.search(r"^totals: (\d+)", text, re.MULTILINE)
+        if summary and "gateway::listen::http1" in text:
+            total += int(summary[1])
+    if not total:
+        raise RuntimeError("no thread ran the gateway's listener: use a build with symbols")
+    return total
+
+
+def run(*command: str | Path) -> None:
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise RuntimeError(f"{command[0]} failed: {done.stdout}{done.stderr}")
+
+
+@contextlib.contextmanager
+def running(command: list[str | Path]) -> Iterator[subprocess.Popen[bytes]]:
+    with subprocess.Popen(command) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def eventually(attempt: Callable[[], None]) -> None:
+    deadline = time.monotonic() + START_SECONDS_MAX
+    while True:
+        try:
+            return attempt()
+        except RuntimeError:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.5)
+
+
+def free_ports(number: int) -> list[int]:
+    with contextlib.ExitStack() as sockets:
+        return [sockets.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(number)]
+
+
+if __name__ == "__main__":
+    main()
