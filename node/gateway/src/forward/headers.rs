@@ -2,7 +2,6 @@
 //! headers that the upstream may rely on are added. This file has the names and the rules for both directions. Each
 //! direction, and the list of untrusted headers, has its own file.
 
-mod claims;
 mod origin;
 mod own;
 mod to_client;
@@ -19,6 +18,7 @@ pub(crate) use trailers::clean_trailers;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use smallvec::SmallVec;
+use strict_http::claims;
 use strict_http::http1::is_named;
 
 /// Set by the gateway for the upstream.

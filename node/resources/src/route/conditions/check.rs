@@ -9,6 +9,7 @@ use crate::pattern::PathPattern;
 use http::{HeaderMap, HeaderName, header};
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
+use strict_http::claims;
 
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// Headers that a browser may send without naming them in its preflight.
@@ -107,7 +108,7 @@ impl ConditionalPath {
         for condition in self.conditions.0.iter() {
             let test = &condition.test;
             let holds = assumed(condition).or_else(|| match &condition.subject {
-                ConditionSubject::Header(name) => test.of_header(name, inputs.headers),
+                ConditionSubject::Header(name) => test.of_header(name, inputs.believed(name)),
                 ConditionSubject::Query(name) => test.of_query(name, inputs.query.unwrap_or_default()),
                 ConditionSubject::Param(name) => Some(test.of_param(name, &self.pattern, path)),
                 ConditionSubject::Scheme => Some(test.holds(Some(inputs.scheme().as_bytes()))),
@@ -133,6 +134,12 @@ impl RouteConditions {
 }
 
 impl ConditionInputs<'_> {
+    /// The headers in which to look for `name`. A header that only a proxy may set is absent if a client sent it, as it
+    /// is for the upstream.
+    fn believed(&self, name: &HeaderName) -> Option<&HeaderMap> {
+        self.headers.filter(|_| self.is_trusted || !claims::is_of_proxies(name))
+    }
+
     /// The scheme that the client used. Behind a chain of proxies it is `https` only if every entry says so, because the
     /// client may have written the first one.
     #[must_use]

@@ -141,7 +141,9 @@ static CLAIMS: &[(&str, AllowedSender)] = &[
 ];
 
 /// Whether a request header must be dropped. `is_trusted` says whether a trusted proxy sent it.
-pub(super) fn is_untrusted_header(name: &HeaderName, is_trusted: bool) -> bool {
+#[inline]
+#[must_use]
+pub fn is_untrusted_header(name: &HeaderName, is_trusted: bool) -> bool {
     match sender(name.as_str().as_bytes()) {
         None => false,
         Some(Neither) => true,
@@ -151,10 +153,13 @@ pub(super) fn is_untrusted_header(name: &HeaderName, is_trusted: bool) -> bool {
 }
 
 /// Whether only this gateway, or a trusted proxy in front of it, may set this header.
-pub(super) fn is_of_proxies(name: &HeaderName) -> bool {
+#[inline]
+#[must_use]
+pub fn is_of_proxies(name: &HeaderName) -> bool {
     sender(name.as_str().as_bytes()) == Some(Proxies)
 }
 
+#[inline]
 fn sender(name: &[u8]) -> Option<AllowedSender> {
     let group = GROUPS.get(group_of(name))?;
     if group.lengths >> length_bit(name.len()) & 1 == 0 {
@@ -196,7 +201,9 @@ const fn length_bit(length: usize) -> u32 {
 }
 
 /// Whether `name` equals the hyphenated `plain`. Underscores count as hyphens, since some upstreams read them that way.
-pub(super) fn same(name: &[u8], plain: &[u8]) -> bool {
+#[inline]
+#[must_use]
+pub fn same(name: &[u8], plain: &[u8]) -> bool {
     name.len() == plain.len()
         && name.iter().zip(plain).all(|(one, other)| one == other || (*one == b'_' && *other == b'-'))
 }
@@ -253,7 +260,7 @@ mod tests {
     /// The nodes trust the balancer, so a header that it fails to drop reaches the upstream as a client forged it.
     #[test]
     fn the_haproxy_example_drops_exactly_the_headers_of_proxies() {
-        let lines = include_str!("../../../../../deploy/haproxy/haproxy.cfg").lines();
+        let lines = include_str!("../../../deploy/haproxy/haproxy.cfg").lines();
         let rules = lines.filter_map(|line| line.trim().strip_prefix("http-request del-header '^("));
         let patterns = rules.flat_map(|rule| rule.strip_suffix(")$' -m reg").expect(rule).split('|'));
         let dropped: BTreeSet<String> = patterns.map(str::to_owned).collect();
@@ -266,7 +273,7 @@ mod tests {
     /// nginx cannot drop headers by prefix, so its example names only the common ones.
     #[test]
     fn the_nginx_example_drops_only_headers_of_proxies() {
-        let lines = include_str!("../../../../../deploy/nginx/quorate.conf").lines();
+        let lines = include_str!("../../../deploy/nginx/quorate.conf").lines();
         let rules = lines.filter_map(|line| line.trim().strip_prefix("proxy_set_header "));
         let dropped: Vec<&str> = rules.filter_map(|rule| rule.strip_suffix(" \"\";")).collect();
         assert!(!dropped.is_empty());
