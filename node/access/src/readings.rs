@@ -15,6 +15,7 @@ use resources::{
     compile::{Compiled, CompiledRoute},
     table::RouteMatch,
 };
+use std::collections::BTreeSet;
 use strict_http::path::{self, PathError, ambiguity};
 
 /// Longer ambiguous paths are rejected: each of about a dozen interpretations costs a route lookup and a policy
@@ -27,6 +28,14 @@ pub(crate) struct PathReading {
     path: String,
     /// Index of the route that authorizes this interpretation.
     route: usize,
+}
+
+impl AccessRequest<'_> {
+    /// The other interpretations of the path of a request that was admitted on the route with this index.
+    #[must_use]
+    pub fn other_paths(&self, compiled: &Compiled, route: usize) -> BTreeSet<String> {
+        find(compiled, self, route).unwrap_or_default().into_iter().map(|reading| reading.path).collect()
+    }
 }
 
 /// Returns all other interpretations of a request's path. Almost always there are none.

@@ -109,7 +109,8 @@ async fn pass(
     }
     // Ask the route's authorization service, which the limits protect. Boxed so that the future stays small without one.
     if let Some(service) = &routed.access.state.auth_service
-        && let Some(refusal) = Box::pin(forward_auth::check(context, &mut routed, service, parts, passed)).await?
+        && let Some(refusal) =
+            Box::pin(forward_auth::check(context, &mut routed, service, &target, parts, passed)).await?
     {
         return Ok(*refusal);
     }

@@ -40,10 +40,10 @@ pub(crate) fn change_request(
     }
     headers::remove_named(headers, &upstream.remove_headers);
     let rules = &routed.access.route.headers().request;
-    if rules.is_empty() { Ok(()) } else { apply(rules, context, routed, headers) }
+    if rules.is_empty() { Ok(()) } else { apply(rules, context, routed, headers, context.facts.path()) }
 }
 
-/// Applies request rules. All variables are read before any header changes.
+/// Applies request rules, with `path` as the request's path. All variables are read before any header changes.
 ///
 /// # Errors
 /// If the values are too long.
@@ -52,9 +52,10 @@ pub(crate) fn apply(
     context: &RequestContext,
     routed: &RoutedRequest<'_>,
     headers: &mut HeaderMap,
+    path: &str,
 ) -> Result<(), Rejection> {
     if rules.has_variables() {
-        let filled = RequestValues { context, routed, headers }.fill(rules)?;
+        let filled = RequestValues { context, routed, headers, path }.fill(rules)?;
         headers::remove_spellings(headers, rules.computed());
         filled.apply(headers);
     } else {
@@ -75,7 +76,8 @@ pub(crate) fn prepare_response(
 ) -> Result<(), Rejection> {
     let rules = &routed.access.route.headers().response;
     if !rules.is_empty() && rules.has_variables() {
-        context.response_rules = Some(RequestValues { context, routed, headers }.fill(rules)?);
+        let filled = RequestValues { context, routed, headers, path: context.facts.path() }.fill(rules)?;
+        context.response_rules = Some(filled);
     }
     Ok(())
 }
@@ -85,6 +87,8 @@ pub(crate) struct RequestValues<'r> {
     pub(crate) context: &'r RequestContext,
     pub(crate) routed: &'r RoutedRequest<'r>,
     pub(crate) headers: &'r HeaderMap,
+    /// The normalized path, or another interpretation of it.
+    pub(crate) path: &'r str,
 }
 
 impl RequestValues<'_> {
@@ -114,10 +118,10 @@ impl RequestValues<'_> {
                 write!(text, "{}", named.unwrap_or(if self.scheme() == "https" { 443 } else { 80 })).ok()?;
             }
             RequestVariable::Method => text.extend(facts.method.as_str().bytes()),
-            RequestVariable::Path => text.extend(facts.path().bytes()),
+            RequestVariable::Path => text.extend(self.path.bytes()),
             RequestVariable::Query => text.extend(facts.uri.query().unwrap_or_default().bytes()),
             RequestVariable::Uri => {
-                text.extend(facts.path().bytes());
+                text.extend(self.path.bytes());
                 text.extend(facts.uri.query().into_iter().flat_map(|query| "?".bytes().chain(query.bytes())));
             }
             RequestVariable::RequestId => text.extend_from_slice(&facts.request_id),

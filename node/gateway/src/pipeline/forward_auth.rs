@@ -31,6 +31,7 @@ use crate::{
 use access::{
     CDN_LOOP, Stage,
     problem::{ProblemType, Rejection},
+    target::RequestTarget,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use resources::document::{ForwardAuth, RequestVariable};
@@ -70,7 +71,8 @@ static RELAYED: [HeaderName; 6] = [
     header::WWW_AUTHENTICATE,
 ];
 
-/// Asks the service. Returns the response for the client if the service refuses the request.
+/// Asks the service about each path that the upstream could read, and about the request's own path last. Returns the
+/// response for the client if the service refuses one.
 ///
 /// # Errors
 /// If the service gives no verdict, or the caller loses its access or the node its lease during the wait.
@@ -78,6 +80,7 @@ pub(super) async fn check(
     context: &mut RequestContext,
     routed: &mut RoutedRequest<'_>,
     service: &AuthService,
+    target: &RequestTarget<'_>,
     parts: &Parts,
     passed: LimitsPassed,
 ) -> Result<Option<Box<Response<ResponseBody>>>, Rejection> {
@@ -86,26 +89,33 @@ pub(super) async fn check(
     else {
         return Err(UNREADABLE);
     };
-    let mut head = describe(context, routed, settings, pool, parts)?;
-    head.uri = uri.clone();
+    let (compiled, route) = (&context.record.snapshot.plan.compiled, context.record.route.ok_or(UNREADABLE)?);
+    let others = context.facts.access_request(target, &parts.headers).other_paths(compiled, route);
     let affinity = routed.affinity(context, pool, &parts.headers);
-    let asked = unless_cancelled(routed.access.guard.as_ref(), pin!(ask(context, pool, head, affinity, passed))).await;
-    end_wait(context);
-    let response = asked?.inspect_err(|_| service.failed.increment(1))?;
-    // The log names the service's target only if it failed. Cost metering must not take it for the route's upstream.
-    context.record.upstream = None;
-    if let Some(call) = &mut context.record.call {
-        call.unreachable = None;
-    }
-    if !response.status().is_success() {
-        service.denied.increment(1);
-        return Ok(Some(Box::new(relay(context, response))));
+    let mut supplied = HeaderMap::new();
+    for path in others.iter().map(String::as_str).chain([&*target.path]) {
+        let mut head = describe(context, routed, settings, pool, parts, path)?;
+        head.uri = uri.clone();
+        let guard = routed.access.guard.as_ref();
+        let asked = unless_cancelled(guard, pin!(ask(context, pool, head, affinity, passed))).await;
+        end_wait(context);
+        let response = asked?.inspect_err(|_| service.failed.increment(1))?;
+        // The log names the service's target only if it failed. Cost metering must not take it for the route's upstream.
+        context.record.upstream = None;
+        if let Some(call) = &mut context.record.call {
+            call.unreachable = None;
+        }
+        if !response.status().is_success() {
+            service.denied.increment(1);
+            return Ok(Some(Box::new(relay(context, response))));
+        }
+        supplied = selected(response.headers(), &settings.copy_headers);
     }
     service.admitted.increment(1);
     // The guard does not cover a route with `on_revoke: finish`, a changed policy, or a lease that expired meanwhile.
     isolation::check_again(&context.connection.worker, &context.facts, &mut context.record, &parts.headers)?;
     if !settings.copy_headers.is_empty() {
-        routed.copied = Some(Box::new(selected(response.headers(), &settings.copy_headers)));
+        routed.copied = Some(Box::new(supplied));
     }
     context.record.confirm_admission();
     Ok(None)
@@ -118,6 +128,7 @@ fn describe(
     settings: &ForwardAuth,
     pool: &UpstreamPool,
     parts: &Parts,
+    path: &str,
 ) -> Result<Parts, Rejection> {
     let mut head = parts.clone();
     head.method = Method::GET;
@@ -136,13 +147,13 @@ fn describe(
     headers.insert(FORWARDED_HOST, routed.authority.clone());
     for (name, variable) in &DESCRIBING {
         let mut text = Vec::new();
-        RequestValues { context, routed, headers }.write(variable, &mut text);
+        RequestValues { context, routed, headers, path }.write(variable, &mut text);
         let value = HeaderValue::from_bytes(&text).map_err(|_| Rejection::new(ProblemType::BadRequest, "path"))?;
         headers::remove_spellings(headers, [name]);
         headers.insert(name, value);
     }
     headers::remove_named(headers, &pool.upstream().remove_headers);
-    header_rules::apply(&settings.headers, context, routed, headers)?;
+    header_rules::apply(&settings.headers, context, routed, headers, path)?;
     if let Some(credential) = pool.targets().credential() {
         credential.write(headers)?;
     }

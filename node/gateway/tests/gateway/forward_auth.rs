@@ -230,6 +230,40 @@ async fn cached_responses_are_checked_and_kept_apart_by_copied_headers() {
 }
 
 #[tokio::test]
+async fn callers_that_only_the_service_knows_share_no_cached_response() {
+    let upstream = Upstream::start(echo).await;
+    let text = format!(
+        "upstreams: {{ u: {{ targets: ['{}'] }} }}\n{}",
+        upstream.url(),
+        route("upstream: u, authenticate: [none], cache: { ttl: 60s }, forward_auth: { upstream: u }")
+    );
+    let cluster = Cluster::start_with(GatewayOptions { workers: 1, ..settings() }, &text).await;
+    for (client, agent, is_stored) in [("a", "one", false), ("b", "one", false), ("a", "two", true)] {
+        let request = with_headers("/x", "", &[("x-client-id", client), ("user-agent", agent)]);
+        let reply = ask(cluster.address(), request).await;
+        assert_eq!((reply.received("x-client-id").as_deref(), is_hit(&reply)), (Some(client), is_stored));
+    }
+}
+
+#[tokio::test]
+async fn the_service_must_admit_every_reading_of_a_path() {
+    let mut gateway = CheckedGateway::start("upstream: u, allow_in_path: [encoded-slash, empty-segment]").await;
+    for path in ["//admin/x?a=b", "/admin%2Fx?a=b"] {
+        let (check, reply) = gateway.decide(get(path, &gateway.key), verdict(403, &[], "")).await;
+        assert_eq!((check.headers["x-forwarded-uri"].to_str().unwrap(), reply.status.as_u16()), ("/admin/x?a=b", 403));
+    }
+    assert!(!gateway.has_forwarded());
+
+    let reply = tokio::spawn(ask(gateway.cluster.address(), get("//a", &gateway.key)));
+    for path in ["/a", "//a"] {
+        let (check, decision) = gateway.next_check().await;
+        assert_eq!(check.headers["x-forwarded-uri"], path);
+        decision.send(verdict(204, &[("x-tenant", path)], "")).unwrap();
+    }
+    assert_eq!(reply.await.unwrap().received("x-tenant").as_deref(), Some("//a"));
+}
+
+#[tokio::test]
 async fn websocket_handshakes_and_grpc_calls_are_checked() {
     let mut gateway = CheckedGateway::start("upstream: u").await;
     let upgrade = [

@@ -37,6 +37,26 @@ const IDENTITY_NAME_PARTS: [&str; 13] = [
     "user",
 ];
 
+/// Beginnings of the names of standard headers that identify no caller.
+const IMPERSONAL_PREFIXES: [&str; 16] = [
+    "accept",
+    "cache-control",
+    "cdn-loop",
+    "if-",
+    "origin",
+    "pragma",
+    "priority",
+    "range",
+    "referer",
+    "sec-",
+    "traceparent",
+    "tracestate",
+    "user-agent",
+    "via",
+    "x-forwarded-for",
+    "x-request-id",
+];
+
 /// Returns two keys: one for callers with the same identity, and one for all callers.
 pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) -> (CacheKey, CacheKey) {
     let (route, upstream, headers) = (lookup.route, lookup.pool.upstream(), &*lookup.headers);
@@ -65,7 +85,10 @@ pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) 
         Some(Caller::Subject(subject)) => parts.extend([b"subject".as_slice(), subject.as_bytes()]),
         None => parts.push(b"anyone"),
     }
-    for (name, value) in headers.iter().filter(|(name, _)| is_of_caller(name, route)) {
+    // If only the authorization service knows the caller, its credential can be in any header.
+    let is_unknown = lookup.caller.is_none() && route.forward_auth().is_some();
+    let identifies = |name| is_of_caller(name, route) || (is_unknown && !is_impersonal(name));
+    for (name, value) in headers.iter().filter(|(name, _)| identifies(name)) {
         parts.extend([name.as_str().as_bytes(), value.as_bytes()]);
     }
     (keys.key(target, parts), shared)
@@ -80,6 +103,10 @@ pub(super) fn credentials(route: &CompiledRoute) -> Arc<[HeaderName]> {
         .chain(of_route)
         .chain(route.authenticate.token_headers().cloned())
         .collect()
+}
+
+fn is_impersonal(name: &HeaderName) -> bool {
+    IMPERSONAL_PREFIXES.iter().any(|prefix| name.as_str().starts_with(prefix))
 }
 
 fn is_of_caller(name: &HeaderName, route: &CompiledRoute) -> bool {
