@@ -29,6 +29,7 @@ use crate::{
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, Version, header, request::Parts};
+use http_body::Body as _;
 use std::{pin::pin, sync::Arc};
 
 /// Passes the upstream's response through the route's checks. An error response that fails them keeps its status and
@@ -262,10 +263,26 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
     if context.connection.is_ending() || (context.leaves_unread && context.stream.is_none()) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+    if context.stream.is_some() && context.facts.method == Method::HEAD {
+        withhold_body(response);
+    }
     // A rejected gRPC call has HTTP status 200, so the status of the problem is recorded instead.
     let grpc_problem = context.record.problem.filter(|_| context.facts.is_grpc);
     context.record.status = grpc_problem.map_or(response.status(), ProblemType::status).as_u16();
     response.body_mut().carry(context);
+}
+
+/// Keeps only the length of the body of a response to `HEAD`. hyper's HTTP/2 server would send the body, which clients
+/// treat as a protocol error.
+#[cold]
+fn withhold_body(response: &mut Response<ResponseBody>) {
+    if response.body().is_end_stream() {
+        return;
+    }
+    if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0) {
+        response.headers_mut().entry(header::CONTENT_LENGTH).or_insert_with(|| length.into());
+    }
+    response.body_mut().content = FilteredBody::default();
 }
 
 /// Changes a response for its caller, or replaces it with an error if a filter cannot.

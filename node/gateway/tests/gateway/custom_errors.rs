@@ -152,3 +152,19 @@ fn every_documented_problem_type_and_status_is_a_key() {
         assert!(resources::parse("test", &text).is_ok(), "add {key} to resources/src/route/errors.rs");
     }
 }
+
+#[tokio::test]
+async fn own_responses_to_head_have_a_length_and_no_body_over_http2() {
+    let text = "routes:
+  fixed: { paths: [/fixed], authenticate: [none], respond: { body: hello } }
+  keyed: { paths: [/keyed], policies: off, respond: { body: hello }, errors: { 401: { content_type: text/plain, body: who } } }";
+    let cluster = Cluster::start_with(settings(), text).await;
+    let mut client = Client::http2(tokio::net::TcpStream::connect(cluster.address()).await.unwrap()).await;
+    for path in ["/fixed", "/keyed", "/unknown"] {
+        let length = client.get(path, "").await.body.len().to_string();
+        let mut head = get(path, "");
+        *head.method_mut() = http::Method::HEAD;
+        let reply = client.ask(head).await;
+        assert_eq!((reply.headers["content-length"].to_str().unwrap(), reply.body.len()), (&*length, 0), "{path}");
+    }
+}
