@@ -19,6 +19,7 @@ pub(crate) mod mask;
 mod meter;
 mod translate;
 mod validate;
+mod vary;
 
 pub(crate) use context::FilterContext;
 pub(crate) use firewall::export_rules_metric;
@@ -52,7 +53,12 @@ impl RouteFilters {
                 Filter::Validate(validation) => validate::request(&mut cx, validation, head, body).await?,
                 Filter::Translate(upstream) => translate::request(&mut cx, *upstream, head, body).await?,
                 Filter::Meter => meter::request(&mut cx, head, body)?,
-                Filter::Compress | Filter::Deprecation(_) | Filter::Mask(_) | Filter::Headers | Filter::Cors => {}
+                Filter::Compress
+                | Filter::Deprecation(_)
+                | Filter::Mask(_)
+                | Filter::Vary(_)
+                | Filter::Headers
+                | Filter::Cors => {}
             }
         }
         Ok(())
@@ -74,7 +80,12 @@ impl RouteFilters {
                 Filter::Validate(validation) => validate::check_answer(&cx, validation, response).await?,
                 Filter::Firewall(Ok(firewall)) => firewall::check(&mut cx, firewall, response).await?,
                 Filter::Firewall(Err(unavailable)) => return Err(unavailable.reason),
-                Filter::Compress | Filter::Deprecation(_) | Filter::Mask(_) | Filter::Headers | Filter::Cors => {}
+                Filter::Compress
+                | Filter::Deprecation(_)
+                | Filter::Mask(_)
+                | Filter::Vary(_)
+                | Filter::Headers
+                | Filter::Cors => {}
             }
         }
         Ok(())
@@ -95,6 +106,7 @@ impl RouteFilters {
                 Filter::Validate(validation) => validate::observe(&cx, validation, response),
                 Filter::Cors => cors::clean_answer(response.headers_mut()),
                 Filter::Headers => cx.response_rules().apply(response.headers_mut()),
+                Filter::Vary(origins) => vary::change(origins, response.headers_mut()),
                 Filter::Mask(rules) => mask::change(&mut cx, rules, response)?,
                 Filter::Deprecation(headers) => headers.write(response.headers_mut()),
                 Filter::Meter => meter::change(&mut cx, response),
@@ -113,7 +125,7 @@ impl Filter {
         match self {
             Self::Deprecation(_) => true,
             // A rule that sets `Cache-Control` or `Content-Type` for the route's content would be wrong on a 429.
-            Self::Headers => !matches!(origin, Gateway),
+            Self::Vary(_) | Self::Headers => !matches!(origin, Gateway),
             Self::Mask(_) | Self::Cors => matches!(origin, Upstream | Cache | Upgrade),
             // Any client can cause a rejection, so it must stay cheap.
             Self::Compress => matches!(origin, Upstream | Cache | Route),

@@ -6,7 +6,7 @@ use crate::{
     io::held::HeldBytes,
 };
 use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
+use http::{HeaderMap, HeaderName, Response, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use std::{
@@ -65,13 +65,15 @@ pub(crate) fn remove_body_headers(headers: &mut HeaderMap) {
 
 /// Adds a request header to `Vary`, unless that covers it already.
 pub(crate) fn add_vary(headers: &mut HeaderMap, request_header: HeaderName) {
-    let is_said = |value: &HeaderValue| {
-        let mut names = value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
-        names.any(|name| name == b"*" || name.eq_ignore_ascii_case(request_header.as_ref()))
-    };
-    if !headers.get_all(header::VARY).iter().any(is_said) {
+    if !varies_on(headers, &request_header) {
         headers.append(header::VARY, request_header.into());
     }
+}
+
+/// Whether a response's `Vary` covers a request header.
+pub(crate) fn varies_on(headers: &HeaderMap, request_header: &HeaderName) -> bool {
+    let mut names = headers.get_all(header::VARY).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    names.any(|name| name.trim_ascii() == b"*" || name.trim_ascii().eq_ignore_ascii_case(request_header.as_ref()))
 }
 
 /// Drops a body and the headers that describe it, keeping the rest of the head.

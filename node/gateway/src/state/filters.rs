@@ -1,5 +1,6 @@
 //! The list of filters to which a route compiles, and what they need of the stages around them. `filter.rs` runs it.
 
+use super::header_rules::HeaderOrigin;
 use crate::state::limit::costs::RouteCosts;
 
 use access::{
@@ -28,6 +29,7 @@ pub(crate) enum Filter {
     Compress,
     Deprecation(Arc<DeprecationHeaders>),
     Mask(Arc<MaskRules>),
+    Vary(Box<[HeaderOrigin]>),
     Headers,
     Cors,
     /// An error if the node cannot run the firewall.
@@ -67,6 +69,7 @@ impl RouteFilters {
             route.compression().map(|_| Filter::Compress),
             route.deprecated.clone().map(Filter::Deprecation),
             route.masks.clone().map(Filter::Mask),
+            HeaderOrigin::all_of(route).map(Filter::Vary),
             (!route.headers().response.is_empty()).then_some(Filter::Headers),
             route.cors.is_some().then_some(Filter::Cors),
             RouteFirewall::of(route, rules).map(Filter::Firewall),
@@ -106,7 +109,9 @@ impl Filter {
     fn needs(&self, masks: ActiveMasks) -> FilterNeeds {
         let whole_if = |reads| if reads { BodyNeed::Whole } else { BodyNeed::Nothing };
         let (inspects, body, excludes_websockets) = match self {
-            Self::Compress | Self::Deprecation(_) | Self::Headers | Self::Cors => (false, BodyNeed::Nothing, false),
+            Self::Compress | Self::Deprecation(_) | Self::Vary(_) | Self::Headers | Self::Cors => {
+                (false, BodyNeed::Nothing, false)
+            }
             Self::Mask(_) => (false, whole_if(masks.bodies != 0), masks.bodies != 0),
             Self::Firewall(firewall) => (true, firewall.as_ref().map_or(BodyNeed::Nothing, |one| one.need()), false),
             Self::Validate(validation) => (true, whole_if(validation.answers.is_some()), true),

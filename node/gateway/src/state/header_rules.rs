@@ -12,6 +12,29 @@ pub(crate) struct CallerHeaders {
     pub(crate) keyed: Box<[HeaderName]>,
 }
 
+/// A client's header that a rule reads.
+pub(crate) struct HeaderOrigin {
+    pub(crate) original: HeaderName,
+    /// The request header that is computed from it. `None` for a response rule.
+    pub(crate) copy: Option<HeaderName>,
+}
+
+impl HeaderOrigin {
+    /// `None` if the route's rules read no header.
+    pub(crate) fn all_of(route: &CompiledRoute) -> Option<Box<[Self]>> {
+        let rules = route.headers();
+        let of_request = rules.request.0.iter().map(|(name, action)| (Some(name), action));
+        let all = of_request.chain(rules.response.0.iter().map(|(_, action)| (None, action)));
+        let origins = all.flat_map(|(copy, action)| {
+            action.variables().filter_map(move |variable| match variable {
+                RequestVariable::Header(original) => Some(Self { original: original.clone(), copy: copy.cloned() }),
+                _ => None,
+            })
+        });
+        Some(origins.collect::<Box<[Self]>>()).filter(|origins| !origins.is_empty())
+    }
+}
+
 impl CallerHeaders {
     pub(crate) fn of(route: &CompiledRoute) -> Self {
         let rules = &route.headers().request;

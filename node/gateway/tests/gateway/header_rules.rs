@@ -253,3 +253,36 @@ async fn the_scheme_variable_is_the_scheme_that_conditions_test() {
         assert_eq!(reply.received("x-s").as_deref(), Some(scheme), "{reported}");
     }
 }
+
+#[tokio::test]
+async fn vary_names_the_headers_that_rules_copy() {
+    let upstream =
+        Upstream::start(|_| async { Response::builder().header("vary", "X-New").body(full("")).unwrap() }).await;
+    let text = format!(
+        "upstreams: {{ u: {{ targets: ['{}'] }} }}
+routes:
+  r:
+    paths: [/]
+    upstream: u
+    authenticate: [none]
+    headers:
+      request: {{ set: {{ X-New: {{ from: 'header:X-Old' }}, X-Unread: {{ from: 'header:X-Other' }} }} }}
+      response: {{ set: {{ X-Echo: {{ from: 'header:X-Asked' }} }} }}",
+        upstream.url()
+    );
+    let cluster = Cluster::start_with(settings(), &text).await;
+    let reply = ask(cluster.address(), get("/", "")).await;
+    assert_eq!(reply.headers.get_all("vary").iter().collect::<Vec<_>>(), ["X-New", "x-old", "x-asked"]);
+}
+
+#[tokio::test]
+async fn a_condition_believes_a_header_of_proxies_only_from_a_trusted_one() {
+    let text = "routes:
+  outside: { paths: [/], authenticate: [none], respond: { status: 403 } }
+  inside: { paths: [/], authenticate: [none], respond: { status: 200 }, match: { headers: { X-Real-IP: 10.0.0.1 } } }";
+    for (proxies, status) in [("10.9.9.0/24", 403), ("127.0.0.0/8", 200)] {
+        let with = GatewayOptions { trusted_proxies: vec![proxies.parse().unwrap()], ..settings() };
+        let cluster = Cluster::start_with(with, text).await;
+        assert_eq!(ask(cluster.address(), with_headers("/", "", &[("x-real-ip", "10.0.0.1")])).await.status, status);
+    }
+}
