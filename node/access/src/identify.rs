@@ -220,13 +220,14 @@ impl Unidentified {
     }
 
     /// Ranks errors by how informative they are. From lowest to highest: no credential, not a credential of this kind,
-    /// an invalid credential of this kind, a credential that may still prove valid.
+    /// another issuer's token, an invalid credential of this kind, a credential that may still prove valid.
     fn weight(&self) -> u8 {
         match (self.reason, self.token) {
-            (reason::PENDING, _) => 3,
+            (reason::PENDING, _) => 4,
             (reason::NONE, _) => 0,
             (reason::UNKNOWN | reason::UNKNOWN_CERTIFICATE, _) | (_, Some(TokenError::Malformed)) => 1,
-            _ => 2,
+            (_, Some(TokenError::UnknownIssuer | TokenError::SharedSecret)) => 2,
+            _ => 3,
         }
     }
 

@@ -201,7 +201,7 @@ impl ResolvedCredentials {
         now >= *self.next_key_wait.lock()
     }
 
-    /// Records the end of a wait for [`PendingCredential::SigningKeys`], whether or not new keys came.
+    /// Records that a wait for [`PendingCredential::SigningKeys`] brought no keys.
     pub fn record_key_wait(&self, now: Wall) {
         *self.next_key_wait.lock() = now.plus_ms(KEY_WAIT_INTERVAL_MS);
     }

@@ -220,8 +220,10 @@ impl ResolverPermit {
                 sleep(KEYS_POLL).await;
             }
         };
-        let _ = timeout(KEYS_WAIT, changed).await;
-        self.shared.resolver.known.record_key_wait(self.shared.clock.time().wall);
+        // The new keys may be another issuer's, so a request that still lacks its key may wait again.
+        if timeout(KEYS_WAIT, changed).await.is_err() {
+            self.shared.resolver.known.record_key_wait(self.shared.clock.time().wall);
+        }
     }
 
     async fn ask(&self, question: &TokenQuestion) -> Result<(), Rejection> {

@@ -233,8 +233,30 @@ async fn the_first_token_of_a_new_signing_key_waits_for_the_fetch() {
     put_keys(&mut cluster, &json!({ "keys": [SIGNER.jwk("rsa")] })).await;
     let first = tokio::spawn(ask(cluster.address(), call("/", &token(json!({})))));
     soon("the word", told.notified()).await;
+    // Other new keys, such as those of another issuer, do not end the wait. The request reports its key again.
+    for other in ["p384", "p521"] {
+        put_keys(&mut cluster, &json!({ "keys": [SIGNER.jwk(other)] })).await;
+        soon("the word", told.notified()).await;
+    }
     put_keys(&mut cluster, &SIGNER.key_set()).await;
     assert_eq!(first.await.unwrap().status, 200);
+}
+
+#[test]
+fn a_route_with_several_issuers_reports_the_error_of_the_tokens_own() {
+    let issuer = |url: &str| json!({ "issuer": url, "audiences": ["orders"], "public_keys": [SIGNER.key_set()] });
+    let file = json!({
+        "issuers": { "first": issuer("https://other.example.com"), "second": issuer(ISSUER) },
+        "routes": { "r": { "paths": ["/"], "authenticate": ["token:first", "token:second"], "respond": {"status": 200} } },
+    });
+    let (empty, file) = (machine::Registry::default(), resources::parse("f", &file.to_string()).unwrap());
+    let registry = empty.preview(&resources::plan(&empty, &file, false).unwrap().changes, machine::Tick(0)).unwrap();
+    let expired = token(json!({ "iat": NOW_MS / 1000 - 7200, "exp": NOW_MS / 1000 - 3600 }));
+    let credential = access::Presented::Text(&expired);
+    let request =
+        access::explain::HypotheticalRequest { credential, certificate: None, method: "GET", url: "/", client: None };
+    let reason = access::explain::explain(&registry, machine::Wall(NOW_MS), &request).reason;
+    assert!(reason.contains("expired-token"), "{reason}");
 }
 
 /// RFC 9449: the client proves for each request that it has the key to which the token is bound.
