@@ -75,6 +75,17 @@ pub(crate) const fn needs_vote(proposal: &Proposal) -> bool {
     matches!((&proposal.actor, &proposal.command), (Actor::Operator(_), _) | (_, Command::CreateOperator { .. }))
 }
 
+/// Whether the leader takes this proposal from no other node: the writes of leader jobs, and of the bootstrap.
+pub(crate) const fn is_leaders_own(proposal: &Proposal) -> bool {
+    match (&proposal.actor, &proposal.command) {
+        (Actor::Operator(_), _) | (Actor::Node(_), Command::AdmitMember { .. } | Command::CreateOperator { .. }) => {
+            false
+        }
+        (Actor::Node(_), command) => !command.is_own_report(),
+        (Actor::Bootstrap, _) => true,
+    }
+}
+
 impl Node {
     /// See [`crate::Handle::propose`].
     pub(crate) async fn propose(
@@ -121,6 +132,9 @@ impl Node {
         while Instant::now() < deadline {
             if !perhaps && done.is_none() && !self.may_propose(&proposal) {
                 return Err(ProposeError::Learner);
+            }
+            if is_leaders_own(&proposal) && self.raft_status().leader.is_some_and(|leader| leader != self.id) {
+                break;
             }
             let within = deadline - Instant::now();
             let fence = if done.is_some() { within } else { fence };

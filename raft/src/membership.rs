@@ -95,7 +95,7 @@ pub(crate) async fn follow(node: Arc<Node>) {
                 }
                 Some(step) => {
                     node.hold("");
-                    tracing::info!(?step, "membership");
+                    tracing::info!(?step, "changing the membership");
                     match take(&node, &leader_state, &cluster, step).await {
                         Ok(()) => pause = SETTLE,
                         Err(error) => {

@@ -6,7 +6,7 @@ use crate::{
     batch::ACQUIRE_BYTES_MAX,
     codec,
     electorate::AuthenticatedNode,
-    forward::needs_vote,
+    forward::{is_leaders_own, needs_vote},
     lead::{Committed, LeaderError, TransferFailure},
     node::Node,
     session::{
@@ -22,7 +22,7 @@ use futures::{
     stream::{self, BoxStream, StreamExt},
 };
 use machine::{
-    Actor, Command, Proposal,
+    Actor, Proposal,
     allowance::{Acquire, Recall},
     member::{MemberSpec, NodeId},
 };
@@ -99,14 +99,12 @@ fn permit(node: &Node, caller: AuthenticatedNode, proposal: &Proposal) -> Result
         let what = format!("node {} does not vote yet and cannot act for an operator", caller.node);
         return Err(Status::permission_denied(what));
     }
-    match (&proposal.actor, &proposal.command) {
-        (Actor::Operator(_), _) => Ok(()),
-        (Actor::Node(actor), Command::AdmitMember { .. } | Command::CreateOperator { .. }) => caller.speaks_for(*actor),
-        (Actor::Node(_) | Actor::Bootstrap, command) => {
-            let what =
-                format!("{} may not be proposed by node {} on behalf of that actor", command.action(), caller.node);
-            Err(Status::permission_denied(what))
-        }
+    if is_leaders_own(proposal) {
+        return Err(Status::permission_denied(format!("only the leader may propose {}", proposal.command.action())));
+    }
+    match &proposal.actor {
+        Actor::Node(actor) => caller.speaks_for(*actor),
+        Actor::Operator(_) | Actor::Bootstrap => Ok(()),
     }
 }
 
