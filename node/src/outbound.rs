@@ -29,7 +29,14 @@ use tower::ServiceExt;
 /// Connect timeout for each address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-static PROXIES: LazyLock<Matcher> = LazyLock::new(|| proxies(|name| std::env::var(name).ok()));
+static PROXIES: LazyLock<ProxyVariables> = LazyLock::new(|| proxies(|name| std::env::var(name).ok()));
+
+/// The values of `HTTPS_PROXY`, empty without a usable proxy, and `NO_PROXY`.
+#[derive(Default)]
+struct ProxyVariables {
+    proxy: String,
+    exceptions: String,
+}
 
 /// A connection, with or without TLS.
 pub(crate) trait OutboundStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -60,28 +67,41 @@ pub(crate) fn with_causes(error: &(dyn Error + 'static)) -> String {
 }
 
 /// Reads the proxy variables. The warning does not quote the value, which may contain a password.
-fn proxies(variable: impl Fn(&str) -> Option<String>) -> Matcher {
+fn proxies(variable: impl Fn(&str) -> Option<String>) -> ProxyVariables {
     let first = |names: [&str; 2]| names.into_iter().filter_map(&variable).find(|value| !value.is_empty());
-    let Some(proxy) = first(["HTTPS_PROXY", "https_proxy"]) else { return Matcher::builder().build() };
+    let Some(proxy) = first(["HTTPS_PROXY", "https_proxy"]) else { return ProxyVariables::default() };
     let parsed = Matcher::builder().https(&proxy).build().intercept(&Uri::from_static("https://example.com"));
     if parsed.is_none_or(|proxy| proxy.uri().scheme_str() != Some("http")) {
-        tracing::warn!("HTTPS_PROXY is ignored: write it as http://HOST:PORT or http://USER:PASSWORD@HOST:PORT");
-        return Matcher::builder().build();
+        tracing::warn!("HTTPS_PROXY is ignored, and servers are reached directly: it must be an http:// URL");
+        return ProxyVariables::default();
     }
-    Matcher::builder().https(proxy).no(first(["NO_PROXY", "no_proxy"]).unwrap_or_default()).build()
+    ProxyVariables { proxy, exceptions: first(["NO_PROXY", "no_proxy"]).unwrap_or_default() }
+}
+
+/// The entries of `NO_PROXY` that apply to a port, as the matcher reads them: without the port, and `*.a` as `.a`.
+fn exceptions_for(exceptions: &str, port: u16) -> String {
+    let entries = exceptions.split([',', ' ']).filter_map(|entry| {
+        let entry = entry.strip_prefix('*').filter(|rest| rest.starts_with('.')).unwrap_or(entry);
+        match entry.rsplit_once(':').filter(|(host, _)| !host.contains(':') || host.ends_with(']')) {
+            Some((host, listed)) => (listed.parse() == Ok(port)).then(|| host.trim_matches(['[', ']'])),
+            None => Some(entry),
+        }
+    });
+    entries.filter(|entry| !entry.is_empty()).collect::<Vec<_>>().join(",")
 }
 
 /// The proxy for a server, and the address to ask it for. Loopback and link-local addresses would mean another
 /// machine to the proxy, so they are never sent there.
-fn proxy_for(proxies: &Matcher, target: &CompiledTarget) -> Option<(Intercept, Uri)> {
+fn proxy_for(variables: &ProxyVariables, target: &CompiledTarget) -> Option<(Intercept, Uri)> {
     let address = target.host.parse::<IpAddr>();
     let is_local = target.host.eq_ignore_ascii_case("localhost")
         || address.is_ok_and(|address| address.to_canonical().is_loopback() || is_link_local(address));
-    if target.tls.is_none() || is_local {
+    if variables.proxy.is_empty() || target.tls.is_none() || is_local {
         return None;
     }
     let server: Uri = format!("https://{}", target.authority.to_str().ok()?).parse().ok()?;
-    Some((proxies.intercept(&server)?, server))
+    let matcher = Matcher::builder().https(&variables.proxy).no(exceptions_for(&variables.exceptions, target.port));
+    Some((matcher.build().intercept(&server)?, server))
 }
 
 /// Asks a proxy for a tunnel to the server, with CONNECT.
@@ -94,9 +114,11 @@ async fn tunnel(proxy: &Intercept, server: Uri) -> io::Result<TcpStream> {
     if let Some(credentials) = proxy.basic_auth() {
         tunnel = tunnel.with_auth(credentials.clone());
     }
+    let name = server.authority().map(ToString::to_string).unwrap_or_default();
     tunnel.oneshot(server).await.map(TokioIo::into_inner).map_err(|error| {
         let error = with_causes(&error);
-        io::Error::other(format!("the proxy in HTTPS_PROXY failed ({error}): check it, or list the server in NO_PROXY"))
+        io::Error::other(format!(
+"the proxy in HTTPS_PROXY failed to connect to {name} ({error}): check its log, or list the server in NO_PROXY"))
     })
 }
 
@@ -141,6 +163,12 @@ mod tests {
         for direct in ["id.corp.test", "10.1.2.3", "localhost", "127.0.0.2", "[::1]", "[fe80::1]"] {
             assert_eq!(chosen(&format!("https://{direct}"), &all), None, "{direct}");
         }
+        let listed =
+            [("HTTPS_PROXY", "proxy.test"), ("NO_PROXY", "*.corp.test, id.test:8443,[2001:db8::1]:443,2001:db8::2")];
+        for direct in ["a.corp.test", "id.test:8443", "[2001:db8::1]", "[2001:db8::2]"] {
+            assert_eq!(chosen(&format!("https://{direct}"), &listed), None, "{direct}");
+        }
+        assert!(chosen("https://id.test", &listed).is_some());
         assert_eq!(chosen("http://id.test", &all), None);
         assert_eq!(chosen("https://id.test", &[]), None);
         assert_eq!(chosen("https://id.test", &[("HTTPS_PROXY", "socks5://proxy.test")]), None);
