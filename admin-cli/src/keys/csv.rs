@@ -9,6 +9,8 @@ const SEPARATORS: [u8; 4] = *b",;\t|";
 const HEADER_LINES_MAX: usize = 20;
 /// Characters of a SHA-256 in hexadecimal.
 const HASH_CHARS: usize = 64;
+/// The longest text that is taken for a misspelled column name.
+const NAME_CHARS_MAX: usize = 19;
 
 /// The columns that a table may have.
 pub(super) struct CsvColumns {
@@ -93,7 +95,8 @@ impl CsvColumns {
             let name = cell.text.trim().to_ascii_lowercase();
             match self.known.iter().copied().find(|known| *known == name) {
                 None if name.is_empty() => names.push(None),
-                None if name.len() == HASH_CHARS => return Err((cell.column, "the header row is missing".into())),
+                // Such a cell is a hash or a key, which must not be printed.
+                None if name.len() > NAME_CHARS_MAX => return Err((cell.column, "the header row is missing".into())),
                 None => return Err((cell.column, format!("unknown column `{name}`"))),
                 known if names.contains(&known) => return Err((cell.column, format!("duplicate column `{name}`"))),
                 known => names.push(known),
@@ -196,6 +199,7 @@ mod tests {
             ("id,owner\n1,ann,x\n", "2:0: 3 fields, but the header has 2"),
             (&format!("{hash},ann\nid,owner\n"), "1:0: a key is above the header: move it below line 2"),
             (&format!("{hash},ann\n"), "1:1: the header row is missing"),
+            ("c2VjcmV0LWtleS1vZi1hbm4,ann\n", "1:1: the header row is missing"),
         ] {
             assert_eq!(told(text), [error], "{text:?}");
         }

@@ -150,6 +150,10 @@ fn find_duplicate_keys(rows: &[Row], places: &mut Vec<Place>) {
     }
 }
 
+/// How a key of this product begins, and a length that only one with its secret exceeds.
+const KEY_PREFIX: &str = "qk_";
+const KEY_CHARS_MIN: usize = 40;
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct KeyRecord {
@@ -218,7 +222,16 @@ fn checked(line: KeyRecord, number: u32, columns: Vec<(&'static str, u32)>, plac
         wrong("consumer", "empty".into());
         good = false;
     }
-    let expires_at_ms = match expiry(line.expires.as_deref().unwrap_or_default()) {
+    // The key would be printed in the row's error, or stored as its name.
+    let expires = line.expires.as_deref().unwrap_or_default();
+    let texts = [("consumer", &*line.consumer), ("name", &line.name), ("expires", expires)];
+    let scopes = line.scopes.iter().map(|scope| ("scopes", &**scope));
+    let is_key = |text: &str| text.starts_with(KEY_PREFIX) && text.len() > KEY_CHARS_MIN;
+    if let Some((field, _)) = texts.into_iter().chain(scopes).find(|(_, text)| is_key(text)) {
+        wrong(field, "this is an API key: the file must hold only its hash, in `sha256`".into());
+        return None;
+    }
+    let expires_at_ms = match expiry(expires) {
         Ok(ms) => ms,
         Err(message) => {
             wrong("expires", message);
@@ -313,6 +326,7 @@ mod tests {
         assert_eq!(places[3], "keys.csv:4: 2 fields, but the header has 5");
         for (text, wanted) in [
             ("a,b\n", "unknown column `a`"),
+            (&format!("sha256,consumer\n{},qk_{}\n", "a".repeat(64), "b".repeat(60)), "this is an API key"),
             ("sha256\n", "no column `consumer`"),
             ("sha256,consumer\n\"x", "unterminated quoted field"),
             ("{\"sha256\":1}\n", "invalid type"),
