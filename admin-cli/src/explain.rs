@@ -53,19 +53,17 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
     let named = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     let shown = |text: &str| named(text).unwrap_or_else(|| "-".into());
     let listed = |texts: &[String]| if texts.is_empty() { "-".into() } else { texts.join(", ") };
-    let caller = match named(&reply.subject) {
-        Some(subject) => ("subject", subject),
-        None => ("consumer", shown(&reply.consumer)),
-    };
     let mut pairs = vec![
         ("allowed", if reply.allowed { "yes" } else { "no" }.into()),
         ("stage", shown(&reply.stage)),
         ("reason", shown(&reply.reason)),
         ("route", shown(&reply.route)),
-        caller,
-        ("policies", listed(&reply.policies)),
-        ("upstream", shown(&reply.upstream)),
     ];
+    if reply.subject.is_empty() || !reply.consumer.is_empty() {
+        pairs.push(("consumer", shown(&reply.consumer)));
+    }
+    pairs.extend(named(&reply.subject).map(|subject| ("subject", subject)));
+    pairs.extend([("policies", listed(&reply.policies)), ("upstream", shown(&reply.upstream))]);
     if !reply.opt_outs.is_empty() {
         pairs.push(("opt-outs", listed(&reply.opt_outs)));
     }
@@ -80,7 +78,7 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
         })
         .collect();
     let columns = vec!["LIMIT", "RULE", "PER", "SUBJECT", "COST", "MODE", "SCOPE", "REMAINING"];
-    let none = if reply.allowed { "no limit counts it" } else { "no limit counts a request rejected earlier" };
+    let none = if reply.allowed { "no limit counts it" } else { "limits are not evaluated for a rejected request" };
     let data = ExplanationData {
         allowed: reply.allowed,
         stage: reply.stage,

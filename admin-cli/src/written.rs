@@ -38,7 +38,7 @@ impl Written {
         }
         let applied = self.fence.iter().filter(|node| node.state == "applied").count();
         if applied == self.fence.len() {
-            let nodes = if applied == 1 { "the one node".into() } else { format!("all {applied} nodes") };
+            let nodes = if applied == 1 { "the only node".into() } else { format!("all {applied} nodes") };
             return format!("Revision {}, enforced by {nodes} {took}.", self.revision);
         }
         let without = match self.fence.iter().filter(|node| node.state == "expired").count() {

@@ -199,7 +199,9 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
         Ok(Ok(gateway)) => {
             condition.has_gateway(gateway.clone());
             targets.has_gateway(gateway.clone());
-            tracing::info!(addresses = ?gateway.addresses(), "the gateway is accepting requests");
+            let [http, https] =
+                [gateway.addresses().plain, gateway.addresses().tls].map(|one| one.map(tracing::field::display));
+            tracing::info!(http, https, "the gateway is accepting requests");
             let key_arrived = Arc::new(Notify::new());
             tasks.add(tokio::spawn(secrets::refresh(gateway.clone(), Arc::clone(&key_arrived))));
             tasks.add(tokio::spawn(answers.tell(gateway.clone(), registrar.clone())));
@@ -513,7 +515,8 @@ async fn end(
         ShutdownReason::Told { in_a_hurry: true } | ShutdownReason::Removed => (Duration::ZERO, HURRY, true),
         ShutdownReason::Failed(reason) => return Err(BootError::Failed(reason.clone())),
     };
-    tracing::info!(?ended, "the node is stopping");
+    let reason = if ended == ShutdownReason::Removed { "removed from the cluster" } else { "stop signal" };
+    tracing::info!(reason, "the node is stopping");
     // Hand over leadership early, so that the cluster keeps working while this node drains. Otherwise `stop` does it.
     let hands_over = raft.local().role == raft::RaftRole::Leader && !delay.is_zero();
     let handing_over = async {

@@ -136,10 +136,10 @@ fn add_certificates(cases: &mut Cases<'_>) {
     cases.client("expired", "expired-certificate", Signing { more: LONG_AGO, ..CLIENT });
     cases.client("not valid yet", "certificate-not-yet-valid", Signing { more: LATER, ..CLIENT });
     for (what, reason, more) in [
-        ("for servers alone", "wrong-purpose", "extendedKeyUsage=serverAuth"),
+        ("for server authentication only", "wrong-purpose", "extendedKeyUsage=serverAuth"),
         ("for signing programs", "wrong-purpose", "extendedKeyUsage=codeSigning"),
         ("its key is for encryption alone", "wrong-purpose", "keyUsage=critical,keyEncipherment"),
-        ("of an authority, which is no client", "invalid-certificate", "basicConstraints=critical,CA:TRUE"),
+        ("a CA certificate", "invalid-certificate", "basicConstraints=critical,CA:TRUE"),
         ("with a critical extension that is unknown", "invalid-certificate", "1.2.3.4=critical,ASN1:UTF8:unknown"),
     ] {
         cases.client(what, reason, Signing { extensions: &format!("{LISTED_URI}{more}\n"), ..CLIENT });

@@ -24,7 +24,7 @@ pub(crate) fn inside(visit: &Visit, path: &str, title: &str, outlook: &WriteOutl
     }
     let (kind, state) = outlook.state();
     let body = html!(
-        "<a class=\"skip\" href=\"#main\">Skip to the page</a>\
+        "<a class=\"skip\" href=\"#main\">Skip to content</a>\
          <header class=\"top\"><a class=\"brand\" href=\"/\"><img src=\"/icon.svg\" alt=\"\" width=\"22\" height=\"22\">Quorate</a>\
          <span class=\"where\">on <b>{}</b></span>\
          <a id=\"state\" data-live class=\"state {}\" href=\"/\" aria-label=\"Cluster: {}\">{}</a>\
@@ -58,7 +58,7 @@ pub(crate) fn sign_in(node: &str, said: &str) -> Html {
         "<main><img src=\"/icon.svg\" alt=\"\" width=\"40\" height=\"40\"><h1>Quorate</h1><p class=\"lead\">The console of {}</p>{}\
          <p>Run this where you administer the cluster, and open the address that it prints:</p>\
          <pre class=\"command\">quoratectl console</pre>\
-         <form method=\"post\" action=\"/sign-in\" id=\"sign-in\"><label>Or paste the code, the part behind <code>#</code>\
+         <form method=\"post\" action=\"/sign-in\" id=\"sign-in\"><label>Or paste the code, the part after <code>#</code>\
          <input name=\"code\" autocomplete=\"off\" spellcheck=\"false\" required></label><button class=\"primary\">Sign in</button></form></main>",
         node,
         said

@@ -333,13 +333,18 @@ impl<'a> DocumentReader<'a> {
     }
 
     pub(crate) fn one_of<T: Copy>(&mut self, node: &YamlNode, path: &Path<'_>, choices: &[(&str, T)]) -> Option<T> {
-        let text = self.text(node, path)?;
-        let found = choices.iter().find(|(name, _)| *name == text).map(|(_, value)| *value);
-        if found.is_none() {
-            let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
-            self.wrong(node.position, path, format!("must be {}, not {text:?}", names.join(" or ")));
-        }
-        found
+        let written = match &node.value {
+            Value::Text(text) => match choices.iter().find(|(name, _)| name == text) {
+                Some((_, value)) => return Some(*value),
+                None => format!("{text:?}"),
+            },
+            other => other.describe().to_owned(),
+        };
+        let mut names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
+        let last = names.pop().unwrap_or_default();
+        let listed = if names.is_empty() { last.to_owned() } else { format!("{} or {last}", names.join(", ")) };
+        self.wrong(node.position, path, format!("must be {listed}, not {written}"));
+        None
     }
 }
 

@@ -83,7 +83,7 @@ impl VerifyingKey {
                 Material::Ec { curve, x, y }
             }
             ("OKP", Some("Ed25519")) => Material::Ed25519 { x: bytes("x")? },
-            _ => return Err("its key type (`kty`) is not supported"),
+            _ => return Err("its key type (`kty`) or curve (`crv`) is not supported"),
         };
         let algorithm = match text("alg")? {
             None => None,

@@ -241,14 +241,14 @@ fn cases(world: &World) -> Vec<Case> {
     add("with padding", "malformed-token", format!("{good}=="));
     add("in the other alphabet of base64", "malformed-token", format!("{header}.{payload}.+/{}", &signature[2..]));
     add("a space in it", "malformed-token", format!("{header} .{payload}.{signature}"));
-    add("a line end behind it", "malformed-token", format!("{good}\n"));
+    add("a trailing newline", "malformed-token", format!("{good}\n"));
     // The last of the 86 characters has four unused bits.
     let respelled =
         (b'A'..=b'Z').map(char::from).find(|last| !good.ends_with(*last) && !"AQgw".contains(*last)).unwrap();
     add("another spelling of the same signature", "malformed-token", format!("{}{respelled}", &good[..good.len() - 1]));
     add("longer than 16 KiB", "token-too-long", fields(json!({ "groups": "x".repeat(16 * 1024) })));
     add("the header is a list", "token-header", world.header(r#"["ES256"]"#));
-    add("the header is no JSON", "token-header", world.header("alg=ES256"));
+    add("the header is not JSON", "token-header", world.header("alg=ES256"));
     add("`alg` twice in the header", "duplicate-member", world.header(r#"{"alg":"none","alg":"ES256","kid":"p256"}"#));
     add("the claims are another token", "token-claims", world.text(&good));
     add("the claims are a list", "token-claims", world.text("[]"));
@@ -266,7 +266,7 @@ fn cases(world: &World) -> Vec<Case> {
     // Issuer and audience.
     add("no `iss`", "claim-missing", fields(json!({ "iss": null })));
     add("an issuer that is not trusted", "unknown-issuer", fields(json!({ "iss": "https://evil.example" })));
-    add("a trusted `iss` with a slash more", "unknown-issuer", fields(json!({ "iss": "https://id.example/" })));
+    add("a trusted `iss` with an extra slash", "unknown-issuer", fields(json!({ "iss": "https://id.example/" })));
     add(
         "`iss` is a list with a trusted one",
         "claim-type",

@@ -135,7 +135,7 @@ pub(super) async fn list(visit: &Visit, kind: &'static str) -> Result<Html, ApiF
     let shown = match (matching.len(), all.len()) {
         (found, _) if found > ROWS_MAX => format!("{ROWS_MAX} of {found}: search to see fewer"),
         (found, of) if found < of => format!("{found} of {of}"),
-        (_, of) => format!("{of} in all"),
+        (_, of) => format!("{of} in total"),
     };
     let search_form = html!(
         "<form class=\"filter\" method=\"get\" action=\"{}\">{}<button>Search</button></form>",

@@ -1,7 +1,7 @@
 // The rules of `quoratectl audit policy` where none are given. Copy them, and change them to what your team has agreed on.
 
 @id("open-route")
-@message("anyone may call it: let it authenticate, or give it the attribute public if that is meant")
+@message("the route is unauthenticated: set `authenticate`, or the attribute `public`")
 forbid (principal, action, resource is Route)
 when { resource.open && !(resource.attributes has public) };
 
@@ -11,7 +11,7 @@ forbid (principal, action, resource is Route)
 when { !resource.open && !resource.policies };
 
 @id("no-limit")
-@message("one caller can use all that the upstream has: name a limit")
+@message("the route has no limit: add one to `limits`")
 forbid (principal, action, resource is Route)
 when { resource.limits.isEmpty() && !resource.upstreams.isEmpty() };
 

@@ -217,6 +217,7 @@ impl Method {
         }
         match text {
             "token" => Ok(Self::Token(None)),
+            "none" => Err("none cannot be combined with a method".to_owned()),
             "jwt" | "oidc" | "bearer" => Err(format!("{text} is not an authentication method: use token")),
             "mtls" | "certificate" => Err(format!("{text} is not an authentication method: use client_certificate")),
             _ => {

@@ -118,8 +118,8 @@ pub(crate) const HEALTH: FieldTable = FieldTable::new(
         FieldSpec::new("tcp", Is::Switch, "Only opens a connection."),
         FieldSpec::new("grpc", Is::Switch, "Calls the standard gRPC health service."),
         FieldSpec::new("host", Is::Text, "The `Host` of the check's request.").since(12),
-        FieldSpec::new("interval", Is::Duration, "The time between checks, from `100ms` to `1h`."),
-        FieldSpec::new("timeout", Is::Duration, "How long a check may take."),
+        FieldSpec::new("interval", Is::Duration, "The time between checks, from `100ms` to `1h`.").or("`2s`"),
+        FieldSpec::new("timeout", Is::Duration, "How long a check may take.").or("`2s`"),
     ],
 );
 
