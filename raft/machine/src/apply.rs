@@ -2,7 +2,7 @@
 //! dispatch the command. Each command is implemented in the file for its kind of object.
 
 use crate::{
-    HOLDS_LEVEL, SHARES_LEVEL,
+    HOLDS_LEVEL, SHARES_LEVEL, adjustment,
     allowance::{self, Acquire, BucketId, Served, Sharing},
     authority,
     bucket::{QuotaReport, Spent, TALLY_LEVEL, Terms},
@@ -97,6 +97,7 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
         Command::ForgiveUnconfirmed { bucket, subject } => {
             allowance::forgive_unconfirmed(&mut registry, &mut state.buckets, state.at, bucket, subject)
         }
+        Command::AdjustLimit(wanted) => adjustment::adjust(&mut registry, &mut state.buckets, state.at, wanted),
         command => change(&mut registry, state.at, command),
     };
     match effect? {
@@ -105,10 +106,11 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
             let revision = registry.revision;
             let before = std::mem::replace(&mut state.registry, registry);
             state.keep_replaced(&before);
+            adjustment::forget_deleted_consumers(&mut state.registry, &before);
             match &proposal.command {
                 Command::ForgetMember { id } => state.buckets.forget(*id),
                 // Absent buckets count as full, or as used up if the limit's `spent_until` says so.
-                Command::Restore(_) => state.buckets.forget_all(),
+                Command::Restore(_) => state.buckets.forget_all(&state.registry, state.at.wall),
                 _ => {}
             }
             state.record_change(proposal, &subject, from_revision);
@@ -131,6 +133,10 @@ fn change_unaudited(state: &mut State, command: &Command) -> Option<Result<(), P
         Command::IssueCanary { id, hash } => canary::issue(&mut state.registry, state.at.wall, *id, *hash),
         Command::RevokeCanary { id } => canary::revoke(&mut state.registry, state.at.wall, *id),
         Command::BookLocalUse(uses) => isolation::book(state, uses),
+        Command::ForgetUsageNotices { below } => {
+            state.buckets.usage.forget_notices(crate::usage::NOTICES_MAX, |number, _| number < *below);
+            Ok(())
+        }
         _ => return None,
     })
 }
@@ -193,6 +199,8 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         | Command::BookLocalUse(_)
         | Command::EndTenancy { .. }
         | Command::ForgiveUnconfirmed { .. }
+        | Command::AdjustLimit(_)
+        | Command::ForgetUsageNotices { .. }
         | Command::IssueCanary { .. }
         | Command::RevokeCanary { .. } => Ok(Effect::Unchanged),
         Command::Restore(restore) => cluster::restore(registry, now, restore),
@@ -238,7 +246,7 @@ impl State {
         let knows_holds = registry.feature_level >= HOLDS_LEVEL;
         let is_known = |(_, spent): &(BucketId, Spent)| knows_holds || spent.held().is_none();
         if acquires.iter().all(|acquire| may_have(acquire) && (knows_holds || acquire.reports.iter().all(is_known))) {
-            return self.buckets.serve(&registry.limits, at, terms, sharing, acquires);
+            return self.buckets.serve(registry, at, terms, sharing, acquires);
         }
         let acquires: Vec<Acquire> = acquires
             .iter()
@@ -252,7 +260,7 @@ impl State {
                 acquire
             })
             .collect();
-        self.buckets.serve(&registry.limits, at, terms, sharing, &acquires)
+        self.buckets.serve(registry, at, terms, sharing, &acquires)
     }
 
     /// The number of members among which buckets are shared; 0 below the feature level for standing shares.
@@ -270,13 +278,15 @@ impl State {
         let least = if count > BUCKETS_MAX / 2 { CROWDED_SWEEP_PER_ENTRY_MAX } else { SWEEP_PER_ENTRY_MAX };
         let most = least.saturating_add(count.saturating_sub(buckets_before).saturating_mul(EVICTED_PER_INSERT_MAX));
         let after = self.swept.take();
-        self.swept = self.buckets.sweep(&self.registry.limits, self.at, after.as_ref(), most);
+        self.swept = self.buckets.sweep(&self.registry, self.at, after.as_ref(), most);
     }
 
     /// Removes a bounded number of expired items. `before` and `buckets_before` are the time and the number of buckets
     /// before the entry.
     pub(crate) fn sweep(&mut self, before: At, buckets_before: usize) {
         self.sweep_buckets(buckets_before);
+        self.buckets.usage.sweep(self.at.wall, SWEEP_PER_ENTRY_MAX);
+        self.registry.adjustments.forget_ended(self.at.wall, SWEEP_PER_ENTRY_MAX);
         self.forget_requests(SWEEP_PER_ENTRY_MAX);
         self.trim_audit(SWEEP_PER_ENTRY_MAX);
         self.forget_stage();

@@ -9,6 +9,7 @@
 //! may be outstanding, and then nothing is available.
 
 mod allowances;
+mod billing;
 mod hold;
 mod meter;
 mod quota_report;
@@ -16,6 +17,7 @@ mod shares;
 mod tally;
 
 pub use allowances::AllowanceList;
+pub use billing::BucketBilling;
 pub use meter::Meter;
 pub use quota_report::QuotaReport;
 pub use shares::{Share, Shares, WHOLE_RATE};
@@ -54,6 +56,9 @@ pub struct Bucket {
     /// Serialized separately, like the shares. Boxed, because rates have none.
     #[serde(skip)]
     tally: Option<Box<QuotaTally>>,
+    /// Serialized separately too. `None` stands for the default value.
+    #[serde(skip)]
+    billing: Option<Box<BucketBilling>>,
 }
 
 /// Tokens that a node may spend locally until the allowance expires.
@@ -154,6 +159,7 @@ impl Bucket {
             served_at: at.tick,
             shares: Shares::default(),
             tally: None,
+            billing: None,
         }
     }
 
@@ -232,6 +238,7 @@ impl Bucket {
     #[must_use]
     pub fn is_absent(&self) -> bool {
         let has_counts = self.tally().is_some_and(|tally| *tally != QuotaTally::default());
+        let has_counts = has_counts || self.billing().is_some_and(BucketBilling::has_counts);
         self.allowances.is_empty() && self.shares.is_empty() && self.meter.is_full() && !has_counts
     }
 
@@ -299,6 +306,13 @@ impl Bucket {
     /// Step 2. Expires allowances and shares whose holder has certainly stopped. Their remaining tokens do not return,
     /// because the holder may have spent them. A quota then starts a new window if the current one has ended.
     pub fn expire(&mut self, at: At, tenancies: &Tenancies) {
+        self.expire_holdings(at, tenancies);
+        if self.is_window_over(at) {
+            self.begin_window(at);
+        }
+    }
+
+    fn expire_holdings(&mut self, at: At, tenancies: &Tenancies) {
         let in_shares = self.shares.burst();
         self.shares.retain(|share| !share.is_over(tenancies));
         self.write_off(in_shares.saturating_sub(self.shares.burst()));
@@ -314,18 +328,22 @@ impl Bucket {
         let recorded = self.left_in(|_| true);
         self.allowances.forget_expired(EXPIRED_ALLOWANCES_MAX);
         self.write_off(recorded.saturating_sub(self.left_in(|_| true)));
-        // Holders stop before the window ends (see `ttl_us`), so allowances are outstanding here only after a wall
-        // clock jump. The new window then waits for them, for at most one allowance lifetime.
-        if at.wall >= self.window_end() && self.allowances.iter().all(|(id, it)| it.expired || self.is_standing(id)) {
-            self.begin_window(at);
-        }
+    }
+
+    /// Whether a quota's next window can begin. Holders stop before the window ends (see `ttl_us`), so allowances are
+    /// outstanding then only after a wall clock jump. The new window waits for them, for at most one allowance lifetime.
+    fn is_window_over(&self, at: At) -> bool {
+        let has_ended = self.is_quota() && at.wall >= self.window_end();
+        has_ended && self.allowances.iter().all(|(id, it)| it.expired || self.is_standing(id))
     }
 
     /// Step 3. Records a node's spend report, and returns whether it changed anything. A report is ignored if the
     /// allowance belongs to another node or process, or no longer exists: a token bucket may have refilled since, and a
     /// quota's next window must not get the tokens.
     pub fn book(&mut self, node: NodeId, incarnation: Incarnation, report: Spent) -> bool {
-        let Some(allowance) = self.allowances.get_mut(report.allowance) else { return false };
+        let Some(allowance) = self.allowances.get_mut(report.allowance) else {
+            return self.book_forgiven((node, incarnation), report);
+        };
         if allowance.node != node || allowance.incarnation != incarnation {
             return false;
         }

@@ -404,6 +404,13 @@ pub enum Command {
         /// The subject as text, for the audit log.
         subject: String,
     },
+    /// Overrides, adds to or resets one subject's amount. Only from [`crate::plan::PLANS_LEVEL`] on.
+    AdjustLimit(Box<crate::adjustment::LimitAdjustment>),
+    /// Forgets the notices of thresholds that the leader has delivered. Only from [`crate::plan::PLANS_LEVEL`] on.
+    ForgetUsageNotices {
+        /// The number of the first notice that stays.
+        below: u64,
+    },
 }
 
 /// The initial state of a cluster.
@@ -474,6 +481,7 @@ impl Command {
             | Self::PurgeCache { .. }
             | Self::LiftSuspension { .. }
             | Self::ForgiveUnconfirmed { .. }
+            | Self::AdjustLimit(_)
             | Self::Revoke { .. } => Role::Operator,
             Self::Initialize(_)
             | Self::CreateOperator { .. }
@@ -496,6 +504,7 @@ impl Command {
             | Self::IssueCanary { .. }
             | Self::BookLocalUse(_)
             | Self::RecordServeIsolated { .. }
+            | Self::ForgetUsageNotices { .. }
             | Self::RevokeCanary { .. }
             | Self::Nothing => Role::Admin,
             // This role exists from `LOGINS_LEVEL` on. Before that, only admins qualify.
@@ -525,6 +534,7 @@ impl Command {
                 | Self::IssueCanary { .. }
                 | Self::BookLocalUse(_)
                 | Self::RecordServeIsolated { .. }
+                | Self::ForgetUsageNotices { .. }
                 | Self::RevokeCanary { .. }
                 | Self::Nothing
         )
@@ -543,6 +553,7 @@ impl Command {
                 | Self::IssueCanary { .. }
                 | Self::BookLocalUse(_)
                 | Self::RecordServeIsolated { .. }
+                | Self::ForgetUsageNotices { .. }
                 | Self::RevokeCanary { .. }
         )
     }
@@ -598,6 +609,8 @@ impl Command {
             Self::PurgeCache { .. } => "cache.purge",
             Self::LiftSuspension { .. } => "suspension.lift",
             Self::ForgiveUnconfirmed { .. } => "limit.reset",
+            Self::AdjustLimit(adjustment) => adjustment.action.name(),
+            Self::ForgetUsageNotices { .. } => "limit.notified",
             Self::PutNote { .. } => "note.put",
             Self::LogInOperator { .. } => "operator.log_in",
             Self::ReturnSplit { .. } => "split.return",

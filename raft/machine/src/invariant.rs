@@ -66,6 +66,7 @@ pub(crate) fn find_broken_record(state: &State) -> Result<(), BrokenInvariant> {
     history(state)?;
     requests(state)?;
     limits(registry)?;
+    state.broken_billing_rule().map_or(Ok(()), |broken| rule(broken, false, &""))?;
     key_sets(registry)?;
     revocations(registry)?;
     secrets(registry)?;

@@ -8,10 +8,12 @@
 //! A failure caused by the command (a name already taken, a stale revision) is an [`Outcome`]. Failures specific to one
 //! machine cannot occur here.
 
+pub mod adjustment;
 pub mod allowance;
 mod apply;
 pub mod audit;
 pub mod authority;
+pub mod billing_record;
 pub mod bucket;
 mod canary;
 pub mod cap;
@@ -30,6 +32,7 @@ pub mod note;
 mod octets;
 pub mod operator;
 pub mod outcome;
+pub mod plan;
 pub mod purge;
 pub mod record;
 pub mod registry;
@@ -46,6 +49,7 @@ mod text;
 pub mod time;
 pub mod token;
 pub mod tree;
+pub mod usage;
 pub mod view;
 
 pub use command::{Actor, Command, Entry, Proposal};

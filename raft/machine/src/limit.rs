@@ -27,6 +27,65 @@ impl Rule {
         }
     }
 
+    /// Whether both are rates, or both are quotas whose windows have the same length. Only such a rule can replace a
+    /// limit's own for one subject.
+    #[must_use]
+    pub fn is_like(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Rate(_), Self::Rate(_)) => true,
+            (Self::Quota(one), Self::Quota(other)) => one.window.calendar() == other.window.calendar(),
+            _ => false,
+        }
+    }
+
+    /// A rule like this one that no caller can use up. It still counts.
+    #[must_use]
+    pub const fn unlimited(self) -> Self {
+        match self {
+            Self::Rate(_) => {
+                Self::Rate(Rate { tokens: LIMIT_TOKENS_MAX, period_us: 1_000_000, burst: LIMIT_TOKENS_MAX })
+            }
+            Self::Quota(quota) => Self::Quota(Quota { amount: LIMIT_TOKENS_MAX, ..quota }),
+        }
+    }
+
+    /// Whether this is the result of [`Rule::unlimited`].
+    #[must_use]
+    pub fn is_unlimited(&self) -> bool {
+        *self == self.unlimited()
+    }
+
+    /// A quota's window; `None` for a rate.
+    #[must_use]
+    pub const fn window(&self) -> Option<Window> {
+        match self {
+            Self::Rate(_) => None,
+            Self::Quota(quota) => Some(quota.window),
+        }
+    }
+
+    /// A quota with `tokens` more. A rate is unchanged.
+    #[must_use]
+    pub fn plus(self, tokens: u64) -> Self {
+        match self {
+            Self::Rate(_) => self,
+            Self::Quota(quota) => {
+                Self::Quota(Quota { amount: quota.amount.saturating_add(tokens).min(LIMIT_TOKENS_MAX), ..quota })
+            }
+        }
+    }
+
+    /// A monthly quota whose months start on `day`. Any other rule is unchanged.
+    #[must_use]
+    pub const fn starting_on(self, day: u8) -> Self {
+        match (self, day) {
+            (Self::Quota(Quota { amount, window: Window::Month }), 2..=31) => {
+                Self::Quota(Quota { amount, window: Window::MonthFrom(day) })
+            }
+            _ => self,
+        }
+    }
+
     /// Rejects values that are 0, or so large that bucket arithmetic could overflow.
     pub(crate) fn check(&self) -> Result<(), ProposalRejection> {
         let within = |what: Field, value: u64, max: u64| {
@@ -74,11 +133,19 @@ pub enum Window {
     Day,
     /// From the first of a month to the first of the next.
     Month,
+    /// From Monday to Monday. Only from [`crate::plan::PLANS_LEVEL`] on.
+    Week,
+    /// From this day of a month to the same day of the next. In a shorter month, the last day stands for it. Only the
+    /// bucket of a subject with a billing day has this window, and never a limit.
+    MonthFrom(u8),
 }
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
+const WEEK_MS: u64 = 7 * DAY_MS;
+/// 1970-01-01 was a Thursday.
+const SINCE_MONDAY_MS: u64 = 3 * DAY_MS;
 
 impl Window {
     /// The end of the window that contains `now`, which is also the start of the next.
@@ -94,8 +161,57 @@ impl Window {
                 let (year, month) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
                 Wall(days_before(year, month).saturating_mul(DAY_MS))
             }
+            Self::Week => {
+                let into_week = now.0.saturating_add(SINCE_MONDAY_MS) % WEEK_MS;
+                now.plus_ms(WEEK_MS - into_week)
+            }
+            Self::MonthFrom(day) => match day_in_month(day, now) {
+                this_month if this_month > now => this_month,
+                _ => day_in_month(day, Self::Month.end(now)),
+            },
         }
     }
+
+    /// The start of the window that contains `now`.
+    #[must_use]
+    pub fn start(self, now: Wall) -> Wall {
+        match self {
+            Self::Month => day_in_month(1, now),
+            Self::MonthFrom(day) => match day_in_month(day, now) {
+                this_month if this_month <= now => this_month,
+                _ => day_in_month(day, Wall(day_in_month(1, now).0.saturating_sub(1))).min(now),
+            },
+            _ => Wall(self.end(now).0.saturating_sub(self.longest_ms())),
+        }
+    }
+
+    /// The length of the longest such window.
+    #[must_use]
+    pub const fn longest_ms(self) -> u64 {
+        match self {
+            Self::Minute => MINUTE_MS,
+            Self::Hour => HOUR_MS,
+            Self::Day => DAY_MS,
+            Self::Week => WEEK_MS,
+            Self::Month | Self::MonthFrom(_) => 31 * DAY_MS,
+        }
+    }
+
+    /// The window without its billing day.
+    #[must_use]
+    pub const fn calendar(self) -> Self {
+        match self {
+            Self::MonthFrom(_) => Self::Month,
+            _ => self,
+        }
+    }
+}
+
+/// The start of `day` in the month that contains `now`, or of that month's last day if it is shorter.
+fn day_in_month(day: u8, now: Wall) -> Wall {
+    let (year, month) = year_and_month(now.0 / DAY_MS);
+    let wanted = days_before(year, month).saturating_add(u64::from(day.saturating_sub(1))).saturating_mul(DAY_MS);
+    Wall(wanted.min(Window::Month.end(now).0.saturating_sub(DAY_MS)))
 }
 
 /// The year and the month (1 to 12) of a day since 1970-01-01 (Hinnant, "chrono-compatible low-level date algorithms",

@@ -172,6 +172,9 @@ pub enum ProposalRejection {
         /// The member that was to be removed.
         id: NodeId,
     },
+    /// An override, a grant, a reset or a plan does not fit its limit.
+    #[error("{0}")]
+    Adjustment(crate::adjustment::AdjustmentRejection),
 }
 
 impl ProposalRejection {

@@ -5,6 +5,7 @@ use crate::{
     allowance::{AcquireSession, BucketId, Tenancy},
     audit::AuditEntry,
     authority::Authority,
+    billing_record::{BillingKey, BillingRecord},
     bucket::{AllowanceId, Bucket, Limit, QuotaTally, Shares},
     consumer::Consumer,
     history::ReplacedResources,
@@ -88,6 +89,8 @@ pub enum RecordKey {
     Replaced(u64),
     /// The canary key, as a [`Record::Key`].
     Canary,
+    /// A record of plans, adjustments or usage.
+    Billing(BillingKey),
 }
 
 /// A record. Indexes are not stored; they are rebuilt from the records.
@@ -157,6 +160,8 @@ pub enum Record {
     PoolMember(Arc<Member>, [u8; 32]),
     /// A quota's bucket with its tally, under [`RecordKey::Bucket`].
     TalliedBucket(Arc<Bucket>, Shares, Box<QuotaTally>),
+    /// A record of plans, adjustments or usage, or a bucket that keeps data for them.
+    Billing(BillingRecord),
 }
 
 /// The scalars of the state.
@@ -199,6 +204,8 @@ pub struct InvalidRecords {
     pub what: &'static str,
 }
 
+const MISFILED: InvalidRecords = InvalidRecords { what: "a record is not what its key says" };
+
 impl State {
     /// Every record of the state, in the order of their keys.
     pub fn records(&self) -> impl Iterator<Item = (RecordKey, Record)> + '_ {
@@ -229,6 +236,7 @@ impl State {
             .chain(registry.split_returns.iter().map(split_return))
             .chain(self.history.changes.iter().map(replaced))
             .chain(registry.canary.iter().map(|key| (RecordKey::Canary, Record::Key(key.clone()))))
+            .chain(self.billing_records())
     }
 
     /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
@@ -276,6 +284,7 @@ impl State {
         if then.canary != now.canary {
             changes.push((RecordKey::Canary, now.canary.clone().map(Record::Key)));
         }
+        self.billing_changes(earlier, &mut changes);
         changes
     }
 
@@ -372,7 +381,8 @@ impl State {
                     state.history.add(revision, Arc::unwrap_or_clone(change))
                 }
                 (RecordKey::Canary, Record::Key(key)) => state.registry.canary.replace(key).is_none(),
-                _ => return Err(InvalidRecords { what: "a record is not what its key says" }),
+                (key, Record::Billing(it)) => state.add_billing_record(key, it).ok_or(MISFILED)?,
+                _ => return Err(MISFILED),
             };
             if !is_new {
                 return Err(InvalidRecords { what: "a record comes twice" });
@@ -400,7 +410,7 @@ impl State {
     }
 
     /// Adds a bucket, sharing the limit's name with its other buckets. Returns whether its id was new.
-    fn add_bucket(&mut self, mut id: BucketId, bucket: Arc<Bucket>) -> bool {
+    pub(crate) fn add_bucket(&mut self, mut id: BucketId, bucket: Arc<Bucket>) -> bool {
         if let Some((name, _)) = self.registry.limits.get_key_value(&id.limit) {
             id.limit = name.clone();
         }
@@ -502,7 +512,7 @@ impl Keys {
     }
 }
 
-fn add_differences<K: Ord + Clone, V: PartialEq + Clone>(
+pub(crate) fn add_differences<K: Ord + Clone, V: PartialEq + Clone>(
     changes: &mut Vec<(RecordKey, Option<Record>)>,
     earlier: &OrdMap<K, V>,
     now: &OrdMap<K, V>,
@@ -571,11 +581,11 @@ fn limit((name, limit): (&Name, &Limit)) -> (RecordKey, Record) {
 }
 
 fn bucket((id, bucket): (&BucketId, &Arc<Bucket>)) -> (RecordKey, Record) {
-    let record = match (bucket.shares(), bucket.tally()) {
+    let record = BillingRecord::of_bucket(bucket).unwrap_or_else(|| match (bucket.shares(), bucket.tally()) {
         (shares, Some(tally)) => Record::TalliedBucket(Arc::clone(bucket), shares.clone(), Box::new(tally.clone())),
         (shares, None) if shares.is_default() => Record::Bucket(Arc::clone(bucket)),
         (shares, None) => Record::SharedBucket(Arc::clone(bucket), shares.clone()),
-    };
+    });
     (RecordKey::Bucket(id.clone()), record)
 }
 

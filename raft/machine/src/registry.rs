@@ -57,6 +57,10 @@ pub struct Registry {
     pub documents: OrdMap<(Kind, Name), Document>,
     /// The rules of limits, one per limit or suspension document. The two kinds share one namespace.
     pub limits: OrdMap<Name, Limit>,
+    /// The plans and related settings of the limits that have any.
+    pub limit_plans: OrdMap<Name, Arc<crate::plan::LimitPlans>>,
+    /// Overrides and grants. Their expiry changes the registry without a new revision.
+    pub adjustments: crate::adjustment::Adjustments,
     /// Operators, revoked ones included.
     pub operators: OrdMap<Name, Arc<Operator>>,
     /// Operators by the hashes of their certificates, revoked ones included.

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::expect_used, reason = "a test fails by panicking")]
 
+mod billing;
 mod quota;
 mod values;
 
@@ -66,12 +67,12 @@ fn encodings_match_the_frozen_files() {
     frozen.check("entry", &values::entry());
     frozen.check_variants("actor", &values::actors());
     frozen.check_variants("precondition", &values::preconditions());
-    frozen.check_variants("command", &values::commands());
-    frozen.check_variants("change", &values::later_changes());
+    frozen.check_variants("command", &[values::commands(), billing::commands()].concat());
+    frozen.check_variants("change", &[values::later_changes(), vec![billing::change()]].concat());
     frozen.check_variants("suspended", &values::suspended());
     frozen.check_variants("revoked", &values::revoked());
     frozen.check_variants("outcome", &values::outcomes());
-    frozen.check_variants("refusal", &values::refusals());
+    frozen.check_variants("refusal", &[values::refusals(), vec![billing::rejections().remove(0).into()]].concat());
     frozen.check_variants("object", &values::nouns());
     frozen.check_variants("field", &values::fields());
     frozen.check_variants("kind", &values::kinds());
@@ -79,11 +80,16 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("standing", &values::standings());
     frozen.check_variants("phase", &values::phases());
     frozen.check_variants("key_origin", &values::key_origins());
-    frozen.check_variants("record_key", &values::record_keys());
-    frozen.check_variants("record", &values::records());
+    frozen.check_variants("record_key", &[values::record_keys(), vec![billing::record_key()]].concat());
+    frozen.check_variants("record", &[values::records(), vec![billing::record()]].concat());
     frozen.check("record-quota_bucket", &quota::plain_record());
     frozen.check_variants("rule", &values::rules());
-    frozen.check_variants("window", &values::windows());
+    frozen.check_variants("window", &[values::windows(), billing::windows()].concat());
+    frozen.check_variants("adjustment_action", &billing::actions());
+    frozen.check_variants("adjustment_rejection", &billing::rejections());
+    frozen.check_variants("billing_key", &billing::keys());
+    frozen.check_variants("billing_record", &billing::records());
+    frozen.check("token_plan_report", &billing::token_plan().report());
     frozen.check("answer", &values::answer());
     frozen.check("share_grants", &values::share_grants());
     frozen.check("quota_reports", &quota::reports());

@@ -9,6 +9,8 @@
 
 #[path = "script/language.rs"]
 mod language;
+#[path = "script/plans.rs"]
+mod plans;
 #[path = "script/show.rs"]
 mod show;
 
@@ -55,6 +57,7 @@ fn every_object_kind_has_scripts() {
         "member",
         "note",
         "operator",
+        "plan",
         "request",
         "resource",
         "revocation",

@@ -10,10 +10,12 @@ use crate::{
         ACQUIRES_PER_ENTRY_MAX, LIMIT_TOKENS_MAX, NO_ROOM_DUE_US, RECALLS_PER_ENTRY_MAX, REPORTS_PER_ACQUIRE_MAX,
         WAITING_MAX, WANTS_PER_ACQUIRE_MAX,
     },
-    limit::Rule,
+    limit::{Rule, Window},
     member::NodeId,
     name::Name,
-    time::At,
+    plan::{LimitSource, SubjectLimit, TokenPlan},
+    time::{At, Wall},
+    usage::{UsageBook, WindowUsage},
 };
 use imbl::OrdMap;
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
@@ -39,7 +41,11 @@ pub(super) struct Allocator<'a> {
 pub(super) struct BucketEntry<'a> {
     pub(super) id: &'a BucketId,
     /// The bucket's limit, if it exists, with the `Name` allocation that all its buckets share.
-    limit: Option<(Name, Limit)>,
+    limit: Option<(Name, SubjectLimit)>,
+    /// The plan of the newest token that the entry's requests name.
+    token_plan: Option<TokenPlan>,
+    /// The window that this entry has closed.
+    closed: Option<(WindowUsage, Window)>,
     pub(super) bucket: Option<Arc<Bucket>>,
     was_there: bool,
     is_wanted: bool,
@@ -110,7 +116,7 @@ impl<'a> Allocator<'a> {
     /// buckets may be stored.
     pub(super) fn load(
         buckets: &OrdMap<BucketId, Arc<Bucket>>,
-        limits: &OrdMap<Name, Limit>,
+        (limits, now): (&impl LimitSource, Wall),
         acquires: &'a [Acquire],
         most: usize,
         tallies: bool,
@@ -131,7 +137,7 @@ impl<'a> Allocator<'a> {
             allocator.resolve(mention);
         }
         allocator.merge_parts();
-        allocator.fetch(buckets, limits, most);
+        allocator.fetch(buckets, limits, now, most);
         allocator
     }
 
@@ -166,6 +172,8 @@ impl<'a> Allocator<'a> {
             self.entries.push(BucketEntry {
                 id: mention.id,
                 limit: None,
+                token_plan: None,
+                closed: None,
                 bucket: None,
                 was_there: false,
                 is_wanted: false,
@@ -179,6 +187,11 @@ impl<'a> Allocator<'a> {
             MentionSource::Report(place) => {
                 if let Some(report) = self.reports.get_mut(place) {
                     report.entry = entry;
+                    if let (plan @ Some(_), Some(entry)) =
+                        (TokenPlan::from_report(&report.spent), self.entries.last_mut())
+                    {
+                        entry.token_plan = TokenPlan::newest(entry.token_plan, plan);
+                    }
                     // A charge needs a stored bucket, as a want does.
                     if let (Some(QuotaReport::Charge { .. }), Some(entry)) =
                         (report.spent.of_quota(), self.entries.last_mut())
@@ -224,17 +237,19 @@ impl<'a> Allocator<'a> {
         }
     }
 
-    fn fetch(&mut self, buckets: &OrdMap<BucketId, Arc<Bucket>>, limits: &OrdMap<Name, Limit>, most: usize) {
+    fn fetch(&mut self, buckets: &OrdMap<BucketId, Arc<Bucket>>, limits: &impl LimitSource, now: Wall, most: usize) {
         let mut room = most.saturating_sub(buckets.len());
         let mut limit: Option<(Name, Limit)> = None;
         for entry in &mut self.entries {
             // The buckets of one limit are adjacent.
             if limit.as_ref().is_none_or(|(name, _)| *name != entry.id.limit) {
-                limit = limits.get_key_value(&entry.id.limit).map(|(name, limit)| (name.clone(), *limit));
+                limit = limits.rules().get_key_value(&entry.id.limit).map(|(name, limit)| (name.clone(), *limit));
             }
-            entry.limit.clone_from(&limit);
             entry.tallies = self.tallies && limit.as_ref().is_some_and(|(_, it)| matches!(it.rule, Rule::Quota(_)));
             entry.bucket = buckets.get(entry.id).map(Arc::clone);
+            let token = TokenPlan::newest(entry.bucket.as_ref().and_then(|it| it.token_plan()), entry.token_plan);
+            entry.limit =
+                limit.as_ref().map(|(name, limit)| (name.clone(), limits.tailor(*limit, entry.id, now, token)));
             entry.was_there = entry.bucket.is_some();
             if entry.is_wanted && !entry.was_there && entry.limit.is_some() {
                 entry.is_over_bucket_cap = room == 0;
@@ -249,14 +264,13 @@ impl<'a> Allocator<'a> {
         for entry in &mut self.entries {
             let (Some((_, limit)), Some(bucket)) = (&entry.limit, &mut entry.bucket) else { continue };
             let mut now = Bucket::clone(bucket);
-            now.refill(limit, at);
-            if entry.tallies {
-                now.begin_tally();
-            }
-            now.expire(at, tenancies);
+            entry.closed = now.advance(limit, at, tenancies, entry.tallies).zip(bucket.rule().window());
             let is_same = now.allowances() == bucket.allowances()
                 && now.shares() == bucket.shares()
-                && now.generation() == bucket.generation();
+                && now.generation() == bucket.generation()
+                && now.rule() == bucket.rule()
+                && now.billing() == bucket.billing()
+                && entry.closed.is_none();
             entry.is_changed = !is_same || now.is_absent();
             *bucket = Arc::new(now);
         }
@@ -337,10 +351,26 @@ impl<'a> Allocator<'a> {
         })
     }
 
-    /// Stores the changed buckets, and updates `shares`, the count of shares in all buckets.
-    pub(super) fn store(self, buckets: &mut OrdMap<BucketId, Arc<Bucket>>, shares: &mut usize) {
+    /// Stores the changed buckets, and updates `shares`, the count of shares in all buckets. Closed windows and notices
+    /// go to `usage`.
+    pub(super) fn store(
+        self,
+        buckets: &mut OrdMap<BucketId, Arc<Bucket>>,
+        shares: &mut usize,
+        usage: &mut UsageBook,
+        now: Wall,
+    ) {
         for entry in self.entries.into_iter().filter(|entry| entry.is_changed) {
-            let Some(bucket) = entry.bucket else { continue };
+            let Some(mut bucket) = entry.bucket else { continue };
+            if let Some((name, limit)) = &entry.limit {
+                if let Some((closed, window)) = entry.closed {
+                    let id = BucketId { limit: name.clone(), subject: Arc::clone(&entry.id.subject) };
+                    usage.add(&id, closed, window, limit.windows_kept);
+                }
+                if limit.thresholds != 0 {
+                    usage.notify(entry.id, Arc::make_mut(&mut bucket), limit, now);
+                }
+            }
             if entry.was_there || !bucket.shares().is_empty() {
                 let before = buckets.get(entry.id).map_or(0, |before| before.shares().len());
                 *shares = shares.saturating_sub(before).saturating_add(bucket.shares().len());
@@ -375,14 +405,14 @@ impl BucketEntry<'_> {
 
     /// The bucket's capacity; `None` if its limit does not exist.
     fn burst(&self) -> Option<u64> {
-        self.limit.as_ref().map(|(_, limit)| limit.rule.burst())
+        self.limit.as_ref().map(|(_, subject)| subject.limit.rule.burst())
     }
 
     /// Tokens that can be granted.
     pub(super) fn grantable(&self, at: At, terms: Terms) -> u64 {
         match (&self.limit, &self.bucket) {
             (Some(_), Some(bucket)) => bucket.grantable(at, terms),
-            (Some((_, limit)), None) if !self.is_over_bucket_cap => Bucket::full(limit, at).grantable(at, terms),
+            (Some((_, limit)), None) if !self.is_over_bucket_cap => Bucket::full(&limit.limit, at).grantable(at, terms),
             (Some(_) | None, None) | (None, Some(_)) => 0,
         }
     }
@@ -392,7 +422,7 @@ impl BucketEntry<'_> {
     pub(super) fn due_us(&self, tokens: u64, at: At) -> u64 {
         match (&self.limit, &self.bucket) {
             (Some(_), Some(bucket)) => bucket.due_us(tokens, at),
-            (Some((_, limit)), None) if !self.is_over_bucket_cap => Bucket::full(limit, at).due_us(tokens, at),
+            (Some((_, limit)), None) if !self.is_over_bucket_cap => Bucket::full(&limit.limit, at).due_us(tokens, at),
             (Some(_) | None, None) | (None, Some(_)) => NO_ROOM_DUE_US,
         }
     }
@@ -402,6 +432,10 @@ impl BucketEntry<'_> {
         let (_, limit) = self.limit.as_ref()?;
         self.is_changed = true;
         let absent = if self.tallies { Bucket::tallied } else { Bucket::full };
-        Some(Arc::make_mut(self.bucket.get_or_insert_with(|| Arc::new(absent(limit, at)))))
+        Some(Arc::make_mut(self.bucket.get_or_insert_with(|| {
+            let mut bucket = absent(&limit.limit, at);
+            bucket.note_subject(limit, at.wall);
+            Arc::new(bucket)
+        })))
     }
 }

@@ -7,14 +7,13 @@ use super::{
     tenancy::Tenant,
 };
 use crate::{
-    bucket::{
-        Allowance, AllowanceId, Bucket, Incarnation, Limit, QuotaReport, QuotaShareWanted, Share, ShareWanted, Terms,
-    },
-    cap::{ACQUIRES_PER_ENTRY_MAX, BUCKETS_MAX, SHARES_MAX},
+    bucket::{Allowance, AllowanceId, Bucket, Incarnation, QuotaReport, QuotaShareWanted, Share, ShareWanted, Terms},
+    cap::{ACQUIRES_PER_ENTRY_MAX, BUCKETS_MAX, REPORTS_PER_ACQUIRE_MAX, SHARES_MAX},
     limit::Rule,
     member::NodeId,
-    name::Name,
-    time::At,
+    plan::LimitSource,
+    time::{At, Wall},
+    usage::UsageBook,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -33,6 +32,8 @@ pub struct Buckets {
     pub next_allowance: AllowanceId,
     /// The number of shares in all buckets, including those whose tenancy has ended.
     pub shares: usize,
+    /// The closed windows of quotas, and the notices of their thresholds.
+    pub usage: UsageBook,
 }
 
 /// A node's latest request, for detecting duplicates.
@@ -67,7 +68,7 @@ impl Buckets {
     /// finishes for all touched buckets before the next begins. See [`Bucket::refill`] for why the order matters.
     pub fn serve(
         &mut self,
-        limits: &OrdMap<Name, Limit>,
+        limits: &impl LimitSource,
         at: At,
         terms: Terms,
         Sharing { members, tallies }: Sharing,
@@ -77,7 +78,7 @@ impl Buckets {
             0 => Vec::new(),
             _ => acquires.iter().take(ACQUIRES_PER_ENTRY_MAX).map(|acquire| self.tenant(acquire, tallies)).collect(),
         };
-        let mut allocator = Allocator::load(&self.buckets, limits, acquires, BUCKETS_MAX, tallies);
+        let mut allocator = Allocator::load(&self.buckets, (limits, at.wall), acquires, BUCKETS_MAX, tallies);
         allocator.refill_and_expire(at, &self.tenancies);
         let terms = terms.clamped();
         allocator.book(&tenants, at, terms);
@@ -93,14 +94,16 @@ impl Buckets {
         let recalls = if members == 0 { Vec::new() } else { allocator.recall(at) };
         self.record_grants(&mut allocator, &tenants, at, terms, members);
         let answers = answers(&allocator, &tenants, acquires.len(), at);
-        allocator.store(&mut self.buckets, &mut self.shares);
+        let served = allocator.acquires;
+        allocator.store(&mut self.buckets, &mut self.shares, &mut self.usage, at.wall);
+        served.iter().for_each(|acquire| self.usage.book_late(acquire, REPORTS_PER_ACQUIRE_MAX, at.wall));
         Served { answers, recalls }
     }
 
     /// Like `serve`, without shares.
     pub fn acquire(
         &mut self,
-        limits: &OrdMap<Name, Limit>,
+        limits: &impl LimitSource,
         at: At,
         terms: Terms,
         acquires: &[Acquire],
@@ -222,10 +225,14 @@ impl Buckets {
 
     /// A copy of a bucket brought up to `at`, for display; `None` if its limit does not exist.
     #[must_use]
-    pub fn peek(&self, limits: &OrdMap<Name, Limit>, at: At, id: &BucketId) -> Option<Bucket> {
-        let limit = limits.get(&id.limit)?;
-        let now = |bucket: &Arc<Bucket>| refilled_and_expired(bucket, limit, at, &self.tenancies);
-        Some(self.buckets.get(id).map_or_else(|| Bucket::full(limit, at), now))
+    pub fn peek(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<Bucket> {
+        let stored = self.buckets.get(id);
+        let subject = limits.subject_limit(id, at.wall, stored.and_then(|bucket| bucket.token_plan()))?;
+        let Some(mut bucket) = stored.map(|bucket| Bucket::clone(bucket)) else {
+            return Some(Bucket::full(&subject.limit, at));
+        };
+        bucket.advance(&subject, at, &self.tenancies, false);
+        Some(bucket)
     }
 
     /// Checks up to `most` buckets after `after` and removes those that are full again. Called for every entry, so that
@@ -234,7 +241,7 @@ impl Buckets {
     /// A remaining bucket is not rewritten merely because time has passed.
     pub fn sweep(
         &mut self,
-        limits: &OrdMap<Name, Limit>,
+        limits: &impl LimitSource,
         at: At,
         after: Option<&BucketId>,
         most: usize,
@@ -244,26 +251,32 @@ impl Buckets {
         let checked: Vec<(BucketId, Arc<Bucket>)> =
             self.buckets.range((from, Unbounded)).take(most).map(|(id, bucket)| (id.clone(), bucket.clone())).collect();
         for (id, bucket) in &checked {
-            let (now, is_over) = match limits.get(&id.limit) {
-                Some(limit) => {
-                    let now = refilled_and_expired(bucket, limit, at, &self.tenancies);
-                    let is_over = now.is_absent();
-                    (now, is_over)
+            let (mut now, window) = (Bucket::clone(bucket), bucket.rule().window());
+            let (closed, kept, is_over) = match limits.subject_limit(id, at.wall, bucket.token_plan()) {
+                Some(subject) => {
+                    let closed = now.advance(&subject, at, &self.tenancies, false);
+                    ([closed, None], subject.windows_kept, now.is_absent())
                 }
                 // The limit was deleted. Keep the bucket until no node holds its tokens, because a limit recreated
                 // before then must count them.
                 None => {
-                    let mut now = Bucket::clone(bucket);
+                    let billed = window.filter(|_| limits.keeps_usage());
+                    let closed = billed.and_then(|window| now.turn(at, &self.tenancies, window));
                     now.expire(at, &self.tenancies);
                     let is_over = now.outstanding() == 0 && now.shares().is_empty();
-                    (now, is_over)
+                    let last = billed.filter(|_| is_over).and_then(|_| now.closed_usage(at.wall));
+                    ([closed, last], self.usage.kept_without_limit(id), is_over)
                 }
             };
+            let is_changed = closed.iter().any(Option::is_some) || now.billing() != bucket.billing();
+            for (closed, window) in closed.into_iter().filter_map(|closed| closed.zip(window)) {
+                self.usage.add(id, closed, window, kept);
+            }
             let ended = bucket.shares().len().saturating_sub(now.shares().len());
             self.shares = self.shares.saturating_sub(ended);
             if is_over {
                 self.buckets.remove(id);
-            } else if ended > 0 || now.allowances() != bucket.allowances() {
+            } else if is_changed || ended > 0 || now.allowances() != bucket.allowances() {
                 // Store the expiry: the capacity it frees refills only from the time the expiry is applied.
                 self.buckets.insert(id.clone(), Arc::new(now));
             }
@@ -277,18 +290,22 @@ impl Buckets {
         self.tenancies.remove(&node);
     }
 
-    /// Forgets all buckets, sessions and tenancies. Only the next allowance id is kept.
-    pub(crate) fn forget_all(&mut self) {
-        *self = Self { next_allowance: self.next_allowance, ..Self::default() };
+    /// Forgets all buckets, sessions and tenancies. Only the next allowance id and the usage history are kept. Windows
+    /// that cannot continue after `now` are added to the history first.
+    pub(crate) fn forget_all(&mut self, limits: &impl LimitSource, now: Wall) {
+        let mut usage = std::mem::take(&mut self.usage);
+        for (id, bucket) in self.buckets.iter().filter(|_| limits.keeps_usage()) {
+            let kept = match limits.subject_limit(id, now, None) {
+                Some(_) if now < bucket.window_end() => continue,
+                Some(subject) => subject.windows_kept,
+                None => usage.kept_without_limit(id),
+            };
+            if let Some((closed, window)) = bucket.closed_usage(now).zip(bucket.rule().window()) {
+                usage.add(id, closed, window, kept);
+            }
+        }
+        *self = Self { next_allowance: self.next_allowance, usage, ..Self::default() };
     }
-}
-
-/// Steps 1 and 2 (refill, expire) on a copy of the bucket.
-fn refilled_and_expired(bucket: &Bucket, limit: &Limit, at: At, tenancies: &Tenancies) -> Bucket {
-    let mut bucket = bucket.clone();
-    bucket.refill(limit, at);
-    bucket.expire(at, tenancies);
-    bucket
 }
 
 /// Builds the reply to each request. Remaining tokens and retry times are known only after all requests are served.

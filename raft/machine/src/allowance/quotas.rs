@@ -3,15 +3,16 @@
 use super::{BucketId, Buckets};
 use crate::{
     apply::Effect,
-    bucket::{Bucket, Limit, TALLY_LEVEL},
+    bucket::{Bucket, TALLY_LEVEL},
     cap::BUCKETS_MAX,
-    name::Name,
+    limit::Window,
     outcome::{ObjectKind, ProposalRejection},
+    plan::{LimitSource, SubjectLimit},
     registry::Registry,
     resource::Kind,
     time::{At, Wall},
+    usage::WindowUsage,
 };
-use imbl::OrdMap;
 use std::sync::Arc;
 
 /// Carries out [`crate::Command::ForgiveUnconfirmed`]. The buckets change only if it succeeds.
@@ -25,7 +26,7 @@ pub(crate) fn forgive_unconfirmed(
     if registry.feature_level < TALLY_LEVEL {
         return Err(ProposalRejection::NeedsFeatureLevel { needed: TALLY_LEVEL });
     }
-    let tokens = buckets.forgive(&registry.limits, at, id);
+    let tokens = buckets.forgive(&*registry, at, id);
     let missing = || ProposalRejection::not_found(ObjectKind::Document(Kind::Limit), &id.limit);
     let limit = registry.limits.get_mut(&id.limit).ok_or_else(missing)?;
     if tokens == 0 {
@@ -36,49 +37,100 @@ pub(crate) fn forgive_unconfirmed(
     Ok(Effect::changed(format_args!("{tokens} unconfirmed of limit/{} for {subject}", id.limit), None))
 }
 
+/// A copy of a quota's bucket, brought up to date.
+pub(crate) struct CurrentQuota {
+    pub(crate) bucket: Bucket,
+    /// The window that ended since the bucket was stored.
+    pub(crate) closed: Option<WindowUsage>,
+    closed_kind: Option<Window>,
+    subject: SubjectLimit,
+}
+
 impl Buckets {
     /// Like [`Buckets::peek`], with a tally; `None` unless the limit is a quota.
     #[must_use]
-    pub fn peek_quota(&self, limits: &OrdMap<Name, Limit>, at: At, id: &BucketId) -> Option<Bucket> {
-        let limit = limits.get(&id.limit)?;
-        let mut bucket = self.buckets.get(id).map_or_else(|| Bucket::tallied(limit, at), |it| Bucket::clone(it));
-        bucket.refill(limit, at);
-        bucket.begin_tally();
-        bucket.expire(at, &self.tenancies);
-        bucket.is_quota().then_some(bucket)
+    pub fn peek_quota(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<Bucket> {
+        self.current_quota(limits, at, id).map(|current| current.bucket)
     }
 
-    /// Books what a node admitted without the cluster, even beyond the quota. Does nothing unless the current window
-    /// ends at `window_end`. Only from [`TALLY_LEVEL`] on.
+    /// The limit of a bucket as it applies to its subject now; `None` if the limit does not exist.
+    #[must_use]
+    pub fn subject_limit(&self, limits: &impl LimitSource, now: Wall, id: &BucketId) -> Option<SubjectLimit> {
+        limits.subject_limit(id, now, self.buckets.get(id).and_then(|bucket| bucket.token_plan()))
+    }
+
+    pub(crate) fn current_quota(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<CurrentQuota> {
+        let subject = self.subject_limit(limits, at.wall, id)?;
+        let mut bucket =
+            self.buckets.get(id).map_or_else(|| Bucket::tallied(&subject.limit, at), |it| Bucket::clone(it));
+        let closed_kind = bucket.rule().window();
+        let closed = bucket.advance(&subject, at, &self.tenancies, true);
+        bucket.is_quota().then_some(CurrentQuota { bucket, closed, closed_kind, subject })
+    }
+
+    /// The end of the window from which a quota's next tokens come.
+    pub(crate) fn open_window_end(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<Wall> {
+        let CurrentQuota { bucket, subject, .. } = self.current_quota(limits, at, id)?;
+        let is_open = at.wall < bucket.window_end();
+        if is_open { Some(bucket.window_end()) } else { Some(subject.limit.rule.window()?.end(at.wall)) }
+    }
+
+    /// Books what a node admitted without the cluster in the window that ends at `window_end`, even beyond the quota.
+    /// If that window has closed, only its history changes. Only from [`TALLY_LEVEL`] on.
     pub fn book_local(
         &mut self,
-        limits: &OrdMap<Name, Limit>,
+        limits: &impl LimitSource,
         at: At,
         id: &BucketId,
         window_end: Wall,
         used: u64,
         unconfirmed: u64,
     ) {
-        if let Some(mut bucket) = self.peek_quota(limits, at, id).filter(|it| it.window_end() == window_end) {
-            bucket.overdraw(used, unconfirmed);
-            self.put(id, bucket);
+        let Some(mut current) = self.current_quota(limits, at, id) else { return };
+        if current.bucket.window_end() == window_end {
+            current.bucket.overdraw(used, unconfirmed);
+            self.put(id, current, at.wall);
+        } else if limits.keeps_usage() && window_end <= at.wall {
+            let subject = current.subject.clone();
+            if current.closed.is_some() {
+                self.put(id, current, at.wall);
+            }
+            self.usage.book_local(id, &subject, window_end, used, unconfirmed);
         }
     }
 
     /// Makes a quota's unconfirmed tokens available, and returns their number. Only from
     /// [`TALLY_LEVEL`] on.
-    pub fn forgive(&mut self, limits: &OrdMap<Name, Limit>, at: At, id: &BucketId) -> u64 {
-        let Some(mut bucket) = self.peek_quota(limits, at, id) else { return 0 };
-        let tokens = bucket.forgive();
-        if tokens > 0 && self.put(id, bucket) { tokens } else { 0 }
+    pub fn forgive(&mut self, limits: &impl LimitSource, at: At, id: &BucketId) -> u64 {
+        let Some(mut current) = self.current_quota(limits, at, id) else { return 0 };
+        let tokens = current.bucket.forgive();
+        if tokens > 0 && self.put(id, current, at.wall) { tokens } else { 0 }
+    }
+
+    /// Brings a quota's bucket up to date, changes it and stores it. `None` if that is not possible.
+    pub(crate) fn update_quota<T>(
+        &mut self,
+        limits: &impl LimitSource,
+        at: At,
+        id: &BucketId,
+        change: impl FnOnce(&mut Bucket) -> T,
+    ) -> Option<T> {
+        let mut current = self.current_quota(limits, at, id)?;
+        let result = change(&mut current.bucket);
+        self.put(id, current, at.wall).then_some(result)
     }
 
     /// Stores a bucket. Returns `false` if that would exceed a cap.
-    fn put(&mut self, id: &BucketId, bucket: Bucket) -> bool {
+    fn put(&mut self, id: &BucketId, current: CurrentQuota, now: Wall) -> bool {
+        let CurrentQuota { mut bucket, closed, closed_kind, subject } = current;
         let before = self.buckets.get(id).map(|before| before.shares().len());
         if before.is_none() && (self.buckets.len() >= BUCKETS_MAX || !id.is_sound()) {
             return false;
         }
+        if let Some((closed, window)) = closed.zip(closed_kind) {
+            self.usage.add(id, closed, window, subject.windows_kept);
+        }
+        self.usage.notify(id, &mut bucket, &subject, now);
         self.shares = self.shares.saturating_sub(before.unwrap_or(0)).saturating_add(bucket.shares().len());
         self.buckets.insert(id.clone(), Arc::new(bucket));
         true

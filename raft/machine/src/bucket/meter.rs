@@ -147,6 +147,13 @@ impl Meter {
         is_other_window
     }
 
+    /// Changes a quota's rule, and keeps its count and the end of its current window.
+    pub(super) fn edit_quota(&mut self, edit: impl FnOnce(&mut Quota)) {
+        if let Self::Quota { rule, .. } = self {
+            edit(rule);
+        }
+    }
+
     /// Tokens missing from a full bucket, rounded up.
     pub(super) fn gone(&self) -> u64 {
         match self {

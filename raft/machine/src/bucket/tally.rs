@@ -220,9 +220,31 @@ impl Bucket {
     /// Keeps the spending of an earlier window's share out of `used`. It may have happened in either window, so it is
     /// deducted from this one, but must not be billed in it.
     pub(super) fn note_spending(&mut self, id: AllowanceId, tokens: u64) {
-        if let Some(tally) = self.tally.as_mut().filter(|tally| id < tally.first_id) {
+        let is_of_earlier_window = self.tally().is_some_and(|tally| id < tally.first_id);
+        if self.is_from_before_reset(id) {
+            self.clear(tokens, if is_of_earlier_window { 0 } else { tokens });
+        } else if let (true, Some(tally)) = (is_of_earlier_window, &mut self.tally) {
             tally.carried = tally.carried.saturating_add(tokens);
         }
+    }
+
+    /// Forgets what earlier windows and charges have deducted from this one. The caller corrects the meter.
+    pub(super) fn forget_debts(&mut self) {
+        if let Some(tally) = &mut self.tally {
+            (tally.charged, tally.carried) = (0, 0);
+        }
+    }
+
+    /// Records that a late report has put forgiven tokens beyond doubt.
+    pub(super) fn settle_forgiven(&mut self, tokens: u64) {
+        if let Some(tally) = &mut self.tally {
+            tally.forgiven = tally.forgiven.saturating_sub(tokens);
+        }
+    }
+
+    /// Whether an allowance was granted in the current window.
+    pub(super) fn is_of_this_window(&self, id: AllowanceId) -> bool {
+        self.tally().is_none_or(|tally| id >= tally.first_id)
     }
 
     /// The confirmed use beyond the quota that the windows before `now` have not paid for. An excess that comes from

@@ -18,6 +18,10 @@ use machine::{
     split_return::SplitEvidence,
     time::{At, Tick, Wall},
 };
+use machine::{
+    adjustment::{AdjustmentAction, LimitAdjustment},
+    plan::{ConsumerPart, LimitPlans},
+};
 use proptest::{collection, option, prelude::*, sample::select};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -251,6 +255,9 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
         4 => (names(), option::of(select(vec!["/a", "/a/b", "/"])))
             .prop_map(|(route, path)| Command::PurgeCache { route, path: path.map(Into::into) }),
         2 => bucket_ids().prop_map(|bucket| Command::ForgiveUnconfirmed { bucket, subject: "anna".to_owned() }),
+        12 => (bucket_ids(), option::weighted(0.2, names()), adjustments()).prop_map(|(bucket, consumer, action)| {
+            Command::AdjustLimit(Box::new(LimitAdjustment { bucket, subject: "anna".to_owned(), consumer, action }))
+        }),
         2 => (0..60_u64).prop_map(|id| Command::LiftSuspension { id }),
         3 => (names(), hashes(), preconditions()).prop_map(|(name, bytes, precondition)| {
             Command::PutNote { name, bytes: bytes.as_slice().into(), precondition }
@@ -282,8 +289,33 @@ fn revoked() -> impl Strategy<Value = Revoked> {
     ]
 }
 
+fn adjustments() -> impl Strategy<Value = AdjustmentAction> {
+    prop_oneof![
+        (rules(), option::of(durations())).prop_map(|(rule, lasts_ms)| AdjustmentAction::Override {
+            rule,
+            text: String::new(),
+            lasts_ms
+        }),
+        Just(AdjustmentAction::RemoveOverride),
+        (prop_oneof![9 => 0..9_u64, 1 => any::<u64>()], option::of(labels()))
+            .prop_map(|(amount, id)| AdjustmentAction::Grant { amount, id }),
+        Just(AdjustmentAction::Reset),
+    ]
+}
+
 fn changes() -> impl Strategy<Value = Change> {
     prop_oneof![
+        3 => (names(), rules(), option::of(names()), any::<u128>(), 0..3_u8).prop_map(|(name, rule, attribute, thresholds, windows_kept)| {
+            let plans = LimitPlans {
+                rules: [(name.clone(), rule.unlimited())].into(),
+                plan_attribute: attribute.clone(),
+                day_attribute: attribute,
+                consumer_part: Some(ConsumerPart::Name(0)),
+                thresholds,
+                windows_kept,
+            };
+            Change::PutPlannedLimit { name, bytes: [9].as_slice().into(), rule, plans: plans.into() }
+        }),
         3 => (names(), collection::vec(0..4_u8, 0..2), rules())
             .prop_map(|(name, bytes, rule)| Change::PutLimit { name, bytes: bytes.into(), rule }),
         2 => (names(), collection::vec(0..4_u8, 0..2), rules(), durations())
@@ -300,7 +332,7 @@ fn changes() -> impl Strategy<Value = Change> {
 
 /// Rules with small numbers, so that limits are reached.
 fn rules() -> impl Strategy<Value = Rule> {
-    let windows = vec![Window::Minute, Window::Hour, Window::Day, Window::Month];
+    let windows = vec![Window::Minute, Window::Hour, Window::Day, Window::Week, Window::Month];
     let tokens = || prop_oneof![40 => 1..12_u64, 1 => Just(0), 1 => any::<u64>()];
     prop_oneof![
         (tokens(), prop_oneof![20 => 1_000..2_000_000_u64, 1 => any::<u64>()], tokens())

@@ -11,9 +11,9 @@
 //! `LIMIT/SUBJECT:none` from a node that holds no share of the bucket. Limits are
 //! `+limit/NAME=rate:TOKENS/PERIOD:BURST` and `+limit/NAME=quota:AMOUNT/WINDOW`. A suspension is
 //! `+suspension/NAME=DURATION,` followed by such a rule. The subject of its buckets is a letter for the kind of caller,
-//! then the caller: `cacme` for the consumer acme.
+//! then the caller: `cacme` for the consumer acme. `plans.rs` has the words for plans.
 
-use crate::scripts::show;
+use crate::scripts::{plans, show};
 use machine::{
     Actor, Applied, Command, Effects, Entry, Name, Outcome, Proposal, RequestId, State,
     allowance::{Acquire, BucketId, Part, Refill, Want},
@@ -44,7 +44,7 @@ pub(crate) const START: u64 = 1_700_000_000_000;
 /// How long allowances last.
 const TERMS: Terms = Terms { ttl_us: 10_000_000, margin_us: 1_000_000 };
 
-type Result<T> = std::result::Result<T, String>;
+pub(super) type Result<T> = std::result::Result<T, String>;
 
 /// A state, its log index and its time.
 #[derive(Default)]
@@ -97,6 +97,7 @@ impl World {
                 Ok(())
             }
             "bucket.acquire" => self.acquire(&line),
+            "limit.report" => plans::report(&self.state, &line.words, &mut self.output),
             "show" => show::show(&self.state, line.word(0)?, &mut self.output),
             _ => self.propose(actor, verb, &line),
         }
@@ -252,6 +253,7 @@ impl World {
                 validated_against: line.number("against", self.state.registry.resources_revision)?,
                 changes: line.words.iter().map(|word| change(word)).collect::<Result<_>>()?,
             },
+            "limit.override" | "limit.grant" | "limit.reset" => plans::adjust(verb, &line.words, &line.options)?,
             "consumer.enable" | "consumer.disable" => Command::SetConsumerEnabled {
                 name: name(line.word(0)?)?,
                 enabled: verb == "consumer.enable",
@@ -410,11 +412,11 @@ impl<'a> Line<'a> {
     }
 }
 
-fn parse<T: std::str::FromStr>(text: &str) -> Result<T> {
+pub(super) fn parse<T: std::str::FromStr>(text: &str) -> Result<T> {
     text.parse().map_err(|_| format!("{text} is not a number"))
 }
 
-fn name(text: &str) -> Result<Name> {
+pub(super) fn name(text: &str) -> Result<Name> {
     Name::new(text).map_err(|_| format!("{text} is not a name"))
 }
 
@@ -434,7 +436,7 @@ fn key_id(text: &str) -> Result<KeyId> {
     format!("{text:a<16}").parse().map_err(|_| format!("{text} does not make a key id"))
 }
 
-fn duration(text: &str) -> Result<u64> {
+pub(super) fn duration(text: &str) -> Result<u64> {
     let (number, unit) = text.split_at(text.len() - 1);
     let unit_ms = match unit {
         "s" => 1000,
@@ -541,6 +543,7 @@ fn change(word: &str) -> Result<Change> {
     if kind == "limit" {
         return match sign {
             "-" => Ok(Change::DeleteDocument { kind: Kind::Limit, name }),
+            _ if value.contains(',') => plans::planned_limit(name, value),
             _ => Ok(Change::PutLimit { name, bytes: value.as_bytes().into(), rule: rule(value)? }),
         };
     }
@@ -561,7 +564,7 @@ fn change(word: &str) -> Result<Change> {
     }
 }
 
-fn rule(text: &str) -> Result<Rule> {
+pub(super) fn rule(text: &str) -> Result<Rule> {
     let mut parts = text.split([':', '/']);
     let mut next = || parts.next().ok_or_else(|| format!("{text} is not a rule"));
     match (next()?, next()?, next()?) {
@@ -574,6 +577,7 @@ fn rule(text: &str) -> Result<Rule> {
                 "minute" => Window::Minute,
                 "hour" => Window::Hour,
                 "day" => Window::Day,
+                "week" => Window::Week,
                 "month" => Window::Month,
                 _ => return Err(format!("{window} is not a window")),
             };
@@ -583,7 +587,7 @@ fn rule(text: &str) -> Result<Rule> {
     }
 }
 
-fn bucket_id(text: &str) -> Result<BucketId> {
+pub(super) fn bucket_id(text: &str) -> Result<BucketId> {
     let (limit, subject) = text.split_once('/').ok_or_else(|| format!("{text} is not a bucket"))?;
     Ok(BucketId { limit: name(limit)?, subject: subject.as_bytes().into() })
 }
@@ -604,9 +608,11 @@ fn report(text: &str) -> Result<(BucketId, Spent)> {
     let close = match parts.get(3) {
         None | Some(&"keep") => false,
         Some(&"close") => true,
+        Some(_) if parts.get(1) == Some(&"plan") => false,
         Some(other) => return Err(format!("{other} is not close")),
     };
     match parts.as_slice() {
+        [bucket, "plan", plan, issued] => Ok((bucket_id(bucket)?, plans::token_plan(plan, issued)?)),
         [bucket, "none"] => Ok((bucket_id(bucket)?, Spent::NO_SHARE)),
         [bucket, allowance, kept, "keep"] => Ok((bucket_id(bucket)?, Spent::hold(parse(allowance)?, parse(kept)?))),
         [bucket, allowance, spent, ..] => {

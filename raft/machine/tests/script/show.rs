@@ -166,7 +166,7 @@ pub(crate) fn show(state: &State, part: &str, out: &mut String) -> Result<(), St
         }),
         "buckets" => state.buckets.buckets.keys().for_each(|id| {
             // The bucket as it would be served now. The stored bucket may be older.
-            let Some(bucket) = state.buckets.peek(&registry.limits, state.at, id) else {
+            let Some(bucket) = state.buckets.peek(registry, state.at, id) else {
                 return line(out, format_args!("{} without a limit", bucket_id(id)));
             };
             let (available, burst) = (bucket.available(), bucket.rule().burst());
@@ -187,6 +187,10 @@ pub(crate) fn show(state: &State, part: &str, out: &mut String) -> Result<(), St
                     if share.ends == Tick(u64::MAX) { String::new() } else { format!(", ends {}", tick(share.ends)) };
                 line(out, format_args!("  share {number} of node {node} in tenancy {tenancy}: up to {burst}{ends}"));
             }
+        }),
+        "notices" => state.buckets.usage.notices.iter().for_each(|(number, notice)| {
+            let (id, percent, used, amount) = (bucket_id(&notice.bucket), notice.percent, notice.used, notice.amount);
+            line(out, format_args!("{number}: {id} reached {percent}% with {used} of {amount}"));
         }),
         "tenancies" => state.buckets.tenancies.iter().for_each(|(node, tenancy)| {
             let process = tenancy.process.map_or_else(|| "free".to_owned(), |process| format!("process {process}"));

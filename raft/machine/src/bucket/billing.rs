@@ -1,0 +1,283 @@
+//! A bucket under its subject's own amount: how it follows a change of plan, and what it hands to the usage history
+//! when a window closes. [`crate::plan`] determines the amount, and [`crate::usage`] keeps the history.
+//!
+//! INVARIANT: a change of plan, override or billing day keeps a quota's count and the end of its current window
+//! (`tests/plans.rs`). A new billing day takes effect when the next window begins.
+
+use super::{AllowanceId, Bucket, Incarnation, Meter, Spent};
+use crate::{
+    allowance::Tenancies,
+    cap::EXPIRED_ALLOWANCES_MAX,
+    limit::{Rate, Rule, Window},
+    member::NodeId,
+    name::Name,
+    plan::{AmountSource, SubjectLimit, TokenPlan},
+    time::{At, Tick, Wall},
+    usage::{LateAllowance, WindowUsage},
+};
+use serde::{Deserialize, Serialize};
+
+/// What a bucket keeps for plans and reports. All but `token_plan` belong to a quota's current window.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketBilling {
+    /// The plan in the subject's newest token.
+    token_plan: Option<TokenPlan>,
+    /// The subject's plan when it was last known. The consumer may be deleted before the window closes.
+    plan: Option<Name>,
+    /// Tokens that operators have granted.
+    granted: u64,
+    /// Use that a reset has taken off the meter. It is still reported.
+    cleared: u64,
+    /// Use on the meter that an earlier window has already reported, because the kind of window changed.
+    reported: u64,
+    /// Allowances with a lower id were granted before the last reset.
+    reset_below: AllowanceId,
+    /// The expired allowances that a reset has forgiven. What their holders still confirm counts as cleared.
+    late: Vec<LateAllowance>,
+    /// The highest threshold for which a notice was queued, in percent.
+    notified: u8,
+}
+
+impl BucketBilling {
+    /// Whether the bucket must stay stored although it is full.
+    pub(super) const fn has_counts(&self) -> bool {
+        self.granted > 0 || self.cleared > 0
+    }
+}
+
+impl Bucket {
+    /// What the bucket keeps for plans and reports, if anything.
+    #[must_use]
+    pub fn billing(&self) -> Option<&BucketBilling> {
+        self.billing.as_deref()
+    }
+
+    /// Attaches what was read with the bucket's record.
+    #[must_use]
+    pub fn with_billing(mut self, billing: BucketBilling) -> Self {
+        self.edit_billing(|own| *own = billing);
+        self
+    }
+
+    /// The plan in the newest token with which the subject has asked for tokens.
+    #[must_use]
+    pub fn token_plan(&self) -> Option<TokenPlan> {
+        self.billing()?.token_plan
+    }
+
+    /// For a restore: continues the window of `earlier`, a bucket of the old cluster, with its billing day.
+    #[must_use]
+    pub fn continuing(mut self, earlier: &Self) -> Self {
+        if let (Meter::Quota { rule, window_end, .. }, Rule::Quota(old)) = (&mut self.meter, earlier.rule())
+            && rule.window.calendar() == old.window.calendar()
+            && rule.window != old.window
+        {
+            (rule.window, *window_end) = (old.window, earlier.window_end());
+        }
+        // The ids of the old cluster's allowances mean nothing here.
+        self.with_billing(BucketBilling {
+            reset_below: 0,
+            late: Vec::new(),
+            ..earlier.billing().cloned().unwrap_or_default()
+        })
+    }
+
+    /// Steps 1 and 2, under the subject's own amount. Returns the use of a window that this has closed. A caller that
+    /// stores the bucket must add that to the history.
+    pub(crate) fn advance(
+        &mut self,
+        subject: &SubjectLimit,
+        at: At,
+        tenancies: &Tenancies,
+        tallies: bool,
+    ) -> Option<WindowUsage> {
+        let (old, new) = (self.rule(), subject.limit.rule);
+        let mut closed = None;
+        if let (true, Rule::Quota(quota)) = (subject.keeps_usage, old) {
+            if tallies {
+                self.begin_tally();
+            }
+            // The old window closes under the old amount.
+            closed = self.turn(at, tenancies, new.window().filter(|_| old.is_like(&new)).unwrap_or(quota.window));
+            if old.is_like(&new) {
+                self.generation = subject.limit.generation;
+                if at.wall < self.window_end() {
+                    self.meter.edit_quota(|quota| quota.amount = new.burst());
+                }
+            } else {
+                let cut = self.cut_window(at.wall, new);
+                closed = closed.or(cut);
+            }
+        }
+        let raised = match (subject.keeps_usage, old, new) {
+            (true, Rule::Rate(old), Rule::Rate(new)) => self.follow_rate(old, new, subject, at),
+            _ => 0,
+        };
+        self.refill(&subject.limit, at);
+        if raised > 0 {
+            self.meter.give_back(raised, self.held());
+        }
+        if tallies {
+            self.begin_tally();
+        }
+        self.expire(at, tenancies);
+        self.note_subject(subject, at.wall);
+        closed
+    }
+
+    /// Switches to a subject's new rate, and returns the tokens that a larger burst adds. The time of the change is
+    /// unknown, so the time since the last refill counts at the faster rate. Nothing was granted in that time.
+    fn follow_rate(&mut self, old: Rate, new: Rate, subject: &SubjectLimit, at: At) -> u64 {
+        let is_same_limit = self.generation == subject.limit.generation;
+        if is_same_limit && old != new {
+            let speed = |one: Rate, other: Rate| u128::from(one.tokens) * u128::from(other.period_us);
+            if speed(old, new) > speed(new, old) {
+                self.meter.credit(at.tick, self.held(), self.shares.rate_left());
+            }
+            self.meter.take_over(Rule::Rate(new), Tick(0), at, self.held());
+        }
+        if is_same_limit || subject.source != AmountSource::Default { new.burst.saturating_sub(old.burst) } else { 0 }
+    }
+
+    /// Step 2 for a quota whose next window is of the kind `next`. Returns the use of the window that it closes.
+    pub(crate) fn turn(&mut self, at: At, tenancies: &Tenancies, next: Window) -> Option<WindowUsage> {
+        self.expire_holdings(at, tenancies);
+        if !self.is_window_over(at) {
+            return None;
+        }
+        let closed = self.closed_usage(at.wall);
+        self.meter.edit_quota(|quota| quota.window = next);
+        self.begin_window(at);
+        self.edit_billing(|own| *own = BucketBilling { token_plan: own.token_plan, ..BucketBilling::default() });
+        closed
+    }
+
+    /// Ends the window early, because the limit now has the rule `new`, of another kind. The meter keeps its count.
+    fn cut_window(&mut self, now: Wall, new: Rule) -> Option<WindowUsage> {
+        let (usage, reported) = (self.usage(), self.quota_use().used);
+        let is_quota = new.window().is_some();
+        self.edit_billing(|own| {
+            let (token_plan, reported) = (own.token_plan, if is_quota { reported } else { 0 });
+            *own = BucketBilling { token_plan, reported, ..BucketBilling::default() };
+        });
+        let mut usage = WindowUsage { end: now.min(self.window_end()), closed: Some(now), ..usage? };
+        // Another quota takes over the tokens that are not confirmed, and reports them.
+        usage.unconfirmed = if is_quota { 0 } else { usage.unconfirmed.saturating_add(usage.held) };
+        usage.held = 0;
+        usage.has_use().then_some(usage)
+    }
+
+    /// The accounts of a quota's current window, as reports show them; `None` for a rate.
+    #[must_use]
+    pub fn usage(&self) -> Option<WindowUsage> {
+        let (window, end, counts) = (self.rule().window()?, self.window_end(), self.quota_use());
+        let own = self.billing().cloned().unwrap_or_default();
+        Some(WindowUsage {
+            start: window.start(Wall(end.0.saturating_sub(1))),
+            end,
+            plan: own.plan,
+            used: counts.used.saturating_add(own.cleared).saturating_sub(own.reported),
+            held: counts.held,
+            unconfirmed: counts.unconfirmed,
+            forgiven: counts.forgiven,
+            granted: own.granted,
+            closed: None,
+            late: Vec::new(),
+        })
+    }
+
+    /// The accounts of a window that closes now; `None` if it had no use. Tokens that are still held become
+    /// unconfirmed. The holders of expired allowances may yet confirm them.
+    pub(crate) fn closed_usage(&self, now: Wall) -> Option<WindowUsage> {
+        let usage = self.usage().filter(WindowUsage::has_use)?;
+        Some(WindowUsage {
+            held: 0,
+            unconfirmed: usage.unconfirmed.saturating_add(usage.held),
+            closed: Some(now.min(usage.end)),
+            late: self.late_allowances(),
+            ..usage
+        })
+    }
+
+    /// Records what reports must know about the subject later.
+    pub(crate) fn note_subject(&mut self, subject: &SubjectLimit, now: Wall) {
+        let is_open = self.is_quota() && now < self.window_end();
+        self.edit_billing(|own| {
+            own.token_plan = subject.token_plan;
+            if is_open {
+                own.granted = own.granted.max(subject.granted);
+                if subject.knows_plan {
+                    own.plan.clone_from(&subject.plan);
+                }
+            }
+        });
+    }
+
+    /// Makes a quota available again, apart from the tokens that nodes hold. `next` is the id of the next allowance.
+    /// Nodes close their allowances when they learn of the reset, and what they had spent is then cleared too.
+    pub(crate) fn reset(&mut self, next: AllowanceId) {
+        let late = self.late_allowances();
+        self.forgive();
+        let counts = self.quota_use();
+        self.forget_debts();
+        self.clear(counts.used.saturating_add(counts.carried), counts.used);
+        self.edit_billing(|own| {
+            own.reset_below = next;
+            own.late.extend(late);
+            own.late.drain(..own.late.len().saturating_sub(EXPIRED_ALLOWANCES_MAX));
+        });
+    }
+
+    /// Step 3, for an allowance that a reset has forgiven. Its tokens are available already, so only the report changes.
+    pub(super) fn book_forgiven(&mut self, process: (NodeId, Incarnation), report: Spent) -> bool {
+        let Some(own) = &mut self.billing else { return false };
+        let Some(allowance) = own.late.iter_mut().find(|it| it.is_meant(process, &report)) else { return false };
+        let (spent, settled) = allowance.book(report);
+        own.cleared = own.cleared.saturating_add(spent);
+        self.edit_billing(|own| own.late.retain(|it| !it.is_settled()));
+        self.settle_forgiven(settled);
+        settled > 0
+    }
+
+    /// The expired allowances of this window whose holders may yet confirm or return tokens.
+    fn late_allowances(&self) -> Vec<LateAllowance> {
+        let late = self.allowances.iter().filter(|(id, it)| it.expired && it.left() > 0 && self.is_of_this_window(*id));
+        late.map(|(id, allowance)| LateAllowance::of(id, allowance)).collect()
+    }
+
+    pub(super) fn is_from_before_reset(&self, id: AllowanceId) -> bool {
+        self.is_quota() && self.billing().is_some_and(|own| id < own.reset_below)
+    }
+
+    /// Takes `tokens` off the meter, of which `used` stay in the report.
+    pub(super) fn clear(&mut self, tokens: u64, used: u64) {
+        self.meter.give_back(tokens, self.held());
+        self.edit_billing(|own| own.cleared = own.cleared.saturating_add(used));
+    }
+
+    /// The thresholds of the set `thresholds` (bit n stands for n %) that the quota has reached since the last call.
+    /// Unconfirmed tokens count only towards 100 %, because a caller is rejected when they are all that is left.
+    pub(crate) fn reached_thresholds(&mut self, thresholds: u128) -> Vec<u8> {
+        if thresholds == 0 || !self.is_quota() {
+            return Vec::new();
+        }
+        let (counts, amount) = (self.quota_use(), self.rule().burst().max(1));
+        let spent = counts.used.saturating_add(counts.carried);
+        let is_used_up = spent.saturating_add(counts.unconfirmed) >= amount;
+        let percent = if is_used_up { 100 } else { u8::try_from(spent.saturating_mul(100) / amount).unwrap_or(100) };
+        let first = self.billing().map_or(0, |own| own.notified).saturating_add(1);
+        let reached: Vec<u8> = (first..=percent).filter(|percent| (thresholds >> percent) & 1 == 1).collect();
+        if let Some(highest) = reached.last() {
+            self.edit_billing(|own| own.notified = *highest);
+        }
+        reached
+    }
+
+    fn edit_billing(&mut self, edit: impl FnOnce(&mut BucketBilling)) {
+        let mut own = self.billing().cloned().unwrap_or_default();
+        edit(&mut own);
+        if self.billing() != Some(&own) {
+            self.billing = (own != BucketBilling::default()).then(|| Box::new(own));
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Properties of the windows that plans add, and what a restore keeps of the usage history.
+#![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
+
+use crate::{
+    property::first::{START, first},
+    restore::{apply, at_level, name},
+};
+use machine::{
+    Actor, At, Command, State, Tick, Wall,
+    allowance::BucketId,
+    command::{Initialize, Restore},
+    limit::{Quota, Rule, Window},
+    plan::PLANS_LEVEL,
+    resource::Change,
+    usage::ReportedWindow,
+};
+use proptest::prelude::*;
+
+const DAY_MS: u64 = 86_400_000;
+/// Saturday, 2028-01-01.
+const YEAR_2028: Wall = Wall(1_830_297_600_000);
+
+proptest! {
+    #[test]
+    fn windows_follow_each_other_and_never_exceed_their_length(now in 40 * DAY_MS..80_000 * DAY_MS, day in 2..=31_u8) {
+        for window in [Window::Minute, Window::Day, Window::Week, Window::Month, Window::MonthFrom(day)] {
+            let (start, end) = (window.start(Wall(now)), window.end(Wall(now)));
+            prop_assert!((start.0..end.0).contains(&now) && end.0 - start.0 <= window.longest_ms());
+            prop_assert_eq!((window.end(start), window.start(end)), (end, end));
+            prop_assert_eq!(window.start(Wall(end.0 - 1)), start);
+        }
+    }
+}
+
+#[test]
+fn weeks_end_on_monday_and_late_billing_days_move_to_the_last_day() {
+    assert_eq!(Window::Week.end(YEAR_2028), YEAR_2028.plus_ms(2 * DAY_MS));
+    let mut end = YEAR_2028;
+    // 31 January, 29 February, 31 March and 30 April.
+    for days in [30, 29, 31, 30] {
+        assert_eq!(Window::MonthFrom(31).end(end), end.plus_ms(days * DAY_MS));
+        end = end.plus_ms(days * DAY_MS);
+    }
+}
+
+#[test]
+fn a_restore_keeps_the_use_of_windows_that_have_ended() {
+    let mut state = at_level(PLANS_LEVEL);
+    let rule = Rule::Quota(Quota { amount: 10, window: Window::Minute });
+    let changes = vec![Change::PutLimit { name: name("m"), bytes: b"{}".as_slice().into(), rule }];
+    apply(&mut state, Actor::Operator(name("root")), Command::ApplyResources { validated_against: 0, changes });
+    let id = BucketId { limit: name("m"), subject: b"acme".as_slice().into() };
+    let end = Window::Minute.end(Wall(START));
+    state.buckets.book_local(&state.registry, state.at, &id, end, 3, 1);
+
+    state.at = At { tick: Tick(2), wall: end.plus_ms(10_000) };
+    let mut first = Initialize { cluster: [8; 16], operator_certificate_sha256: [102; 32], ..first() };
+    first.member.feature_level_max = PLANS_LEVEL;
+    apply(&mut state, Actor::Bootstrap, Command::Restore(Box::new(Restore { first, quotas_are_spent: false })));
+    assert!(state.buckets.buckets.is_empty());
+
+    // Use that a node admitted without the cluster joins its closed window.
+    state.buckets.book_local(&state.registry, state.at, &id, end, 2, 0);
+    let state = State::from_records(state.records()).unwrap();
+    let rows = state.usage_report(&id.limit, ReportedWindow::Before(state.at.wall), None, 10, state.at).rows;
+    assert_eq!((rows.len(), rows[0].1.used, rows[0].1.unconfirmed), (1, 5, 1));
+}
