@@ -220,7 +220,7 @@ impl Node {
 
     fn usage_here(&self, state: &State, id: &BucketId) -> Usage {
         let at = state.at.max(self.time());
-        let Some(bucket) = state.buckets.peek(&state.registry.limits, at, id) else { return Usage::default() };
+        let Some(bucket) = state.buckets.peek(&state.registry, at, id) else { return Usage::default() };
         let mut outstanding: BTreeMap<NodeId, u64> = BTreeMap::new();
         for allowance in bucket.allowances().values().filter(|allowance| !allowance.expired) {
             let of_node = outstanding.entry(allowance.node).or_default();
@@ -236,7 +236,7 @@ impl Node {
             available: bucket.available(),
             outstanding: outstanding.into_iter().filter(|(_, amount)| *amount > 0).collect(),
             window_end: matches!(bucket.rule(), Rule::Quota(_)).then(|| bucket.window_end()),
-            quota: state.buckets.peek_quota(&state.registry.limits, at, id).map(|bucket| bucket.quota_use()),
+            quota: state.buckets.peek_quota(&state.registry, at, id).map(|bucket| bucket.quota_use()),
         }
     }
 

@@ -222,6 +222,12 @@ impl Handle {
         self.node.usage(id).await
     }
 
+    /// The whole state that this node has applied. It shares its maps, so the call is cheap.
+    #[must_use]
+    pub fn state(&self) -> machine::State {
+        self.node.applied().state.clone()
+    }
+
     /// Up to `most` buckets with a fifth or less of their tokens left, emptiest first, according to this node's applied
     /// state. Scans only the first 100,000 buckets. Blocks for some milliseconds.
     #[must_use]

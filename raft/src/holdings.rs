@@ -48,7 +48,7 @@ impl Node {
         let lease_ms = with_drift(self.timing.lease_us()) / 1000;
         let mut found: BTreeMap<Name, HeldTokens> = BTreeMap::new();
         for id in state.buckets.buckets.keys().take(BUCKET_SCAN_MAX) {
-            let Some(bucket) = state.buckets.peek(&state.registry.limits, at, id) else { continue };
+            let Some(bucket) = state.buckets.peek(&state.registry, at, id) else { continue };
             let allowances = bucket.allowances().values().filter(|held| !held.expired && nodes.contains(&held.node));
             let allowances = allowances.map(|held| (held.left(), held.expires.0.saturating_sub(at.tick.0) / 1000));
             let shares = bucket.shares().iter().filter(|held| nodes.contains(&held.node));

@@ -18,10 +18,11 @@ pub use session::{
 
 use imbl::OrdMap;
 use machine::{
-    HOLDS_LEVEL, Name, SHARES_LEVEL, State,
+    At, HOLDS_LEVEL, Name, SHARES_LEVEL, State,
     allowance::{Acquire, AcquireReply, BucketId, Recall, Refill},
-    bucket::{Incarnation, Limit, TALLY_LEVEL},
+    bucket::{Bucket, Incarnation, Limit, TALLY_LEVEL},
     member::NodeId,
+    plan::TokenPlan,
 };
 use outage::OutageState;
 use session::ledger::Ledger;
@@ -337,6 +338,7 @@ impl Allowances {
     /// `share-dropped-after-lease`).
     pub fn enforce(&self, node: NodeId, limits: &OrdMap<Name, Limit>, state: &State) {
         self.outage.enforce(node, state);
+        lock(&self.inner).ledger.enforce_subjects(&state.registry, state.at.wall, self.clock.boot_us());
         self.limits_changed(limits, &state.registry.limits);
         if state.registry.feature_level >= HOLDS_LEVEL {
             lock(&self.inner).ledger.enable_holds();
@@ -349,6 +351,20 @@ impl Allowances {
             let now_us = self.clock.boot_us();
             lock(&self.inner).ledger.enforce_tenancy(number, now_us);
         }
+    }
+
+    /// Makes a bucket follow the plan that a caller's token names, unless it has the plan of a newer token.
+    #[inline]
+    pub fn follow_token(&self, slot: &Slot, token: TokenPlan) {
+        if !slot.follows_token(token) {
+            lock(&self.inner).ledger.follow_token(slot, token, self.clock.boot_us());
+        }
+    }
+
+    /// A bucket in the state that this node enforces, brought up to `at`. `None` if its limit does not exist.
+    #[must_use]
+    pub fn peek(&self, id: &BucketId, at: At) -> Option<Bucket> {
+        self.outage.with_ledger(|_, state| state.buckets.peek(&state.registry, state.at.max(at), id))
     }
 
     /// Returns recalled standing shares, because requests are waiting for their tokens.

@@ -22,6 +22,7 @@
 //! A slot is checked only when due, not in every cycle, so the cost follows current use rather than recent use.
 
 mod account;
+mod plans;
 mod quotas;
 mod replies;
 mod reservation;
@@ -34,7 +35,7 @@ pub use slot::{HeldAllowance, HeldShare, Slot, TakenTokens, TokenResult, admit, 
 use crate::lease::Lease;
 use account::Account;
 use machine::{
-    Name,
+    Name, Registry, Wall,
     allowance::{Acquire, BucketId, Part, Recall, Want},
     bucket::{AllowanceId, Incarnation, Limit, Spent},
     cap::{REPORTS_PER_ACQUIRE_MAX, WANTS_PER_ACQUIRE_MAX},
@@ -114,6 +115,8 @@ pub struct Ledger {
     check_requests: Arc<CheckRequests>,
     /// The last request whose reply was accepted.
     accepted: u64,
+    /// The registry that the node enforces, and its time. Empty until the cluster supports plans.
+    enforced: (Registry, Wall),
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -175,6 +178,7 @@ impl Ledger {
             quotas: None,
             check_requests: Arc::default(),
             accepted: 0,
+            enforced: Default::default(),
         }
     }
 
@@ -190,8 +194,9 @@ impl Ledger {
         Self { incarnation, ..self }
     }
 
-    /// Returns the slot of a bucket, creating it on first use. `burst` is the bucket's capacity.
+    /// Returns the slot of a bucket, creating it on first use. `burst` is the capacity under the limit's own rule.
     pub fn slot(&mut self, id: &BucketId, burst: u64, now_us: u64) -> Arc<Slot> {
+        let burst = self.own_burst(id).unwrap_or(burst);
         if let Some(account) = self.numbers.get(id).and_then(|number| self.accounts.get(number)) {
             account.slot.burst.store(burst, Ordering::Relaxed);
             return Arc::clone(&account.slot);
@@ -273,6 +278,7 @@ impl Ledger {
                 self.check_requests.attach(account, is_quota, now_us);
                 self.schedule_check(number, now_us);
             }
+            let burst = self.accounts.get(&number).and_then(|account| self.own_burst(account.slot.id())).or(burst);
             let Some(account) = self.accounts.get_mut(&number) else { continue };
             account.slot.refused_until_us.store(0, Ordering::Release);
             account.outdated_request = self.requests;
@@ -547,6 +553,7 @@ impl Ledger {
         if draft.reports.is_empty() && draft.wants.is_empty() {
             return None;
         }
+        self.name_token_plans(&mut draft);
         // Sort by bucket, so that the state machine only has to merge long runs when it serves a batch.
         draft.reports.sort_by(|(one, _), (other, _)| one.cmp(other));
         let bucket = |want: &Want| want.parts.first().map(|part| part.bucket.clone());

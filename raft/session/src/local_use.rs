@@ -147,7 +147,7 @@ impl LocalLedger {
         let members = members(state);
         let mut taken = Vec::new();
         for (part, (id, cost)) in parts.into_iter().enumerate() {
-            let one = match state.registry.limits.get(&id.limit).map(|limit| limit.rule) {
+            let one = match state.buckets.subject_limit(&state.registry, wall, id).map(|subject| subject.limit.rule) {
                 Some(Rule::Rate(rate)) => self.reserve_rate(part, id, cost, RatePart { rate, members }, now_us),
                 Some(Rule::Quota(quota)) => {
                     let (window_end, remainder) = remainder(state, id, quota, wall);
@@ -370,6 +370,6 @@ fn remainder(state: &State, id: &BucketId, quota: Quota, wall: Wall) -> (Wall, u
     let at = At { wall: wall.max(state.at.wall), ..state.at };
     let window_end = quota.window.end(at.wall);
     // Ticks stand still without a leader, so allowances can keep the bucket in a window that has ended.
-    let bucket = state.buckets.peek(&state.registry.limits, at, id).filter(|bucket| bucket.window_end() >= window_end);
-    (window_end, bucket.map_or(quota.amount, |bucket| bucket.available()))
+    let bucket = state.buckets.peek(&state.registry, at, id).filter(|bucket| bucket.window_end() > at.wall);
+    bucket.map_or((window_end, quota.amount), |bucket| (bucket.window_end(), bucket.available()))
 }

@@ -78,10 +78,11 @@ impl Machine {
             self.has_skipped = true;
             return EntryResult::default();
         });
-        let revision = self.state.registry.revision;
+        let (revision, next_end) = (self.state.registry.revision, self.state.registry.adjustments.next_end());
         let Effects { applied, answers, recalls } = self.state.apply_entry(id.index, entry);
-        // An allowance request can change the registry by suspending a caller.
-        if self.state.registry.revision != revision {
+        // An allowance request can change the registry by suspending a caller, and any entry removes the overrides
+        // and grants that have expired.
+        if self.state.registry.revision != revision || next_end.is_some_and(|end| end <= self.state.at.wall) {
             self.news = id.index;
         }
         inject_bug!(ForgetsRequests, self.state.requests = imbl::OrdMap::new());

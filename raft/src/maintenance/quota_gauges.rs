@@ -29,7 +29,7 @@ impl QuotaGauges {
             state.buckets.buckets.range((from, Bound::Unbounded)).take_while(move |(id, _)| id.limit == *name)
         });
         for (count, (id, _)) in (1..).zip(unread) {
-            let counts = state.buckets.peek_quota(limits, at, id).map(|it| it.quota_use()).unwrap_or_default();
+            let counts = state.buckets.peek_quota(&state.registry, at, id).map(|it| it.quota_use()).unwrap_or_default();
             let (held, unconfirmed) = self.sums.entry(id.limit.clone()).or_default();
             (*held, *unconfirmed) = (held.saturating_add(counts.held), unconfirmed.saturating_add(counts.unconfirmed));
             if count == STEP_BUCKETS {

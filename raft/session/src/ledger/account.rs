@@ -54,6 +54,8 @@ pub(super) struct Account {
     pub(super) received: u64,
     /// Denials in replies up to this request number are ignored, because the limit has changed since.
     pub(super) outdated_request: u64,
+    /// Tokens in replies up to this request number are returned unspent, because the subject's amount has changed since.
+    pub(super) retired_request: u64,
     /// The largest cost of a request that has waited.
     pub(super) one_request: u64,
     /// Closed allowances with their spent tokens, kept until a request that reported them is answered.
@@ -120,6 +122,7 @@ impl Account {
             asked: 0,
             received: 0,
             outdated_request: 0,
+            retired_request: 0,
             one_request: 0,
             closes: Vec::new(),
             in_flight: Vec::new(),

@@ -47,7 +47,10 @@ impl Ledger {
             let Some(&number) = self.numbers.get(&grant.bucket) else { continue };
             if let Some(account) = self.accounts.get_mut(&number) {
                 account.slot.left.store(grant.left, Ordering::Relaxed);
-                if grant.amount > 0 {
+                if grant.amount > 0 && request <= account.retired_request {
+                    account.closes.push((grant.allowance, 0));
+                    granted.push(number);
+                } else if grant.amount > 0 {
                     account.hold(grant.allowance, grant.amount, under_way.sent_us.saturating_add(grant.ttl_us), now_us);
                     granted.push(number);
                 }
@@ -56,7 +59,10 @@ impl Ledger {
         for grant in &answer.shares {
             self.ensure_slot(&grant.bucket, now_us);
             let Some(&number) = self.numbers.get(&grant.bucket) else { continue };
-            self.take_share(number, grant, under_way.sent_us, now_us);
+            match self.accounts.get_mut(&number).filter(|account| request <= account.retired_request) {
+                Some(account) => account.closes.push((grant.share, grant.burst.saturating_sub(grant.level))),
+                None => self.take_share(number, grant, under_way.sent_us, now_us),
+            }
             granted.push(number);
         }
         let costs = if answer.denied.is_empty() { BTreeMap::new() } else { least_costs(&under_way.acquire.wants) };

@@ -46,6 +46,8 @@ pub struct Slot {
     pub(super) left: AtomicU64,
     /// Unpaid tokens that calls cost beyond their reservations.
     owed: AtomicU64,
+    /// The plan of the subject's newest token, for limits that take plans from tokens.
+    pub(super) token_plan: super::plans::TokenPlanCell,
 }
 
 /// The node's side of an allowance.
@@ -192,6 +194,7 @@ impl Slot {
             refused_cost: AtomicU64::new(0),
             left: AtomicU64::new(0),
             owed: AtomicU64::new(0),
+            token_plan: Default::default(),
         }
     }
 

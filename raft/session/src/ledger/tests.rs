@@ -423,10 +423,9 @@ fn unspent_tokens_return_to_the_bucket_after_any_burst() {
     let rule = Rule::Rate(Rate { tokens: 1, period_us: 3_600_000_000, burst: 40 });
     for requests in 1..=30_u64 {
         for gap_us in [100, 9_000, 70_000, 300_000] {
-            let limits =
-                [(Name::new("l").unwrap(), Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) })]
-                    .into_iter()
-                    .collect();
+            let mut limits = machine::Registry::default().limits;
+            limits
+                .insert(Name::new("l").unwrap(), Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) });
             let mut buckets = Buckets::default();
             let mut ledger = Ledger::new(1, 77, pace);
             let parts = vec![(ledger.slot(&id("l"), 40, 0), 1)];

@@ -1,0 +1,156 @@
+//! The ledger's part in plans and adjustments. When a subject's amount changes, the node *retires* its bucket: it
+//! returns all tokens that it holds or that are on their way, and forgets denials. Its next request follows the change
+//! in the log, so it is served under the new amount.
+//!
+//! INVARIANT: once a node enforces a change, it spends no token that was granted before it
+//! (`chaos/sim/tests/plans.rs`).
+
+use super::{AcquireBuilder, Ledger, Slot};
+use machine::{
+    Name, Registry, Wall,
+    allowance::BucketId,
+    cap::REPORTS_PER_ACQUIRE_MAX,
+    plan::{ConsumerPart, LimitSource, PLANS_LEVEL, SUBJECT_SEPARATOR, TokenPlan},
+};
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+/// A [`TokenPlan`] that workers read without a lock. Only the ledger changes the plan.
+#[derive(Debug, Default)]
+pub(super) struct TokenPlanCell {
+    /// The plan's id plus one; 0 while no token was seen.
+    id: AtomicU64,
+    issued: AtomicU64,
+}
+
+impl TokenPlanCell {
+    fn get(&self) -> Option<TokenPlan> {
+        let id = self.id.load(Ordering::Acquire).checked_sub(1)?;
+        Some(TokenPlan { id, issued: Wall(self.issued.load(Ordering::Relaxed)) })
+    }
+}
+
+impl Slot {
+    /// Whether the slot has the plan of this token, or of a newer one. If not, call [`Ledger::follow_token`].
+    #[inline]
+    #[must_use]
+    pub fn follows_token(&self, token: TokenPlan) -> bool {
+        let Some(known) = self.token_plan.get() else { return false };
+        if known.id == token.id && known.issued < token.issued {
+            self.token_plan.issued.fetch_max(token.issued.0, Ordering::Relaxed);
+        }
+        known.id == token.id || token.issued < known.issued
+    }
+}
+
+impl Ledger {
+    /// Switches a slot to the plan of a token, unless it has that of a newer one.
+    pub fn follow_token(&mut self, slot: &Slot, token: TokenPlan, now_us: u64) {
+        if !slot.follows_token(token) {
+            slot.token_plan.issued.fetch_max(token.issued.0, Ordering::Relaxed);
+            slot.token_plan.id.store(token.id.saturating_add(1), Ordering::Release);
+            self.retire(slot.number, now_us);
+        }
+    }
+
+    /// Retires the buckets whose subject has another plan or adjustment in `registry` than in the last one.
+    ///
+    /// Call it before [`Ledger::limit_changed`], and before a lease that requires this state takes effect.
+    pub fn enforce_subjects(&mut self, registry: &Registry, wall: Wall, now_us: u64) {
+        if registry.feature_level < PLANS_LEVEL {
+            return;
+        }
+        self.enforced.1 = wall;
+        let adjusted = registry.adjustments.changed_since(&self.enforced.0.adjustments);
+        if adjusted.is_empty() && registry.revision == self.enforced.0.revision {
+            return;
+        }
+        let before = std::mem::replace(&mut self.enforced.0, registry.clone());
+        let mut numbers: BTreeSet<u64> = adjusted.iter().filter_map(|id| self.numbers.get(id).copied()).collect();
+        numbers.extend(self.of_changed_consumers(&before));
+        numbers.into_iter().for_each(|number| self.retire(number, now_us));
+    }
+
+    /// The accounts of limits with plans whose consumer has changed in any way. Comparing plans would not do: the node
+    /// may have skipped a state, and hold tokens that were granted under it.
+    fn of_changed_consumers(&self, before: &Registry) -> Vec<u64> {
+        let registry = &self.enforced.0;
+        let planned = registry.limit_plans.iter().filter(|(_, plans)| plans.reads_consumers());
+        let planned: Vec<_> = planned.filter_map(|(limit, plans)| Some((limit, plans.consumer_part?))).collect();
+        if planned.is_empty() || self.accounts.is_empty() {
+            return Vec::new();
+        }
+        let changed = registry.consumers_changed_since(before);
+        let mut numbers = Vec::new();
+        for (limit, part) in planned.into_iter().filter(|_| !changed.is_empty()) {
+            match part {
+                ConsumerPart::Name(0) => {
+                    changed.iter().for_each(|name| numbers.extend(self.beginning_with(limit, name.as_str())));
+                }
+                ConsumerPart::Key(0) => {
+                    let keys = changed.iter().flat_map(|name| registry.keys_of(name));
+                    keys.for_each(|key| numbers.extend(self.beginning_with(limit, &key.id.to_string())));
+                }
+                _ => {
+                    let is_changed = |id: &BucketId| {
+                        let consumer = registry.consumer_of(part, &id.subject);
+                        consumer.is_some_and(|consumer| changed.contains(&consumer.name))
+                    };
+                    numbers.extend(self.starting_at(limit, b"").filter(|(id, _)| is_changed(id)).map(|(_, it)| *it));
+                }
+            }
+        }
+        numbers
+    }
+
+    /// The accounts of a limit whose subject has this first part.
+    fn beginning_with<'a>(&'a self, limit: &'a Name, part: &'a str) -> impl Iterator<Item = u64> {
+        // The separator sorts before every character of a name or an id, so these subjects are adjacent.
+        let is_meant =
+            move |id: &BucketId| id.subject.split(|byte| *byte == SUBJECT_SEPARATOR).next() == Some(part.as_bytes());
+        self.starting_at(limit, part.as_bytes()).take_while(move |(id, _)| is_meant(id)).map(|(_, number)| *number)
+    }
+
+    fn starting_at<'a>(
+        &'a self,
+        limit: &'a Name,
+        subject: &[u8],
+    ) -> impl Iterator<Item = (&'a BucketId, &'a u64)> + use<'a> {
+        let first = BucketId { limit: limit.clone(), subject: subject.into() };
+        self.numbers.range(first..).take_while(move |(id, _)| id.limit == *limit)
+    }
+
+    fn retire(&mut self, number: u64, now_us: u64) {
+        let Some(account) = self.accounts.get_mut(&number) else { return };
+        account.recall(now_us);
+        account.close(|_| true);
+        (account.outdated_request, account.retired_request) = (self.requests, self.requests);
+        let ((registry, wall), slot) = (&self.enforced, &account.slot);
+        slot.refused_until_us.store(0, Ordering::Release);
+        if let Some(subject) = registry.subject_limit(slot.id(), *wall, slot.token_plan.get()) {
+            slot.burst.store(subject.limit.rule.burst(), Ordering::Relaxed);
+        }
+        // This also wakes the refresher.
+        self.check_requests.add(number);
+    }
+
+    /// The capacity of a bucket whose limit has plans or adjustments; `None` for any other.
+    pub(super) fn own_burst(&self, id: &BucketId) -> Option<u64> {
+        let (registry, wall) = &self.enforced;
+        if !registry.limit_plans.contains_key(&id.limit) && registry.adjustments.of_limit(&id.limit).is_none() {
+            return None;
+        }
+        let token = self.find(id).and_then(|slot| slot.token_plan.get());
+        Some(registry.subject_limit(id, *wall, token)?.limit.rule.burst())
+    }
+
+    /// Adds the plan of each wanted bucket that has one from a token. The cluster forgets it with a full bucket.
+    pub(super) fn name_token_plans(&self, draft: &mut AcquireBuilder) {
+        let slots = draft.asked.iter().filter_map(|number| Some(&self.accounts.get(number)?.slot));
+        let reports = slots.filter_map(|slot| slot.token_plan.get().map(|plan| (slot.id().clone(), plan.report())));
+        let room = REPORTS_PER_ACQUIRE_MAX.saturating_sub(draft.reports.len());
+        draft.reports.extend(reports.take(room));
+    }
+}
