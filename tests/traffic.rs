@@ -11,6 +11,7 @@ mod limit_usage;
 mod limits;
 mod masks;
 mod ops;
+mod plans;
 mod quota_accounts;
 mod request_flow;
 mod upstreams;

@@ -74,7 +74,8 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
         .limits
         .iter()
         .map(|one| {
-            let LimitUse { limit, subject, per, rule, cost, mode, scope, remaining } = one.clone();
+            let LimitUse { limit, subject, per, rule, cost, mode, scope, remaining, source, plan } = one.clone();
+            let rule = crate::limits::rule_text(&rule, &source, &plan);
             let remaining = remaining.map_or_else(|| "not checked".into(), |left| left.to_string());
             vec![limit, rule, per, subject, cost.to_string(), mode, scope, remaining]
         })

@@ -1,7 +1,10 @@
-//! `quoratectl limits`: the common resource subcommands, `usage`, `reset`. Subjects are split here because one part may be
-//! a full key, whose secret must not leave this program.
+//! `quoratectl limits`: the common resource subcommands, and those for one subject. Subjects are split here because one
+//! part may be a full key, whose secret must not leave this program.
 
-use crate::command_line::{LimitUsage, LimitsVerb};
+mod report;
+
+use crate::command_line::{LimitGrant, LimitOverride, LimitUsage, LimitsVerb};
+use crate::duration;
 use crate::exit::Failure;
 use crate::keys;
 use crate::moment;
@@ -9,7 +12,10 @@ use crate::render::{Block, CommandOutput};
 use crate::resources::{self, KindArg, resources};
 use crate::session::Session;
 use crate::written::Written;
-use proto::admin::{LimitUsageReply, LimitUsageRequest, Outstanding, ResetLimitRequest};
+use proto::admin::limits_client::LimitsClient;
+use proto::admin::{
+    GrantLimitRequest, LimitUsageReply, LimitUsageRequest, Outstanding, OverrideLimitRequest, ResetLimitRequest,
+};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -19,6 +25,9 @@ pub async fn run(session: &Session, verb: LimitsVerb) -> Result<CommandOutput, F
         LimitsVerb::Resource(verb) => resources::run(session, KindArg::Limit, verb).await,
         LimitsVerb::Usage(asked) => usage(session, asked).await,
         LimitsVerb::Reset { bucket, unconfirmed } => reset(session, bucket, unconfirmed).await,
+        LimitsVerb::Override(asked) => set_override(session, asked).await,
+        LimitsVerb::Grant(asked) => grant(session, asked).await,
+        LimitsVerb::Report(asked) => report::run(session, asked).await,
     }
 }
 
@@ -43,6 +52,61 @@ struct UsageData {
     window_end: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reset_ms: Option<u64>,
+    /// `plan` or `override`, if the rule is not the limit's own.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    source: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    plan: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    granted: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    override_until: Option<String>,
+}
+
+/// A rule with where it comes from: `100000/month (plan pro)`.
+pub fn rule_text(rule: &str, source: &str, plan: &str) -> String {
+    match source {
+        "" => rule.to_owned(),
+        "plan" => format!("{rule} (plan {plan})"),
+        _ => format!("{rule} ({source})"),
+    }
+}
+
+async fn set_override(session: &Session, asked: LimitOverride) -> Result<CommandOutput, Failure> {
+    let LimitUsageRequest { name, subject, overflow } = bucket(session, asked.bucket).await?;
+    let request = OverrideLimitRequest {
+        write: None,
+        name,
+        subject,
+        overflow,
+        quota: asked.quota.unwrap_or_default(),
+        rate: asked.rate.unwrap_or_default(),
+        burst: asked.burst.unwrap_or(0),
+        remove: asked.remove,
+        lasts_ms: asked.lasts.map_or(0, duration::millis),
+    };
+    let result = session
+        .client
+        .write("quoratectl limits usage", async |channel, write| {
+            LimitsClient::new(channel).r#override(OverrideLimitRequest { write: Some(write), ..request.clone() }).await
+        })
+        .await?;
+    let has = if request.remove { "no" } else { "an" };
+    Ok(Written::from(result).answer(format!("The subject has {has} override of {}.", request.name)))
+}
+
+async fn grant(session: &Session, asked: LimitGrant) -> Result<CommandOutput, Failure> {
+    let LimitUsageRequest { name, subject, overflow } = bucket(session, asked.bucket).await?;
+    let (amount, id) = (asked.amount, asked.id.unwrap_or_default());
+    let request = GrantLimitRequest { write: None, name, subject, overflow, amount, id };
+    let result = session
+        .client
+        .write("quoratectl limits usage", async |channel, write| {
+            LimitsClient::new(channel).grant(GrantLimitRequest { write: Some(write), ..request.clone() }).await
+        })
+        .await?;
+    let once = if request.id.is_empty() { "" } else { " Its ID counts once." };
+    Ok(Written::from(result).answer(format!("The grant of {amount} more of {} is recorded.{once}", request.name)))
 }
 
 async fn reset(session: &Session, asked: LimitUsage, unconfirmed: bool) -> Result<CommandOutput, Failure> {
@@ -54,8 +118,8 @@ async fn reset(session: &Session, asked: LimitUsage, unconfirmed: bool) -> Resul
             resources(channel).reset_limit(ResetLimitRequest { write: Some(write), ..request.clone() }).await
         })
         .await?;
-    Ok(Written::from(result)
-        .answer(format!("The subject's unconfirmed tokens of {} are available again.", request.name)))
+    let what = if unconfirmed { "unconfirmed tokens" } else { "tokens" };
+    Ok(Written::from(result).answer(format!("The subject's {what} of {} are available again.", request.name)))
 }
 
 async fn bucket(session: &Session, asked: LimitUsage) -> Result<LimitUsageRequest, Failure> {
@@ -87,10 +151,16 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
     let window_end = reply.window_end_ms.and_then(moment::text);
     let mut pairs = vec![
         ("limit", reply.limit.clone()),
-        ("rule", reply.rule.clone()),
+        ("rule", rule_text(&reply.rule, &reply.source, &reply.plan)),
         ("mode", reply.mode.clone()),
         ("subject", reply.subject.clone()),
-        ("available", format!("{} of {}", reply.available, reply.limit_value)),
+        (
+            "available",
+            match reply.rule.as_str() {
+                "unlimited" => reply.rule.clone(),
+                _ => format!("{} of {}", reply.available, reply.limit_value),
+            },
+        ),
     ];
     if reply.window_end_ms.is_some() {
         pairs.push(("used", used.to_string()));
@@ -98,6 +168,10 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         pairs.extend(reply.carried.filter(|tokens| *tokens > 0).map(|tokens| ("carried", tokens.to_string())));
     }
     pairs.extend(window_end.clone().map(|end| ("window ends", end)));
+    let (granted, override_until) =
+        ((reply.granted > 0).then_some(reply.granted), reply.override_until_ms.and_then(moment::text));
+    pairs.extend(granted.map(|tokens| ("granted", tokens.to_string())));
+    pairs.extend(override_until.clone().map(|end| ("override ends", end)));
     let outstanding = reply.outstanding;
     let row =
         |one: &Outstanding| [one.node, one.amount, one.reserved, one.owed].map(|number| number.to_string()).to_vec();
@@ -118,6 +192,10 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         limit_value: reply.limit_value,
         window_end,
         reset_ms: reply.reset_ms,
+        source: reply.source,
+        plan: reply.plan,
+        granted,
+        override_until,
     };
     CommandOutput::new(data, people)
 }

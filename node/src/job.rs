@@ -1,6 +1,7 @@
 //! The jobs that the leader does for the whole cluster. A job is a module that implements `LeaderJob`, and a line in
 //! `start`. `runner` decides when it runs.
 
+mod adjustments;
 pub(crate) mod backup;
 pub mod canary;
 pub(crate) mod certificates;
@@ -8,6 +9,7 @@ pub mod issuers;
 pub(crate) mod key_notices;
 mod runner;
 pub mod split_rollback;
+mod usage_notices;
 
 use crate::{config::NodeConfig, http_client::OutboundClient, service::upstream_health::UpstreamHealth};
 use machine::{Actor, Command, Outcome, RequestId, Wall};
@@ -26,7 +28,10 @@ pub(crate) fn start(
     let (raft, client) = (registrar.raft(), OutboundClient::new(settings.gateway.link_local_upstreams));
     let mut jobs = JobRunner::new(raft.clone());
     jobs.add(backup::ScheduledBackups::new(raft.clone(), identity, settings));
-    jobs.add(key_notices::KeyNotices::new(registrar.clone(), &settings.key_notices, client.clone()));
+    let webhook = key_notices::KeyNotices::new(registrar.clone(), &settings.key_notices, client.clone());
+    jobs.add(webhook.clone().map(|webhook| usage_notices::UsageNotices::new(registrar.clone(), webhook)));
+    jobs.add(webhook);
+    jobs.add(Some(adjustments::AdjustmentExpiry(registrar.clone())));
     jobs.add(Some(certificates::CertificateJob::new(registrar.clone(), client, &settings.gateway.secret_files)));
     jobs.add(Some(issuers));
     jobs.add(Some(split_rollback::SplitReturns::new(registrar.clone(), health.clone())));

@@ -209,7 +209,7 @@ fn permitted(
         consumer: access.identity.as_ref().and_then(|identity| identity.caller.consumer()).cloned(),
         subject: access.identity.as_ref().and_then(subject),
         policies: access.policy.as_ref().map(|policy| policy.policies.clone()).unwrap_or_default(),
-        limits: counted::counted(&view.registry, access.route, access.identity.as_ref(), client),
+        limits: counted::counted(view, access.route, access.identity.as_ref(), client),
         opt_outs: counted::opt_outs(access.route, access.identity.as_ref()),
         skipped_routes: Vec::new(),
         upstream: access.route.upstream.as_ref().ok().and_then(Option::as_ref).map(|upstream| upstream.name.clone()),
@@ -222,6 +222,7 @@ fn own_answer(route: &CompiledRoute, target: &RequestTarget<'_>, uri: &Uri) -> O
         Destination::Upstream(_) | Destination::Split(_) => None,
         Destination::Exchange(exchange) => Some(format!("a token of {}", exchange.issuer)),
         Destination::KeySet(issuer) => Some(format!("the keys of {issuer}")),
+        Destination::Usage(_) => Some("the caller's usage".to_owned()),
         Destination::Respond(answer) => Some(answer.status.as_u16().to_string()),
         Destination::Redirect(redirect) => {
             let location =

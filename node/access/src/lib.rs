@@ -34,7 +34,7 @@ pub use identify::{
     remove_subprotocol_token,
 };
 pub use impact::{AccessDifference, AccessImpact, access_impact};
-pub use limits::{LimitSelection, select_limits};
+pub use limits::{LimitSelection, billed_consumer, select_limits};
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};
 pub use traded::{ExchangeOptions, exchange_claims, inherit_claims};
 pub use who_could::{MethodsAllowed, RouteAccess, RouteCaller, who_could};

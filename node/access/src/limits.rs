@@ -1,8 +1,12 @@
 //! Selects the limits of a request from its route and its caller. Charging, the `RateLimit` headers, settlement and
 //! `explain` all use this result. Tokens are spent in the gateway, not here.
 
-use crate::identify::Identity;
-use resources::compile::{CompiledLimit, CompiledRoute};
+use crate::identify::{Caller, Identity};
+use machine::{Registry, consumer::Consumer};
+use resources::{
+    compile::{CompiledLimit, CompiledRoute},
+    document::Per,
+};
 use std::sync::Arc;
 
 /// One of the sets of limits that a route can apply. The gateway prepares every set when it compiles the route, so that
@@ -15,6 +19,25 @@ pub struct LimitSelection(u16);
 #[must_use]
 pub const fn select_limits(_route: &CompiledRoute, _caller: Option<&Identity>) -> LimitSelection {
     LimitSelection(0)
+}
+
+/// The consumer whose attributes give a caller its plan. It is the one that the cluster finds from the bucket's subject,
+/// so a token has none under a limit that counts by key.
+#[inline]
+#[must_use]
+pub fn billed_consumer<'a>(
+    limit: &CompiledLimit,
+    caller: &'a Identity,
+    registry: &'a Registry,
+) -> Option<&'a Consumer> {
+    let names_it = |per: &Per| matches!(per, Per::Consumer) || (matches!(per, Per::Key) && caller.key_id().is_some());
+    if !limit.per.iter().any(names_it) {
+        return None;
+    }
+    match &caller.caller {
+        Caller::Consumer(consumer) => Some(consumer),
+        Caller::Subject(_) => registry.consumers.get(caller.counted_consumer()?).map(|consumer| &**consumer),
+    }
 }
 
 impl LimitSelection {

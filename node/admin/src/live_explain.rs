@@ -9,7 +9,8 @@ use proto::admin::ExplainReply;
 
 impl Admin {
     pub(super) async fn with_live_state(&self, explained: Explanation) -> ExplainReply {
-        let remaining = explained.limits.iter().map(|limit| self.remaining(limit.bucket.as_ref()));
+        let remaining =
+            explained.limits.iter().map(|limit| self.remaining(limit.bucket.as_ref(), limit.token_capacity));
         let remaining = join_all(remaining).await;
         let mut reply = explain_reply(explained);
         for (limit, remaining) in reply.limits.iter_mut().zip(remaining) {
@@ -31,10 +32,14 @@ impl Admin {
     }
 
     /// The most that a subject can still spend, including what nodes hold for it. `None` without the cluster.
-    async fn remaining(&self, id: Option<&BucketId>) -> Option<u64> {
+    /// `capacity` replaces the bucket's own, as the caller's token would.
+    async fn remaining(&self, id: Option<&BucketId>, capacity: Option<u64>) -> Option<u64> {
         let id = id.filter(|_| self.raft().local().authority_ms > 0)?;
         let usage = self.led(self.raft().usage(id)).await.ok().filter(|usage| usage.limit_value > 0)?;
         let known = usage.outstanding.iter().map(|(_, held)| *held).fold(usage.available, u64::saturating_add);
+        let spent =
+            usage.quota.map_or(usage.limit_value.saturating_sub(known), |it| it.used + it.unconfirmed + it.carried);
+        let known = capacity.map_or(known, |capacity| capacity.saturating_sub(spent));
         let calls = self.calls(id).await;
         let gone = calls.iter().flat_map(|(_, calls)| [calls.unreported, calls.reserved, calls.owed]);
         Some(gone.fold(known, u64::saturating_sub))

@@ -1,11 +1,11 @@
 //! Reports how much of a limit is left for one subject. Buckets are stored outside the registry, so this queries
 //! consensus and not a `View`.
 
-use super::{Admin, cluster::now, name};
+use super::{Admin, cluster::now, limits::source_text, name};
 use allowances::CallTokens;
 use machine::{
-    Command, Name, ProposalRejection, Registry, allowance::BucketId, bucket::TALLY_LEVEL, limit::Rule, member::NodeId,
-    resource::Kind,
+    Command, Name, ProposalRejection, Registry, adjustment::AdjustmentAction, allowance::BucketId, bucket::TALLY_LEVEL,
+    limit::Rule, member::NodeId, resource::Kind,
 };
 use pki::{ask::ask_members, problem::Problem};
 use proto::{
@@ -13,7 +13,7 @@ use proto::{
     peer::{LookReply, LookRequest, targets_client::TargetsClient},
 };
 use resources::{
-    document::{LimitDocument, Resource, Scope},
+    document::{LimitDocument, Resource, Scope, amount_text},
     resource_set, subject,
     subject::{Named, WrongSubject},
 };
@@ -22,8 +22,6 @@ use tonic::{Status, transport::Channel};
 
 /// Timeout for a node to report what its calls have reserved. A slower node is left out.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// The text shown as the subject of the overflow bucket.
-const OVERFLOW: &str = "(overflow)";
 
 impl Admin {
     pub(super) async fn usage(&self, request: LimitUsageRequest) -> Result<LimitUsageReply, Problem> {
@@ -51,10 +49,17 @@ impl Admin {
             confirmed = confirmed.saturating_add(unreported.min(held.amount));
             held.amount = held.amount.saturating_sub(unreported);
         }
+        let state = self.raft().state();
+        let own = state.buckets.subject_limit(&state.registry, now, &id).ok_or_else(|| missing(&name))?;
+        let adjustment = state.registry.adjustments.get(&name, &id.subject);
         Ok(LimitUsageReply {
+            source: source_text(own.source),
+            plan: own.plan.as_ref().map(Name::to_string).unwrap_or_default(),
+            granted: own.granted,
+            override_until_ms: adjustment.and_then(|it| it.rule_until).filter(|end| now < *end).map(|end| end.0),
             limit: name.to_string(),
             subject: subject.text,
-            rule: limit.rule_text(),
+            rule: amount_text(&own.limit.rule, own.source),
             mode: limit.mode.as_str().to_owned(),
             limit_value: usage.limit_value,
             available: usage.available,
@@ -67,10 +72,11 @@ impl Admin {
         })
     }
 
-    /// Checks a request to forgive unconfirmed tokens, and builds its command.
+    /// Checks a request to reset a quota, and builds its command.
     pub(super) async fn reset_command(&self, request: ResetLimitRequest) -> Result<Command, Problem> {
         if !request.unconfirmed {
-            return Err(Problem::invalid("only unconfirmed tokens can be reset").hint("set unconfirmed to true"));
+            let asked = LimitUsageRequest { name: request.name, subject: request.subject, overflow: request.overflow };
+            return self.adjust_command(&asked, |_| Ok(AdjustmentAction::Reset)).await;
         }
         let name = name(&request.name)?;
         let registry = &self.read().await?.registry;
@@ -109,7 +115,7 @@ impl Admin {
     }
 }
 
-fn missing(name: &Name) -> Problem {
+pub(super) fn missing(name: &Name) -> Problem {
     Problem::not_found(machine::outcome::ObjectKind::Document(Kind::Limit), name.as_str())
 }
 
@@ -130,17 +136,33 @@ pub(super) fn bucket_of(
     request: &LimitUsageRequest,
     registry: &Registry,
 ) -> Result<Named, Problem> {
+    check_counted(name, limit)?;
+    subject_of(name, limit, request, registry)
+}
+
+/// Rejects a limit of which the cluster has no counts.
+pub(super) fn check_counted(name: &Name, limit: &LimitDocument) -> Result<(), Problem> {
     if limit.scope == Scope::Node {
         let message = format!("the limit {name:?} is local to each node (scope: node): the cluster does not count it");
         return Err(Problem::refused("local_limit", message).hint("each node's metrics show what it rejected"));
     }
+    Ok(())
+}
+
+/// Resolves the subject that the request names, at any scope.
+pub(super) fn subject_of(
+    name: &Name,
+    limit: &LimitDocument,
+    request: &LimitUsageRequest,
+    registry: &Registry,
+) -> Result<Named, Problem> {
     if request.overflow {
         if limit.max_subjects.is_none() {
             return Err(Problem::invalid(format!(
                 "the limit {name:?} has no max_subjects: every subject has its own bucket"
             )));
         }
-        return Ok(Named { bytes: subject::OVERFLOW.to_vec(), text: OVERFLOW.to_owned() });
+        return Ok(Named { bytes: subject::OVERFLOW.to_vec(), text: subject::text(subject::OVERFLOW) });
     }
     subject::read(limit, &request.subject, registry).map_err(|error| {
         let message = format!("limit {name:?}: {error}");

@@ -10,3 +10,4 @@ pub(crate) mod public_url;
 pub(crate) mod respond;
 pub(crate) mod routed;
 pub(crate) mod token_exchange;
+pub(crate) mod usage;

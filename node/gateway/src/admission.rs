@@ -19,7 +19,7 @@ use access::problem::Rejection;
 use authorize::AuthorizedRequest;
 use facts::AdmissionFacts;
 use http::HeaderMap;
-use limit::LimitsPassed;
+use limit::{CallerAmounts, LimitsPassed};
 use record::AccessRecord;
 
 /// Charges an authorized request to its limits, and admits it. If a limit has a metered cost, the record must already
@@ -39,6 +39,11 @@ pub(crate) async fn charge(
         Some(passed) => passed,
         None => {
             let traits = access.traits(facts, record, headers);
+            let registry = &record.snapshot.view.registry;
+            if CallerAmounts::can_differ(access.limits, registry) {
+                record.limited.amounts =
+                    CallerAmounts::of(worker, access.limits, registry, access.identity.as_ref(), &traits);
+            }
             limit::limit(worker, facts, record, access.limits, &traits, access.guard.as_ref()).await?
         }
     };

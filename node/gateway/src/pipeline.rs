@@ -13,7 +13,7 @@ use crate::{
         caching::{self, CacheDecision},
         header_rules, proxy, respond,
         routed::RoutedRequest,
-        token_exchange,
+        token_exchange, usage,
     },
     admission::{
         self,
@@ -117,6 +117,7 @@ async fn pass(
     let Some(pool) = routed.pool else {
         let exchanged = token_exchange::answer(context, routed.access.route, routed.access.identity.as_ref());
         return exchanged
+            .or_else(|| usage::answer(context, &routed.access, &parts.headers))
             .unwrap_or_else(|| respond::answer(routed.access.route, &target, &parts.uri))
             .map(response::of_route);
     };

@@ -11,7 +11,10 @@ pub use crate::{
         consumer::ConsumerDocument,
         defaults::{Defaults, OnRevoke, WhenIsolated},
         issuer::{Issuer, OWN_KEYS, introspection::Introspection, keys::SharedSecret},
-        limit::{LimitDocument, LimitMode, Per, Scope, WhenUnavailable},
+        limit::{
+            LimitDocument, LimitMode, Per, Scope, WhenUnavailable,
+            plans::{PlanBy, PlanSettings, amount_text},
+        },
         suspension::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions, UnusualCallers},
         upstream::{
             Balance, HealthCheck, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target, TargetLookup, Upstream,

@@ -99,7 +99,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             "upstream",
             Is::Name,
             "The upstream to forward requests to. A route has exactly one of `upstream`, `split`, `respond`, \
-         `redirect`, `exchange` and `key_set`.",
+         `redirect`, `exchange`, `key_set` and `usage`.",
         ),
         FieldSpec::new(
             "split",
@@ -124,6 +124,8 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             "Exchanges credentials for tokens that the cluster signs.",
         ),
         FieldSpec::new("key_set", Is::Name, "Publishes the cluster's public keys for this issuer."),
+        FieldSpec::new("usage", Is::List(&Is::Name), "Responds with the caller's own use of these limits, as JSON.")
+            .since(machine::plan::PLANS_LEVEL),
         FieldSpec::new("mirror", Is::Table(&mirror::MIRROR), "A second upstream that gets copies of requests.")
             .upstream_only(),
         FieldSpec::new(

@@ -11,15 +11,20 @@ const SECOND_US: u64 = 1_000_000;
 const PERIODS: [(&str, u64); 4] =
     [("s", SECOND_US), ("min", 60 * SECOND_US), ("hour", 3_600 * SECOND_US), ("day", 86_400 * SECOND_US)];
 /// Units of a quota.
-const WINDOWS: [(&str, Window); 4] =
-    [("min", Window::Minute), ("hour", Window::Hour), ("day", Window::Day), ("month", Window::Month)];
+const WINDOWS: [(&str, Window); 5] = [
+    ("min", Window::Minute),
+    ("hour", Window::Hour),
+    ("day", Window::Day),
+    ("week", Window::Week),
+    ("month", Window::Month),
+];
 
 /// Parses `100/s` into tokens and a period in microseconds.
 pub(super) fn read_rate(text: &str) -> Result<(u64, u64), String> {
     let (number, unit) = split(text).ok_or_else(|| format!("{text:?} is not a rate: write 100/s, 30/min or 5/hour"))?;
     let Some((_, period_us)) = PERIODS.into_iter().find(|(name, _)| *name == unit) else {
-        return Err(if unit == "month" {
-            format!("a month is too long for a rate, which lets requests through evenly: write quota: {number}/month")
+        return Err(if ["week", "month"].contains(&unit) {
+            format!("a {unit} is too long for a rate, which lets requests through evenly: write quota: {number}/{unit}")
         } else {
             format!("{unit:?} is not a rate unit: use /s, /min, /hour or /day")
         });
@@ -35,7 +40,7 @@ pub(super) fn read_quota(text: &str) -> Result<Quota, String> {
         return Err(if unit == "s" {
             format!("a second is too short for a quota, which counts in calendar windows: write rate: {number}/s")
         } else {
-            format!("{unit:?} is not a quota unit: use /min, /hour, /day or /month")
+            format!("{unit:?} is not a quota unit: use /min, /hour, /day, /week or /month")
         });
     };
     Ok(Quota { amount: count(number, "10000/day or 300000/month")?, window })
@@ -53,7 +58,7 @@ pub(super) fn rate_text(rate: &Rate) -> String {
 
 /// `10000/day`.
 pub(super) fn quota_text(quota: &Quota) -> String {
-    let unit = WINDOWS.into_iter().find(|(_, window)| *window == quota.window).map_or("", |(unit, _)| unit);
+    let unit = WINDOWS.into_iter().find(|(_, window)| *window == quota.window.calendar()).map_or("", |(unit, _)| unit);
     format!("{}/{unit}", quota.amount)
 }
 
@@ -119,12 +124,12 @@ mod tests {
 
     #[test]
     fn quotas() {
-        for text in ["10000/day", "1/min", "5/hour", "1000000000000/month"] {
+        for text in ["10000/day", "1/min", "5/hour", "7/week", "1000000000000/month"] {
             assert_eq!(quota_text(&read_quota(text).unwrap()), text);
         }
         for (text, says) in [
             ("100/s", "write rate: 100/s"),
-            ("100/week", "use /min, /hour, /day or /month"),
+            ("100/year", "use /min, /hour, /day, /week or /month"),
             ("2.5/day", "use a longer unit"),
             ("0/day", "at least 1"),
             ("day", "is not a quota"),

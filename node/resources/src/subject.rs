@@ -23,7 +23,7 @@ use std::{fmt, io::Write as _, net::IpAddr};
 use tokens::VerifiedToken;
 
 /// Separates two parts.
-const SEPARATOR: u8 = 0x1f;
+const SEPARATOR: u8 = machine::plan::SUBJECT_SEPARATOR;
 /// The subject shared by all callers beyond `max_subjects`.
 pub const OVERFLOW: &[u8] = &[0x1e];
 /// Prefixes the hash of a subject that is too long.
@@ -113,6 +113,15 @@ pub fn encode_parts<'a>(parts: impl Iterator<Item = SubjectPart<'a>>, buffer: &m
         buffer.clear();
         buffer.push(HASHED);
         write_hex(&hash, buffer);
+    }
+}
+
+/// An encoded subject as operators see it, with commas between its parts.
+pub fn text(encoded: &[u8]) -> String {
+    match encoded {
+        OVERFLOW => "(overflow)".to_owned(),
+        [HASHED, hash @ ..] => format!("sha256:{}", String::from_utf8_lossy(hash)),
+        _ => String::from_utf8_lossy(encoded).replace(char::from(SEPARATOR), ","),
     }
 }
 

@@ -177,14 +177,19 @@ impl KeyNotices {
             keys: keys.map(|(key, end_ms)| EndingKey::of(key, end_ms)).collect(),
         };
         let body = serde_json::to_vec(&message).map_err(|error| error.to_string())?;
-        let key = self.secret().await?;
         let id = format!("key_ending_{}", hex::encode(sha256(&body).get(..16).unwrap_or_default()));
+        self.post(&id, body).await
+    }
+
+    /// Signs a message and sends it to the webhook.
+    pub(super) async fn post(&self, id: &str, body: Vec<u8>) -> Result<(), String> {
+        let key = self.secret().await?;
         let now_s = self.registrar.now_ms() / 1000;
         let request = Request::post(self.url.clone())
             .header(header::CONTENT_TYPE, "application/json")
-            .header("webhook-id", &id)
+            .header("webhook-id", id)
             .header("webhook-timestamp", now_s)
-            .header("webhook-signature", signature(&key, &id, now_s, &body))
+            .header("webhook-signature", signature(&key, id, now_s, &body))
             .body(Full::from(Bytes::from(body)))
             .map_err(|error| error.to_string())?;
         let response = timeout(ANSWER_TIMEOUT, self.client.send(request, None, ANSWER_BYTES_MAX)).await;

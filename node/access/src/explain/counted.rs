@@ -1,11 +1,11 @@
 //! The limits that would count a hypothetical request, and against which subjects. Only the cluster knows their
 //! remaining capacity, which changes every millisecond; the admin service adds it.
 
-use crate::{identify::Identity, select_limits};
-use machine::{Name, Registry, allowance::BucketId, resource::Kind};
+use crate::{billed_consumer, identify::Identity, select_limits};
+use machine::{Name, Registry, View, allowance::BucketId, plan::AmountSource, resource::Kind};
 use resources::{
-    compile::CompiledRoute,
-    document::{LimitDocument, MeteredCost, Per, Resource, Route, Scope},
+    compile::{CompiledLimit, CompiledRoute},
+    document::{LimitDocument, MeteredCost, Per, Resource, Route, Scope, amount_text},
     resource_set,
     subject::{self, SubjectPart},
 };
@@ -21,8 +21,14 @@ pub struct AppliedLimit {
     pub subject: String,
     /// The limit's `per`, such as `consumer,route`.
     pub per: String,
-    /// The limit's rule, such as `100/s, burst 200`.
+    /// The rule that applies to the caller, such as `100/s, burst 200`.
     pub rule: String,
+    /// Where that rule comes from.
+    pub source: AmountSource,
+    /// The plan, if the rule comes from it.
+    pub plan: Option<Name>,
+    /// The capacity under that rule, if it depends on the token: the cluster may not have seen this token yet.
+    pub token_capacity: Option<u64>,
     /// The tokens that the request costs. For a metered cost, the minimum that is reserved.
     pub cost: u64,
     /// `enforce`, or `shadow` (counts but never rejects).
@@ -35,36 +41,44 @@ pub struct AppliedLimit {
 
 /// The limits of a route, in the route's order.
 pub(super) fn counted(
-    registry: &Registry,
+    view: &View,
     compiled: &CompiledRoute,
     caller: Option<&Identity>,
     client: Option<IpAddr>,
 ) -> Vec<AppliedLimit> {
-    let route_name = &compiled.name;
+    let (registry, route_name) = (&view.registry, &compiled.name);
     let Some(route) = route_of(registry, route_name) else { return Vec::new() };
-    let counts = |name: &Name| {
+    let counts = |ready: &CompiledLimit| {
+        let name = &ready.name;
         let limit = limit_of(registry, name)?;
         let part = |per| part(per, route_name, caller, client);
         let text = |per| part(per).map_or_else(|| format!("<{per}>"), |part| part.to_string());
         let parts: Vec<String> = limit.per.iter().map(text).collect();
         let known: Option<Vec<_>> = limit.per.iter().map(part).collect();
-        let bucket = known.filter(|_| limit.scope == Scope::Cluster).map(|known| {
+        let bucket = known.map(|known| {
             let mut subject = Vec::new();
             subject::encode_parts(known.into_iter(), &mut subject);
             BucketId { limit: name.clone(), subject: subject.into() }
         });
+        let adjustment = bucket.as_ref().and_then(|id| registry.adjustments.get(name, &id.subject));
+        let token = ready.token_plan(caller.and_then(Identity::token).map(|known| &known.token));
+        let consumer = caller.and_then(|caller| billed_consumer(ready, caller, registry));
+        let amount = ready.amount(consumer, token, adjustment.map(|it| (&**it, view.at.wall)));
         Some(AppliedLimit {
             limit: name.clone(),
             subject: parts.join(","),
             per: limit.per_text(),
-            rule: limit.rule_text(),
+            rule: amount_text(&amount.rule, amount.source),
+            source: amount.source,
+            plan: ready.plan_name(&amount).filter(|_| amount.source == AmountSource::Plan).cloned(),
+            token_capacity: token.map(|_| amount.rule.burst()),
             cost: route.cost.of(name).map_or(route.cost.fixed(), MeteredCost::least),
             mode: limit.mode.as_str(),
             scope: limit.scope.as_str(),
-            bucket,
+            bucket: bucket.filter(|_| limit.scope == Scope::Cluster),
         })
     };
-    select_limits(compiled, caller).limits(compiled).iter().filter_map(|limit| counts(&limit.name)).collect()
+    select_limits(compiled, caller).limits(compiled).iter().filter_map(|limit| counts(limit)).collect()
 }
 
 /// The settings of a route and its limits that give up a guarantee during an outage.

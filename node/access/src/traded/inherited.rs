@@ -63,7 +63,9 @@ pub fn inherit_claims(
         Per::Claim(path) if path.as_str() != "jti" => Some((path.to_string(), token.claim(path)?.clone())),
         _ => None,
     });
-    let counted: Claims = counted.collect();
+    let plans = compiled.limits.iter().filter_map(|limit| limit.plans.as_ref()?.claim.as_ref());
+    let plans = plans.filter_map(|path| Some((path.to_string(), token.claim(path)?.clone())));
+    let counted: Claims = counted.chain(plans).collect();
     if !counted.is_empty() {
         claims.insert(COUNTED_CLAIMS.to_owned(), Value::Object(counted));
     }

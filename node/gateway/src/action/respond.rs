@@ -82,7 +82,11 @@ pub(crate) fn answer(
             response.headers_mut().insert(header::LOCATION, location.ok_or(unwritable)?);
         }
         // Exchange and key set responses depend on the current view: see [`crate::action::token_exchange`].
-        Destination::Upstream(_) | Destination::Split(_) | Destination::Exchange(_) | Destination::KeySet(_) => {
+        Destination::Upstream(_)
+        | Destination::Split(_)
+        | Destination::Exchange(_)
+        | Destination::KeySet(_)
+        | Destination::Usage(_) => {
             return Err(Rejection::new(ProblemType::RouteUnavailable, "the route has no answer of its own"));
         }
     }

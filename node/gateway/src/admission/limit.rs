@@ -10,10 +10,12 @@
 //! [`resources::compile`] compiles the limits of a route, [`resources::subject`] determines the subject that they
 //! count, and [`allowances::Allowances`] obtains tokens for the node.
 
+mod amounts;
 mod messages;
 mod metered;
 mod waiting;
 
+pub(crate) use amounts::{CallerAmounts, amount_of};
 pub(crate) use messages::MessageLimits;
 pub(crate) use metered::HeldCost;
 
@@ -36,7 +38,10 @@ use access::{
 use allowances::TokenResult;
 use machine::Name;
 use metered::ReserveAttempt;
-use resources::subject::{self, SubjectInputs};
+use resources::{
+    compile::CallerAmount,
+    subject::{self, SubjectInputs},
+};
 use smallvec::SmallVec;
 use std::{cell::Cell, slice};
 
@@ -49,6 +54,8 @@ pub(crate) struct LimitsPassed(());
 pub(crate) struct LimitState {
     /// The status of each enforced limit of the route. Empty until the limits are checked.
     pub(crate) statuses: RateLimitStatuses,
+    /// The caller's amounts.
+    pub(crate) amounts: CallerAmounts,
     /// Index of the enforced limit that rejected the request.
     stopped_by: Option<usize>,
     /// The shadow limits that would have rejected the request, one bit for each.
@@ -108,7 +115,7 @@ pub(crate) async fn limit(
         };
         return reserved.map(LimitsPassed);
     }
-    let mut attempt = Attempt { worker, limits, traits, held: SmallVec::new(), admitted_us: Cell::new(0) };
+    let mut attempt = Attempt::new(worker, limits, traits, &record.limited);
     let spent = match attempt.spend(&mut record.limited.statuses) {
         ChargeResult::Dry(parts) => {
             // Boxed so that the future stays small for requests that do not wait.
@@ -143,7 +150,7 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
         ChargeResult::Admitted => (0, Rejection::new(ProblemType::LimitUnavailable, "admitted")),
         ChargeResult::Unfit { place, cost } => {
             limits.meter(place, |meter| &meter.refused);
-            (place, metered::unfit(limits, place, cost))
+            (place, metered::unfit(limits, &limited.amounts, place, cost))
         }
         ChargeResult::UsedUp { place, retry_us } => {
             limits.meter(place, |meter| &meter.refused);
@@ -170,13 +177,20 @@ struct Attempt<'a> {
     pub(crate) worker: &'a Worker,
     pub(crate) limits: &'a RouteLimits,
     traits: &'a SubjectInputs<'a>,
+    amounts: CallerAmounts,
     /// See [`LimitState::admitted_us`].
     admitted_us: Cell<u64>,
     /// The node limits with reserved tokens: the index of each, and whether the overflow bucket was used.
     pub(crate) held: SmallVec<[(usize, bool); 2]>,
 }
 
-impl Attempt<'_> {
+impl<'a> Attempt<'a> {
+    #[inline]
+    fn new(worker: &'a Worker, limits: &'a RouteLimits, traits: &'a SubjectInputs<'a>, limited: &LimitState) -> Self {
+        let amounts = limited.amounts.clone();
+        Self { worker, limits, traits, amounts, held: SmallVec::new(), admitted_us: Cell::new(0) }
+    }
+
     pub(crate) fn spend(&mut self, statuses: &mut RateLimitStatuses) -> ChargeResult {
         let limits = self.limits;
         statuses.resize(limits.enforced.len(), RateLimitStatus::default());
@@ -270,7 +284,7 @@ impl Attempt<'_> {
         for place in &limits.locals {
             let Some((limit, locals)) = limits.local(*place) else { continue };
             subject::encode(&limit.compiled.per, self.traits, subject);
-            let (rule, now) = (limit.compiled.rule, now(self.worker, Some(limit.compiled.rule)));
+            let (rule, now) = (self.amounts.at(*place, &limit.compiled), now(self.worker, Some(limit.compiled.rule)));
             let taken = locals.reserve(rule, subject, limits.cost, now, without_retry);
             let (left, seconds) = match &taken {
                 Ok(reserved) => (reserved.left.tokens, reserved.left.more_us),
@@ -323,7 +337,7 @@ impl Attempt<'_> {
             subject::encode(&limit.node.compiled.per, self.traits, &mut subject);
             *status = match &limit.node.locals {
                 Some(locals) => {
-                    let left = locals.left(limit.node.compiled.rule, &subject, now);
+                    let left = locals.left(self.amounts.at(place, &limit.node.compiled).rule, &subject, now);
                     RateLimitStatus { left: left.tokens, seconds: fields::seconds(left.more_us).max(1) }
                 }
                 None => {
@@ -345,7 +359,8 @@ impl Attempt<'_> {
         let mut subject = self.worker.scratch.lock();
         for (place, limit) in self.limits.shadow.iter().enumerate() {
             subject::encode(&limit.node.compiled.per, self.traits, &mut subject);
-            if limit.would_refuse(self.worker, self.limits, &subject) {
+            let amount = self.amounts.at(self.limits.enforced.len() + place, &limit.node.compiled);
+            if limit.would_refuse(self.worker, self.limits, &subject, amount) {
                 limit.node.meter.refused.increment(1);
                 shadowed |= 1 << place.min(63);
             }
@@ -368,10 +383,22 @@ impl LimitState {
 
     /// The limit that rejected the request, or else the one with the fewest tokens left, and its remaining tokens.
     pub(crate) fn decided_by<'l>(&self, limits: &'l RouteLimits) -> Option<(&'l Name, u64)> {
-        let nearest = || self.statuses.iter().enumerate().min_by_key(|(_, status)| status.left);
-        let place = self.stopped_by.or_else(|| nearest().map(|(place, _)| place))?;
+        let place = self.deciding_place()?;
         let limit = limits.enforced.get(place)?;
         Some((&limit.node.compiled.name, self.statuses.get(place)?.left))
+    }
+
+    /// The caller's amount of that limit and its plan, if the amount is not the limit's own.
+    pub(crate) fn deciding_amount<'l>(&self, limits: &'l RouteLimits) -> Option<(CallerAmount, Option<&'l Name>)> {
+        let (amounts, place) = (self.amounts.all()?, self.deciding_place()?);
+        let (limit, amount) = (&limits.enforced.get(place)?.node.compiled, amounts.get(place)?);
+        (*amount != limit.own_amount()).then(|| (*amount, limit.plan_name(amount)))
+    }
+
+    #[inline]
+    fn deciding_place(&self) -> Option<usize> {
+        let nearest = || self.statuses.iter().enumerate().min_by_key(|(_, status)| status.left);
+        self.stopped_by.or_else(|| nearest().map(|(place, _)| place))
     }
 
     /// Whether a shadow limit would have rejected the request.

@@ -242,7 +242,7 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
         ours.add(header::VARY, vary);
     }
     if let Some(limits) = context.record.limits() {
-        limits.fields().write(&mut ours, context.record.limited.statuses());
+        limits.fields().write(&mut ours, context.record.limited.statuses(), context.record.limited.amounts.all());
     }
     response.body_mut().lines = lines;
     if let Some(end) = context.record.key_end {

@@ -138,6 +138,14 @@ fn limits(line: &mut Vec<u8>, context: &RequestContext) {
         }
         None => line.extend_from_slice(br#","limit":null,"remaining":null"#),
     }
+    if let Some((amount, plan)) = limits.and_then(|limits| context.record.limited.deciding_amount(limits)) {
+        word(line, r#","limit_source":"#, Some(amount.source.as_str()));
+        word(line, r#","plan":"#, plan.map(machine::Name::as_str));
+        match amount.is_unlimited() {
+            true => word(line, r#","limit_value":"#, None),
+            false => count(line, r#","limit_value":"#, amount.rule.burst()),
+        }
+    }
     for (place, name) in limits.iter().flat_map(|limits| context.record.limited.shadowed_by(limits)).enumerate() {
         line.extend_from_slice(if place == 0 { br#","shadowed":[""# } else { br#",""# });
         line.extend_from_slice(name.as_str().as_bytes());

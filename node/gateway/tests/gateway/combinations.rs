@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use tokio::net::TcpStream;
 
 const LARGER_SETS: usize = 60;
-const DESTINATIONS: [&str; 6] = ["upstream", "split", "respond", "redirect", "exchange", "key_set"];
+const DESTINATIONS: [&str; 7] = ["upstream", "split", "respond", "redirect", "exchange", "key_set", "usage"];
 /// The only reasons for which `apply` may refuse a combination.
 const CONFLICTS: [&str; 4] = [
     "a metered cost needs an upstream",
@@ -137,6 +137,7 @@ impl CombinationRig {
                 "app": { "issuer": "app", "shared_secret": format!("env:{SECRET}"), "audiences": ["api"] },
             },
             "limits": {
+                "seen": { "quota": "5/day", "per": "ip", "max_subjects": 5 },
                 "calls": { "rate": "1/hour", "burst": 1, "per": "header:x-call", "scope": "node" },
                 "tokens": { "rate": "1/hour", "burst": 1000, "per": "header:x-budget", "scope": "node" },
             },

@@ -5,8 +5,17 @@ use crate::{
     document::{LimitDocument, LimitMode, Per, Resource, Route, Scope, WhenUnavailable},
     resource_set,
 };
-use machine::{Name, Registry, limit::Rule, resource::Kind};
+use machine::{
+    Name, Registry, Wall,
+    adjustment::Adjustment,
+    consumer::Consumer,
+    limit::Rule,
+    plan::{AmountSource, TokenPlan, parse_day},
+    resource::Kind,
+};
+use serde_json::Value;
 use std::{collections::HashMap, sync::Arc};
+use tokens::{ClaimPath, VerifiedToken};
 
 /// A limit, ready to count.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,11 +38,107 @@ pub struct CompiledLimit {
     pub unit: Option<Name>,
     /// Whether a node admits its part of the limit while it cannot reach the cluster.
     pub admits_locally: bool,
+    /// Set if callers can have different amounts or windows.
+    pub plans: Option<Box<CompiledPlans>>,
+}
+
+/// The plans of a limit, ready to choose from.
+#[derive(Debug, PartialEq, Eq)]
+pub struct CompiledPlans {
+    /// Each plan with its rule and its [`TokenPlan::id_of`], from the smallest amount to the largest.
+    listed: Vec<(Name, Rule, u64)>,
+    attribute: Option<Name>,
+    /// The claim that names a caller's plan, if one does.
+    pub claim: Option<ClaimPath>,
+    /// The attribute with the billing day. Only set for `scope: node`: otherwise the cluster keeps the windows.
+    day_attribute: Option<Name>,
+}
+
+/// The amount of a limit that applies to one caller. The cluster arrives at the same: see [`machine::plan`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CallerAmount {
+    /// The rule. A quota includes the tokens that were granted for this window.
+    pub rule: Rule,
+    /// Where it comes from.
+    pub source: AmountSource,
+    /// The position of the caller's plan, if the limit lists it: see [`CompiledLimit::plan_name`].
+    pub plan: Option<u16>,
+}
+
+impl CallerAmount {
+    /// Whether a plan or an override lifts the limit for this caller.
+    #[inline]
+    pub fn is_unlimited(&self) -> bool {
+        self.source != AmountSource::Default && self.rule.is_unlimited()
+    }
 }
 
 impl CompiledLimit {
+    /// The limit's own amount.
+    #[inline]
+    pub const fn own_amount(&self) -> CallerAmount {
+        CallerAmount { rule: self.rule, source: AmountSource::Default, plan: None }
+    }
+
+    /// The amount for a caller. `adjusted` is the adjustment of its subject, with the cluster's time.
+    #[inline]
+    pub fn amount(
+        &self,
+        consumer: Option<&Consumer>,
+        token: Option<TokenPlan>,
+        adjusted: Option<(&Adjustment, Wall)>,
+    ) -> CallerAmount {
+        let (mut amount, mut day) = (self.own_amount(), None);
+        if let Some(plans) = &self.plans {
+            let attribute = |name: &Option<Name>| consumer?.attributes.get(name.as_ref()?);
+            let mut listed = (0..=u16::MAX).zip(&plans.listed);
+            let found = match (attribute(&plans.attribute), token) {
+                (Some(named), _) => listed.find(|(_, (name, ..))| name.as_str() == named),
+                (None, Some(token)) => listed.find(|(_, (.., id))| *id == token.id),
+                (None, None) => None,
+            };
+            if let Some((place, (_, rule, _))) = found {
+                amount = CallerAmount { rule: *rule, source: AmountSource::Plan, plan: Some(place) };
+            }
+            day = attribute(&plans.day_attribute).and_then(|day| parse_day(day));
+        }
+        if let Some((adjustment, now)) = adjusted {
+            if let Some(rule) = adjustment.override_at(now) {
+                (amount.rule, amount.source) = (rule, AmountSource::Override);
+            }
+            amount.rule = amount.rule.plus(adjustment.granted_at(now));
+        }
+        day.map_or(amount, |day| CallerAmount { rule: amount.rule.starting_on(day), ..amount })
+    }
+
+    /// The plan that a token names, if this limit takes plans from tokens.
+    #[inline]
+    pub fn token_plan(&self, token: Option<&VerifiedToken>) -> Option<TokenPlan> {
+        let (plans, token) = (self.plans.as_ref()?, token?);
+        let claim = token.claim(plans.claim.as_ref()?);
+        let number = claim.and_then(Value::as_u64).map(|number| number.to_string());
+        let named = claim.and_then(Value::as_str).or(number.as_deref());
+        let found = (1..).zip(&plans.listed).find(|(_, (name, ..))| Some(name.as_str()) == named);
+        let (rank, id) = found.map_or((0, 0), |(rank, (.., id))| (rank, *id));
+        // Tokens are dated in seconds. Within a second the larger plan wins, or a caller with two tokens could switch
+        // plans with every request, and collect the larger burst each time.
+        Some(TokenPlan { id, issued: token.issued_at.unwrap_or(token.expires).plus_ms(rank) })
+    }
+
+    /// The name of the listed plan that a caller has.
+    pub fn plan_name(&self, amount: &CallerAmount) -> Option<&Name> {
+        self.plans.as_ref()?.listed.get(usize::from(amount.plan?)).map(|(name, ..)| name)
+    }
+
     pub(super) fn new(name: &Name, revision: u64, limit: LimitDocument) -> Self {
+        let listed = limit.plans.rules.iter().map(|(name, rule)| (name.clone(), *rule, TokenPlan::id_of(name)));
+        let mut listed: Vec<_> = listed.collect();
+        listed.sort_by_key(|(_, rule, _)| rule.burst());
+        let day_attribute = limit.plans.window_start.clone().filter(|_| limit.scope == Scope::Node);
+        let (attribute, claim) = (limit.plans.attribute(), limit.plans.claim().cloned());
+        let has_plans = !listed.is_empty() || day_attribute.is_some();
         Self {
+            plans: has_plans.then(|| Box::new(CompiledPlans { listed, attribute, claim, day_attribute })),
             name: name.clone(),
             revision,
             rule: limit.rule,

@@ -1,5 +1,7 @@
 //! Rate limits and quotas.
 
+pub(crate) mod plans;
+
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     kind::issuer::claim_path,
@@ -12,7 +14,9 @@ use machine::{
     Name,
     cap::LIMIT_TOKENS_MAX,
     limit::{Rate, Rule},
+    plan::{PLANS_LEVEL, WINDOWS_KEPT_MAX},
 };
+use plans::PlanSettings;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::fmt;
@@ -39,7 +43,11 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
             "The bucket size of a rate: the maximum admitted at once.",
         )
         .or("one second's worth, at least 1"),
-        FieldSpec::new("quota", Is::Text, "An amount per UTC calendar window: `/min`, `/hour`, `/day` or `/month`."),
+        FieldSpec::new(
+            "quota",
+            Is::Text,
+            "An amount per UTC calendar window: `/min`, `/hour`, `/day`, `/week` (from Monday) or `/month`.",
+        ),
         FieldSpec::new(
             "per",
             Is::Either(&[
@@ -73,6 +81,35 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
         )
         .or("`deny`")
         .since(machine::isolation::ISOLATION_LEVEL),
+        FieldSpec::new(
+            "plans",
+            Is::Map(&Is::Either(&[Is::Choice(&[plans::UNLIMITED]), Is::Table(&plans::PLAN)])),
+            "The amount of each plan, or `unlimited`. Callers without a listed plan get the limit's own amount.",
+        )
+        .since(PLANS_LEVEL),
+        FieldSpec::new("plan_by", Is::Text, "What names a caller's plan: a consumer's attribute, or `claim:NAME`.")
+            .or("`plan`")
+            .since(PLANS_LEVEL),
+        FieldSpec::new(
+            "window_start",
+            Is::Name,
+            "For a monthly quota: the consumer's attribute that holds the day on which its months start.",
+        )
+        .or("the 1st")
+        .since(PLANS_LEVEL),
+        FieldSpec::new(
+            "notify_at",
+            Is::List(&Is::Text),
+            "For a quota: the percentages, such as `80%`, at which the webhook is notified.",
+        )
+        .since(PLANS_LEVEL),
+        FieldSpec::new(
+            "keep_windows",
+            Is::Integer(0, WINDOWS_KEPT_MAX as u64),
+            "For a quota: how many closed windows of each subject are kept for reports.",
+        )
+        .or("13")
+        .since(PLANS_LEVEL),
     ],
 );
 
@@ -93,6 +130,8 @@ pub struct LimitDocument {
     pub unit: Option<Name>,
     /// What a node does when it cannot get tokens from the cluster.
     pub when_unavailable: WhenUnavailable,
+    /// Amounts by plan, and the other settings for billing.
+    pub plans: PlanSettings,
 }
 
 /// What a node does when it cannot get a limit's tokens from the cluster.
@@ -148,15 +187,7 @@ pub enum LimitMode {
 impl Serialize for LimitDocument {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        match &self.rule {
-            Rule::Rate(rate) => {
-                map.serialize_entry("rate", &rule::rate_text(rate))?;
-                if rate.burst != rule::default_burst(rate.tokens, rate.period_us) {
-                    map.serialize_entry("burst", &rate.burst)?;
-                }
-            }
-            Rule::Quota(quota) => map.serialize_entry("quota", &rule::quota_text(quota))?,
-        }
+        plans::write_rule(&mut map, &self.rule)?;
         match self.per.as_slice() {
             [only] => map.serialize_entry("per", &only.to_string())?,
             several => {
@@ -179,6 +210,7 @@ impl Serialize for LimitDocument {
         if self.when_unavailable != WhenUnavailable::default() {
             map.serialize_entry("when_unavailable", &self.when_unavailable)?;
         }
+        self.plans.write(&mut map)?;
         map.end()
     }
 }
@@ -186,10 +218,7 @@ impl Serialize for LimitDocument {
 impl LimitDocument {
     /// `100/s, burst 200` or `10000/day`.
     pub fn rule_text(&self) -> String {
-        match &self.rule {
-            Rule::Rate(rate) => format!("{}, burst {}", rule::rate_text(rate), rate.burst),
-            Rule::Quota(quota) => rule::quota_text(quota),
-        }
+        plans::rule_text(&self.rule)
     }
 
     /// `consumer,route`.
@@ -276,12 +305,14 @@ impl DocumentReader<'_> {
             reader.one_of(node, path, &[("deny", WhenUnavailable::Deny), ("local", WhenUnavailable::Local)])
         });
         let when_unavailable = when_unavailable.unwrap_or_default();
+        let plans = self.plan_settings(&fields, path, rule);
         if self.places.len() > before {
             return None;
         }
         let (scope, mode) = (scope.unwrap_or_default(), mode.unwrap_or_default());
-        let limit = LimitDocument { rule: rule?, per: per?, scope, mode, max_subjects, unit, when_unavailable };
+        let limit = LimitDocument { rule: rule?, per: per?, scope, mode, max_subjects, unit, when_unavailable, plans };
         self.check_subjects(&limit, &fields, node, path);
+        self.check_plan_settings(&limit, &fields, path);
         (self.places.len() == before).then_some(limit)
     }
 

@@ -4,11 +4,14 @@ use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
     ResourceKind,
     document::{LimitDocument, LimitMode, MeteredCost, Per, Resource, Route, Scope},
+    parse::ResourceFile,
     rule,
 };
 use machine::{
     Name,
+    consumer::ConsumerSpec,
     limit::{Rate, Rule},
+    plan::parse_day,
     resource::Kind,
 };
 use std::collections::BTreeSet;
@@ -19,7 +22,59 @@ const BURST_COVERS_US: u128 = 20_000;
 /// What a long prompt to a language model reserves. A default burst below it is probably an oversight.
 const LARGE_RESERVATION: u64 = 200_000;
 
+/// The limits that a route charges or reports, each with the field that names it.
+pub(super) fn named_by(route: &Route) -> impl Iterator<Item = (String, &Name)> {
+    let lists = [("limits", route.limits.as_slice()), ("usage", route.destination.reported_limits())];
+    lists
+        .into_iter()
+        .flat_map(|(field, names)| (0..).zip(names).map(move |(index, name)| (format!("{field}[{index}]"), name)))
+}
+
+/// The attributes of a consumer that `limits` read and cannot use, each with its warning: a plan that none of them
+/// lists, and a billing day that is not one.
+pub fn plan_warnings(limits: &[&LimitDocument], consumer: &ConsumerSpec) -> Vec<(Name, String)> {
+    let mut warnings = Vec::new();
+    for (attribute, value) in &consumer.attributes {
+        let planned = limits.iter().map(|limit| &limit.plans).filter(|plans| !plans.rules.is_empty());
+        let by_it = planned.filter(|plans| plans.attribute().as_ref() == Some(attribute));
+        let listed: BTreeSet<&str> = by_it.flat_map(|plans| plans.rules.keys().map(Name::as_str)).collect();
+        if !listed.is_empty() && !listed.contains(value.as_str()) {
+            let listed = listed.into_iter().take(10).collect::<Vec<_>>().join(", ");
+            let message = format!(
+                "no limit lists the plan {value:?}, so the consumer gets the default amounts; listed plans: {listed}"
+            );
+            warnings.push((attribute.clone(), message));
+        }
+        if parse_day(value).is_none() && limits.iter().any(|limit| limit.plans.window_start.as_ref() == Some(attribute))
+        {
+            let message = format!("{value:?} is not a day from 1 to 31, so the consumer's months start on the 1st");
+            warnings.push((attribute.clone(), message));
+        }
+    }
+    warnings
+}
+
 impl ResourceSet {
+    /// Adds the [`plan_warnings`] of the consumers that a file defines.
+    pub(crate) fn check_consumer_plans(&self, file: &ResourceFile, findings: &mut Findings) {
+        let limits = self.of_kind(Kind::Limit).filter_map(|(_, resource)| match resource {
+            Ok(Resource::Limit(limit)) if !limit.plans.rules.is_empty() || limit.plans.window_start.is_some() => {
+                Some(limit)
+            }
+            _ => None,
+        });
+        let limits: Vec<&LimitDocument> = limits.collect();
+        for ((_, name), resource) in file.resources.iter().filter(|_| !limits.is_empty()) {
+            let Resource::Consumer(consumer) = resource else { continue };
+            findings.warnings.extend(plan_warnings(&limits, consumer).into_iter().map(|(attribute, message)| {
+                Finding {
+                    resource_kind: ResourceKind::Consumer,
+                    ..finding(Kind::Limit, name, attribute.as_str(), message)
+                }
+            }));
+        }
+    }
+
     pub(super) fn check_limits(&self, findings: &mut Findings) {
         let mut used: BTreeSet<&Name> = BTreeSet::new();
         for (name, route) in self.routes() {
@@ -38,8 +93,7 @@ impl ResourceSet {
     }
 
     fn check_limits_of(&self, name: &Name, route: &Route, findings: &mut Findings) {
-        for (index, limit_name) in route.limits.iter().enumerate() {
-            let field = format!("limits[{index}]");
+        for (index, (field, limit_name)) in named_by(route).enumerate() {
             let mut wrong = |message: String| {
                 findings.errors.push(Finding {
                     other: Some((ResourceKind::Document(Kind::Limit), limit_name.clone())),
@@ -66,7 +120,12 @@ impl ResourceSet {
                     Per::Ip
                 ));
             }
-            let most = limit.rule.burst();
+            if index >= route.limits.len() {
+                unreportable(limit_name, limit, route).into_iter().for_each(wrong);
+                continue;
+            }
+            // A route may be meant for the larger plans only.
+            let most = limit.plans.rules.values().map(Rule::burst).fold(limit.rule.burst(), u64::max);
             let cost = route.cost.of(limit_name).map_or(route.cost.fixed(), MeteredCost::least);
             if cost > most {
                 let what = if matches!(limit.rule, Rule::Rate(_)) { "burst" } else { "quota" };
@@ -84,6 +143,21 @@ impl ResourceSet {
         if route.cost.fixed() > 1 && route.limits.is_empty() {
             findings.warning(Kind::Route, name, "cost", "it has no effect on a route without limits".to_owned());
         }
+    }
+}
+
+/// Says why a `usage` route cannot report a limit.
+fn unreportable(name: &Name, limit: &LimitDocument, route: &Route) -> Option<String> {
+    if limit.scope == Scope::Node {
+        Some(format!("the limit {name:?} has scope: node, so each node knows only its own count: remove it here"))
+    } else if limit.per.contains(&Per::Route) {
+        Some(format!("the limit {name:?} counts by route, so this route would report only on itself: remove it here"))
+    } else if route.limits.contains(name) && limit.rule.window().is_some() {
+        Some(format!(
+            "the route also charges the quota {name:?}, so it would fail once that is spent: remove it from `limits`"
+        ))
+    } else {
+        None
     }
 }
 

@@ -13,7 +13,10 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// The fields that set a route's destination. A route has exactly one.
-const DESTINATIONS: [&str; 6] = ["upstream", "split", "respond", "redirect", "exchange", "key_set"];
+const DESTINATIONS: [&str; 7] = ["upstream", "split", "respond", "redirect", "exchange", "key_set", "usage"];
+
+/// Limits in one `usage` route, which bounds the work of a request.
+const REPORTED_LIMITS_MAX: usize = 16;
 
 /// Where the requests of a route go.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -32,6 +35,8 @@ pub enum Destination {
     /// No upstream: the gateway responds with the keys of this issuer.
     #[serde(rename = "key_set")]
     KeySet(Name),
+    /// No upstream: the gateway responds with the caller's use of these limits.
+    Usage(Vec<Name>),
 }
 
 impl Destination {
@@ -40,8 +45,14 @@ impl Destination {
         match self {
             Self::Upstream(name) => vec![(name, 1)],
             Self::Split(parts) => parts.iter().map(|(name, weight)| (name, *weight)).collect(),
-            Self::Respond(_) | Self::Redirect(_) | Self::Exchange(_) | Self::KeySet(_) => Vec::new(),
+            Self::Respond(_) | Self::Redirect(_) | Self::Exchange(_) | Self::KeySet(_) | Self::Usage(_) => Vec::new(),
         }
+    }
+
+    /// The limits whose use the route reports.
+    #[must_use]
+    pub fn reported_limits(&self) -> &[Name] {
+        if let Self::Usage(limits) = self { limits } else { &[] }
     }
 
     /// The issuer that the gateway needs for its response, and the field that names it.
@@ -110,6 +121,17 @@ impl DocumentReader<'_> {
             (Some(("key_set", _)), None) => {
                 self.without_upstream(fields, path);
                 self.field(fields, path, "key_set", Self::name).map(Destination::KeySet)
+            }
+            (Some(("usage", _)), None) => {
+                self.without_upstream(fields, path);
+                self.field(fields, path, "usage", |reader, node, path| {
+                    let limits = reader.list(node, path, Self::name)?;
+                    if !(1..=REPORTED_LIMITS_MAX).contains(&limits.len()) {
+                        reader.wrong(node.position, path, format!("must name from 1 to {REPORTED_LIMITS_MAX} limits"));
+                    }
+                    reader.reject_duplicates(node, path, &limits, ToString::to_string);
+                    Some(Destination::Usage(limits))
+                })
             }
             _ => self.required(fields, node, path, "upstream", Self::name).map(Destination::Upstream),
         }

@@ -9,6 +9,7 @@ use machine::{
     bucket::Bucket,
     cap::BUCKETS_MAX,
     limit::{Quota, Rule},
+    plan::{LimitSource, PLANS_LEVEL},
     resource::Kind,
 };
 use resources::{
@@ -52,6 +53,8 @@ pub(super) struct SubjectCount {
     pub(super) used: u64,
     /// Unavailable, but not known to be used in this window: mostly what nodes of the old cluster held.
     pub(super) unconfirmed: u64,
+    /// The old cluster's bucket, which knows the subject's billing day and what resets have cleared.
+    earlier: Bucket,
 }
 
 /// Decides how each cluster-wide quota of the backup is restored.
@@ -95,11 +98,12 @@ pub(super) fn install(quotas: &[RestoredQuota], state: &mut State) {
     for quota in quotas.iter().filter(|quota| quota.start != QuotaRestore::Exhaust) {
         let Some(limit) = state.registry.limits.get_mut(&quota.name) else { continue };
         limit.spent_until = Wall(0);
-        if quota.window_end <= state.at.wall {
-            continue;
-        }
         for count in quota.counts.iter().take(BUCKETS_MAX.saturating_sub(state.buckets.buckets.len())) {
-            let bucket = Bucket::resumed(limit, state.at, count.used, count.unconfirmed, state.registry.feature_level);
+            let subject = state.registry.subject_limit(&count.bucket, state.at.wall, count.earlier.token_plan());
+            let Some(subject) = subject.filter(|_| state.at.wall < count.earlier.window_end()) else { continue };
+            let level = state.registry.feature_level;
+            let bucket = Bucket::resumed(&subject.limit, state.at, count.used, count.unconfirmed, level);
+            let bucket = if level >= PLANS_LEVEL { bucket.continuing(&count.earlier) } else { bucket };
             state.buckets.buckets.insert(count.bucket.clone(), Arc::new(bucket));
         }
     }
@@ -116,14 +120,13 @@ fn quota_of(state: &State, name: &Name) -> Option<(Quota, LimitDocument)> {
 fn counts(state: &State, name: &Name, now: Wall) -> Vec<SubjectCount> {
     let first = BucketId { limit: name.clone(), subject: Vec::new().into() };
     let count = |id: &BucketId| {
-        let bucket = state
-            .buckets
-            .peek_quota(&state.registry.limits, state.at, id)
-            .filter(|bucket| bucket.window_end() > now)?;
+        let bucket =
+            state.buckets.peek_quota(&state.registry, state.at, id).filter(|bucket| bucket.window_end() > now)?;
         let known = bucket.quota_use();
         let (used, unconfirmed) =
             (known.used, known.held.saturating_add(known.unconfirmed).saturating_add(known.carried));
-        (used > 0 || unconfirmed > 0).then(|| SubjectCount { bucket: id.clone(), used, unconfirmed })
+        let has_use = used > 0 || unconfirmed > 0 || bucket.usage().is_some_and(|usage| usage.has_use());
+        has_use.then(|| SubjectCount { bucket: id.clone(), used, unconfirmed, earlier: bucket })
     };
     state
         .buckets

@@ -3,6 +3,7 @@
 
 use super::{
     SlotCharges,
+    amounts::amount_of_subject,
     waiting::{self, ObtainedTokens},
 };
 use crate::state::{
@@ -16,7 +17,7 @@ use crate::state::{
 };
 use allowances::TokenResult;
 use futures::future::BoxFuture;
-use machine::{Name, limit::Rule};
+use machine::{Name, limit::Rule, plan::TokenPlan};
 use parking_lot::Mutex;
 use resources::{
     document::Per,
@@ -43,6 +44,8 @@ struct MessageLimit {
     limit: Name,
     per: Vec<Per>,
     subject: Box<[u8]>,
+    /// The caller's consumer, and the plan of its token.
+    caller: (Option<Name>, Option<TokenPlan>),
     reserved: Option<ReservedTokens>,
 }
 
@@ -62,10 +65,12 @@ impl MessageLimits {
             let compiled = &limit.node.compiled;
             let mut subject = Vec::new();
             subject::encode(&compiled.per, traits, &mut subject);
+            let consumer = traits.consumer.filter(|_| traits.key.is_some() || compiled.per.contains(&Per::Consumer));
             MessageLimit {
                 limit: compiled.name.clone(),
                 per: compiled.per.clone(),
                 subject: subject.into(),
+                caller: (consumer.cloned(), compiled.token_plan(traits.token)),
                 reserved: None,
             }
         });
@@ -87,22 +92,26 @@ impl MessageLimits {
     /// Reserves tokens from the node limits, then charges the cluster limits.
     fn poll_charge(&mut self, messages: u64, worker: &Worker, cx: &mut Context<'_>) -> Poll<bool> {
         // Use the current limits, which may have changed since the WebSocket was opened.
-        let plan = Arc::clone(&worker.snapshot().plan);
+        let snapshot = worker.snapshot();
+        let (plan, registry) = (&snapshot.plan, &snapshot.view.registry);
         let cost = self.cost.saturating_mul(messages);
         if self.waiting.is_none() {
             let mut parts = SlotCharges::new();
             let mut admit_locally = true;
             // With a single limit nothing else can reject the message, so the tokens are spent immediately.
             let is_single = self.limits.len() == 1;
-            for MessageLimit { limit, per, subject, reserved } in &mut self.limits {
+            for MessageLimit { limit, per, subject, caller: (consumer, token), reserved } in &mut self.limits {
                 let Some(limit) = plan.limits.get(limit).filter(|limit| limit.node.compiled.is_enforced) else {
                     continue;
                 };
                 let (rule, now) = (limit.node.compiled.rule, kept::now(worker, Some(limit.node.compiled.rule)));
+                let consumer = consumer.as_ref().filter(|_| limit.node.compiled.plans.is_some());
+                let consumer = consumer.and_then(|name| registry.consumers.get(name)).map(|it| &**it);
+                let amount = amount_of_subject(worker, limit, registry, subject, consumer, *token);
                 let is_admitted = if limit.node.compiled.per != *per {
                     false
                 } else if let Some(locals) = &limit.node.locals {
-                    let taken = locals.reserve(rule, subject, cost, now, is_single).ok();
+                    let taken = locals.reserve(amount, subject, cost, now, is_single).ok();
                     *reserved = taken.filter(|_| !is_single).map(|taken| ReservedTokens {
                         buckets: Arc::clone(locals),
                         rule,

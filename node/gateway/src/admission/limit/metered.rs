@@ -2,7 +2,7 @@
 //! ([`crate::admission::cost`]). Limits for which the call has a fixed cost are settled immediately.
 
 use super::{
-    Attempt, ChargeResult, LimitState, SlotCharges, refuse,
+    Attempt, CallerAmounts, ChargeResult, LimitState, SlotCharges, refuse,
     waiting::{self, NoTokens, ObtainedTokens},
 };
 use crate::{
@@ -22,7 +22,7 @@ use allowances::{Reservation, Reservations, TokenResult, outage::LocalReservatio
 use machine::limit::Rule;
 use resources::subject::{self, SubjectInputs};
 use smallvec::SmallVec;
-use std::{cell::Cell, sync::Arc};
+use std::sync::Arc;
 
 /// A call's reservation against one limit.
 pub(crate) enum HeldCost {
@@ -97,7 +97,8 @@ fn reserve_single(
         return None;
     };
     let (cost, limited) = (record.call.as_mut()?.first()?, &mut record.limited);
-    let tokens = Some(cost.tokens).filter(|tokens| *tokens <= limit.node.compiled.rule.burst())?;
+    let tokens =
+        Some(cost.tokens).filter(|tokens| *tokens <= limited.amounts.at(0, &limit.node.compiled).rule.burst())?;
     let mut subject = worker.scratch.lock();
     subject::encode(&limit.node.compiled.per, traits, &mut subject);
     let (reservation, left, now_us) = limit.slots.with(&subject, |(slot, _)| {
@@ -123,7 +124,7 @@ fn reserve_each(
 ) -> ReserveAttempt {
     let Some(call) = record.call.as_mut() else { return ReserveAttempt::Decided(Ok(())) };
     let limited = &mut record.limited;
-    let mut attempt = attempt(worker, limits, traits);
+    let mut attempt = Attempt::new(worker, limits, traits, limited);
     let cost_at = |call: &MeteredCall, place: usize| call.reserved(place).unwrap_or(limits.cost);
     limited.statuses.resize(limits.enforced.len(), RateLimitStatus::default());
     let mut refused =
@@ -131,7 +132,7 @@ fn reserve_each(
 
     for (place, limit) in limits.enforced.iter().enumerate() {
         let cost = cost_at(call, place);
-        if cost > limit.node.compiled.rule.burst() {
+        if cost > limited.amounts.at(place, &limit.node.compiled).rule.burst() {
             return refused(ChargeResult::Unfit { place, cost }, limited);
         }
     }
@@ -151,9 +152,9 @@ fn reserve_each(
             }
             continue;
         };
-        let rule = limit.node.compiled.rule;
-        let (left, seconds, taken) = match locals.reserve(rule, &subject, tokens, kept::now(worker, Some(rule)), false)
-        {
+        let amount = limited.amounts.at(place, &limit.node.compiled);
+        let now = kept::now(worker, Some(amount.rule));
+        let (left, seconds, taken) = match locals.reserve(amount, &subject, tokens, now, false) {
             Ok(taken) => (taken.left.tokens, taken.left.more_us, Some(taken.is_overflow)),
             Err(used_up) => (used_up.left.tokens, used_up.retry_us, None),
         };
@@ -210,7 +211,8 @@ fn decide(
     (reserved, now_us): (ObtainedTokens, u64),
 ) -> Result<(), Rejection> {
     let Some(call) = record.call.as_mut() else { return Ok(()) };
-    let (limited, mut attempt) = (&mut record.limited, attempt(worker, limits, traits));
+    let limited = &mut record.limited;
+    let mut attempt = Attempt::new(worker, limits, traits, limited);
     let spent = attempt.judge_obtained(&reserved, parts, now_us, &mut limited.statuses);
     let reservations = match reserved {
         Ok(reservations) => reservations,
@@ -227,15 +229,11 @@ fn decide(
     Ok(())
 }
 
-fn attempt<'a>(worker: &'a Worker, limits: &'a RouteLimits, traits: &'a SubjectInputs<'a>) -> Attempt<'a> {
-    Attempt { worker, limits, traits, held: SmallVec::new(), admitted_us: Cell::new(0) }
-}
-
 /// The rejection of a call that reserves more than a limit's full capacity.
-pub(super) fn unfit(limits: &RouteLimits, place: usize, cost: u64) -> Rejection {
+pub(super) fn unfit(limits: &RouteLimits, amounts: &CallerAmounts, place: usize, cost: u64) -> Rejection {
     let rejection = Rejection::new(ProblemType::RateLimited, "over-the-limit").without_retry();
     let Some(limit) = limits.enforced.get(place).map(|limit| &limit.node.compiled) else { return rejection };
-    let (name, most) = (&limit.name, limit.rule.burst());
+    let (name, most) = (&limit.name, amounts.at(place, limit).rule.burst());
     let what = if matches!(limit.rule, Rule::Rate(_)) { "at once" } else { "in a window" };
     rejection.telling(format!("the request may cost {cost}, but the limit {name} allows at most {most} {what}"))
 }

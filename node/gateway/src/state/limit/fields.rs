@@ -15,8 +15,8 @@
 
 use crate::{forward::headers::OwnFields, io::memory::PooledBuffer};
 use http::{HeaderName, HeaderValue};
-use machine::limit::{Quota, Rate, Rule, Window};
-use resources::compile::CompiledLimit;
+use machine::limit::{Rate, Rule};
+use resources::compile::{CallerAmount, CompiledLimit};
 use smallvec::SmallVec;
 use std::fmt::Write;
 use strict_http::http1::is_named;
@@ -29,8 +29,6 @@ const OLDER: &str = "ratelimit-";
 const REGISTERED_UNITS: [&str; 3] = ["requests", "content-bytes", "concurrent-requests"];
 /// The largest integer of a structured field.
 const INTEGER_MAX: u64 = 999_999_999_999_999;
-/// The longest month, in seconds. A client that spreads a quota over this time stays within it in any month.
-const MONTH_SECONDS: u64 = 31 * 86_400;
 
 /// The status of one limit, as reported to a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,6 +45,8 @@ pub(crate) struct RateLimitFields {
     policy: Option<HeaderValue>,
     /// `"burst";r=` for each limit.
     items: Vec<String>,
+    /// `"burst";q=` and the parameters after the window, for each limit.
+    policy_items: Vec<(String, String)>,
 }
 
 impl RateLimitFields {
@@ -58,12 +58,15 @@ impl RateLimitFields {
             let (name, comma) = (limit.name.as_str(), if policy.is_empty() { "" } else { ", " });
             let (quota, window) = (limit.rule.burst().min(INTEGER_MAX), window_seconds(&limit.rule).min(INTEGER_MAX));
             let _ = write!(policy, "{comma}\"{name}\";q={quota};w={window}");
+            let before_unit = policy.len();
             if let Some(unit) = &limit.unit {
                 let _ = write!(policy, ";qu=\"{unit}\"");
                 if !REGISTERED_UNITS.contains(&unit.as_str()) {
                     let _ = write!(policy, ";quorate-unit=\"{unit}\"");
                 }
             }
+            let units = policy.get(before_unit..).unwrap_or_default().to_owned();
+            fields.policy_items.push((format!("\"{name}\";q="), units));
             fields.items.push(format!("\"{name}\";r="));
         }
         fields.policy = HeaderValue::try_from(policy).ok().filter(|policy| !policy.is_empty());
@@ -71,8 +74,14 @@ impl RateLimitFields {
     }
 
     /// Sets the headers on a response, replacing the upstream's. `statuses` has one entry for each limit. If it is
-    /// empty, the request did not reach the limit stage and no header is set.
-    pub(crate) fn write(&self, ours: &mut OwnFields<'_>, statuses: &[RateLimitStatus]) {
+    /// empty, the request did not reach the limit stage and no header is set. `amounts` are the caller's, if they can
+    /// differ from the limits' own.
+    pub(crate) fn write(
+        &self,
+        ours: &mut OwnFields<'_>,
+        statuses: &[RateLimitStatus],
+        amounts: Option<&[CallerAmount]>,
+    ) {
         let Some(policy) = self.policy.as_ref().filter(|_| !statuses.is_empty()) else { return };
         if let OwnFields::Map(headers) = ours {
             let older: SmallVec<[HeaderName; 4]> =
@@ -81,10 +90,23 @@ impl RateLimitFields {
                 headers.remove(name);
             }
         }
-        ours.set(RATE_LIMIT_POLICY, policy);
         let mut text = PooledBuffer::take();
         let mut digits = itoa::Buffer::new();
-        for (item, status) in self.items.iter().zip(statuses) {
+        match amounts {
+            None => ours.set(RATE_LIMIT_POLICY, policy),
+            Some(amounts) => {
+                self.write_policy(&mut text, amounts);
+                if text.is_empty() {
+                    return;
+                }
+                ours.set_text(RATE_LIMIT_POLICY, &text);
+                text.clear();
+            }
+        }
+        for (place, (item, status)) in self.items.iter().zip(statuses).enumerate() {
+            if amounts.and_then(|amounts| amounts.get(place)).is_some_and(CallerAmount::is_unlimited) {
+                continue;
+            }
             if !text.is_empty() {
                 text.extend_from_slice(b", ");
             }
@@ -94,6 +116,23 @@ impl RateLimitFields {
             text.extend_from_slice(digits.format(status.seconds.min(INTEGER_MAX)).as_bytes());
         }
         ours.set_text(RATE_LIMIT, &text);
+    }
+
+    /// Writes the policy of one caller. It leaves out the limits that do not bound this caller.
+    fn write_policy(&self, text: &mut PooledBuffer, amounts: &[CallerAmount]) {
+        let mut digits = itoa::Buffer::new();
+        for ((name, units), amount) in
+            self.policy_items.iter().zip(amounts).filter(|(_, amount)| !amount.is_unlimited())
+        {
+            if !text.is_empty() {
+                text.extend_from_slice(b", ");
+            }
+            text.extend_from_slice(name.as_bytes());
+            text.extend_from_slice(digits.format(amount.rule.burst()).as_bytes());
+            text.extend_from_slice(b";w=");
+            text.extend_from_slice(digits.format(window_seconds(&amount.rule).min(INTEGER_MAX)).as_bytes());
+            text.extend_from_slice(units.as_bytes());
+        }
     }
 }
 
@@ -110,12 +149,8 @@ fn window_seconds(rule: &Rule) -> u64 {
             let us = u128::from(*burst) * u128::from(*period_us) / u128::from((*tokens).max(1));
             seconds(u64::try_from(us).unwrap_or(u64::MAX)).max(1)
         }
-        Rule::Quota(Quota { window, .. }) => match window {
-            Window::Minute => 60,
-            Window::Hour => 3_600,
-            Window::Day => 86_400,
-            Window::Month => MONTH_SECONDS,
-        },
+        // The longest month: a client that spreads a quota over this time stays within it in any month.
+        Rule::Quota(quota) => quota.window.longest_ms() / 1_000,
     }
 }
 
@@ -137,7 +172,10 @@ pub(crate) const fn seconds(us: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use machine::Name;
+    use machine::{
+        Name,
+        limit::{Quota, Window},
+    };
     use resources::document::{Per, Scope};
 
     fn limit(name: &str, rule: Rule) -> CompiledLimit {
@@ -153,6 +191,7 @@ mod tests {
             subjects_max: None,
             unit: None,
             admits_locally: false,
+            plans: None,
         }
     }
 
@@ -168,7 +207,7 @@ mod tests {
         let mut headers = http::HeaderMap::new();
         headers.insert("ratelimit", HeaderValue::from_static("\"theirs\";r=1"));
         headers.insert("ratelimit-remaining", HeaderValue::from_static("1"));
-        RateLimitFields::of(limits.iter()).write(&mut OwnFields::Map(&mut headers), statuses);
+        RateLimitFields::of(limits.iter()).write(&mut OwnFields::Map(&mut headers), statuses, None);
         headers.iter().map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned())).collect()
     }
 

@@ -17,7 +17,7 @@ use access::LimitSelection;
 use allowances::{Slot, TokenResult};
 use machine::{Name, Wall, allowance::BucketId, limit::Rule};
 use resources::{
-    compile::{CompiledLimit, CompiledRoute},
+    compile::{CallerAmount, CompiledLimit, CompiledRoute},
     document::Scope,
     subject::OVERFLOW,
 };
@@ -84,6 +84,8 @@ pub(crate) struct RouteLimits {
     pub(crate) admit_locally: bool,
     /// Whether each WebSocket message counts as a request.
     pub(crate) of_messages: bool,
+    /// Whether any of the limits has plans.
+    pub(crate) has_plans: bool,
 }
 
 impl WorkerLimit {
@@ -118,10 +120,15 @@ impl WorkerLimit {
     }
 
     /// Counts a request against this shadow limit. Returns whether the limit would have rejected it.
-    pub(crate) fn would_refuse(self: &Arc<Self>, worker: &Worker, limits: &RouteLimits, subject: &[u8]) -> bool {
+    pub(crate) fn would_refuse(
+        self: &Arc<Self>,
+        worker: &Worker,
+        limits: &RouteLimits,
+        subject: &[u8],
+        amount: CallerAmount,
+    ) -> bool {
         if let Some(locals) = &self.node.locals {
-            let rule = self.node.compiled.rule;
-            return locals.reserve(rule, subject, limits.cost, now(worker, Some(rule)), true).is_err();
+            return locals.reserve(amount, subject, limits.cost, now(worker, Some(amount.rule)), true).is_err();
         }
         let Some(slot) = self.slots.find(subject).or_else(|| self.fetch(worker, subject)) else {
             self.node.meter.unavailable.increment(1);
@@ -246,7 +253,8 @@ impl RouteLimits {
         let (cost, wait, of_messages) = (route.cost, route.allowance_wait, route.limits_messages());
         let admit_locally =
             enforced.iter().all(|limit| limit.node.locals.is_some() || limit.node.compiled.admits_locally);
-        Self { enforced, locals, shared, shadow, fields, cost, told, wait, admit_locally, of_messages }
+        let has_plans = enforced.iter().chain(&shadow).any(|limit| limit.node.compiled.plans.is_some());
+        Self { enforced, locals, shared, shadow, fields, cost, told, wait, admit_locally, of_messages, has_plans }
     }
 
     /// The route's rate limit headers.
@@ -314,6 +322,7 @@ mod tests {
             subjects_max: None,
             unit: None,
             admits_locally: false,
+            plans: None,
         };
         NodeLimits::of(&[Arc::new(limit)], before)
     }

@@ -38,6 +38,8 @@ pub(crate) struct LocalBucket {
     reserved: u64,
     /// Unpaid tokens that calls have used beyond their reservations.
     owed: u64,
+    /// The largest burst for which the bucket has received tokens.
+    largest_burst: u64,
 }
 
 /// The remaining tokens, and the microseconds until more are available.
@@ -50,7 +52,17 @@ pub(crate) struct RemainingTokens {
 impl LocalBucket {
     /// Creates a full bucket, which is equivalent to an absent one.
     pub(crate) fn full(rule: Rule, now: Now) -> Self {
-        Self { meter: Meter::full(rule, now.at()), reserved: 0, owed: 0 }
+        Self { meter: Meter::full(rule, now.at()), reserved: 0, owed: 0, largest_burst: rule.burst() }
+    }
+
+    /// Switches to a subject's larger rate, and adds the difference of the bursts. Each burst counts once, so switching
+    /// back and forth gains nothing.
+    pub(crate) fn upgrade(&mut self, rule: Rule, now: Now) {
+        if matches!(rule, Rule::Rate(rate) if rate.burst > self.largest_burst) {
+            self.apply_rule(rule, now);
+            self.meter.give_back(rule.burst() - self.largest_burst, self.reserved);
+            self.largest_burst = rule.burst();
+        }
     }
 
     /// Reserves tokens for a request that is not decided yet. [`Self::settle`] must follow. The rule may have changed
@@ -137,7 +149,9 @@ impl LocalBucket {
                     self.meter.give_back(tokens, self.reserved);
                 }
             }
-            (Meter::Quota { rule: old, .. }, Rule::Quota(new)) if old.window == new.window => *old = new,
+            (Meter::Quota { rule: old, .. }, Rule::Quota(new)) if old.window.calendar() == new.window.calendar() => {
+                *old = new
+            }
             _ => {
                 self.meter = Meter::full(rule, now.at());
                 self.meter.take(self.reserved);
@@ -212,6 +226,18 @@ mod tests {
         bucket.settle(2, 0, at(60_000_000));
         assert_eq!(spend(&mut bucket, rule, 2, at(60_000_000)), Ok(()));
         assert_eq!(spend(&mut bucket, rule, 1, at(60_000_000)), Err(1_000_000));
+    }
+
+    #[test]
+    fn an_upgrade_adds_its_burst_once() {
+        let (free, pro) = (rate(1, 60_000_000, 2), rate(1, 60_000_000, 5));
+        let mut bucket = LocalBucket::full(free, at(0));
+        spend(&mut bucket, free, 2, at(0)).unwrap();
+        bucket.upgrade(pro, at(0));
+        assert_eq!(spend(&mut bucket, pro, 3, at(0)), Ok(()));
+        assert!(spend(&mut bucket, free, 1, at(0)).is_err());
+        bucket.upgrade(pro, at(0));
+        assert!(spend(&mut bucket, pro, 1, at(0)).is_err());
     }
 
     #[test]

@@ -65,6 +65,7 @@ pub const OPTIONS: &[RouteOption] = &[
     option(&[("redirect", "{ to: /new }")], &[GuardProbe { holds: |r| r.status == 307, ..GET }]),
     option(&[("exchange", "{ issuer: own }"), KEYS], &[]),
     option(&[("key_set", "own")], &[]),
+    option(&[("usage", "[seen]")], &[]),
     option(&[("mirror", "{ upstream: w }")], &[]),
     option(&[("rewrite", "{ path: '/v2/{rest}' }")], &[GuardProbe { holds: |r| has(r, "x-got", "/v2/x"), ..GET }]),
     option(&[("headers", "{ request: { set: { X-Env: prod } } }")], &[

@@ -1,0 +1,131 @@
+//! `quoratectl limits report`. JSON and CSV are printed page by page, so a million subjects need no more memory than a
+//! thousand. A report that fails part of the way leaves its JSON array open, and exits with an error.
+
+use crate::command_line::LimitReport;
+use crate::exit::Failure;
+use crate::moment;
+use crate::render::{Block, CommandOutput, Format, one_line};
+use crate::session::Session;
+use proto::admin::limits_client::LimitsClient;
+use proto::admin::{LimitReportRequest, SubjectUsage};
+use serde::Serialize;
+
+const CSV_HEADER: &str = "subject,plan,window_start,window_end,used,unconfirmed,final,held,granted,forgiven\n";
+
+#[derive(Serialize)]
+struct ReportRow {
+    subject: String,
+    plan: Option<String>,
+    window_start: String,
+    window_end: String,
+    used: u64,
+    unconfirmed: u64,
+    r#final: bool,
+    held: u64,
+    granted: u64,
+    forgiven: u64,
+}
+
+/// Reads and prints all pages.
+pub async fn run(session: &Session, asked: LimitReport) -> Result<CommandOutput, Failure> {
+    let is_json = !asked.csv && session.printer.format() == Format::Json;
+    let mut request = LimitReportRequest { name: asked.name, window: asked.window, ..LimitReportRequest::default() };
+    let (mut kept, mut warnings, mut separator) = (Vec::new(), Vec::new(), "[\n");
+    loop {
+        let page =
+            session.client.read(async |channel| LimitsClient::new(channel).report(request.clone()).await).await?;
+        let mut text = String::from(if asked.csv && request.page_token.is_empty() { CSV_HEADER } else { "" });
+        for row in page.rows.into_iter().map(ReportRow::from) {
+            if asked.csv {
+                text.push_str(&row.csv());
+            } else if is_json {
+                text.push_str(std::mem::replace(&mut separator, ",\n"));
+                text.push_str(&serde_json::to_string(&row).map_err(|_| Failure::malformed("a row of the report"))?);
+            } else {
+                kept.push(row);
+            }
+        }
+        session.printer.raw(&text)?;
+        warnings.extend(page.warnings.into_iter().map(|warning| format!("warning: {warning}")));
+        if page.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token = page.next_page_token;
+        // Each page has the whole timeout.
+        session.client.restart();
+    }
+    if is_json {
+        session.printer.raw(if separator == ",\n" { "\n]\n" } else { "[]\n" })?;
+    }
+    if is_json || asked.csv {
+        return Ok(CommandOutput::printed(warnings));
+    }
+    let columns = vec!["SUBJECT", "PLAN", "FROM", "UNTIL", "USED", "UNCONFIRMED", "GRANTED", "FINAL"];
+    let table = Block::Table(columns, kept.iter().map(ReportRow::cells).collect(), "no subject had use in this window");
+    Ok(CommandOutput::new(kept, vec![table]).with_notices(warnings))
+}
+
+impl From<SubjectUsage> for ReportRow {
+    fn from(usage: SubjectUsage) -> Self {
+        Self {
+            subject: usage.subject,
+            plan: Some(usage.plan).filter(|plan| !plan.is_empty()),
+            window_start: moment::text_or(usage.window_start_ms, ""),
+            window_end: moment::text_or(usage.window_end_ms, ""),
+            used: usage.used,
+            unconfirmed: usage.unconfirmed,
+            r#final: usage.r#final,
+            held: usage.held,
+            granted: usage.granted,
+            forgiven: usage.forgiven,
+        }
+    }
+}
+
+impl ReportRow {
+    fn cells(&self) -> Vec<String> {
+        let plan = self.plan.clone().unwrap_or_else(|| "-".to_owned());
+        let texts = [self.subject.clone(), plan, self.window_start.clone(), self.window_end.clone()];
+        let numbers = [self.used, self.unconfirmed, self.granted].map(|number| number.to_string());
+        texts.into_iter().chain(numbers).chain([if self.r#final { "yes" } else { "no" }.to_owned()]).collect()
+    }
+
+    fn csv(&self) -> String {
+        let Self { window_start, window_end, used, unconfirmed, r#final: is_final, held, granted, forgiven, .. } = self;
+        let (subject, plan) = (csv_text(&self.subject), csv_text(self.plan.as_deref().unwrap_or_default()));
+        format!(
+            "{subject},{plan},{window_start},{window_end},{used},{unconfirmed},{is_final},{held},{granted},{forgiven}\n"
+        )
+    }
+}
+
+/// A CSV field that a spreadsheet shows as text. A leading apostrophe keeps it from being run as a formula.
+fn csv_text(text: &str) -> String {
+    let text = one_line(text);
+    let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
+    // Some locales split at semicolons, and would start a formula in the middle of the field.
+    if text.contains([',', '"', ';']) {
+        format!("\"{guard}{}\"", text.replace('"', "\"\""))
+    } else {
+        format!("{guard}{text}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn csv_fields_stay_text() {
+        for (text, field) in [
+            ("acme", "acme"),
+            ("acme,orders", "\"acme,orders\""),
+            ("=1+1", "'=1+1"),
+            ("@x,\"y\"", "\"'@x,\"\"y\"\"\""),
+            ("corp/a;=1", "\"corp/a;=1\""),
+        ] {
+            assert_eq!(csv_text(text), field);
+        }
+        assert!(!csv_text("a\r\n=1").contains(['\r', '\n']));
+    }
+}

@@ -1,0 +1,239 @@
+//! Overrides and grants for one subject of a limit, and the report on all subjects of a quota.
+
+use super::{
+    Admin, caller,
+    cluster::now,
+    name,
+    usage::{check_counted, find, missing, subject_of},
+    write::Write,
+};
+use jiff::{Timestamp, civil::Date, tz::TimeZone};
+use machine::{
+    At, Command, Name, ProposalRejection, Registry, State, Wall,
+    adjustment::{AdjustmentAction, GRANT_ID_BYTES_MAX, LimitAdjustment},
+    allowance::BucketId,
+    cap::{LIMIT_TOKENS_MAX, SUBJECT_BYTES_MAX},
+    limit::Window,
+    plan::{AmountSource, PLANS_LEVEL},
+    resource::Kind,
+    usage::ReportedWindow,
+};
+use pki::problem::Problem;
+use proto::admin::{
+    GrantLimitRequest, LimitReportReply, LimitReportRequest, LimitUsageRequest, OverrideLimitRequest, SubjectUsage,
+    WriteResult, limits_server::Limits,
+};
+use resources::{
+    document::{LimitDocument, amount_text},
+    subject,
+};
+use tonic::{Request, Response, Status};
+
+/// Subjects in a page by default, and at most. The largest page takes about 20 ms, and stays below 4 MiB.
+const PAGE_SUBJECTS: u32 = 1_000;
+const PAGE_SUBJECTS_MAX: u32 = 5_000;
+/// The longest time for which an override can be set: ten years.
+const OVERRIDE_MS_MAX: u64 = 3_650 * 24 * 3_600_000;
+
+#[tonic::async_trait]
+impl Limits for Admin {
+    async fn r#override(&self, request: Request<OverrideLimitRequest>) -> Result<Response<WriteResult>, Status> {
+        let caller = caller(&request)?;
+        let mut request = request.into_inner();
+        let write = Write::new(request.write.take())?;
+        let (name, subject) = (request.name.clone(), request.subject.clone());
+        let asked = LimitUsageRequest { name, subject, overflow: request.overflow };
+        let command = self.adjust_command(&asked, |limit| override_action(&request, limit)).await?;
+        Ok(Response::new(self.write(&caller, &write, command).await?.result()))
+    }
+
+    async fn grant(&self, request: Request<GrantLimitRequest>) -> Result<Response<WriteResult>, Status> {
+        let caller = caller(&request)?;
+        let GrantLimitRequest { write, name, subject, overflow, amount, id } = request.into_inner();
+        let write = Write::new(write)?;
+        let asked = LimitUsageRequest { name, subject, overflow };
+        let command = self.adjust_command(&asked, |_| grant_action(amount, id)).await?;
+        Ok(Response::new(self.write(&caller, &write, command).await?.result()))
+    }
+
+    async fn report(&self, request: Request<LimitReportRequest>) -> Result<Response<LimitReportReply>, Status> {
+        caller(&request)?;
+        let view = self.read().await?;
+        let state = self.raft().state();
+        let at = At { wall: now(&view, self.raft()), ..self.raft().time() };
+        let reading = tokio::task::spawn_blocking(move || report(&state, at, &request.into_inner()));
+        Ok(Response::new(reading.await.map_err(|error| Status::internal(error.to_string()))??))
+    }
+}
+
+impl Admin {
+    /// Checks the limit and the subject of an adjustment, and builds its command.
+    pub(super) async fn adjust_command(
+        &self,
+        asked: &LimitUsageRequest,
+        action: impl FnOnce(&LimitDocument) -> Result<AdjustmentAction, Problem>,
+    ) -> Result<Command, Problem> {
+        let name = name(&asked.name)?;
+        let registry = &self.read().await?.registry;
+        check_level(registry)?;
+        let limit = find(registry, &name)?;
+        let action = action(&limit)?;
+        if matches!(action, AdjustmentAction::Grant { .. } | AdjustmentAction::Reset) || asked.overflow {
+            check_counted(&name, &limit)?;
+        }
+        let subject = subject_of(&name, &limit, asked, registry)?;
+        let consumer = limit.consumer_part().and_then(|part| registry.consumer_of(part, &subject.bytes));
+        Ok(Command::AdjustLimit(Box::new(LimitAdjustment {
+            consumer: consumer.map(|consumer| consumer.name.clone()),
+            bucket: BucketId { limit: name, subject: subject.bytes.into() },
+            subject: subject.text,
+            action,
+        })))
+    }
+}
+
+/// `plan` or `override`, and nothing for a limit's own amount.
+pub(super) fn source_text(source: AmountSource) -> String {
+    if source == AmountSource::Default { String::new() } else { source.as_str().to_owned() }
+}
+
+/// Members of an older release could not read the entry, and keep no history.
+fn check_level(registry: &Registry) -> Result<(), Problem> {
+    if registry.feature_level < PLANS_LEVEL {
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: PLANS_LEVEL }.into());
+    }
+    Ok(())
+}
+
+fn override_action(request: &OverrideLimitRequest, limit: &LimitDocument) -> Result<AdjustmentAction, Problem> {
+    let OverrideLimitRequest { quota, rate, burst, remove, lasts_ms, .. } = request;
+    if [!quota.is_empty(), !rate.is_empty(), *remove].into_iter().filter(|is_set| *is_set).count() != 1 {
+        return Err(Problem::invalid("set exactly one of quota, rate and remove"));
+    }
+    if *remove && (*burst > 0 || *lasts_ms > 0) {
+        return Err(Problem::invalid("remove: cannot be combined with burst or lasts_ms"));
+    }
+    if *remove {
+        return Ok(AdjustmentAction::RemoveOverride);
+    }
+    if *lasts_ms > OVERRIDE_MS_MAX {
+        return Err(Problem::invalid("lasts_ms: must be at most ten years").hint("leave it out for a lasting override"));
+    }
+    let rule = limit.read_override(quota, rate, *burst).map_err(Problem::invalid)?;
+    let text = amount_text(&rule, AmountSource::Override);
+    Ok(AdjustmentAction::Override { rule, text, lasts_ms: (*lasts_ms > 0).then_some(*lasts_ms) })
+}
+
+fn grant_action(amount: u64, id: String) -> Result<AdjustmentAction, Problem> {
+    if !(1..=LIMIT_TOKENS_MAX).contains(&amount) {
+        return Err(Problem::invalid(format!("amount: must be from 1 to {LIMIT_TOKENS_MAX}")));
+    }
+    if id.len() > GRANT_ID_BYTES_MAX || id.chars().any(char::is_control) {
+        return Err(Problem::invalid(format!(
+            "id: must have at most {GRANT_ID_BYTES_MAX} bytes, and no control characters"
+        )));
+    }
+    Ok(AdjustmentAction::Grant { amount, id: (!id.is_empty()).then_some(id) })
+}
+
+fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitReportReply, Problem> {
+    let name = name(&request.name)?;
+    check_level(&state.registry)?;
+    let window = reported_quota(state, &name)?;
+    if request.page_size > PAGE_SUBJECTS_MAX {
+        return Err(Problem::invalid(format!("page_size: must be at most {PAGE_SUBJECTS_MAX}")));
+    }
+    let most = if request.page_size == 0 { PAGE_SUBJECTS } else { request.page_size };
+    // All pages mean the same windows, even if one ends while the report is read.
+    let (began, after) = match request.page_token.as_str() {
+        "" => (at.wall, None),
+        token => read_token(token).map(|(began, after)| (began, Some(after)))?,
+    };
+    let wanted = match request.window.as_str() {
+        "" | "current" => ReportedWindow::Containing(began),
+        "previous" => ReportedWindow::Before(began),
+        text => ReportedWindow::Containing(read_instant(text)?),
+    };
+    let page = state.usage_report(&name, wanted, after.as_deref(), most as usize, at);
+    let rows = page.rows.into_iter().map(|(encoded, usage)| SubjectUsage {
+        subject: subject::text(&encoded),
+        window_start_ms: usage.start.0,
+        window_end_ms: usage.end.0,
+        used: usage.used,
+        unconfirmed: usage.unconfirmed,
+        r#final: usage.is_final(at.wall),
+        held: usage.held,
+        granted: usage.granted,
+        forgiven: usage.forgiven,
+        plan: usage.plan.map(String::from).unwrap_or_default(),
+    });
+    Ok(LimitReportReply {
+        rows: rows.collect(),
+        next_page_token: page.next.map(|last| format!("{}.{}", began.0, hex::encode(last))).unwrap_or_default(),
+        warnings: after.is_none().then(|| dropped_warning(state, window, wanted)).flatten().into_iter().collect(),
+    })
+}
+
+/// Checks that the cluster can report on a limit. Returns its window, unless it is no longer a quota.
+fn reported_quota(state: &State, name: &Name) -> Result<Option<Window>, Problem> {
+    let window = state.registry.limits.get(name).and_then(|limit| limit.rule.window());
+    if state.has_usage(name) {
+        return Ok(window);
+    }
+    state.registry.document(Kind::Limit, name).ok_or_else(|| missing(name))?;
+    check_counted(name, &find(&state.registry, name)?)?;
+    let is_rate = || Problem::refused("not_a_quota", format!("the limit {name:?} is a rate: only quotas have reports"));
+    window.map(Some).ok_or_else(is_rate)
+}
+
+/// Warns if the history had no room for a window that may be the wanted one.
+fn dropped_warning(state: &State, window: Option<Window>, wanted: ReportedWindow) -> Option<String> {
+    let (counters, window) = (&state.buckets.usage.counters, window.unwrap_or(Window::Month));
+    let dropped = if window == Window::Month { counters.dropped_monthly } else { counters.dropped_shorter };
+    let earliest = match wanted {
+        ReportedWindow::Containing(instant) => instant,
+        ReportedWindow::Before(instant) => Wall(instant.0.saturating_sub(2 * window.longest_ms())),
+    };
+    let message =
+        "the usage history was full, so subjects may be missing: set keep_windows: 0 on quotas that need no report";
+    (earliest < dropped).then(|| message.to_owned())
+}
+
+fn read_token(token: &str) -> Result<(Wall, Vec<u8>), Problem> {
+    let parts = token.split_once('.').filter(|(_, after)| after.len() <= 2 * SUBJECT_BYTES_MAX);
+    let read = parts.and_then(|(began, after)| Some((Wall(began.parse().ok()?), hex::decode(after).ok()?)));
+    read.ok_or_else(|| Problem::invalid("page_token: is not the next_page_token of a report"))
+}
+
+/// Parses an RFC 3339 time, or a date, which stands for its start in UTC.
+fn read_instant(text: &str) -> Result<Wall, Problem> {
+    let of_date =
+        || Some(text.parse::<Date>().ok().filter(|_| text.len() == 10)?.to_zoned(TimeZone::UTC).ok()?.timestamp());
+    let ms = text.parse::<Timestamp>().ok().or_else(of_date).and_then(|time| u64::try_from(time.as_millisecond()).ok());
+    ms.map(Wall).ok_or_else(|| {
+        Problem::invalid("window: must be current, previous, a date (2026-11-17) or a time (2026-11-17T09:30:00Z)")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_is_named_by_a_date_or_a_time_with_an_offset() {
+        assert_eq!(read_instant("1970-01-02").ok(), Some(Wall(86_400_000)));
+        assert_eq!(read_instant("1970-01-01T01:01:00+01:00").ok(), Some(Wall(60_000)));
+        for text in ["2026-02-30", "2026-11", "2026-11-17T09:30:00", "1969-12-31", "last"] {
+            assert!(read_instant(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn malformed_page_tokens_and_grants_are_rejected() {
+        assert_eq!(read_token("5.6162").ok(), Some((Wall(5), b"ab".to_vec())));
+        assert!(["5", "x.61", "5.6", "5.zz"].iter().all(|token| read_token(token).is_err()));
+        for (amount, id) in [(0, ""), (LIMIT_TOKENS_MAX + 1, ""), (1, "a\nb"), (1, &"x".repeat(129))] {
+            assert!(grant_action(amount, id.to_owned()).is_err(), "{amount} {id}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The response of a `usage` route: the caller's own use of some limits. It comes from this node's copy of the state,
+//! so it costs no log entry and no token. Use on other nodes appears once they have reported it.
+
+use crate::{
+    admission::{
+        authorize::{AuthorizedRequest, UNREADABLE},
+        limit::amount_of,
+    },
+    request::{context::RequestContext, response_body::ResponseBody},
+};
+use access::problem::Rejection;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Response, header};
+use jiff::Timestamp;
+use machine::{Name, allowance::BucketId, bucket::Bucket};
+use resources::{
+    document::Destination,
+    subject::{self, SubjectInputs},
+};
+use serde_json::{Value, json};
+
+/// The response of a `usage` route, or `None` for any other route.
+pub(crate) fn answer(
+    context: &RequestContext,
+    access: &AuthorizedRequest<'_>,
+    headers: &HeaderMap,
+) -> Option<Result<Response<ResponseBody>, Rejection>> {
+    let Destination::Usage(names) = access.route.destination() else { return None };
+    let traits = access.traits(&context.facts, &context.record, headers);
+    let limits: Option<Vec<Value>> = names.iter().map(|name| use_of(context, access, &traits, name)).collect();
+    Some(limits.ok_or(UNREADABLE).map(|limits| {
+        let mut response = Response::new(ResponseBody::text(Bytes::from(json!({ "limits": limits }).to_string())));
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        response
+    }))
+}
+
+fn use_of(
+    context: &RequestContext,
+    access: &AuthorizedRequest<'_>,
+    traits: &SubjectInputs<'_>,
+    name: &Name,
+) -> Option<Value> {
+    let (worker, snapshot) = (&*context.connection.worker, &context.record.snapshot);
+    let limit = snapshot.plan.limits.get(name)?;
+    let amount = amount_of(worker, limit, &snapshot.view.registry, access.identity.as_ref(), traits);
+    let mut subject = Vec::new();
+    subject::encode(&limit.node.compiled.per, traits, &mut subject);
+    let id = BucketId { limit: name.clone(), subject: subject.into() };
+    let allowances = &worker.shared.settings.allowances;
+    let bucket = allowances.peek(&id, worker.shared.clock.time())?;
+    // Read second: tokens that this node reports in between are then left out, instead of counted twice.
+    let (used, unavailable) = counts(&bucket, allowances.calls(&id).unreported);
+    let most = (!amount.is_unlimited()).then(|| amount.rule.burst());
+    let end =
+        amount.rule.window().and_then(|_| Timestamp::from_millisecond(i64::try_from(bucket.window_end().0).ok()?).ok());
+    Some(json!({
+        "name": name.as_str(),
+        "limit": most,
+        "used": used,
+        "remaining": most.map(|most| most.saturating_sub(used).saturating_sub(unavailable)),
+        "window_end": end.map(|end| end.to_string()),
+    }))
+}
+
+/// The tokens that are used, and those that are neither used nor available. Tokens that nodes hold are the caller's.
+fn counts(bucket: &Bucket, unreported: u64) -> (u64, u64) {
+    let counts = bucket.quota_use();
+    (counts.used.saturating_add(unreported.min(counts.held)), counts.unconfirmed.saturating_add(counts.carried))
+}

@@ -1,0 +1,91 @@
+//! The amounts of a request's limits for its caller: by plan, override and grant. The cluster enforces the amounts of
+//! its own limits, so for those they serve only the headers, the log and the check that a cost fits at all.
+
+use crate::state::{
+    limit::kept::{RouteLimits, WorkerLimit},
+    worker::Worker,
+};
+use access::{Identity, billed_consumer};
+use machine::{Registry, consumer::Consumer, plan::TokenPlan};
+use resources::{
+    compile::{CallerAmount, CompiledLimit},
+    subject::{self, SubjectInputs},
+};
+use std::sync::Arc;
+
+/// The amounts of a route's enforced limits, and then of its shadow limits. Empty if all are the limits' own.
+#[derive(Clone, Default)]
+pub(crate) struct CallerAmounts(Option<Arc<[CallerAmount]>>);
+
+impl CallerAmounts {
+    /// Whether any caller can have another amount than the limits' own.
+    #[inline]
+    pub(crate) fn can_differ(limits: &RouteLimits, registry: &Registry) -> bool {
+        let is_adjusted = |limit: &Arc<WorkerLimit>| registry.adjustments.of_limit(limit.name()).is_some();
+        limits.has_plans
+            || (!registry.adjustments.is_empty() && limits.enforced.iter().chain(&limits.shadow).any(is_adjusted))
+    }
+
+    pub(crate) fn of(
+        worker: &Worker,
+        limits: &RouteLimits,
+        registry: &Registry,
+        caller: Option<&Identity>,
+        traits: &SubjectInputs<'_>,
+    ) -> Self {
+        let amount = |limit: &Arc<WorkerLimit>| amount_of(worker, limit, registry, caller, traits);
+        Self(Some(limits.enforced.iter().chain(&limits.shadow).map(amount).collect()))
+    }
+
+    /// The amount of `limit`, which has the index `place`.
+    #[inline]
+    pub(crate) fn at(&self, place: usize, limit: &CompiledLimit) -> CallerAmount {
+        self.all().and_then(|all| all.get(place)).copied().unwrap_or_else(|| limit.own_amount())
+    }
+
+    #[inline]
+    pub(crate) fn all(&self) -> Option<&[CallerAmount]> {
+        self.0.as_deref()
+    }
+}
+
+/// A caller's amount of one limit.
+pub(crate) fn amount_of(
+    worker: &Worker,
+    limit: &WorkerLimit,
+    registry: &Registry,
+    caller: Option<&Identity>,
+    traits: &SubjectInputs<'_>,
+) -> CallerAmount {
+    let compiled = &*limit.node.compiled;
+    let consumer = caller.and_then(|caller| billed_consumer(compiled, caller, registry));
+    let token = compiled.token_plan(traits.token);
+    if token.is_none() && registry.adjustments.of_limit(&compiled.name).is_none() {
+        return compiled.amount(consumer, None, None);
+    }
+    let mut subject = worker.scratch.lock();
+    subject::encode(&compiled.per, traits, &mut subject);
+    amount_of_subject(worker, limit, registry, &subject, consumer, token)
+}
+
+/// The amount of a subject. A plan from a token is also passed on to the subject's bucket in the cluster.
+pub(super) fn amount_of_subject(
+    worker: &Worker,
+    limit: &WorkerLimit,
+    registry: &Registry,
+    subject: &[u8],
+    consumer: Option<&Consumer>,
+    token: Option<TokenPlan>,
+) -> CallerAmount {
+    if let Some(token) = token.filter(|_| limit.node.locals.is_none()) {
+        let allowances = &worker.shared.settings.allowances;
+        if limit.slots.with(subject, |(slot, _)| allowances.follow_token(slot, token)).is_none()
+            // The overflow bucket belongs to no caller, and keeps the limit's own amount.
+            && let Some(slot) = limit.fetch(worker, subject).filter(|slot| *slot.id().subject == *subject)
+        {
+            allowances.follow_token(&slot, token);
+        }
+    }
+    let adjusted = registry.adjustments.get(limit.name(), subject);
+    limit.node.compiled.amount(consumer, token, adjusted.map(|it| (&**it, worker.shared.clock.time().wall)))
+}

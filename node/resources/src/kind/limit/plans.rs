@@ -1,0 +1,323 @@
+//! A limit's settings for billing: amounts by plan, billing days, thresholds and the length of the usage history.
+
+use super::{LimitDocument, Per, Scope};
+use crate::{
+    field::{FieldShape as Is, FieldSpec, FieldTable},
+    kind::issuer::claim_path,
+    read::{DocumentReader, Fields, Path},
+    rule,
+    tree::{Value, YamlNode},
+};
+use machine::{
+    Name,
+    cap::LIMIT_TOKENS_MAX,
+    limit::{Rate, Rule, Window},
+    plan::{AmountSource, ConsumerPart, LimitPlans, PLANS_MAX, WINDOWS_KEPT, WINDOWS_KEPT_MAX},
+    resource::Change,
+};
+use serde::{Serialize, Serializer, ser::SerializeMap};
+use serde_saphyr::FlowSeq;
+use std::{collections::BTreeMap, fmt, sync::Arc};
+use tokens::ClaimPath;
+
+/// The amount of a plan that is counted but never rejected.
+pub(crate) const UNLIMITED: &str = "unlimited";
+/// The attribute that names a consumer's plan by default.
+const PLAN_ATTRIBUTE: &str = "plan";
+
+pub(crate) const PLAN: FieldTable = FieldTable::new(
+    "plan",
+    &[
+        FieldSpec::new("rate", Is::Text, "The plan's rate, if the limit is a rate."),
+        FieldSpec::new("burst", Is::Integer(1, LIMIT_TOKENS_MAX), "The bucket size of that rate.")
+            .or("one second's worth, at least 1"),
+        FieldSpec::new("quota", Is::Text, "The plan's quota, if the limit is a quota. Both have the same window."),
+    ],
+);
+
+/// A limit's settings for billing. The default has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PlanSettings {
+    /// The rule of each plan.
+    pub rules: BTreeMap<Name, Rule>,
+    /// What names a caller's plan, unless it is the attribute `plan`.
+    pub by: Option<PlanBy>,
+    /// The consumer's attribute that holds its billing day.
+    pub window_start: Option<Name>,
+    /// The thresholds for notices in percent, in ascending order.
+    pub notify_at: Vec<u8>,
+    /// The closed windows to keep, unless it is the default number.
+    pub keep_windows: Option<u8>,
+}
+
+/// What names a caller's plan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PlanBy {
+    /// An attribute of the consumer.
+    Attribute(Name),
+    /// A claim of the token.
+    Claim(ClaimPath),
+}
+
+impl PlanSettings {
+    /// The attribute that names a consumer's plan; `None` if a claim does.
+    pub fn attribute(&self) -> Option<Name> {
+        match &self.by {
+            None => Name::new(PLAN_ATTRIBUTE).ok(),
+            Some(PlanBy::Attribute(name)) => Some(name.clone()),
+            Some(PlanBy::Claim(_)) => None,
+        }
+    }
+
+    /// The claim that names a caller's plan, if one does.
+    pub const fn claim(&self) -> Option<&ClaimPath> {
+        match &self.by {
+            Some(PlanBy::Claim(path)) => Some(path),
+            _ => None,
+        }
+    }
+
+    pub(super) fn write<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+        if !self.rules.is_empty() {
+            let rules: BTreeMap<&Name, WrittenPlan> =
+                self.rules.iter().map(|(name, it)| (name, WrittenPlan(*it))).collect();
+            map.serialize_entry("plans", &rules)?;
+        }
+        if let Some(by) = &self.by {
+            map.serialize_entry("plan_by", &by.to_string())?;
+        }
+        if let Some(attribute) = &self.window_start {
+            map.serialize_entry("window_start", attribute)?;
+        }
+        if !self.notify_at.is_empty() {
+            let texts: Vec<String> = self.notify_at.iter().map(|percent| format!("{percent}%")).collect();
+            map.serialize_entry("notify_at", &FlowSeq(texts))?;
+        }
+        self.keep_windows.map_or(Ok(()), |kept| map.serialize_entry("keep_windows", &kept))
+    }
+}
+
+impl fmt::Display for PlanBy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Attribute(name) => write!(f, "{name}"),
+            Self::Claim(path) => write!(f, "claim:{path}"),
+        }
+    }
+}
+
+struct WrittenPlan(Rule);
+
+impl Serialize for WrittenPlan {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.0.is_unlimited() {
+            return serializer.serialize_str(UNLIMITED);
+        }
+        let mut map = serializer.serialize_map(None)?;
+        write_rule(&mut map, &self.0)?;
+        map.end()
+    }
+}
+
+pub(super) fn write_rule<M: SerializeMap>(map: &mut M, rule: &Rule) -> Result<(), M::Error> {
+    match rule {
+        Rule::Rate(rate) => {
+            map.serialize_entry("rate", &rule::rate_text(rate))?;
+            if rate.burst != rule::default_burst(rate.tokens, rate.period_us) {
+                map.serialize_entry("burst", &rate.burst)?;
+            }
+            Ok(())
+        }
+        Rule::Quota(quota) => map.serialize_entry("quota", &rule::quota_text(quota)),
+    }
+}
+
+pub(super) fn rule_text(rule: &Rule) -> String {
+    match rule {
+        Rule::Rate(rate) => format!("{}, burst {}", rule::rate_text(rate), rate.burst),
+        Rule::Quota(quota) => rule::quota_text(quota),
+    }
+}
+
+/// The text of a subject's amount: `100/s, burst 200`, `10000/day` or `unlimited`.
+pub fn amount_text(rule: &Rule, source: AmountSource) -> String {
+    if source != AmountSource::Default && rule.is_unlimited() { UNLIMITED.to_owned() } else { rule_text(rule) }
+}
+
+/// Why `rule` cannot stand in for a limit's `own` rule.
+fn misfit(rule: &Rule, own: &Rule) -> Option<String> {
+    let kind = match own {
+        _ if rule.is_like(own) => return None,
+        Rule::Rate(_) => "a rate",
+        Rule::Quota(_) => "a quota with the same window",
+    };
+    Some(format!(
+        "must be {kind}, because the limit is {}: a subject keeps its count when its amount changes",
+        rule_text(own)
+    ))
+}
+
+impl LimitDocument {
+    /// The change that stores this limit. `bytes` is its canonical JSON.
+    pub(crate) fn change(&self, name: Name, bytes: Arc<[u8]>) -> Change {
+        let (rule, settings) = (self.rule, &self.plans);
+        // An older release cannot read a weekly window either, and only this kind of change is held back from it.
+        if *settings == PlanSettings::default() && rule.window() != Some(Window::Week) {
+            return Change::PutLimit { name, bytes, rule };
+        }
+        let plans = LimitPlans {
+            rules: settings.rules.clone(),
+            plan_attribute: settings.attribute(),
+            day_attribute: settings.window_start.clone(),
+            consumer_part: self.consumer_part(),
+            thresholds: settings.notify_at.iter().fold(0, |set, percent| set | (1_u128 << percent)),
+            windows_kept: settings.keep_windows.unwrap_or(WINDOWS_KEPT),
+        };
+        Change::PutPlannedLimit { name, bytes, rule, plans: Arc::new(plans) }
+    }
+
+    /// The part of the limit's subjects that leads to their consumer.
+    pub fn consumer_part(&self) -> Option<ConsumerPart> {
+        let place = |part: Per| u8::try_from(self.per.iter().position(|per| *per == part)?).ok();
+        place(Per::Consumer).map(ConsumerPart::Name).or_else(|| place(Per::Key).map(ConsumerPart::Key))
+    }
+
+    /// Parses the amount of an override. One of `quota` and `rate` is empty, and `burst` is 0 by default.
+    ///
+    /// # Errors
+    /// The name of the wrong field, and what is wrong with it.
+    pub fn read_override(&self, quota: &str, rate: &str, burst: u64) -> Result<Rule, String> {
+        if burst > 0 && (rate.is_empty() || rate == UNLIMITED) {
+            return Err("burst: applies only to a rate, such as 100/s".to_owned());
+        }
+        if burst > LIMIT_TOKENS_MAX {
+            return Err(format!("burst: must be from 1 to {LIMIT_TOKENS_MAX}"));
+        }
+        let (field, read) = match (quota, rate) {
+            (UNLIMITED, "") | ("", UNLIMITED) => return Ok(self.rule.unlimited()),
+            (quota, "") => ("quota", rule::read_quota(quota).map(Rule::Quota)),
+            (_, rate) => {
+                let with_burst = |(tokens, period_us)| {
+                    let burst = if burst > 0 { burst } else { rule::default_burst(tokens, period_us) };
+                    Rule::Rate(Rate { tokens, period_us, burst })
+                };
+                ("rate", rule::read_rate(rate).map(with_burst))
+            }
+        };
+        read.and_then(|rule| misfit(&rule, &self.rule).map_or(Ok(rule), Err)).map_err(|why| format!("{field}: {why}"))
+    }
+}
+
+impl DocumentReader<'_> {
+    /// Reads the settings. `own` is the limit's rule, if that could be read.
+    pub(super) fn plan_settings(&mut self, fields: &Fields<'_>, path: &Path<'_>, own: Option<Rule>) -> PlanSettings {
+        let rules = self.field(fields, path, "plans", |reader, node, path| reader.plans(node, path, own));
+        let by = self.field(fields, path, "plan_by", |reader, node, path| reader.parsed(node, path, plan_by));
+        let window_start = self.field(fields, path, "window_start", |reader, node, path| {
+            if matches!(node.value, Value::Integer(_)) {
+                reader.wrong(
+                    node.position,
+                    path,
+                    "must name the consumer's attribute that holds the day, such as billing_day",
+                );
+                return None;
+            }
+            reader.name(node, path)
+        });
+        let notify_at = self.field(fields, path, "notify_at", |reader, node, path| {
+            let mut list = reader.list(node, path, |reader, node, path| reader.written(node, path, percent))?;
+            reader.reject_duplicates(node, path, &list, |percent| format!("{percent}%"));
+            list.sort_unstable();
+            Some(list)
+        });
+        let keep_windows = self.field(fields, path, "keep_windows", |reader, node, path| {
+            u8::try_from(reader.number(node, path, 0, WINDOWS_KEPT_MAX.into())?).ok()
+        });
+        PlanSettings {
+            rules: rules.unwrap_or_default(),
+            by: by.filter(|by| !matches!(by, PlanBy::Attribute(name) if name.as_str() == PLAN_ATTRIBUTE)),
+            window_start,
+            notify_at: notify_at.unwrap_or_default(),
+            keep_windows: keep_windows.filter(|kept| *kept != WINDOWS_KEPT),
+        }
+    }
+
+    fn plans(&mut self, node: &YamlNode, path: &Path<'_>, own: Option<Rule>) -> Option<BTreeMap<Name, Rule>> {
+        let entries = self.entries(node, path)?;
+        if entries.len() > PLANS_MAX {
+            let message =
+                format!("too many plans: {} (maximum {PLANS_MAX}): give single subjects an override", entries.len());
+            self.wrong(node.position, path, message);
+            return None;
+        }
+        let mut rules = BTreeMap::new();
+        for entry in entries {
+            let path = Path::Key(path, &entry.key);
+            self.note(entry.key_position, &path);
+            let name = Name::new(&entry.key).map_err(|error| self.wrong(entry.key_position, &path, error.to_string()));
+            rules.extend(name.ok().zip(self.plan_rule(&entry.value, &path, own)));
+        }
+        Some(rules)
+    }
+
+    fn plan_rule(&mut self, node: &YamlNode, path: &Path<'_>, own: Option<Rule>) -> Option<Rule> {
+        match &node.value {
+            Value::Text(text) if text == UNLIMITED => return own.map(Rule::unlimited),
+            Value::Map(_) => {}
+            _ => {
+                self.wrong(
+                    node.position,
+                    path,
+                    "must be unlimited, or a map such as { quota: 10000/month } or { rate: 100/s }",
+                );
+                return None;
+            }
+        }
+        let fields = self.fields(node, path, &PLAN)?;
+        let rule = self.rule(&fields, node, path)?;
+        if let Some(message) = misfit(&rule, &own?) {
+            self.wrong(node.position, path, message);
+        }
+        Some(rule)
+    }
+
+    /// Rejects settings that do not fit the rest of the limit.
+    pub(super) fn check_plan_settings(&mut self, limit: &LimitDocument, fields: &Fields<'_>, path: &Path<'_>) {
+        let (settings, has_consumer) = (&limit.plans, limit.consumer_part().is_some());
+        let mut wrong_if = |is_wrong: bool, key: &str, message: &str| {
+            if let Some(node) = fields.get(key).filter(|_| is_wrong) {
+                self.wrong(node.position, &Path::Key(path, key), message);
+            }
+        };
+        let has_plans = !settings.rules.is_empty();
+        let no_consumer = "needs consumer or key in `per`: other buckets are shared by consumers that differ in it";
+        wrong_if(has_plans && settings.claim().is_none() && !has_consumer, "plans", no_consumer);
+        let no_caller =
+            "needs consumer, key or a claim in `per`: other buckets are shared by callers with different plans";
+        wrong_if(settings.claim().is_some() && !limit.per.iter().any(Per::needs_caller), "plan_by", no_caller);
+        wrong_if(!has_plans, "plan_by", "has no effect without `plans`: list them, or remove it");
+        let is_monthly = limit.rule.window() == Some(Window::Month);
+        wrong_if(!is_monthly, "window_start", "applies only to a quota per month: remove it");
+        wrong_if(is_monthly && !has_consumer, "window_start", no_consumer);
+        let is_recorded = limit.rule.window().is_some() && limit.scope == Scope::Cluster;
+        for key in ["notify_at", "keep_windows"] {
+            wrong_if(!is_recorded, key, "applies only to a quota with scope: cluster, whose use the cluster records");
+        }
+    }
+}
+
+fn plan_by(text: &str) -> Result<PlanBy, String> {
+    match text.strip_prefix("claim:") {
+        Some(path) => claim_path(path).map(PlanBy::Claim),
+        None => Name::new(text).map(PlanBy::Attribute).map_err(|_| {
+            format!("{text:?} cannot name a plan: write a consumer's attribute, such as tier, or claim:NAME")
+        }),
+    }
+}
+
+fn percent(text: &str) -> Result<u8, String> {
+    let number = text.strip_suffix('%').and_then(|number| number.parse().ok());
+    number
+        .filter(|number| (1..=100).contains(number))
+        .ok_or_else(|| "must be a whole percentage from 1% to 100%".to_owned())
+}

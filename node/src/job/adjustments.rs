@@ -1,0 +1,34 @@
+//! Makes overrides and grants expire on time. Any log entry removes those that have expired, but an idle cluster writes
+//! none, and its nodes would go on spending the shares that an override gave them.
+
+use super::{propose, runner::LeaderJob};
+use machine::{Command, plan::PLANS_LEVEL};
+use pki::enrol::Registrar;
+use raft::Fence;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How often the leader checks for an expiry.
+const TICK: Duration = Duration::from_millis(250);
+/// The pause between two entries while more have expired than one entry removes.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(10);
+
+/// Writes an entry whenever an adjustment has expired.
+#[derive(Clone)]
+pub(super) struct AdjustmentExpiry(pub(super) Registrar);
+
+impl LeaderJob for AdjustmentExpiry {
+    const NAME: &'static str = "adjustment_expiry";
+    const LEVEL: u32 = PLANS_LEVEL;
+
+    async fn lead(self) {
+        loop {
+            let raft = self.0.raft();
+            let is_due = raft.view().registry.adjustments.next_end().is_some_and(|end| end <= raft.time().wall);
+            // The command changes nothing. `Command::Nothing` would replace the state that the canary compares.
+            let command = Command::ForgetUsageNotices { below: 0 };
+            let has_written = is_due && propose(&self.0, command, Fence::None).await.is_ok();
+            sleep(if has_written { BACKLOG_PAUSE } else { TICK }).await;
+        }
+    }
+}
