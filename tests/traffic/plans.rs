@@ -116,7 +116,7 @@ fn every_kind_of_limit_follows_plans_overrides_and_resets() {
     assert_eq!(policy(quota), r#""quota";q=9;w=2678400"#);
     let usage = ctl.json(["limits", "usage", "quota", "--subject", id]);
     assert_eq!((text(&usage, "source"), number(&usage, "limit_value"), number(&usage, "used")), ("override", 9, 9));
-    let error = ctl.run_json(["limits", "override", "quota", "--subject", id, "--quota", "9/day"]).refused(2);
+    let error = ctl.run_json(["limits", "override", "quota", "--subject", id, "--quota", "9/day"]).refused(1);
     assert!(text(&error, "message").contains("quota: must be a quota with the same window"), "{error}");
 
     // Without a request or a write, only the leader's job can end this override.
