@@ -11,10 +11,10 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::{SystemTime, UNIX_EPOCH},
 };
 use tests::{
     Cluster, Upstream,
+    admin::now_ms,
     client::{Answer, Call, get},
     eventually,
     json::{Value, number, text},
@@ -72,7 +72,7 @@ fn spend_three(cluster: &Cluster, call: &Call) -> Answer {
 }
 
 fn with_token(tier: &str, age_s: u64) -> Call {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let now = now_ms() / 1000;
     let claims =
         json!({ "iss": "app", "aud": "api", "sub": "alice", "iat": now - age_s, "exp": now + 900, "tier": tier });
     let message = [json!({ "alg": "HS256" }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");

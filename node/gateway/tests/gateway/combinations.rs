@@ -173,8 +173,8 @@ impl CombinationRig {
     }
 
     async fn check(&mut self, options: &[&RouteOption], fields: &RouteFields) {
-        // This cluster has no signing keys, so these routes end with 503 after all their guards.
-        let is_unsigned = fields.contains_key("exchange") || fields.contains_key("key_set");
+        // This cluster has no signing keys and no buckets, so these routes end with 503 after all their guards.
+        let is_unsigned = ["exchange", "key_set", "usage"].iter().any(|field| fields.contains_key(field));
         let holds: fn(&Reply) -> bool = if is_unsigned { |r| r.status == 503 } else { |r| r.status.as_u16() < 400 };
         let ordinary = [GuardProbe { holds, ..GET }, GuardProbe { holds, ..POST }];
         for probe in ordinary.iter().chain(options.iter().flat_map(|option| option.probes)) {
