@@ -88,12 +88,14 @@ struct WrittenAmounts {
     is_resetting: bool,
 }
 
+type RequestParts = [(Arc<Slot>, u64); 1];
+
 struct PlanNode {
     ledger: Ledger,
     enforced: State,
     enforces_us: u64,
     /// The waiting request, with its start.
-    waiting: Option<([(Arc<Slot>, u64); 1], u64)>,
+    waiting: Option<(RequestParts, u64)>,
     sent: Vec<(u64, Acquire)>,
     replies: Vec<(u64, u64, AcquireReply)>,
 }

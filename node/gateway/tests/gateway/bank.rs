@@ -61,7 +61,8 @@ impl Bank {
                 let answer = {
                     let mut safe = bank.0.lock().unwrap();
                     let at = At { tick: Tick(SystemClock.boot_us()), wall: Wall(NOW_MS) };
-                    let limits = safe.limits.clone().into_iter().collect();
+                    let mut limits = machine::Registry::default().limits;
+                    limits.extend(safe.limits.clone());
                     safe.buckets.serve(&limits, at, TERMS, SHARING, std::slice::from_ref(&acquire)).answers.remove(0)
                 };
                 // Simulates the network round trip.
