@@ -34,6 +34,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin/v1/keys.proto",
         "admin/v1/resources.proto",
         "admin/v1/revocations.proto",
+        "admin/v1/limits.proto",
         "admin/v1/secrets.proto",
         "admin/v1/cache.proto",
         "admin/v1/suspensions.proto",
@@ -79,6 +80,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".quorate.admin.v1.ResourceChange.keys",
         r#"#[serde(skip_serializing_if = "crate::is_zero")]"#,
     );
+    for field in ["plan", "source"] {
+        let path = format!(".quorate.admin.v1.LimitUse.{field}");
+        builder = builder.field_attribute(path, r#"#[serde(skip_serializing_if = "String::is_empty")]"#);
+    }
     for message in PRINTED {
         builder = builder.type_attribute(format!(".quorate.admin.v1.{message}"), "#[derive(serde::Serialize)]");
     }

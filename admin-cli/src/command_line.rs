@@ -1,9 +1,11 @@
 //! The clap definition of the command line: names, arguments and help. Each command is implemented in its noun's file.
 
 mod keys;
+mod limits;
 mod nodes;
 
 pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
+pub use limits::{LimitGrant, LimitOverride, LimitReport, LimitUsage, LimitsVerb};
 pub use nodes::{ClusterVerb, JoinTokenVerb, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb};
 
 use crate::render::Format;
@@ -398,25 +400,6 @@ pub struct PoliciesTest {
     pub resources: Vec<PathBuf>,
 }
 
-/// `limits`.
-#[derive(Debug, Subcommand)]
-pub enum LimitsVerb {
-    /// The subcommands that all resource kinds share.
-    #[command(flatten)]
-    Resource(ResourceVerb),
-    /// Show the remaining amount of a limit for one subject, and how much each node holds.
-    Usage(LimitUsage),
-    /// Give a subject back the tokens of a quota that crashed nodes left unconfirmed.
-    Reset {
-        /// The quota and the subject.
-        #[command(flatten)]
-        bucket: LimitUsage,
-        /// Reset the unconfirmed tokens. Some may have been spent, so the quota can be exceeded by their number.
-        #[arg(long, required = true)]
-        unconfirmed: bool,
-    },
-}
-
 /// `suspensions`.
 #[derive(Debug, Subcommand)]
 pub enum SuspensionsVerb {
@@ -430,21 +413,6 @@ pub enum SuspensionsVerb {
     /// Manage suspension rules.
     #[command(subcommand)]
     Rules(ResourceVerb),
-}
-
-/// `limits usage` and `limits reset`.
-#[derive(Args, Debug)]
-pub struct LimitUsage {
-    /// Name of the limit.
-    pub name: String,
-    /// Subject to look up: one value for each part of the limit's `per`, in order, separated by commas or given by
-    /// repeating the option. For a key, give its ID or the full key (only the ID is sent). For a header, give its
-    /// value, or an empty value for requests without the header.
-    #[arg(long, value_name = "S", allow_hyphen_values = true)]
-    pub subject: Vec<String>,
-    /// Select the overflow bucket, which all subjects beyond `max_subjects` share.
-    #[arg(long, conflicts_with = "subject")]
-    pub overflow: bool,
 }
 
 /// The resource files that a command reads.

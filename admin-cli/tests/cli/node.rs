@@ -573,6 +573,7 @@ impl Resources for Node {
                 mode: mode.into(),
                 scope: "cluster".into(),
                 remaining: (per == "key").then_some(9_000),
+                ..LimitUse::default()
             };
             return Ok(Response::new(ExplainReply {
                 allowed: true,
@@ -625,6 +626,7 @@ impl Resources for Node {
             used: is_quota.then_some(9_818),
             unconfirmed: is_quota.then_some(32),
             carried: is_quota.then_some(0),
+            ..LimitUsageReply::default()
         }))
     }
 }

@@ -16,6 +16,7 @@ mod join_tokens;
 mod json_api;
 mod key_uses;
 mod keys;
+mod limits;
 mod live_explain;
 mod majority;
 mod members;
@@ -40,9 +41,9 @@ use machine::{Name, Registry, View, Wall, operator::Role};
 use pki::{enrol::Registrar, problem::Problem};
 use proto::admin::{
     audit_server::AuditServer, ca_server::CaServer, cache_server::CacheServer, cluster_server::ClusterServer,
-    keys_server::KeysServer, members_server::MembersServer, operators_server::OperatorsServer,
-    resources_server::ResourcesServer, revocations_server::RevocationsServer, secrets_server::SecretsServer,
-    snapshots_server::SnapshotsServer, suspensions_server::SuspensionsServer,
+    keys_server::KeysServer, limits_server::LimitsServer, members_server::MembersServer,
+    operators_server::OperatorsServer, resources_server::ResourcesServer, revocations_server::RevocationsServer,
+    secrets_server::SecretsServer, snapshots_server::SnapshotsServer, suspensions_server::SuspensionsServer,
 };
 use std::sync::Arc;
 use tonic::{Code, Request, service::Routes};
@@ -175,6 +176,7 @@ fn add(
         .add_service(ResourcesServer::new(admin.clone()).max_decoding_message_size(FILES_REQUEST_BYTES_MAX))
         .add_service(RevocationsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SecretsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(LimitsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(CacheServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SuspensionsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(AuditServer::new(admin).max_decoding_message_size(FILES_REQUEST_BYTES_MAX))

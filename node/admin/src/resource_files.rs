@@ -384,6 +384,7 @@ impl Admin {
         let needed = plan.changes.iter().map(|change| match change {
             Change::PutDocument { kind, bytes, .. } => kind.feature_level().max(resources::fields_level(*kind, bytes)),
             Change::PutLimit { bytes, .. } => resources::fields_level(Kind::Limit, bytes),
+            Change::PutPlannedLimit { .. } => machine::plan::PLANS_LEVEL,
             Change::PutSuspension { .. } => SUSPENSIONS_LEVEL,
             _ => 0,
         });
@@ -516,8 +517,10 @@ pub(super) fn explain_reply(explained: Explanation) -> ExplainReply {
 }
 
 fn limit_use(counted: AppliedLimit) -> LimitUse {
-    let AppliedLimit { limit, subject, per, rule, cost, mode, scope, .. } = counted;
+    let AppliedLimit { limit, subject, per, rule, cost, mode, scope, source, plan, .. } = counted;
     LimitUse {
+        source: super::limits::source_text(source),
+        plan: plan.map(String::from).unwrap_or_default(),
         limit: limit.to_string(),
         subject,
         per,

@@ -177,6 +177,10 @@ impl From<ProposalRejection> for Problem {
             ProposalRejection::KeyHoldersLeft { .. } => {
                 (Code::FailedPrecondition, "last_key_holder", "wait until another node is a voter, then try again")
             }
+            ProposalRejection::Adjustment(machine::adjustment::AdjustmentRejection::IdReused { .. }) => {
+                (Code::AlreadyExists, "already_exists", "")
+            }
+            ProposalRejection::Adjustment(_) => (Code::FailedPrecondition, "not_adjustable", ""),
             ProposalRejection::RequestOutdated => (Code::FailedPrecondition, "outdated_request", ""),
             ProposalRejection::AlreadyInitialized => (Code::FailedPrecondition, "already_initialized", ""),
             ProposalRejection::NotInitialized => (Code::FailedPrecondition, "not_initialized", ""),

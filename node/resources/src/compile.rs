@@ -21,7 +21,7 @@ mod upstream;
 pub use crate::route::{CompiledRoute, CorsPolicy, DeprecationHeaders};
 pub use client_identity::ClientIdentity;
 pub use introspection::{ClaimSource, CompiledIntrospection, IntrospectionServer};
-pub use limit::CompiledLimit;
+pub use limit::{CallerAmount, CompiledLimit, CompiledPlans};
 pub use schema::{
     CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX, CompiledSchema, RequestRules, ResponseValidation, RouteValidation,
 };

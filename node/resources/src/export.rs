@@ -512,6 +512,7 @@ mod tests {
                     max_subjects: if needed { Some(most.unwrap_or(1)) } else { most.filter(|_| unbounded) },
                     unit: bits[0].then(|| Name::new("tokens").unwrap()),
                     when_unavailable: if needed { WhenUnavailable::Local } else { WhenUnavailable::Deny },
+                    plans: crate::document::PlanSettings::default(),
                 }
             })
     }

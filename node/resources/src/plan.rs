@@ -90,6 +90,7 @@ pub fn plan_removing(
     let callers = PlannedCallers { registry, file, removal };
     let mut findings = resource_set.check(&callers);
     resource_set.check_secrets(registry, &mut findings);
+    resource_set.check_consumer_plans(file, &mut findings);
     let Findings { mut errors, warnings: suspicions } = findings;
     errors.extend(callers.shared_certificates());
     let place = |finding: Finding| {
@@ -227,7 +228,7 @@ impl PlanBuilder {
         }
         let (name, bytes) = (name.clone(), json.into_bytes().into());
         self.changes.push(match resource {
-            Resource::Limit(limit) => Change::PutLimit { name, bytes, rule: limit.rule },
+            Resource::Limit(limit) => limit.change(name, bytes),
             Resource::Suspension(suspension) => {
                 Change::PutSuspension { name, bytes, rule: suspension.rule(), lasts_ms: suspension.lasts.ms() }
             }

@@ -6,6 +6,7 @@ mod limit;
 mod policy_text;
 mod suspension;
 
+pub use limit::plan_warnings;
 pub use policy_text::PolicyTextChange;
 
 use super::{
@@ -182,8 +183,7 @@ impl ResourceSet {
                 .collect(),
             Kind::Limit => routes
                 .flat_map(|(needs, one)| {
-                    let places = one.limits.iter().enumerate().filter(|(_, limit)| *limit == name);
-                    places.map(move |(index, _)| route(needs, format!("limits[{index}]")))
+                    limit::named_by(one).filter(|(_, limit)| *limit == name).map(move |(field, _)| route(needs, field))
                 })
                 .collect(),
             Kind::Schema | Kind::Api => routes

@@ -42,7 +42,7 @@ fn apply(registry: &mut Registry, changes: &[Change]) {
             Change::PutSuspension { name, bytes, .. } => {
                 registry.documents.insert((Kind::Suspension, name), Document { bytes, revision });
             }
-            Change::PutLimit { name, bytes, rule } => {
+            Change::PutLimit { name, bytes, rule } | Change::PutPlannedLimit { name, bytes, rule, .. } => {
                 registry.documents.insert((Kind::Limit, name.clone()), Document { bytes, revision });
                 registry
                     .limits

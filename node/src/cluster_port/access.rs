@@ -77,6 +77,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::ResourcesTestPolicies
         | Method::ResourcesLimitUsage
         | Method::SecretsList
+        | Method::LimitsReport
         | Method::SuspensionsList
         | Method::AuditRead
         | Method::AuditPolicy
@@ -103,6 +104,8 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::SecretsSet
         | Method::SecretsDelete
         | Method::CachePurge
+        | Method::LimitsOverride
+        | Method::LimitsGrant
         | Method::SuspensionsLift
         | Method::ResourcesResetLimit
         | Method::ResourcesApply

@@ -167,6 +167,18 @@ pub enum Change {
         /// How long a suspension lasts, in milliseconds.
         lasts_ms: u64,
     },
+    /// Like `PutLimit`, for a limit with plans or related settings. Only from [`crate::plan::PLANS_LEVEL`] on.
+    PutPlannedLimit {
+        /// Unique among limits.
+        name: Name,
+        /// Its document.
+        #[serde(with = "crate::octets")]
+        bytes: Arc<[u8]>,
+        /// How much may be admitted without a listed plan.
+        rule: Rule,
+        /// The plans.
+        plans: Arc<crate::plan::LimitPlans>,
+    },
 }
 
 /// The total payload of the edits, in bytes.
@@ -262,7 +274,10 @@ impl Change {
             Self::DeleteDocument { kind, name } => delete(registry, *kind, name).map(|()| true),
             Self::PutConsumer { name, spec } => consumer::put(registry, name, spec),
             Self::DeleteConsumer { name } => consumer::delete(registry, name).map(|()| true),
-            Self::PutLimit { name, bytes, rule } => put_limit_rule(registry, now, Kind::Limit, name, bytes, rule),
+            Self::PutLimit { name, bytes, rule } => crate::plan::put_limit(registry, now, name, bytes, (rule, None)),
+            Self::PutPlannedLimit { name, bytes, rule, plans } => {
+                crate::plan::put_limit(registry, now, name, bytes, (rule, Some(plans)))
+            }
             Self::PutSuspension { name, bytes, rule, lasts_ms } => {
                 suspension::put_rule(registry, now, name, bytes, rule, *lasts_ms)
             }
@@ -275,7 +290,9 @@ impl Change {
             Self::PutDocument { kind, name, .. } | Self::DeleteDocument { kind, name } => {
                 registry.document(*kind, name).map(|document| document.revision)
             }
-            Self::PutLimit { name, .. } => registry.document(Kind::Limit, name).map(|document| document.revision),
+            Self::PutLimit { name, .. } | Self::PutPlannedLimit { name, .. } => {
+                registry.document(Kind::Limit, name).map(|document| document.revision)
+            }
             Self::PutSuspension { name, .. } => {
                 registry.document(Kind::Suspension, name).map(|document| document.revision)
             }
@@ -292,6 +309,7 @@ impl Change {
             Self::PutDocument { bytes, .. } | Self::PutLimit { bytes, .. } | Self::PutSuspension { bytes, .. } => {
                 bytes.len()
             }
+            Self::PutPlannedLimit { bytes, .. } => bytes.len().saturating_mul(2),
             Self::PutConsumer { spec, .. } => spec.bytes(),
             Self::DeleteDocument { .. } | Self::DeleteConsumer { .. } => 0,
         }
@@ -305,7 +323,7 @@ impl fmt::Display for Change {
             Self::DeleteDocument { kind, name } => write!(f, "-{kind}/{name}"),
             Self::PutConsumer { name, .. } => write!(f, "consumer/{name}"),
             Self::DeleteConsumer { name } => write!(f, "-consumer/{name}"),
-            Self::PutLimit { name, .. } => write!(f, "limit/{name}"),
+            Self::PutLimit { name, .. } | Self::PutPlannedLimit { name, .. } => write!(f, "limit/{name}"),
             Self::PutSuspension { name, .. } => write!(f, "suspension/{name}"),
         }
     }
@@ -332,7 +350,7 @@ fn delete(registry: &mut Registry, kind: Kind, name: &Name) -> Result<(), Propos
     let missing = || ProposalRejection::not_found(ObjectKind::Document(kind), name);
     registry.documents.remove(&(kind, name.clone())).ok_or_else(missing)?;
     match kind {
-        Kind::Limit => drop(registry.limits.remove(name)),
+        Kind::Limit => crate::plan::forget_limit(registry, name),
         Kind::Suspension => {
             registry.limits.remove(name);
             suspension::forget_rule(registry, name);
