@@ -33,6 +33,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin/v1/snapshots.proto",
         "admin/v1/keys.proto",
         "admin/v1/resources.proto",
+        "admin/v1/consumers.proto",
         "admin/v1/revocations.proto",
         "admin/v1/secrets.proto",
         "admin/v1/cache.proto",
@@ -81,6 +82,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     );
     for message in PRINTED {
         builder = builder.type_attribute(format!(".quorate.admin.v1.{message}"), "#[derive(serde::Serialize)]");
+    }
+    // Attributes are ordered by name, as in the replicated state.
+    for message in ["CreateConsumerRequest", "UpdateConsumerRequest", "ConsumerInfo"] {
+        builder = builder.btree_map(format!(".quorate.admin.v1.{message}"));
     }
     builder.compile_fds(descriptors)?;
     Ok(())

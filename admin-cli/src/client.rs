@@ -165,7 +165,12 @@ impl AdminClient {
         // A learner responds too, but cannot prove who votes.
         for _ in 0..self.endpoints_len() {
             self.elsewhere();
-            self.read(async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await).await?;
+            match self.read(async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await).await
+            {
+                // The call only makes the connection. A provisioner is denied it, after the node has given its proof.
+                Err(failure) if failure.kind != "not_permitted" => return Err(failure),
+                _ => {}
+            }
             let voters = self.voters.borrow().len();
             if voters > 0 {
                 return Ok(voters);

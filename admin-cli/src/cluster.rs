@@ -41,6 +41,18 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, 
     }
 }
 
+/// Checks that the cluster has the feature level for owners. Every node then knows them.
+pub async fn check_owners_level(session: &Session) -> Result<(), Failure> {
+    const OWNERS_LEVEL: u32 = 14;
+    let call = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
+    if session.client.read(call).await?.feature_level < OWNERS_LEVEL {
+        let message = format!("this needs feature level {OWNERS_LEVEL}");
+        let hint = "upgrade every node, then run `quoratectl cluster finalize-upgrade`";
+        return Err(Failure::new(crate::exit::Exit::Refused, "feature_level", message, hint));
+    }
+    Ok(())
+}
+
 #[derive(Serialize)]
 struct TrustData {
     voters: usize,

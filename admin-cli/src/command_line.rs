@@ -1,8 +1,10 @@
 //! The clap definition of the command line: names, arguments and help. Each command is implemented in its noun's file.
 
+mod consumers;
 mod keys;
 mod nodes;
 
+pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
 pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
 pub use nodes::{ClusterVerb, JoinTokenVerb, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb};
 
@@ -171,6 +173,8 @@ pub struct Top {
 /// An operator's role.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum RoleArg {
+    /// Manage only the consumers of the owner `api`, their keys and their usage.
+    Provisioner,
     /// Read everything except secrets.
     Viewer,
     /// Also change keys, consumers and resources.
@@ -205,6 +209,23 @@ pub enum OperatorsVerb {
         /// Context file to write. Defaults to NAME.toml in the current directory.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
+        /// Also write ca.pem, operator.pem and operator.key into this folder, for curl and generated clients.
+        #[arg(long, conflicts_with = "certificate", value_name = "DIR")]
+        pem_dir: Option<PathBuf>,
+        /// Allow a provisioner to give consumers this role. Repeat it for several roles.
+        #[arg(long = "allow-role", value_name = "ROLE")]
+        allowed_roles: Vec<String>,
+    },
+    /// Replace the roles that a provisioner may give to consumers.
+    Update {
+        /// Name of the provisioner.
+        name: String,
+        /// Allow this role. Repeat it for several roles.
+        #[arg(long = "allow-role", value_name = "ROLE", required_unless_present = "no_roles")]
+        allowed_roles: Vec<String>,
+        /// Allow no roles.
+        #[arg(long, conflicts_with = "allowed_roles")]
+        no_roles: bool,
     },
     /// List operators.
     List,
@@ -303,24 +324,6 @@ pub enum ResourceVerb {
     /// Delete a resource that nothing refers to.
     Delete {
         /// Name of the resource.
-        name: String,
-    },
-}
-
-/// `consumers`.
-#[derive(Debug, Subcommand)]
-pub enum ConsumersVerb {
-    /// The subcommands that all resource kinds share.
-    #[command(flatten)]
-    Resource(ResourceVerb),
-    /// Disable a consumer: its keys are kept, but rejected.
-    Disable {
-        /// Name of the consumer.
-        name: String,
-    },
-    /// Enable a consumer: its keys are accepted again.
-    Enable {
-        /// Name of the consumer.
         name: String,
     },
 }
@@ -456,14 +459,28 @@ pub struct ResourceFiles {
     pub files: Vec<PathBuf>,
 }
 
+/// On whose behalf resource files are applied.
+#[derive(Args, Debug)]
+pub struct OwnerArgs {
+    /// Apply the files as this team, which then owns their resources. Changing a resource of another owner fails.
+    #[arg(long, value_name = "TEAM", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub owner: Option<String>,
+    /// Take over the resources in the files that have another owner. Without --owner, they then have none.
+    #[arg(long)]
+    pub take_over: bool,
+}
+
 /// `apply`.
 #[derive(Args, Debug)]
 pub struct Apply {
     /// The resource files.
     #[command(flatten)]
     pub files: ResourceFiles,
-    /// Delete resources that are not in the files. Deleting more than half of all resources, of the routes or of the
-    /// keys requires --yes or confirmation on a terminal.
+    /// The owner.
+    #[command(flatten)]
+    pub owner: OwnerArgs,
+    /// Delete the owner's resources that are not in the files; without --owner, those that have no owner. Deleting more
+    /// than half of them, of their routes or of their keys requires --yes or confirmation on a terminal.
     #[arg(long)]
     pub prune: bool,
     /// Show the changes without applying them, like `diff`.
@@ -477,6 +494,9 @@ pub struct Diff {
     /// The resource files.
     #[command(flatten)]
     pub files: ResourceFiles,
+    /// The owner.
+    #[command(flatten)]
+    pub owner: OwnerArgs,
     /// Include the deletions that `apply --prune` would make.
     #[arg(long)]
     pub prune: bool,

@@ -1,22 +1,113 @@
-//! `quoratectl consumers`: the common resource subcommands, plus `enable` and `disable`.
+//! `quoratectl consumers`: the common resource subcommands, and those that change one consumer.
 
-use crate::command_line::ConsumersVerb;
+use crate::client;
+use crate::command_line::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer, ResourceVerb};
 use crate::exit::Failure;
 use crate::render::CommandOutput;
 use crate::resources::{self, KindArg, resources};
 use crate::session::Session;
 use crate::written::Written;
-use proto::admin::SetConsumerEnabledRequest;
+use proto::admin::consumers_client::ConsumersClient;
+use proto::admin::{
+    ConsumerInfo, CreateConsumerRequest, ListConsumersRequest, ResourceInfo, SetConsumerEnabledRequest,
+    UpdateConsumerRequest,
+};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+use tonic::transport::Channel;
 
 /// Runs a `consumers` subcommand.
 pub async fn run(session: &Session, verb: ConsumersVerb) -> Result<CommandOutput, Failure> {
     match verb {
-        ConsumersVerb::Resource(verb) => resources::run(session, KindArg::Consumer, verb).await,
+        ConsumersVerb::Create(new) => create(session, new).await,
+        ConsumersVerb::Update(changes) => update(session, changes).await,
+        // Nodes of every release serve this call.
+        ConsumersVerb::List(ConsumerPage { owner: None, after: None, limit: None }) => {
+            resources::run(session, KindArg::Consumer, ResourceVerb::List).await
+        }
+        ConsumersVerb::List(page) => list(session, page).await,
+        ConsumersVerb::Get { name } => resources::run(session, KindArg::Consumer, ResourceVerb::Get { name }).await,
+        ConsumersVerb::Delete { name } => {
+            resources::run(session, KindArg::Consumer, ResourceVerb::Delete { name }).await
+        }
         ConsumersVerb::Disable { name } => {
             session.confirm(&format!("Disable consumer {name} and reject all its keys?"))?;
             enable(session, name, false).await
         }
         ConsumersVerb::Enable { name } => enable(session, name, true).await,
+    }
+}
+
+fn consumers(channel: Channel) -> ConsumersClient<Channel> {
+    ConsumersClient::new(channel).max_decoding_message_size(client::ANSWER_BYTES_MAX)
+}
+
+async fn create(session: &Session, NewConsumer { name, roles, set }: NewConsumer) -> Result<CommandOutput, Failure> {
+    let request = CreateConsumerRequest { write: None, name: name.clone(), roles, attributes: attributes(set)? };
+    let call = async |channel, write| {
+        consumers(channel).create(CreateConsumerRequest { write: Some(write), ..request.clone() }).await
+    };
+    let reply = session.client.write(&format!("quoratectl consumers get {name}"), call).await?;
+    Ok(Written::from_answer(reply.result)?.answer(format!("Consumer {name} is created.")))
+}
+
+async fn update(session: &Session, changes: ConsumerUpdate) -> Result<CommandOutput, Failure> {
+    let ConsumerUpdate { name, set, unset, add_roles, remove_roles } = changes;
+    let set = attributes(set)?;
+    let request = UpdateConsumerRequest { write: None, name: name.clone(), set, unset, add_roles, remove_roles };
+    let call = async |channel, write| {
+        consumers(channel).update(UpdateConsumerRequest { write: Some(write), ..request.clone() }).await
+    };
+    let reply = session.client.write(&format!("quoratectl consumers get {name}"), call).await?;
+    Ok(Written::from_answer(reply.result)?.answer(format!("Consumer {name} is updated.")))
+}
+
+fn attributes(set: Vec<(String, String)>) -> Result<BTreeMap<String, String>, Failure> {
+    let mut attributes = BTreeMap::new();
+    for (name, value) in set {
+        if attributes.insert(name.clone(), value).is_some() {
+            return Err(Failure::usage(format!("--set names the attribute {name:?} twice"), "give it one value"));
+        }
+    }
+    Ok(attributes)
+}
+
+/// Fetches pages until the list has `limit` consumers or ends.
+async fn list(session: &Session, ConsumerPage { owner, after, limit }: ConsumerPage) -> Result<CommandOutput, Failure> {
+    let mut request = ListConsumersRequest {
+        owner: owner.unwrap_or_default(),
+        after: after.unwrap_or_default(),
+        limit: limit.unwrap_or(u32::MAX),
+    };
+    let mut found = Vec::new();
+    loop {
+        let page = session.client.read(async |channel| consumers(channel).list(request.clone()).await).await?;
+        request.limit = request.limit.saturating_sub(u32::try_from(page.consumers.len()).unwrap_or(u32::MAX));
+        request.after = page.next;
+        found.extend(page.consumers.into_iter().map(as_resource));
+        if request.after.is_empty() || request.limit == 0 {
+            break;
+        }
+        session.client.restart();
+    }
+    let more = (!request.after.is_empty()).then(|| format!("note: continue with --after {}", request.after));
+    Ok(resources::listed(KindArg::Consumer, found)?.with_notices(more))
+}
+
+/// A consumer in the form that a list of any resources has.
+fn as_resource(consumer: ConsumerInfo) -> ResourceInfo {
+    let ConsumerInfo { name, roles, attributes, certificates, enabled, owner, keys, revision } = consumer;
+    let lists = [("roles", roles), ("certificates", certificates)].into_iter().filter(|(_, list)| !list.is_empty());
+    let mut spec: Map<String, Value> = lists.map(|(field, list)| (field.to_owned(), list.into())).collect();
+    spec.extend(attributes.into_iter().map(|(name, value)| (name, value.into())));
+    ResourceInfo {
+        name,
+        revision,
+        json: Value::Object(spec).to_string(),
+        enabled,
+        keys,
+        owner,
+        ..ResourceInfo::default()
     }
 }
 

@@ -2,6 +2,8 @@
 //! and only the public key leaves this machine. Alternatively, an externally signed certificate is registered without
 //! its private key.
 
+mod pem_files;
+
 use crate::command_line::OperatorsVerb;
 use crate::context::ContextFile;
 use crate::exit::Failure;
@@ -11,8 +13,11 @@ use crate::session::Session;
 use crate::written::Written;
 use crate::{duration, moment};
 use clap::ValueEnum;
+use pem_files::PemFiles;
 use proto::admin::operators_client::OperatorsClient;
-use proto::admin::{CreateOperatorReply, CreateOperatorRequest, ListOperatorsRequest, RevokeOperatorRequest};
+use proto::admin::{
+    CreateOperatorReply, CreateOperatorRequest, ListOperatorsRequest, RevokeOperatorRequest, UpdateOperatorRequest,
+};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde::Serialize;
 use std::fs::{File, OpenOptions};
@@ -28,14 +33,18 @@ const CERTIFICATE_BYTES_MAX: u64 = 16 * 1024;
 /// Runs an `operators` subcommand.
 pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<CommandOutput, Failure> {
     match verb {
-        OperatorsVerb::Create { name, role, expires, renew, certificate, out } => {
+        OperatorsVerb::Create { name, role, expires, renew, certificate, out, pem_dir, allowed_roles } => {
+            // First, because the context may be written into the same folder.
+            let pem_files = pem_dir.as_deref().map(PemFiles::open).transpose()?;
             let out = new_file(&name, out)?;
             let role = role.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
+            let request = CreateOperatorRequest { name, role, allowed_roles, ..CreateOperatorRequest::default() };
             match certificate {
-                Some(certificate) => register(session, name, role, &certificate, out).await,
-                None => create(session, name, role, expires.map(|life| (life, renew)), out).await,
+                Some(certificate) => register(session, request, &certificate, out).await,
+                None => create(session, request, expires.map(|life| (life, renew)), out, pem_files).await,
             }
         }
+        OperatorsVerb::Update { name, allowed_roles, .. } => update(session, name, allowed_roles).await,
         OperatorsVerb::List => list(session).await,
         OperatorsVerb::Revoke { name } => {
             session.confirm(&format!("Revoke operator {name}?"))?;
@@ -69,20 +78,19 @@ fn new_file(name: &str, out: Option<PathBuf>) -> Result<(NewFile, PathBuf), Fail
 /// still be renewed.
 async fn create(
     session: &Session,
-    name: String,
-    role: String,
+    request: CreateOperatorRequest,
     expires: Option<(Duration, bool)>,
     (file, path): (NewFile, PathBuf),
+    pem_files: Option<PemFiles>,
 ) -> Result<CommandOutput, Failure> {
+    let (name, role) = (request.name.clone(), request.role.clone());
     let (key, certificate_request_pem) = key_pair(&name)?;
     let check = format!("quoratectl operators list; if {name} is there, revoke it: its key was not kept");
     let request = CreateOperatorRequest {
-        name: name.clone(),
-        role: role.clone(),
         certificate_request_pem,
         ttl_ms: expires.map_or(0, |(life, _)| duration::millis(life)),
         has_fixed_end: expires.is_some_and(|(_, renews)| !renews),
-        ..CreateOperatorRequest::default()
+        ..request
     };
     let reply = ask(session, &check, &request).await?;
     let mut context = context(session, &name, &reply);
@@ -90,25 +98,24 @@ async fn create(
     let text = toml::to_string_pretty(&context).map_err(|error| Failure::local(format!("the context: {error}")))?;
     context.key_pem.zeroize();
     file.write(Zeroizing::new(text).as_bytes())?;
-    let told = format!("Its context, with its private key: {}", path.display());
+    let mut told = format!("Its context, with its private key: {}", path.display());
+    if let Some(pem_files) = pem_files {
+        told = format!("{told}\nIts PEM files, which do not renew: {}", pem_files.folder.display());
+        pem_files.write(&reply, &key)?;
+    }
     answer(name, role, &path, context.endpoints, reply, &told)
 }
 
 /// Registers an operator with an externally signed certificate. The private key is not needed.
 async fn register(
     session: &Session,
-    name: String,
-    role: String,
+    request: CreateOperatorRequest,
     certificate: &Path,
     (file, path): (NewFile, PathBuf),
 ) -> Result<CommandOutput, Failure> {
+    let (name, role) = (request.name.clone(), request.role.clone());
     let (certificate_pem, _) = file::read_text(certificate, CERTIFICATE_BYTES_MAX)?;
-    let request = CreateOperatorRequest {
-        name: name.clone(),
-        role: role.clone(),
-        certificate_pem,
-        ..CreateOperatorRequest::default()
-    };
+    let request = CreateOperatorRequest { certificate_pem, ..request };
     let reply = ask(session, "quoratectl operators list", &request).await?;
     let key = format!("{name}.key");
     let mut context = context(session, &name, &reply);
@@ -227,22 +234,27 @@ struct OperatorData {
     expires_at: Option<String>,
     certificate_sha256: String,
     revision: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    allowed_roles: Vec<String>,
 }
 
 async fn list(session: &Session) -> Result<CommandOutput, Failure> {
     let call = async |channel| OperatorsClient::new(channel).list(ListOperatorsRequest {}).await;
     let reply = session.client.read(call).await?;
+    let has_roles = reply.operators.iter().any(|operator| !operator.allowed_roles.is_empty());
     let rows = reply
         .operators
         .iter()
         .map(|operator| {
-            vec![
+            let mut row = vec![
                 operator.name.clone(),
                 operator.role.clone(),
                 operator.state.clone(),
                 moment::text_or(operator.created_at_ms, "-"),
                 moment::text_or(operator.expires_at_ms, "never"),
-            ]
+            ];
+            row.extend(has_roles.then(|| operator.allowed_roles.join(",")));
+            row
         })
         .collect();
     let data: Vec<OperatorData> = reply
@@ -256,10 +268,22 @@ async fn list(session: &Session) -> Result<CommandOutput, Failure> {
             expires_at: moment::text(operator.expires_at_ms),
             certificate_sha256: operator.certificate_sha256,
             revision: operator.revision,
+            allowed_roles: operator.allowed_roles,
         })
         .collect();
-    let columns = vec!["NAME", "ROLE", "STATE", "CREATED", "EXPIRES"];
+    let mut columns = vec!["NAME", "ROLE", "STATE", "CREATED", "EXPIRES"];
+    columns.extend(has_roles.then_some("ALLOWED ROLES"));
     Ok(CommandOutput::new(data, vec![Block::Table(columns, rows, "no operators")]))
+}
+
+async fn update(session: &Session, name: String, allowed_roles: Vec<String>) -> Result<CommandOutput, Failure> {
+    let roles = if allowed_roles.is_empty() { "none".to_owned() } else { allowed_roles.join(", ") };
+    let request = UpdateOperatorRequest { write: None, name: name.clone(), allowed_roles };
+    let call = async |channel, write| {
+        OperatorsClient::new(channel).update(UpdateOperatorRequest { write: Some(write), ..request.clone() }).await
+    };
+    let result = session.client.write("quoratectl operators list", call).await?;
+    Ok(Written::from(result).answer(format!("The roles that {name} may give: {roles}.")))
 }
 
 async fn revoke(session: &Session, name: String) -> Result<CommandOutput, Failure> {

@@ -4,7 +4,7 @@
 mod attached;
 mod folder;
 
-use crate::command_line::{Apply, Diff, ResourceFiles, Validate};
+use crate::command_line::{Apply, Diff, OwnerArgs, ResourceFiles, Validate};
 use crate::exit::{Exit, Failure};
 use crate::file;
 use crate::render::{Block, CommandOutput, Format, place_text};
@@ -43,16 +43,15 @@ struct DiffData {
 
 /// Applies files.
 pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Failure> {
-    let files = read(&apply.files.files)?;
-    session.client.restart();
+    let request = request(session, &apply.files, &apply.owner, apply.prune).await?;
     if apply.dry_run {
-        return shown(compare(session, files, apply.prune).await?);
+        return shown(compare(session, request).await?);
     }
     let mut deletions_agreed = if session.yes { u64::MAX } else { 0 };
     // The user agrees to the deletions at this revision. At a later one, the same files can delete other resources.
     let mut shown_revision = None;
     if apply.prune && session.asks() {
-        let planned = plan(session, &files, true).await?;
+        let planned = ask(session, ApplyRequest { dry_run: true, ..request.clone() }).await?;
         shown_revision = planned.result.map(|result| result.revision);
         let gone: Vec<ResourceChange> =
             planned.changes.into_iter().filter(|change| change.action == "delete").collect();
@@ -61,8 +60,9 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
             deletions_agreed = u64::try_from(gone.len()).unwrap_or(u64::MAX);
         }
     }
-    let check = format!("quoratectl diff{} (no changes: it was applied)", arguments(&apply.files));
-    let request = ApplyRequest { files, prune: apply.prune, deletions_agreed, ..ApplyRequest::default() };
+    let owner = apply.owner.owner.map(|owner| format!(" --owner {owner}")).unwrap_or_default();
+    let check = format!("quoratectl diff{}{owner} (no changes: it was applied)", arguments(&apply.files));
+    let request = ApplyRequest { deletions_agreed, ..request };
     let reply = session
         .client
         .write(&check, async |channel, mut write| {
@@ -103,9 +103,24 @@ fn question(gone: &[ResourceChange]) -> String {
 
 /// Shows what applying files would change.
 pub async fn diff(session: &Session, diff: Diff) -> Result<CommandOutput, Failure> {
-    let files = read(&diff.files.files)?;
+    shown(compare(session, request(session, &diff.files, &diff.owner, diff.prune).await?).await?)
+}
+
+/// Reads the files of an `apply` or a `diff`.
+async fn request(
+    session: &Session,
+    files: &ResourceFiles,
+    owner: &OwnerArgs,
+    prune: bool,
+) -> Result<ApplyRequest, Failure> {
+    let files = read(&files.files)?;
     session.client.restart();
-    shown(compare(session, files, diff.prune).await?)
+    if owner.owner.is_some() {
+        // A node of an older release would ignore the owner, and prune the resources of all teams.
+        crate::cluster::check_owners_level(session).await?;
+    }
+    let (owner, take_over) = (owner.owner.clone().unwrap_or_default(), owner.take_over);
+    Ok(ApplyRequest { files, prune, owner, take_over, ..ApplyRequest::default() })
 }
 
 /// Prints all resources. Table and YAML output print the cluster's text with its revision; JSON output converts that
@@ -178,14 +193,9 @@ fn arguments(files: &ResourceFiles) -> String {
     files.files.iter().map(|path| format!(" -f {}", path.display())).collect()
 }
 
-async fn plan(session: &Session, files: &[admin::ResourceFile], prune: bool) -> Result<ApplyReply, Failure> {
-    let request = ApplyRequest { files: files.to_vec(), prune, dry_run: true, ..ApplyRequest::default() };
-    ask(session, request).await
-}
-
-/// Like `plan`, but also reports which consumers gain or lose access.
-async fn compare(session: &Session, files: Vec<admin::ResourceFile>, prune: bool) -> Result<ApplyReply, Failure> {
-    ask(session, ApplyRequest { files, prune, dry_run: true, compare_access: true, ..ApplyRequest::default() }).await
+/// Plans a request without applying it, and reports which consumers gain or lose access.
+async fn compare(session: &Session, request: ApplyRequest) -> Result<ApplyReply, Failure> {
+    ask(session, ApplyRequest { dry_run: true, compare_access: true, ..request }).await
 }
 
 async fn ask(session: &Session, request: ApplyRequest) -> Result<ApplyReply, Failure> {

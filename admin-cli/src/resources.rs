@@ -136,6 +136,8 @@ struct ResourceData {
     name: String,
     revision: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
+    owner: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     enabled: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     keys: Option<u64>,
@@ -187,6 +189,7 @@ impl ResourceData {
             kind: kind.name(),
             name: info.name,
             revision: info.revision,
+            owner: Some(info.owner).filter(|owner| !owner.is_empty()),
             enabled: consumer.then_some(info.enabled),
             keys: consumer.then_some(info.keys),
             certificate: info.certificate.map(CertificateData::of),
@@ -198,12 +201,17 @@ impl ResourceData {
 async fn list(session: &Session, kind: KindArg) -> Result<CommandOutput, Failure> {
     let request = ListResourcesRequest { kind: kind.name().into() };
     let reply = session.client.read(async |channel| resources(channel).list(request.clone()).await).await?;
-    let found = reply
-        .resources
+    listed(kind, reply.resources)
+}
+
+/// The output of `list`. It has a column for owners only if a resource has one.
+pub fn listed(kind: KindArg, resources: Vec<ResourceInfo>) -> Result<CommandOutput, Failure> {
+    let found = resources
         .into_iter()
         .map(|info| ResourceData::new(kind, info))
         .collect::<Result<Vec<ResourceData>, Failure>>()?;
-    let rows = found.iter().map(|resource| row(kind, resource)).collect();
+    let has_owners = found.iter().any(|resource| resource.owner.is_some());
+    let rows = found.iter().map(|resource| row(kind, resource, has_owners)).collect();
     let mut columns = vec!["NAME"];
     if kind == KindArg::Consumer {
         columns.extend(["ENABLED", "KEYS"]);
@@ -213,6 +221,7 @@ async fn list(session: &Session, kind: KindArg) -> Result<CommandOutput, Failure
     }
     columns.extend(kind.columns().iter().map(|(column, ..)| *column));
     columns.push("REVISION");
+    columns.extend(has_owners.then_some("OWNER"));
     let none = match kind {
         KindArg::Consumer => "no consumers",
         KindArg::Route => "no routes",
@@ -228,7 +237,7 @@ async fn list(session: &Session, kind: KindArg) -> Result<CommandOutput, Failure
     Ok(CommandOutput::new(found, vec![Block::Table(columns, rows, none)]))
 }
 
-fn row(kind: KindArg, resource: &ResourceData) -> Vec<String> {
+fn row(kind: KindArg, resource: &ResourceData, has_owners: bool) -> Vec<String> {
     let mut row = vec![resource.name.clone()];
     row.extend(resource.enabled.map(|enabled| if enabled { "yes".to_owned() } else { "no".to_owned() }));
     row.extend(resource.keys.map(|keys| keys.to_string()));
@@ -236,6 +245,7 @@ fn row(kind: KindArg, resource: &ResourceData) -> Vec<String> {
     row.extend(state.map(|(_, text)| cell(Some(&text.into()), "-")));
     row.extend(kind.columns().iter().map(|(_, field, default)| cell(resource.spec.get(field), default)));
     row.push(resource.revision.to_string());
+    row.extend(has_owners.then(|| resource.owner.as_deref().unwrap_or("-").to_owned()));
     row
 }
 
@@ -270,6 +280,7 @@ async fn find(session: &Session, kind: KindArg, name: String) -> Result<Resource
 async fn get(session: &Session, kind: KindArg, name: String) -> Result<CommandOutput, Failure> {
     let resource = find(session, kind, name).await?;
     let mut pairs = vec![("name", resource.name.clone()), ("revision", resource.revision.to_string())];
+    pairs.extend(resource.owner.clone().map(|owner| ("owner", owner)));
     pairs.extend(resource.enabled.map(|enabled| ("enabled", if enabled { "yes" } else { "no" }.to_owned())));
     pairs.extend(resource.keys.map(|keys| ("keys", keys.to_string())));
     pairs.extend(resource.certificate.iter().flat_map(CertificateData::pairs));
@@ -286,7 +297,8 @@ async fn delete(session: &Session, kind: KindArg, name: String) -> Result<Comman
     let result = session
         .client
         .write(&format!("quoratectl {} list", kind.plural()), async |channel, write| {
-            let request = DeleteResourceRequest { write: Some(write), kind: kind.name().into(), name: name.clone() };
+            let (kind, name) = (kind.name().into(), name.clone());
+            let request = DeleteResourceRequest { write: Some(write), kind, name, owner: String::new() };
             resources(channel).delete(request).await
         })
         .await?;

@@ -1,6 +1,6 @@
 //! Writes the services, methods, messages and fields of protocol files, with their comments, as Rust constants.
 
-use protox::prost_reflect::prost_types::FileDescriptorProto;
+use protox::prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 use std::{error::Error, fmt::Write};
 
 /// Path elements that locate a comment in a descriptor: a message, a service, and a field or method within these.
@@ -43,7 +43,9 @@ pub fn write<'a>(files: impl Iterator<Item = &'a FileDescriptorProto>) -> Result
                 message.name()
             )?;
             for (part, field) in (0..).zip(&message.field) {
+                let is_map = is_text_map(message, field);
                 let kind = match field.r#type().as_str_name() {
+                    _ if is_map => "TextMap".to_owned(),
                     "TYPE_STRING" => "Text".to_owned(),
                     "TYPE_BYTES" => "Bytes".to_owned(),
                     "TYPE_BOOL" => "Bool".to_owned(),
@@ -62,7 +64,7 @@ pub fn write<'a>(files: impl Iterator<Item = &'a FileDescriptorProto>) -> Result
                     field.name(),
                     field.number(),
                     self::comment(file, &[MESSAGE, place, PART, part]),
-                    field.label().as_str_name() == "LABEL_REPEATED",
+                    field.label().as_str_name() == "LABEL_REPEATED" && !is_map,
                     field.proto3_optional(),
                 )?;
             }
@@ -72,6 +74,15 @@ pub fn write<'a>(files: impl Iterator<Item = &'a FileDescriptorProto>) -> Result
     Ok(format!(
         "/// The services of the admin API.\npub static SERVICES: &[ServiceDescription] = &[\n{services}];\n{messages}"
     ))
+}
+
+/// Whether a field is a `map<string, string>`, which a descriptor holds as a list of a nested message.
+fn is_text_map(message: &DescriptorProto, field: &FieldDescriptorProto) -> bool {
+    message.nested_type.iter().any(|nested| {
+        field.type_name().ends_with(&format!(".{}.{}", message.name(), nested.name()))
+            && nested.options.as_ref().is_some_and(|options| options.map_entry())
+            && nested.field.iter().all(|part| part.r#type().as_str_name() == "TYPE_STRING")
+    })
 }
 
 /// `.quorate.admin.v1.WriteResult` as a constant: `WRITE_RESULT`.

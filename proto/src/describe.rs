@@ -74,6 +74,8 @@ pub enum FieldKind {
     U64,
     /// A signed 64-bit integer.
     I64,
+    /// A `map<string, string>`. On the wire, each entry is a message with the key in field 1 and the value in field 2.
+    TextMap,
     /// Another message.
     Message(&'static MessageDescription),
 }

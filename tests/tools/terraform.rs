@@ -227,6 +227,14 @@ fn terraform_creates_updates_and_destroys_cluster_resources() {
     client.send(get("/stock")).ok();
     assert_eq!(terraform.changes(), []);
 
+    // The provider owns its resources, and a state from before owners has an empty plan.
+    assert_eq!(ctl.json(["routes", "get", "orders"])["owner"], "terraform");
+    assert!(list(&ctl.run_file("diff", "{}", &["--prune"]).done(), "changes").is_empty());
+    let export = ctl.run(["export"]).stdout;
+    ctl.run_file("apply", export.split_once("\nowners:").unwrap().0, &["--take-over"]).done();
+    assert!(ctl.json(["routes", "get", "orders"])["owner"].is_null());
+    assert_eq!(terraform.changes(), []);
+
     // Drift is detected and corrected.
     ctl.apply("limits: { burst: { rate: 5/s, per: consumer } }");
     ctl.json(["routes", "delete", "billing"]);

@@ -44,6 +44,9 @@ pub const KINDS: &[DocumentKind] = &[
     DocumentKind { kind: DEFAULTS, section: DEFAULTS, description: "Defaults for routes.", attributes: &[SPEC] },
 ];
 
+/// The owner of the resources that the provider writes.
+pub const OWNER: &str = "terraform";
+
 /// The singleton kind, whose resource has no name.
 const DEFAULTS: &str = "defaults";
 
@@ -137,13 +140,17 @@ fn substitute_pending_secrets(spec: &mut Json, secrets: &BTreeSet<String>) {
     }
 }
 
-/// Sends an apply request: as a read for a dry run, otherwise as a write.
+/// Sends an apply request for [`OWNER`]: as a read for a dry run, otherwise as a write.
 pub async fn ask(session: &Session, request: &ApplyRequest) -> Result<ApplyReply, Failure> {
+    let request = ApplyRequest { owner: OWNER.to_owned(), owner_is_optional: true, ..request.clone() };
     let call = async |channel, write: Option<WriteOptions>| {
         resources(channel).apply(ApplyRequest { write, ..request.clone() }).await
     };
     if request.dry_run {
-        return session.client.read(async |channel| call(channel, None).await).await;
+        let mut reply = session.client.read(async |channel| call(channel, None).await).await?;
+        // A resource without an owner gets one with its next change. Until then its plan stays empty.
+        reply.changes.retain(|change| change.action != "adopt");
+        return Ok(reply);
     }
     session.client.write("terraform plan", async |channel, write| call(channel, Some(write)).await).await
 }
@@ -235,7 +242,8 @@ pub async fn apply(
 pub async fn delete(session: &Session, kind: &'static DocumentKind, prior: &Value) -> Result<(), Failure> {
     let (kind, name) = (kind.kind.to_owned(), kind.name(prior));
     let call = async |channel, write| {
-        let request = DeleteResourceRequest { write: Some(write), kind: kind.clone(), name: name.clone() };
+        let owner = OWNER.to_owned();
+        let request = DeleteResourceRequest { write: Some(write), kind: kind.clone(), name: name.clone(), owner };
         resources(channel).delete(request).await
     };
     session.client.write("terraform plan", call).await.map(drop)

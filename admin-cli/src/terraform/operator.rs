@@ -21,7 +21,7 @@ const fn text_attribute(name: &'static str, value_source: AttributeSource, descr
 /// The attributes in the provider's schema.
 pub const ATTRIBUTES: &[Attribute] = &[
     text_attribute("name", AttributeSource::Configuration, "The operator's name, as shown in the audit log."),
-    text_attribute("role", AttributeSource::Configuration, "viewer, operator or admin."),
+    text_attribute("role", AttributeSource::Configuration, "provisioner, viewer, operator, security or admin."),
     text_attribute(
         "certificate_request_pem",
         AttributeSource::Configuration,

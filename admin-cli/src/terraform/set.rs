@@ -1,7 +1,7 @@
 //! `quorate_resources`: whole resource files, applied as one revision. The plan shows the same per-resource changes as
 //! `quoratectl diff`. Resources removed from the files are deleted in the same revision.
 
-use super::document::{KINDS, ask};
+use super::document::{KINDS, OWNER, ask};
 use super::remark;
 use crate::exit::Failure;
 use crate::resources::resources;
@@ -115,14 +115,15 @@ pub async fn delete(session: &Session, prior: &Value) -> Result<(), Failure> {
     ask(session, &request(&nothing, &held(prior), false)).await.map(drop)
 }
 
-/// Imports all resources in the cluster.
+/// Imports all resources in the cluster, except those of other owners.
 pub async fn import(session: &Session) -> Result<ProviderResponse, Failure> {
     let export = session.client.read(async |channel| resources(channel).export(ExportRequest {}).await).await?;
     let mut held = ResourcesByName::new();
     for kind in KINDS {
         let request = ListResourcesRequest { kind: kind.kind.to_owned() };
         let listed = session.client.read(async |channel| resources(channel).list(request.clone()).await).await?;
-        held.extend(listed.resources.into_iter().map(|one| (format!("{}.{}", one.kind, one.name), one.json)));
+        let own = listed.resources.into_iter().filter(|one| one.owner.is_empty() || one.owner == OWNER);
+        held.extend(own.map(|one| (format!("{}.{}", one.kind, one.name), one.json)));
     }
     let files = vec![Value::from(export.text)].into();
     Ok(ProviderResponse::state(object([("files", files), ("resources", resources_value(held))])))

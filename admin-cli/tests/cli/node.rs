@@ -400,8 +400,14 @@ impl Operators for Node {
             expires_at_ms: NOW_MS + 90 * DAY_MS,
             certificate_sha256: "ab".repeat(32),
             revision: 1,
+            allowed_roles: Vec::new(),
         };
         Ok(Response::new(ListOperatorsReply { operators: vec![operator] }))
+    }
+
+    async fn update(&self, request: Request<proto::admin::UpdateOperatorRequest>) -> Answer<WriteResult> {
+        let request = request.into_inner();
+        Ok(Response::new(self.write("operators.update", &request.write, &request).await?))
     }
 
     async fn revoke(&self, request: Request<RevokeOperatorRequest>) -> Answer<WriteResult> {
@@ -641,5 +647,5 @@ fn resource(kind: &str, name: &str) -> ResourceInfo {
         _ => "{\"targets\":[\"http://10.0.0.5\"]}",
     };
     let (kind, name, json) = (kind.into(), name.into(), json.into());
-    ResourceInfo { kind, name, revision: 9, json, enabled: true, keys: 2, certificate: None }
+    ResourceInfo { kind, name, revision: 9, json, enabled: true, keys: 2, certificate: None, owner: String::new() }
 }

@@ -259,8 +259,12 @@ fn admin_messages() {
         ..Default::default()
     };
     let enabled = admin::SetConsumerEnabledRequest { write: write.clone(), name: acme(), enabled: false };
-    let delete =
-        admin::DeleteResourceRequest { write: write.clone(), kind: "policy".to_owned(), name: "gold".to_owned() };
+    let delete = admin::DeleteResourceRequest {
+        write: write.clone(),
+        kind: "policy".to_owned(),
+        name: "gold".to_owned(),
+        owner: String::new(),
+    };
     let member = admin::MemberRequest { write: write.clone(), member: "n2".to_owned() };
     let token = admin::CreateJoinTokenRequest { write, ttl_ms: 1 << 41, learner: true, nodes: 0 };
     let spec = MemberSpec {

@@ -51,19 +51,20 @@ pub struct JsonApi(Arc<JsonApiState>);
 struct JsonApiState {
     raft: raft::Handle,
     methods: BTreeMap<String, &'static MethodDescription>,
-    role: fn(proto::Method) -> Option<Role>,
+    role: fn(proto::Method) -> Option<(Role, bool)>,
     has_certificate: fn(&Extensions) -> bool,
     document: OnceLock<Bytes>,
 }
 
 impl JsonApi {
-    /// Creates the layer for this node. `role` returns the role that the cluster port requires for a method.
+    /// Creates the layer for this node. `role` returns the role that the cluster port requires for a method, and
+    /// whether it also admits provisioners.
     /// `has_certificate` returns whether a request's client presented a certificate that the cluster trusts, which the
     /// OpenAPI document requires like every other path.
     #[must_use]
     pub fn new(
         raft: raft::Handle,
-        role: fn(proto::Method) -> Option<Role>,
+        role: fn(proto::Method) -> Option<(Role, bool)>,
         has_certificate: fn(&Extensions) -> bool,
     ) -> Self {
         let methods = SERVICES

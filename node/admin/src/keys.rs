@@ -40,6 +40,7 @@ impl Keys for Admin {
         let request = request.into_inner();
         let write = Write::new(request.write)?;
         let consumer = name(&request.consumer)?;
+        self.check_consumer(&caller, &consumer).await?;
         let id = KeyId(write.derive("key id"));
         let not_after = (request.ttl_ms != 0).then(|| self.raft().time().wall.plus_ms(request.ttl_ms));
         let scopes = scopes(&request.scopes)?;
@@ -92,12 +93,20 @@ impl Keys for Admin {
             _ => PAGE_MAX,
         };
         let view = self.read().await?;
+        match &consumer {
+            Some(consumer) => caller.check_consumer(&view.registry, consumer)?,
+            None if caller.is_provisioner() => return Err(caller.not_managed("all keys: name a consumer").into()),
+            None => {}
+        }
         if let Some(consumer) = &consumer
             && !view.registry.consumers.contains_key(consumer)
         {
             return Err(Problem::not_found(ObjectKind::Consumer, consumer.as_str()).into());
         }
         let now = now(&view, self.raft());
+        if consumer.as_ref().is_some_and(|consumer| view.registry.keys_of(consumer).nth(PAGE_MAX).is_none()) {
+            return Ok(Response::new(page(&view, now, consumer.as_ref(), wanted, after, limit)));
+        }
         // Runs as a job, because filtering by a rare state scans all keys.
         let page = move |_: &_| page(&view, now, consumer.as_ref(), wanted, after, limit);
         let reply = self.jobs.run(&caller, page).await?;
@@ -105,9 +114,11 @@ impl Keys for Admin {
     }
 
     async fn show(&self, request: Request<ShowKeyRequest>) -> Result<Response<KeyInfo>, Status> {
+        let caller = caller(&request)?;
         let written = request.into_inner().id;
         let view = self.read().await?;
         let id = written.strip_prefix("sha256:").map_or_else(|| key_id(&written), |hash| imported_id(&view, hash))?;
+        caller.check_key(&view.registry, id)?;
         let key = view.registry.keys.get(&id).ok_or_else(|| Problem::not_found(ObjectKind::Key, &id.to_string()))?;
         Ok(Response::new(info(key, now(&view, self.raft()))))
     }
@@ -117,6 +128,7 @@ impl Keys for Admin {
         let request = request.into_inner();
         let write = Write::new(request.write)?;
         let id = key_id(&request.id)?;
+        self.check_key(&caller, id).await?;
         if request.overlap_ms > OVERLAP_MAX_MS {
             return Err(Problem::invalid("the maximum overlap of a key's two secrets is 366 days").into());
         }
@@ -155,7 +167,9 @@ impl Keys for Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let write = Write::new(request.write)?;
-        let command = Command::RevokeKey { id: key_id(&request.id)?, precondition: write.precondition() };
+        let id = key_id(&request.id)?;
+        self.check_key(&caller, id).await?;
+        let command = Command::RevokeKey { id, precondition: write.precondition() };
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }
 
@@ -209,6 +223,7 @@ impl Keys for Admin {
     }
 
     async fn uses(&self, request: Request<KeyUsesRequest>) -> Result<Response<KeyUsesReply>, Status> {
+        self.check_key(&caller(&request)?, key_id(&request.get_ref().id)?).await?;
         Ok(Response::new(self.key_uses(request.into_inner()).await?))
     }
 
@@ -216,6 +231,7 @@ impl Keys for Admin {
         &self,
         request: Request<FinishRotationRequest>,
     ) -> Result<Response<FinishRotationReply>, Status> {
+        self.check_key(&caller(&request)?, key_id(&request.get_ref().id)?).await?;
         Self::finish_rotation(self, request).await
     }
 }

@@ -9,6 +9,7 @@ mod cache;
 mod certificates;
 mod cluster;
 mod compliance;
+mod consumers;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod jobs;
@@ -20,8 +21,10 @@ mod live_explain;
 mod majority;
 mod members;
 mod operators;
+mod owners;
 mod passwords;
 mod policies;
+mod provisioners;
 mod resource_files;
 mod revocations;
 mod secrets;
@@ -40,9 +43,9 @@ use machine::{Name, Registry, View, Wall, operator::Role};
 use pki::{enrol::Registrar, problem::Problem};
 use proto::admin::{
     audit_server::AuditServer, ca_server::CaServer, cache_server::CacheServer, cluster_server::ClusterServer,
-    keys_server::KeysServer, members_server::MembersServer, operators_server::OperatorsServer,
-    resources_server::ResourcesServer, revocations_server::RevocationsServer, secrets_server::SecretsServer,
-    snapshots_server::SnapshotsServer, suspensions_server::SuspensionsServer,
+    consumers_server::ConsumersServer, keys_server::KeysServer, members_server::MembersServer,
+    operators_server::OperatorsServer, resources_server::ResourcesServer, revocations_server::RevocationsServer,
+    secrets_server::SecretsServer, snapshots_server::SnapshotsServer, suspensions_server::SuspensionsServer,
 };
 use std::sync::Arc;
 use tonic::{Code, Request, service::Routes};
@@ -171,6 +174,7 @@ fn add(
         .add_service(OperatorsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(CaServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SnapshotsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(ConsumersServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(KeysServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(ResourcesServer::new(admin.clone()).max_decoding_message_size(FILES_REQUEST_BYTES_MAX))
         .add_service(RevocationsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))

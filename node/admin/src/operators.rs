@@ -1,10 +1,10 @@
 //! Operator accounts. The client generates the key pair. This service signs the certificate, or validates it if it was
 //! signed externally, and registers it.
 
-use super::{Admin, caller, cluster::now, name, write::Write};
+use super::{Admin, caller, cluster::now, consumers::names, name, write::Write};
 use machine::{
     Command, Name, ProposalRejection, RENEWAL_LEVEL, Registry, Wall,
-    operator::{Operator, Role},
+    operator::{Operator, OperatorCertificate, Role},
     outcome::ObjectKind,
 };
 use pki::{
@@ -16,7 +16,8 @@ use pki::{
 };
 use proto::admin::{
     CreateOperatorReply, CreateOperatorRequest, ListOperatorsReply, ListOperatorsRequest, OperatorInfo,
-    RenewOperatorReply, RenewOperatorRequest, RevokeOperatorRequest, WriteResult, operators_server::Operators,
+    RenewOperatorReply, RenewOperatorRequest, RevokeOperatorRequest, UpdateOperatorRequest, WriteResult,
+    operators_server::Operators,
 };
 use std::time::Duration;
 use tonic::{Request, Response, Status};
@@ -32,16 +33,27 @@ impl Operators for Admin {
             let known = Role::ALL.map(Role::as_str).join(", ");
             Problem::invalid(format!("{:?} is not a role: the roles are {known}", request.role))
         })?;
+        let roles = names("allowed_roles", &request.allowed_roles)?;
+        if role == Role::Provisioner {
+            // Members of an older release could not read the entry.
+            self.read().await?.registry.check_owners_level().map_err(Problem::from)?;
+        } else if !roles.is_empty() {
+            return Err(only_provisioners(&name, role).into());
+        }
         let signed = if request.certificate_pem.is_empty() {
             self.signed_here(&request, &name).await?
         } else {
             self.signed_outside(&request.certificate_pem, &name).await?
         };
-        let command = Command::CreateOperator {
-            name: name.clone(),
-            role,
-            certificate_sha256: signed.sha256,
-            not_after: Wall(signed.not_after_ms),
+        let (sha256, not_after) = (signed.sha256, Wall(signed.not_after_ms));
+        let command = if role == Role::Provisioner {
+            Command::CreateProvisioner {
+                name: name.clone(),
+                certificate: OperatorCertificate { sha256, not_after },
+                roles,
+            }
+        } else {
+            Command::CreateOperator { name: name.clone(), role, certificate_sha256: sha256, not_after }
         };
         let done = self.write(&caller, &write, command).await?;
         let view = self.applied(done.index).await?;
@@ -70,6 +82,7 @@ impl Operators for Admin {
     async fn list(&self, _: Request<ListOperatorsRequest>) -> Result<Response<ListOperatorsReply>, Status> {
         let view = self.read().await?;
         let now = now(&view, self.raft());
+        let allowed = |name: &Name| view.registry.allowed_roles.get(name).into_iter().flatten();
         let operators = view
             .registry
             .operators
@@ -82,6 +95,7 @@ impl Operators for Admin {
                 expires_at_ms: operator.not_after.0,
                 certificate_sha256: hex::encode(operator.certificate_sha256),
                 revision: operator.revision,
+                allowed_roles: allowed(&operator.name).map(ToString::to_string).collect(),
             })
             .collect();
         Ok(Response::new(ListOperatorsReply { operators }))
@@ -102,6 +116,23 @@ impl Operators for Admin {
             }
         }
         let command = Command::RevokeOperator { name };
+        Ok(Response::new(self.write(&caller, &write, command).await?.result()))
+    }
+
+    async fn update(&self, request: Request<UpdateOperatorRequest>) -> Result<Response<WriteResult>, Status> {
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        let write = Write::new(request.write)?;
+        let name = name(&request.name)?;
+        let roles = names("allowed_roles", &request.allowed_roles)?;
+        let view = self.read().await?;
+        let operator = view.registry.operators.get(&name);
+        let operator = operator.ok_or_else(|| Problem::not_found(ObjectKind::Operator, name.as_str()))?;
+        // A provisioner exists only at a feature level at which every member can read the command.
+        if operator.role != Role::Provisioner {
+            return Err(only_provisioners(&name, operator.role).into());
+        }
+        let command = Command::AllowRoles { name, roles, precondition: write.precondition() };
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }
 
@@ -158,6 +189,10 @@ impl Operators for Admin {
             expires_at_ms: signed.not_after_ms,
         }))
     }
+}
+
+fn only_provisioners(name: &Name, role: Role) -> Problem {
+    Problem::invalid(format!("allowed_roles: only a provisioner has them, and {name} has the role {}", role.as_str()))
 }
 
 /// Minimum lifetime of an operator's certificate.

@@ -5,7 +5,7 @@
 use super::{
     Admin, CallingOperator, NodeCapabilities, caller,
     cluster::{crossed, now},
-    name,
+    name, owners,
     write::{CompletedWrite, Write},
 };
 use access::{
@@ -25,7 +25,7 @@ use proto::admin::{
     SetConsumerEnabledRequest, TestPoliciesReply, TestPoliciesRequest, ValidateReply, ValidateRequest, WriteResult,
     resources_server::Resources,
 };
-use resources::{Action, AttachedFile, ChangePlan, DeleteError, Removal, ResourceKind};
+use resources::{Action, AttachedFile, ChangePlan, DeleteError, OwnerClaim, PlanError, Removal, ResourceKind};
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -46,9 +46,9 @@ pub(super) const URL_BYTES_MAX: usize = 64 * 1024;
 impl Resources for Admin {
     async fn apply(&self, request: Request<ApplyRequest>) -> Result<Response<ApplyReply>, Status> {
         let caller = caller(&request)?;
-        let request = request.into_inner();
+        let mut request = request.into_inner();
         let removal = removal(request.prune, &request.delete)?;
-        let file = self.parse(&caller, request.files).await?;
+        let file = self.parse(&caller, std::mem::take(&mut request.files)).await?;
         let resources = if request.describe {
             let file = Arc::clone(&file);
             self.jobs.run(&caller, move |_| described(&file)).await?
@@ -57,7 +57,7 @@ impl Resources for Admin {
         };
         if request.dry_run {
             let view = self.read().await?;
-            let plan = self.plan(&caller, &view, &file, &removal).await?;
+            let plan = self.plan(&caller, &view, &file, &removal, &owners::claim(&request, &view.registry)?).await?;
             let result = WriteResult { revision: view.registry.revision, ..WriteResult::default() };
             let impact = match request.compare_access {
                 true => self.access_impact(&caller, view, &plan.changes).await?,
@@ -67,13 +67,14 @@ impl Resources for Admin {
             let access_notes = impact.notes;
             return Ok(Response::new(ApplyReply { access, access_notes, resources, ..reply(plan, result) }));
         }
-        let write = Write::new(request.write)?;
+        let write = Write::new(request.write.take())?;
         let (done, plan) = self
             .apply_planned(&caller, write, |view| {
-                let (file, caller, removal) = (Arc::clone(&file), &caller, &removal);
+                let (file, caller, removal, request) = (Arc::clone(&file), &caller, &removal, &request);
                 async move {
-                    let plan = self.plan(caller, &view, &file, removal).await?;
-                    if plan.deletes_most(&view.registry) && plan.deletions() > request.deletions_agreed {
+                    let claim = owners::claim(request, &view.registry)?;
+                    let plan = self.plan(caller, &view, &file, removal, &claim).await?;
+                    if plan.deletions() > request.deletions_agreed && plan.deletes_most(&view.registry, claim.owner()) {
                         return Err(deletes_most(&plan));
                     }
                     Ok((plan.changes.clone(), plan))
@@ -91,7 +92,7 @@ impl Resources for Admin {
     async fn validate(&self, request: Request<ValidateRequest>) -> Result<Response<ValidateReply>, Status> {
         let caller = caller(&request)?;
         let file = self.parse(&caller, request.into_inner().files).await?;
-        let plan = self.plan(&caller, &self.read().await?, &file, &Removal::Nothing).await?;
+        let plan = self.plan(&caller, &self.read().await?, &file, &Removal::Nothing, &OwnerClaim::Keep).await?;
         Ok(Response::new(ValidateReply {
             resources: u32::try_from(file.len()).unwrap_or(u32::MAX),
             warnings: warnings(plan.warnings),
@@ -101,19 +102,24 @@ impl Resources for Admin {
     async fn export(&self, request: Request<ExportRequest>) -> Result<Response<ExportReply>, Status> {
         let caller = caller(&request)?;
         let view = self.read().await?;
-        // Use the resources revision, so that two exports are identical if no resource changed between them.
-        let revision = view.registry.resources_revision;
-        let text = self.jobs.run(&caller, move |_| resources::export(&view.registry)).await?;
-        Ok(Response::new(ExportReply { text, revision }))
+        let export = move |_: &_| {
+            // Use the revision of the last change, so that two exports are identical if no resource changed between them.
+            let consumers = view.registry.consumers.values().map(|consumer| consumer.revision);
+            let revision = consumers.fold(view.registry.resources_revision, u64::max);
+            ExportReply { text: resources::export(&view.registry), revision }
+        };
+        Ok(Response::new(self.jobs.run(&caller, export).await?))
     }
 
     async fn list(&self, request: Request<ListResourcesRequest>) -> Result<Response<ListResourcesReply>, Status> {
         let caller = caller(&request)?;
         let object = object(&request.into_inner().kind)?;
+        caller.check_kind(object)?;
         let view = self.read().await?;
-        let admin = self.clone();
+        let (admin, is_provisioner) = (self.clone(), caller.is_provisioner());
         let listing = move |_: &_| {
             let mut resources = list(&view.registry, object);
+            resources.retain(|resource| !is_provisioner || resource.owner == machine::owner::API);
             admin.add_certificate_state(&view.registry, &mut resources);
             resources
         };
@@ -122,9 +128,14 @@ impl Resources for Admin {
     }
 
     async fn get(&self, request: Request<GetResourceRequest>) -> Result<Response<ResourceInfo>, Status> {
+        let caller = caller(&request)?;
         let request = request.into_inner();
         let object = object(&request.kind)?;
+        caller.check_kind(object)?;
         let view = self.read().await?;
+        if let Ok(name) = Name::new(&request.name) {
+            caller.check_consumer(&view.registry, &name)?;
+        }
         let mut info = info(&view.registry, object, &request.name)
             .ok_or_else(|| Problem::not_found(subject(object), &request.name))?;
         self.add_certificate_state(&view.registry, std::slice::from_mut(&mut info));
@@ -137,13 +148,21 @@ impl Resources for Admin {
         let object = object(&request.kind)?;
         let name = name(&request.name)?;
         let write = Write::new(request.write)?;
+        caller.check_kind(object)?;
+        if caller.is_provisioner() {
+            return Ok(Response::new(self.delete_consumer(&caller, &write, name).await?));
+        }
+        let owner = owners::owner(&request.owner)?;
         let expected = write.if_revision;
         // The precondition applies to this one resource. Concurrent changes to others are handled by planning again.
         let write = write.without_precondition();
         let (done, _) = self
             .apply_planned(&caller, write, |view| {
-                let (name, caller) = (name.clone(), &caller);
+                let (name, caller, owner) = (name.clone(), &caller, &owner);
                 async move {
+                    if let Some(owner) = owner {
+                        owners::check_own(&view.registry, object, &name, owner.as_str())?;
+                    }
                     let described = resources::document_json(&view.registry, object, name.as_str());
                     if let (Some(expected), Some(described)) = (expected, described)
                         && described.revision != expected
@@ -168,11 +187,10 @@ impl Resources for Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let write = Write::new(request.write)?;
-        let command = Command::SetConsumerEnabled {
-            name: name(&request.name)?,
-            enabled: request.enabled,
-            precondition: write.precondition(),
-        };
+        let name = name(&request.name)?;
+        self.check_consumer(&caller, &name).await?;
+        let command =
+            Command::SetConsumerEnabled { name, enabled: request.enabled, precondition: write.precondition() };
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }
 
@@ -240,12 +258,16 @@ impl Resources for Admin {
         let caller = caller(&request)?;
         let mut request = request.into_inner();
         let write = Write::new(request.write.take())?;
+        self.check_limit_subject(&caller, &request.name, &request.subject, request.overflow).await?;
         let command = self.reset_command(request).await?;
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }
 
     async fn limit_usage(&self, request: Request<LimitUsageRequest>) -> Result<Response<LimitUsageReply>, Status> {
-        Ok(Response::new(self.usage(request.into_inner()).await?))
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        self.check_limit_subject(&caller, &request.name, &request.subject, request.overflow).await?;
+        Ok(Response::new(self.usage(request).await?))
     }
 }
 
@@ -284,8 +306,10 @@ impl Admin {
                 {
                     return Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected, actual }.into());
                 }
+                // An earlier revision also rejects changes to consumers that were edited one at a time since then.
+                let against = view.registry.plan_revision().min(write.if_revision.unwrap_or(u64::MAX));
                 let (changes, planned) = plan(view).await?;
-                (self.apply_changes(caller, &write, actual, changes).await, Some(planned))
+                (self.apply_changes(caller, &write, against, changes).await, Some(planned))
             };
             match outcome {
                 Err(problem) if problem.is_conflict() && write.if_revision.is_none() => {
@@ -365,7 +389,7 @@ impl Admin {
             return Ok((Vec::new(), Vec::new()));
         }
         let file = self.parse(caller, files).await?;
-        let plan = self.plan(caller, view, &file, &Removal::Nothing).await?;
+        let plan = self.plan(caller, view, &file, &Removal::Nothing, &OwnerClaim::Keep).await?;
         Ok((plan.changes, warnings(plan.warnings)))
     }
 
@@ -375,16 +399,21 @@ impl Admin {
         view: &Arc<View>,
         file: &Arc<resources::ResourceFile>,
         removal: &Removal,
+        claim: &OwnerClaim,
     ) -> Result<ChangePlan, Problem> {
-        let (view, file, removal) = (Arc::clone(view), Arc::clone(file), removal.clone());
+        let (view, file, removal, claim) = (Arc::clone(view), Arc::clone(file), removal.clone(), claim.clone());
         let level = view.registry.feature_level;
-        let plan = move |_: &_| resources::plan_removing(&view.registry, &file, &removal);
-        let plan = self.jobs.run(caller, plan).await?.map_err(wrong)?;
+        let plan = move |_: &_| resources::plan_removing(&view.registry, &file, &removal, &claim);
+        let plan = self.jobs.run(caller, plan).await?.map_err(|error| match error {
+            PlanError::Invalid(places) => wrong(places),
+            PlanError::Owned(places) => owned(places),
+        })?;
         // Members of an older release could not read the entry, so it must not even be proposed.
         let needed = plan.changes.iter().map(|change| match change {
             Change::PutDocument { kind, bytes, .. } => kind.feature_level().max(resources::fields_level(*kind, bytes)),
             Change::PutLimit { bytes, .. } => resources::fields_level(Kind::Limit, bytes),
             Change::PutSuspension { .. } => SUSPENSIONS_LEVEL,
+            Change::SetOwner { .. } => machine::owner::OWNERS_LEVEL,
             _ => 0,
         });
         match needed.max() {
@@ -459,6 +488,15 @@ fn wrong(places: Vec<resources::Diagnostic>) -> Problem {
         [first, rest @ ..] => format!("{first} (and {} more)", rest.len()),
     };
     Problem::invalid_places(message, places.into_iter().map(place).collect())
+}
+
+/// The error for files that change the resources of other owners.
+fn owned(places: Vec<resources::Diagnostic>) -> Problem {
+    let first = places.first().map_or("", |place| &place.message);
+    let more = if places.len() > 1 { format!(" (and {} more)", places.len() - 1) } else { String::new() };
+    owners::owned(format!("nothing was changed: {first}{more}"))
+        .places(places.into_iter().map(place).collect())
+        .hint("choose another name, apply with that --owner, or take the resource over with --take-over")
 }
 
 /// The error for a prune that deletes most of the resources, and more of them than the client agreed to.
@@ -578,7 +616,9 @@ pub(super) fn info(registry: &Registry, object: ResourceKind, name: &str) -> Opt
         ResourceKind::Consumer => registry.consumers.get(name),
         ResourceKind::Document(_) => None,
     };
+    let owner = resources::owner_of(registry, object, &Name::new(name).ok()?);
     Some(ResourceInfo {
+        owner: owner.map(ToString::to_string).unwrap_or_default(),
         kind: object.as_str().to_owned(),
         name: name.to_owned(),
         revision: described.revision,

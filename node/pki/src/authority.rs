@@ -2,7 +2,7 @@
 //! whole content of a certificate. Only the public key is taken from a certificate signing request (CSR).
 
 use super::{
-    ANY_NODE, AUTHORITY_LIFE, BACKDATE, NODE_LIFE, OperatorLife, PEM_BYTES_MAX, PkiError,
+    ANY_NODE, AUTHORITY_LIFE, BACKDATE, NODE_LIFE, OperatorLife, PEM_BYTES_MAX, PkiError, address_name,
     certificate::{DESCRIPTION, FIXED_END, is_signed_by, read_all, to_pem, validity},
     node_server_name, random, sha256,
 };
@@ -15,6 +15,9 @@ use rcgen::{
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use std::{fmt, net::IpAddr, time::Duration};
 use zeroize::Zeroizing;
+
+/// How the common name of a CA begins if a cluster created it.
+pub(crate) const OWN_AUTHORITY: &str = "Quorate cluster authority";
 
 /// A CA with its private key.
 pub struct SigningAuthority {
@@ -131,7 +134,24 @@ impl SigningAuthority {
     /// # Errors
     /// [`PkiError::Request`] if the CSR cannot be parsed or is not signed by its own key.
     pub fn sign_node(&self, request_pem: &str, cluster: [u8; 16], id: NodeId, now_ms: u64) -> Result<Signed, PkiError> {
-        let mut params = CertificateParams::new(vec![ANY_NODE.to_owned(), node_server_name(id)])?;
+        self.sign_node_at(request_pem, cluster, id, "", now_ms)
+    }
+
+    /// Like [`Self::sign_node`], and also names the host of the node's advertised `address`, where that is safe.
+    ///
+    /// # Errors
+    /// [`PkiError::Request`] if the CSR cannot be parsed or is not signed by its own key.
+    pub fn sign_node_at(
+        &self,
+        request_pem: &str,
+        cluster: [u8; 16],
+        id: NodeId,
+        address: &str,
+        now_ms: u64,
+    ) -> Result<Signed, PkiError> {
+        let mut names = vec![ANY_NODE.to_owned(), node_server_name(id)];
+        names.extend(address_name::of(address, &self.certificates_pem).map(|name| name.to_str().into_owned()));
+        let mut params = CertificateParams::new(names)?;
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, format!("node-{id}"));
         params.distinguished_name.push(DnType::OrganizationName, hex::encode(cluster));
@@ -301,7 +321,7 @@ fn authority_params(
 ) -> Result<CertificateParams, PkiError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, format!("Quorate cluster authority {}", hex::encode(label)));
+    params.distinguished_name.push(DnType::CommonName, format!("{OWN_AUTHORITY} {}", hex::encode(label)));
     params.distinguished_name.push(DnType::OrganizationName, hex::encode(cluster));
     set_validity(&mut params, now_ms.saturating_sub(millis(BACKDATE)), plus(now_ms, AUTHORITY_LIFE));
     params.serial_number = Some(serial()?);

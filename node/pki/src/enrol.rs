@@ -193,7 +193,8 @@ impl Registrar {
     pub async fn renew(&self, request_pem: &str) -> Result<String, SignError> {
         let view = self.raft.view();
         if let Some(authority) = self.active(&view)? {
-            return Ok(authority.sign_node(request_pem, self.cluster, self.node, self.now_ms())?.pem);
+            let address = view.registry.members.get(&self.node).map_or("", |member| &member.address);
+            return Ok(authority.sign_node_at(request_pem, self.cluster, self.node, address, self.now_ms())?.pem);
         }
         let request = RenewRequest { certificate_request_pem: request_pem.to_owned() };
         self.ask_signers(self.voters(&view), move |mut client| {

@@ -24,6 +24,7 @@
 //! - `sealing`: the keys that decrypt the secrets in the replicated state.
 //! - `renewal`: renews the node's certificate and keeps the CA key on the voters.
 
+mod address_name;
 pub mod ask;
 pub mod authority;
 pub mod certificate;

@@ -202,8 +202,8 @@ impl From<ProposalRejection> for Problem {
 const fn where_to_look(object: ObjectKind) -> &'static str {
     match object {
         ObjectKind::Consumer => {
-            "`quoratectl consumers list` lists them; create one with a resource file, `consumers: { NAME: {} }`, and \
-             `quoratectl apply -f FILE`"
+            "`quoratectl consumers list` lists them; create one with `quoratectl consumers create NAME`, or in a \
+             resource file"
         }
         ObjectKind::Key => "`quoratectl keys list` lists them",
         ObjectKind::Operator => "`quoratectl operators list` lists them",

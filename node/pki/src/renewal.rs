@@ -1,13 +1,14 @@
 //! Renews the node's certificate, and keeps CA keys on the nodes that may sign.
 //!
-//! A certificate is renewed after two thirds of its lifetime, or immediately when another CA becomes active. A voter
-//! fetches the keys of the active and the incoming CA. A node that is no longer a voter deletes its copy once a voter
-//! that stays in the cluster confirms that it holds the key.
+//! A certificate is renewed after two thirds of its lifetime, or immediately when another CA becomes active or the
+//! certificate does not name the node's advertised address. A voter fetches the keys of the active and the incoming CA.
+//! A node that is no longer a voter deletes its copy once a voter that stays in the cluster confirms that it holds the
+//! key.
 //!
 //! With an external CA, no node can renew certificates and there is no CA key to keep. This task then only logs a
 //! reminder when the certificate is due.
 
-use super::{authority, certificate::Validity, outside::time, trust::ActiveCertificate};
+use super::{address_name, authority, certificate::Validity, outside::time, trust::ActiveCertificate};
 use crate::enrol::{Registrar, SignError, active_sha256};
 use machine::{View, authority::Phase, member::MemberStanding};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -26,6 +27,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// confirmation that it holds the key, and `settings set --voters` can take that vote before the removal is committed.
 /// A voter that has just restarted may also not know of its vote yet. Far longer than either takes.
 const KEPT_WITHOUT_VOTE: Duration = Duration::from_secs(60);
+
+/// From this feature level on, every member that signs a node's certificate adds the node's address.
+const ADDRESSES_LEVEL: u32 = 14;
 
 /// Interval between reminders.
 const REMIND_MS: u64 = 60 * 60 * 1000;
@@ -134,13 +138,22 @@ async fn check(
     }
 
     let shown = registrar.trust().shown()?;
-    if member.standing != MemberStanding::Leaving && is_due(&shown, active_sha256(view), registrar.now_ms()) {
+    let is_due =
+        is_due(&shown, active_sha256(view), registrar.now_ms()) || lacks_address(registrar, view, &member.address);
+    if member.standing != MemberStanding::Leaving && is_due {
         let key_pem = registrar.trust().store().node_key_pem()?;
         let certificate_pem = registrar.renew(&authority::csr_for_key(&key_pem)?).await?;
         registrar.trust().show(&key_pem, &certificate_pem)?;
         tracing::info!("the node's certificate has been renewed");
     }
     outcome
+}
+
+/// Whether a renewal would add the host of the node's address to its certificate.
+fn lacks_address(registrar: &Registrar, view: &View, address: &str) -> bool {
+    let authority = view.registry.active_authority().filter(|_| view.registry.feature_level >= ADDRESSES_LEVEL);
+    let name = authority.and_then(|authority| address_name::of(address, &authority.certificate_pem));
+    name.is_some_and(|name| !registrar.trust().shows_name(&name))
 }
 
 /// Periodically logs a warning while the certificate is due for renewal by the external CA.

@@ -176,6 +176,11 @@ impl Trust {
         })
     }
 
+    /// Whether the node's certificate has this name.
+    pub(crate) fn shows_name(&self, name: &rustls_pki_types::ServerName<'_>) -> bool {
+        crate::address_name::is_in(name, &self.shared.made_from.lock().node.leaf)
+    }
+
     /// Adopts the CAs and operators of a new View. This runs before the View counts as enforced, so a fence on a CA
     /// change means that every node uses the new set of CAs.
     ///

@@ -39,6 +39,8 @@ struct Sections<'a> {
     suspensions: BTreeMap<&'a Name, &'a SuspensionDocument>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     certificates: BTreeMap<&'a Name, &'a CertificateDocument>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    owners: BTreeMap<&'a Name, Vec<String>>,
 }
 
 /// Exports, as YAML, all cluster state that a resource file can express. Applying the export changes nothing.
@@ -47,7 +49,7 @@ pub fn export(registry: &Registry) -> String {
     let consumers: Vec<(&Name, Resource)> =
         registry.consumers.iter().map(|(name, consumer)| (name, Resource::Consumer(consumer.spec()))).collect();
     let resource_set = resource_set::ResourceSet::of(registry);
-    let mut sections = Sections::default();
+    let mut sections = Sections { owners: crate::owner::section(registry), ..Sections::default() };
     let mut unreadable = String::new();
     for (name, consumer) in &consumers {
         sections.add(name, consumer);

@@ -60,6 +60,11 @@ pub(crate) const FILE: FieldTable = FieldTable::new(
             Is::Map(&Is::Table(&certificate::CERTIFICATE)),
             "Certificates for the HTTPS listener, by name.",
         ),
+        FieldSpec::new(
+            crate::owner::SECTION,
+            Is::Map(&Is::List(&Is::Text)),
+            "The resources of each owner, such as `route/orders`. `quoratectl export` writes it.",
+        ),
     ],
 );
 

@@ -14,6 +14,7 @@ pub mod firewall_rules;
 pub mod key_header;
 mod kind;
 pub mod link_local;
+mod owner;
 mod parse;
 mod pattern;
 mod plan;
@@ -27,8 +28,10 @@ pub mod tree;
 
 pub use export::{document_json, export};
 pub use field::{field_reference, json_schema};
+pub use kind::consumer::{attribute_warning, is_consumer_field};
+pub use owner::{OwnerClaim, owner_of};
 pub use parse::{AttachedFile, ResourceFile, parse, parse_all};
-pub use plan::{Removal, delete, plan, plan_removing, secrets_in_use};
+pub use plan::{PlanError, Removal, delete, plan, plan_removing, secrets_in_use};
 pub use tree::TEXT_BYTES_MAX;
 
 use document::{Defaults, Resource};
@@ -200,6 +203,8 @@ pub enum Action {
     Update,
     /// The resource is deleted.
     Delete,
+    /// Only the resource's owner changes.
+    Adopt,
 }
 
 impl Action {
@@ -210,6 +215,7 @@ impl Action {
             Self::Create => "create",
             Self::Update => "update",
             Self::Delete => "delete",
+            Self::Adopt => "adopt",
         }
     }
 }
@@ -238,7 +244,7 @@ pub struct ChangePlan {
     pub listing: Vec<Listing>,
     /// Possible mistakes that do not block the plan.
     pub warnings: Vec<Diagnostic>,
-    /// The resources revision that the plan was made against.
+    /// The revision that the plan was made against.
     pub validated_against: u64,
 }
 

@@ -23,6 +23,8 @@ use validation::CompileBudget;
 pub struct ResourceFile {
     /// Keyed by kind and name.
     pub resources: BTreeMap<(ResourceKind, Name), Resource>,
+    /// The owners that the files name for their resources.
+    pub(crate) owners: BTreeMap<(ResourceKind, Name), Name>,
     sources: Vec<SourceFile>,
 }
 
@@ -62,18 +64,19 @@ pub fn parse_all<'a>(
     files: impl IntoIterator<Item = (&'a str, &'a str)>,
     attached: impl Fn(&str, &str) -> Result<AttachedFile, String>,
 ) -> Result<ResourceFile, Vec<Diagnostic>> {
-    let mut resource_set = ResourceFile { resources: BTreeMap::new(), sources: Vec::new() };
+    let mut resource_set = ResourceFile { resources: BTreeMap::new(), owners: BTreeMap::new(), sources: Vec::new() };
     let mut wrong = Vec::new();
     let mut compile_budget = CompileBudget::default();
     let attached_bytes = Cell::new(0);
     for (name, text) in files {
-        let root = match tree::read_strictly(name, text) {
+        let mut root = match tree::read_strictly(name, text) {
             Ok(root) => root,
             Err(place) => {
                 wrong.push(place);
                 continue;
             }
         };
+        crate::kind::consumer::quote_whole_numbers(&mut root, text);
         let attached = |path: &str| {
             // Each resource that names a file gets a copy of it.
             if attached_bytes.get() > TEXT_BYTES_MAX {
@@ -86,6 +89,7 @@ pub fn parse_all<'a>(
         let mut reader = DocumentReader::with_attached(name, &attached);
         reader.compile_budget = compile_budget;
         let resources = reader.file(&root);
+        resource_set.owners.append(&mut reader.owners(&root, &resources));
         compile_budget = reader.compile_budget;
         reader.places.sort_by_key(|place| (place.line, place.column));
         tree::note_lookalikes(&mut reader.places, text);

@@ -2,10 +2,15 @@
 //! whole before anything is proposed. The plan carries the cluster's revision, so it is applied only to the state that
 //! it was validated against.
 
+mod ownership;
+mod taken_requests;
+
 use super::{
     Action, ChangePlan, DeleteError, Diagnostic, Listing, ResourceKind,
     document::Resource,
     export,
+    kind::consumer::attribute_warning,
+    owner::OwnerClaim,
     parse::{ResourceFile, path_of},
     resource_set::{self, Callers, Finding, Findings, PolicyTextChange, ResourceSet},
 };
@@ -14,6 +19,7 @@ use machine::{
     consumer::{Consumer, ConsumerSpec},
     resource::{Change, Kind},
 };
+use ownership::{PlannedOwners, resources_of};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Compares a file with the cluster's state and validates the result: no dangling references, no ambiguous routes, and
@@ -22,7 +28,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// # Errors
 /// Every error, with its position.
 pub fn plan(registry: &Registry, file: &ResourceFile, prune: bool) -> Result<ChangePlan, Vec<Diagnostic>> {
-    plan_removing(registry, file, if prune { &Removal::Unnamed } else { &Removal::Nothing })
+    let removal = if prune { &Removal::Unnamed } else { &Removal::Nothing };
+    plan_removing(registry, file, removal, &OwnerClaim::NONE)
+        .map_err(|(PlanError::Invalid(all) | PlanError::Owned(all))| all)
+}
+
+/// Why a file cannot be applied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PlanError {
+    /// The file has these errors.
+    Invalid(Vec<Diagnostic>),
+    /// The file changes or deletes these resources of other owners.
+    Owned(Vec<Diagnostic>),
 }
 
 /// The resources that a plan deletes. Resources in the file are never deleted.
@@ -30,7 +47,7 @@ pub fn plan(registry: &Registry, file: &ResourceFile, prune: bool) -> Result<Cha
 pub enum Removal {
     /// Nothing.
     Nothing,
-    /// Every resource that is not in the file.
+    /// Every resource of the claimed owner that is not in the file.
     Unnamed,
     /// These resources, if they exist.
     These(BTreeSet<(ResourceKind, Name)>),
@@ -53,7 +70,7 @@ impl Removal {
     }
 }
 
-/// Like [`plan()`], but deletes the resources that `removal` selects.
+/// Like [`plan()`], but on behalf of an owner, and deleting the resources that `removal` selects.
 ///
 /// # Errors
 /// Every error, with its position.
@@ -61,7 +78,10 @@ pub fn plan_removing(
     registry: &Registry,
     file: &ResourceFile,
     removal: &Removal,
-) -> Result<ChangePlan, Vec<Diagnostic>> {
+    claim: &OwnerClaim,
+) -> Result<ChangePlan, PlanError> {
+    let owners = PlannedOwners { registry, file, claim };
+    let removal = &owners.narrow(removal);
     let mut resource_set = ResourceSet::of(registry);
     let mut draft = PlanBuilder::default();
     for ((resource_kind, name), resource) in &file.resources {
@@ -87,6 +107,10 @@ pub fn plan_removing(
             }
         }
     }
+    let conflicts = owners.conflicts(&draft.listing);
+    if !conflicts.is_empty() {
+        return Err(PlanError::Owned(conflicts));
+    }
     let callers = PlannedCallers { registry, file, removal };
     let mut findings = resource_set.check(&callers);
     resource_set.check_secrets(registry, &mut findings);
@@ -108,7 +132,7 @@ pub fn plan_removing(
     errors.extend(draft.too_large(file));
     errors.sort_by_key(|place| (place.line, place.column));
     if !errors.is_empty() {
-        return Err(errors);
+        return Err(PlanError::Invalid(errors));
     }
     let with_keys = draft.listing.iter().filter(|listing| listing.keys > 0);
     let mut warnings: Vec<Diagnostic> = with_keys
@@ -129,12 +153,39 @@ pub fn plan_removing(
         let message = format!("a change of {field} resets the limit: its buckets start full");
         file.place(ResourceKind::Document(Kind::Limit), name, field, None, message)
     }));
+    warnings.extend(inert_attributes(file, &resource_set));
+    if owners.are_in_use() {
+        let written = PlannedOwners::written_routes(&draft.listing);
+        warnings.extend(taken_requests::warnings(&owners, &resource_set, &written));
+        warnings.extend(owners.add_to(&mut draft));
+    }
     Ok(ChangePlan {
         changes: draft.changes,
         listing: draft.listing,
         warnings,
-        validated_against: registry.resources_revision,
+        validated_against: registry.plan_revision(),
     })
+}
+
+/// Warns about the attributes of the file's consumers that look like settings.
+fn inert_attributes(file: &ResourceFile, resource_set: &ResourceSet) -> Vec<Diagnostic> {
+    let policies = || {
+        resource_set.documents.values().filter_map(|resource| match resource {
+            Ok(Resource::Policy(text)) => Some(&**text),
+            _ => None,
+        })
+    };
+    let mut known: BTreeMap<&Name, Option<String>> = BTreeMap::new();
+    let mut warnings = Vec::new();
+    for ((resource_kind, name), resource) in &file.resources {
+        let Resource::Consumer(spec) = resource else { continue };
+        for attribute in spec.attributes.keys() {
+            if let Some(message) = known.entry(attribute).or_insert_with(|| attribute_warning(attribute, policies())) {
+                warnings.push(file.place(*resource_kind, name, attribute.as_str(), None, message.clone()));
+            }
+        }
+    }
+    warnings
 }
 
 /// The changes that delete one resource.
@@ -287,17 +338,20 @@ impl ChangePlan {
         count(self.deleted().count())
     }
 
-    /// Whether the plan deletes more than half of all resources, of the routes, or of the keys. Any of these is an
-    /// outage, and suggests a template that rendered empty or files meant for another cluster.
+    /// Whether the plan deletes more than half of the resources, of the routes, or of the keys that `owner` has. Any of
+    /// these is an outage, and suggests a template that rendered empty or files meant for another cluster.
     #[must_use]
-    pub fn deletes_most(&self, registry: &Registry) -> bool {
+    pub fn deletes_most(&self, registry: &Registry, owner: Option<&Name>) -> bool {
         let route = ResourceKind::Document(Kind::Route);
         let routes = count(self.deleted().filter(|listing| listing.resource_kind == route).count());
         let keys: u64 = self.deleted().map(|listing| listing.keys).sum();
-        let is_most = |deleted: u64, there: usize| deleted.saturating_mul(2) > count(there);
-        is_most(self.deletions(), registry.documents.len() + registry.consumers.len())
-            || is_most(routes, registry.documents_of(Kind::Route).count())
-            || is_most(keys, registry.keys.len())
+        let own = |kind| resources_of(registry, owner).filter(move |(resource_kind, _)| *resource_kind == kind);
+        let own_keys = || own(ResourceKind::Consumer).map(|(_, name)| registry.keys_of(name).count()).sum();
+        let is_most =
+            |deleted: u64, there: &dyn Fn() -> usize| deleted > 0 && deleted.saturating_mul(2) > count(there());
+        is_most(self.deletions(), &|| resources_of(registry, owner).count())
+            || is_most(routes, &|| own(route).count())
+            || is_most(keys, &own_keys)
     }
 
     fn deleted(&self) -> impl Iterator<Item = &Listing> {
@@ -390,3 +444,6 @@ impl Callers for PlannedCallers<'_> {
             || self.registry.consumers.iter().any(|(name, consumer)| consumer.roles.contains(role) && self.stays(name))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -39,6 +39,8 @@ fn apply(registry: &mut Registry, changes: &[Change]) {
             Change::DeleteConsumer { name } => {
                 registry.consumers.remove(&name);
             }
+            Change::SetOwner { resource, owner: Some(owner) } => drop(registry.owners.insert(resource, owner)),
+            Change::SetOwner { resource, owner: None } => drop(registry.owners.remove(&resource)),
             Change::PutSuspension { name, bytes, .. } => {
                 registry.documents.insert((Kind::Suspension, name), Document { bytes, revision });
             }

@@ -66,6 +66,8 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::MembersList
         | Method::OperatorsList
         | Method::CaStatus
+        | Method::ConsumersGet
+        | Method::ConsumersList
         | Method::KeysList
         | Method::KeysShow
         | Method::KeysUses
@@ -93,7 +95,10 @@ pub const fn access(method: Method) -> MethodAccess {
         Method::ClusterProveMembership => MethodAccess::Write(Viewer),
         // An operator can only renew its own certificate.
         Method::OperatorsRenew => MethodAccess::Write(Viewer),
-        Method::KeysCreate
+        Method::ConsumersCreate
+        | Method::ConsumersUpdate
+        | Method::ConsumersDelete
+        | Method::KeysCreate
         | Method::KeysRotate
         | Method::KeysFinishRotation
         | Method::KeysRevoke
@@ -116,11 +121,44 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::MembersPromote
         | Method::MembersDemote
         | Method::MembersRemove
+        | Method::OperatorsUpdate
         | Method::OperatorsCreate => MethodAccess::Write(Admin),
         Method::OperatorsRevoke | Method::CaRotate | Method::SecretsReseal | Method::CaFinish => {
             MethodAccess::Write(Security)
         }
     }
+}
+
+/// Whether a provisioner may call this method too. Its role ranks below all others, so it is denied every other method.
+///
+/// INVARIANT: each service method listed here confines a provisioner to the consumers of `api`, with a check from
+/// `node/admin/src/provisioners.rs`. Watched by `a_provisioner_manages_only_the_consumers_of_the_api`.
+#[must_use]
+pub const fn admits_provisioners(method: Method) -> bool {
+    matches!(
+        method,
+        Method::ConsumersCreate
+            | Method::ConsumersUpdate
+            | Method::ConsumersGet
+            | Method::ConsumersList
+            | Method::ConsumersDelete
+            | Method::KeysCreate
+            | Method::KeysList
+            | Method::KeysShow
+            | Method::KeysRotate
+            | Method::KeysFinishRotation
+            | Method::KeysRevoke
+            | Method::KeysUses
+            | Method::ResourcesList
+            | Method::ResourcesGet
+            | Method::ResourcesDelete
+            | Method::ResourcesSetConsumerEnabled
+            | Method::ResourcesLimitUsage
+            | Method::ResourcesResetLimit
+            // `quoratectl` calls these two for itself.
+            | Method::ClusterProveMembership
+            | Method::OperatorsRenew
+    )
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ mod revocable;
 use super::{
     ConnectedPeer, PeerCertificate,
     accept::AnonymousRequest,
-    access::{MethodAccess, access},
+    access::{MethodAccess, access, admits_provisioners},
 };
 use admin;
 use console::GatedService;
@@ -70,7 +70,7 @@ impl Gate {
     /// The JSON API layer, which goes in front of the gate.
     pub(super) fn json_api(&self) -> admin::JsonApi {
         let role = |method| match access(method) {
-            MethodAccess::Read(role) | MethodAccess::Write(role) => Some(role),
+            MethodAccess::Read(role) | MethodAccess::Write(role) => Some((role, admits_provisioners(method))),
             _ => None,
         };
         let has_certificate = |extensions: &http::Extensions| {
@@ -202,6 +202,8 @@ fn decide(
                 role: operator.role,
                 certificate_sha256: certificate.sha256,
             };
+            let is_admitted_provisioner = operator.role == Role::Provisioner && method.is_some_and(admits_provisioners);
+            let role = if is_admitted_provisioner { Role::Provisioner } else { role };
             caller.check(&view.registry, now, role)?;
             if matches!(access, Some(MethodAccess::Write(_))) {
                 refuse_at_learner(view, this.node)?;

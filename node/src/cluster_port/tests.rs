@@ -77,8 +77,9 @@ enum Kind {
     Impostor,
 }
 
-const KINDS: [Kind; 9] = [
+const KINDS: [Kind; 10] = [
     Kind::Stranger,
+    Kind::Operator(Role::Provisioner),
     Kind::Operator(Role::Viewer),
     Kind::Operator(Role::Operator),
     Kind::Operator(Role::Security),
@@ -218,7 +219,12 @@ impl Port {
         assert!(matches!(raft.bootstrap(first).await.unwrap(), Outcome::Admitted { id: FIRST, .. }));
         let callers = BTreeMap::from([(Kind::Operator(Role::Admin), (admin.0, admin.1))]);
         let mut this = Self { raft, address, authority, callers, ids: BTreeMap::new(), _port: port, _folder: folder };
-        for (kind, role) in [("viewer", Role::Viewer), ("operator", Role::Operator), ("security", Role::Security)] {
+        for (kind, role) in [
+            ("viewer", Role::Viewer),
+            ("operator", Role::Operator),
+            ("security", Role::Security),
+            ("provisioner", Role::Provisioner),
+        ] {
             let (key, certificate, sha256) = operator(&this.authority, kind);
             let not_after = Wall(now_ms + 3_600_000);
             this.write(Command::CreateOperator { name: name(kind), role, certificate_sha256: sha256, not_after }).await;
@@ -356,7 +362,8 @@ async fn every_method_admits_exactly_the_callers_in_the_access_table() {
                 Code::Unauthenticated | Code::PermissionDenied | Code::NotFound => false,
                 code => panic!("{method:?} by {kind:?}: {code:?} {}", status.message()),
             };
-            assert_eq!(got_through, may(kind, access(method)), "{method:?} by {kind:?}: {status:?}");
+            let is_listed = kind == Kind::Operator(Role::Provisioner) && super::access::admits_provisioners(method);
+            assert_eq!(got_through, may(kind, access(method)) || is_listed, "{method:?} by {kind:?}: {status:?}");
         }
     }
 }

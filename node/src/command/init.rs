@@ -235,7 +235,7 @@ pub(crate) fn begin(
     };
 
     let (node_key, node_request) = authority::request()?;
-    let node = authority.sign_node(&node_request, cluster, number, now_ms)?;
+    let node = authority.sign_node_at(&node_request, cluster, number, &settings.cluster.advertise, now_ms)?;
     let (operator_key, operator_request) = authority::request()?;
     let operator = authority.sign_operator(&operator_request, &new.operator, OPERATOR_LIFE, now_ms)?;
     directory.store.save_authority(&authority)?;

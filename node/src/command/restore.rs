@@ -130,10 +130,10 @@ fn apply(restored: &mut Recovered, clock: SystemClock, actor: Actor, command: Co
 
 /// Makes an edit of the resources expect their current revision, which each earlier edit has raised.
 fn rebased(mut command: Command, registry: &Registry) -> Command {
-    if let Command::ApplyResources { validated_against, .. } | Command::DeleteSecret { validated_against, .. } =
-        &mut command
-    {
-        *validated_against = registry.resources_revision;
+    match &mut command {
+        Command::ApplyResources { validated_against, .. } => *validated_against = registry.plan_revision(),
+        Command::DeleteSecret { validated_against, .. } => *validated_against = registry.resources_revision,
+        _ => {}
     }
     command
 }

@@ -7,6 +7,7 @@ use crate::{
     key::lifecycle,
     name::Name,
     outcome::{Field, ObjectKind, ProposalRejection},
+    owner::{self, Ownable},
     registry::Registry,
 };
 use serde::{Deserialize, Serialize};
@@ -44,6 +45,64 @@ pub struct ConsumerSpec {
     pub certificates: BTreeSet<String>,
 }
 
+/// An edit of one consumer. It depends on no other resource, so edits of different consumers never conflict.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ConsumerEdit {
+    /// Creates a consumer of the owner [`owner::API`], unless the name is taken.
+    Create {
+        /// See [`Consumer::roles`].
+        roles: BTreeSet<Name>,
+        /// See [`Consumer::attributes`].
+        attributes: BTreeMap<Name, String>,
+    },
+    /// Changes some roles and attributes, and keeps the others.
+    Update {
+        /// What changes.
+        patch: ConsumerPatch,
+        /// The consumer's expected revision.
+        precondition: Precondition,
+    },
+    /// Deletes the consumer and all its keys.
+    Delete {
+        /// The consumer's expected revision.
+        precondition: Precondition,
+    },
+}
+
+/// The roles and attributes that an update names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsumerPatch {
+    /// Attributes to add or replace.
+    pub set: BTreeMap<Name, String>,
+    /// Attributes to remove, if the consumer has them.
+    pub unset: BTreeSet<Name>,
+    /// Roles to add.
+    pub add_roles: BTreeSet<Name>,
+    /// Roles to remove, if the consumer has them.
+    pub remove_roles: BTreeSet<Name>,
+}
+
+impl ConsumerEdit {
+    /// The edit's name in the audit log and metrics.
+    pub(crate) const fn action(&self) -> &'static str {
+        match self {
+            Self::Create { .. } => "consumer.create",
+            Self::Update { .. } => "consumer.update",
+            Self::Delete { .. } => "consumer.delete",
+        }
+    }
+}
+
+impl ConsumerPatch {
+    fn applied_to(&self, mut spec: ConsumerSpec) -> ConsumerSpec {
+        spec.attributes.retain(|name, _| !self.unset.contains(name));
+        spec.attributes.extend(self.set.clone());
+        spec.roles.retain(|role| !self.remove_roles.contains(role));
+        spec.roles.extend(self.add_roles.iter().cloned());
+        spec
+    }
+}
+
 impl Consumer {
     /// The part of the consumer that a resource file defines.
     #[must_use]
@@ -71,6 +130,46 @@ impl ConsumerSpec {
     }
 }
 
+/// Applies an edit of one consumer.
+///
+/// INVARIANT: a creation or an update leaves [`Registry::resources_revision`] as it is. Otherwise every node would
+/// compile all resources again for each sign-up, and a steady stream of sign-ups would starve every `apply`. Neither
+/// changes a certificate, which is all that the compiled resources hold of a consumer. Watched by
+/// `sign_ups_do_not_disturb_a_planned_file`.
+pub(crate) fn edit(registry: &mut Registry, name: &Name, edit: &ConsumerEdit) -> Result<Effect, ProposalRejection> {
+    registry.check_owners_level()?;
+    let before = registry.consumers.get(name).cloned();
+    let expect = |precondition: &Precondition| {
+        let consumer = before.as_ref().ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
+        precondition.check(ObjectKind::Consumer, consumer.revision).map(|()| consumer)
+    };
+    let sign = match edit {
+        ConsumerEdit::Create { .. } if before.is_some() => {
+            return Err(ProposalRejection::already_exists(ObjectKind::Consumer, name));
+        }
+        ConsumerEdit::Create { roles, attributes } => {
+            let spec = ConsumerSpec { roles: roles.clone(), attributes: attributes.clone(), ..ConsumerSpec::default() };
+            put(registry, name, &spec)?;
+            owner::set(registry, &Ownable::Consumer(name.clone()), Name::new(owner::API).ok().as_ref())?;
+            ""
+        }
+        ConsumerEdit::Update { patch, precondition } => {
+            if !put(registry, name, &patch.applied_to(expect(precondition)?.spec()))? {
+                return Ok(Effect::Unchanged);
+            }
+            ""
+        }
+        ConsumerEdit::Delete { precondition } => {
+            expect(precondition)?;
+            delete(registry, name)?;
+            // No record is left from which a planned file could tell that the consumer has changed.
+            registry.resources_revision = registry.revision;
+            "-"
+        }
+    };
+    Ok(Effect::changed(format_args!("{sign}consumer/{name}"), before.map(|consumer| consumer.revision)))
+}
+
 /// Creates a consumer or replaces its spec. Returns `false` if nothing changed.
 pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> Result<bool, ProposalRejection> {
     spec.check()?;
@@ -93,6 +192,7 @@ pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> 
 pub(crate) fn delete(registry: &mut Registry, name: &Name) -> Result<(), ProposalRejection> {
     registry.consumers.remove(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
     lifecycle::delete_all(registry, name);
+    registry.owners.remove(&Ownable::Consumer(name.clone()));
     Ok(())
 }
 

@@ -108,8 +108,9 @@ impl State {
     pub(crate) fn keep_replaced(&mut self, before: &Registry) {
         let (registry, at) = (&self.registry, self.at.wall);
         let begins = self.history.changes.is_empty();
-        if registry.feature_level < HISTORY_LEVEL || !begins && registry.resources_revision == before.resources_revision
-        {
+        let is_same = registry.resources_revision == before.resources_revision
+            && before.consumers.diff(&registry.consumers).next().is_none();
+        if registry.feature_level < HISTORY_LEVEL || !begins && is_same {
             return;
         }
         let mut change = ReplacedResources { at, ..ReplacedResources::default() };

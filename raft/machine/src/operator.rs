@@ -8,13 +8,15 @@ use crate::{
     member::MemberStanding,
     name::Name,
     outcome::{ObjectKind, ProposalRejection},
+    provisioner,
     registry::Registry,
     time::Wall,
 };
 use serde::{Deserialize, Serialize};
 use std::{cmp::Ordering, sync::Arc};
 
-/// An operator's permissions. Roles are ordered by privilege, not by declaration, and each includes the lower ones.
+/// An operator's permissions. Roles are ordered by privilege, not by declaration. From [`Role::Viewer`] up, each
+/// includes the lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
     /// Reads everything but secrets.
@@ -26,11 +28,14 @@ pub enum Role {
     /// Can also revoke operators and replace the cluster's keys. Ranks above [`Role::Operator`] and below
     /// [`Role::Admin`].
     Security,
+    /// Manages the consumers of the owner `api` and nothing else: see [`crate::provisioner`]. Ranks below
+    /// [`Role::Viewer`].
+    Provisioner,
 }
 
 impl Role {
     /// All roles, least privileged first.
-    pub const ALL: [Self; 4] = [Self::Viewer, Self::Operator, Self::Security, Self::Admin];
+    pub const ALL: [Self; 5] = [Self::Provisioner, Self::Viewer, Self::Operator, Self::Security, Self::Admin];
 
     /// The role's name on the command line and in JSON.
     #[must_use]
@@ -40,6 +45,7 @@ impl Role {
             Self::Operator => "operator",
             Self::Security => "security",
             Self::Admin => "admin",
+            Self::Provisioner => "provisioner",
         }
     }
 
@@ -135,7 +141,11 @@ pub(crate) fn permit(
     let may = match actor {
         Actor::Operator(name) => {
             let operator = registry.operators.get(name);
-            operator.is_some_and(|operator| operator.is_in_force(now) && operator.role >= needed)
+            let has_role = |role: Role| match role {
+                Role::Provisioner => provisioner::may_propose(registry, name, command),
+                role => role >= needed,
+            };
+            operator.is_some_and(|operator| operator.is_in_force(now) && has_role(operator.role))
                 && !command.is_for_nodes_alone()
                 && !matches!(command, Command::RenewOperator { name: renewed, .. } if renewed != name)
         }
@@ -167,6 +177,9 @@ pub(crate) fn create(
     if role == Role::Security && registry.feature_level < LOGINS_LEVEL {
         return Err(ProposalRejection::NeedsFeatureLevel { needed: LOGINS_LEVEL });
     }
+    if role == Role::Provisioner {
+        registry.check_owners_level()?;
+    }
     if registry.operators.contains_key(name) {
         return Err(ProposalRejection::already_exists(ObjectKind::Operator, name));
     }
@@ -187,6 +200,8 @@ pub(crate) fn create(
         logs_in: false,
     };
     registry.operators.insert(name.clone(), Arc::new(operator));
+    // A restore can replace a provisioner with an admin of the same name.
+    registry.allowed_roles.remove(name);
     Ok(Effect::changed(name, None))
 }
 

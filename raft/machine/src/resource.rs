@@ -10,6 +10,7 @@ use crate::{
     limit::Rule,
     name::Name,
     outcome::{Field, ObjectKind, ProposalRejection},
+    owner::{self, OWNERS_LEVEL, Ownable},
     registry::Registry,
     secret, suspension,
     time::{Tick, Wall},
@@ -167,6 +168,13 @@ pub enum Change {
         /// How long a suspension lasts, in milliseconds.
         lasts_ms: u64,
     },
+    /// Sets the owner of a resource that exists. Only from [`OWNERS_LEVEL`] on.
+    SetOwner {
+        /// The resource.
+        resource: Ownable,
+        /// Its new owner; `None` for no owner.
+        owner: Option<Name>,
+    },
 }
 
 /// The total payload of the edits, in bytes.
@@ -195,12 +203,18 @@ pub(crate) fn apply_all<'a>(
     changes: impl IntoIterator<Item = &'a Change>,
 ) -> Result<Effect, ProposalRejection> {
     let actual = registry.resources_revision;
-    if validated_against != actual {
+    let is_later = registry.feature_level >= OWNERS_LEVEL && (actual..registry.revision).contains(&validated_against);
+    if validated_against != actual && !is_later {
         return Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected: validated_against, actual });
     }
     let mut done = Vec::new();
     for change in changes {
         let from = change.revision_in(registry);
+        // `consumer::edit` changes a consumer without raising the revision of the resources.
+        if let Some(actual) = from.filter(|from| validated_against < *from && *from < registry.revision) {
+            let object = ObjectKind::Resources;
+            return Err(ProposalRejection::Conflict { object, expected: validated_against, actual });
+        }
         if change.make(registry, now)? {
             done.push((change, from));
         }
@@ -216,6 +230,16 @@ pub(crate) fn apply_all<'a>(
 }
 
 impl Registry {
+    /// The `validated_against` of changes that were planned against this registry. From [`OWNERS_LEVEL`] on it is the
+    /// cluster's revision, which also covers the consumers that were edited one at a time.
+    #[must_use]
+    pub fn plan_revision(&self) -> u64 {
+        if self.feature_level < OWNERS_LEVEL {
+            return self.resources_revision;
+        }
+        self.revision.max(self.resources_revision)
+    }
+
     /// The registry as it would be after these changes, for evaluating a change without making it.
     ///
     /// # Errors
@@ -223,7 +247,7 @@ impl Registry {
     pub fn preview(&self, changes: &[Change], now: Tick) -> Result<Self, ProposalRejection> {
         let mut after = self.clone();
         after.revision = after.revision.saturating_add(1);
-        apply_all(&mut after, now, self.resources_revision, changes)?;
+        apply_all(&mut after, now, self.plan_revision(), changes)?;
         Ok(after)
     }
 }
@@ -266,20 +290,25 @@ impl Change {
             Self::PutSuspension { name, bytes, rule, lasts_ms } => {
                 suspension::put_rule(registry, now, name, bytes, rule, *lasts_ms)
             }
+            Self::SetOwner { resource, owner } => owner::set(registry, resource, owner.as_ref()),
         }
     }
 
     /// The revision of the edited object, if it exists.
     fn revision_in(&self, registry: &Registry) -> Option<u64> {
         match self {
-            Self::PutDocument { kind, name, .. } | Self::DeleteDocument { kind, name } => {
+            Self::PutDocument { kind, name, .. }
+            | Self::DeleteDocument { kind, name }
+            | Self::SetOwner { resource: Ownable::Document(kind, name), .. } => {
                 registry.document(*kind, name).map(|document| document.revision)
             }
             Self::PutLimit { name, .. } => registry.document(Kind::Limit, name).map(|document| document.revision),
             Self::PutSuspension { name, .. } => {
                 registry.document(Kind::Suspension, name).map(|document| document.revision)
             }
-            Self::PutConsumer { name, .. } | Self::DeleteConsumer { name } => {
+            Self::PutConsumer { name, .. }
+            | Self::DeleteConsumer { name }
+            | Self::SetOwner { resource: Ownable::Consumer(name), .. } => {
                 registry.consumers.get(name).map(|consumer| consumer.revision)
             }
         }
@@ -294,6 +323,7 @@ impl Change {
             }
             Self::PutConsumer { spec, .. } => spec.bytes(),
             Self::DeleteDocument { .. } | Self::DeleteConsumer { .. } => 0,
+            Self::SetOwner { owner, .. } => owner.as_ref().map_or(0, |owner| owner.as_str().len()),
         }
     }
 }
@@ -307,6 +337,8 @@ impl fmt::Display for Change {
             Self::DeleteConsumer { name } => write!(f, "-consumer/{name}"),
             Self::PutLimit { name, .. } => write!(f, "limit/{name}"),
             Self::PutSuspension { name, .. } => write!(f, "suspension/{name}"),
+            Self::SetOwner { resource, owner: Some(owner) } => write!(f, "{resource} owned by {owner}"),
+            Self::SetOwner { resource, owner: None } => write!(f, "{resource} without an owner"),
         }
     }
 }
@@ -331,6 +363,7 @@ fn put(registry: &mut Registry, kind: Kind, name: &Name, bytes: &Arc<[u8]>) -> R
 fn delete(registry: &mut Registry, kind: Kind, name: &Name) -> Result<(), ProposalRejection> {
     let missing = || ProposalRejection::not_found(ObjectKind::Document(kind), name);
     registry.documents.remove(&(kind, name.clone())).ok_or_else(missing)?;
+    registry.owners.remove(&Ownable::Document(kind, name.clone()));
     match kind {
         Kind::Limit => drop(registry.limits.remove(name)),
         Kind::Suspension => {

@@ -211,8 +211,12 @@ impl Asker<'_> {
             wish,
             |result: &WriteResult| Some(result),
             async |channel, write| {
-                let message =
-                    DeleteResourceRequest { write: Some(write), kind: "consumer".to_owned(), name: name.to_owned() };
+                let message = DeleteResourceRequest {
+                    write: Some(write),
+                    kind: "consumer".to_owned(),
+                    name: name.to_owned(),
+                    owner: String::new(),
+                };
                 ResourcesClient::new(channel).delete(timed(message)).await
             },
         );

@@ -16,7 +16,7 @@ const ABOUT: &str = "The admin API of a Quorate cluster, as JSON. Every node ser
 /// The complete OpenAPI document for these paths.
 pub(super) fn document(
     methods: &BTreeMap<String, &'static MethodDescription>,
-    role: fn(Method) -> Option<Role>,
+    role: fn(Method) -> Option<(Role, bool)>,
 ) -> Value {
     let mut schemas = BTreeMap::new();
     let mut paths = Map::new();
@@ -42,10 +42,13 @@ pub(super) fn document(
     })
 }
 
-fn operation(method: &MethodDescription, role: Option<Role>, schemas: &mut BTreeMap<String, Value>) -> Value {
+fn operation(method: &MethodDescription, role: Option<(Role, bool)>, schemas: &mut BTreeMap<String, Value>) -> Value {
     let service = SERVICES.iter().find(|service| service.methods.iter().any(|one| one.method == method.method));
     let service = service.map_or("", |service| service.name);
-    let role = role.map_or(String::new(), |role| format!("Needs the role {}.", role.as_str()));
+    let role = role.map_or(String::new(), |(role, admits_provisioners)| {
+        let or = if admits_provisioners { " or provisioner" } else { "" };
+        format!("Needs the role {}{or}.", role.as_str())
+    });
     let description = [method.comment, &role].join(" ");
     let mut operation = json!({
         "operationId": format!("{service}{}", method.name),
@@ -153,6 +156,14 @@ fn schema(field: &FieldDescription, direction: SchemaDirection, schemas: &mut BT
         FieldKind::U32 => json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX }),
         FieldKind::U64 => json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX }),
         FieldKind::I64 => json!({ "type": "integer", "minimum": i64::MIN, "maximum": i64::MAX }),
+        FieldKind::TextMap => {
+            let number = json!({ "type": "integer", "minimum": 0, "maximum": u64::MAX });
+            let value = match direction {
+                SchemaDirection::Request => json!({ "anyOf": [{ "type": "string" }, number] }),
+                SchemaDirection::Response => json!({ "type": "string" }),
+            };
+            json!({ "type": "object", "additionalProperties": value })
+        }
         FieldKind::Message(message) => reference(message, direction, schemas),
     };
     let mut whole = if field.is_repeated { json!({ "type": "array", "items": one }) } else { one };

@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 use pki::problem::Problem;
 use proto::describe::{FieldDescription, FieldKind, MessageDescription};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Unexpected, Visitor};
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 use tonic::Code;
 
 /// 2^53: up to this value, an `f64` represents every integer exactly.
@@ -53,7 +53,9 @@ pub(super) fn from_query(description: &'static MessageDescription, query: &str) 
                 put_number(&mut message, field.number, number.ok_or_else(|| wrong("a whole number"))?);
             }
             // No GET method has a field of these kinds.
-            FieldKind::I64 | FieldKind::Bytes | FieldKind::Message(_) => return Err(wrong("nothing in a URL")),
+            FieldKind::I64 | FieldKind::Bytes | FieldKind::TextMap | FieldKind::Message(_) => {
+                return Err(wrong("nothing in a URL"));
+            }
         }
     }
     Ok(message)
@@ -154,6 +156,22 @@ impl FieldVisitor<'_> {
         self.field.is_repeated && !self.in_list
     }
 
+    fn text_map<'de, A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
+        let mut seen = BTreeSet::new();
+        while let Some(key) = entries.next_key::<String>()? {
+            let value = entries.next_value_seed(MapValueVisitor);
+            let value = value.map_err(|error| A::Error::custom(format_args!("{key:?}: {error}")))?;
+            let mut entry = Vec::new();
+            put_bytes(&mut entry, 1, key.as_bytes());
+            put_bytes(&mut entry, 2, value.as_bytes());
+            put_bytes(self.into, self.field.number, &entry);
+            if let Some(key) = seen.replace(key) {
+                return Err(A::Error::custom(format_args!("duplicate key {key:?}")));
+            }
+        }
+        Ok(())
+    }
+
     fn number<E: Error>(self, value: i128, unexpected: Unexpected<'_>) -> Result<(), E> {
         let least = if matches!(self.field.kind, FieldKind::I64) { i128::from(i64::MIN) } else { 0 };
         let is_number = matches!(self.field.kind, FieldKind::U32 | FieldKind::U64 | FieldKind::I64);
@@ -187,7 +205,7 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
             FieldKind::Bool => f.write_str("true or false"),
             FieldKind::U32 | FieldKind::U64 => write!(f, "a whole number up to {}", most(self.field.kind)),
             FieldKind::I64 => f.write_str("a whole number"),
-            FieldKind::Message(_) => f.write_str("an object"),
+            FieldKind::TextMap | FieldKind::Message(_) => f.write_str("an object"),
         }
     }
 
@@ -239,6 +257,9 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<(), A::Error> {
+        if matches!(self.field.kind, FieldKind::TextMap) {
+            return self.text_map(entries);
+        }
         let FieldKind::Message(description) = self.field.kind else {
             return Err(A::Error::invalid_type(Unexpected::Map, &self));
         };
@@ -249,5 +270,38 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
         MessageVisitor { description, into: &mut inner }.visit_map(entries)?;
         put_bytes(self.into, self.field.number, &inner);
         Ok(())
+    }
+}
+
+/// Reads a value of a map. As in a resource file, a whole number stands for its digits.
+struct MapValueVisitor;
+
+impl<'de> DeserializeSeed<'de> for MapValueVisitor {
+    type Value = String;
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<String, D::Error> {
+        from.deserialize_any(self)
+    }
+}
+
+impl Visitor<'_> for MapValueVisitor {
+    type Value = String;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string or a whole number")
+    }
+
+    fn visit_str<E: Error>(self, value: &str) -> Result<String, E> {
+        Ok(value.to_owned())
+    }
+
+    fn visit_u64<E: Error>(self, value: u64) -> Result<String, E> {
+        Ok(value.to_string())
+    }
+
+    fn visit_f64<E: Error>(self, value: f64) -> Result<String, E> {
+        if value.fract() == 0.0 && (0.0..=EXACT_MAX).contains(&value) {
+            return Ok(format!("{:.0}", value.abs()));
+        }
+        Err(E::invalid_value(Unexpected::Float(value), &self))
     }
 }

@@ -19,6 +19,7 @@ fn sample(description: &MessageDescription) -> Value {
         FieldKind::U32 => json!(u32::MAX),
         FieldKind::U64 => json!(u64::MAX),
         FieldKind::I64 => json!(i64::MIN),
+        FieldKind::TextMap => json!({ "plan": "pro", "": "" }),
         FieldKind::Message(description) => sample(description),
     };
     let several =
@@ -94,8 +95,9 @@ fn json_that_violates_the_descriptor_is_rejected() {
 #[test]
 fn requests_of_safe_methods_fit_in_a_query_string() {
     for method in methods().filter(|method| method.is_safe) {
-        let fits =
-            |field: &FieldDescription| !matches!(field.kind, FieldKind::Message(_) | FieldKind::Bytes | FieldKind::I64);
+        let fits = |field: &FieldDescription| {
+            !matches!(field.kind, FieldKind::Message(_) | FieldKind::TextMap | FieldKind::Bytes | FieldKind::I64)
+        };
         assert!(method.request.fields.iter().all(fits), "{:?}", method.method);
     }
     let usage = methods().find(|method| method.method == proto::Method::ResourcesLimitUsage).unwrap().request;
@@ -113,7 +115,7 @@ fn openapi_document_lists_every_method() {
         .iter()
         .flat_map(|service| service.methods.iter().map(|one| (path(service.name, one.name), one)))
         .collect();
-    let document = openapi::document(&table, |_| Some(Role::Viewer));
+    let document = openapi::document(&table, |_| Some((Role::Viewer, false)));
     assert_eq!(document["paths"].as_object().unwrap().len(), methods().count());
     let create = &document["paths"]["/v1/keys/create"]["post"];
     assert_eq!(

@@ -24,6 +24,11 @@ pub(super) fn to_json(description: &MessageDescription, mut message: &[u8]) -> O
                     values.push(value(field.kind, &WireValue::Number(varint(&mut packed)?))?);
                 }
             }
+            (Some(Value::Object(map)), WireValue::Bytes(entry)) if matches!(field.kind, FieldKind::TextMap) => {
+                // An empty key or value is left out of the entry.
+                let text = |number| str::from_utf8(self::field(entry, number).unwrap_or_default()).ok();
+                map.insert(text(1)?.to_owned(), text(2)?.into());
+            }
             (Some(Value::Array(values)), wire) => values.push(value(field.kind, &wire)?),
             (_, wire) => {
                 object.insert(field.name.to_owned(), value(field.kind, &wire)?);
@@ -96,6 +101,7 @@ fn default(field: &FieldDescription) -> Option<Value> {
         FieldKind::Text | FieldKind::Bytes => Some(Value::String(String::new())),
         FieldKind::Bool => Some(Value::Bool(false)),
         FieldKind::U32 | FieldKind::U64 | FieldKind::I64 => Some(0.into()),
+        FieldKind::TextMap => Some(Value::Object(Map::new())),
         FieldKind::Message(_) => None,
     }
 }

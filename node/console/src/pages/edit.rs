@@ -62,7 +62,8 @@ fn files(visit: &Visit) -> Vec<ResourceFile> {
 pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let files = files(visit);
     let text = files.first().map(|file| file.text.clone()).unwrap_or_default();
-    let request = ApplyRequest { files, dry_run: true, compare_access: true, ..ApplyRequest::default() };
+    let request =
+        ApplyRequest { files, keep_owners: true, dry_run: true, compare_access: true, ..ApplyRequest::default() };
     let reply = match read(visit.admin.resources(ReadAt::Cluster).apply(request)).await {
         Ok(reply) => reply,
         // Show the editor again, so that the text is not lost.
@@ -152,7 +153,8 @@ pub(super) async fn apply(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let fields = &visit.fields;
     let options =
         write_options(fields.get("request"), fields.number("issued").unwrap_or_default(), fields.number("revision"));
-    let request = ApplyRequest { write: Some(options), files: files(visit), ..ApplyRequest::default() };
+    let request =
+        ApplyRequest { write: Some(options), files: files(visit), keep_owners: true, ..ApplyRequest::default() };
     match write(visit.admin.resources(ReadAt::Cluster).apply(request)).await {
         Ok(reply) => {
             let result = reply.result.clone().unwrap_or_default();

@@ -145,9 +145,16 @@ impl EnrolService {
         if !member.is_some_and(came_by_it) {
             return Err(refused(ProposalRejection::TokenUsed { by: used_by.unwrap_or(id) }, view.at.wall));
         }
+        let address = member.map_or("", |member| &member.address);
         let certificate_pem = match authority.filter(|_| !self.registrar.signed_outside) {
             Some(authority) => authority
-                .sign_node(&join.certificate_request_pem, self.registrar.cluster, id, self.registrar.now_ms())
+                .sign_node_at(
+                    &join.certificate_request_pem,
+                    self.registrar.cluster,
+                    id,
+                    address,
+                    self.registrar.now_ms(),
+                )
                 .map(|signed| signed.pem)
                 .map_err(internal)?,
             None => String::new(),
@@ -230,11 +237,12 @@ impl Enrol for EnrolService {
         let authority = self.registrar.active(&view).map_err(internal)?.ok_or_else(no_key)?;
         let public_key = authority::requested_key(&request.get_ref().certificate_request_pem)
             .map_err(|error| Problem::invalid(error.to_string()))?;
-        if view.registry.members.get(&id).is_none_or(|member| member.public_key != public_key) {
+        let Some(member) = view.registry.members.get(&id).filter(|member| member.public_key == public_key) else {
             return Err(Problem::invalid(format!("the request is not for the registered key of node {id}")).into());
-        }
+        };
+        let (request_pem, now_ms) = (&request.get_ref().certificate_request_pem, self.registrar.now_ms());
         let signed = authority
-            .sign_node(&request.get_ref().certificate_request_pem, self.registrar.cluster, id, self.registrar.now_ms())
+            .sign_node_at(request_pem, self.registrar.cluster, id, &member.address, now_ms)
             .map_err(|error| Problem::invalid(error.to_string()))?;
         Ok(Response::new(RenewReply { certificate_pem: signed.pem, authorities_pem: authorities_pem(&view) }))
     }

@@ -3,7 +3,7 @@
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     read::{DocumentReader, Path},
-    tree::{TreeEntry, YamlNode},
+    tree::{TreeEntry, Value, YamlNode},
 };
 use machine::{Name, cap, consumer::ConsumerSpec};
 use serde::{Serialize, Serializer, ser::SerializeMap};
@@ -11,7 +11,7 @@ use serde_saphyr::FlowSeq;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const CONSUMER: FieldTable = FieldTable {
-    others: Some(Is::Text),
+    others: Some(Is::Either(&[Is::Text, Is::Integer(0, i64::MAX.unsigned_abs())])),
     ..FieldTable::new(
         "consumer",
         &[
@@ -24,6 +24,58 @@ pub(crate) const CONSUMER: FieldTable = FieldTable {
         ],
     )
 };
+
+/// Attribute names that look like settings, and what has the intended effect.
+const LOOKALIKES: [(&[&str], &str); 6] = [
+    (&["disabled", "enabled", "suspended", "blocked", "active"], "use `quoratectl consumers disable` or `enable`"),
+    (
+        &["quota", "rate", "burst", "limit", "limits", "rate_limit"],
+        "give the consumer a `plan` that the limit lists, or use `quoratectl limits override`",
+    ),
+    (&["key", "keys", "api_key", "password", "scopes"], "use `quoratectl keys create`"),
+    (&["expires", "expires_at"], "give its keys an expiry with `quoratectl keys create --expires`"),
+    (&["role"], "list roles under `roles`"),
+    (&["certificate"], "list certificates under `certificates`"),
+];
+
+/// Whether a resource file uses this name for a field of a consumer, so that no attribute can have it.
+#[must_use]
+pub fn is_consumer_field(name: &Name) -> bool {
+    CONSUMER.find(name.as_str()).is_some()
+}
+
+/// The warning for a consumer's attribute that looks like a setting. There is none if one of the `policies` reads it.
+pub fn attribute_warning(attribute: &Name, policies: impl IntoIterator<Item = impl AsRef<str>>) -> Option<String> {
+    let message = lookalike(attribute.as_str())?;
+    let readings = [format!("principal.{attribute}"), format!("principal has {attribute}")];
+    let is_read = policies.into_iter().any(|text| readings.iter().any(|reading| text.as_ref().contains(reading)));
+    (!is_read).then_some(message)
+}
+
+fn lookalike(attribute: &str) -> Option<String> {
+    let name = attribute.to_ascii_lowercase().replace('-', "_");
+    let (_, remedy) = LOOKALIKES.iter().find(|(names, _)| names.contains(&name.as_str()))?;
+    Some(format!("is an attribute, not a setting, and has no effect unless a policy reads it: {remedy}"))
+}
+
+/// Turns the whole numbers among consumers' attributes into text, so that `billing_day: 17` needs no quotes. A number
+/// that `text` spells in another way (`007`, `0x1F`) stays one and is rejected, because its text would change unseen.
+pub(crate) fn quote_whole_numbers(root: &mut YamlNode, text: &str) {
+    fn entries(node: &mut YamlNode) -> &mut [TreeEntry] {
+        if let Value::Map(entries) = &mut node.value { entries } else { &mut [] }
+    }
+    let sections = entries(root).iter_mut().filter(|section| section.key == "consumers");
+    let consumers = sections.flat_map(|section| entries(&mut section.value));
+    for TreeEntry { key, value: node, .. } in consumers.flat_map(|consumer| entries(&mut consumer.value)) {
+        let Value::Integer(number @ 0..) = node.value else { continue };
+        let digits = number.to_string();
+        let rest = node.position.offset.and_then(|offset| text.get(offset..)?.strip_prefix(&digits));
+        let ends = |rest: &str| !rest.starts_with(|next: char| next.is_ascii_alphanumeric() || "._".contains(next));
+        if rest.is_some_and(ends) && CONSUMER.find(key).is_none() {
+            node.value = Value::Text(digits);
+        }
+    }
+}
 
 /// A consumer in resource file form: `roles`, `certificates`, and one further field for each attribute.
 pub struct ConsumerDocument<'a>(pub &'a ConsumerSpec);
@@ -65,6 +117,9 @@ impl DocumentReader<'_> {
                 let listed = listed.unwrap_or_default();
                 self.reject_duplicates(&entry.value, &path, &listed, |name| format!("{name:?}"));
                 spec.certificates = listed.into_iter().collect();
+            } else if let (Value::Bool(_), Some(message)) = (&entry.value.value, lookalike(&entry.key)) {
+                // The usual advice, to add quotes, would hide the mistake.
+                self.wrong(entry.value.position, &path, message);
             } else if let Some((name, value)) = self.attribute(entry, &path) {
                 spec.attributes.insert(name, value);
             }

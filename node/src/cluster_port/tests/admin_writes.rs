@@ -31,7 +31,12 @@ fn apply_acme(if_revision: Option<u64>) -> ApplyRequest {
 }
 
 fn delete_acme(request: RequestId) -> DeleteResourceRequest {
-    DeleteResourceRequest { write: Some(options(request, None)), kind: "consumer".to_owned(), name: "acme".to_owned() }
+    DeleteResourceRequest {
+        write: Some(options(request, None)),
+        kind: "consumer".to_owned(),
+        name: "acme".to_owned(),
+        owner: String::new(),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

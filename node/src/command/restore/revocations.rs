@@ -7,6 +7,7 @@ use machine::{
     command::Precondition,
     key::{Key, KeyId, Secret},
     operator::Role,
+    owner::Ownable,
     resource::{Change, Kind},
 };
 use resources::{SIGNING_SECRET, document::OWN_KEYS};
@@ -125,10 +126,13 @@ fn replaced_signing_keys(backup: &Registry, survivors: &[Survivor]) -> Vec<Comma
     for (issuer, document) in backup.documents_of(Kind::Issuer) {
         if backup.key_sets.get(issuer).is_some_and(|keys| &*keys.source == OWN_KEYS) {
             // Tokens are verified with the issuer's stored public keys. Only deleting the issuer removes those.
-            let changes = vec![
+            let mut changes = vec![
                 Change::DeleteDocument { kind: Kind::Issuer, name: issuer.clone() },
                 Change::PutDocument { kind: Kind::Issuer, name: issuer.clone(), bytes: Arc::clone(&document.bytes) },
             ];
+            let resource = Ownable::Document(Kind::Issuer, issuer.clone());
+            let owner = backup.owners.get(&resource).cloned();
+            changes.extend(owner.is_some().then_some(Change::SetOwner { resource, owner }));
             commands.push(Command::ApplyResources { validated_against, changes });
         }
     }

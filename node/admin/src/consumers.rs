@@ -1,0 +1,215 @@
+//! Consumers, one at a time. Each write is one command with a precondition on that consumer alone. Nothing here plans
+//! against the other resources or waits for a job, so its cost does not grow with their number.
+
+use super::{Admin, CallingOperator, caller, name, owners, write::Write};
+use machine::{
+    Command, Name, Registry, cap,
+    consumer::{Consumer, ConsumerEdit, ConsumerPatch},
+    outcome::ObjectKind,
+    owner::API,
+    resource::Kind,
+};
+use pki::problem::Problem;
+use proto::admin::{
+    ConsumerInfo, ConsumerReply, CreateConsumerRequest, DeleteConsumerRequest, GetConsumerRequest, ListConsumersReply,
+    ListConsumersRequest, UpdateConsumerRequest, WriteResult, consumers_server::Consumers,
+};
+use resources::ResourceKind;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
+use tonic::{Request, Response, Status};
+
+/// Maximum consumers per response.
+const PAGE_MAX: usize = 1_000;
+/// Maximum consumers examined for one page. Bounds the time of a list for an owner that has few of them.
+const EXAMINED_MAX: usize = 10_000;
+
+#[tonic::async_trait]
+impl Consumers for Admin {
+    async fn create(&self, request: Request<CreateConsumerRequest>) -> Result<Response<ConsumerReply>, Status> {
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        let write = Write::new(request.write)?;
+        if write.if_revision.is_some_and(|revision| revision != 0) {
+            return Err(Problem::invalid("write.if_revision: a new consumer has no revision yet: leave it out").into());
+        }
+        let name = name(&request.name).map_err(|problem| problem.prefix("name"))?;
+        let roles = names("roles", &request.roles)?;
+        let attributes = attributes("attributes", request.attributes)?;
+        let edit = ConsumerEdit::Create { roles, attributes };
+        Ok(Response::new(self.edit_consumer(&caller, &write, name, edit).await?))
+    }
+
+    async fn update(&self, request: Request<UpdateConsumerRequest>) -> Result<Response<ConsumerReply>, Status> {
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        let write = Write::new(request.write)?;
+        let name = name(&request.name).map_err(|problem| problem.prefix("name"))?;
+        let patch = ConsumerPatch {
+            set: attributes("set", request.set)?,
+            unset: names("unset", &request.unset)?,
+            add_roles: names("add_roles", &request.add_roles)?,
+            remove_roles: names("remove_roles", &request.remove_roles)?,
+        };
+        if let Some(both) = patch.unset.iter().find(|attribute| patch.set.contains_key(*attribute)) {
+            return Err(Problem::invalid(format!("the attribute {both:?} is both set and unset: choose one")).into());
+        }
+        if let Some(both) = patch.add_roles.intersection(&patch.remove_roles).next() {
+            return Err(Problem::invalid(format!("the role {both:?} is both added and removed: choose one")).into());
+        }
+        let edit = ConsumerEdit::Update { patch, precondition: write.precondition() };
+        Ok(Response::new(self.edit_consumer(&caller, &write, name, edit).await?))
+    }
+
+    async fn get(&self, request: Request<GetConsumerRequest>) -> Result<Response<ConsumerInfo>, Status> {
+        let caller = caller(&request)?;
+        let name = name(&request.into_inner().name)?;
+        let registry = &self.read().await?.registry;
+        caller.check_consumer(registry, &name)?;
+        let consumer = registry.consumers.get(&name);
+        let consumer = consumer.ok_or_else(|| Problem::not_found(ObjectKind::Consumer, name.as_str()))?;
+        Ok(Response::new(info(registry, consumer)))
+    }
+
+    async fn list(&self, request: Request<ListConsumersRequest>) -> Result<Response<ListConsumersReply>, Status> {
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        let owner = match request.owner.as_str() {
+            "" | API if caller.is_provisioner() => Some(name(API)?),
+            _ if caller.is_provisioner() => return Err(caller.not_managed("the consumers of other owners").into()),
+            text => owners::owner(text)?,
+        };
+        let after = (!request.after.is_empty()).then(|| name(&request.after)).transpose();
+        let after = after.map_err(|problem| problem.prefix("after"))?;
+        let limit = usize::try_from(request.limit).ok().filter(|limit| (1..=PAGE_MAX).contains(limit));
+        let view = self.read().await?;
+        Ok(Response::new(page(&view.registry, owner.as_ref(), after, limit.unwrap_or(PAGE_MAX))))
+    }
+
+    async fn delete(&self, request: Request<DeleteConsumerRequest>) -> Result<Response<WriteResult>, Status> {
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        Ok(Response::new(self.delete_consumer(&caller, &Write::new(request.write)?, name(&request.name)?).await?))
+    }
+}
+
+impl Admin {
+    /// Deletes a consumer of `api`, or one without an owner.
+    pub(super) async fn delete_consumer(
+        &self,
+        caller: &CallingOperator,
+        write: &Write,
+        name: Name,
+    ) -> Result<WriteResult, Problem> {
+        let edit = ConsumerEdit::Delete { precondition: write.precondition() };
+        Ok(self.edit_consumer(caller, write, name, edit).await?.result.unwrap_or_default())
+    }
+
+    async fn edit_consumer(
+        &self,
+        caller: &CallingOperator,
+        write: &Write,
+        name: Name,
+        edit: ConsumerEdit,
+    ) -> Result<ConsumerReply, Problem> {
+        let view = self.read().await?;
+        // Members of an older release could not read the entry.
+        view.registry.check_owners_level()?;
+        if !self.is_retry(write) {
+            check(caller, &view.registry, &name, &edit)?;
+        }
+        let notices = warnings(&view.registry, &edit);
+        let done = self.write(caller, write, Command::EditConsumer { name: name.clone(), edit }).await?;
+        let registry = &self.applied(done.index).await?.registry;
+        // A reused request id succeeds whichever consumer it names.
+        let consumer = registry.consumers.get(&name).filter(|_| caller.check_consumer(registry, &name).is_ok());
+        let result = Some(WriteResult { notices, ..done.result() });
+        Ok(ConsumerReply { result, consumer: consumer.map(|consumer| info(registry, consumer)) })
+    }
+}
+
+/// Checks that the caller may make this edit, and that it leaves the consumers of other owners alone.
+fn check(caller: &CallingOperator, registry: &Registry, name: &Name, edit: &ConsumerEdit) -> Result<(), Problem> {
+    match edit {
+        ConsumerEdit::Create { roles, .. } => return caller.check_roles(registry, roles),
+        ConsumerEdit::Update { patch, .. } => caller.check_roles(registry, &patch.add_roles)?,
+        ConsumerEdit::Delete { .. } => {}
+    }
+    caller.check_consumer(registry, name)?;
+    owners::check_own(registry, ResourceKind::Consumer, name, API)
+}
+
+/// A warning for each attribute of the edit that looks like a setting.
+fn warnings(registry: &Registry, edit: &ConsumerEdit) -> Vec<String> {
+    let (ConsumerEdit::Create { attributes, .. }
+    | ConsumerEdit::Update { patch: ConsumerPatch { set: attributes, .. }, .. }) = edit
+    else {
+        return Vec::new();
+    };
+    let policies = || registry.documents_of(Kind::Policy).map(|(_, policy)| String::from_utf8_lossy(&policy.bytes));
+    let warning = |name| Some(format!("`{name}` {}", resources::attribute_warning(name, policies())?));
+    attributes.keys().filter_map(warning).collect()
+}
+
+/// Parses the list of names in a field of a request.
+pub(super) fn names(field: &str, texts: &[String]) -> Result<BTreeSet<Name>, Problem> {
+    check_count(field, texts.len())?;
+    texts.iter().map(|text| name(text).map_err(|problem| problem.prefix(field))).collect()
+}
+
+fn attributes(field: &str, written: BTreeMap<String, String>) -> Result<BTreeMap<Name, String>, Problem> {
+    check_count(field, written.len())?;
+    let attribute = |(key, value): (String, String)| {
+        let key = name(&key).map_err(|problem| problem.prefix(field))?;
+        if resources::is_consumer_field(&key) {
+            return Err(Problem::invalid(format!("{field}.{key}: is a field of a consumer, not an attribute"))
+                .hint("give roles in their own field (`--role`); only resource files set certificates"));
+        }
+        if value.len() > cap::LABEL_BYTES_MAX {
+            let message = format!("{field}.{key}: an attribute value must have at most {} bytes", cap::LABEL_BYTES_MAX);
+            return Err(Problem::invalid(message));
+        }
+        Ok((key, value))
+    };
+    written.into_iter().map(attribute).collect()
+}
+
+fn check_count(field: &str, count: usize) -> Result<(), Problem> {
+    if count > cap::LABELS_MAX {
+        return Err(Problem::invalid(format!("{field}: too many entries: {count} (maximum {})", cap::LABELS_MAX)));
+    }
+    Ok(())
+}
+
+fn page(registry: &Registry, owner: Option<&Name>, after: Option<Name>, limit: usize) -> ListConsumersReply {
+    let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+    let mut rest = registry.consumers.range::<_, Name>((from, Bound::Unbounded)).peekable();
+    let (mut consumers, mut last) = (Vec::new(), None);
+    for (name, consumer) in rest.by_ref().take(EXAMINED_MAX) {
+        last = Some(name);
+        if owner.is_none() || registry.owner_of_consumer(name) == owner {
+            consumers.push(info(registry, consumer));
+        }
+        if consumers.len() == limit {
+            break;
+        }
+    }
+    let next = rest.peek().and(last).map(ToString::to_string).unwrap_or_default();
+    ListConsumersReply { consumers, next }
+}
+
+fn info(registry: &Registry, consumer: &Consumer) -> ConsumerInfo {
+    let Consumer { name, roles, attributes, certificates, enabled, revision } = consumer;
+    ConsumerInfo {
+        name: name.to_string(),
+        roles: roles.iter().map(ToString::to_string).collect(),
+        attributes: attributes.iter().map(|(name, value)| (name.to_string(), value.clone())).collect(),
+        certificates: certificates.iter().cloned().collect(),
+        enabled: *enabled,
+        owner: registry.owner_of_consumer(name).map(ToString::to_string).unwrap_or_default(),
+        keys: u64::try_from(registry.keys_of(name).count()).unwrap_or(u64::MAX),
+        revision: *revision,
+    }
+}

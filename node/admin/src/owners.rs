@@ -1,0 +1,48 @@
+//! The owner that a request names, and the error for a resource of another owner. The crate `resources` decides what a
+//! file may change.
+
+use super::name;
+use machine::{Name, Registry, owner::API};
+use pki::problem::Problem;
+use proto::admin::ApplyRequest;
+use resources::{OwnerClaim, ResourceKind};
+use tonic::Code;
+
+/// Parses the field `owner`, which is empty for no owner.
+pub(super) fn owner(text: &str) -> Result<Option<Name>, Problem> {
+    (!text.is_empty()).then(|| name(text).map_err(|problem| problem.prefix("owner"))).transpose()
+}
+
+/// On whose behalf a request applies its files to this registry.
+pub(super) fn claim(request: &ApplyRequest, registry: &Registry) -> Result<OwnerClaim, Problem> {
+    let (owner, take_over) = (owner(&request.owner)?, request.take_over);
+    if request.keep_owners {
+        if owner.is_some() || take_over {
+            return Err(Problem::invalid("give either `keep_owners`, or `owner` and `take_over`"));
+        }
+        return Ok(OwnerClaim::Keep);
+    }
+    if request.prune && request.owner == API {
+        return Err(Problem::invalid(format!("the resources of the owner {API} are never pruned"))
+            .hint("delete a consumer with `quoratectl consumers delete NAME`"));
+    }
+    match registry.check_owners_level() {
+        Err(_) if request.owner_is_optional => Ok(OwnerClaim::NONE),
+        Err(too_low) if owner.is_some() => Err(too_low.into()),
+        _ => Ok(OwnerClaim::As { owner, take_over }),
+    }
+}
+
+/// Checks that a resource belongs to `acting`, or has no owner.
+pub(super) fn check_own(registry: &Registry, kind: ResourceKind, name: &Name, acting: &str) -> Result<(), Problem> {
+    match resources::owner_of(registry, kind, name) {
+        Some(other) if other.as_str() != acting => Err(owned(format!("the {kind} {name:?} belongs to {other}"))
+            .hint(format!("change it in the files of {other}, or apply it with --owner {acting} --take-over"))),
+        _ => Ok(()),
+    }
+}
+
+/// The error for a change of resources that belong to another owner.
+pub(super) fn owned(message: String) -> Problem {
+    Problem::new(Code::Aborted, "owned", message)
+}

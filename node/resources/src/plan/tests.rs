@@ -1,0 +1,113 @@
+//! Plans with owners, and the warnings about consumers' attributes.
+
+use super::*;
+use crate::parse;
+use machine::{Tick, owner::OWNERS_LEVEL};
+
+fn planned(registry: &Registry, text: &str, owner: Option<&str>, removal: &Removal) -> Result<ChangePlan, PlanError> {
+    let claim = OwnerClaim::As { owner: owner.map(|owner| Name::new(owner).unwrap()), take_over: false };
+    plan_removing(registry, &parse("a.yaml", text).unwrap(), removal, &claim)
+}
+
+fn with(text: &str, owner: &str) -> Registry {
+    let empty = Registry { feature_level: OWNERS_LEVEL, ..Registry::default() };
+    empty.preview(&planned(&empty, text, Some(owner), &Removal::Nothing).unwrap().changes, Tick(0)).unwrap()
+}
+
+fn messages(plan: &ChangePlan) -> Vec<&str> {
+    plan.warnings.iter().map(|warning| warning.message.as_str()).collect()
+}
+
+#[test]
+fn a_route_that_takes_requests_from_another_owner_gets_a_warning() {
+    let file = |name: &str, fields: &str| {
+        format!("routes: {{ {name}: {{ {fields}, respond: {{ status: 204 }}, authenticate: [none], policies: off }} }}")
+    };
+    for (theirs, ours, taken) in [
+        ("paths: ['/a/{*r}']", "paths: [/a/b]", Some("GET /a/b")),
+        ("paths: [/a/b]", "paths: ['/a/{*r}']", None),
+        ("paths: [/a/b]", "paths: [/a/c]", None),
+        ("paths: ['/{x}/b/c']", "paths: ['/a/{x}/c']", Some("GET /a/b/c")),
+        ("paths: [/a/b]", "hosts: [api.example], paths: ['/{*r}']", Some("GET api.example/a/b")),
+        ("hosts: [one.example], paths: ['/{*r}']", "hosts: [two.example], paths: [/a]", None),
+        (
+            "hosts: ['*.example'], paths: ['/a{*r}']",
+            "hosts: [two.example], paths: ['/ab/{id}']",
+            Some("GET two.example/ab/*"),
+        ),
+        ("paths: [/a], methods: [POST]", "paths: [/a], match: { query: { beta: '1' } }", Some("POST /a")),
+        ("paths: [/a], methods: [POST]", "paths: [/a], methods: [GET]", None),
+    ] {
+        let registry = with(&file("theirs", theirs), "shop");
+        let plan = |owner| planned(&registry, &file("ours", ours), Some(owner), &Removal::Nothing).unwrap();
+        let expected = taken.map(|request| {
+            format!("takes requests such as {request} from the route \"theirs\", which belongs to shop")
+        });
+        assert_eq!(messages(&plan("billing")), Vec::from_iter(expected), "{ours} beside {theirs}");
+        assert_eq!(messages(&plan("shop")), [""; 0]);
+    }
+}
+
+#[test]
+fn a_resource_of_another_owner_may_be_repeated_but_not_deleted() {
+    let registry = with("consumers: { acme: {} }", "shop");
+    let repeated = planned(&registry, "consumers: { acme: {} }", Some("billing"), &Removal::Nothing).unwrap();
+    assert!(repeated.changes.is_empty() && messages(&repeated)[0].contains("it keeps that owner"));
+    let acme = Removal::These([(ResourceKind::Consumer, Name::new("acme").unwrap())].into());
+    assert!(matches!(planned(&registry, "{}", Some("billing"), &acme), Err(PlanError::Owned(_))));
+    let edited = "consumers: { acme: { plan: pro } }\nowners: { shop: [consumer/acme, route/gone] }";
+    assert!(matches!(planned(&registry, edited, Some("billing"), &Removal::Nothing), Err(PlanError::Owned(_))));
+    assert_eq!(planned(&registry, edited, None, &Removal::Nothing).unwrap().changes.len(), 1);
+}
+
+#[test]
+fn a_file_without_an_owner_may_change_but_not_prune_what_terraform_wrote() {
+    let registry = with("consumers: { acme: {}, other: {} }", "terraform");
+    let changed = "consumers: { acme: { plan: pro } }";
+    let plan = planned(&registry, changed, None, &Removal::Unnamed).unwrap();
+    assert!(matches!(plan.changes.as_slice(), [Change::PutConsumer { .. }]));
+    assert_eq!(messages(&plan), ["belongs to terraform, whose next run undoes this change"]);
+    assert!(matches!(planned(&registry, changed, Some("shop"), &Removal::Nothing), Err(PlanError::Owned(_))));
+}
+
+#[test]
+fn mistakes_in_the_owners_section_are_reported() {
+    for (section, told) in [
+        ("{ a: [orders] }", "owners.a[0]: write the kind"),
+        ("{ a: [rout/orders] }", "unknown resource kind"),
+        ("{ a: route/orders }", "owners.a: must be a list"),
+        ("{ a: [route/x], b: [route/x] }", "owners.b[0]: is also listed for a"),
+    ] {
+        let error = parse("a.yaml", &format!("owners: {section}")).unwrap_err()[0].to_string();
+        assert!(error.contains(told), "{error}");
+    }
+}
+
+#[test]
+fn an_attribute_that_looks_like_a_setting_gets_a_warning_unless_a_policy_reads_it() {
+    let text = "consumers: { acme: { disabled: 'true', quota: 50/month, plan: pro } }\n";
+    let fields = |text: &str| {
+        let plan = planned(&Registry::default(), text, None, &Removal::Nothing).unwrap();
+        Vec::from_iter(
+            plan.warnings.into_iter().map(|warning| warning.field).filter(|field| field.starts_with("consumers")),
+        )
+    };
+    assert_eq!(fields(text), ["consumers.acme.disabled", "consumers.acme.quota"]);
+    let policy = "policies: { a: 'forbid(principal, action, resource) when { principal has disabled };' }";
+    assert_eq!(fields(&format!("{text}{policy}")), ["consumers.acme.quota"]);
+    let error = parse("a.yaml", "consumers: { acme: { disabled: true } }").unwrap_err();
+    assert!(error[0].message.contains("quoratectl consumers disable"), "{error:?}");
+}
+
+#[test]
+fn a_plain_whole_number_needs_no_quotes_as_an_attribute() {
+    let read = |text: &str| parse("a.yaml", text).map(|file| file.resources);
+    let quoted = read("consumers: { a: { billing_day: '17' } }").unwrap();
+    for text in ["# é\nconsumers:\n  a:\n    billing_day: 17", r#"{"consumers":{"a":{"billing_day":17}}}"#] {
+        assert_eq!(read(text).unwrap(), quoted, "{text}");
+    }
+    for number in ["0x11", "1.50", "-0"] {
+        let error = read(&format!("consumers: {{ a: {{ zip: {number} }} }}")).unwrap_err();
+        assert!(error[0].message.contains("put it in quotes"), "{number}: {error:?}");
+    }
+}

@@ -1,0 +1,72 @@
+//! Owners of resources: what one team's files may change and prune of another's.
+
+use tests::{
+    Cluster, Ctl,
+    json::{Value, list, text},
+};
+
+fn team(upstream: &str, port: u16, route: &str) -> String {
+    format!(
+        "upstreams: {{ {upstream}: {{ targets: ['http://127.0.0.1:{port}'] }} }}\n\
+         routes: {{ {route}: {{ paths: [/{route}], upstream: {upstream}, authenticate: [none], policies: off }} }}\n"
+    )
+}
+
+fn changes(reply: &Value) -> Vec<String> {
+    let one = |change: &Value| format!("{} {}", text(change, "action"), text(change, "name"));
+    list(reply, "changes").iter().map(one).collect()
+}
+
+fn owner(ctl: &Ctl, kind: &str, name: &str) -> Value {
+    ctl.json([kind, "get", name])["owner"].clone()
+}
+
+#[test]
+fn teams_change_and_prune_only_their_own_resources() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    let apply = |file: &str, more: &[&str]| ctl.run_file("apply", file, more);
+    let (base, shop) = (team("base", 1, "home"), team("backend", 2, "shop"));
+    ctl.apply(&base);
+    assert!(!ctl.run(["export"]).stdout.contains("owners"));
+    apply(&shop, &["--owner", "shop"]).done();
+    ctl.json(["consumers", "create", "acme"]);
+
+    let clash = team("backend", 3, "billing");
+    for more in [["--owner", "billing"].as_slice(), &[], &["--owner", "billing", "--dry-run"]] {
+        let error = apply(&clash, more).refused(5);
+        assert_eq!(
+            (text(&error, "type"), text(&error["places"][0], "field")),
+            ("owned", "upstreams.backend"),
+            "{error}"
+        );
+    }
+    apply("consumers: { acme: { plan: free } }", &[]).refused(5);
+    ctl.run_json(["routes", "get", "billing"]).refused(1);
+    ctl.run_file("validate", &clash, &[]).done();
+
+    // No prune reaches beyond its owner, and the rule against deleting most counts within it.
+    assert_eq!(changes(&apply(&base, &["--prune"]).done()), [""; 0]);
+    assert_eq!(changes(&apply("{}", &["--owner", "billing", "--prune", "--take-over"]).done()), [""; 0]);
+    assert_eq!(text(&apply("{}", &["--owner", "shop", "--prune"]).refused(1), "type"), "deletes_most");
+    apply("{}", &["--owner", "api", "--prune", "--yes"]).refused(1);
+    apply("{}", &["--owner", "no name"]).refused(1);
+
+    // An export restores the owners in an empty cluster, and changes nothing in this one.
+    let export = ctl.run(["export"]).stdout;
+    assert_eq!(changes(&apply(&export, &["--prune"]).done()), [""; 0]);
+    assert_eq!(
+        changes(&apply("{}", &["--owner", "shop", "--prune", "--yes"]).done()),
+        ["delete backend", "delete shop"]
+    );
+    ctl.json(["consumers", "delete", "acme"]);
+    apply(&export, &[]).done();
+    assert_eq!([owner(&ctl, "routes", "shop"), owner(&ctl, "consumers", "acme")], ["shop", "api"]);
+
+    let taken = apply(&clash, &["--owner", "billing", "--take-over"]).done();
+    assert_eq!(changes(&taken), ["update backend", "create billing"]);
+    assert_eq!([owner(&ctl, "upstreams", "backend"), owner(&ctl, "routes", "shop")], ["billing", "shop"]);
+    assert_eq!(changes(&apply(&base, &["--owner", "platform"]).done()), ["adopt base", "adopt home"]);
+    apply(&base, &["--take-over"]).done();
+    assert_eq!(owner(&ctl, "routes", "home"), Value::Null);
+}
