@@ -1,16 +1,17 @@
 //! `quoratectl consumers`: the common resource subcommands, and those that change one consumer.
 
 use crate::client;
-use crate::command_line::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer, ResourceVerb};
+use crate::command_line::{ConsumerPage, ConsumerUpdate, ConsumersVerb, LimitUsage, NewConsumer, ResourceVerb};
 use crate::exit::Failure;
+use crate::keys;
 use crate::render::CommandOutput;
 use crate::resources::{self, KindArg, resources};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::consumers_client::ConsumersClient;
 use proto::admin::{
-    ConsumerInfo, CreateConsumerRequest, ListConsumersRequest, ResourceInfo, SetConsumerEnabledRequest,
-    UpdateConsumerRequest,
+    ConsumerInfo, CreateConsumerRequest, LimitUsageRequest, ListConsumersRequest, ResourceInfo,
+    SetConsumerEnabledRequest, UpdateConsumerRequest,
 };
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -109,6 +110,19 @@ fn as_resource(consumer: ConsumerInfo) -> ResourceInfo {
         owner,
         ..ResourceInfo::default()
     }
+}
+
+/// Names a bucket for a provisioner, which may not read the limit's `per`. A single `--subject` is split at every
+/// comma, and a key that the cluster issued is replaced by its id.
+pub fn bucket(asked: LimitUsage) -> LimitUsageRequest {
+    let mut subject = match asked.subject.as_slice() {
+        [only] => only.split(',').map(str::to_owned).collect(),
+        _ => asked.subject,
+    };
+    for part in subject.iter_mut().filter(|part| keys::is_id(keys::id_of(part))) {
+        *part = keys::id_of(part).to_owned();
+    }
+    LimitUsageRequest { name: asked.name, subject, overflow: asked.overflow }
 }
 
 async fn enable(session: &Session, name: String, enabled: bool) -> Result<CommandOutput, Failure> {

@@ -2,7 +2,7 @@
 
 use tests::{
     Cluster, Ctl,
-    json::{Value, list, text},
+    json::{Value, find, list, number, text},
 };
 
 fn team(upstream: &str, port: u16, route: &str) -> String {
@@ -69,4 +69,34 @@ fn teams_change_and_prune_only_their_own_resources() {
     assert_eq!(changes(&apply(&base, &["--owner", "platform"]).done()), ["adopt base", "adopt home"]);
     apply(&base, &["--take-over"]).done();
     assert_eq!(owner(&ctl, "routes", "home"), Value::Null);
+}
+
+#[test]
+fn owners_and_allowed_roles_survive_a_restart_and_a_restore() {
+    let (mut cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let (context, backup) = (folder.path().join("signup.toml"), folder.path().join("backup"));
+    let (context, backup) = (context.to_str().unwrap(), backup.to_str().unwrap());
+    let ctl = cluster.ctl();
+    ctl.run_file("apply", &team("backend", 2, "shop"), &["--owner", "shop"]).done();
+    ctl.json(["operators", "create", "signup", "--role", "provisioner", "--allow-role", "customer", "--out", context]);
+    let revision = number(&ctl.json(["consumers", "create", "acme"]), "revision").to_string();
+    let check = |ctl: &Ctl| {
+        let operators = ctl.json_soon(&["operators", "list"]);
+        assert_eq!(find(list(&operators, ""), "name", "signup").unwrap()["allowed_roles"][0], "customer");
+        assert_eq!([owner(ctl, "routes", "shop"), owner(ctl, "consumers", "acme")], ["shop", "api"]);
+    };
+    cluster.node_mut(1).kill();
+    cluster.node_mut(1).run();
+    check(&ctl);
+    ctl.json(["snapshot", "save", backup]);
+    cluster.node_mut(1).kill();
+
+    let mut new = cluster.prepare("new");
+    let config = new.config();
+    let restore =
+        ["snapshot", "restore", backup, "--config", config.to_str().unwrap(), "--accept-loss-after", &revision];
+    let restored = tests::cluster::quorate(&restore);
+    assert_eq!(restored.code, 0, "{restored}");
+    new.run();
+    check(&Ctl::new(new.data_dir().join("operator/context.toml")));
 }

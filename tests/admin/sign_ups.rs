@@ -140,6 +140,8 @@ fn a_provisioner_manages_only_the_consumers_of_the_api() {
         run(&line.replace("NAME", "acme").replace("KEY", &own)).done();
     }
     assert_eq!(run("consumers get acme").done()["spec"], json!({ "roles": ["customer"], "plan": "pro" }));
+    let whole = signup.json(["keys", "create", "--consumer", "acme"]);
+    assert_eq!(run(&format!("limits usage keyed --subject {}", text(&whole, "key"))).done()["subject"], whole["id"]);
     for line in ["consumers list", "consumers list --limit 5"] {
         assert_eq!(Vec::from_iter(list(&run(line).done(), "").iter().map(|one| text(one, "name"))), ["acme"]);
     }
@@ -169,4 +171,25 @@ fn a_provisioner_manages_only_the_consumers_of_the_api() {
     run("cluster trust").done();
     run("consumers delete acme").done();
     admin.run_json(["keys", "show", &own]).refused(1);
+}
+
+#[test]
+fn a_node_renews_its_certificate_for_a_new_advertised_host() {
+    let Some(_) = programs::installed("curl") else { return };
+    let (mut cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    provisioner(&cluster.ctl(), folder.path());
+    let node = cluster.node_mut(1);
+    let advertised = node.cluster.replace("127.0.0.1", "localhost");
+    let request = || {
+        let mut curl = Command::new("curl");
+        curl.current_dir(folder.path()).args(["--fail", "--cacert", "ca.pem", "--cert", "operator.pem"]);
+        let ran = curl.args(["--key", "operator.key", &format!("https://{advertised}/v1/consumers/list")]).output();
+        ran.unwrap().status.code()
+    };
+    // curl's code for a certificate that it does not accept.
+    assert_eq!(request(), Some(60));
+    node.kill();
+    node.environment.push(("QUORATE_CLUSTER_ADVERTISE", advertised.clone()));
+    node.run();
+    tests::eventually("curl accepts the node", || request().filter(|code| *code == 0).ok_or("it does not"));
 }

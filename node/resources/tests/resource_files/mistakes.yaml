@@ -16,7 +16,7 @@ upstreams:
     timeout: 3s
 consumers:
   twice: { roles: [a, a] }
-  number: { tier: 1, team: { lead: x } }
+  number: { tier: 1.5, team: { lead: x } }
   list: []
 routes:
   empty: { paths: [], upstream: odd }
