@@ -63,7 +63,10 @@ async fn bucket(session: &Session, asked: LimitUsage) -> Result<LimitUsageReques
         Vec::new()
     } else {
         // The limit's `per` defines the order of the subject's parts.
-        let spec = resources::spec(session, KindArg::Limit, &asked.name).await?;
+        let spec = match resources::spec(session, KindArg::Limit, &asked.name).await {
+            Err(failure) if failure.kind == "not_permitted" => return Ok(crate::consumers::bucket(asked)),
+            spec => spec?,
+        };
         let per = per(&spec).ok_or_else(|| Failure::malformed("`per` of the limit"))?;
         let mut parts = parts(&asked.name, &per, asked.subject)?;
         for (_, part) in per.iter().zip(&mut parts).filter(|(per, _)| *per == "key") {

@@ -166,6 +166,13 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::CreateOperator { name, role, certificate_sha256, not_after } => {
             operator::create(registry, now, name, *role, *certificate_sha256, *not_after)
         }
+        Command::EditConsumer { name, edit } => consumer::edit(registry, name, edit),
+        Command::CreateProvisioner { name, certificate, roles } => {
+            crate::provisioner::create(registry, now, name, *certificate, roles)
+        }
+        Command::AllowRoles { name, roles, precondition } => {
+            crate::provisioner::allow_roles(registry, name, roles, *precondition)
+        }
         Command::RevokeOperator { name } => operator::revoke(registry, now, name),
         Command::RenewOperator { name, used, certificate_sha256, not_after } => {
             let new = OperatorCertificate { sha256: *certificate_sha256, not_after: *not_after };

@@ -84,7 +84,7 @@ pub enum Command {
     Initialize(Box<Initialize>),
     /// Atomically applies a whole resource file, or one edit to it.
     ApplyResources {
-        /// The [`crate::Registry::resources_revision`] that the changes were validated against.
+        /// The [`crate::Registry::plan_revision`] that the changes were validated against.
         validated_against: u64,
         /// The edits.
         changes: Vec<Change>,
@@ -404,6 +404,31 @@ pub enum Command {
         /// The subject as text, for the audit log.
         subject: String,
     },
+    /// Creates, updates or deletes one consumer. Only from [`crate::owner::OWNERS_LEVEL`] on.
+    EditConsumer {
+        /// The consumer.
+        name: Name,
+        /// What happens to it.
+        edit: crate::consumer::ConsumerEdit,
+    },
+    /// Creates an operator with [`Role::Provisioner`]. Only from [`crate::owner::OWNERS_LEVEL`] on.
+    CreateProvisioner {
+        /// Unique among all operators, including revoked ones.
+        name: Name,
+        /// Its certificate.
+        certificate: crate::operator::OperatorCertificate,
+        /// The roles that it may give to consumers.
+        roles: BTreeSet<Name>,
+    },
+    /// Replaces the roles that a provisioner may give to consumers.
+    AllowRoles {
+        /// The provisioner.
+        name: Name,
+        /// The roles.
+        roles: BTreeSet<Name>,
+        /// The provisioner's expected revision.
+        precondition: Precondition,
+    },
 }
 
 /// The initial state of a cluster.
@@ -464,6 +489,7 @@ impl Command {
             | Self::StageChanges { .. }
             | Self::ApplyStaged { .. }
             | Self::SetConsumerEnabled { .. }
+            | Self::EditConsumer { .. }
             | Self::CreateKey { .. }
             | Self::CreatePassword { .. }
             | Self::RotateKey { .. }
@@ -477,6 +503,8 @@ impl Command {
             | Self::Revoke { .. } => Role::Operator,
             Self::Initialize(_)
             | Self::CreateOperator { .. }
+            | Self::CreateProvisioner { .. }
+            | Self::AllowRoles { .. }
             | Self::CreateJoinToken(_)
             | Self::CreatePoolToken { .. }
             | Self::RevokeJoinToken { .. }
@@ -571,7 +599,9 @@ impl Command {
             Self::RotateKey { .. } => "key.rotate",
             Self::RevokeKey { .. } => "key.revoke",
             Self::ImportKeys(_) => "key.import",
-            Self::CreateOperator { .. } => "operator.create",
+            Self::EditConsumer { edit, .. } => edit.action(),
+            Self::CreateOperator { .. } | Self::CreateProvisioner { .. } => "operator.create",
+            Self::AllowRoles { .. } => "operator.update",
             Self::RevokeOperator { .. } => "operator.revoke",
             Self::RenewOperator { .. } => "operator.renew",
             Self::CreateJoinToken(_) | Self::CreatePoolToken { .. } => "join_token.create",

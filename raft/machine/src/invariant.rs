@@ -73,6 +73,7 @@ pub(crate) fn find_broken_record(state: &State) -> Result<(), BrokenInvariant> {
     split_returns(registry)?;
     suspensions(registry)?;
     notes(registry)?;
+    owners(registry)?;
     staged(state)?;
     buckets(state)
 }
@@ -108,7 +109,7 @@ fn consumers(registry: &Registry) -> Result<(), BrokenInvariant> {
     registry.consumers.iter().try_for_each(|(name, consumer)| {
         rule("a consumer is filed under its name", consumer.name == *name, name)?;
         revision(registry, consumer.revision, name)?;
-        rule("the resources are as new as each consumer", consumer.revision <= registry.resources_revision, name)?;
+        rule("the resources are as new as each consumer", consumer.revision <= registry.plan_revision(), name)?;
         let labels = consumer.roles.len().max(consumer.attributes.len());
         let longest = consumer.attributes.values().map(String::len).max().unwrap_or(0);
         rule("a consumer has no more than its bounds", labels <= LABELS_MAX && longest <= LABEL_BYTES_MAX, name)
@@ -353,6 +354,14 @@ fn suspensions(registry: &Registry) -> Result<(), BrokenInvariant> {
     })?;
     let filed = registry.suspensions_by_end.len();
     rule("nothing else is filed under the end of a suspension", filed == registry.suspensions.len(), &filed)
+}
+
+fn owners(registry: &Registry) -> Result<(), BrokenInvariant> {
+    registry.owners.keys().try_for_each(|of| rule("an owner has its resource", registry.has_resource(of), of))?;
+    registry.allowed_roles.iter().try_for_each(|(name, roles)| {
+        let is_provisioner = registry.operators.get(name).is_some_and(|it| it.role == Role::Provisioner);
+        rule("allowed roles are a provisioner's, and bounded", is_provisioner && roles.len() <= LABELS_MAX, name)
+    })
 }
 
 fn notes(registry: &Registry) -> Result<(), BrokenInvariant> {

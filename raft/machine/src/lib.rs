@@ -30,6 +30,8 @@ pub mod note;
 mod octets;
 pub mod operator;
 pub mod outcome;
+pub mod owner;
+pub mod provisioner;
 pub mod purge;
 pub mod record;
 pub mod registry;

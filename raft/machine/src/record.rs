@@ -88,6 +88,10 @@ pub enum RecordKey {
     Replaced(u64),
     /// The canary key, as a [`Record::Key`].
     Canary,
+    /// The owner of a resource.
+    Owner(crate::owner::Ownable),
+    /// The roles that a provisioner may give.
+    AllowedRoles(Name),
 }
 
 /// A record. Indexes are not stored; they are rebuilt from the records.
@@ -157,6 +161,10 @@ pub enum Record {
     PoolMember(Arc<Member>, [u8; 32]),
     /// A quota's bucket with its tally, under [`RecordKey::Bucket`].
     TalliedBucket(Arc<Bucket>, Shares, Box<QuotaTally>),
+    /// The owner of a resource.
+    Owner(Name),
+    /// The roles that a provisioner may give.
+    AllowedRoles(BTreeSet<Name>),
 }
 
 /// The scalars of the state.
@@ -229,6 +237,8 @@ impl State {
             .chain(registry.split_returns.iter().map(split_return))
             .chain(self.history.changes.iter().map(replaced))
             .chain(registry.canary.iter().map(|key| (RecordKey::Canary, Record::Key(key.clone()))))
+            .chain(registry.owners.iter().map(crate::owner::record))
+            .chain(registry.allowed_roles.iter().map(crate::provisioner::record))
     }
 
     /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
@@ -276,6 +286,8 @@ impl State {
         if then.canary != now.canary {
             changes.push((RecordKey::Canary, now.canary.clone().map(Record::Key)));
         }
+        add_differences(&mut changes, &then.owners, &now.owners, crate::owner::record);
+        add_differences(&mut changes, &then.allowed_roles, &now.allowed_roles, crate::provisioner::record);
         changes
     }
 
@@ -372,6 +384,10 @@ impl State {
                     state.history.add(revision, Arc::unwrap_or_clone(change))
                 }
                 (RecordKey::Canary, Record::Key(key)) => state.registry.canary.replace(key).is_none(),
+                (RecordKey::Owner(of), Record::Owner(it)) => state.registry.owners.insert(of, it).is_none(),
+                (RecordKey::AllowedRoles(of), Record::AllowedRoles(it)) => {
+                    state.registry.allowed_roles.insert(of, it).is_none()
+                }
                 _ => return Err(InvalidRecords { what: "a record is not what its key says" }),
             };
             if !is_new {

@@ -35,7 +35,8 @@ pub struct Registry {
     pub cluster: [u8; 16],
     /// Incremented by each change to the registry.
     pub revision: u64,
-    /// The revision of the last change to a document or consumer. Resource files are validated against it.
+    /// The revision of the last change to a document or consumer. Resource files are validated against it. Creating
+    /// or updating a single consumer does not raise it: see [`Registry::plan_revision`].
     pub resources_revision: u64,
     /// The current feature level, which selects the behaviour of `apply`.
     pub feature_level: u32,
@@ -91,6 +92,10 @@ pub struct Registry {
     pub notes: OrdMap<Name, Arc<StoredNote>>,
     /// The key that the leader issues and revokes to prove that revocations work. It changes without a new revision.
     pub canary: Option<Key>,
+    /// The owner of each resource that has one.
+    pub owners: OrdMap<crate::owner::Ownable, Name>,
+    /// The roles that each provisioner may give to consumers.
+    pub allowed_roles: OrdMap<Name, std::collections::BTreeSet<Name>>,
 }
 
 /// An index entry for a key. It holds a digest of the indexed value. Digests can collide, so a caller must verify the

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::expect_used, reason = "a test fails by panicking")]
 
+mod owners;
 mod quota;
 mod values;
 
@@ -66,8 +67,8 @@ fn encodings_match_the_frozen_files() {
     frozen.check("entry", &values::entry());
     frozen.check_variants("actor", &values::actors());
     frozen.check_variants("precondition", &values::preconditions());
-    frozen.check_variants("command", &values::commands());
-    frozen.check_variants("change", &values::later_changes());
+    frozen.check_variants("command", &[values::commands(), owners::commands()].concat());
+    frozen.check_variants("change", &[values::later_changes(), owners::changes()].concat());
     frozen.check_variants("suspended", &values::suspended());
     frozen.check_variants("revoked", &values::revoked());
     frozen.check_variants("outcome", &values::outcomes());
@@ -75,12 +76,12 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("object", &values::nouns());
     frozen.check_variants("field", &values::fields());
     frozen.check_variants("kind", &values::kinds());
-    frozen.check_variants("role", &values::roles());
+    frozen.check_variants("role", &[values::roles(), owners::roles()].concat());
     frozen.check_variants("standing", &values::standings());
     frozen.check_variants("phase", &values::phases());
     frozen.check_variants("key_origin", &values::key_origins());
-    frozen.check_variants("record_key", &values::record_keys());
-    frozen.check_variants("record", &values::records());
+    frozen.check_variants("record_key", &[values::record_keys(), owners::record_keys()].concat());
+    frozen.check_variants("record", &[values::records(), owners::records()].concat());
     frozen.check("record-quota_bucket", &quota::plain_record());
     frozen.check_variants("rule", &values::rules());
     frozen.check_variants("window", &values::windows());
@@ -88,6 +89,8 @@ fn encodings_match_the_frozen_files() {
     frozen.check("share_grants", &values::share_grants());
     frozen.check("quota_reports", &quota::reports());
     frozen.check("refill-reported", &machine::allowance::Refill::Reported { ttl_us: 2_000_004 });
+    frozen.check_variants("consumer_edit", &owners::consumer_edits());
+    frozen.check_variants("ownable", &owners::ownables());
     frozen.check("recall", &values::recall());
     for entry in fs::read_dir(&frozen.folder).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();

@@ -7,6 +7,7 @@ mod bucket_change;
 mod cap;
 mod frozen;
 mod hostile;
+mod owners;
 mod property;
 mod purity;
 mod quota;
