@@ -171,23 +171,6 @@ impl PathPattern {
     pub const fn catch_all(&self) -> Option<usize> {
         self.catch_all
     }
-
-    /// The pattern as the path router takes it, with distinct parameter names.
-    pub fn for_table(&self) -> String {
-        let mut text = String::with_capacity(self.shape.len() + 8);
-        for (place, segment) in self.shape.split('/').skip(1).enumerate() {
-            match segment {
-                "{p}" => text.push_str(&format!("/{{p{place}}}")),
-                literal => text.push_str(&format!("/{literal}")),
-            }
-        }
-        text
-    }
-
-    /// The path that matches with an empty catch-all: `/a/` for `/a/{*rest}`.
-    pub fn without_rest(&self) -> Option<String> {
-        self.catch_all.and_then(|_| self.for_table().strip_suffix("{*r}").map(str::to_owned))
-    }
 }
 
 /// The name in a parameter segment: `id` for `{id}`, `{*id}` and `a{*id}`.
@@ -310,7 +293,6 @@ mod tests {
         let shape = |text| PathPattern::new(text).unwrap().shape().to_owned();
         assert_eq!(shape("/a/{id}/b/{*rest}"), shape("/a/{x}/b/{*y}"));
         assert_ne!(shape("/a/{id}"), shape("/a/{*id}"));
-        assert_eq!(PathPattern::new("/a/{id}/{*rest}").unwrap().without_rest().unwrap(), "/a/{p1}/");
     }
 
     #[test]

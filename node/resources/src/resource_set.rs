@@ -2,10 +2,14 @@
 //! routes, limits and the routes that use them, and the entities that policies name.
 
 mod conditions;
+mod index;
 mod limit;
 mod policy_text;
+mod surroundings;
 mod suspension;
 
+pub use index::{CertificateOwners, ResourceIndex};
+pub(crate) use index::{IndexChanges, IndexedRoute};
 pub use policy_text::PolicyTextChange;
 
 use super::{
@@ -38,6 +42,8 @@ pub(crate) const WRONG_POLICIES_MAX: usize = 100;
 pub struct ResourceSet {
     /// Keyed by kind and name. An error if this release cannot read the document.
     pub documents: BTreeMap<(Kind, Name), Result<Resource, String>>,
+    /// The cluster's other documents, if the set holds only those around a change: see [`ResourceSet::around`].
+    pub(crate) surroundings: Option<ResourceIndex>,
 }
 
 /// An error or warning about a resource.
@@ -105,7 +111,7 @@ impl ResourceSet {
             .iter()
             .map(|((kind, name), document)| ((*kind, name.clone()), stored(*kind, name, document)))
             .collect();
-        Self { documents }
+        Self { documents, surroundings: None }
     }
 
     /// Adds or replaces a resource.
@@ -120,7 +126,9 @@ impl ResourceSet {
 
     /// Whether there is such a resource.
     pub fn has(&self, kind: Kind, name: &Name) -> bool {
-        self.documents.contains_key(&(kind, name.clone()))
+        let key = (kind, name.clone());
+        self.documents.contains_key(&key)
+            || self.surroundings.as_ref().is_some_and(|all| all.documents.contains_key(&key))
     }
 
     fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&Name, &Result<Resource, String>)> {
@@ -430,14 +438,15 @@ impl ResourceSet {
         let mut permits: Vec<RouteScope> = Vec::new();
         let mut all_read = true;
         let mut documents: Vec<(&Name, &str)> = Vec::new();
-        for (name, resource) in self.of_kind(Kind::Policy) {
+        for (name, resource) in self.of_kind(Kind::Policy).filter(|(name, _)| !self.is_indexed(name, callers)) {
             match resource {
                 Ok(Resource::Policy(text)) => documents.push((name, text)),
                 _ => all_read = false,
             }
         }
         let mut wrong = 0;
-        let mut checker = self.policy_checker(callers);
+        // The checker reads all consumers and routes, and only the policies of the file need it.
+        let mut checker = None;
         for ((name, text), policy) in documents.iter().zip(Policy::read_all(&documents)) {
             let policy = match policy {
                 Ok(policy) => policy,
@@ -455,7 +464,11 @@ impl ResourceSet {
                 }
             };
             self.check_mentions(name, text, &policy, callers, findings);
-            policy_text::check_schema(&mut checker, name, text, &policy, callers.text_change(name, text), findings);
+            let change = callers.text_change(name, text);
+            if change != PolicyTextChange::Absent {
+                let checker = checker.get_or_insert_with(|| self.policy_checker(callers));
+                policy_text::check_schema(checker, name, text, &policy, change, findings);
+            }
             let scopes = policy.statements.into_iter().filter(|one| one.permits());
             permits.extend(scopes.map(|one| one.scope));
         }
@@ -464,7 +477,8 @@ impl ResourceSet {
         }
         for (name, route) in self.routes() {
             let is_judged = route.policies == PolicyMode::On && !route.authenticate.is_open();
-            if is_judged && !permits.iter().any(|scope| scope.includes(name)) {
+            if is_judged && !permits.iter().any(|scope| scope.includes(name)) && !self.has_indexed_permit(name, callers)
+            {
                 findings.warning(
                     Kind::Route,
                     name,

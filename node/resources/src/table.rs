@@ -6,62 +6,58 @@
 //! is checked last. A path that exists only for other methods gives 405 and does not fall through to a less specific
 //! path. Two routes that these rules cannot distinguish are ambiguous and are rejected when applied.
 //!
-//! On one path, routes with conditions (`match`) come first, by their rank and then by their index. A route whose
+//! On one path, routes with conditions (`match`) come first, by their rank and then by their name. A route whose
 //! conditions a request fails counts as absent, so the lookup goes on to less specific paths and hosts.
+//!
+//! The table is persistent: a clone shares all of it, and adding or removing a route copies only the way to its paths.
 
+mod text_map;
 mod tree;
 
 use super::{
     document::Route,
-    pattern::{HostPattern, PathPattern},
+    pattern::HostPattern,
     route::conditions::{ConditionInputs, ConditionOutcome, ConditionalPath, RouteCondition},
 };
 use http::{HeaderValue, Method};
-use matchit::Router;
-use std::collections::{BTreeSet, HashMap};
+use machine::Name;
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
+use text_map::TextMap;
 use tree::PatternTree;
 
 /// Maximum routes with conditions on one host and path. A request may be tested against each of them.
 pub(crate) const CONDITIONAL_ROUTES_MAX: usize = 256;
 
 /// All routes of a node.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct RouteTable {
-    exact: HashMap<String, HostTable>,
+    exact: TextMap<Arc<HostTable>>,
     /// Wildcard hosts, keyed by domain.
-    below: HashMap<String, HostTable>,
+    below: TextMap<Arc<HostTable>>,
     any: HostTable,
-    slots: Vec<MethodTable>,
-    /// Whether any route has a condition on a header.
-    reads_headers: bool,
+    /// The number of routes that have a condition on a header.
+    header_readers: usize,
 }
 
+type HostTable = PatternTree<Arc<MethodTable>>;
+
 /// The routes that share a host and a shape of path.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct MethodTable {
     /// In the order in which they are tried.
     choices: Vec<RouteCandidate>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct RouteCandidate {
     /// Empty matches any method.
     methods: Vec<Method>,
     route: usize,
+    /// Orders routes of the same rank, before their index does: whether the route is readable, and its name.
+    order: Option<(bool, Name)>,
     /// Index into the route's paths.
     path: usize,
-    conditional: Option<Box<ConditionalPath>>,
-}
-
-#[derive(Debug, Default)]
-struct HostTable {
-    exact: Router<usize>,
-    /// Patterns with a catch-all by the number of segments before it, the largest first.
-    catch_all: Vec<(usize, Router<usize>)>,
-    /// Replaces the routers if a route of the host has conditions, or a prefix that ends inside a segment.
-    tree: Option<Box<PatternTree>>,
-    /// Slot indexes keyed by pattern shape. Used only while building.
-    by_shape: HashMap<String, usize>,
+    conditional: Option<Arc<ConditionalPath>>,
 }
 
 /// The result of a lookup.
@@ -90,32 +86,71 @@ impl RouteTable {
     /// Builds the table. Routes are identified by their index in `routes`. If two overlap, the first wins.
     pub fn build<'r>(routes: impl Iterator<Item = &'r Route>) -> (Self, Vec<Overlap>) {
         let mut table = Self::default();
+        let overlaps = routes.enumerate().flat_map(|(index, route)| table.insert(index, None, route)).collect();
+        (table, overlaps)
+    }
+
+    /// Adds a route under an index that no other route has, and returns its overlaps. Of two routes that overlap, the
+    /// one with the lower `order` wins.
+    pub(crate) fn insert(&mut self, index: usize, order: Option<(bool, &Name)>, route: &Route) -> Vec<Overlap> {
+        self.header_readers += usize::from(reads_headers(route));
         let mut overlaps = Vec::new();
-        for (index, route) in routes.enumerate() {
-            table.reads_headers |= route.conditions.as_ref().is_some_and(|all| all.headers().next().is_some());
-            for (place, path) in route.paths.iter().enumerate() {
-                let conditional =
-                    |conditions| Box::new(ConditionalPath { route: index, conditions, pattern: path.clone() });
-                let choice = || RouteCandidate {
-                    methods: route.methods.clone(),
-                    route: index,
-                    path: place,
-                    conditional: route.conditions.clone().map(conditional),
-                };
-                if route.hosts.is_empty() {
-                    overlaps.extend(table.any.insert(path, choice(), &mut table.slots));
-                }
-                for host in &route.hosts {
-                    let host_table = match host {
-                        HostPattern::Exact(name) => table.exact.entry(name.clone()).or_default(),
-                        HostPattern::Below(domain) => table.below.entry(domain.clone()).or_default(),
-                    };
-                    overlaps.extend(host_table.insert(path, choice(), &mut table.slots));
-                }
-            }
+        for (place, path) in route.paths.iter().enumerate() {
+            let conditional =
+                |conditions| Arc::new(ConditionalPath { route: index, conditions, pattern: path.clone() });
+            let choice = RouteCandidate {
+                methods: route.methods.clone(),
+                route: index,
+                order: order.map(|(is_readable, name)| (is_readable, name.clone())),
+                path: place,
+                conditional: route.conditions.clone().map(conditional),
+            };
+            self.edit(&route.hosts, path.shape(), &mut |slot| {
+                overlaps.extend(Arc::make_mut(slot.get_or_insert_default()).insert(choice.clone()));
+            });
         }
         overlaps.dedup();
-        (table, overlaps)
+        overlaps
+    }
+
+    /// Removes a route that was inserted under this index.
+    pub(crate) fn remove(&mut self, index: usize, route: &Route) {
+        self.header_readers = self.header_readers.saturating_sub(usize::from(reads_headers(route)));
+        for path in &route.paths {
+            self.edit(&route.hosts, path.shape(), &mut |slot| {
+                slot.iter_mut().for_each(|slot| Arc::make_mut(slot).choices.retain(|choice| choice.route != index));
+                slot.take_if(|slot| slot.choices.is_empty());
+            });
+        }
+    }
+
+    fn edit(&mut self, hosts: &[HostPattern], shape: &str, change: &mut dyn FnMut(&mut Option<Arc<MethodTable>>)) {
+        if hosts.is_empty() {
+            self.any.edit(shape, change);
+        }
+        for host in hosts {
+            let (tables, name) = match host {
+                HostPattern::Exact(name) => (&mut self.exact, name),
+                HostPattern::Below(domain) => (&mut self.below, domain),
+            };
+            tables.edit(name.as_bytes(), |table| HostTable::edit_child(table, shape, change));
+        }
+    }
+
+    /// The routes that share a host and a shape of path with `route`, and the less specific ones that match all
+    /// requests of such a host and path.
+    pub(crate) fn covering(&self, route: &Route) -> BTreeSet<usize> {
+        let mut found = BTreeSet::new();
+        for host in route.hosts.iter().map(ToString::to_string).chain(route.hosts.is_empty().then(String::new)) {
+            for path in &route.paths {
+                // No literal equals `*.domain` or `{p}`, so patterns match only themselves and less specific ones.
+                self.search(&host, path.shape(), |slot| {
+                    found.extend(slot.choices.iter().map(|choice| choice.route));
+                    None::<()>
+                });
+            }
+        }
+        found
     }
 
     /// Like [`Self::find_by`], for a plain HTTP request without headers or a query.
@@ -139,7 +174,7 @@ impl RouteTable {
     /// The headers that can affect which route serves a host and path, as a value for `Vary`.
     #[inline]
     pub fn vary(&self, host: &str, path: &str) -> Option<HeaderValue> {
-        if !self.reads_headers {
+        if self.header_readers == 0 {
             return None;
         }
         let mut names = BTreeSet::new();
@@ -155,7 +190,7 @@ impl RouteTable {
     /// Pairs of routes with different conditions that only their order tells apart, the winner first.
     pub(crate) fn ties(&self) -> BTreeSet<(usize, usize)> {
         let mut ties = BTreeSet::new();
-        for slot in &self.slots {
+        for slot in self.slots() {
             for (place, second) in slot.choices.iter().enumerate().take(CONDITIONAL_ROUTES_MAX) {
                 let Some(theirs) = &second.conditional else { break };
                 let first = slot.choices.iter().take(place).find(|first| {
@@ -172,12 +207,18 @@ impl RouteTable {
 
     /// The routes with conditions that exceed the maximum on a host and path.
     pub(crate) fn crowded(&self) -> BTreeSet<usize> {
-        let beyond = self.slots.iter().flat_map(|slot| slot.choices.iter().skip(CONDITIONAL_ROUTES_MAX));
+        let beyond = self.slots().into_iter().flat_map(|slot| slot.choices.iter().skip(CONDITIONAL_ROUTES_MAX));
         beyond.filter(|choice| choice.conditional.is_some()).map(|choice| choice.route).collect()
     }
 
-    /// Visits the slots that match, the most specific first, until `visit` has a result. It must have one for a slot
-    /// with a route without conditions.
+    fn slots(&self) -> Vec<&Arc<MethodTable>> {
+        let mut slots = Vec::new();
+        self.any.add_values(&mut slots);
+        self.exact.values().into_iter().chain(self.below.values()).for_each(|table| table.add_values(&mut slots));
+        slots
+    }
+
+    /// Visits the slots that match, the most specific first, until `visit` has a result.
     #[inline]
     fn search<'t, T>(
         &'t self,
@@ -185,19 +226,14 @@ impl RouteTable {
         path: &str,
         mut visit: impl FnMut(&'t MethodTable) -> Option<T>,
     ) -> Option<T> {
-        let mut of_host = |table: &HostTable| match &table.tree {
-            None => visit(self.slots.get(table.find(path)?)?),
-            Some(tree) => tree.find(path).find_map(|slot| visit(self.slots.get(slot)?)),
-        };
-        if !self.exact.is_empty()
-            && let Some(found) = self.exact.get(host).and_then(&mut of_host)
-        {
+        let mut of_host = |table: &'t HostTable| table.find_map(path, |slot| visit(slot));
+        if let Some(found) = self.exact.get(host.as_bytes()).and_then(|table| of_host(table)) {
             return Some(found);
         }
         if !self.below.is_empty() {
             let mut rest = host;
             while let Some((_, domain)) = rest.split_once('.') {
-                if let Some(found) = self.below.get(domain).and_then(&mut of_host) {
+                if let Some(found) = self.below.get(domain.as_bytes()).and_then(|table| of_host(table)) {
                     return Some(found);
                 }
                 rest = domain;
@@ -238,7 +274,7 @@ impl MethodTable {
     fn insert(&mut self, choice: RouteCandidate) -> Option<Overlap> {
         let rank = choice.rank();
         let from = self.choices.partition_point(|there| there.rank() > rank);
-        let to = self.choices.partition_point(|there| there.rank() >= rank);
+        let to = self.choices.partition_point(|there| there.precedence() <= choice.precedence());
         let is_same = |there: &&RouteCandidate| {
             let [own, theirs] = [&choice, *there].map(|one| one.conditional.as_ref().map(|path| &path.conditions));
             own == theirs && there.shares_method(&choice)
@@ -246,10 +282,8 @@ impl MethodTable {
         let compared = if choice.conditional.is_some() { CONDITIONAL_ROUTES_MAX } else { usize::MAX };
         let taken = self.choices.iter().take(to).skip(from).take(compared).find(is_same);
         let overlap = taken.map(|there| Overlap { one: (choice.route, choice.path), other: (there.route, there.path) });
-        // Unreadable conditions compare equal, and each such route must keep its methods.
-        if overlap.is_none() || choice.conditional.is_some() {
-            self.choices.insert(to, choice);
-        }
+        // A route that loses an overlap is kept too: it serves its requests again once the winner is removed.
+        self.choices.insert(to, choice);
         overlap
     }
 }
@@ -259,6 +293,10 @@ impl RouteCandidate {
         self.conditional.as_ref().map(|path| path.conditions.rank())
     }
 
+    fn precedence(&self) -> impl Ord {
+        (Reverse(self.rank()), &self.order, self.route, self.path)
+    }
+
     fn shares_method(&self, other: &Self) -> bool {
         self.methods.is_empty()
             || other.methods.is_empty()
@@ -266,60 +304,17 @@ impl RouteCandidate {
     }
 }
 
-impl HostTable {
-    fn insert(&mut self, path: &PathPattern, choice: RouteCandidate, slots: &mut Vec<MethodTable>) -> Option<Overlap> {
-        if self.tree.is_none() && (choice.conditional.is_some() || path.splits_segment()) {
-            let mut tree = PatternTree::default();
-            self.by_shape.iter().for_each(|(shape, slot)| tree.insert(shape, *slot));
-            (self.tree, self.exact, self.catch_all) = (Some(Box::new(tree)), Router::new(), Vec::new());
-        }
-        if let Some(slot) = self.by_shape.get(path.shape()).and_then(|slot| slots.get_mut(*slot)) {
-            return slot.insert(choice);
-        }
-        let index = slots.len();
-        slots.push(MethodTable { choices: vec![choice] });
-        self.by_shape.insert(path.shape().to_owned(), index);
-        if let Some(tree) = &mut self.tree {
-            tree.insert(path.shape(), index);
-            return None;
-        }
-        let router = match path.catch_all() {
-            None => &mut self.exact,
-            Some(depth) => {
-                let place = self.catch_all.partition_point(|(there, _)| *there > depth);
-                if self.catch_all.get(place).is_none_or(|(there, _)| *there != depth) {
-                    self.catch_all.insert(place, (depth, Router::new()));
-                }
-                match self.catch_all.get_mut(place) {
-                    Some((_, router)) => router,
-                    None => &mut self.exact,
-                }
-            }
-        };
-        // Patterns cannot collide here: shapes differ, parameters at the same position have the same name, and all
-        // catch-alls in a router are at the same depth. If the router still reports a conflict, this pattern is omitted
-        // and the existing one kept.
-        let mut is_in = router.insert(path.for_table(), index).is_ok();
-        if let Some(empty) = path.without_rest() {
-            is_in |= router.insert(empty, index).is_ok();
-        }
-        debug_assert!(is_in, "{path}");
-        None
-    }
-
-    fn find(&self, path: &str) -> Option<usize> {
-        if let Ok(found) = self.exact.at(path) {
-            return Some(*found.value);
-        }
-        self.catch_all.iter().find_map(|(_, router)| router.at(path).ok().map(|found| *found.value))
-    }
+fn reads_headers(route: &Route) -> bool {
+    route.conditions.as_ref().is_some_and(|all| all.headers().next().is_some())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::document::{Authenticate, Cost, Destination, HeaderRules, PolicyMode, Priority};
-    use machine::Name;
+    use crate::{
+        document::{Authenticate, Cost, Destination, HeaderRules, PolicyMode, Priority},
+        pattern::PathPattern,
+    };
     use std::collections::BTreeMap;
 
     fn route(hosts: &[&str], paths: &[&str], methods: &[&str]) -> Route {
@@ -448,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tree_finds_what_the_routers_find() {
+    fn the_table_finds_what_a_scan_of_the_patterns_finds() {
         let extend = |paths: &[String], segments: &[&str]| -> Vec<String> {
             paths.iter().flat_map(|path| segments.iter().map(move |segment| format!("{path}/{segment}"))).collect()
         };
@@ -463,15 +458,49 @@ mod tests {
             }
         }
         for step in 1..8 {
-            let mut routes: Vec<Route> = patterns.iter().step_by(step).map(|text| route(&[], &[text], &[])).collect();
-            let routers = RouteTable::build(routes.iter()).0;
-            routes.push(route(&[], &["/other{*r}"], &[]));
-            let tree = RouteTable::build(routes.iter()).0;
-            assert!(routers.any.tree.is_none() && tree.any.tree.is_some());
+            let routes: Vec<Route> = patterns.iter().step_by(step).map(|text| route(&[], &[text], &[])).collect();
+            let table = RouteTable::build(routes.iter()).0;
             for path in &paths {
-                assert_eq!(found(&tree, "", path, "GET"), found(&routers, "", path, "GET"), "{path} in step {step}");
+                let matching = routes.iter().enumerate().filter_map(|(index, route)| {
+                    // The table lets a parameter match the empty segment of `//`.
+                    let pattern = &route.paths[0];
+                    let segments = path.split('/').zip(pattern.shape().split('/').chain(std::iter::repeat("")));
+                    let mut filled = Vec::new();
+                    for (segment, own) in segments {
+                        let is_last = filled.len() == path.matches('/').count();
+                        filled.push(if own == "{p}" && !is_last { "q" } else { segment });
+                    }
+                    pattern.captures(&filled.join("/"))?;
+                    let parameters: Vec<bool> = pattern.shape().split('/').map(|segment| segment == "{p}").collect();
+                    Some((Reverse(pattern.catch_all().unwrap_or(usize::MAX)), parameters, index))
+                });
+                let expected = matching.min().map(|(.., index)| index);
+                let found = match table.find("", path, &Method::GET) {
+                    RouteMatch::Route(index) => Some(index),
+                    _ => None,
+                };
+                assert_eq!(found, expected, "{path} in step {step}");
             }
         }
+    }
+
+    #[test]
+    fn removing_all_routes_leaves_nothing_and_spares_a_clone() {
+        let one = |number: usize| {
+            let (host, path) = (format!("h{}", number % 10), format!("/a/{number}/{{id}}"));
+            route(&[&host, "*.example.com"][..number % 3], &[&path, &format!("/p{number}{{*rest}}")], &[])
+        };
+        let routes: Vec<Route> = (0..100).map(one).collect();
+        let full = RouteTable::build(routes.iter()).0;
+        let mut table = full.clone();
+        for (index, route) in routes.iter().enumerate() {
+            let (host, path) = (format!("h{}", index % 10), format!("/a/{index}/7"));
+            assert_eq!(found(&table, &host, &path, "GET"), index.to_string());
+            table.remove(index, route);
+            assert!(matches!(table.find(&host, &path, &Method::GET), RouteMatch::Nothing));
+            assert_eq!(found(&full, &host, &path, "GET"), index.to_string());
+        }
+        assert!(table.any.is_empty() && table.exact.is_empty() && table.below.is_empty());
     }
 
     #[test]

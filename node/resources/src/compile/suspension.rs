@@ -1,6 +1,5 @@
 //! Compiled suspension rules, and the identifiers that callers are counted by.
 
-use super::CompiledRoute;
 use crate::{
     document::{Resource, SuspensionDocument},
     resource_set,
@@ -29,7 +28,7 @@ pub struct CompiledSuspension {
 }
 
 /// All rules.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Suspensions {
     /// Sorted by name.
     pub rules: Vec<Arc<CompiledSuspension>>,
@@ -48,7 +47,7 @@ impl Suspensions {
     pub(super) fn compile(
         registry: &Registry,
         before: &Self,
-        routes: &[Arc<CompiledRoute>],
+        of_routes: Vec<HeaderName>,
         unreadable: &mut Vec<String>,
     ) -> Self {
         let known: HashMap<&Name, &Arc<CompiledSuspension>> = before.rules.iter().map(|one| (&one.name, one)).collect();
@@ -71,9 +70,7 @@ impl Suspensions {
         let mut credential_headers = Vec::new();
         if !rules.is_empty() {
             credential_headers.push(http::header::AUTHORIZATION);
-            let of_keys = routes.iter().flat_map(|route| route.key_headers.iter());
-            credential_headers.extend(of_keys.map(|header| header.name.clone()));
-            credential_headers.extend(routes.iter().flat_map(|route| route.authenticate.token_headers()).cloned());
+            credential_headers.extend(of_routes);
             credential_headers.sort_by(|one, other| one.as_str().cmp(other.as_str()));
             credential_headers.dedup();
         }

@@ -1,7 +1,7 @@
 //! Resources of all kinds, compiled together.
 
 use super::*;
-use machine::resource::Change;
+use machine::resource::{Change, Document};
 use std::time::Duration;
 
 fn registry(text: &str) -> Registry {
@@ -72,14 +72,15 @@ fn an_edit_compiles_to_the_same_as_a_fresh_start() {
         let fresh = Compiled::new(&registry, &Compiled::default());
         let show = |compiled: &Compiled| {
             let one = |path: &&str| (state(compiled, path), compiled.serves_isolated);
-            let isolated: Vec<bool> = compiled.routes.iter().map(|route| route.serves_isolated).collect();
+            let isolated: BTreeMap<Name, bool> =
+                compiled.routes.iter().map(|route| (route.name.clone(), route.serves_isolated)).collect();
             (["/0", "/a", "/b", "/c"].iter().map(one).collect::<Vec<_>>(), isolated)
         };
         assert_eq!(show(&compiled), show(&fresh), "{kind:?} {name}");
     }
 }
 
-/// Run it by itself: `cargo test --release -p quorate --lib -- --ignored --nocapture routes_cost`.
+/// Run it by itself: `cargo test --release -p resources --lib -- --ignored --nocapture routes_cost`.
 #[test]
 #[ignore = "it measures"]
 fn routes_cost_the_same_however_many_there_are() {
@@ -178,7 +179,13 @@ fn unchanged_resources_are_reused() {
     };
     assert!(!Arc::ptr_eq(&find(&before, "u"), &find(&after, "u")));
     assert!(Arc::ptr_eq(&find(&before, "v"), &find(&after, "v")));
-    assert!(Arc::ptr_eq(&before.policies["one"].1, &after.policies["one"].1));
+    let policies = |compiled: &Compiled| compiled.routes[0].policies.clone().unwrap();
+    assert!(Arc::ptr_eq(&policies(&before), &policies(&after)));
+    put(&mut registry, Kind::Route, "0", r#"{"paths":["/0"],"upstream":"v"}"#);
+    put(&mut registry, Kind::Policy, "zero", r#""permit(principal, action, resource == Route::\"0\");""#);
+    let last = Compiled::new(&registry, &after);
+    assert_eq!(Vec::from_iter(after.routes.differences(&last.routes)), [3], "only the new route is compiled");
+    assert!(Arc::ptr_eq(&after.upstreams, &last.upstreams));
 }
 
 #[test]

@@ -43,8 +43,7 @@ pub(super) fn check(table: &RouteTable, routes: &[(&Name, &Route)], findings: &m
 /// An open route to the same upstream, which a caller of a protected `route` reaches by failing its conditions. Tries
 /// one request for each host and path.
 fn open_fallback<'r>(table: &RouteTable, routes: &[(&'r Name, &Route)], route: &Route) -> Option<&'r Name> {
-    let is_open = |route: &Route| route.authenticate.is_open() && route.forward_auth.is_none();
-    if is_open(route) || !route.conditions.as_ref()?.are_optional_for_callers() {
+    if !is_avoidable(route) {
         return None;
     }
     let host = |host: &HostPattern| host.to_string();
@@ -63,4 +62,13 @@ fn open_fallback<'r>(table: &RouteTable, routes: &[(&'r Name, &Route)], route: &
         route.paths.iter().filter_map(|path| fallback(&host, path.shape())).find(|(_, other)| is_exposed(other))
     });
     found.next().map(|(name, _)| *name)
+}
+
+/// Whether a route is protected, and has conditions that a caller can fail on purpose.
+pub(super) fn is_avoidable(route: &Route) -> bool {
+    !is_open(route) && route.conditions.as_ref().is_some_and(|conditions| conditions.are_optional_for_callers())
+}
+
+pub(super) fn is_open(route: &Route) -> bool {
+    route.authenticate.is_open() && route.forward_auth.is_none()
 }

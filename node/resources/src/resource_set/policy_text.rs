@@ -22,14 +22,13 @@ impl ResourceSet {
     pub(super) fn policy_checker(&self, callers: &impl Callers) -> PolicyChecker {
         let attributes =
             |names: &mut dyn Iterator<Item = &Name>| names.map(ToString::to_string).collect::<BTreeSet<_>>();
-        let has_routes = self.routes().next().is_some();
+        let routes = || self.routes().map(|(_, route)| route).chain(self.routes_elsewhere());
+        let has_routes = routes().next().is_some();
         PolicyChecker::new(Vocabulary {
             consumer_attributes: callers.attributes().map(|names| attributes(&mut names.into_iter())),
-            route_attributes: has_routes
-                .then(|| attributes(&mut self.routes().flat_map(|(_, route)| route.attributes.keys()))),
-            methods: self
-                .routes()
-                .flat_map(|(_, route)| {
+            route_attributes: has_routes.then(|| attributes(&mut routes().flat_map(|route| route.attributes.keys()))),
+            methods: routes()
+                .flat_map(|route| {
                     let of_masks = route.mask.iter().filter_map(|mask| mask.unless_permitted.clone());
                     route.methods.iter().map(ToString::to_string).chain(of_masks)
                 })
@@ -47,9 +46,6 @@ pub(super) fn check_schema(
     change: PolicyTextChange,
     findings: &mut Findings,
 ) {
-    if change == PolicyTextChange::Absent {
-        return;
-    }
     let report = checker.check(policy, text);
     let found =
         |fault: PolicyTextError| Finding { offset: fault.offset, ..finding(Kind::Policy, name, "", fault.message) };

@@ -1,66 +1,120 @@
-//! A tree of path patterns that finds every pattern that matches a path. The routers in [`super`] are faster, but find
-//! only the most specific one, and do not rank prefixes that end inside a segment.
+//! A persistent tree of path patterns, with one level for each segment. An edit copies only the nodes on the way to its
+//! pattern, so the tables of successive views share all others.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, HashMap},
-};
+use super::text_map::TextMap;
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
-/// The patterns that begin with the same segments, each as the index of its slot.
-#[derive(Debug, Default)]
-pub(super) struct PatternTree {
-    literals: HashMap<String, Self>,
-    parameter: Option<Box<Self>>,
+/// The rank of a pattern without a catch-all. A catch-all ranks by the number of segments before it.
+const EXACT: usize = usize::MAX;
+
+/// The patterns that begin with the same segments, each with a value.
+#[derive(Clone, Debug)]
+pub(super) struct PatternTree<V: Clone> {
+    literals: TextMap<Arc<Self>>,
+    parameter: Option<Arc<Self>>,
     /// The pattern that ends here.
-    end: Option<usize>,
-    /// The catch-alls, by the length and the text of their segment's prefix.
-    rests: BTreeMap<usize, HashMap<String, usize>>,
+    end: Option<V>,
+    /// The catch-all that begins with the next segment.
+    rest: Option<V>,
+    /// The catch-alls that begin inside the next segment, by the length and the text of their prefix.
+    prefixed: BTreeMap<usize, TextMap<V>>,
 }
 
-impl PatternTree {
-    /// Adds a pattern by its [shape](crate::pattern::PathPattern::shape).
-    pub(super) fn insert(&mut self, shape: &str, slot: usize) {
-        let mut node = self;
-        for segment in shape.split('/').skip(1) {
-            if let Some(prefix) = segment.strip_suffix("{*r}") {
-                node.rests.entry(prefix.len()).or_default().insert(prefix.to_owned(), slot);
-                return;
+impl<V: Clone> Default for PatternTree<V> {
+    fn default() -> Self {
+        Self { literals: TextMap::default(), parameter: None, end: None, rest: None, prefixed: BTreeMap::new() }
+    }
+}
+
+impl<V: Clone> PatternTree<V> {
+    /// Lets `change` add, replace or remove the value of a pattern, which is given by its
+    /// [shape](crate::pattern::PathPattern::shape).
+    pub(super) fn edit(&mut self, shape: &str, change: &mut dyn FnMut(&mut Option<V>)) {
+        let Some(inner) = shape.strip_prefix('/') else { return change(&mut self.end) };
+        let (segment, behind) = inner.split_at(inner.find('/').unwrap_or(inner.len()));
+        match segment.strip_suffix("{*r}") {
+            Some("") => change(&mut self.rest),
+            Some(prefix) => {
+                let prefixes = self.prefixed.entry(prefix.len()).or_default();
+                prefixes.edit(prefix.as_bytes(), change);
+                if prefixes.is_empty() {
+                    self.prefixed.remove(&prefix.len());
+                }
             }
-            node = match segment {
-                "{p}" => node.parameter.get_or_insert_default(),
-                literal => node.literals.entry(literal.to_owned()).or_default(),
-            };
+            None if segment == "{p}" => Self::edit_child(&mut self.parameter, behind, change),
+            None => self.literals.edit(segment.as_bytes(), |child| Self::edit_child(child, behind, change)),
         }
-        node.end = Some(slot);
     }
 
-    /// The slots of the patterns that match, the most specific first.
-    pub(super) fn find(&self, path: &str) -> impl Iterator<Item = usize> + use<> {
+    /// Like [`Self::edit`], for a tree that exists only while it has patterns.
+    pub(super) fn edit_child(child: &mut Option<Arc<Self>>, shape: &str, change: &mut dyn FnMut(&mut Option<V>)) {
+        let tree = Arc::make_mut(child.get_or_insert_default());
+        tree.edit(shape, change);
+        if tree.is_empty() {
+            *child = None;
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        let has_value = self.end.is_some() || self.rest.is_some() || !self.prefixed.is_empty();
+        !has_value && self.literals.is_empty() && self.parameter.is_none()
+    }
+
+    /// Adds the values of all patterns, in no particular order.
+    pub(super) fn add_values<'t>(&'t self, values: &mut Vec<&'t V>) {
+        values.extend(self.end.iter().chain(&self.rest).chain(self.prefixed.values().flat_map(TextMap::values)));
+        self.literals.values().into_iter().chain(&self.parameter).for_each(|child| child.add_values(values));
+    }
+
+    /// Visits the patterns that match, the most specific first, until `visit` has a result. Allocates only if the first
+    /// pattern gives none.
+    #[inline]
+    pub(super) fn find_map<'t, T>(&'t self, path: &str, mut visit: impl FnMut(&'t V) -> Option<T>) -> Option<T> {
+        let path = path.as_bytes().strip_prefix(b"/")?;
+        let mut best: Option<(usize, &V)> = None;
+        self.walk(path, 0, &mut |rank, value| {
+            if best.is_none_or(|(best, _)| rank > best) {
+                best = Some((rank, value));
+            }
+            rank == EXACT
+        });
+        visit(best?.1).or_else(|| self.all_matches(path).into_iter().skip(1).find_map(|(_, value)| visit(value)))
+    }
+
+    #[cold]
+    fn all_matches(&self, path: &[u8]) -> Vec<(usize, &V)> {
         let mut found = Vec::new();
-        self.collect(path.strip_prefix('/'), 0, &mut found);
+        self.walk(path, 0, &mut |rank, value| {
+            found.push((rank, value));
+            false
+        });
         // The sort is stable, so literals stay before prefixes and parameters.
-        found.sort_by_key(|(segments, _)| Reverse(*segments));
-        found.into_iter().map(|(_, slot)| slot)
+        found.sort_by_key(|(rank, _)| Reverse(*rank));
+        found
     }
 
-    /// Adds each match with the number of segments before its catch-all. `rest` is `None` at the end of the path. The
-    /// recursion is as deep as the longest pattern.
-    fn collect(&self, rest: Option<&str>, depth: usize, found: &mut Vec<(usize, usize)>) {
-        let Some(rest) = rest else {
-            found.extend(self.end.map(|slot| (usize::MAX, slot)));
-            return;
+    /// Reports each match with its rank, until `found` returns true. The recursion is as deep as the longest pattern.
+    fn walk<'t, F: FnMut(usize, &'t V) -> bool>(&'t self, rest: &[u8], depth: usize, found: &mut F) -> bool {
+        let length = rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len());
+        let (segment, behind) = (rest.get(..length).unwrap_or_default(), rest.get(length + 1..));
+        let enter = |child: &'t Self, found: &mut F| match behind {
+            Some(behind) => child.walk(behind, depth + 1, found),
+            None => child.end.as_ref().is_some_and(|value| found(EXACT, value)),
         };
-        let (segment, behind) = rest.split_once('/').map_or((rest, None), |(first, behind)| (first, Some(behind)));
-        if let Some(node) = self.literals.get(segment) {
-            node.collect(behind, depth + 1, found);
+        if self.literals.get(segment).is_some_and(|child| enter(child, found)) {
+            return true;
         }
-        for (length, prefixes) in self.rests.range(..=segment.len()).rev() {
-            let slot = segment.get(..*length).and_then(|prefix| prefixes.get(prefix));
-            found.extend(slot.map(|slot| (depth + usize::from(*length > 0), *slot)));
+        if !self.prefixed.is_empty() {
+            for (length, prefixes) in self.prefixed.range(..=segment.len()).rev() {
+                if let Some(value) = segment.get(..*length).and_then(|prefix| prefixes.get(prefix)) {
+                    found(depth + 1, value);
+                }
+            }
         }
-        // As in the routers, a parameter matches the empty segment of `//`, but not the end of `/a/`.
-        if let Some(node) = self.parameter.as_ref().filter(|_| !rest.is_empty()) {
-            node.collect(behind, depth + 1, found);
+        if let Some(value) = &self.rest {
+            found(depth, value);
         }
+        // A parameter matches the empty segment of `//`, but not the end of `/a/`.
+        !rest.is_empty() && self.parameter.as_ref().is_some_and(|child| enter(child, found))
     }
 }

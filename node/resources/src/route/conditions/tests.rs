@@ -300,5 +300,5 @@ fn an_unreadable_route_keeps_every_request_that_could_be_its_own() {
         &compiled,
         &[("GET /a?v=1", "known"), ("GET /a", "open"), ("GET /b?o=1", "get"), ("PUT /b?o=1", "unknown")],
     );
-    assert!(compiled.routes.iter().take(3).all(|route| route.upstream.is_err()));
+    assert!(compiled.routes.iter().filter(|route| route.upstream.is_err()).count() == 3);
 }

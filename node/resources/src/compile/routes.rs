@@ -1,0 +1,181 @@
+//! Compiles the routes that a change affects, and keeps count of what all routes use.
+
+use super::{Compiled, CompiledLimit, CompiledRoute, CompiledSchema, CompiledUpstream, Read, limit, schema};
+use crate::{
+    document::{Destination, Route},
+    resource_set::{IndexChanges, IndexedRoute},
+    route::{compile_route, is_judged, mirror},
+};
+use http::HeaderName;
+use imbl::OrdMap;
+use machine::{Name, Registry, resource::Kind};
+use masking::MaskRules;
+use std::{collections::HashMap, sync::Arc};
+
+/// The options that at least one route uses.
+#[derive(Clone, Debug, Default)]
+pub struct RouteFeatures {
+    caches: usize,
+    cors: usize,
+    exchanges: usize,
+    masked: OrdMap<Name, Arc<CompiledRoute>>,
+    /// The headers that can carry a credential, each with the number of its uses.
+    credential_headers: OrdMap<String, usize>,
+}
+
+/// The documents that routes refer to, readable or not. Each list is sorted.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RouteDependencies {
+    pub(super) upstreams: ReadList<Name, CompiledUpstream>,
+    pub(super) limits: ReadList<Name, CompiledLimit>,
+    pub(super) schemas: ReadList<(Kind, Name), CompiledSchema>,
+}
+
+type ReadList<K, T> = Arc<[(K, Read<T>)]>;
+
+impl Compiled {
+    /// Brings [`Compiled::routes`] up to date with the index and the dependencies.
+    pub(super) fn compile_routes(&mut self, registry: &Registry, changes: IndexChanges, affects_all: bool) {
+        let (mut changed, masked) = (changes.routes, self.features.masked.clone());
+        if affects_all {
+            changed.extend(self.index.numbers());
+        }
+        for number in changed.union(&changes.users).copied() {
+            // A usable route whose document and policies are unchanged only needs its references resolved again.
+            let known = self.routes.get(number).filter(|route| route.upstream.is_ok() && !changed.contains(&number));
+            let indexed = self.index.routes.get(number);
+            let new = indexed.map(|route| Arc::new(self.compile_one(registry, number, route, known.map(Arc::as_ref))));
+            if let Some(old) = self.routes.set(number, new.clone()) {
+                self.features.remove(&old);
+            }
+            new.iter().for_each(|new| self.features.add(new));
+        }
+        if !masked.ptr_eq(&self.features.masked) {
+            let masks = self.features.masked().filter_map(|route| route.masks.as_deref());
+            self.unrouted_masks = MaskRules::finding_all(masks).map(Arc::new);
+        }
+    }
+
+    fn compile_one(
+        &self,
+        registry: &Registry,
+        number: usize,
+        IndexedRoute { name, source, refusal }: &IndexedRoute,
+        known: Option<&CompiledRoute>,
+    ) -> CompiledRoute {
+        let (route, all) = (&*source.1, &self.dependencies);
+        let upstreams = route.upstreams().filter_map(|(name, _)| find(&all.upstreams, name)).collect();
+        let limits = route.limits.iter().filter_map(|name| find(&all.limits, name)).collect();
+        let description = route.validate.as_ref().map(|validate| validate.description.document());
+        let schemas = description.and_then(|(kind, name)| find(&all.schemas, &(kind, name.clone())));
+        let schemas = schemas.into_iter().map(|((kind, name), schema)| ((*kind, name), schema)).collect();
+
+        let has_policies = self.index.policies.unreadable.is_empty();
+        let parts = match (refusal, &self.defaults) {
+            (Some(reason), _) => Err(reason.clone()),
+            (None, None) => Err("the defaults cannot be read".into()),
+            (None, Some(_)) if !has_policies && is_judged(route) => Err("a policy cannot be read".into()),
+            (None, Some(_)) => upstreams_of(route, &upstreams),
+        };
+        let (upstream, split) = match parts {
+            Ok(parts) => {
+                let first = parts.first().map(|(upstream, _)| Arc::clone(upstream));
+                (Ok(first), if parts.len() > 1 { parts } else { Vec::new() })
+            }
+            Err(reason) => (Err(reason), Vec::new()),
+        };
+        let (upstream, limits) = match limit::of_route(route, &limits) {
+            Ok(limits) => (upstream, limits),
+            Err(reason) => (upstream.and(Err(reason)), Vec::new()),
+        };
+        let (upstream, validation) = match schema::of_route(route, &schemas, registry) {
+            Ok(validation) => (upstream, validation),
+            Err(reason) => (upstream.and(Err(reason)), None),
+        };
+        let mirror = mirror::upstream(route, &upstreams);
+        if let Some(known) = known {
+            return CompiledRoute { upstream, split, mirror, limits, validation, ..known.clone() };
+        }
+        let inherited = self.defaults.clone().unwrap_or_default();
+        // An unreadable policy could be a `forbid`, so the others must not lift a mask either.
+        let statements: Vec<_> = self.index.policies.of_route(name).filter(|_| has_policies).collect();
+        let statements = statements.iter().map(|(_, statement)| *statement);
+        let environment = self.separates_environments.then(|| route.attributes.get(policy::ENVIRONMENT)).flatten();
+        let compiled = compile_route(number, name, source, &inherited, upstream, (statements, environment));
+        CompiledRoute { split, mirror, limits, validation, ..compiled }
+    }
+}
+
+impl RouteFeatures {
+    /// Whether any route caches responses.
+    #[must_use]
+    pub const fn has_cache(&self) -> bool {
+        self.caches > 0
+    }
+
+    /// Whether any route has a CORS policy.
+    #[must_use]
+    pub const fn has_cors(&self) -> bool {
+        self.cors > 0
+    }
+
+    /// Whether any route exchanges credentials for tokens.
+    #[must_use]
+    pub const fn has_exchange(&self) -> bool {
+        self.exchanges > 0
+    }
+
+    /// The routes that have masks, by name.
+    pub fn masked(&self) -> impl Iterator<Item = &Arc<CompiledRoute>> {
+        self.masked.values()
+    }
+
+    /// The headers in which any route accepts a key or a token.
+    pub(super) fn credential_headers(&self) -> Vec<HeaderName> {
+        self.credential_headers.keys().filter_map(|name| HeaderName::try_from(name).ok()).collect()
+    }
+
+    fn add(&mut self, route: &Arc<CompiledRoute>) {
+        self.count(route, usize::saturating_add);
+        if route.masks.is_some() {
+            self.masked.insert(route.name.clone(), Arc::clone(route));
+        }
+    }
+
+    fn remove(&mut self, route: &Arc<CompiledRoute>) {
+        self.count(route, usize::saturating_sub);
+        if route.masks.is_some() {
+            self.masked.remove(&route.name);
+        }
+    }
+
+    fn count(&mut self, route: &CompiledRoute, step: fn(usize, usize) -> usize) {
+        self.caches = step(self.caches, usize::from(route.cache.is_some()));
+        self.cors = step(self.cors, usize::from(route.cors.is_some()));
+        self.exchanges = step(self.exchanges, usize::from(matches!(route.destination(), Destination::Exchange(_))));
+        for header in route.key_headers.iter().map(|header| &header.name).chain(route.authenticate.token_headers()) {
+            match step(self.credential_headers.get(header.as_str()).copied().unwrap_or(0), 1) {
+                0 => self.credential_headers.remove(header.as_str()),
+                uses => self.credential_headers.insert(header.as_str().to_owned(), uses),
+            };
+        }
+    }
+}
+
+fn find<'l, K: Ord, T>(sorted: &'l [(K, Read<T>)], key: &K) -> Option<(&'l K, &'l Read<T>)> {
+    let (key, found) = sorted.get(sorted.binary_search_by(|(own, _)| own.cmp(key)).ok()?)?;
+    Some((key, found))
+}
+
+/// The upstreams of a route. If one is unusable the whole route is, because otherwise a split would reject requests at
+/// random.
+fn upstreams_of(
+    route: &Route,
+    by_name: &HashMap<&Name, &Read<CompiledUpstream>>,
+) -> Result<Vec<(Arc<CompiledUpstream>, u32)>, Arc<str>> {
+    let part = |(name, weight)| match by_name.get(name) {
+        Some(upstream) => (*upstream).clone().map(|upstream| (upstream, weight)),
+        None => Err(format!("unknown upstream {name:?}").into()),
+    };
+    route.destination.parts().into_iter().map(part).collect()
+}

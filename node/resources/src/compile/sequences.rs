@@ -1,0 +1,248 @@
+//! Random sequences of changes among a few names, so that resources often collide. Whatever reuses earlier work must
+//! give the result of a fresh start.
+
+use super::*;
+use crate::{Removal, plan_indexed, route::conditions::ConditionInputs};
+use machine::{
+    Tick,
+    resource::{Change, Document},
+};
+use proptest::{prelude::*, sample::select};
+
+const BASE: &str = "upstreams: {u0: {targets: [http://a]}, u1: {targets: [http://b]}}
+limits: {l0: {rate: 9/s, per: route}, l1: {rate: 9/s, per: route}}
+schemas: {s0: {type: object}}
+routes: {r0: {paths: [/first], upstream: u0}}";
+const HOSTS: &[&str] = &["", "", "hosts: [h.test],", "hosts: ['*.test'],", "hosts: [h.test, i.test],"];
+const PATHS: &[&str] = &["/a", "/a", "/b, /a", "'/a/{x}'", "'/{x}/b'", "'/a/{*r}'", "'/a{*r}'", "'/{*r}'"];
+const MATCHES: &[&str] = &[
+    "",
+    "methods: [GET],",
+    "methods: [PURGE],",
+    "match: {query: {v: '1'}},",
+    "match: {query: {w: '1'}},",
+    "match: {headers: {x-v: '1'}},",
+];
+const TARGETS: &[&str] = &[
+    "upstream: u0",
+    "upstream: u0",
+    "upstream: u1",
+    "upstream: u2",
+    "split: {u0: 50, u1: 50}",
+    "upstream: u0, mirror: {upstream: u1}",
+    "upstream: u0, forward_auth: {upstream: u1}",
+];
+const OPTIONS: &[&str] = &[
+    "",
+    "authenticate: [none]",
+    "authenticate: [none], limits: [l0]",
+    "authenticate: [token]",
+    "limits: [l0, l1], cost: 5",
+    "limits: [l2]",
+    "cache: {ttl: 1s}",
+    "cors: {origins: ['*']}",
+    "mask: [{find: [email], unless_permitted: SEE-ALL}]",
+    "mask: [{find: [iban]}]",
+    "validate: {body: s0}",
+    "key_headers: [X-Key], attributes: {team: a}",
+];
+const POLICIES: &[&str] = &[
+    "permit(principal, action, resource);",
+    "permit(principal, action, resource == Route::\"r0\");",
+    "permit(principal, action, resource == Route::\"r1\"); forbid(principal, action, resource == Route::\"r2\");",
+    "permit(principal in Role::\"a\", action == Action::\"PURGE\", resource) when { resource.team == \"a\" };",
+    "forbid(principal, action, resource) when { context.path like \"/x*\" };",
+];
+const OTHERS: &[&str] = &[
+    "upstreams: {u#: {targets: [http://c]}}",
+    "upstreams: {u#: {targets: [http://d]}}",
+    "limits: {l#: {rate: 2/s, per: route}}",
+    "limits: {l#: {rate: 9/s, per: key}}",
+    "limits: {l#: {rate: 8/s, per: route}}",
+    "schemas: {s0: {type: array}}",
+    "schemas: {s0: {type: object}}",
+    "defaults: {when_isolated: serve}",
+    "defaults: {key_headers: [X-Other]}",
+    "issuers: {i0: {issuer: 'https://id.test', audiences: [api]}}",
+    "suspensions: {l#: {after: 10/min, of: [forbidden], for: 10min, per: ip, except: {routes: [r1]}}}",
+    "consumers: {c#: {roles: [a], plan: free}}",
+    "consumers: {c#: {certificates: ['dns:one']}}",
+    "consumers: {c#: {certificates: ['dns:one', 'dns:two']}}",
+];
+
+#[derive(Clone, Debug)]
+enum SequenceStep {
+    Apply(String),
+    Delete(Kind, String),
+    DeleteConsumer(String),
+    /// Writes a document as a newer release might.
+    Unreadable(Kind, String),
+}
+
+/// One section of a file.
+fn section() -> impl Strategy<Value = String> {
+    let parts = (0..6, select(HOSTS), select(PATHS), select(MATCHES), select(TARGETS), select(OPTIONS));
+    let route = parts.prop_map(|(number, hosts, paths, conditions, target, options)| {
+        format!("routes: {{r{number}: {{{hosts} paths: [{paths}], {conditions} {target}, {options}}}}}")
+    });
+    let policy = (0..3, select(POLICIES)).prop_map(|(number, text)| format!("policies: {{p{number}: '{text}'}}"));
+    let other = (0..3_u8, select(OTHERS)).prop_map(|(number, text)| text.replace('#', &number.to_string()));
+    prop_oneof![8 => route, 1 => policy, 4 => other]
+}
+
+fn step() -> impl Strategy<Value = SequenceStep> {
+    let kinds =
+        [(Kind::Route, 'r'), (Kind::Route, 'r'), (Kind::Upstream, 'u'), (Kind::Limit, 'l'), (Kind::Policy, 'p')];
+    let named =
+        || (select(kinds.to_vec()), 0..3).prop_map(|((kind, letter), number)| (kind, format!("{letter}{number}")));
+    let file = prop::collection::vec(section(), 1..3).prop_map(|mut sections| {
+        sections.dedup_by_key(|section| section.split(':').next().map(str::to_owned));
+        sections.join("\n")
+    });
+    prop_oneof![
+        20 => file.prop_map(SequenceStep::Apply),
+        4 => named().prop_map(|(kind, name)| SequenceStep::Delete(kind, name)),
+        1 => (0..3).prop_map(|number| SequenceStep::DeleteConsumer(format!("c{number}"))),
+        1 => named().prop_map(|(kind, name)| SequenceStep::Unreadable(kind, name)),
+    ]
+}
+
+fn base() -> Registry {
+    let empty = Registry { feature_level: machine::FEATURE_LEVEL_MAX, ..Registry::default() };
+    let changes = crate::plan(&empty, &crate::parse("f", BASE).unwrap(), false).unwrap().changes;
+    empty.preview(&changes, Tick(0)).unwrap()
+}
+
+/// Takes a step without the planner's checks, so that references dangle and routes overlap.
+fn force(registry: &mut Registry, step: &SequenceStep) {
+    registry.revision += 1;
+    let revision = registry.revision;
+    let mut put = |kind, name: &str, json: String| {
+        let document = Document { bytes: json.into_bytes().into(), revision };
+        registry.documents.insert((kind, Name::new(name).unwrap()), document);
+    };
+    match step {
+        SequenceStep::Apply(text) => {
+            let mut consumers = Vec::new();
+            for ((resource_kind, name), resource) in crate::parse("f", text).unwrap().resources {
+                match (resource_kind, resource) {
+                    (crate::ResourceKind::Document(kind), resource) => put(kind, name.as_str(), resource.json()),
+                    (_, Resource::Consumer(spec)) => consumers.push(Change::PutConsumer { name, spec }),
+                    _ => {}
+                }
+            }
+            *registry = registry.preview(&consumers, Tick(0)).unwrap();
+        }
+        SequenceStep::Unreadable(kind, name) if name.ends_with('0') => put(*kind, name, "7".to_owned()),
+        SequenceStep::Unreadable(kind, name) => put(*kind, name, r#"{"paths":["/a"],"newer":1}"#.to_owned()),
+        SequenceStep::Delete(kind, name) => drop(registry.documents.remove(&(*kind, Name::new(name).unwrap()))),
+        SequenceStep::DeleteConsumer(name) => drop(registry.consumers.remove(name.as_str())),
+    }
+}
+
+/// Everything that requests can observe, without the indexes of routes.
+fn observed(compiled: &Compiled) -> Vec<String> {
+    let upstream = |upstream: &Arc<CompiledUpstream>| (upstream.name.clone(), upstream.revision);
+    let route = |route: &Arc<CompiledRoute>| {
+        assert!(Arc::ptr_eq(route, &compiled.routes[route.index]));
+        let parts: Vec<_> = route.split.iter().chain(&route.mirror).map(|(one, _)| upstream(one)).collect();
+        let first = route.upstream.as_ref().map(|first| first.as_ref().map(upstream));
+        let schema = route.validation.as_ref().map(|validation| validation.schema.revision);
+        let CompiledRoute { name, policies, mask_policies, limits, key_headers, serves_isolated, .. } = &**route;
+        let own = (route.revision(), policies, mask_policies, limits, key_headers, serves_isolated);
+        format!("{name} {own:?} {first:?} {parts:?} {schema:?}")
+    };
+    let mut lines: Vec<String> = compiled.routes.iter().map(route).collect();
+    lines.sort();
+    for host in ["h.test", "i.test", "j.test", "other"] {
+        for path in ["/a", "/b", "/ab", "/a/b", "/a/c", "/c/b", "/a/b/c"] {
+            for (method, query) in [(Method::GET, None), (Method::PUT, None), (Method::GET, Some("v=1&w=1"))] {
+                let inputs = ConditionInputs { query, ..ConditionInputs::default() };
+                lines.push(match compiled.table.find_by(host, path, &method, |route| route.check(path, &inputs)) {
+                    RouteMatch::Route(index) => format!("{host}{path} {}", compiled.routes[index].name),
+                    other => format!("{host}{path} {other:?}"),
+                });
+            }
+            lines.push(format!("{:?}", compiled.table.vary(host, path)));
+        }
+    }
+    let Compiled { features, unrouted_masks, unreadable, suspensions, limits, .. } = compiled;
+    let owners = ["dns:one", "dns:two"].map(|certificate| compiled.consumers_by_certificate.get(certificate));
+    let masked: Vec<_> = features.masked().map(|route| (&route.name, route.revision())).collect();
+    let flags = (features.has_cache(), features.has_cors(), features.credential_headers(), compiled.routes.len());
+    let upstreams: Vec<_> = compiled.upstreams.iter().map(upstream).collect();
+    lines.push(format!("{:?}", (flags, masked, unrouted_masks, unreadable, suspensions, limits, owners, upstreams)));
+    lines
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 48, max_shrink_iters: 100, ..ProptestConfig::default() })]
+
+    #[test]
+    fn any_sequence_of_changes_compiles_like_a_fresh_start(
+        rounds in prop::collection::vec(prop::collection::vec(step(), 1..4), 1..12),
+    ) {
+        let (mut registry, mut compiled) = (base(), Compiled::default());
+        for steps in &rounds {
+            steps.iter().for_each(|step| force(&mut registry, step));
+            compiled = match compiled.has_documents_of(&registry) {
+                true => compiled.with_consumers_of(&registry),
+                false => Compiled::new(&registry, &compiled),
+            };
+            prop_assert_eq!(observed(&compiled), observed(&Compiled::new(&registry, &Compiled::default())));
+        }
+        // The admin service may go back to an older registry.
+        let fresh = Compiled::new(&base(), &Compiled::default());
+        prop_assert_eq!(observed(&Compiled::new(&base(), &compiled)), observed(&fresh));
+    }
+
+    #[test]
+    fn any_file_is_planned_alike_with_and_without_an_index(steps in prop::collection::vec(step(), 10..40)) {
+        let (mut registry, mut index) = (base(), ResourceIndex::default());
+        for step in &steps {
+            index = index.following(&registry);
+            let changes = match step {
+                SequenceStep::Apply(text) => {
+                    let file = crate::parse("f", text).unwrap();
+                    let [part, whole] = [Some(&index), None].map(|index| plan_indexed(index, &registry, &file, &Removal::Nothing));
+                    prop_assert_eq!(format!("{part:#?}"), format!("{whole:#?}"), "{}", text);
+                    whole.ok().map(|plan| plan.changes)
+                }
+                SequenceStep::Delete(kind, name) => crate::delete(&registry, crate::ResourceKind::Document(*kind), name).ok(),
+                SequenceStep::DeleteConsumer(name) => crate::delete(&registry, crate::ResourceKind::Consumer, name).ok(),
+                SequenceStep::Unreadable(..) => None,
+            };
+            registry = registry.preview(&changes.unwrap_or_default(), Tick(0)).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_plan_reads_only_the_documents_around_its_file() {
+    let routes: String =
+        (0..50).map(|number| format!("  n{number}: {{paths: [/n{number}], upstream: u0}}\n")).collect();
+    let file = crate::parse("f", &format!("routes:\n{routes}")).unwrap();
+    let registry = base().preview(&crate::plan(&base(), &file, false).unwrap().changes, Tick(0)).unwrap();
+    let index = ResourceIndex::default().following(&registry);
+    for (text, expected) in [
+        ("consumers: {c: {}}", vec![]),
+        ("routes: {new: {paths: [/new], upstream: u0, limits: [l1]}}", vec!["l1"]),
+        ("routes: {new: {paths: [/n7], upstream: u0}}\nupstreams: {u0: {targets: [http://a]}}", vec!["u0", "n7"]),
+    ] {
+        let set = resource_set::ResourceSet::around(&crate::parse("f", text).unwrap(), &registry, &index);
+        assert_eq!(Vec::from_iter(set.documents.keys().map(|(_, name)| name.as_str())), expected, "{text}");
+    }
+}
+
+/// Random files rarely hit this: the warning is on the new route, but its cause is a more specific one.
+#[test]
+fn an_open_route_is_checked_against_the_protected_routes_that_fall_to_it() {
+    let guarded = "routes: {guarded: {paths: [/a/b], upstream: u0, match: {query: {v: '1'}}}}";
+    let open = crate::parse("f", "routes: {open: {paths: ['/{*r}'], upstream: u0, authenticate: [none]}}").unwrap();
+    let mut registry = base();
+    for (text, warnings) in [(guarded, 1), ("routes: {between: {paths: ['/a/{x}'], upstream: u1}}", 0)] {
+        force(&mut registry, &SequenceStep::Apply(text.to_owned()));
+        let index = ResourceIndex::default().following(&registry);
+        assert_eq!(plan_indexed(Some(&index), &registry, &open, &Removal::Nothing).unwrap().warnings.len(), warnings);
+    }
+}

@@ -1,0 +1,223 @@
+//! The parsed routes and policies of a registry, indexed so that a change finds what it affects without a scan. The
+//! compiler and the planner each keep an index, and move it from one registry to the next by their difference.
+//!
+//! INVARIANT: an index that has followed any sequence of registries equals one that was built from the last, except for
+//! the numbers of its routes. `any_sequence_of_changes_compiles_like_a_fresh_start` checks this.
+
+mod certificates;
+mod policies;
+
+pub use certificates::CertificateOwners;
+
+use super::stored;
+use crate::{
+    ResourceKind,
+    compile::SharedList,
+    document::{Resource, Route},
+    read::{DocumentReader, Path},
+    route::{RouteSource, conditions::RouteConditions},
+    table::RouteTable,
+    tree::{self, Value},
+};
+use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
+use machine::{
+    Name, Registry,
+    resource::{Document, Kind},
+};
+use policies::PolicyIndex;
+use std::{collections::BTreeSet, fmt, sync::Arc};
+
+/// The routes and policies of one registry. A clone shares all data.
+#[derive(Clone, Default)]
+pub struct ResourceIndex {
+    /// The documents that are indexed.
+    pub(crate) documents: OrdMap<(Kind, Name), Document>,
+    pub(crate) certificates: CertificateOwners,
+    pub(crate) policies: PolicyIndex,
+    /// By number. A route keeps its number until it is deleted.
+    pub(crate) routes: SharedList<IndexedRoute>,
+    /// Finds the number of a request's route.
+    pub(crate) table: RouteTable,
+    /// Why this release cannot read a route, by the route's name.
+    pub(crate) unreadable_routes: OrdMap<Name, String>,
+    numbers: OrdMap<Name, usize>,
+    /// The numbers of deleted routes, which new routes take first.
+    free_numbers: OrdSet<usize>,
+    /// The routes that refer to each upstream, limit, schema and API.
+    users: SetsByKey<(Kind, Name), usize>,
+    /// The protected routes whose conditions a caller can fail on purpose, by upstream.
+    avoidable: SetsByKey<Name, usize>,
+}
+
+/// A route, or the part of an unreadable route that matches requests.
+pub(crate) struct IndexedRoute {
+    pub(crate) name: Name,
+    pub(crate) source: RouteSource,
+    /// Why this release cannot read the route.
+    pub(crate) refusal: Option<Arc<str>>,
+}
+
+/// What differs between two registries.
+#[derive(Default)]
+pub(crate) struct IndexChanges {
+    /// The kinds of the documents that were added, changed or deleted.
+    pub(crate) kinds: BTreeSet<Kind>,
+    /// The routes that were added, changed or deleted, or whose policies were.
+    pub(crate) routes: BTreeSet<usize>,
+    /// The routes that refer to a document that was added, changed or deleted.
+    pub(crate) users: BTreeSet<usize>,
+    /// Whether the policies of every route may have changed.
+    pub(crate) affects_all_policies: bool,
+}
+
+impl ResourceIndex {
+    /// The index of `registry`, which may be older or newer than that of `self`. The cost follows their difference.
+    #[must_use]
+    pub fn following(&self, registry: &Registry) -> Self {
+        let mut index = self.clone();
+        index.follow(registry);
+        index
+    }
+
+    pub(crate) fn follow(&mut self, registry: &Registry) -> IndexChanges {
+        self.certificates.follow(registry);
+        let before = std::mem::replace(&mut self.documents, registry.documents.clone());
+        let (mut changes, mut policies) = (IndexChanges::default(), Vec::new());
+        for difference in before.diff(&registry.documents) {
+            let (key @ (kind, name), document) = match difference {
+                DiffItem::Add(key, document) | DiffItem::Update { new: (key, document), .. } => (key, Some(document)),
+                DiffItem::Remove(key, _) => (key, None),
+            };
+            changes.kinds.insert(*kind);
+            match kind {
+                Kind::Route => changes.routes.extend(self.set_route(name, document)),
+                Kind::Policy => policies.push((name, document)),
+                _ => changes.users.extend(self.users.get(key)),
+            }
+        }
+        match self.policies.update(&policies) {
+            Some(routes) => changes.routes.extend(routes.iter().filter_map(|route| self.numbers.get(route))),
+            None => changes.affects_all_policies = true,
+        }
+        changes
+    }
+
+    /// The numbers of all routes.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = usize> {
+        self.numbers.values().copied()
+    }
+
+    /// The routes that refer to an upstream, limit, schema or API.
+    pub(super) fn users_of(&self, kind: Kind, name: &Name) -> impl Iterator<Item = &IndexedRoute> + use<'_> {
+        self.users.get(&(kind, name.clone())).filter_map(|number| Some(&**self.routes.get(*number)?))
+    }
+
+    /// The protected routes to an upstream whose conditions a caller can fail on purpose.
+    pub(super) fn avoidable_routes(&self, upstream: &Name) -> impl Iterator<Item = &IndexedRoute> + use<'_> {
+        self.avoidable.get(upstream).filter_map(|number| Some(&**self.routes.get(*number)?))
+    }
+
+    /// Adds, replaces or removes a route. Returns its number, unless it matches no request before and after.
+    fn set_route(&mut self, name: &Name, document: Option<&Document>) -> Option<usize> {
+        let known = self.numbers.remove(name);
+        if let Some((number, old)) = known.and_then(|number| Some((number, self.routes.set(number, None)?))) {
+            self.table.remove(number, &old.source.1);
+            references(&old.source.1).for_each(|key| self.users.remove(&key, &number));
+            avoidable_upstreams(&old.source.1).for_each(|upstream| self.avoidable.remove(upstream, &number));
+        }
+        self.unreadable_routes.remove(name);
+        let Some(new) = document.and_then(|document| self.read_route(name, document)) else {
+            self.free_numbers.extend(known);
+            return known;
+        };
+        let number = known.or_else(|| self.free_numbers.remove_min()).unwrap_or(self.numbers.len());
+        // An unreadable route comes first, so that no other route takes over its requests.
+        self.table.insert(number, Some((new.refusal.is_none(), name)), &new.source.1);
+        references(&new.source.1).for_each(|key| self.users.insert(key, number));
+        avoidable_upstreams(&new.source.1).for_each(|upstream| self.avoidable.insert(upstream.clone(), number));
+        self.numbers.insert(name.clone(), number);
+        self.routes.set(number, Some(Arc::new(new)));
+        Some(number)
+    }
+
+    fn read_route(&mut self, name: &Name, document: &Document) -> Option<IndexedRoute> {
+        let (route, refusal) = match stored(Kind::Route, name, document) {
+            Ok(Resource::Route(route)) => (Arc::from(route), None),
+            Ok(_) => return None,
+            Err(reason) => {
+                self.unreadable_routes.insert(name.clone(), reason.clone());
+                (Arc::new(match_of_unreadable(document)?), Some(reason.into()))
+            }
+        };
+        Some(IndexedRoute { name: name.clone(), source: (document.revision, route), refusal })
+    }
+}
+
+impl fmt::Debug for ResourceIndex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ResourceIndex").field("documents", &self.documents.len()).finish_non_exhaustive()
+    }
+}
+
+/// The upstreams, limits, schemas and APIs that a route refers to.
+pub(super) fn references(route: &Route) -> impl Iterator<Item = (Kind, Name)> {
+    let upstreams = route.upstreams().map(|(name, _)| (Kind::Upstream, name));
+    let limits = route.limits.iter().map(|name| (Kind::Limit, name));
+    let description = route.validate.as_ref().map(|validate| validate.description.document());
+    upstreams.chain(limits).chain(description).map(|(kind, name)| (kind, name.clone()))
+}
+
+fn avoidable_upstreams(route: &Route) -> impl Iterator<Item = &Name> {
+    let parts = super::conditions::is_avoidable(route).then(|| route.destination.parts());
+    parts.into_iter().flatten().map(|(upstream, _)| upstream)
+}
+
+/// Recovers the match conditions of a route whose options this release does not know: its hosts, paths and methods, or
+/// failing that its hosts and paths for any method.
+fn match_of_unreadable(document: &Document) -> Option<Route> {
+    let json = serde_json::from_slice(&document.bytes).ok()?;
+    let Value::Map(all) = tree::from_json(json).value else { return None };
+    [["hosts", "paths", "methods"].as_slice(), ["hosts", "paths"].as_slice()].into_iter().find_map(|kept| {
+        let mut entries: Vec<_> = all.iter().filter(|entry| kept.contains(&entry.key.as_str())).cloned().collect();
+        let upstream = tree::from_json(serde_json::json!({"upstream": "unknown"}));
+        if let Value::Map(upstream) = upstream.value {
+            entries.extend(upstream);
+        }
+        let node = tree::YamlNode { value: Value::Map(entries), position: tree::Position::default() };
+        let mut reader = DocumentReader::new("");
+        match reader.resource(ResourceKind::Document(Kind::Route), &node, &Path::Root) {
+            Some(Resource::Route(route)) => {
+                Some(Route { conditions: RouteConditions::of_unreadable(&all, &route.paths), ..*route })
+            }
+            _ => None,
+        }
+    })
+}
+
+/// A persistent set of values for each key.
+#[derive(Clone)]
+struct SetsByKey<K, V>(OrdMap<K, OrdSet<V>>);
+
+impl<K, V> Default for SetsByKey<K, V> {
+    fn default() -> Self {
+        Self(OrdMap::new())
+    }
+}
+
+impl<K: Ord + Clone, V: Ord + Clone> SetsByKey<K, V> {
+    fn get<'s>(&'s self, key: &K) -> impl Iterator<Item = &'s V> + use<'s, K, V> {
+        self.0.get(key).into_iter().flatten()
+    }
+
+    fn insert(&mut self, key: K, value: V) {
+        self.0.entry(key).or_default().insert(value);
+    }
+
+    fn remove(&mut self, key: &K, value: &V) {
+        let Some(values) = self.0.get_mut(key) else { return };
+        values.remove(value);
+        if values.is_empty() {
+            self.0.remove(key);
+        }
+    }
+}

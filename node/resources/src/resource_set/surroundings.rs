@@ -1,0 +1,125 @@
+//! Selects the stored documents that the checks of a file have to read, so that a small file is planned at the same cost
+//! in a cluster of any size. The other documents were checked when they were applied, and the file cannot affect them.
+//!
+//! INVARIANT: a plan against the selection equals the plan against all documents. A new check that compares documents
+//! must add them here. `any_file_is_planned_alike_with_and_without_an_index` checks this.
+
+use super::{Callers, IndexedRoute, ResourceIndex, ResourceSet, conditions, index::references, stored};
+use crate::{
+    ResourceFile, ResourceKind,
+    document::{Resource, Route},
+};
+use machine::{Name, Registry, resource::Kind};
+use std::collections::BTreeSet;
+
+impl ResourceSet {
+    /// The stored documents that `file` replaces or can affect, for a plan that deletes nothing. `index` must be that
+    /// of `registry`.
+    pub(crate) fn around(file: &ResourceFile, registry: &Registry, index: &ResourceIndex) -> Self {
+        let written = file.resources.iter().filter_map(|((resource_kind, name), resource)| match resource_kind {
+            ResourceKind::Document(kind) => Some((*kind, name, resource)),
+            ResourceKind::Consumer => None,
+        });
+        // Whether any issuer exists affects every route and policy, and an unreadable policy is an error of every plan.
+        if written.clone().any(|(kind, ..)| kind == Kind::Issuer) || !index.policies.unreadable.is_empty() {
+            return Self::of(registry);
+        }
+        let mut selection = DocumentSelection { index, keys: BTreeSet::new(), searched: BTreeSet::new() };
+        for (kind, name, resource) in written {
+            selection.add_written(kind, name, resource);
+        }
+        let mut keys = selection.keys;
+        if !keys.is_empty() {
+            keys.extend(registry.documents_of(Kind::Issuer).map(|(name, _)| (Kind::Issuer, name.clone())));
+        }
+        // Limits and policies give a consumer's attributes their meaning.
+        if file.resources.values().any(|one| matches!(one, Resource::Consumer(spec) if !spec.attributes.is_empty())) {
+            for kind in [Kind::Limit, Kind::Policy] {
+                keys.extend(registry.documents_of(kind).map(|(name, _)| (kind, name.clone())));
+            }
+        }
+        let documents = keys.into_iter().filter_map(|(kind, name)| {
+            let resource = stored(kind, &name, registry.document(kind, &name)?);
+            Some(((kind, name), resource))
+        });
+        Self { documents: documents.collect(), surroundings: Some(index.clone()) }
+    }
+
+    /// Whether the index already holds a policy in its parsed form, so that the checks need not parse it.
+    pub(super) fn is_indexed(&self, policy: &Name, callers: &impl Callers) -> bool {
+        self.surroundings.is_some() && !callers.names(Kind::Policy, policy)
+    }
+
+    /// Whether an [indexed](Self::is_indexed) policy has a `permit` for the route.
+    pub(super) fn has_indexed_permit(&self, route: &Name, callers: &impl Callers) -> bool {
+        let mut statements = self.surroundings.iter().flat_map(|index| index.policies.of_route(route));
+        statements.any(|(policy, statement)| statement.permits() && self.is_indexed(policy, callers))
+    }
+
+    /// The readable routes outside this set.
+    pub(super) fn routes_elsewhere(&self) -> impl Iterator<Item = &Route> {
+        let routes = self.surroundings.iter().flat_map(|index| index.routes.iter());
+        routes
+            .filter(|route| route.refusal.is_none() && !self.documents.contains_key(&(Kind::Route, route.name.clone())))
+            .map(|route| &*route.source.1)
+    }
+}
+
+struct DocumentSelection<'i> {
+    index: &'i ResourceIndex,
+    keys: BTreeSet<(Kind, Name)>,
+    /// The upstreams whose avoidable routes are selected.
+    searched: BTreeSet<Name>,
+}
+
+impl DocumentSelection<'_> {
+    fn add_written(&mut self, kind: Kind, name: &Name, resource: &Resource) {
+        let index = self.index;
+        self.keys.insert((kind, name.clone()));
+        match resource {
+            Resource::Route(route) => {
+                self.add_references(route);
+                self.add_covering(route);
+                // An open route may be where the requests that avoid a protected route end up.
+                for (upstream, _) in route.destination.parts().into_iter().filter(|_| conditions::is_open(route)) {
+                    if self.searched.insert(upstream.clone()) {
+                        index.avoidable_routes(upstream).for_each(|other| self.add_covering(&other.source.1));
+                    }
+                }
+            }
+            Resource::Limit(_) => {
+                self.keys.insert((Kind::Suspension, name.clone()));
+                index.users_of(kind, name).for_each(|route| self.add_route(route));
+            }
+            Resource::Api(_) => index.users_of(kind, name).for_each(|route| self.add_route(route)),
+            // The checks ask only whether these exist, or compare them with what `ResourceSet::surroundings` knows.
+            Resource::Defaults(_)
+            | Resource::Issuer(_)
+            | Resource::Upstream(_)
+            | Resource::Consumer(_)
+            | Resource::Schema(_)
+            | Resource::Policy(_)
+            | Resource::Suspension(_)
+            | Resource::Certificate(_) => {}
+        }
+    }
+
+    fn add_covering(&mut self, route: &Route) {
+        let index = self.index;
+        for other in index.table.covering(route).into_iter().filter_map(|number| index.routes.get(number)) {
+            self.add_route(other);
+        }
+    }
+
+    fn add_route(&mut self, route: &IndexedRoute) {
+        self.keys.insert((Kind::Route, route.name.clone()));
+        self.add_references(&route.source.1);
+    }
+
+    /// Adds the documents whose contents the checks of a route read.
+    fn add_references(&mut self, route: &Route) {
+        let validates_responses = route.validate.as_ref().is_some_and(|validate| validate.responses.is_some());
+        let is_read = |kind: Kind| kind == Kind::Limit || (kind == Kind::Api && validates_responses);
+        self.keys.extend(references(route).filter(|(kind, _)| is_read(*kind)));
+    }
+}
