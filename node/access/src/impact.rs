@@ -4,6 +4,7 @@
 mod forward_auth;
 
 use crate::authorize;
+use imbl::ordmap::DiffItem;
 use machine::{Name, Registry, consumer::Consumer, resource::Kind};
 use policy::{Outlook, PolicyOutlook, Principal, document_of};
 use resources::{
@@ -12,6 +13,7 @@ use resources::{
     resource_set,
 };
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -60,22 +62,22 @@ pub(crate) struct RouteVersion {
     outlook: Option<PolicyOutlook>,
 }
 
-/// Compares consumers' access in two states. `stop` is polled periodically and cancels the comparison if it returns
-/// true.
+/// Compares consumers' access in two states. `old` is compiled from `before`. `stop` is polled periodically and cancels
+/// the comparison if it returns true.
 #[must_use]
-pub fn access_impact(before: &Registry, after: &Registry, stop: impl Fn() -> bool) -> AccessImpact {
-    let old = Compiled::new(before, &Compiled::default());
-    let new = Compiled::new(after, &old);
+pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: impl Fn() -> bool) -> AccessImpact {
+    let new = Compiled::new(after, old);
     let mut impact = AccessImpact::default();
     let policies = changed_policies(before, after);
-    let (consumers, changed) = consumers(before, after, &mut impact.notes);
+    let (changed, step) = changed_consumers(before, after, &mut impact.notes);
+    let sample = LazyCell::new(|| sample(before, after, step, &changed));
     let mut pairs = 0;
-    for (name, (old_route, new_route)) in routes(&old, &new) {
+    for (name, (old_route, new_route)) in routes(old, &new, !changed.is_empty()) {
         if stop() {
             return impact;
         }
         impact.notes.extend(forward_auth::note(old_route, new_route));
-        let compared = if differ(before, after, &policies, name, old_route, new_route) { &consumers } else { &changed };
+        let compared = if differ(before, after, &policies, name, old_route, new_route) { &*sample } else { &changed };
         if let (Some(old), Some(new)) = (old_route, new_route)
             && old.conditions() != new.conditions()
             && impact.notes.len() < NOTES_MAX
@@ -116,29 +118,51 @@ pub fn access_impact(before: &Registry, after: &Registry, stop: impl Fn() -> boo
 
 type Pair<'c> = (&'c Arc<Consumer>, &'c Arc<Consumer>);
 
-/// Returns a sample of the consumers that exist in both states, and all of those that changed.
-fn consumers<'r>(before: &'r Registry, after: &'r Registry, notes: &mut Vec<String>) -> (Vec<Pair<'r>>, Vec<Pair<'r>>) {
-    let both = move || before.consumers.iter().filter_map(move |(name, was)| Some((was, after.consumers.get(name)?)));
-    let differs = |(was, is): &Pair<'_>| was.spec() != is.spec() || was.enabled != is.enabled;
-    let count = both().count();
+/// The consumers that exist in both states and differ, and the step by which the others are sampled.
+fn changed_consumers<'r>(before: &'r Registry, after: &'r Registry, notes: &mut Vec<String>) -> (Vec<Pair<'r>>, usize) {
+    let (mut changed, mut count) = (Vec::new(), before.consumers.len());
+    for difference in before.consumers.diff(&after.consumers) {
+        match difference {
+            DiffItem::Update { old: (_, was), new: (_, is) }
+                if was.spec() != is.spec() || was.enabled != is.enabled =>
+            {
+                changed.push((was, is));
+            }
+            DiffItem::Remove(..) => count -= 1,
+            DiffItem::Add(..) | DiffItem::Update { .. } => {}
+        }
+    }
     let step = count.div_ceil(CONSUMERS_MAX).max(1);
     if step > 1 {
         notes.push(format!(
             "one in {step} of the {count} consumers was compared, in name order, plus every consumer that changes"
         ));
     }
-    let sample = both().enumerate().filter(|(index, pair)| index % step == 0 || differs(pair));
-    (sample.map(|(_, pair)| pair).collect(), both().filter(differs).collect())
+    (changed, step)
+}
+
+/// Every `step`-th consumer, if it exists in both states, and those that changed, by name.
+fn sample<'r>(before: &'r Registry, after: &'r Registry, step: usize, changed: &[Pair<'r>]) -> Vec<Pair<'r>> {
+    let sampled =
+        before.consumers.iter().step_by(step).filter_map(|(name, was)| Some((was, after.consumers.get(name)?)));
+    let by_name: BTreeMap<&Name, Pair<'r>> =
+        sampled.chain(changed.iter().copied()).map(|pair| (&pair.0.name, pair)).collect();
+    by_name.into_values().collect()
 }
 
 type Routes<'c> = BTreeMap<&'c Name, (Option<&'c Arc<CompiledRoute>>, Option<&'c Arc<CompiledRoute>>)>;
 
-fn routes<'c>(old: &'c Compiled, new: &'c Compiled) -> Routes<'c> {
+/// The routes that had to be compiled again, or all routes. `new` is compiled from `old`.
+fn routes<'c>(old: &'c Compiled, new: &'c Compiled, all: bool) -> Routes<'c> {
+    let mut indexes: Vec<usize> = old.routes.differences(&new.routes).collect();
+    if all {
+        indexes.extend(old.routes.iter().map(|route| route.index));
+    }
     let mut routes = Routes::new();
-    for route in &old.routes {
+    for route in indexes.iter().filter_map(|index| old.routes.get(*index)) {
         routes.entry(&route.name).or_default().0 = Some(route);
     }
-    for route in &new.routes {
+    for route in indexes.iter().filter_map(|index| new.routes.get(*index)) {
         routes.entry(&route.name).or_default().1 = Some(route);
     }
     routes
@@ -146,13 +170,11 @@ fn routes<'c>(old: &'c Compiled, new: &'c Compiled) -> Routes<'c> {
 
 /// The policies whose text is not the same on both sides.
 fn changed_policies<'r>(before: &'r Registry, after: &'r Registry) -> BTreeSet<&'r str> {
-    fn only_in<'r>(one: &'r Registry, other: &'r Registry) -> impl Iterator<Item = &'r str> {
-        let policies = one.documents_of(Kind::Policy).filter(move |(name, document)| {
-            other.document(Kind::Policy, name).is_none_or(|there| there.bytes != document.bytes)
-        });
-        policies.map(|(name, _)| name.as_str())
-    }
-    only_in(before, after).chain(only_in(after, before)).collect()
+    let changed = before.documents.diff(&after.documents).filter_map(|difference| match difference {
+        DiffItem::Add(key, _) | DiffItem::Remove(key, _) => Some(key),
+        DiffItem::Update { old: (key, was), new: (_, is) } => (was.bytes != is.bytes).then_some(key),
+    });
+    changed.filter(|(kind, _)| *kind == Kind::Policy).map(|(_, name)| name.as_str()).collect()
 }
 
 /// Whether a route's decision can change for a consumer that is itself unchanged.
@@ -303,6 +325,10 @@ policies:
         let file = resources::parse("f", text).unwrap();
         let plan = resources::plan(registry, &file, false).unwrap_or_else(|places| panic!("{places:#?}"));
         registry.preview(&plan.changes, Tick(0)).unwrap()
+    }
+
+    fn access_impact(before: &Registry, after: &Registry, stop: impl Fn() -> bool) -> AccessImpact {
+        super::access_impact(&Compiled::new(before, &Compiled::default()), before, after, stop)
     }
 
     fn told(change: &str) -> Vec<String> {

@@ -76,7 +76,7 @@ fn let_go(worker: &Worker, count: u64) {
     let now_us = worker.shared.clock.boot_us();
     let plan = &worker.snapshot().plan;
     plan.limits.flush_costs();
-    for pool in &plan.pools {
+    for pool in plan.pools.iter() {
         pool.show_in_flight();
         pool.close_idle(now_us);
     }

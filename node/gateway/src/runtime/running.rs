@@ -258,7 +258,7 @@ impl GatewayHandle {
             }
             let (registry, of_before) = (&view.registry, &before.view.registry);
             suspension::announce(of_before, registry, running.shared.node, running.shared.clock.time().wall);
-            let has_same_rules = registry.resources_revision == before.compiled.revision
+            let has_same_rules = before.compiled.has_documents_of(registry)
                 && registry.feature_level == of_before.feature_level
                 && registry.key_sets.ptr_eq(&of_before.key_sets)
                 && (registry.secrets.ptr_eq(&of_before.secrets) || !before.compiled.has_shared_secrets());
@@ -267,14 +267,14 @@ impl GatewayHandle {
                 || !registry.revocations.ptr_eq(&of_before.revocations)
                 // An issuer may no longer be trusted.
                 || (!has_same_rules && !before.compiled.issuers.is_empty());
-            let (compiled, limits, targets) = if has_same_rules {
-                (Arc::clone(&before.compiled), Arc::clone(&before.limits), Arc::clone(&before.targets))
+            let compiled = if !has_same_rules {
+                compile(&running.shared, Arc::clone(&view), Arc::clone(&before.compiled)).await
+            } else if registry.consumers.ptr_eq(&of_before.consumers) {
+                Arc::clone(&before.compiled)
             } else {
-                let compiled = compile(&running.shared, Arc::clone(&view), Arc::clone(&before.compiled)).await;
-                let limits = NodeLimits::of(&compiled.limits, &before.limits);
-                let targets = NodeTargets::of(&compiled.upstreams, &before.targets, &running.shared.discovery);
-                (compiled, Arc::new(limits), Arc::new(targets))
+                follow_consumers(Arc::clone(&view), Arc::clone(&before.compiled)).await
             };
+            let (limits, targets) = running.node_state(&before, &compiled);
             if !has_same_rules || !registry.secrets.ptr_eq(&of_before.secrets) {
                 running.find_credentials(&view, &compiled, &targets).await;
             }
@@ -504,6 +504,20 @@ impl RunningGateway {
         }
     }
 
+    /// The node's state for the limits and upstreams of `compiled`. Keeps all of it if they have not changed, by which
+    /// workers know that they can keep theirs.
+    fn node_state(&self, before: &Published, compiled: &Compiled) -> (Arc<NodeLimits>, Arc<NodeTargets>) {
+        let limits = match Arc::ptr_eq(&compiled.limits, &before.compiled.limits) {
+            true => Arc::clone(&before.limits),
+            false => Arc::new(NodeLimits::of(&compiled.limits, &before.limits)),
+        };
+        let targets = match Arc::ptr_eq(&compiled.upstreams, &before.compiled.upstreams) {
+            true => Arc::clone(&before.targets),
+            false => Arc::new(NodeTargets::of(&compiled.upstreams, &before.targets, &self.shared.discovery)),
+        };
+        (limits, targets)
+    }
+
     /// Publishes the resources again if a shared secret has changed. The caller holds the turn.
     async fn refresh_shared_secrets(&self, before: Arc<Published>) {
         let (of, source) = (Arc::clone(&before), Arc::clone(&self.shared.settings.secrets));
@@ -513,8 +527,7 @@ impl RunningGateway {
         }
         let view = Arc::clone(&before.view);
         let compiled = compile(&self.shared, Arc::clone(&view), Arc::clone(&before.compiled)).await;
-        let limits = Arc::new(NodeLimits::of(&compiled.limits, &before.limits));
-        let targets = Arc::new(NodeTargets::of(&compiled.upstreams, &before.targets, &self.shared.discovery));
+        let (limits, targets) = self.node_state(&before, &compiled);
         self.find_credentials(&view, &compiled, &targets).await;
         let firewall = before.firewall.clone();
         self.shared.published.store(Arc::new(Published { view, compiled, limits, targets, firewall }));
@@ -523,7 +536,7 @@ impl RunningGateway {
 
     async fn find_credentials(&self, view: &Arc<View>, compiled: &Arc<Compiled>, targets: &Arc<NodeTargets>) {
         let signs = compiled.signs_tokens();
-        let masks = compiled.routes.iter().any(|route| route.mask_keys().next().is_some());
+        let masks = compiled.features.masked().any(|route| route.mask_keys().next().is_some());
         let certificates = self.certificates.clone().filter(|shown| shown.follows_cluster(&compiled.certificates));
         if signs || masks || targets.have_credentials() || certificates.is_some() {
             let (view, compiled) = (Arc::clone(view), Arc::clone(compiled));
@@ -576,13 +589,21 @@ async fn compile(shared: &Shared, view: Arc<View>, before: Arc<Compiled>) -> Arc
     let source = Arc::clone(&shared.settings.secrets);
     let compiling =
         tokio::task::spawn_blocking(move || super::issuer_secrets::compile(&view.registry, &before, &*source));
-    let compiled = compiling.await.unwrap_or_else(|error| {
-        // Serve no routes rather than an outdated configuration.
-        tracing::error!(%error, "the resources could not be compiled: no route is served");
-        Compiled::default()
-    });
+    let compiled = compiling.await.unwrap_or_else(no_routes);
     note(&compiled);
     Arc::new(compiled)
+}
+
+/// Like [`compile`], if only consumers have changed. Reads no secrets, and repeats no errors in the log.
+async fn follow_consumers(view: Arc<View>, before: Arc<Compiled>) -> Arc<Compiled> {
+    let following = tokio::task::spawn_blocking(move || before.with_consumers_of(&view.registry));
+    Arc::new(following.await.unwrap_or_else(no_routes))
+}
+
+/// Serves no routes rather than an outdated configuration.
+fn no_routes(error: tokio::task::JoinError) -> Compiled {
+    tracing::error!(%error, "the resources could not be compiled: no route is served");
+    Compiled::default()
 }
 
 /// Reports unreadable documents in the log and the metrics, and updates the route count.

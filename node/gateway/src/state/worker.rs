@@ -4,6 +4,8 @@
 //! The locks here are never contended, because only their own thread takes them. They exist because a future must be
 //! `Send` to be spawned, even if it never leaves its thread.
 
+mod hand_over;
+
 use super::{
     anomalies::{self, Habits},
     challenges::AcmeChallenges,
@@ -37,7 +39,7 @@ use connections::ConnectionState;
 use http::HeaderValue;
 use machine::{Registry, View, member::NodeId};
 use parking_lot::Mutex;
-use resources::compile::{Compiled, CompiledRoute};
+use resources::compile::{Compiled, SharedList};
 use std::{
     collections::HashMap,
     net::IpAddr,
@@ -170,18 +172,22 @@ pub(crate) struct CurrentView {
 pub(crate) struct RoutingPlan {
     pub(crate) compiled: Arc<Compiled>,
     /// Indexed like the compiled routes.
-    pub(crate) route_states: Vec<RouteState>,
+    pub(crate) route_states: RouteStates,
     /// The metrics of requests that match no route.
     pub(crate) unrouted: RouteMeter,
     /// Whether any route has a CORS policy.
     pub(crate) has_cors: bool,
     /// Whether any route caches responses.
     pub(crate) has_cache: bool,
-    pub(crate) decisions: Mutex<DecisionCache>,
-    pub(crate) limits: WorkerLimits,
-    /// One pool for each upstream, however many routes share it.
-    pub(crate) pools: Vec<Arc<UpstreamPool>>,
+    pub(crate) decisions: Arc<Mutex<DecisionCache>>,
+    pub(crate) limits: Arc<WorkerLimits>,
+    /// One pool for each upstream, however many routes share it. Sorted by the upstream's name.
+    pub(crate) pools: Arc<[Arc<UpstreamPool>]>,
 }
+
+/// A worker's state for each route.
+#[derive(Clone, Default)]
+pub(crate) struct RouteStates(SharedList<RouteState>);
 
 /// A worker's state for one route.
 pub(crate) struct RouteState {
@@ -209,6 +215,17 @@ impl Shared {
     pub(crate) fn holds_lease(&self, boot_us: u64) -> bool {
         inject_bug!(IgnoresTheLease, return true);
         self.settings.lease.is_valid(boot_us)
+    }
+}
+
+impl RouteStates {
+    #[inline]
+    pub(crate) fn get(&self, route: usize) -> Option<&RouteState> {
+        self.0.get(route).map(Arc::as_ref)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &RouteState> {
+        self.0.iter().map(Arc::as_ref)
     }
 }
 
@@ -299,7 +316,7 @@ impl Worker {
             let plan = if is_same {
                 local.snapshot.plan.clone()
             } else {
-                let before = Some(&*local.snapshot.plan);
+                let before = Some((&**before, &*local.snapshot.plan));
                 Arc::new(RoutingPlan::new(&published, before, self.index, &self.random))
             };
             // INVARIANT: no cached key survives a change of the keys: `key_creation_and_revocation_apply_on_open_connections`.
@@ -330,77 +347,5 @@ impl RoutingPlan {
         selection: Option<LimitSelection>,
     ) -> Option<&RouteLimits> {
         self.route_states.get(route?)?.limits.get(selection?.index())
-    }
-
-    fn new(published: &Published, before: Option<&Self>, worker: usize, random: &Random) -> Self {
-        let compiled = Arc::clone(&published.compiled);
-        let known: HashMap<*const _, &Arc<UpstreamPool>> = before
-            .iter()
-            .flat_map(|plan| &plan.route_states)
-            .flat_map(RouteState::pools)
-            .map(|pool| (Arc::as_ptr(pool.targets()), pool))
-            .collect();
-        // Routes to the same upstream share its connections, which survive edits to other resources.
-        let pools: HashMap<*const _, Arc<UpstreamPool>> = published
-            .targets
-            .iter()
-            .map(|targets| {
-                let pool = known.get(&Arc::as_ptr(targets)).map(|pool| Arc::clone(pool));
-                let pool =
-                    pool.unwrap_or_else(|| Arc::new(UpstreamPool::new(Arc::clone(targets), worker, random.next())));
-                (Arc::as_ptr(targets.document()), pool)
-            })
-            .collect();
-        let limits = WorkerLimits::of(&published.limits, before.map(|plan| &plan.limits));
-        let known_meter = |route: &CompiledRoute| {
-            let before = before.filter(|_| route.split_return().is_some())?;
-            let index = before.compiled.routes.binary_search_by(|other| other.name.cmp(&route.name)).ok()?;
-            before.route_states.get(index)?.split_meter.as_ref()
-        };
-        let limit_sets = |route: &CompiledRoute| -> Box<[RouteLimits]> {
-            LimitSelection::all(route).map(|selection| RouteLimits::of(route, selection, &limits)).collect()
-        };
-        let route_states = compiled
-            .routes
-            .iter()
-            .map(|route| (route, limit_sets(route)))
-            .map(|(route, limits)| RouteState {
-                pool: route
-                    .upstream
-                    .as_ref()
-                    .ok()
-                    .and_then(|upstream| pools.get(&Arc::as_ptr(upstream.as_ref()?)).cloned()),
-                split: route
-                    .split
-                    .iter()
-                    .filter_map(|(upstream, weight)| Some((pools.get(&Arc::as_ptr(upstream)).cloned()?, *weight)))
-                    .collect(),
-                split_meter: SplitMeter::of(route, known_meter(route)),
-                mirror: route.mirror.as_ref().and_then(|(upstream, percent)| {
-                    let pool = pools.get(&Arc::as_ptr(upstream)).cloned()?;
-                    Some(Arc::new(Mirror::new(route, pool, *percent)))
-                }),
-                auth_service: AuthService::of(route, pools.values()),
-                caller_headers: CallerHeaders::of(route),
-                meter: RouteMeter::new(route.name.as_str(), worker),
-                cache_meter: route.cache.as_ref().map(|_| CacheMeter::new(route.name.as_str())),
-                filters: RouteFilters::of(
-                    route,
-                    published.firewall.as_ref(),
-                    limits.iter().find_map(|set| set.told.as_deref()),
-                ),
-                limits,
-            })
-            .collect();
-        Self {
-            has_cache: compiled.routes.iter().any(|route| route.cache.is_some()),
-            has_cors: compiled.routes.iter().any(|route| route.cors.is_some()),
-            compiled,
-            route_states,
-            unrouted: RouteMeter::new("", worker),
-            decisions: Mutex::default(),
-            limits,
-            pools: pools.into_values().collect(),
-        }
     }
 }

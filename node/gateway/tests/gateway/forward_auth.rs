@@ -5,7 +5,7 @@ use crate::{
     header_rules::{is_hit, public_echo, with_headers},
 };
 use access::{
-    Presented, access_impact,
+    Presented,
     explain::{HypotheticalRequest, explain},
 };
 use bytes::Bytes;
@@ -321,14 +321,17 @@ fn explain_and_diff_show_the_service() {
     let reason = explain(&checked, Wall(NOW_MS), &request).reason;
     assert_eq!(reason, "the route is open; the upstream checker must also admit the request (forward_auth)");
 
-    let added = access_impact(&plain, &checked, || false);
+    let access_impact = |before, after| {
+        access::access_impact(&resources::compile::Compiled::new(before, &Default::default()), before, after, || false)
+    };
+    let added = access_impact(&plain, &checked);
     assert_eq!((&added.differences[0].depends, added.notes.len()), (&vec!["GET".to_owned()], 0));
-    let removed = access_impact(&checked, &plain, || false);
+    let removed = access_impact(&checked, &plain);
     assert_eq!(removed.differences[0].gains, ["GET"]);
     assert_eq!(
         removed.notes,
         ["the route r loses forward_auth: it admits the requests that the upstream checker refuses"]
     );
     let same = applied(&checked, &with(&format!("{CHECKED}, priority: low"))).unwrap();
-    assert_eq!(access_impact(&checked, &same, || false), access::AccessImpact::default());
+    assert_eq!(access_impact(&checked, &same), access::AccessImpact::default());
 }

@@ -12,7 +12,7 @@ use crate::{
     io::secret::SecretSource,
     options::{AccessLogTarget, ClientCaps, TokenIntrospector},
 };
-use access::{FieldsSeen, problem::ProblemType, target};
+use access::{FieldsSeen, LimitSelection, problem::ProblemType, target};
 use allowances::{AllowanceCaps, Allowances, Lease, RefreshSettings};
 use bytes::Bytes;
 use machine::{
@@ -41,6 +41,53 @@ async fn a_request_is_admitted_and_charged_without_a_socket() {
     assert_eq!(admit(worker, "/open", 1).await, Ok(0));
     assert_eq!(admit(worker, "/open", 1).await, Err(ProblemType::RateLimited));
     assert_eq!(admit(worker, "/open", 2).await, Ok(1));
+}
+
+/// Workers skip views, so each round publishes one or two changes before the worker looks.
+#[tokio::test]
+async fn a_worker_keeps_exactly_the_state_that_a_change_spares() {
+    let gateway = start(options(), 1, Arc::new(Offline), view()).unwrap();
+    let worker = gateway.running().workers.first().unwrap();
+    let mut view = View::clone(&view());
+    let upstream = |name: &str, port: u8| format!("upstreams: {{{name}: {{targets: ['http://127.0.0.1:{port}']}}}}");
+    let route = |name: &str, rest: &str| format!("routes: {{{name}: {{paths: [/{name}], policies: off, {rest}}}}}");
+    for (files, rebuilt) in [
+        (vec!["consumers: {acme: {}}".to_owned()], vec![]),
+        (vec![upstream("v", 2), route("third", "upstream: v")], vec!["third"]),
+        (vec![route("fourth", "upstream: u, forward_auth: {upstream: v}")], vec!["fourth"]),
+        (vec![upstream("v", 3)], vec!["third", "fourth"]),
+        (vec!["limits: {two: {quota: 3/day, per: ip, scope: node}}".to_owned()], vec!["keyed", "open"]),
+        (vec!["-third".to_owned(), route("fifth", "split: {u: 1, v: 1}")], vec!["fifth"]),
+        (vec!["-open".to_owned()], vec![]),
+    ] {
+        let before = Arc::clone(&worker.snapshot().plan);
+        for text in &files {
+            let changes = match text.strip_prefix('-') {
+                Some(name) => {
+                    resources::delete(&view.registry, resources::ResourceKind::Document(Kind::Route), name).unwrap()
+                }
+                None => resources::plan(&view.registry, &resources::parse("f", text).unwrap(), false).unwrap().changes,
+            };
+            view.registry = view.registry.preview(&changes, Tick(1)).unwrap();
+            view.index += 1;
+            gateway.publish(Arc::new(view.clone())).await;
+        }
+        let plan = Arc::clone(&worker.snapshot().plan);
+        assert!(Arc::ptr_eq(&plan.decisions, &before.decisions));
+        assert_eq!(plan.route_states.iter().count(), view.registry.documents_of(Kind::Route).count());
+        let mut new = Vec::new();
+        for route in plan.compiled.routes.iter() {
+            let state = plan.route_states.get(route.index).unwrap();
+            assert!(state.pools().all(|pool| plan.pools.iter().any(|current| Arc::ptr_eq(pool, current))));
+            let mut limits =
+                plan.selected_limits(Some(route.index), LimitSelection::all(route).next()).unwrap().enforced.iter();
+            assert!(limits.all(|limit| Arc::ptr_eq(limit, plan.limits.get(limit.name()).unwrap())));
+            if !before.route_states.get(route.index).is_some_and(|old| std::ptr::eq(old, state)) {
+                new.push(route.name.as_str());
+            }
+        }
+        assert_eq!(new, rebuilt, "{files:?}");
+    }
 }
 
 /// Admits a request of the client `192.0.2.HOST`, and returns the tokens that the client has left.
@@ -80,7 +127,7 @@ async fn admit(worker: &Worker, path: &str, host: u8) -> Result<u64, ProblemType
 }
 
 fn view() -> Arc<View> {
-    let mut registry = Registry { resources_revision: 1, ..Registry::default() };
+    let mut registry = Registry { revision: 1, resources_revision: 1, ..Registry::default() };
     let file = resources::parse("test", RESOURCES).unwrap();
     for change in resources::plan(&registry, &file, false).unwrap().changes {
         let (kind, name, bytes) = match change {
