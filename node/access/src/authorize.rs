@@ -1,5 +1,5 @@
 //! Authorization: the policies that can apply to the route decide, and the default is to deny. A decision that reads
-//! nothing from the request is cached until a document or consumer changes.
+//! nothing from the request is cached until the route's policies, the consumer or an issuer changes.
 
 use crate::{
     decide::AccessRequest,
@@ -10,11 +10,11 @@ use http::Method;
 use machine::{Name, View, consumer::Consumer};
 use parking_lot::Mutex;
 use policy::{ContextUse, PolicyDecision, Principal, PrincipalId, RequestAttributes, RoutePolicies};
-use resources::compile::CompiledRoute;
+use resources::compile::{Compiled, CompiledRoute};
 use std::{
     collections::{BTreeSet, HashMap},
     net::IpAddr,
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 use tokens::Claims;
 
@@ -32,7 +32,8 @@ pub(crate) struct RequestFacts<'a> {
     pub(crate) client: IpAddr,
 }
 
-/// Cached policy decisions.
+/// Cached policy decisions. Each names the policies and the consumer revision that it was made for, so requests that are
+/// decided by different views can share a cache: see [`DecisionCache::survives`].
 #[derive(Default)]
 pub struct DecisionCache {
     by_consumer: HashMap<Name, Vec<CachedDecision>>,
@@ -42,7 +43,10 @@ pub struct DecisionCache {
 }
 
 struct CachedDecision {
-    route: usize,
+    /// Keeps the address from being reused, but not the policies alive.
+    policies: Weak<RoutePolicies>,
+    /// See [`consumer_revision`].
+    revision: Option<u64>,
     method: Method,
     /// The API key's scopes, if the decision depends on them.
     scopes: Option<Arc<BTreeSet<Name>>>,
@@ -66,8 +70,10 @@ pub(crate) fn is_permitted(
     let is_single = !matches!(identity.credential, CredentialRef::All(_));
     let cache = cache.filter(|_| is_single && policies.context() != ContextUse::Request);
     let of_token = identity.token().map(|known| known.read_by(policies.context()));
-    let recall =
-        |cache: &Mutex<DecisionCache>| cache.lock().recall(identity, of_token, route.index, facts.method, scopes);
+    let revision = consumer_revision(view, identity);
+    let recall = |cache: &Mutex<DecisionCache>| {
+        cache.lock().recall(identity, of_token, (policies, revision), facts.method, scopes)
+    };
     if let Some(known) = cache.and_then(recall) {
         return (known, None);
     }
@@ -84,7 +90,8 @@ pub(crate) fn is_permitted(
     let decision = evaluate(view, policies, identity, facts.method.as_str(), &request);
     if let Some(cache) = cache {
         let remembered = CachedDecision {
-            route: route.index,
+            policies: Arc::downgrade(policies),
+            revision,
             method: facts.method.clone(),
             scopes: scopes.cloned(),
             is_permitted: decision.allowed,
@@ -92,6 +99,17 @@ pub(crate) fn is_permitted(
         cache.lock().remember(identity, of_token, remembered);
     }
     (decision.allowed, Some(Box::new(decision)))
+}
+
+/// The revision of the consumer that a decision reads: the caller, or the one behind its exchanged token.
+fn consumer_revision(view: &View, identity: &Identity) -> Option<u64> {
+    match &identity.caller {
+        Caller::Consumer(consumer) => Some(consumer.revision),
+        Caller::Subject(_) => {
+            let former = identity.token()?.origin.as_ref()?.consumer.as_ref()?;
+            Some(view.registry.consumers.get(former)?.revision)
+        }
+    }
 }
 
 /// Whether policies permit a caller an action other than an HTTP method, such as seeing masked values.
@@ -173,11 +191,18 @@ pub(crate) fn principal_of(consumer: &Consumer) -> Principal<'_> {
 }
 
 impl DecisionCache {
+    /// Whether a cache that was filled under `before` may be used under `after`. Another issuer may read other roles
+    /// from the same token.
+    #[must_use]
+    pub fn survives(before: &Compiled, after: &Compiled) -> bool {
+        before.issuers.iter().map(Arc::as_ptr).eq(after.issuers.iter().map(Arc::as_ptr))
+    }
+
     fn recall(
         &self,
         identity: &Identity,
         of_token: Option<Fingerprint>,
-        route: usize,
+        (policies, revision): (&Arc<RoutePolicies>, Option<u64>),
         method: &Method,
         scopes: Option<&Arc<BTreeSet<Name>>>,
     ) -> Option<bool> {
@@ -188,7 +213,8 @@ impl DecisionCache {
         known?
             .iter()
             .find(|one| {
-                one.route == route
+                one.policies.as_ptr() == Arc::as_ptr(policies)
+                    && one.revision == revision
                     && one.method == *method
                     && match (&one.scopes, scopes) {
                         (Some(one), Some(other)) => Arc::ptr_eq(one, other) || one == other,
@@ -208,8 +234,10 @@ impl DecisionCache {
             (None, Some(consumer)) => self.by_consumer.entry(consumer.clone()).or_default(),
             (None, None) => return,
         };
+        let before = known.len();
+        known.retain(|one| one.revision == decision.revision && one.policies.strong_count() > 0);
         known.push(decision);
-        self.count += 1;
+        self.count = self.count + known.len() - before;
     }
 }
 
@@ -261,7 +289,7 @@ policies:
         Identity {
             caller: Caller::Consumer(Arc::new(Consumer {
                 name: name.clone(),
-                roles: names(roles),
+                roles: names(roles).into(),
                 attributes: [(Name::new("env").unwrap(), env.to_owned())].into(),
                 certificates: BTreeSet::new(),
                 enabled: true,
@@ -431,10 +459,34 @@ forbid(principal == Consumer::\"evil\", action, resource);",
     }
 
     #[test]
+    fn a_cached_decision_ends_with_its_consumer_revision_or_its_policies() {
+        let mut gate = Gate::new("permit(principal in Role::\"reader\", action, resource);");
+        let reader = identity("a", &["reader"], "", &[]);
+        let mut demoted = identity("a", &[], "", &[]);
+        let Caller::Consumer(consumer) = &mut demoted.caller else { panic!() };
+        Arc::make_mut(consumer).revision += 1;
+        // A request that is decided by an older view may come last.
+        for (caller, expected) in
+            [(&reader, true), (&demoted, false), (&reader, true), (&demoted, false), (&reader, true)]
+        {
+            assert_eq!(gate.may(caller, "GET", "/a", "192.0.2.1"), expected);
+        }
+        gate.0 = compiled("forbid(principal, action, resource);");
+        assert!(!gate.may(&reader, "GET", "/a", "192.0.2.1"));
+        assert_eq!(gate.remembered(), 1);
+    }
+
+    #[test]
     fn memory_is_bounded() {
         let mut decisions = DecisionCache::default();
         for number in 0..REMEMBERED_MAX + 10 {
-            let decision = CachedDecision { route: 0, method: Method::GET, scopes: None, is_permitted: true };
+            let decision = CachedDecision {
+                policies: Weak::new(),
+                revision: None,
+                method: Method::GET,
+                scopes: None,
+                is_permitted: true,
+            };
             decisions.remember(&identity(&format!("c{number}"), &[], "", &[]), None, decision);
         }
         assert!(decisions.count <= REMEMBERED_MAX && decisions.by_consumer.len() <= REMEMBERED_MAX);

@@ -231,7 +231,7 @@ impl ExchangeSource {
                 registry.document(Kind::Issuer, issuer).is_some() && !registry.is_token_revoked(token)
             }
             Self::Roles(name, roles) => {
-                registry.consumers.get(name).is_some_and(|consumer| consumer.enabled && consumer.roles == *roles)
+                registry.consumers.get(name).is_some_and(|consumer| consumer.enabled && consumer.roles.iter().eq(roles))
             }
             Self::Consumer(name) => registry.consumers.get(name).is_some_and(|consumer| consumer.enabled),
         }
@@ -247,7 +247,6 @@ mod tests {
         resource::Document,
         revocation::{Revocation, Revoked},
     };
-    use std::collections::BTreeMap;
     use tokens::{KeySet, TrustedIssuer};
 
     const NOW: Wall = Wall(1_800_000_000_000);
@@ -317,7 +316,7 @@ mod tests {
     fn a_token_exchanged_for_a_consumers_token_ends_with_the_consumer() {
         let name = Name::new("acme").unwrap();
         let acme = |enabled| {
-            let (roles, attributes, certificates) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
+            let (roles, attributes, certificates) = ([].into(), [].into(), BTreeSet::new());
             Arc::new(Consumer { name: name.clone(), roles, attributes, certificates, enabled, revision: 1 })
         };
         let credential = bearer("corp", json!({ "sub": "ann" })).credential;
@@ -333,14 +332,8 @@ mod tests {
     #[test]
     fn an_exchange_keeps_the_roles_and_scopes_that_a_token_lists() {
         let (name, roles) = (Name::new("acme").unwrap(), [Name::new("own").unwrap()].into());
-        let acme = Consumer {
-            name,
-            roles,
-            attributes: BTreeMap::new(),
-            certificates: BTreeSet::new(),
-            enabled: true,
-            revision: 1,
-        };
+        let acme =
+            Consumer { name, roles, attributes: [].into(), certificates: BTreeSet::new(), enabled: true, revision: 1 };
         let credential = bearer("corp", json!({ "sub": "ann", "roles": ["contractor"], "scope": "read" })).credential;
         let identity = Identity { caller: Caller::Consumer(Arc::new(acme)), credential };
         for (consumer, roles, expected) in [

@@ -16,6 +16,7 @@ mod join_tokens;
 mod json_api;
 mod key_uses;
 mod keys;
+mod latest;
 mod live_explain;
 mod majority;
 mod members;
@@ -109,6 +110,7 @@ struct Admin {
     registrar: Registrar,
     settings: NodeCapabilities,
     jobs: Jobs,
+    latest: Arc<latest::LatestResources>,
     uses: Arc<dyn KeyUseSource>,
 }
 
@@ -164,7 +166,8 @@ fn add(
     (settings, reads): (NodeCapabilities, ReadFrom),
     uses: Arc<dyn KeyUseSource>,
 ) -> Routes {
-    let admin = Admin { reads, settings, registrar: registrar.clone(), jobs: Jobs::default(), uses };
+    let admin =
+        Admin { reads, settings, registrar: registrar.clone(), jobs: Jobs::default(), latest: Arc::default(), uses };
     routes
         .add_service(ClusterServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(MembersServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))

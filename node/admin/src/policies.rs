@@ -53,10 +53,11 @@ impl Admin {
             let note = format!("access was not compared: there are more than {COMPARED_MAX} changes");
             return Ok(AccessImpact { notes: vec![note], ..AccessImpact::default() });
         }
-        let changes = changes.to_vec();
+        let (changes, latest) = (changes.to_vec(), Arc::clone(&self.latest));
         let compare = move |abandoned: &CancellationToken| {
             let after = view.registry.preview(&changes, view.at.tick)?;
-            Ok::<_, ProposalRejection>(access::access_impact(&view.registry, &after, || abandoned.is_cancelled()))
+            let old = latest.compiled(&view.registry);
+            Ok::<_, ProposalRejection>(access::access_impact(&old, &view.registry, &after, || abandoned.is_cancelled()))
         };
         Ok(self.jobs.run(caller, compare).await??)
     }

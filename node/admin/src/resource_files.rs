@@ -378,7 +378,9 @@ impl Admin {
     ) -> Result<ChangePlan, Problem> {
         let (view, file, removal) = (Arc::clone(view), Arc::clone(file), removal.clone());
         let level = view.registry.feature_level;
-        let plan = move |_: &_| resources::plan_removing(&view.registry, &file, &removal);
+        let latest = Arc::clone(&self.latest);
+        let plan =
+            move |_: &_| resources::plan_indexed(Some(&latest.index(&view.registry)), &view.registry, &file, &removal);
         let plan = self.jobs.run(caller, plan).await?.map_err(wrong)?;
         // Members of an older release could not read the entry, so it must not even be proposed.
         let needed = plan.changes.iter().map(|change| match change {

@@ -11,7 +11,7 @@ use machine::{
 };
 pub use policy::{AuditedResource, ComplianceRules, PolicyTextError};
 use serde_json::{Map, Value, json};
-use std::{collections::BTreeMap, net::IpAddr};
+use std::net::IpAddr;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
@@ -109,8 +109,8 @@ fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
 }
 
-fn labels(attributes: &BTreeMap<Name, String>) -> Value {
-    attributes.iter().map(|(name, value)| (name.to_string(), Value::from(value.as_str()))).collect()
+fn labels<'a>(attributes: impl IntoIterator<Item = (&'a Name, &'a String)>) -> Value {
+    attributes.into_iter().map(|(name, value)| (name.to_string(), Value::from(value.as_str()))).collect()
 }
 
 #[cfg(test)]

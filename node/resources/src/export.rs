@@ -632,6 +632,7 @@ mod tests {
                     put(Kind::Policy, name, Resource::Policy(text.into()));
                 }
                 for (name, (roles, attributes, certificates)) in consumers {
+                    let (roles, attributes) = (roles.into(), attributes.into());
                     let consumer =
                         Consumer { name: name.clone(), roles, attributes, certificates, enabled: false, revision: 1 };
                     registry.consumers.insert(name, Arc::new(consumer));

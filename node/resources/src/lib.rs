@@ -28,7 +28,7 @@ pub mod tree;
 pub use export::{document_json, export};
 pub use field::{field_reference, json_schema};
 pub use parse::{AttachedFile, ResourceFile, parse, parse_all};
-pub use plan::{Removal, delete, plan, plan_removing, secrets_in_use};
+pub use plan::{Removal, delete, plan, plan_indexed, plan_removing, secrets_in_use};
 pub use tree::TEXT_BYTES_MAX;
 
 use document::{Defaults, Resource};

@@ -7,7 +7,7 @@ use super::{
     document::Resource,
     export,
     parse::{ResourceFile, path_of},
-    resource_set::{self, Callers, Finding, Findings, PolicyTextChange, ResourceSet},
+    resource_set::{self, Callers, Finding, Findings, PolicyTextChange, ResourceIndex, ResourceSet},
 };
 use machine::{
     Name, Registry,
@@ -62,7 +62,23 @@ pub fn plan_removing(
     file: &ResourceFile,
     removal: &Removal,
 ) -> Result<ChangePlan, Vec<Diagnostic>> {
-    let mut resource_set = ResourceSet::of(registry);
+    plan_indexed(None, registry, file, removal)
+}
+
+/// Like [`plan_removing`]. With the index of `registry`, a plan that deletes nothing reads only what the file affects.
+///
+/// # Errors
+/// Every error, with its position.
+pub fn plan_indexed(
+    index: Option<&ResourceIndex>,
+    registry: &Registry,
+    file: &ResourceFile,
+    removal: &Removal,
+) -> Result<ChangePlan, Vec<Diagnostic>> {
+    let mut resource_set = match index.filter(|_| *removal == Removal::Nothing) {
+        Some(index) => ResourceSet::around(file, registry, index),
+        None => ResourceSet::of(registry),
+    };
     let mut draft = PlanBuilder::default();
     for ((resource_kind, name), resource) in &file.resources {
         match (resource_kind, resource) {
@@ -91,7 +107,7 @@ pub fn plan_removing(
     let mut findings = resource_set.check(&callers);
     resource_set.check_secrets(registry, &mut findings);
     let Findings { mut errors, warnings: suspicions } = findings;
-    errors.extend(callers.shared_certificates());
+    errors.extend(callers.shared_certificates(index));
     let place = |finding: Finding| {
         let Finding { resource_kind, name, field, offset, other, message } = finding;
         let mut place = file.place(resource_kind, &name, &field, offset, message);
@@ -175,7 +191,7 @@ pub fn secrets_in_use(registry: &Registry) -> Vec<(Name, String)> {
         let of_kind = registry.documents_of(kind);
         of_kind.map(move |(name, document)| ((kind, name.clone()), resource_set::stored(kind, name, document)))
     });
-    let resource_set = ResourceSet { documents: documents.collect() };
+    let resource_set = ResourceSet { documents: documents.collect(), surroundings: None };
     let fields = resource_set.sealed_secrets();
     let path = |kind, name, field: &str| path_of(ResourceKind::Document(kind), name, field);
     fields.map(|(kind, name, field, secret)| (secret.clone(), path(kind, name, &field))).collect()
@@ -296,7 +312,7 @@ impl ChangePlan {
         let keys: u64 = self.deleted().map(|listing| listing.keys).sum();
         let is_most = |deleted: u64, there: usize| deleted.saturating_mul(2) > count(there);
         is_most(self.deletions(), registry.documents.len() + registry.consumers.len())
-            || is_most(routes, registry.documents_of(Kind::Route).count())
+            || routes > 0 && is_most(routes, registry.documents_of(Kind::Route).count())
             || is_most(keys, registry.keys.len())
     }
 
@@ -320,16 +336,18 @@ impl PlannedCallers<'_> {
     }
 
     /// Finds certificates that two consumers list, which would make the client's identity arbitrary.
-    fn shared_certificates(&self) -> Vec<Finding> {
+    fn shared_certificates(&self, index: Option<&ResourceIndex>) -> Vec<Finding> {
         let mut owners: BTreeMap<&str, &Name> = BTreeMap::new();
-        for (name, consumer) in self.registry.consumers.iter().filter(|(name, _)| self.stays(name)) {
+        let scanned = self.registry.consumers.iter().take_while(|_| index.is_none());
+        for (name, consumer) in scanned.filter(|(name, _)| self.stays(name)) {
             owners.extend(consumer.certificates.iter().map(|certificate| (certificate.as_str(), name)));
         }
         let mut findings = Vec::new();
         for ((resource_kind, name), resource) in &self.file.resources {
             let Resource::Consumer(spec) = resource else { continue };
             for certificate in &spec.certificates {
-                let Some(other) = owners.insert(certificate, name) else { continue };
+                let indexed = || index?.certificates.all(certificate).iter().rfind(|other| self.stays(other));
+                let Some(other) = owners.insert(certificate, name).or_else(indexed) else { continue };
                 findings.push(Finding {
                     resource_kind: *resource_kind,
                     name: name.clone(),
@@ -354,14 +372,14 @@ impl PlannedCallers<'_> {
 impl Callers for PlannedCallers<'_> {
     fn attributes(&self) -> Option<BTreeSet<&Name>> {
         let written = self.file.resources.values().filter_map(|resource| match resource {
-            Resource::Consumer(spec) => Some(&spec.attributes),
+            Resource::Consumer(spec) => Some(Vec::from_iter(spec.attributes.keys())),
             _ => None,
         });
         let kept = self.registry.consumers.iter().filter(|(name, _)| self.stays(name));
-        let kept = kept.map(|(_, consumer)| &consumer.attributes);
+        let kept = kept.map(|(_, consumer)| Vec::from_iter(consumer.attributes.keys()));
         let mut all = written.chain(kept).peekable();
         all.peek()?;
-        Some(all.flat_map(BTreeMap::keys).collect())
+        Some(all.flatten().collect())
     }
 
     fn names(&self, kind: Kind, name: &Name) -> bool {

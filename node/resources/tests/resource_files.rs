@@ -28,8 +28,8 @@ fn apply(registry: &mut Registry, changes: &[Change]) {
             Change::PutConsumer { name, spec } => {
                 let consumer = Consumer {
                     name: name.clone(),
-                    roles: spec.roles,
-                    attributes: spec.attributes,
+                    roles: spec.roles.into(),
+                    attributes: spec.attributes.into(),
                     certificates: spec.certificates,
                     enabled: true,
                     revision,

@@ -1,5 +1,9 @@
 //! Consumers: the callers of an API. A consumer owns keys, and has roles and attributes that policies read.
 
+mod labels;
+
+pub use labels::{ConsumerAttributes, ConsumerRoles};
+
 use crate::{
     apply::Effect,
     cap::{CONSUMERS_MAX, LABEL_BYTES_MAX, LABELS_MAX},
@@ -21,9 +25,9 @@ pub struct Consumer {
     /// Unique in the cluster.
     pub name: Name,
     /// The roles, which policies see as `Role::"…"`.
-    pub roles: BTreeSet<Name>,
+    pub roles: ConsumerRoles,
     /// Free-form text attributes (`env: prod`).
-    pub attributes: BTreeMap<Name, String>,
+    pub attributes: ConsumerAttributes,
     /// Client certificates that identify the consumer: `uri:spiffe://prod/orders`, `dns:…`, `email:…`, `cn:…` or
     /// `sha256:…`.
     pub certificates: BTreeSet<String>,
@@ -49,7 +53,8 @@ impl Consumer {
     #[must_use]
     pub fn spec(&self) -> ConsumerSpec {
         let Self { roles, attributes, certificates, .. } = self;
-        ConsumerSpec { roles: roles.clone(), attributes: attributes.clone(), certificates: certificates.clone() }
+        let attributes = attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
+        ConsumerSpec { roles: roles.iter().cloned().collect(), attributes, certificates: certificates.clone() }
     }
 }
 
@@ -83,7 +88,7 @@ pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> 
         }
     };
     let ConsumerSpec { roles, attributes, certificates } = spec.clone();
-    let revision = registry.revision;
+    let (roles, attributes, revision) = (roles.into(), attributes.into(), registry.revision);
     let consumer = Consumer { name: name.clone(), roles, attributes, certificates, enabled, revision };
     registry.consumers.insert(name, Arc::new(consumer));
     Ok(true)

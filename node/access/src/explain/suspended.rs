@@ -50,7 +50,8 @@ impl ExplainedCaller<'_> {
             suspension.id,
         );
         // A suspended address is rejected before its request has a route.
-        let route = compiled.routes.iter().position(|route| who.kind() != "ip" && Some(&route.name) == self.route);
+        let route = compiled.routes.iter().find(|route| who.kind() != "ip" && Some(&route.name) == self.route);
+        let route = route.map(|route| route.index);
         let reason = reason + &super::customized::note(compiled, route, problem);
         Explanation { allowed: false, stage: stage.name(), reason, limits: Vec::new(), ..explanation }
     }

@@ -171,15 +171,15 @@ fn place_of(name: &HeaderName) -> CredentialLocation<'_> {
 mod tests {
     use super::*;
     use machine::{Name, consumer::Consumer, key::KeyFields};
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeSet;
 
     fn view(keys: Vec<KeyFields>, enabled: bool) -> View {
         let mut view = View::default();
         let name = Name::new("acme").unwrap();
         let consumer = Consumer {
             name: name.clone(),
-            roles: BTreeSet::new(),
-            attributes: BTreeMap::new(),
+            roles: [].into(),
+            attributes: [].into(),
             certificates: BTreeSet::new(),
             enabled,
             revision: 1,

@@ -25,7 +25,7 @@ use zeroize::Zeroizing;
 
 /// Loads the keys of all hash masks. May read files.
 pub(crate) fn find_mask_keys(compiled: &Compiled, registry: &Registry, source: &dyn SecretSource) {
-    for (route, rules) in compiled.routes.iter().filter_map(|route| Some((route, route.masks.as_ref()?))) {
+    for (route, rules) in compiled.features.masked().filter_map(|route| Some((route, route.masks.as_ref()?))) {
         for (rule, reference) in route.mask_keys() {
             let found = source.value(registry, reference).and_then(|secret| {
                 let key = one_line(&secret)?;

@@ -119,8 +119,7 @@ impl DocumentReader<'_> {
 impl Compiled {
     /// Whether the gateway signs tokens, for callers or for upstreams.
     pub fn signs_tokens(&self) -> bool {
-        self.routes.iter().any(|route| matches!(route.destination(), Destination::Exchange(_)))
-            || self.upstreams.iter().any(|upstream| upstream.identity_token.is_some())
+        self.features.has_exchange() || self.upstreams.iter().any(|upstream| upstream.identity_token.is_some())
     }
 }
 

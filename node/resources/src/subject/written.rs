@@ -142,7 +142,7 @@ mod tests {
         let acme = Name::new("acme").unwrap();
         let consumer = Consumer {
             name: acme.clone(),
-            roles: BTreeSet::new(),
+            roles: [].into(),
             attributes: [].into(),
             certificates: BTreeSet::new(),
             enabled: true,

@@ -522,8 +522,8 @@ pub(crate) fn records() -> Vec<Record> {
         }),
         Record::Consumer(Arc::new(Consumer {
             name: name("acme"),
-            roles: names(&["reader"]),
-            attributes: [(name("env"), "prod".to_owned())].into_iter().collect(),
+            roles: [name("reader")].into(),
+            attributes: [(name("env"), "prod".to_owned())].into(),
             certificates: ["uri:spiffe://prod/acme".to_owned()].into(),
             enabled: true,
             revision: 296,

@@ -268,7 +268,7 @@ mod tests {
         let name = Name::new("acme").unwrap();
         let acme = Consumer {
             name,
-            roles: BTreeSet::new(),
+            roles: [].into(),
             attributes: [].into(),
             certificates: BTreeSet::new(),
             enabled: true,
