@@ -1,13 +1,17 @@
 //! The draft of a resource file, filled in by the importer for each product. The draft keeps names unique. Routes are
 //! added with their access rules ([`Guard`]), and the draft generates the matching fields and policies.
 
+mod conditions;
 mod guard;
+mod headers;
 mod lost;
 mod route;
 
+pub use conditions::{ConditionsDraft, TestDraft};
 pub use guard::Guard;
+pub use headers::{HeaderDraft, HeaderEdits};
 pub use lost::{LostRoute, OldMatching};
-pub use route::{HeaderEdits, RouteDraft};
+pub use route::RouteDraft;
 
 use crate::{
     ImportChoices, ImportSource,
@@ -102,6 +106,7 @@ type TakenNames = BTreeMap<String, u32>;
 struct PathClaim {
     /// Empty means all methods.
     methods: Vec<String>,
+    conditions: ConditionsDraft,
     route: String,
     old: Rc<lost::OldRoute>,
 }

@@ -32,6 +32,7 @@ mod regex;
 mod remark;
 mod secret;
 mod settle;
+mod shape;
 mod traefik;
 mod variables;
 mod weight;

@@ -21,7 +21,17 @@ const FIELD_ROUNDS: usize = 16;
 /// Maximum rounds. Removing a resource can invalidate another that depends on it, and so on.
 const ROUNDS_MAX: usize = 64;
 /// Fields that can be removed without affecting access control or rate limits.
-const OPTIONAL: [&str; 6] = ["headers", "cors", "validate", "health", "response_timeout", "connect_timeout"];
+const OPTIONAL: [&str; 9] = [
+    "headers",
+    "cors",
+    "validate",
+    "compress",
+    "errors",
+    "forward_key",
+    "health",
+    "response_timeout",
+    "connect_timeout",
+];
 
 /// The rendered file and each resource's line range.
 struct Rendered {
@@ -96,7 +106,8 @@ fn remove_rejected(draft: &mut Draft, section: Section, index: usize, place: &Di
     let path = place.field.split_once(&format!("{}.", entry_key(&entry.name))).map_or("", |(_, path)| path).to_owned();
     let first = path.split(['.', '[']).next().unwrap_or_default();
     // Remove these fields entirely, because an empty list inside them would mean "all".
-    let path = if matches!(first, "cors" | "validate" | "rewrite") { first.to_owned() } else { path.clone() };
+    let path =
+        if matches!(first, "cors" | "validate" | "rewrite" | "compress") { first.to_owned() } else { path.clone() };
     if one_field
         && (OPTIONAL.contains(&first) || (is_closed && matches!(first, "rewrite" | "limits")))
         && let DraftBody::Fields(fields) = &mut entry.body

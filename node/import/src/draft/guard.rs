@@ -9,6 +9,10 @@ use std::fmt::Write;
 pub struct Guard {
     /// Authentication methods: `api_key`, `token`, `client_certificate`. Empty for an open route.
     pub methods: Vec<String>,
+    /// Whether a caller needs a credential for each of the two `methods`. The first identifies the caller.
+    pub needs_all: bool,
+    /// The field `forward_auth`.
+    pub forward_auth: Option<Value>,
     /// The headers that carry API keys.
     pub key_headers: Vec<String>,
     /// Allowed principals, such as `Role::"partner"`. Empty allows every authenticated caller.
@@ -42,9 +46,16 @@ impl Guard {
         // An empty list allows every caller.
         let allows_more =
             |own: &[String], other: &[String]| !other.is_empty() && (own.is_empty() || !is_part(own, other));
+        let accepts_more = match (self.needs_all, other.needs_all) {
+            (false, false) => allows_more(&self.methods, &other.methods),
+            (true, false) => !other.methods.is_empty() && !self.methods.iter().any(|one| other.methods.contains(one)),
+            (false, true) => true,
+            (true, true) => !is_part(&other.methods, &self.methods),
+        };
         !self.is_closed
             && (other.is_closed
-                || allows_more(&self.methods, &other.methods)
+                || accepts_more
+                || (other.forward_auth.is_some() && self.forward_auth != other.forward_auth)
                 || allows_more(&self.allowed, &other.allowed)
                 || allows_more(&self.allowed_networks, &other.allowed_networks)
                 || !is_part(&other.denied, &self.denied)
@@ -53,6 +64,9 @@ impl Guard {
 
     /// Adds the authentication and policy fields to a route.
     pub fn write(&self, fields: &mut Map<String, Value>) {
+        if let Some(service) = &self.forward_auth {
+            fields.insert("forward_auth".to_owned(), service.clone());
+        }
         if self.methods.is_empty() {
             // A closed route must authenticate, because policies are evaluated only for authenticated callers.
             if !self.is_closed {
@@ -60,7 +74,9 @@ impl Guard {
             }
             return;
         }
-        if self.methods != ["api_key"] {
+        if self.needs_all {
+            fields.insert("authenticate".to_owned(), json!({ "all": self.methods }));
+        } else if self.methods != ["api_key"] {
             fields.insert("authenticate".to_owned(), json!(self.methods));
         }
         if !self.key_headers.is_empty() {

@@ -5,6 +5,7 @@ use super::{Draft, Guard, PathClaim};
 use crate::{
     ImportSource, path,
     remark::{Remark, RemarkKind, plain},
+    shape,
 };
 use std::{cell::Cell, collections::BTreeSet, sync::Arc};
 
@@ -63,7 +64,8 @@ impl Draft {
     /// Whether requests for a host reach the routes of a wildcard or of all hosts, if it has no route for their path.
     pub fn falls_through(&self, host: &str) -> bool {
         let host = host.to_ascii_lowercase();
-        !self.taken.contains_key(&(host.clone(), "/{*}".to_owned()))
+        let for_all_paths = self.taken.get(&(host.clone(), "/{*}".to_owned()));
+        !for_all_paths.into_iter().flatten().any(|claim| claim.conditions.is_empty())
             && hosts_tried(&host).any(|other| other != host && self.shapes_of(&other).next().is_some())
     }
 
@@ -120,7 +122,7 @@ impl<'d> ExposureSearch<'d> {
         let hosts = if lost.hosts.is_empty() { &any[..] } else { &lost.hosts };
         let takes = |other: Claimed<'_>, host: &str| match lost.patterns.as_slice() {
             [] => common_host(host, other.0).is_some(),
-            patterns => patterns.iter().any(|pattern| self.receives(other, host, &path::shape(pattern))),
+            patterns => patterns.iter().any(|pattern| self.receives(other, host, &shape::of(pattern))),
         };
         let heir = self.others().find(|other| {
             other.2.old.guard.admits_more_than(&lost.guard)
@@ -185,22 +187,31 @@ impl<'d> ExposureSearch<'d> {
     /// Whether a route receives some of the requests for this host and shape.
     fn receives(&self, (own_host, own_shape, claim): Claimed<'_>, host: &str, shape: &str) -> bool {
         let Some(host) = common_host(own_host, host).filter(|_| self.may_compare()) else { return false };
-        path::intersection(own_shape, shape)
-            .is_some_and(|common| self.receivers(host, &common).iter().any(|one| std::ptr::eq(one, claim)))
+        shape::intersection(own_shape, shape)
+            .is_some_and(|common| self.receivers(host, &common).iter().any(|one| std::ptr::eq(*one, claim)))
     }
 
     /// The routes that Quorate chooses from by method, for a typical path of this shape.
-    fn receivers(&self, host: &str, shape: &str) -> &'d [PathClaim] {
+    fn receivers(&self, host: &str, shape: &str) -> Vec<&'d PathClaim> {
         self.receivers_among(host, shape, |_| true)
     }
 
-    fn receivers_among(&self, host: &str, shape: &str, counts: fn(&[PathClaim]) -> bool) -> &'d [PathClaim] {
-        let best = hosts_tried(host).find_map(|host| {
+    /// A request that fails a route's conditions goes on, so the list ends with the first path that has a route without.
+    fn receivers_among(&self, host: &str, shape: &str, counts: fn(&[PathClaim]) -> bool) -> Vec<&'d PathClaim> {
+        let mut receivers = Vec::new();
+        for host in hosts_tried(host) {
             let all = self.draft.shapes_of(&host).take_while(|_| self.may_compare());
-            all.filter(|(other, claims)| counts(claims) && path::covers(other, shape))
-                .min_by_key(|(other, _)| path::rank(other))
-        });
-        best.map_or(&[], |(_, claims)| claims)
+            let mut paths: Vec<_> =
+                all.filter(|(other, claims)| counts(claims) && shape::covers(other, shape)).collect();
+            paths.sort_by_cached_key(|(other, _)| shape::rank(other));
+            for (_, claims) in paths {
+                receivers.extend(claims);
+                if claims.iter().any(|claim| claim.conditions.is_empty()) {
+                    return receivers;
+                }
+            }
+        }
+        receivers
     }
 
     fn others(&self) -> impl Iterator<Item = Claimed<'d>> {

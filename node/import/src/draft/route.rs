@@ -1,12 +1,16 @@
 //! Routes in the draft. One source route can become several, because a route has a single rewrite whose parameters must
 //! exist in all its paths.
 
-use super::{Draft, DraftBody, DraftEntry, Guard, LostRoute, OldMatching, PathClaim, Section, lost::OldRoute};
+use super::{
+    ConditionsDraft, Draft, DraftBody, DraftEntry, Guard, HeaderEdits, LostRoute, OldMatching, PathClaim, Section,
+    lost::OldRoute,
+};
 use crate::{
     answer::ResponseDraft,
     budget::{self, BYTES_PER_OUTPUT_BYTE, ITEM_BYTES},
     path::{self, PathRule},
     remark::{Remark, RemarkKind},
+    shape,
 };
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
@@ -28,6 +32,7 @@ pub struct RouteDraft {
     /// Empty means any method.
     pub methods: Vec<String>,
     pub paths: Vec<PathRule>,
+    pub conditions: ConditionsDraft,
     /// Whether some of the route's paths have no equivalent and were dropped.
     pub has_lost_paths: bool,
     pub matching: OldMatching,
@@ -42,6 +47,12 @@ pub struct RouteDraft {
     /// The field `validate`.
     pub validate: Option<Value>,
     pub guard: Guard,
+    /// Whether the upstream gets the API key or password that identified the caller.
+    pub forward_key: bool,
+    /// The field `compress`.
+    pub compress: Option<Value>,
+    /// The field `errors`.
+    pub errors: Map<String, Value>,
     pub limits: Vec<String>,
     pub request_headers: HeaderEdits,
     pub response_headers: HeaderEdits,
@@ -50,26 +61,6 @@ pub struct RouteDraft {
     /// `60s`
     pub response_timeout: Option<String>,
     pub remarks: Vec<Remark>,
-}
-
-/// Headers to set, or to remove if the value is `None`.
-#[derive(Clone, Debug, Default)]
-pub struct HeaderEdits(pub BTreeMap<String, Option<String>>);
-
-impl HeaderEdits {
-    fn fields(&self) -> Option<Value> {
-        let set: Map<String, Value> =
-            self.0.iter().filter_map(|(name, value)| Some((name.clone(), json!(value.as_ref()?)))).collect();
-        let removed: Vec<&String> = self.0.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name).collect();
-        let mut fields = Map::new();
-        if !set.is_empty() {
-            fields.insert("set".to_owned(), Value::Object(set));
-        }
-        if !removed.is_empty() {
-            fields.insert("remove".to_owned(), json!(removed));
-        }
-        (!fields.is_empty()).then_some(Value::Object(fields))
-    }
 }
 
 impl Draft {
@@ -118,24 +109,25 @@ impl Draft {
             route.upstream = self.nowhere();
         }
         // The order of the paths decides which part keeps the name.
-        let mut parts: Vec<(Option<String>, Vec<String>)> = Vec::new();
+        let mut parts: Vec<((Option<String>, ConditionsDraft), Vec<String>)> = Vec::new();
         for rule in &route.paths {
             let rewrite = match &route.answer {
-                Some(ResponseDraft::Redirect { .. }) => Some(rule.target()),
+                Some(ResponseDraft::Redirect { .. }) => Some(shape::target(rule)),
                 Some(ResponseDraft::Fixed { .. }) => None,
                 None => rule.rewrite.clone().filter(|_| !goes_nowhere),
             };
-            match parts.iter_mut().find(|(of, _)| *of == rewrite) {
+            let part = (rewrite, route.conditions.for_path(&rule.pattern));
+            match parts.iter_mut().find(|(of, _)| *of == part) {
                 Some((_, patterns)) => patterns.push(rule.pattern.clone()),
-                None => parts.push((rewrite, vec![rule.pattern.clone()])),
+                None => parts.push((part, vec![rule.pattern.clone()])),
             }
         }
         // The part that matches subpaths matters more than the exact path, so it comes first.
         parts.sort_by_key(|(_, patterns)| !patterns.iter().any(|pattern| pattern.contains("{*")));
         let mut remarks = std::mem::take(&mut route.remarks);
-        for (index, (rewrite, patterns)) in parts.into_iter().enumerate() {
+        for (index, ((rewrite, conditions), patterns)) in parts.into_iter().enumerate() {
             let name = if index == 0 { name.clone() } else { self.name(Section::Routes, &format!("{name}-root")) };
-            let fields = route.fields(&patterns, rewrite);
+            let fields = route.fields(&patterns, rewrite, &conditions);
             let policy = route.guard.policy(&name);
             let bytes = json!(fields).to_string().len() + policy.as_ref().map_or(0, String::len);
             if !self.budget.spend(bytes, BYTES_PER_OUTPUT_BYTE) {
@@ -161,7 +153,7 @@ impl Draft {
     /// Counts a route's remarks, and its claims: one for each path on each host.
     fn can_claim(&self, route: &RouteDraft) -> bool {
         let (hosts, paths) = (route.hosts.len().max(1), route.paths.len());
-        let claim = 6 * ITEM_BYTES + budget::of_texts(&route.methods);
+        let claim = 6 * ITEM_BYTES + budget::of_texts(&route.methods) + 4 * route.conditions.cost();
         self.budget.spend(hosts, path::cost(&route.paths) + paths * claim)
             && self.budget.spend(paths + 1, budget::of_texts(&route.hosts) + paths)
             && route.remarks.iter().all(|remark| self.budget.spend(remark.message.len(), BYTES_PER_OUTPUT_BYTE))
@@ -180,11 +172,13 @@ impl Draft {
             if self.budget.is_spent() {
                 return false;
             }
-            let shape = path::shape(&rule.pattern);
+            let shape = shape::of(&rule.pattern);
+            let conditions = route.conditions.for_path(&rule.pattern);
             let key = |host: &String| (host.to_ascii_lowercase(), shape.clone());
             let same_methods = |other: &&PathClaim| {
                 let both_any = other.methods.is_empty() && route.methods.is_empty();
                 self.budget.spend(other.methods.len() + 1, route.methods.len() + 1)
+                    && other.conditions == conditions
                     && (both_any || other.methods.iter().any(|method| route.methods.contains(method)))
             };
             // Hosts, keyed by the methods that are free on them.
@@ -212,7 +206,12 @@ impl Draft {
                 return false;
             }
             for host in &hosts {
-                let taking = PathClaim { methods: route.methods.clone(), route: name.to_owned(), old: Rc::clone(&old) };
+                let taking = PathClaim {
+                    methods: route.methods.clone(),
+                    conditions: conditions.clone(),
+                    route: name.to_owned(),
+                    old: Rc::clone(&old),
+                };
                 self.taken.entry(key(host)).or_default().push(taking);
             }
             true
@@ -258,7 +257,7 @@ impl RouteDraft {
         Guard { is_closed: self.guard.is_closed || refuses, ..self.guard.clone() }
     }
 
-    fn fields(&self, patterns: &[String], rewrite: Option<String>) -> Map<String, Value> {
+    fn fields(&self, patterns: &[String], rewrite: Option<String>, conditions: &ConditionsDraft) -> Map<String, Value> {
         let mut fields = Map::new();
         let mut put = |key: &str, value: Value| drop(fields.insert(key.to_owned(), value));
         if !self.hosts.is_empty() {
@@ -267,6 +266,9 @@ impl RouteDraft {
         put("paths", json!(patterns));
         if !self.methods.is_empty() {
             put("methods", json!(self.methods));
+        }
+        if let Some(conditions) = conditions.field() {
+            put("match", conditions);
         }
         if let Some(answer) = &self.answer {
             let (key, value) = answer.field(&rewrite.unwrap_or_default());
@@ -290,12 +292,19 @@ impl RouteDraft {
         if !headers.is_empty() {
             put("headers", Value::Object(headers));
         }
-        for (key, value) in [("cors", &self.cors), ("validate", &self.validate)] {
+        for (key, value) in [("cors", &self.cors), ("validate", &self.validate), ("compress", &self.compress)] {
             if let Some(value) = value {
                 put(key, value.clone());
             }
         }
+        if !self.errors.is_empty() {
+            put("errors", Value::Object(self.errors.clone()));
+        }
         self.guard.write(&mut fields);
+        let has_key = self.guard.methods.iter().any(|method| method == "api_key" || method == "basic");
+        if self.forward_key && has_key && self.answer.is_none() {
+            fields.insert("forward_key".to_owned(), json!(true));
+        }
         if !self.limits.is_empty() {
             fields.insert("limits".to_owned(), json!(self.limits));
         }
