@@ -4,14 +4,18 @@
 mod consumer;
 mod plugin;
 mod upstream;
+mod vars;
 
 use crate::{
-    draft::{Draft, LostRoute, RouteDraft, Section},
+    draft::{Draft, LostRoute, RankedPath, RankedRoute, RouteDraft, Section},
+    header,
     lookup::Lookup,
+    matcher::{self, MatchDraft},
     mistake,
     path::{self, PathRule},
     plugin::PluginUse,
     remark::RemarkKind,
+    shape,
 };
 use resources::{Diagnostic, tree};
 use std::collections::BTreeMap;
@@ -92,12 +96,15 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         global: global.filter(is_enabled).map(|(name, node)| PluginUse::new(name, node, node.line(), "all")).collect(),
     };
     consumer::read(draft, root);
+    draft.report_unreadable();
+    let mut routes = Vec::new();
     for route in root.get("routes").maps() {
         if !apisix.global.iter().all(|plugin| budget.spend(1, plugin.cost())) {
             break;
         }
-        read_route(draft, &apisix, route);
+        routes.extend(read_route(draft, &apisix, route));
     }
+    draft.put_in_order(routes);
     Ok(())
 }
 
@@ -113,31 +120,43 @@ fn is_enabled((_, node): &(&str, Lookup<'_>)) -> bool {
     node.get("_meta").get("disable").truth() != Some(true) && node.get("disable").truth() != Some(true)
 }
 
-fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
+/// Returns a route for each alternative of the route's `vars`.
+fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) -> Vec<RankedRoute> {
     // Only ASCII letters and digits survive in a resource name.
     let is_usable = |name: &String| name.contains(|letter: char| letter.is_ascii_alphanumeric());
     let name = node.get("name").text().filter(is_usable).or_else(|| node.get("id").text());
     let name =
         name.or_else(|| node.either(&["uri", "uris"]).texts().into_iter().next()).unwrap_or_else(|| "route".to_owned());
-    let mut route =
-        RouteDraft { name, line: node.line(), methods: node.get("methods").texts(), ..RouteDraft::default() };
+    let mut route = RouteDraft { name, line: node.line(), ..RouteDraft::default() };
+    if node.get("status").text().as_deref() == Some("0") {
+        let message = format!("route {}: not imported, because it is disabled (status: 0)", route.name);
+        draft.leave_out(Section::Routes, &route.name, vec![draft.remark(RemarkKind::Changed, route.line, message)]);
+        return Vec::new();
+    }
     let service = node.get("service_id").text().and_then(|id| apisix.services.get(&id)).copied().unwrap_or_default();
     let shared = node.get("plugin_config_id").text().and_then(|id| apisix.plugin_configs.get(&id)).copied();
-    if let Some(reason) = unmatched_condition(node) {
-        let remark =
-            draft.remark(RemarkKind::Missing, route.line, format!("route {}: not imported: {reason}", route.name));
-        draft.leave_out(Section::Routes, &route.name, vec![remark]);
-        let owners = [service, shared.unwrap_or_default(), node];
-        let own: BTreeMap<_, _> = owners.into_iter().flat_map(plugins_of).collect();
-        let own: Vec<_> = own.into_iter().map(|(name, config)| PluginUse::new(name, config, 0, name)).collect();
-        let mut guard =
-            draft.protection_by(|draft, route| plugin::apply_all(draft, &own.iter().collect::<Vec<_>>(), route));
-        guard.is_closed |= unresolved_reference(apisix, node).is_some();
-        let patterns = paths(node).into_iter().map(|rule| rule.pattern).collect();
-        let hosts = node.either(&["hosts", "host"]).texts();
-        draft.lose(LostRoute { name: route.name, line: route.line, hosts, patterns, guard });
-        return;
-    }
+    let originals = paths(node);
+    route.paths = originals.iter().map(|path| path.rule.clone()).collect();
+    let alternatives = match alternatives(node) {
+        Ok(alternatives) => alternatives,
+        Err(reason) => {
+            let message = format!("route {}: not imported: {reason}", route.name);
+            draft.leave_out(Section::Routes, &route.name, vec![draft.remark(RemarkKind::Missing, route.line, message)]);
+            let own: BTreeMap<_, _> =
+                [service, shared.unwrap_or_default(), node].into_iter().flat_map(plugins_of).collect();
+            let own: Vec<_> = own.into_iter().map(|(name, config)| PluginUse::new(name, config, 0, name)).collect();
+            let mut guard =
+                draft.protection_by(|draft, route| plugin::apply_all(draft, &own.iter().collect::<Vec<_>>(), route));
+            guard.is_closed |= unresolved_reference(apisix, node).is_some();
+            let patterns = route.paths.into_iter().map(|rule| rule.pattern).collect();
+            let hosts = node.either(&["hosts", "host"]).texts();
+            draft.lose(LostRoute { name: route.name, line: route.line, hosts, patterns, guard });
+            draft.report_unreadable();
+            return Vec::new();
+        }
+    };
+    route.methods = node.get("methods").texts();
+    header::send_real_ip(&mut route);
     let hosts = node.either(&["hosts", "host"]).texts();
     route.hosts = if hosts.is_empty() { service.get("hosts").texts() } else { hosts };
     for (field, value) in node.entries().filter(|(field, _)| !ROUTE_FIELDS.contains(field)) {
@@ -153,14 +172,15 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
         );
         route.remarks.push(draft.remark(RemarkKind::Closed, node.get(field).line(), message));
     }
-    route.paths = paths(node);
-    let uris = node.either(&["uris", "uri"]).texts();
-    route.matching.has_string_prefixes = uris.iter().any(|uri| uri.contains('*') && !uri.contains("/*"));
-    route.matching.is_wider = uris.iter().any(|uri| uri.contains("*/"));
+    if node.either(&["script", "script_id"]).is_there() {
+        route.guard.is_closed = true;
+        let message = format!("route {}: its script may have rejected requests: replace it with policies", route.name);
+        route.remarks.push(draft.remark(RemarkKind::Closed, route.line, message));
+    }
     let named = |owner: Lookup<'_>| owner.get("upstream_id").text().and_then(|id| apisix.upstreams.get(&id)).copied();
     let upstream = [node, service].into_iter().find_map(|owner| {
-        let own = owner.get("upstream");
-        if own.is_there() { Some(own) } else { named(owner) }
+        // A reference comes before an inline upstream.
+        named(owner).or_else(|| Some(owner.get("upstream")).filter(|own| own.is_there()))
     });
     let timeout = node.get("timeout").get("read").text().and_then(|text| upstream::seconds(&text));
     route.response_timeout = timeout;
@@ -198,7 +218,28 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
         let message = format!("route {}: no upstream found: set `upstream`, `respond` or `redirect`", route.name);
         route.remarks.push(draft.remark(RemarkKind::Closed, route.line, message));
     }
-    draft.put_route(route);
+    draft.close_if_unreadable(&mut route);
+    // A rewrite may have split a path, whose parts keep its rank.
+    draft.budget.spend(route.paths.len(), originals.len());
+    let ranked = |rule: PathRule| {
+        let covering = originals.iter().filter(|path| shape::covers(&path.rule.pattern, &rule.pattern));
+        Some(RankedPath { rule: rule.clone(), ..covering.max_by_key(|path| path.rank)?.clone() })
+    };
+    let paths: Vec<RankedPath> = std::mem::take(&mut route.paths)
+        .into_iter()
+        .take_while(|_| !draft.budget.is_spent())
+        .filter_map(ranked)
+        .collect();
+    let needs_tls = all.iter().any(|plugin| plugin::redirects_to_https(plugin));
+    let mut routes = Vec::new();
+    for MatchDraft { methods, conditions, .. } in alternatives {
+        let mut one = RankedRoute { route: RouteDraft { methods, conditions, ..route.clone() }, paths: paths.clone() };
+        route.remarks.clear();
+        // APISIX uses 301 for GET and HEAD, but only 308 keeps every method.
+        let plain = needs_tls.then(|| one.require_https(draft, Some(308)));
+        routes.extend([one].into_iter().chain(plain.flatten()));
+    }
+    routes
 }
 
 /// The field of a route that names a service or plugin configuration that is not in the file, if any.
@@ -209,42 +250,44 @@ fn unresolved_reference(apisix: &Apisix<'_>, node: Lookup<'_>) -> Option<&'stati
         .map(|(field, _)| field)
 }
 
-/// The reason to leave a route out, if any. Its requests then go to whichever route matches without the condition.
-fn unmatched_condition(node: Lookup<'_>) -> Option<&'static str> {
-    if node.get("status").text().as_deref() == Some("0") {
-        return Some("the route is disabled (status: 0)");
-    }
-    if !node.get("vars").items().is_empty() || node.get("filter_func").is_there() {
-        return Some("`vars` and `filter_func` are not supported: match by host, path and method instead");
+/// What selects a route besides its hosts and paths.
+///
+/// # Errors
+/// The reason why that has no equivalent. Its requests then go to whichever route matches without the condition.
+fn alternatives(node: Lookup<'_>) -> Result<Vec<MatchDraft>, &'static str> {
+    if node.get("filter_func").is_there() {
+        return Err("`filter_func` is not supported: add a route with `match`");
     }
     if node.either(&["remote_addrs", "remote_addr"]).is_there() {
-        return Some(
-            "matching by client address is not supported: restrict addresses in a policy with \
-                     `context.client.isInRange`",
-        );
+        return Err("matching by client address is not supported: restrict addresses in a policy with \
+                    `context.client.isInRange`");
     }
-    None
+    let own = [MatchDraft { methods: node.get("methods").texts(), ..MatchDraft::default() }];
+    let all = vars::read(node.get("vars")).and_then(|vars| matcher::both(&own, &vars));
+    all.ok_or("`vars` has no equivalent: add a route with `match` (docs/import-apisix.md)")
 }
 
-/// Translates a route's paths: `/a` is exact, `/a/*` is a prefix, and `/a/:id` has a parameter.
-fn paths(node: Lookup<'_>) -> Vec<PathRule> {
+/// Translates a route's paths: `/a` is exact, `/a*` is a prefix, and `/a/:id` has a parameter. APISIX tries exact paths
+/// first, then those with the longer literal start, then the higher `priority`.
+fn paths(node: Lookup<'_>) -> Vec<RankedPath> {
     let mut texts = node.get("uris").texts();
-    texts.extend(node.get("uri").text());
+    texts.extend(node.get("uri").texts());
     if texts.is_empty() {
         texts.push("/*".to_owned());
     }
-    let mut rules = Vec::new();
-    for text in texts {
+    let priority = node.get("priority").integer().unwrap_or(0);
+    let length = |text: &str| i64::try_from(text.len()).unwrap_or(i64::MAX);
+    let path = |text: String| {
+        let (before, after) = text.split_once('*').map_or((&*text, None), |(before, after)| (before, Some(after)));
         let segment = |(place, segment): (usize, &str)| match segment.strip_prefix(':') {
             Some(_) => format!("{{p{place}}}"),
-            None => segment.to_owned(),
+            None => shape::literal(segment),
         };
-        let path = text.split('/').enumerate().map(segment).collect::<Vec<_>>().join("/");
-        // A star inside a segment matches any suffix. The closest equivalent matches whole segments.
-        match path.split_once('*') {
-            Some((prefix, _)) => rules.extend(path::below(prefix, None)),
-            None => rules.push(path::exact(&path, None)),
-        }
-    }
-    rules
+        let pattern = before.split('/').enumerate().map(segment).collect::<Vec<_>>().join("/");
+        let rule = path::exact(&if after.is_some() { pattern + "{*rest}" } else { pattern }, None);
+        let start = rule.pattern.split('{').next().unwrap_or_default();
+        let rank = [i64::from(start == rule.pattern), length(start), priority, length(&text), 0, 0];
+        RankedPath { is_wider: after.is_some_and(|after| after.contains('/')), ..RankedPath::new(rule, rank) }
+    };
+    texts.into_iter().map(path).collect()
 }

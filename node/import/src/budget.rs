@@ -4,7 +4,10 @@
 //! its hosts. Reading and writing are therefore counted. Once the budget is spent, the input reads as empty and nothing
 //! more is written, so that the importers end quickly. [`crate::translate`] then discards their result.
 
-use std::cell::Cell;
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+};
 
 /// The budget of the smallest file. The unit is about one byte read, copied or kept.
 const BASE_BYTES: usize = 128 * 1024 * 1024;
@@ -19,29 +22,43 @@ pub const BYTES_PER_OUTPUT_BYTE: usize = 8;
 pub const TOO_LARGE: &str = "the configuration expands to too much data, because shared settings are repeated for each \
                              route and paths for each host: shorten the longest lists, or import it in parts";
 
-/// The work that an import may still do; `None` once it needed more.
+/// What reading the input has cost, and what could not be read.
 #[derive(Debug)]
-pub struct ImportBudget(Cell<Option<usize>>);
+pub struct ImportBudget {
+    /// The work that an import may still do; `None` once it needed more.
+    left: Cell<Option<usize>>,
+    /// The lines of values that had the wrong type.
+    unreadable: RefCell<BTreeSet<u32>>,
+}
 
 impl Default for ImportBudget {
     fn default() -> Self {
-        Self(Cell::new(Some(BASE_BYTES)))
+        Self { left: Cell::new(Some(BASE_BYTES)), unreadable: RefCell::default() }
     }
 }
 
 impl ImportBudget {
     pub fn add_input(&self, bytes: usize) {
-        self.0.set(self.0.get().map(|left| left + bytes * BYTES_PER_INPUT_BYTE));
+        self.left.set(self.left.get().map(|left| left + bytes * BYTES_PER_INPUT_BYTE));
     }
 
     /// Counts `count` steps of `bytes` each. Returns whether they may be done.
     pub fn spend(&self, count: usize, bytes: usize) -> bool {
-        self.0.set(self.0.get().and_then(|left| left.checked_sub(count.checked_mul(bytes)?)));
+        self.left.set(self.left.get().and_then(|left| left.checked_sub(count.checked_mul(bytes)?)));
         !self.is_spent()
     }
 
+    pub fn note_unreadable(&self, line: u32) {
+        self.unreadable.borrow_mut().insert(line);
+    }
+
+    /// The lines that were noted since the last call.
+    pub fn take_unreadable(&self) -> BTreeSet<u32> {
+        self.unreadable.take()
+    }
+
     pub fn is_spent(&self) -> bool {
-        self.0.get().is_none()
+        self.left.get().is_none()
     }
 }
 

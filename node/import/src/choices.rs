@@ -18,6 +18,10 @@ pub struct ImportChoices {
     /// Kong, Traefik: accept the ACME CA's terms of service, and import ACME settings as `certificates`.
     #[arg(long)]
     pub acme_terms_agreed: bool,
+    /// Kong, APISIX: new folder for JWT secrets and passwords, with scripts that store them in the cluster. Only its
+    /// owner can read it.
+    #[arg(long, value_name = "FOLDER")]
+    pub secrets: Option<std::path::PathBuf>,
 }
 
 /// How callers authenticate where an OpenAPI document does not say.

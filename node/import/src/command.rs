@@ -1,6 +1,8 @@
 //! `quorate import`: reads the configuration, writes the resource file and the key file, and reports on standard error
 //! what has no equivalent.
 
+mod secrets;
+
 use crate::{
     ImportChoices, ImportSource, TEXT_BYTES_MAX, Translation,
     nginx::is_match,
@@ -107,6 +109,9 @@ pub fn run(options: &ImportOptions) -> Result<String, ImportError> {
         .map_err(ImportError::Configuration)?;
     if let (Some(file), Some(keys)) = (&options.keys, &translation.keys) {
         write_secret(file, keys).map_err(|error| ImportError::File(file.clone(), error))?;
+    }
+    if let Some(folder) = options.choices.secrets.as_ref().filter(|_| !translation.secrets.is_empty()) {
+        secrets::write(folder, &translation.secrets).map_err(|error| ImportError::File(folder.clone(), error))?;
     }
     match &options.output {
         Some(file) => {
@@ -230,6 +235,8 @@ struct JsonReport<'a> {
     resources: serde_json::Map<String, serde_json::Value>,
     keys: usize,
     users: usize,
+    /// The names of the shared secrets and passwords.
+    secrets: Vec<&'a str>,
     remarks: &'a [Remark],
 }
 
@@ -242,6 +249,7 @@ fn report(options: &ImportOptions, translation: &Translation) -> String {
             resources,
             keys: translation.key_count,
             users: translation.user_count,
+            secrets: translation.secrets.iter().map(|secret| secret.name.as_str()).collect(),
             remarks: &translation.remarks,
         };
         return serde_json::to_string(&report).unwrap_or_default() + "\n";
@@ -274,7 +282,7 @@ fn report(options: &ImportOptions, translation: &Translation) -> String {
             ),
         });
     }
-    text
+    text + &secrets::advice(options.choices.secrets.as_deref(), &translation.secrets)
 }
 
 /// `1 policy`, `3 routes`

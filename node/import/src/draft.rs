@@ -5,17 +5,20 @@ mod conditions;
 mod guard;
 mod headers;
 mod lost;
+mod order;
 mod route;
 
 pub use conditions::{ConditionsDraft, TestDraft};
 pub use guard::Guard;
 pub use headers::{HeaderDraft, HeaderEdits};
 pub use lost::{LostRoute, OldMatching};
+pub use order::{RankedPath, RankedRoute};
 pub use route::RouteDraft;
 
 use crate::{
     ImportChoices, ImportSource,
     budget::{BYTES_PER_OUTPUT_BYTE, ITEM_BYTES, ImportBudget},
+    credentials::{self, CarriedSecret, JwtCredential},
     remark::{Remark, RemarkKind, plain},
 };
 use machine::Name;
@@ -77,6 +80,11 @@ pub struct Draft {
     pub keys: Vec<KeyRow>,
     /// User names that need passwords, with their consumers. A configuration has either keys or users.
     pub users: Vec<(String, String)>,
+    pub jwts: Vec<JwtCredential>,
+    pub secrets: Vec<CarriedSecret>,
+    /// Whether some consumer has the attribute `custom_id`.
+    pub has_custom_ids: bool,
+    secret_names: TakenNames,
     /// The file that the resource file refers to.
     pub attached: Option<AttachedFile>,
     names: BTreeMap<Section, TakenNames>,
@@ -157,6 +165,10 @@ impl Draft {
             remarks: Vec::new(),
             keys: Vec::new(),
             users: Vec::new(),
+            jwts: Vec::new(),
+            secrets: Vec::new(),
+            has_custom_ids: false,
+            secret_names: BTreeMap::new(),
             attached: None,
             names: BTreeMap::from([(Section::Policies, BTreeMap::from([(CLOSED.to_owned(), 2)]))]),
             shared: BTreeMap::new(),
@@ -215,15 +227,14 @@ impl Draft {
         name
     }
 
-    /// Records a key's SHA-256 hash. Returns false if the value is empty or only references a key: `${KEY}`, `$KEY`,
-    /// `$env://KEY`, `{vault://…}`, `${{ env "KEY" }}`.
+    /// Reserves a name for a secret, which is also the name of its file.
+    pub fn secret_name(&mut self, wanted: &str) -> String {
+        free_name(&mut self.secret_names, &wanted.to_ascii_lowercase())
+    }
+
+    /// Records a key's SHA-256 hash. Returns false if the value is empty or only references a key.
     pub fn put_key(&mut self, consumer: &str, key: &str) -> bool {
-        let is_variable =
-            |name: &str| name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_' || byte.is_ascii_digit());
-        let is_reference =
-            ["${", "{vault://", "$env://", "$secret://", "$ENV://"].iter().any(|begin| key.starts_with(begin))
-                || key.strip_prefix('$').is_some_and(is_variable);
-        if is_reference || key.is_empty() {
+        if credentials::is_reference(key) || key.is_empty() {
             return false;
         }
         let sha256 = hex::encode(Sha256::digest(key.as_bytes()));
@@ -231,16 +242,12 @@ impl Draft {
         true
     }
 
-    /// Takes back the keys of the consumer that was read last, because a plugin restricted it. A policy could not
-    /// replace the plugin, since routes with `policies: off` evaluate none.
-    pub fn withhold_keys(&mut self, consumer: &str, line: u32) -> Remark {
-        while self.keys.last().is_some_and(|key| key.consumer == consumer) {
-            self.keys.pop();
-        }
+    /// Explains why a consumer gets no credentials: a plugin restricted it. A policy could not replace the plugin, since
+    /// routes with `policies: off` evaluate none.
+    pub fn withheld_credentials(&self, consumer: &str, line: u32) -> Remark {
         let message = format!(
-            "consumer {consumer}: keys are not imported, because a plugin on the consumer or its \
-                               group may have rejected its requests: restrict the consumer in a policy, then create a \
-                               key"
+            "consumer {consumer}: credentials are not imported, because a plugin on the consumer or its group may have \
+             rejected its requests: restrict the consumer in a policy, then create a key"
         );
         self.remark(RemarkKind::Closed, line, message)
     }
@@ -251,6 +258,11 @@ impl Draft {
             return role.clone();
         }
         let role = free_name(&mut self.role_names, group);
+        if role != group {
+            let message =
+                format!("group {group:?} is renamed to the role {role}: policies and upstreams see the new name");
+            self.remarks.push(self.remark(RemarkKind::Changed, 0, message));
+        }
         self.roles.insert(group.to_owned(), role.clone());
         role
     }
@@ -298,6 +310,15 @@ impl Draft {
         let now = fields.get("idle_timeout").and_then(Value::as_str).and_then(|text| text.parse::<Span>().ok());
         if least > now.unwrap_or(IDLE_TIMEOUT) {
             fields.insert("idle_timeout".to_owned(), json!(least.to_string()));
+        }
+    }
+
+    /// Makes an upstream receive the caller's token.
+    pub fn forward_token(&mut self, upstream: &str) {
+        let mut entries = self.entries.get_mut(&Section::Upstreams).into_iter().flatten();
+        let found = entries.rfind(|entry| self.budget.spend(1, 1) && entry.name == upstream);
+        if let Some(DraftBody::Fields(fields)) = found.map(|entry| &mut entry.body) {
+            fields.insert("forward_token".to_owned(), json!(true));
         }
     }
 

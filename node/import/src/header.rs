@@ -1,6 +1,9 @@
 //! Headers that other gateways set on requests and responses.
 
-use crate::secret;
+use crate::{
+    draft::{HeaderDraft, RouteDraft},
+    secret,
+};
 
 /// Checks that a resource file can set a header to this value. `is_variable` means that the value is computed per
 /// request.
@@ -17,4 +20,40 @@ pub fn to_set(name: &str, value: &str, is_variable: bool) -> Result<(), &'static
                     reference it in the upstream's `credentials`");
     }
     Ok(())
+}
+
+/// Sends the client's address in `X-Real-IP`, as Kong and APISIX do on every route.
+pub fn send_real_ip(route: &mut RouteDraft) {
+    route.request_headers.set("X-Real-IP", HeaderDraft::From("ip".to_owned()));
+}
+
+/// Builds a header's value. `next` splits a text at its first variable: into the text before it, its name in Quorate
+/// (`None` if there is no equivalent), and the text after it.
+///
+/// # Errors
+/// The reason why the header cannot be set. The message never contains the value.
+pub fn with_variables(
+    name: &str,
+    value: &str,
+    next: impl Fn(&str) -> Option<(&str, Option<String>, &str)>,
+) -> Result<HeaderDraft, &'static str> {
+    let escaped = |text: &str| text.replace('{', "{{").replace('}', "}}");
+    let (mut template, mut literal, mut variables, mut rest) = (String::new(), String::new(), Vec::new(), value);
+    while let Some((before, variable, after)) = next(rest) {
+        let variable = variable.ok_or("a variable has no equivalent, so the header is not set: see docs/headers.md")?;
+        template.extend([escaped(before), format!("{{{variable}}}")]);
+        literal.push_str(before);
+        variables.push(variable);
+        rest = after;
+    }
+    literal.push_str(rest);
+    // `Bearer ` before a variable is no secret.
+    if variables.is_empty() || literal.trim().len() > "negotiate".len() {
+        to_set(name, &literal, false)?;
+    }
+    Ok(match variables.as_slice() {
+        [] => HeaderDraft::Literal(literal),
+        [only] if literal.is_empty() => HeaderDraft::From(only.clone()),
+        _ => HeaderDraft::Template(template + &escaped(rest)),
+    })
 }

@@ -1,25 +1,30 @@
 //! Imports Kong's declarative configuration, formats 1.1 to 3.0, either nested (hand-written) or flat (exported by
-//! Kong). A service becomes an upstream, a route becomes one or two routes, and plugins are translated per route.
+//! Kong). A service becomes an upstream, a route becomes one or more routes, and plugins are translated per route.
 
 mod config;
 mod consumer;
+mod expression;
+mod path_regex;
+mod paths;
 mod plugin;
 mod upstream;
 
 use crate::{
-    draft::{Draft, LostRoute, RouteDraft, Section},
+    draft::{Draft, LostRoute, RankedRoute, RouteDraft, Section, TestDraft},
+    header,
     lookup::Lookup,
+    matcher::{MatchDraft, PathTest},
     mistake,
-    path::{self, PathRule},
-    regex,
     remark::RemarkKind,
 };
 use config::{Config, KongRoute, KongService};
 use resources::{Diagnostic, tree};
-use upstream::ServiceAddress;
 
 /// Route fields that are either imported or irrelevant to a gateway.
-const ROUTE_FIELDS: [&str; 23] = [
+const ROUTE_FIELDS: [&str; 26] = [
+    "expression",
+    "priority",
+    "ws_id",
     "_comment",
     "name",
     "id",
@@ -61,198 +66,169 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     }
     let config = Config::new(draft, root);
     consumer::read(draft, &config);
+    draft.report_unreadable();
+    let mut routes = Vec::new();
     for route in &config.routes {
         let inherited = route.service.and_then(|service| config.services.get(service)).into_iter();
         let mut plugins = inherited.flat_map(|service| &service.plugins).chain(&config.plugins);
         if !plugins.all(|plugin| budget.spend(1, plugin.cost())) {
             break;
         }
-        read_route(draft, &config, route);
+        routes.extend(read_route(draft, &config, route));
     }
+    draft.put_in_order(routes);
     Ok(())
 }
 
-fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) {
+/// Returns a route for each alternative of the route's conditions.
+fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> Vec<RankedRoute> {
     let node = route.node;
     let service = route.service.and_then(|service| config.services.get(service));
     let name = node.get("name").text().or_else(|| service.and_then(|service| service.node.get("name").text()));
-    let mut new = RouteDraft {
-        name: name.or_else(|| node.get("id").text()).unwrap_or_else(|| "route".to_owned()),
-        line: node.line(),
-        methods: node.get("methods").texts(),
-        ..RouteDraft::default()
+    let name = name.or_else(|| node.get("id").text()).unwrap_or_else(|| "route".to_owned());
+    let mut new = RouteDraft { name, line: node.line(), ..RouteDraft::default() };
+    let alternatives = match alternatives(config, node) {
+        Ok(alternatives) => alternatives,
+        Err(reason) => {
+            leave_out(draft, config, route, new, reason);
+            return Vec::new();
+        }
     };
-    if let Some(reason) = unmatched_condition(node) {
-        let message = format!("route {}: {reason}", new.name);
-        let remark = draft.remark(RemarkKind::Missing, new.line, message);
-        draft.leave_out(Section::Routes, &new.name, vec![remark]);
-        let guard = draft.protection_by(|draft, new| plugin::apply_all(draft, config, route, new));
-        let rules = paths(draft, config, node, "", &mut new);
-        let is_known = !node.get("expression").is_there() && !new.has_lost_paths;
-        let patterns = rules.into_iter().filter(|_| is_known).map(|rule| rule.pattern).collect();
-        read_hosts(draft, node, &mut new);
-        draft.lose(LostRoute { name: new.name, line: new.line, hosts: new.hosts, patterns, guard });
-        return;
-    }
-    read_hosts(draft, node, &mut new);
-    new.matching.priority = priority(config, node);
-    if !new.methods.is_empty() && config.routes.len() > 1 {
-        let message = "methods: other methods on the same path now get 405 instead of matching a route with a shorter \
-                       path: add a route for them if needed";
-        draft.remark_once(draft.remark(RemarkKind::Changed, new.line, message));
-    }
     for (field, value) in node.entries().filter(|(field, _)| !ROUTE_FIELDS.contains(field)) {
         let message = format!("route {}: field `{field}` is not supported and is ignored", new.name);
         new.remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
-    }
-    let protocols = node.get("protocols").texts();
-    if !protocols.is_empty() && !protocols.iter().any(|protocol| ["http", "grpc", "ws"].contains(&protocol.as_str())) {
-        let message = "protocols: HTTPS-only routes now also serve plain HTTP: set gateway.https_redirect, or block \
-                       the plain HTTP port";
-        new.remarks.push(draft.remark(RemarkKind::Exposed, node.get("protocols").line(), message));
     }
     let keeps_host = node.get("preserve_host").truth() == Some(true);
     let address = service.and_then(|service| upstream::read(draft, config, service, keeps_host, &mut new));
     // A route whose plugin responds directly needs no service.
     let answers = service.is_none() && config.plugins_for(route).iter().any(|plugin| plugin::answers(&plugin.name));
-    let Some(address) = address.or_else(|| answers.then(ServiceAddress::default)) else {
-        if service.is_none() {
-            let message = format!("route {}: no service found: set `upstream`, `respond` or `redirect`", new.name);
-            new.remarks.push(draft.remark(RemarkKind::Closed, new.line, message));
-        }
-        new.guard.is_closed = true;
-        new.paths = paths(draft, config, node, "", &mut new);
-        plugin::apply_all(draft, config, route, &mut new);
-        draft.put_route(new);
-        return;
-    };
+    if service.is_none() && !answers {
+        let message = format!("route {}: no service found: set `upstream`, `respond` or `redirect`", new.name);
+        new.remarks.push(draft.remark(RemarkKind::Closed, new.line, message));
+    }
+    new.guard.is_closed = address.is_none() && !answers;
+    let address = address.unwrap_or_default();
     new.upstream = address.upstream;
-    new.paths = paths(draft, config, node, &address.path, &mut new);
-    plugin::apply_all(draft, config, route, &mut new);
-    draft.put_route(new);
+    header::send_real_ip(&mut new);
+    let protocols = node.get("protocols").texts();
+    let needs_tls =
+        !protocols.is_empty() && !protocols.iter().any(|one| ["http", "grpc", "ws"].contains(&one.as_str()));
+    let redirect = node.get("https_redirect_status_code").number().and_then(|status| u16::try_from(status).ok());
+    let mut routes = Vec::new();
+    for MatchDraft { hosts, methods, paths, conditions } in alternatives {
+        let mut one = RouteDraft { methods, conditions, ..new.clone() };
+        new.remarks.clear();
+        read_hosts(draft, &hosts, &mut one);
+        let mut paths = paths::read(draft, config, node, &paths, &address.path, &mut one);
+        one.paths = paths.iter().map(|path| path.rule.clone()).collect();
+        // Plugins change the rewrite of each path, and neither add nor remove one.
+        plugin::apply_all(draft, config, route, &mut one);
+        for (path, rule) in paths.iter_mut().zip(std::mem::take(&mut one.paths)) {
+            path.rule = rule;
+        }
+        draft.close_if_unreadable(&mut one);
+        if hosts.iter().any(|host| host.contains(".*")) {
+            let patterns = paths.iter().map(|path| path.rule.pattern.clone()).collect();
+            let (name, guard) = (one.name.clone(), one.protection());
+            draft.lose(LostRoute { name, line: one.line, hosts: Vec::new(), patterns, guard });
+        }
+        let mut ranked = RankedRoute { route: one, paths };
+        let plain = needs_tls.then(|| ranked.require_https(draft, redirect.filter(|status| *status != 426)));
+        routes.extend([ranked].into_iter().chain(plain.flatten()));
+    }
+    routes
 }
 
-/// Kong prefers routes with more kinds of conditions, then those with hosts, then expressions by their priority.
-fn priority(config: &Config<'_>, node: Lookup<'_>) -> i64 {
-    let [hosts, paths, methods] =
-        ["hosts", "paths", "methods"].map(|field| i64::from(!node.get(field).items().is_empty()));
-    let is_expression = node.get("paths").texts().iter().any(|path| config.expression(path).is_some());
-    let own = node.get("regex_priority").text().and_then(|text| text.parse::<i32>().ok()).filter(|_| is_expression);
-    ((4 * (hosts + paths + methods) + 2 * hosts + i64::from(is_expression)) << 32) + i64::from(own.unwrap_or(0))
-}
-
-/// The reason to leave a route out: it matches on something other than path, host or method. Its requests then go to
-/// whichever route matches without the condition.
-fn unmatched_condition(node: Lookup<'_>) -> Option<&'static str> {
+/// What selects a route.
+///
+/// # Errors
+/// The reason why that has no equivalent.
+fn alternatives(config: &Config<'_>, node: Lookup<'_>) -> Result<Vec<MatchDraft>, &'static str> {
     let protocols = node.get("protocols").texts();
     if !protocols.is_empty()
         && protocols.iter().all(|one| ["tcp", "tls", "udp", "tls_passthrough"].contains(&one.as_str()))
     {
-        return Some("not imported: TCP, TLS and UDP proxying are not supported");
+        return Err("TCP, TLS and UDP proxying are not supported");
     }
-    let is_set = |field: &str| {
-        let value = node.get(field);
-        !value.items().is_empty() || value.entries().next().is_some() || value.text().is_some()
-    };
-    if is_set("expression") {
-        return Some(
-            "not imported: expression routes are not supported: add a route with the same hosts, paths and \
-                     methods",
+    if node.get("expression").is_there() {
+        return node.get("expression").text().as_deref().and_then(expression::parse).ok_or(
+            "the expression has no equivalent: add a route with `hosts`, `paths`, `methods` and `match` \
+             (docs/import-kong.md)",
         );
     }
-    if is_set("headers") {
-        return Some("not imported: matching by header is not supported: match by host, path and method instead");
+    if ["snis", "sources", "destinations"].iter().any(|field| node.get(field).has_content()) {
+        return Err("matching by SNI or address is not supported: match by host, or restrict addresses in a policy");
     }
-    if is_set("snis") || is_set("sources") || is_set("destinations") {
-        return Some(
-            "not imported: matching by SNI or address is not supported: match by host, path and method \
-                     instead",
-        );
+    let mut one = plain_match(config, node);
+    let headers = node.get("headers");
+    let unreadable = "a header condition has no equivalent: add a route with `match.headers`";
+    if headers.has_content() && !headers.is_map() {
+        return Err(unreadable);
     }
-    None
+    for (name, values) in headers.all_entries() {
+        let test = match values.texts().as_slice() {
+            [] => None,
+            [only] if only.starts_with("~*") => only.get(2..).and_then(|text| TestDraft::search(text, true)),
+            values => Some(TestDraft::any_case(values.to_vec())),
+        };
+        one.conditions.headers.insert(name.to_ascii_lowercase(), test.ok_or(unreadable)?);
+    }
+    Ok(vec![one])
 }
 
-fn read_hosts(draft: &Draft, node: Lookup<'_>, route: &mut RouteDraft) {
-    for host in node.get("hosts").items() {
+/// A route's hosts, methods and paths.
+fn plain_match(config: &Config<'_>, node: Lookup<'_>) -> MatchDraft {
+    let test = |text: String| match config.expression(&text) {
+        Some(expression) => PathTest::Regex(expression.to_owned()),
+        None => PathTest::Prefix(text),
+    };
+    MatchDraft {
+        hosts: node.get("hosts").texts(),
+        methods: node.get("methods").texts(),
+        paths: node.get("paths").texts().into_iter().map(test).collect(),
+        ..MatchDraft::default()
+    }
+}
+
+/// Omits a route. Its requests then go to whichever route matches without its conditions.
+fn leave_out(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>, mut new: RouteDraft, reason: &str) {
+    let remark = draft.remark(RemarkKind::Missing, new.line, format!("route {}: not imported: {reason}", new.name));
+    draft.leave_out(Section::Routes, &new.name, vec![remark]);
+    let guard = draft.protection_by(|draft, new| plugin::apply_all(draft, config, route, new));
+    let known = plain_match(config, route.node);
+    let paths = paths::read(draft, config, route.node, &known.paths, "", &mut new);
+    let is_known = !route.node.get("expression").is_there() && !new.has_lost_paths;
+    let patterns = paths.into_iter().filter(|_| is_known).map(|path| path.rule.pattern).collect();
+    read_hosts(draft, &known.hosts, &mut new);
+    draft.lose(LostRoute { name: new.name, line: new.line, hosts: new.hosts, patterns, guard });
+    draft.report_unreadable();
+}
+
+fn read_hosts(draft: &Draft, hosts: &[String], route: &mut RouteDraft) {
+    for text in hosts {
         draft.budget.spend(route.hosts.len(), 1);
-        let Some(text) = host.text() else { continue };
-        // Drop the port, because hosts are compared without it.
-        let name = text
-            .rsplit_once(':')
-            .filter(|(_, port)| port.parse::<u16>().is_ok())
-            .map_or(text.as_str(), |(name, _)| name);
+        let name =
+            text.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(&**text, |(name, _)| name);
+        if name != text {
+            let message = format!("host {text}: hosts are compared without their port, so the route serves every port");
+            route.remarks.push(draft.remark(RemarkKind::Changed, route.line, message));
+        }
         if name.ends_with(".*") {
             let message = format!(
                 "host {name} is not imported, because only leading wildcards (*.example.com) are supported: \
                          list the hosts"
             );
-            route.remarks.push(draft.remark(RemarkKind::Missing, host.line(), message));
+            route.remarks.push(draft.remark(RemarkKind::Missing, route.line, message));
             // A route without hosts would match every host.
             route.hosts.push("left-out.invalid".to_owned());
         } else if !route.hosts.iter().any(|other| other == name) {
             route.hosts.push(name.to_owned());
         }
     }
-    if route.hosts.len() > 1 {
+    if route.hosts.iter().any(|host| host != "left-out.invalid") {
         route.hosts.retain(|host| host != "left-out.invalid");
     }
-}
-
-/// Translates a route's paths, with their rewrites under the service's path `base`.
-fn paths(draft: &Draft, config: &Config<'_>, node: Lookup<'_>, base: &str, route: &mut RouteDraft) -> Vec<PathRule> {
-    let strips = node.get("strip_path").truth() != Some(false);
-    let base = base.trim_end_matches('/');
-    let mut list = node.get("paths").items();
-    if list.is_empty() {
-        list.push(Lookup::default());
-    }
-    let mut rules: Vec<PathRule> = Vec::new();
-    for path in list {
-        if !draft.budget.spend(2, base.len()) {
-            break;
-        }
-        let text = path.text().unwrap_or_else(|| "/".to_owned());
-        route.matching.has_string_prefixes |= !text.contains('$');
-        let onto = |path: &str| match (strips, base.is_empty()) {
-            (true, _) => Some(if base.is_empty() { "/".to_owned() } else { base.to_owned() }),
-            (false, true) => None,
-            (false, false) => Some(format!("{base}{path}")),
-        };
-        let Some(expression) = config.expression(&text) else {
-            rules.extend(path::below(&text, onto(&text).as_deref()));
-            continue;
-        };
-        let Some(found) = regex::translate(expression) else {
-            let message = format!(
-                "path {text} is not imported, because the regular expression cannot be converted: add `paths` \
-                         with whole-segment parameters"
-            );
-            route.remarks.push(draft.remark(RemarkKind::Missing, path.line(), message));
-            route.has_lost_paths = true;
-            continue;
-        };
-        if found.is_wider {
-            route.matching.is_wider = true;
-            let message = format!(
-                "path {text}: the regular expression is converted to a pattern that matches more paths: check \
-                         the route's `paths`"
-            );
-            route.remarks.push(draft.remark(RemarkKind::Changed, path.line(), message));
-        }
-        if strips {
-            let message = format!(
-                "path {text}: strip_path is not applied to regular expressions, so the upstream receives the \
-                         full path: set `rewrite`"
-            );
-            route.remarks.push(draft.remark(RemarkKind::Changed, path.line(), message));
-        }
-        for path in found.patterns {
-            draft.budget.spend(2, size_of::<PathRule>() + base.len() + path.pattern.len());
-            let whole = (!base.is_empty()).then(|| format!("{base}{}", path.pattern.replace("{*", "{")));
-            rules.push(path::exact(&path.pattern, whole.as_deref()));
-        }
-    }
-    rules
+    route.hosts.dedup();
 }
 
 /// The name of a service, for remarks and for its upstream.

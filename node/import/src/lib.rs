@@ -4,8 +4,8 @@
 //! text and checks that the text is a resource file that can be applied.
 //!
 //! Two rules hold for every product. Protected routes stay protected: a route whose protection has no equivalent is
-//! written closed, never open. No secret is copied: keys are exported as SHA-256 hashes, and other secrets are not
-//! exported.
+//! written closed, never open. No secret reaches the resource file: keys are exported as SHA-256 hashes, and shared
+//! secrets and passwords only on request, to files of their own.
 //!
 //! Only [`command`] reads and writes files.
 
@@ -16,6 +16,7 @@ mod budget;
 mod choices;
 pub mod command;
 mod cors;
+mod credentials;
 mod draft;
 mod header;
 mod htpasswd;
@@ -23,6 +24,7 @@ mod kong;
 mod later;
 mod limit;
 mod lookup;
+mod matcher;
 mod network;
 mod nginx;
 mod openapi;
@@ -39,6 +41,7 @@ mod weight;
 mod yaml;
 
 pub use choices::{DefaultAuth, ImportChoices};
+pub use credentials::CarriedSecret;
 pub use remark::{Remark, RemarkKind};
 
 use draft::Draft;
@@ -82,7 +85,7 @@ impl fmt::Display for ImportSource {
 /// A configuration translated for Quorate.
 #[derive(Clone, Debug)]
 pub struct Translation {
-    /// A resource file that can be applied to an empty cluster.
+    /// A resource file that can be applied to an empty cluster, once its secrets are set.
     pub resources: String,
     /// The number of resources of each kind, in file order.
     pub counts: Vec<(&'static str, usize)>,
@@ -95,6 +98,16 @@ pub struct Translation {
     pub key_count: usize,
     /// The number of users who get new passwords instead.
     pub user_count: usize,
+    /// The shared secrets that the resource file refers to, and the passwords that users keep.
+    pub secrets: Vec<CarriedSecret>,
+}
+
+impl Translation {
+    /// A cluster to which the resource file can be applied: it has these secrets and nothing else.
+    #[must_use]
+    pub fn prepared_cluster(&self) -> machine::Registry {
+        settle::cluster_with(&self.secrets)
+    }
 }
 
 /// Finds the files that a configuration includes. Takes a path or a pattern with `*`, and returns each file's name and
@@ -138,7 +151,7 @@ pub fn translate_with(
         ImportSource::Apisix => apisix::read(&mut draft, text),
         ImportSource::Nginx => nginx::read(&mut draft, text, included),
         ImportSource::Traefik => traefik::read(&mut draft, text),
-        ImportSource::Openapi => openapi::read(&mut draft, text),
+        ImportSource::Openapi => openapi::read(&mut draft, text, included),
         ImportSource::Htpasswd => htpasswd::read(&mut draft, text),
     };
     let translation = read.and_then(|()| settle::settle(draft));

@@ -108,21 +108,46 @@ impl<'a> Lookup<'a> {
 
     /// The items of a list, as text.
     pub fn texts(self) -> Vec<String> {
-        self.items().into_iter().filter_map(Self::text).collect()
+        let items = self.items();
+        let texts: Vec<String> = items.iter().filter_map(|item| item.text()).collect();
+        self.note_unless(texts.len() == items.len() && self.map().is_empty());
+        texts
     }
 
     /// A non-negative integer. Accepts a `.0` suffix, which some exports write.
     pub fn number(self) -> Option<u64> {
-        let text = self.text()?;
-        text.strip_suffix(".0").unwrap_or(&text).parse().ok()
+        self.parsed(|text| text.strip_suffix(".0").unwrap_or(text).parse().ok())
     }
 
+    pub fn integer(self) -> Option<i64> {
+        self.parsed(|text| text.strip_suffix(".0").unwrap_or(text).parse().ok())
+    }
+
+    /// A boolean, in the spellings of YAML 1.1.
     pub fn truth(self) -> Option<bool> {
-        match self.text()?.as_str() {
-            "true" => Some(true),
-            "false" => Some(false),
+        self.parsed(|text| match text.to_ascii_lowercase().as_str() {
+            "true" | "yes" | "on" => Some(true),
+            "false" | "no" | "off" => Some(false),
             _ => None,
+        })
+    }
+
+    pub fn parsed<T>(self, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+        let value = self.text().and_then(|text| parse(&text));
+        self.note_unless(value.is_some());
+        value
+    }
+
+    /// Notes a value that is present but has the wrong type, so that it does not count as absent.
+    fn note_unless(self, is_read: bool) {
+        if let Some(budget) = self.budget.filter(|_| !is_read && self.is_there()) {
+            budget.note_unreadable(self.line);
         }
+    }
+
+    /// Whether this is a scalar, or a list or map with an entry.
+    pub fn has_content(self) -> bool {
+        !self.items().is_empty() || !self.map().is_empty()
     }
 
     pub fn is_map(self) -> bool {

@@ -1,9 +1,12 @@
 //! Imports OpenAPI 3.0, 3.1 and Swagger 2.0 documents. Each path becomes one route for its methods, or one route per
-//! distinct security requirement. Requests are validated against an OpenAPI document, which stays a separate file.
+//! distinct security requirement. Requests are validated against the document.
 
+mod bundle;
 mod security;
+mod swagger;
 
 use crate::{
+    FindIncluded,
     budget::BYTES_PER_OUTPUT_BYTE,
     draft::{Draft, Guard, RouteDraft, Section},
     lookup::Lookup,
@@ -13,7 +16,7 @@ use crate::{
 };
 use resources::{AttachedFile, Diagnostic, tree};
 use security::SecurityRules;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use url::Url;
 
@@ -24,11 +27,17 @@ const HOPS_MAX: usize = 8;
 /// Maximum errors reported per document.
 const MISTAKES_MAX: usize = 5;
 
-/// Operations with the same path and access rules, which become one route.
+const UNCHECKED: &str = "requests are not validated against the document";
+
+/// The name of an upstream, and the base path of the document's paths on it.
+type ApiServer = (String, String);
+
+/// Operations with the same path, server and access rules, which become one route.
 struct OperationGroup {
     pattern: String,
     line: u32,
     methods: Vec<String>,
+    server: ApiServer,
     guard: Guard,
     said: Vec<(RemarkKind, String)>,
 }
@@ -37,7 +46,7 @@ struct OperationGroup {
 ///
 /// # Errors
 /// If the text is not an OpenAPI document.
-pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
+pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result<(), Vec<Diagnostic>> {
     let tree = tree::read(&draft.file, text).map_err(|place| vec![place])?;
     let budget = std::rc::Rc::clone(&draft.budget);
     let root = Lookup::root(&tree, &budget);
@@ -49,17 +58,27 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     }
     let title = root.get("info").get("title").text().unwrap_or_default().to_ascii_lowercase();
     let title = if title.is_empty() { "api".to_owned() } else { title };
-    let (upstream, base) = server(draft, root, &title);
-    let api = if is_swagger {
-        let message = "requests are not validated against a Swagger 2.0 document: convert it to OpenAPI 3 and import \
-                       again";
-        draft.remarks.push(draft.remark(RemarkKind::Missing, root.get("swagger").line(), message));
-        None
-    } else {
-        api(draft, text, &title)
+    let own = server(draft, root.get("servers"), swagger_url(root), &title);
+    // Validation needs one OpenAPI 3 document. If the file is not that, the resource file holds a converted copy.
+    let mut document = tree::to_json(&tree).unwrap_or_default();
+    let bundled = bundle::bundle(&mut document, &draft.file, included, &budget);
+    let joined = (bundled == Ok(true)).then(|| tree::from_json(document.clone()));
+    let root = joined.as_ref().map_or(root, |joined| Lookup::root(joined, &budget));
+    let api = match bundled {
+        Err(reason) => {
+            draft.remarks.push(draft.remark(RemarkKind::Missing, 0, format!("{UNCHECKED}: {reason}")));
+            None
+        }
+        Ok(_) if is_swagger => inline_api(draft, swagger::to_openapi(&document, &budget), &title),
+        Ok(true) => inline_api(draft, document, &title),
+        Ok(false) => attached_api(draft, text, &title),
     };
     let rules = SecurityRules::new(draft, root);
-    for group in groups(root, &base, &rules) {
+    for group in groups(draft, root, &own, &title, &rules) {
+        let (upstream, base) = &group.server;
+        let names_base = *base != own.1 || (draft.attached.is_none() && !base.is_empty());
+        let base = if base.is_empty() { "/" } else { base };
+        let validate = |api| if names_base { json!({ "api": api, "base_path": base }) } else { json!({ "api": api }) };
         let mut route = RouteDraft {
             name: route_name(&group.pattern),
             line: group.line,
@@ -67,7 +86,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
             paths: vec![path::exact(&group.pattern, None)],
             upstream: upstream.clone(),
             guard: group.guard,
-            validate: api.as_ref().map(|api| json!({ "api": api })),
+            validate: api.as_ref().map(validate),
             ..RouteDraft::default()
         };
         for (kind, message) in group.said {
@@ -78,11 +97,11 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     Ok(())
 }
 
-/// Creates the upstream. Returns its name and the base path of the document's paths.
-fn server(draft: &mut Draft, root: Lookup<'_>, title: &str) -> (String, String) {
-    let servers = root.get("servers").maps();
+/// Creates the upstream for a list of servers, or else for the URL `default`.
+fn server(draft: &mut Draft, servers: Lookup<'_>, default: String, title: &str) -> ApiServer {
+    let servers = servers.maps();
     let first = servers.first().copied().unwrap_or_default();
-    let mut url = first.get("url").text().unwrap_or_else(|| swagger_url(root));
+    let mut url = first.get("url").text().unwrap_or(default);
     for (name, variable) in first.get("variables").entries() {
         let (name, value) = (format!("{{{name}}}"), variable.get("default").text().unwrap_or_default());
         if draft.budget.spend(url.len(), BYTES_PER_OUTPUT_BYTE)
@@ -128,69 +147,96 @@ fn swagger_url(root: Lookup<'_>) -> String {
     origin.unwrap_or_default() + &root.get("basePath").text().unwrap_or_default()
 }
 
-/// Adds the document as an API resource for request validation. `None` if it cannot be used for that.
-fn api(draft: &mut Draft, text: &str, title: &str) -> Option<String> {
-    const UNCHECKED: &str = "requests are not validated against the document";
+/// Adds the document's file as an API resource for request validation. `None` if it cannot be used for that.
+fn attached_api(draft: &mut Draft, text: &str, title: &str) -> Option<String> {
     let path = std::path::Path::new(&*draft.file);
     let Some(file) = path.file_name().and_then(|name| name.to_str()).filter(|_| path.is_file()) else {
         let message = format!("{UNCHECKED}: save it as a file next to the resource file and import again");
         draft.remarks.push(draft.remark(RemarkKind::Missing, 0, message));
         return None;
     };
-    let fields = json!({ "file": file });
+    let message = format!("the resource file refers to {file}: keep both in the same folder");
     let attached = AttachedFile { name: draft.file.to_string(), text: text.to_owned() };
+    api(draft, json!({ "file": file }), Some(attached), title, message)
+}
+
+/// Adds a converted document as an API resource. `None` if it cannot be used for validation.
+fn inline_api(draft: &mut Draft, mut document: Value, title: &str) -> Option<String> {
+    bundle::remove_prose(&mut document);
+    let message = "the resource file holds a converted copy of the document: import again when the document changes";
+    api(draft, document, None, title, message.to_owned())
+}
+
+fn api(draft: &mut Draft, fields: Value, attached: Option<AttachedFile>, title: &str, note: String) -> Option<String> {
     let probe = format!("apis: {}", yaml::flow(&json!({ "it": fields })));
-    if let Err(places) = resources::parse_all([("resources", probe.as_str())], |_, _| Ok(attached.clone())) {
+    if !draft.budget.spend(BYTES_PER_OUTPUT_BYTE, probe.len()) {
+        return None;
+    }
+    if let Err(places) =
+        resources::parse_all([("resources", probe.as_str())], |_, _| attached.clone().ok_or_else(String::new))
+    {
         for place in places.into_iter().take(MISTAKES_MAX) {
             let field = place.field.trim_start_matches("apis.it").trim_start_matches('.').to_owned();
             let message = format!("{UNCHECKED}: {field}: {}", place.message);
-            draft.remarks.push(draft.remark(RemarkKind::Missing, place.line, message));
+            draft.remarks.push(draft.remark(
+                RemarkKind::Missing,
+                if attached.is_some() { place.line } else { 0 },
+                message,
+            ));
         }
         return None;
     }
-    let message = format!("the resource file refers to {file}: keep both in the same folder");
-    let remark = draft.remark(RemarkKind::Changed, 0, message);
+    let remark = draft.remark(RemarkKind::Changed, 0, note);
     let name = draft.name(Section::Apis, title);
     draft.put(Section::Apis, name.clone(), fields, vec![remark]);
-    draft.attached = Some(attached);
+    draft.attached = attached;
     Some(name)
 }
 
 /// Groups the document's operations into routes.
-fn groups(root: Lookup<'_>, base: &str, rules: &SecurityRules<'_>) -> Vec<OperationGroup> {
+fn groups(
+    draft: &mut Draft,
+    root: Lookup<'_>,
+    main: &ApiServer,
+    title: &str,
+    rules: &SecurityRules<'_>,
+) -> Vec<OperationGroup> {
     let mut groups: Vec<OperationGroup> = Vec::new();
     let mut by_shape: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (text, item) in root.get("paths").entries().filter(|(text, _)| text.starts_with('/')) {
-        let pattern = pattern(&format!("{base}{text}"));
-        root.spend(METHODS.len(), pattern.len());
         let item = resolved(root, item);
+        if item.get("$ref").is_there() {
+            let message = format!("{text} is not imported, because its `$ref` cannot be followed: add its routes");
+            draft.remarks.push(draft.remark(RemarkKind::Missing, item.line(), message));
+        }
         for (method, operation) in item.entries().filter(|(name, _)| METHODS.contains(name)) {
             let own = operation.get("security");
-            let (mut guard, mut said) = rules.guard(if own.is_set() { own } else { root.get("security") });
-            let first_url = |owner: Lookup<'_>| owner.get("servers").maps().first()?.get("url").text();
-            if first_url(operation).or_else(|| first_url(item)).is_some_and(|url| Some(url) != first_url(root)) {
-                said.push((
-                    RemarkKind::Missing,
-                    format!("{text}: path-level and operation-level `servers` are not imported"),
-                ));
-                said.push((
-                    RemarkKind::Closed,
-                    format!("{text}: requests would go to the wrong server: set the route's `upstream`"),
-                ));
-                guard.is_closed = true;
-            }
+            let (guard, said) = rules.guard(if own.is_set() { own } else { root.get("security") });
+            let servers = [operation, item].into_iter().map(|owner| owner.get("servers")).find(|all| all.has_content());
+            let server = servers.map_or_else(|| main.clone(), |servers| server(draft, servers, String::new(), title));
+            let pattern = pattern(&format!("{}{text}", server.1));
+            root.spend(1, pattern.len());
             let method = method.to_ascii_uppercase();
             // `/a/{id}:cancel` and `/a/{id}:close` are the same path for routing.
-            let alike = by_shape.entry(path::shape(&pattern)).or_default();
+            let alike = by_shape.entry(crate::shape::of(&pattern)).or_default();
             root.spend(alike.len(), 1);
-            let known = alike.iter().find(|at| groups.get(**at).is_some_and(|group| group.guard == guard));
+            let known = alike
+                .iter()
+                .find(|at| groups.get(**at).is_some_and(|group| group.guard == guard && group.server == server));
             match known.and_then(|at| groups.get_mut(*at)) {
                 Some(group) if group.methods.contains(&method) => {}
                 Some(group) => group.methods.push(method),
                 None => {
                     alike.push(groups.len());
                     let line = operation.line();
-                    groups.push(OperationGroup { pattern: pattern.clone(), line, methods: vec![method], guard, said });
+                    groups.push(OperationGroup {
+                        pattern: pattern.clone(),
+                        line,
+                        methods: vec![method],
+                        server,
+                        guard,
+                        said,
+                    });
                 }
             }
         }

@@ -2,7 +2,7 @@
 //! form.
 
 use crate::{
-    draft::{Draft, DraftBody},
+    draft::{Draft, DraftBody, Section},
     remark::{Remark, RemarkKind},
 };
 use serde_json::Value;
@@ -31,7 +31,8 @@ pub fn is_in_header(name: &str, value: &str) -> bool {
 
 /// Replaces the secrets in all URLs of the draft, such as the token in the query of a health check.
 pub fn redact_urls(draft: &mut Draft) {
-    for entry in draft.entries.values_mut().flatten() {
+    // An API has no URLs that are requested, and its patterns must not change.
+    for entry in draft.entries.iter_mut().filter(|(section, _)| **section != Section::Apis).flat_map(|(_, all)| all) {
         let DraftBody::Fields(fields) = &mut entry.body else { continue };
         for (field, value) in fields {
             if redact(value) > 0 {

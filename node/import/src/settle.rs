@@ -2,16 +2,16 @@
 //! is removed, with the reason recorded. The output can therefore always be applied, whatever the input was.
 
 use crate::{
-    Translation,
+    CarriedSecret, Translation,
     draft::{Draft, DraftBody, DraftEntry, Section},
     mistake,
     remark::{self, Remark, RemarkKind},
     yaml,
 };
-use machine::Registry;
+use machine::{Name, Registry, secret::StoredSecret};
 use resources::Diagnostic;
 use serde_json::Value;
-use std::{collections::BTreeSet, fmt::Write, ops::RangeInclusive};
+use std::{collections::BTreeSet, fmt::Write, ops::RangeInclusive, sync::Arc};
 
 /// Line width for comments.
 const WIDTH: usize = 118;
@@ -54,6 +54,7 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
         let nothing = format!("no {} settings could be imported", draft.source);
         return Err(std::iter::once(mistake(&draft.file, 0, nothing)).chain(reasons).collect());
     }
+    let cluster = cluster_with(&draft.secrets);
     let mut refused = Vec::new();
     for round in 0..ROUNDS_MAX {
         draft.keep_closed();
@@ -63,7 +64,7 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
         }
         let attached = |_: &str, _: &str| draft.attached.clone().ok_or_else(|| "file not found".to_owned());
         let file = resources::parse_all([("resources", rendered.text.as_str())], attached);
-        let Err(places) = file.and_then(|file| resources::plan(&Registry::default(), &file, false)) else {
+        let Err(places) = file.and_then(|file| resources::plan(&cluster, &file, false)) else {
             return Ok(translation(&draft, rendered.text));
         };
         let mut seen = BTreeSet::new();
@@ -89,6 +90,16 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
         mistake(&draft.file, 0, message)
     });
     Err(own.collect())
+}
+
+/// An empty cluster in which these secrets are set.
+pub fn cluster_with(secrets: &[CarriedSecret]) -> Registry {
+    let stored = Arc::new(StoredSecret { key: [0; 16], sealed: Arc::default(), set_at: machine::Wall(0), revision: 0 });
+    let mut registry = Registry::default();
+    for name in secrets.iter().filter_map(|secret| Name::new(&secret.name).ok()) {
+        registry.secrets.insert(name, Arc::clone(&stored));
+    }
+    registry
 }
 
 /// Removes the rejected field if it is optional, otherwise the whole resource.
@@ -171,12 +182,17 @@ fn translation(draft: &Draft, resources: String) -> Translation {
     for (user, consumer) in &users {
         let _ = writeln!(keys, "\"{}\",{consumer}", user.replace('"', "\"\""));
     }
+    let is_needed = |secret: &&CarriedSecret| match &secret.user {
+        Some((consumer, _)) => consumers.contains(consumer.as_str()),
+        None => draft.entries.contains_key(&Section::Issuers),
+    };
     Translation {
         resources,
         counts: counts.filter(|(_, count)| *count > 0).collect(),
         remarks: draft.all_remarks(),
         key_count,
         user_count: users.len(),
+        secrets: draft.secrets.iter().filter(is_needed).cloned().collect(),
         keys: (key_count > 0 || !users.is_empty()).then_some(keys),
     }
 }

@@ -4,6 +4,8 @@
 
 use import::ImportSource;
 
+const SCOPED: &str = r#"unless { context.scopes.containsAll(["admin"]) }"#;
+
 fn imported(source: ImportSource, text: &str) -> String {
     let resources = import::translate(source, "input.yaml", text, &|_: &str| Ok(Vec::new())).unwrap().resources;
     let (_, routes) = resources.split_once("\nroutes:\n").unwrap();
@@ -194,9 +196,9 @@ services:
 }
 
 #[test]
-fn required_token_claims_close_the_route() {
+fn required_scopes_become_policies_and_other_claims_close_the_route() {
     for (claims, closed) in [
-        ("scopes_required: [admin]", true),
+        ("scopes_required: [admin]", false),
         ("groups_required: [admin]", true),
         ("roles_required: [admin]", true),
         ("scopes_required: []", false),
@@ -204,9 +206,10 @@ fn required_token_claims_close_the_route() {
         let config = format!("issuer: 'https://id.example', audience: [shop], {claims}");
         let plugin = format!("{{ name: openid-connect, config: {{ {config} }} }}");
         assert_eq!(is_closed(&kong_route(&plugin)), closed, "{claims}");
+        assert_eq!(kong_route(&plugin).contains(SCOPED), claims == "scopes_required: [admin]", "{claims}");
     }
     for (claims, closed) in
-        [("required_scopes: [admin]", true), ("claim_schema: { type: object }", true), ("bearer_only: true", false)]
+        [("required_scopes: [admin]", false), ("claim_schema: { type: object }", true), ("bearer_only: true", false)]
     {
         let text = format!(
             "
@@ -218,7 +221,12 @@ routes:
       openid-connect: {{ discovery: 'https://id.example', client_id: shop, {claims} }}
 "
         );
-        assert_eq!(is_closed(&imported(ImportSource::Apisix, &text)), closed, "{claims}");
+        let resources = imported(ImportSource::Apisix, &text);
+        assert_eq!(
+            (is_closed(&resources), resources.contains(SCOPED)),
+            (closed, claims.contains("scopes")),
+            "{claims}"
+        );
     }
 }
 
@@ -379,10 +387,10 @@ upstreams: [{ id: u, nodes: { '10.0.0.5:8080': 1 } }]
 routes:
   - { id: rest, uri: '/*', upstream_id: u }
   - { id: first, uri: /a, host: one.example, upstream_id: u, plugins: { key-auth: {} } }
-  - { id: a, uris: [/a, /b], hosts: [one.example, two.example], upstream_id: u, plugins: { basic-auth: {} } }
+  - { id: a, uris: [/a, /b], hosts: [one.example, two.example], upstream_id: u, plugins: { hmac-auth: {} } }
 ";
     let resources = imported(ImportSource::Apisix, text);
-    assert!(resources.contains("  a-2:\n    hosts: [two.example]\n    paths: [/a]\n"), "{resources}");
+    assert!(resources.contains("  a:\n    hosts: [two.example]\n    paths: [/a, /b]\n"), "{resources}");
     assert!(resources.contains(r#"forbid(principal, action, resource == Route::"a-2");"#), "{resources}");
 }
 
@@ -421,11 +429,11 @@ routes:
     plugins: { key-auth: {}, cors: { allow_origins: 'https://a.example', allow_methods: 'GET,POST' } }
 ";
     let resources = imported(ImportSource::Apisix, text);
-    assert!(resources.contains("  a-2:\n    paths: [/a]\n    methods: [POST]\n"), "{resources}");
+    assert!(resources.contains("    paths: [/a]\n    methods: [POST]\n"), "{resources}");
     // Validation rejects CORS methods that the route does not take.
     assert!(resources.contains(r#"origins: ["https://a.example"], methods: [POST]"#), "{resources}");
 
-    let resources = imported(ImportSource::Apisix, &text.replace("key-auth", "basic-auth"));
+    let resources = imported(ImportSource::Apisix, &text.replace("key-auth", "hmac-auth"));
     assert!(resources.contains(r#"forbid(principal, action, resource == Route::"a-2");"#), "{resources}");
 }
 
@@ -449,16 +457,20 @@ fn a_closed_route_keeps_its_rewrite_limits_and_access_list() {
 fn requests_that_go_to_a_weaker_route_are_reported() {
     let (key, staff) = ("{ name: key-auth }", "{ name: key-auth }, { name: acl, config: { allow: [staff] } }");
     for (protected, other, plugins, exposed) in [
-        ("paths: [/a]", "/", "", true),
-        ("paths: [/a]", "/", key, true),
-        ("paths: [/a]", "/", staff, false),
+        ("paths: [/a]", "/", "", false),
+        ("paths: [/a], snis: [a.test]", "/", key, true),
+        ("paths: [/a], snis: [a.test]", "/", staff, false),
         ("paths: [/a/]", "/", "", false),
         ("paths: [/a]", "/b", "", false),
         ("expression: x", "/b", key, true),
         ("expression: x", "/b", staff, false),
-        ("paths: [/a/], methods: [POST]", "/a/b", "", true),
+        ("paths: [/a/], methods: [POST]", "/a/b", "", false),
+        ("paths: ['~/[a-z]+/']", "/a", "", true),
+        ("hosts: ['a.*']", "/a", "", true),
+        ("paths: [/a/], headers: { a: ['~*1'] }", "/a/", "", false),
         ("paths: [/a/]", "/a/b", "", false),
-        ("paths: [/a/]", "~/a/[0-9]+$", "", true),
+        ("paths: [/a/]", "~/a/[0-9]+$", "", false),
+        ("paths: [/a/]", "~/a/[0-9]+(/b)?$", "", true),
         ("paths: [/a/]", "/a/", key, true),
     ] {
         let text = kong_routes(&format!(
@@ -504,7 +516,16 @@ fn protection_that_cannot_be_read_never_counts_as_absent() {
         ImportSource::Kong,
         &kong_routes("{ name: a, plugins: [{ name: rate-limiting, config: { day: $N } }] }")
     )));
-    for security in ["[{ key: null }]", "{ key: [] }", "[key]", "null", "[], servers: [{ url: 'http://b.test' }]"] {
+    for fields in ["strip_path: $STRIP", "methods: { GET: 1 }", "plugins: { key-auth: {} }", "plugins: [key-auth]"] {
+        assert!(
+            is_closed(&imported(ImportSource::Kong, &kong_routes(&format!("{{ name: a, {fields} }}")))),
+            "{fields}"
+        );
+    }
+    for plugins in ["{ proxy-rewrite: { uri: /$arg_a } }", "{ key-auth: { _meta: { filter: [[arg_a, '==', b]] } } }"] {
+        assert!(is_closed(&apisix(plugins)), "{plugins}");
+    }
+    for security in ["[{ key: null }]", "{ key: [] }", "[key]", "null"] {
         let text = format!("{{ openapi: 3.1.0, paths: {{ /a: {{ get: {{ security: {security} }} }} }} }}");
         assert!(is_closed(&imported(ImportSource::Openapi, &text)), "{security}");
     }

@@ -48,15 +48,15 @@ fn certificates_are_ordered_only_if_the_terms_are_agreed() {
 }
 
 #[test]
-fn an_issuer_opens_only_the_operations_without_scopes() {
+fn an_issuer_opens_operations_for_tokens_with_their_scopes() {
     let text = "{ openapi: 3.1.0, components: { securitySchemes: { o: { type: oauth2 }, k: { type: apiKey, in: header, \
                 name: X-K } } }, paths: { /a: { get: { security: [{ o: [] }] } }, \
                 /b: { get: { security: [{ o: [admin] }] } }, /c: { get: { security: [{ o: [admin] }, { k: [] }] } } } }";
     let issuer = Some("https://id.test".to_owned());
     let choices = ImportChoices { issuer, audience: vec!["shop".to_owned()], ..ImportChoices::default() };
     let text = translated(Openapi, text, &choices).resources;
-    assert_eq!(text.matches("token:id.test").count(), 2, "{text}");
-    assert!(text.matches("forbid(").count() == 1 && text.contains(r#"Route::"b""#), "{text}");
+    assert_eq!(text.matches("token:id.test").count(), 3, "{text}");
+    assert!(text.matches("scopes.containsAll").count() == 2 && !text.contains("closed-by-import"), "{text}");
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn dropped_filters_and_limits_are_listed_as_no_longer_protected() {
     for (source, text) in [
         (Nginx, nginx("if ($http_user_agent ~ bot) { return 403; }")),
         (Nginx, nginx("limit_req zone=elsewhere;")),
-        (Kong, kong("protocols: [https]")),
+        (Kong, kong("plugins: [{ name: response-transformer, config: { remove: { json: [pin] } } }]")),
         (Kong, kong("plugins: [{ name: bot-detection }]")),
         (Apisix, "routes: [{ upstream: { nodes: { 'u:80': 1 } }, plugins: { ua-restriction: {} } }]".to_owned()),
     ] {

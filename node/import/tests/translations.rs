@@ -41,8 +41,11 @@ fn imported(source: ImportSource, file: &Path) -> String {
         let text = fs::read_to_string(file.with_file_name(name)).map_err(|error| error.to_string())?;
         Ok(AttachedFile { name: name.to_owned(), text })
     };
+    let original = fs::read_to_string(file).unwrap();
+    let translation = import::translate(source, "input", &original, &|_: &str| Ok(Vec::new()));
+    let cluster = translation.map(|translation| translation.prepared_cluster()).unwrap_or_default();
     let applied = resources::parse_all([("output", text.as_str())], attached)
-        .and_then(|file| resources::plan(&machine::Registry::default(), &file, false))
+        .and_then(|file| resources::plan(&cluster, &file, false))
         .unwrap_or_else(|places| panic!("{text}\n{places:#?}"));
     assert!(!applied.changes.is_empty());
     let mut out = format!("{text}\n=== standard error\n{}", said.replace(keys.to_str().unwrap(), "keys.csv"));
@@ -183,7 +186,7 @@ mod hostile {
                 Ok(translation) => {
                     let attached = |_: &str, name: &str| Ok(AttachedFile { name: name.to_owned(), text: text.clone() });
                     let plan = resources::parse_all([("output", translation.resources.as_str())], attached)
-                        .and_then(|file| resources::plan(&machine::Registry::default(), &file, false));
+                        .and_then(|file| resources::plan(&translation.prepared_cluster(), &file, false));
                     prop_assert!(plan.is_ok(), "{plan:#?}\n{}", translation.resources);
                 }
                 Err(places) => {

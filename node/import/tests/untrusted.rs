@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 /// Everything that an import writes, or its errors.
 fn output(source: ImportSource, text: &str) -> String {
     match import::translate(source, "in\u{1b}[2J.yaml", text, &|_: &str| Ok(Vec::new())) {
-        Ok(all) => format!("{}{:?}{}", all.resources, all.remarks, all.keys.unwrap_or_default()),
+        Ok(all) => format!("{}{:?}{:?}{}", all.resources, all.remarks, all.secrets, all.keys.unwrap_or_default()),
         Err(places) => format!("{places:?}"),
     }
 }
@@ -69,6 +69,11 @@ fn secrets_are_not_copied() {
         output(Traefik, &traefik("Path(`/a`)", &json!({}))),
         output(Traefik, &traefik("Path(`/a`) & Header(`X`, `tulip`)", &json!({}))),
         output(Kong, "services: [{ url: 'http://ann:tulip@a.test/?key=tulip', routes: [{ paths: [/a] }] }]"),
+        output(
+            Kong,
+            "{ consumers: [{ username: a, jwt_secrets: [{ key: a, secret: tulip }] }], routes: [{ plugins: [{ name: jwt }] }] }",
+        ),
+        output(Apisix, "consumers: [{ username: a, plugins: { basic-auth: { username: a, password: tulip } } }]"),
         output(Openapi, "{ openapi: 3.1.0, servers: [{ url: 'http://ann:tulip@a.test' }] }"),
     ] {
         assert!(!text.contains("tulip"), "{text}");

@@ -1,6 +1,9 @@
 //! Generated nginx configurations run in nginx and, imported, in Quorate. A request that nginx rejects must be rejected
 //! by Quorate too, unless the import lists the rejecting or the forwarding location under "No longer protected".
 
+mod plugins;
+mod route_order;
+
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{
     fs,

@@ -1,7 +1,8 @@
-//! Imports APISIX consumers and the SHA-256 hashes of their keys.
+//! Imports APISIX consumers and their credentials.
 
 use super::{is_enabled, plugin::protects, plugins_of};
 use crate::{
+    credentials::JwtSource,
     draft::{Draft, Section},
     lookup::Lookup,
     remark::{Remark, RemarkKind},
@@ -46,15 +47,20 @@ pub fn read(draft: &mut Draft, root: Lookup<'_>) {
         if let Some(group) = node.get("group_id").text() {
             fields.insert("roles".to_owned(), json!([draft.role(&group)]));
         }
-        read_credentials(draft, &name, node.get("plugins"), &mut remarks);
-        for plugins in credentials.get(&wanted).into_iter().flatten() {
-            read_credentials(draft, &name, *plugins, &mut remarks);
+        if let Some(id) = node.get("labels").get("custom_id").text() {
+            draft.has_custom_ids = true;
+            fields.insert("custom_id".to_owned(), json!(id));
         }
         if is_restricted(draft, node) || node.get("group_id").text().is_some_and(|id| restricted_groups.contains(&id)) {
-            remarks.push(draft.withhold_keys(&name, node.line()));
+            remarks.push(draft.withheld_credentials(&name, node.line()));
+        } else {
+            for plugins in [&node.get("plugins")].into_iter().chain(credentials.get(&wanted).into_iter().flatten()) {
+                read_credentials(draft, &name, *plugins, &mut remarks);
+            }
         }
         draft.put(Section::Consumers, name, Value::Object(fields), remarks);
     }
+    draft.separate_users(root.get("consumers").line());
 }
 
 /// Whether a consumer or a group has a plugin that may refuse its requests.
@@ -64,7 +70,7 @@ fn is_restricted(draft: &Draft, owner: Lookup<'_>) -> bool {
 }
 
 fn read_credentials(draft: &mut Draft, consumer: &str, plugins: Lookup<'_>, remarks: &mut Vec<Remark>) {
-    for (name, plugin) in plugins.entries() {
+    for (name, plugin) in plugins.entries().filter(is_enabled) {
         let instead = match name {
             "key-auth" => {
                 let Some(key) = plugin.get("key").text() else { continue };
@@ -75,10 +81,23 @@ fn read_credentials(draft: &mut Draft, consumer: &str, plugins: Lookup<'_>, rema
                  again, or create a new key"
             }
             "jwt-auth" => {
-                "JWT credentials are not imported: add an issuer that publishes its public keys \
-                           (docs/tokens.md)"
+                let source = JwtSource {
+                    key: plugin.get("key").text(),
+                    algorithm: plugin.get("algorithm").text(),
+                    secret: plugin.get("secret").text(),
+                    public_key: plugin.get("public_key").text(),
+                    is_base64: plugin.get("base64_secret").truth() == Some(true),
+                    line: plugin.line(),
+                };
+                remarks.extend(draft.put_jwt(consumer, source));
+                continue;
             }
-            "basic-auth" | "hmac-auth" | "ldap-auth" | "wolf-rbac" => {
+            "basic-auth" => {
+                let (user, password) = (plugin.get("username").text(), plugin.get("password").text());
+                remarks.extend(draft.put_user(consumer, user, password, plugin.line()));
+                continue;
+            }
+            "hmac-auth" | "ldap-auth" | "wolf-rbac" => {
                 "this credential is not imported: create a key or password with `quoratectl keys create`"
             }
             _ => "per-consumer plugins are not imported: use a policy, or a separate route for the consumer",

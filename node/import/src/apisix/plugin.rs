@@ -4,18 +4,17 @@
 use crate::{
     cors::{self, CorsDraft},
     draft::{Draft, RouteDraft},
-    header,
     later::UnsupportedFeature,
     limit::{self, Allowed},
     lookup::Lookup,
-    path,
     plugin::PluginUse,
-    regex,
     remark::RemarkKind,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 mod answers;
+mod identity;
+mod rewrite;
 
 const LOG: &str = "log plugins are not imported: collect the JSON access log from standard output or a file";
 const METRICS: &str = "metrics are built in: scrape them with Prometheus (docs/metrics.md)";
@@ -29,69 +28,38 @@ pub fn protects(draft: &Draft, name: &str, config: Lookup<'_>) -> bool {
     draft.would_protect(|draft, route| apply_all(draft, &[&plugin], route))
 }
 
-fn identifies(name: &str) -> bool {
-    ["-auth", "openid-connect", "authz-", "wolf-rbac", "opa"].iter().any(|part| name.contains(part))
-}
-
 /// Applies a route's plugins. Authentication plugins come first, because limits can count per caller only on
 /// authenticated routes.
 pub fn apply_all(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDraft) {
     let (identifying, others): (Vec<&PluginUse<'_>>, Vec<&PluginUse<'_>>) =
-        plugins.iter().partition(|plugin| identifies(&plugin.name));
-    for plugin in &identifying {
-        identify(draft, plugin, plugin.name.as_str(), plugin.config, route);
-    }
-    if identifying.len() > 1 {
-        let message = format!(
-            "route {}: requiring several credentials is not imported: set `authenticate` (the \
-                     only supported combination is `{{ all: [client_certificate, token] }}`)",
-            route.name
-        );
-        route.guard.is_closed = true;
-        route.remarks.push(draft.remark(RemarkKind::Closed, route.line, message));
-    }
+        plugins.iter().partition(|plugin| identity::is_known(&plugin.name));
+    identity::apply(draft, &identifying, route);
     for plugin in others {
         apply(draft, plugin, route);
     }
+    for plugin in plugins {
+        let meta = plugin.config.get("_meta");
+        if meta.get("filter").has_content() || meta.get("pre_function").is_there() {
+            plugin.close(
+                draft,
+                route,
+                "conditions on plugins (`_meta`) are not supported: use two routes, one with `match`",
+            );
+        }
+        if meta.get("error_response").is_there() {
+            plugin.remark_once(
+                draft,
+                route,
+                RemarkKind::Missing,
+                "`error_response` is not imported: set `errors` on the route",
+            );
+        }
+    }
 }
 
-fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, name: &str, config: Lookup<'_>, route: &mut RouteDraft) {
-    match name {
-        "key-auth" => {
-            route.guard.methods.push("api_key".to_owned());
-            route.guard.key_headers.push(config.get("header").text().unwrap_or_else(|| "apikey".to_owned()));
-            let text = "API keys in the query are not accepted: clients must send the key in the header";
-            plugin.remark_once(draft, route, RemarkKind::Changed, text);
-        }
-        "openid-connect" => {
-            let issuer = config.get("discovery").text();
-            let audiences = config.either(&["audience", "client_id"]).texts();
-            plugin.accept_issuer_tokens(draft, route, issuer, &audiences);
-        }
-        "jwt-auth" => {
-            route.guard.methods.push("token".to_owned());
-            let text = "JWT settings are not imported: add the issuer under `issuers`; it must publish its public keys \
-                        (docs/tokens.md)";
-            plugin.close(draft, route, text);
-        }
-        "basic-auth" => plugin.close(draft, route, UnsupportedFeature::BasicAuthentication.as_str()),
-        // Any one of several methods, which maps to a list of methods.
-        "multi-auth" => {
-            for (name, config) in
-                config.get("auth_plugins").maps().into_iter().flat_map(|one| one.all_entries().collect::<Vec<_>>())
-            {
-                identify(draft, plugin, name, config, route);
-            }
-            if route.guard.methods.is_empty() && !route.guard.is_closed {
-                plugin.close(draft, route, "`auth_plugins` is missing or invalid: set `authenticate` on the route");
-            }
-        }
-        _ => plugin.close(
-            draft,
-            route,
-            "this authentication method is not supported: use API keys, tokens, passwords or client certificates",
-        ),
-    }
+/// Whether a plugin redirects plain HTTP to HTTPS.
+pub fn redirects_to_https(plugin: &PluginUse<'_>) -> bool {
+    plugin.name == "redirect" && plugin.config.get("http_to_https").truth() == Some(true)
 }
 
 fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
@@ -99,7 +67,9 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let mut say = |kind, text: &str| plugin.remark_once(draft, route, kind, text);
     match plugin.name.as_str() {
         "limit-count" | "limit-req" => limit(draft, plugin, route),
-        "ip-restriction" | "consumer-restriction" if !config.is_map() => {
+        "ip-restriction" | "consumer-restriction"
+            if !["whitelist", "blacklist", "allowed_by_methods"].iter().any(|list| config.get(list).has_content()) =>
+        {
             plugin.close(
                 draft,
                 route,
@@ -108,25 +78,17 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         }
         "consumer-restriction" => restrict(draft, plugin, route),
         "ip-restriction" => {
+            keep_error(plugin, route, ("forbidden", 403), 403);
             route.guard.denied_networks.extend(config.get("blacklist").texts());
             if !narrow(&mut route.guard.allowed_networks, config.get("whitelist").texts()) {
                 plugin.close(draft, route, TWO_LISTS);
             }
         }
-        "proxy-rewrite" => rewrite(draft, plugin, route),
-        "response-rewrite" => {
-            let headers = config.get("headers");
-            let set = headers.get("set");
-            set_headers(draft, plugin, route, if set.is_there() { set } else { headers }, false);
-            for name in headers.get("remove").texts() {
-                route.response_headers.0.insert(name, None);
-            }
-            if config.get("body").is_there() || config.get("status_code").is_there() {
-                let text = "response bodies and status codes are not rewritten: use `mask` to hide data, or `respond` \
-                            for a fixed response";
-                plugin.remark_once(draft, route, RemarkKind::Missing, text);
-            }
-        }
+        "proxy-rewrite" => rewrite::apply_to_request(draft, plugin, route),
+        "response-rewrite" => rewrite::apply_to_response(draft, plugin, route),
+        "gzip" | "brotli" => compress(plugin, route),
+        // It becomes a route of its own.
+        "redirect" if redirects_to_https(plugin) => {}
         "client-control" => {
             route.body_bytes_max =
                 config.get("max_body_size").number().filter(|size| *size > 0).map(|size| format!("{size}B"));
@@ -143,7 +105,7 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
              node",
         ),
         "limit-conn" => say(
-            RemarkKind::Changed,
+            RemarkKind::Exposed,
             "concurrency limits are not imported: set gateway.requests_per_address_max on each node, or `requests_max` \
              on the upstream",
         ),
@@ -158,8 +120,9 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         "traffic-split" => {
             say(RemarkKind::Missing, "not imported, so one upstream receives all requests: set `split` on the route")
         }
-        "gzip" | "brotli" | "proxy-control" | "proxy-buffering" | "grpc-web" | "grpc-transcode" | "echo"
-        | "server-info" => say(RemarkKind::Missing, NONE),
+        "proxy-control" | "proxy-buffering" | "grpc-web" | "grpc-transcode" | "echo" | "server-info" => {
+            say(RemarkKind::Missing, NONE)
+        }
         name if name.ends_with("-logger") || name == "syslog" || name == "log-rotate" => say(RemarkKind::Changed, LOG),
         _ => plugin.close(
             draft,
@@ -183,7 +146,7 @@ fn cors(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         headers: words("allow_headers"),
         expose: words("expose_headers"),
         credentials: plugin.config.get("allow_credential").truth() == Some(true),
-        max_age: plugin.config.get("max_age").number(),
+        max_age: plugin.config.get("max_age").integer().map(|seconds| u64::try_from(seconds).unwrap_or(0)),
     };
     let mut notes = cors.apply(route);
     if by_expression {
@@ -205,7 +168,8 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let is_constant = config.get("key_type").text().as_deref() == Some("constant");
     let per = match key.trim_start_matches('$') {
         _ if is_constant => "route".to_owned(),
-        "remote_addr" | "server_addr" => "ip".to_owned(),
+        "server_addr" => "route".to_owned(),
+        "remote_addr" => "ip".to_owned(),
         "consumer_name" if is_open => "ip".to_owned(),
         "consumer_name" => "consumer".to_owned(),
         other => match other.strip_prefix("http_").filter(|name| !name.contains([' ', '$'])) {
@@ -236,6 +200,7 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         plugin.close(draft, route, limit::UNREADABLE);
         return;
     };
+    keep_error(plugin, route, ("rate-limited", 429), 503);
     let wanted = config.get("group").text().unwrap_or_else(|| plugin.owner.clone());
     let name = limit::put(draft, &wanted, rule, &per, is_of_node);
     if !route.limits.contains(&name) {
@@ -246,6 +211,7 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
 /// Translates the allow and deny lists of consumers or consumer groups.
 fn restrict(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
+    keep_error(plugin, route, ("forbidden", 403), 403);
     let kind = config.get("type").text().unwrap_or_else(|| "consumer_name".to_owned());
     let mut entities = |list: &str| -> Option<Vec<String>> {
         let names = config.get(list).texts();
@@ -285,69 +251,28 @@ fn narrow(allowed: &mut Vec<String>, other: Vec<String>) -> bool {
     is_within(allowed.as_slice(), &other)
 }
 
-fn rewrite(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
-    let config = plugin.config;
-    if let Some(uri) = config.get("uri").text() {
-        if uri.contains('$') {
-            plugin.remark_once(
-                draft,
-                route,
-                RemarkKind::Missing,
-                "variables in `uri` are not supported, so the path is not rewritten: set `rewrite` with the route's \
-                 path parameters",
-            );
-        } else if draft.budget.spend(route.paths.len(), uri.len()) {
-            for rule in &mut route.paths {
-                *rule = path::exact(&rule.pattern, Some(&uri));
-            }
-        }
-    } else {
-        let parts = config.get("regex_uri").texts();
-        for pair in parts.chunks(2) {
-            let [expression, replacement] = pair else { continue };
-            if !draft.budget.spend(1, path::cost(&route.paths)) {
-                break;
-            }
-            if !regex::rewrite(&mut route.paths, expression, replacement) {
-                let text = format!(
-                    "regex_uri {expression}: not imported, so the path is not rewritten: set `rewrite`, whose \
-                             parameters must be whole path segments"
-                );
-                plugin.remark_once(draft, route, RemarkKind::Missing, &text);
-            }
-        }
+/// Translates `gzip` and `brotli`. If a route has both, either compresses the types of both.
+fn compress(plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+    let earlier = route.compress.take().unwrap_or_default();
+    let list = |field: &str| earlier.get(field).and_then(Value::as_array).cloned().unwrap_or_default();
+    let own = plugin.config.get("types").texts();
+    let own = if own.is_empty() { vec!["text/html".to_owned()] } else { own };
+    let (mut types, mut encodings) = (list("types"), list("encodings"));
+    let own = own.into_iter().map(|name| json!(if name == "*" { "*/*" } else { &name }));
+    types.extend(own.filter(|name| !list("types").contains(name)));
+    let encoding = json!(if plugin.name == "gzip" { "gzip" } else { "br" });
+    if !encodings.contains(&encoding) {
+        encodings.push(encoding);
     }
-    let headers = config.get("headers");
-    let set = headers.either(&["set", "add"]);
-    set_headers(draft, plugin, route, if set.is_there() { set } else { headers }, true);
-    for name in headers.get("remove").texts() {
-        route.request_headers.0.insert(name, None);
-    }
-    for field in ["scheme", "method"] {
-        if config.get(field).is_there() {
-            let text = format!("plugin proxy-rewrite: `{field}` is not imported, so it is not rewritten");
-            route.remarks.push(draft.remark(RemarkKind::Missing, config.get(field).line(), text));
-        }
-    }
+    let bytes_min = format!("{}B", plugin.config.get("min_length").number().unwrap_or(20));
+    route.compress = Some(json!({ "types": types, "bytes_min": bytes_min, "encodings": encodings }));
 }
 
-fn set_headers(
-    draft: &mut Draft,
-    plugin: &PluginUse<'_>,
-    route: &mut RouteDraft,
-    headers: Lookup<'_>,
-    of_request: bool,
-) {
-    for (name, value) in headers.entries() {
-        let Some(text) = value.text() else { continue };
-        match header::to_set(name, &text, text.contains('$')) {
-            Ok(()) => {
-                let edits = if of_request { &mut route.request_headers } else { &mut route.response_headers };
-                edits.0.insert(name.to_owned(), Some(text));
-            }
-            Err(reason) => {
-                plugin.remark_once(draft, route, RemarkKind::Missing, &format!("header {name}: {reason}"));
-            }
-        }
-    }
+/// Keeps the status and the message with which a plugin rejected requests. `standard` is Quorate's own status.
+fn keep_error(plugin: &PluginUse<'_>, route: &mut RouteDraft, (problem, standard): (&str, u64), default: u64) {
+    let config = plugin.config;
+    let status = config.either(&["rejected_code", "response_code"]).number().unwrap_or(default);
+    let field = if problem == "forbidden" { "message" } else { "error_msg" };
+    let message = config.either(&["rejected_msg", "message"]).text();
+    PluginUse::set_error(route, problem, Some(status).filter(|status| *status != standard), field, message);
 }

@@ -1,7 +1,12 @@
 //! The conditions of a route besides host, path and method: the field `match`.
 
+use ::regex::bytes::{Regex, RegexBuilder};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
+
+/// The gateway's bounds on an expression: its length, and its size once compiled.
+const REGEX_BYTES_MAX: usize = 512;
+const COMPILED_BYTES_MAX: usize = 256 * 1024;
 
 /// A request must meet all of these. The default has no conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +25,8 @@ pub struct ConditionsDraft {
 pub enum TestDraft {
     /// One of these, including its case.
     OneOf(Vec<String>),
+    /// One of these, in any case. They are in lower case.
+    AnyCase(Vec<String>),
     /// An expression that matches the whole value.
     Regex(String),
     Present(bool),
@@ -36,6 +43,43 @@ impl ConditionsDraft {
         own.params
             .retain(|name, _| pattern.contains(&format!("{{{name}}}")) || pattern.contains(&format!("*{name}}}")));
         own
+    }
+
+    /// The conditions of both. `None` if they test one value in different ways.
+    pub fn and(&self, other: &Self) -> Option<Self> {
+        let mut both = Self { scheme: self.scheme.or(other.scheme), ..self.clone() };
+        both.headers.extend(other.headers.clone());
+        both.query.extend(other.query.clone());
+        both.params.extend(other.params.clone());
+        let agree = self.pairs(other).all(|(own, test)| own.is_none_or(|own| own == test));
+        (agree && other.scheme.is_none_or(|scheme| both.scheme == Some(scheme))).then_some(both)
+    }
+
+    /// Whether a request that meets these conditions is known to meet the others.
+    pub fn implies(&self, other: &Self) -> bool {
+        (other.scheme.is_none() || other.scheme == self.scheme)
+            && self.pairs(other).all(|(own, test)| own.is_some_and(|own| own.implies(test)))
+    }
+
+    /// Whether it is known that no request meets both.
+    pub fn excludes(&self, other: &Self) -> bool {
+        self.scheme.zip(other.scheme).is_some_and(|(own, scheme)| own != scheme)
+            || self.pairs(other).any(|(own, test)| own.is_some_and(|own| own.excludes(test) || test.excludes(own)))
+    }
+
+    /// On one path, the gateway tries the route with the highest weight first.
+    pub fn weight(&self) -> [usize; 3] {
+        let tests = || self.headers.values().chain(self.query.values()).chain(self.params.values());
+        let exact = tests().filter(|test| matches!(test, TestDraft::OneOf(_))).count();
+        let expressions = tests().filter(|test| matches!(test, TestDraft::AnyCase(_) | TestDraft::Regex(_))).count();
+        let scheme = usize::from(self.scheme.is_some());
+        [tests().count() + scheme, exact + scheme, expressions]
+    }
+
+    /// Each test of `other`, after the own test of the same value.
+    fn pairs<'c>(&'c self, other: &'c Self) -> impl Iterator<Item = (Option<&'c TestDraft>, &'c TestDraft)> {
+        let maps = [(&self.headers, &other.headers), (&self.query, &other.query), (&self.params, &other.params)];
+        maps.into_iter().flat_map(|(own, tests)| tests.iter().map(|(name, test)| (own.get(name), test)))
     }
 
     /// The cost of copying or comparing the conditions, for the import's budget.
@@ -57,14 +101,75 @@ impl ConditionsDraft {
 }
 
 impl TestDraft {
+    /// Tests the whole value. `None` if the gateway does not support the expression.
+    pub fn regex(expression: String) -> Option<Self> {
+        (expression.len() <= REGEX_BYTES_MAX && compiled(&expression).is_some()).then_some(Self::Regex(expression))
+    }
+
+    /// Looks for an expression anywhere in the value. `None` if the gateway does not support it.
+    pub fn search(expression: &str, ignores_case: bool) -> Option<Self> {
+        if expression == ".*" {
+            return Some(Self::Present(true));
+        }
+        Self::regex(expression.to_owned())?;
+        Self::regex(format!(".*(?{}:{expression}).*", if ignores_case { "i" } else { "" }))
+    }
+
+    pub fn any_case(values: Vec<String>) -> Self {
+        if values.iter().any(|value| value.contains(|letter: char| letter.is_ascii_alphabetic())) {
+            Self::AnyCase(values.iter().map(|value| value.to_ascii_lowercase()).collect())
+        } else {
+            Self::OneOf(values)
+        }
+    }
+
+    pub fn accepts(&self, value: &str) -> bool {
+        match self {
+            Self::OneOf(values) => values.iter().any(|one| one == value),
+            Self::AnyCase(values) => values.iter().any(|one| one.eq_ignore_ascii_case(value)),
+            Self::Regex(text) => {
+                compiled(&format!(r"\A(?:{text})\z")).is_some_and(|regex| regex.is_match(value.as_bytes()))
+            }
+            Self::Present(is_present) => *is_present,
+        }
+    }
+
+    fn implies(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::OneOf(values), _) | (Self::AnyCase(values), Self::AnyCase(_)) => {
+                values.iter().all(|value| other.accepts(value))
+            }
+            (Self::AnyCase(_) | Self::Regex(_), Self::Present(true)) => true,
+            _ => self == other,
+        }
+    }
+
+    fn excludes(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::OneOf(values), _) | (Self::AnyCase(values), Self::AnyCase(_)) => {
+                !values.iter().any(|value| other.accepts(value))
+            }
+            (Self::Present(false), _) => self != other,
+            _ => false,
+        }
+    }
+
     fn field(&self) -> Value {
         match self {
             Self::OneOf(values) => match values.as_slice() {
                 [one] => json!(one),
                 several => json!(several),
             },
+            Self::AnyCase(values) => {
+                let escaped: Vec<String> = values.iter().map(|value| ::regex::escape(value)).collect();
+                json!({ "regex": format!("(?i){}", escaped.join("|")) })
+            }
             Self::Regex(expression) => json!({ "regex": expression }),
             Self::Present(is_present) => json!({ "present": is_present }),
         }
     }
+}
+
+fn compiled(expression: &str) -> Option<Regex> {
+    RegexBuilder::new(expression).unicode(false).dot_matches_new_line(true).size_limit(COMPILED_BYTES_MAX).build().ok()
 }

@@ -9,7 +9,7 @@ use std::fmt::Write;
 pub struct Guard {
     /// Authentication methods: `api_key`, `token`, `client_certificate`. Empty for an open route.
     pub methods: Vec<String>,
-    /// Whether a caller needs a credential for each of the two `methods`. The first identifies the caller.
+    /// Whether a caller needs a credential for the first of `methods`, which identifies it, and for one of the others.
     pub needs_all: bool,
     /// The field `forward_auth`.
     pub forward_auth: Option<Value>,
@@ -23,6 +23,8 @@ pub struct Guard {
     pub allowed_networks: Vec<String>,
     /// Networks from which callers are denied.
     pub denied_networks: Vec<String>,
+    /// Cedar conditions that a request must also meet.
+    pub requirements: Vec<String>,
     /// The route rejects all requests, because its original protection has no equivalent.
     pub is_closed: bool,
 }
@@ -48,9 +50,11 @@ impl Guard {
             |own: &[String], other: &[String]| !other.is_empty() && (own.is_empty() || !is_part(own, other));
         let accepts_more = match (self.needs_all, other.needs_all) {
             (false, false) => allows_more(&self.methods, &other.methods),
-            (true, false) => !other.methods.is_empty() && !self.methods.iter().any(|one| other.methods.contains(one)),
+            (true, false) => self.methods.split_first().is_none_or(|(first, rest)| {
+                !other.methods.is_empty() && !other.methods.contains(first) && !is_part(rest, &other.methods)
+            }),
             (false, true) => true,
-            (true, true) => !is_part(&other.methods, &self.methods),
+            (true, true) => self.methods.first() != other.methods.first() || !is_part(&self.methods, &other.methods),
         };
         !self.is_closed
             && (other.is_closed
@@ -58,6 +62,7 @@ impl Guard {
                 || (other.forward_auth.is_some() && self.forward_auth != other.forward_auth)
                 || allows_more(&self.allowed, &other.allowed)
                 || allows_more(&self.allowed_networks, &other.allowed_networks)
+                || !is_part(&other.requirements, &self.requirements)
                 || !is_part(&other.denied, &self.denied)
                 || !is_part(&other.denied_networks, &self.denied_networks))
     }
@@ -74,8 +79,10 @@ impl Guard {
             }
             return;
         }
-        if self.needs_all {
-            fields.insert("authenticate".to_owned(), json!({ "all": self.methods }));
+        if let Some((first, others)) = self.methods.split_first().filter(|_| self.needs_all) {
+            let pairs: Vec<Value> = others.iter().map(|other| json!({ "all": [first, other] })).collect();
+            let methods = if let [one] = pairs.as_slice() { one.clone() } else { json!(pairs) };
+            fields.insert("authenticate".to_owned(), methods);
         } else if self.methods != ["api_key"] {
             fields.insert("authenticate".to_owned(), json!(self.methods));
         }
@@ -87,9 +94,20 @@ impl Guard {
         }
     }
 
+    /// The Cedar condition that a caller has all scopes of one of these lists.
+    pub fn scope_condition(lists: &[Vec<String>]) -> String {
+        let quoted = |scope: &String| format!("\"{}\"", scope.escape_default());
+        let of_list = |scopes: &Vec<String>| {
+            format!("context.scopes.containsAll([{}])", scopes.iter().map(quoted).collect::<Vec<_>>().join(", "))
+        };
+        lists.iter().map(of_list).collect::<Vec<_>>().join(" || ")
+    }
+
     /// Whether there are conditions beyond authentication.
     fn has_conditions(&self) -> bool {
-        [&self.allowed, &self.denied, &self.allowed_networks, &self.denied_networks].iter().any(|list| !list.is_empty())
+        [&self.allowed, &self.denied, &self.allowed_networks, &self.denied_networks, &self.requirements]
+            .iter()
+            .any(|list| !list.is_empty())
     }
 
     /// The policy for the named route; `None` if it needs none. That of a closed route only forbids, so that its
@@ -116,7 +134,8 @@ impl Guard {
             ("when", network::in_any(&self.denied_networks)),
             ("unless", network::in_any(&self.allowed_networks)),
         ];
-        for (word, condition) in forbidden {
+        let required = self.requirements.iter().map(|condition| ("unless", Some(condition.clone())));
+        for (word, condition) in forbidden.into_iter().chain(required) {
             if let Some(condition) = condition {
                 // Writing to a string cannot fail.
                 let _ = writeln!(text, "forbid(principal, action, {resource}) {word} {{ {condition} }};");

@@ -237,7 +237,7 @@ impl PathClaim {
 }
 
 /// The host patterns that Quorate tries for a host, in order. The empty one matches any host.
-fn hosts_tried(host: &str) -> impl Iterator<Item = String> {
+pub(super) fn hosts_tried(host: &str) -> impl Iterator<Item = String> {
     let wildcards = host.match_indices('.').filter_map(|(dot, _)| Some(format!("*{}", host.get(dot..)?)));
     std::iter::once(host.to_owned()).chain(wildcards).chain([String::new()])
 }

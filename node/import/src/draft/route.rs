@@ -3,7 +3,7 @@
 
 use super::{
     ConditionsDraft, Draft, DraftBody, DraftEntry, Guard, HeaderEdits, LostRoute, OldMatching, PathClaim, Section,
-    lost::OldRoute,
+    lost::OldRoute, order::METHODS,
 };
 use crate::{
     answer::ResponseDraft,
@@ -14,6 +14,8 @@ use crate::{
 };
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+
+const UNREADABLE: &str = "this value is a variable or has the wrong type: correct it, or import again with --env";
 
 /// Paths, keyed by the hosts and the methods for which they are still free.
 type Remainders = BTreeMap<(Vec<String>, Vec<String>), Vec<PathRule>>;
@@ -76,6 +78,21 @@ impl Draft {
         route.protection()
     }
 
+    /// Closes a route if a value that was read for it has the wrong type, because the default may admit more.
+    pub fn close_if_unreadable(&self, route: &mut RouteDraft) {
+        for line in self.budget.take_unreadable() {
+            route.guard.is_closed = true;
+            route.remarks.push(self.remark(RemarkKind::Closed, line, format!("route {}: {UNREADABLE}", route.name)));
+        }
+    }
+
+    /// Reports the values of the wrong type that belong to no route.
+    pub fn report_unreadable(&mut self) {
+        for line in self.budget.take_unreadable() {
+            self.remarks.push(self.remark(RemarkKind::Missing, line, UNREADABLE));
+        }
+    }
+
     /// Adds a route, or records why it is omitted.
     pub fn put_route(&mut self, mut route: RouteDraft) {
         if !self.can_claim(&route) {
@@ -109,7 +126,7 @@ impl Draft {
             route.upstream = self.nowhere();
         }
         // The order of the paths decides which part keeps the name.
-        let mut parts: Vec<((Option<String>, ConditionsDraft), Vec<String>)> = Vec::new();
+        let mut parts: Vec<(_, Vec<String>)> = Vec::new();
         for rule in &route.paths {
             let rewrite = match &route.answer {
                 Some(ResponseDraft::Redirect { .. }) => Some(shape::target(rule)),
@@ -124,9 +141,14 @@ impl Draft {
         }
         // The part that matches subpaths matters more than the exact path, so it comes first.
         parts.sort_by_key(|(_, patterns)| !patterns.iter().any(|pattern| pattern.contains("{*")));
+        let suffix = |patterns: &[String]| if patterns.iter().any(|one| one.contains("{*")) { "" } else { "-root" };
         let mut remarks = std::mem::take(&mut route.remarks);
         for (index, ((rewrite, conditions), patterns)) in parts.into_iter().enumerate() {
-            let name = if index == 0 { name.clone() } else { self.name(Section::Routes, &format!("{name}-root")) };
+            let name = if index == 0 {
+                name.clone()
+            } else {
+                self.name(Section::Routes, &format!("{name}{}", suffix(&patterns)))
+            };
             let fields = route.fields(&patterns, rewrite, &conditions);
             let policy = route.guard.policy(&name);
             let bytes = json!(fields).to_string().len() + policy.as_ref().map_or(0, String::len);
@@ -176,10 +198,10 @@ impl Draft {
             let conditions = route.conditions.for_path(&rule.pattern);
             let key = |host: &String| (host.to_ascii_lowercase(), shape.clone());
             let same_methods = |other: &&PathClaim| {
-                let both_any = other.methods.is_empty() && route.methods.is_empty();
+                let takes_any = other.methods.is_empty() || route.methods.is_empty();
                 self.budget.spend(other.methods.len() + 1, route.methods.len() + 1)
                     && other.conditions == conditions
-                    && (both_any || other.methods.iter().any(|method| route.methods.contains(method)))
+                    && (takes_any || other.methods.iter().any(|method| route.methods.contains(method)))
             };
             // Hosts, keyed by the methods that are free on them.
             let mut free: BTreeMap<Vec<String>, Vec<String>> = BTreeMap::new();
@@ -188,7 +210,12 @@ impl Draft {
                 let claims: Vec<&PathClaim> =
                     self.taken.get(&key(host)).into_iter().flatten().filter(same_methods).collect();
                 let mut methods = route.methods.clone();
-                methods.retain(|method| !claims.iter().any(|other| other.methods.contains(method)));
+                if methods.is_empty() && !claims.is_empty() {
+                    methods = METHODS.map(str::to_owned).to_vec();
+                }
+                methods.retain(|method| {
+                    !claims.iter().any(|other| other.methods.is_empty() || other.methods.contains(method))
+                });
                 if claims.is_empty() || !methods.is_empty() {
                     free.entry(methods).or_default().push(host.clone());
                 }
@@ -238,7 +265,7 @@ impl Draft {
 }
 
 /// Narrows the field `cors` to a route's methods, as validation requires. `None` if it allows none of them.
-fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
+pub(super) fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
     if !methods.is_empty()
         && let Some(allowed) = cors.get_mut("methods").and_then(Value::as_array_mut)
     {
@@ -252,12 +279,17 @@ fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
 
 impl RouteDraft {
     /// The route's access rules. A fixed error response counts as closed.
-    fn protection(&self) -> Guard {
+    pub fn protection(&self) -> Guard {
         let refuses = matches!(self.answer, Some(ResponseDraft::Fixed { status: 400.., .. }));
         Guard { is_closed: self.guard.is_closed || refuses, ..self.guard.clone() }
     }
 
-    fn fields(&self, patterns: &[String], rewrite: Option<String>, conditions: &ConditionsDraft) -> Map<String, Value> {
+    pub(super) fn fields(
+        &self,
+        patterns: &[String],
+        rewrite: Option<String>,
+        conditions: &ConditionsDraft,
+    ) -> Map<String, Value> {
         let mut fields = Map::new();
         let mut put = |key: &str, value: Value| drop(fields.insert(key.to_owned(), value));
         if !self.hosts.is_empty() {

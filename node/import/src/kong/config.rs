@@ -56,7 +56,7 @@ pub struct Config<'a> {
     owned: BTreeMap<(&'static str, String), Vec<Lookup<'a>>>,
     /// Whether regular expressions are explicitly marked. Formats before 3.0 distinguish them from prefixes by their
     /// characters.
-    marks_expressions: bool,
+    pub marks_expressions: bool,
 }
 
 pub struct KongService<'a> {
@@ -122,7 +122,7 @@ impl<'a> Config<'a> {
                 route.plugins = plugins;
             }
         }
-        for node in root.get("plugins").maps() {
+        for node in listed_plugins(root) {
             let (service, route) = (reference(node.get("service")), reference(node.get("route")));
             let owner = route.clone().or_else(|| service.clone()).unwrap_or_else(|| "all".to_owned());
             let Some(plugin) = plugin(draft, node, &owner) else { continue };
@@ -189,12 +189,18 @@ impl<'a> Config<'a> {
 }
 
 fn plugins_of<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Vec<PluginUse<'a>> {
-    node.get("plugins").maps().into_iter().filter_map(|node| plugin(draft, node, owner)).collect()
+    listed_plugins(node).into_iter().filter_map(|node| plugin(draft, node, owner)).collect()
+}
+
+/// An entity's plugins. Anything but a list of maps counts as an unknown plugin.
+fn listed_plugins(owner: Lookup<'_>) -> Vec<Lookup<'_>> {
+    let plugins = owner.get("plugins");
+    if plugins.is_map() && plugins.has_content() { vec![plugins] } else { plugins.items() }
 }
 
 /// Reads a plugin. `None` if it is disabled or applies only to some consumers.
 fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<PluginUse<'a>> {
-    let name = node.get("name").text()?;
+    let name = node.get("name").text().unwrap_or_else(|| "without a name".to_owned());
     if node.get("enabled").truth() == Some(false) {
         return None;
     }
@@ -206,7 +212,18 @@ fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<Plugin
         draft.remarks.push(draft.remark(RemarkKind::Missing, node.line(), message));
         return None;
     }
-    Some(PluginUse::new(&name, node.get("config"), node.get("name").line(), owner))
+    let protocols = node.get("protocols").texts();
+    if node.get("condition").is_there()
+        || !(protocols.is_empty() || ["http", "https"].iter().all(|one| protocols.iter().any(|own| own == one)))
+    {
+        let message =
+            format!("plugin {name}: `protocols` and `condition` are not imported, so it applies to all requests");
+        draft.remarks.push(draft.remark(RemarkKind::Changed, node.line(), message));
+    }
+    // decK merges a shared configuration from `_plugin_configs` into the plugin's own.
+    let name =
+        if node.get("_config").is_there() { format!("{name} with _config (run `deck file render`)") } else { name };
+    Some(PluginUse::new(&name, node.get("config"), node.get("name").line().max(node.line()), owner))
 }
 
 /// The name or id by which an entity refers to another one.

@@ -2,18 +2,17 @@
 
 use super::config::{Config, reference};
 use crate::{
+    credentials::JwtSource,
     draft::{Draft, Section},
-    htpasswd,
     lookup::Lookup,
     plugin::PluginUse,
-    remark::RemarkKind,
+    remark::{Remark, RemarkKind},
 };
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
 /// Credential types that are not imported, each with advice on what to do instead.
-const OTHER_CREDENTIALS: [(&str, &str); 4] = [
-    ("jwt_secrets", "JWT credentials are not imported: add an issuer that publishes its public keys (docs/tokens.md)"),
+const OTHER_CREDENTIALS: [(&str, &str); 3] = [
     ("hmacauth_credentials", "HMAC request signing is not supported: create an API key for the consumer"),
     (
         "oauth2_credentials",
@@ -33,12 +32,7 @@ pub fn read(draft: &mut Draft, config: &Config<'_>) {
     for node in config.root.get("consumers").maps() {
         read_consumer(draft, config, node, &restricted);
     }
-    // `quoratectl keys import` reads either keys or users from one file.
-    if !draft.keys.is_empty() && !std::mem::take(&mut draft.users).is_empty() {
-        let message = "basicauth_credentials: users are not exported, because the keys file holds API keys: create \
-                       them with `quoratectl keys create --basic-user`";
-        draft.remarks.push(draft.remark(RemarkKind::Missing, config.root.get("consumers").line(), message));
-    }
+    draft.separate_users(config.root.get("consumers").line());
 }
 
 /// The names and ids by which other entities may refer to a consumer or a group.
@@ -86,8 +80,7 @@ fn read_consumer(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>, restr
     let mut remarks = Vec::new();
     if name != wanted {
         let message = format!(
-            "consumer {wanted:?} is renamed to {name}: upstreams receive the new name in \
-                               X-Quorate-Consumer"
+            "consumer {wanted:?} is renamed to {name}: upstreams receive the new name, and the attribute `original_name` keeps the old one"
         );
         remarks.push(draft.remark(RemarkKind::Changed, node.line(), message));
     }
@@ -101,8 +94,12 @@ fn read_consumer(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>, restr
     if !roles.is_empty() {
         fields.insert("roles".to_owned(), json!(roles));
     }
-    if let Some(id) = node.get("custom_id").text().filter(|id| *id != wanted) {
+    if let Some(id) = node.get("custom_id").text() {
+        draft.has_custom_ids = true;
         fields.insert("custom_id".to_owned(), json!(id));
+    }
+    if name != wanted {
+        fields.insert("original_name".to_owned(), json!(wanted));
     }
     for plugin in node.get("plugins").maps() {
         let plugin_name = plugin.get("name").text().unwrap_or_default();
@@ -117,45 +114,52 @@ fn read_consumer(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>, restr
             remarks.push(draft.remark(RemarkKind::Missing, first.line(), format!("{section}: {instead}")));
         }
     }
+    if names(node).iter().any(|name| restricted.contains(name)) {
+        remarks.push(draft.withheld_credentials(&name, node.line()));
+    } else {
+        read_credentials(draft, config, node, &name, &mut remarks);
+    }
+    draft.put(Section::Consumers, name, Value::Object(fields), remarks);
+}
+
+fn read_credentials(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>, name: &str, remarks: &mut Vec<Remark>) {
     for credential in config.owned("keyauth_credentials", node) {
-        let Some(key) = credential.get("key").text() else { continue };
-        if !draft.put_key(&name, &key) {
+        if !draft.put_key(name, &credential.get("key").text().unwrap_or_default()) {
             let message = format!(
-                "consumer {name}: a key is a reference to a variable or vault and is not imported: fill in \
-                         its value and import again, or create a new key"
+                "consumer {name}: a key is missing or refers to a variable or vault, and is not imported: use --env, \
+                 or create a new key"
             );
             remarks.push(draft.remark(RemarkKind::Missing, credential.line(), message));
-            continue;
-        }
-        if credential.get("ttl").number().is_some_and(|seconds| seconds > 0) {
+        } else if credential.get("ttl").number().is_some_and(|seconds| seconds > 0) {
             let message = format!(
                 "consumer {name}: a key's `ttl` is not imported, so the key does not expire: add an `expires` \
                          column to the keys file"
             );
-            remarks.push(draft.remark(RemarkKind::Changed, credential.get("ttl").line(), message));
+            remarks.push(draft.remark(RemarkKind::Exposed, credential.get("ttl").line(), message));
         }
     }
     if !config.owned("keyauth_enc_credentials", node).is_empty() {
         let message = format!("consumer {name}: encrypted keys are not imported: create new keys");
         remarks.push(draft.remark(RemarkKind::Missing, node.line(), message));
     }
-    if names(node).iter().any(|name| restricted.contains(name)) {
-        remarks.push(draft.withhold_keys(&name, node.line()));
-    } else {
-        for credential in config.owned("basicauth_credentials", node) {
-            let user =
-                credential.get("username").text().filter(|user| !user.is_empty() && !user.contains(['$', '{', ':']));
-            match user.filter(|user| htpasswd::unusable_reason(user).is_none()) {
-                Some(user) => draft.users.push((user, name.clone())),
-                None => {
-                    let message = format!(
-                        "consumer {name}: a basic-auth user name is a variable or invalid, and is not \
-                                 imported: create the user with `quoratectl keys create --basic-user`"
-                    );
-                    remarks.push(draft.remark(RemarkKind::Missing, credential.line(), message));
-                }
-            }
-        }
+    for credential in config.owned("jwt_secrets", node) {
+        let source = JwtSource {
+            key: credential.get("key").text(),
+            algorithm: credential.get("algorithm").text(),
+            secret: credential.get("secret").text(),
+            public_key: credential.get("rsa_public_key").text(),
+            is_base64: false,
+            line: credential.line(),
+        };
+        remarks.extend(draft.put_jwt(name, source));
     }
-    draft.put(Section::Consumers, name, Value::Object(fields), remarks);
+    for credential in config.owned("basicauth_credentials", node) {
+        // An export holds the salted SHA-1 or SHA-256 of each password.
+        let is_hash = |text: &String| {
+            config.root.get("_transform").truth() == Some(false)
+                || (matches!(text.len(), 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        };
+        let password = credential.get("password").text().filter(|text| !is_hash(text));
+        remarks.extend(draft.put_user(name, credential.get("username").text(), password, credential.line()));
+    }
 }

@@ -108,7 +108,7 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
                 headers: config.get("headers").texts(),
                 expose: config.get("exposed_headers").texts(),
                 credentials: config.get("credentials").truth() == Some(true),
-                max_age: config.get("max_age").number(),
+                max_age: config.get("max_age").integer().map(|seconds| u64::try_from(seconds).unwrap_or(0)),
             };
             for note in cors.apply(route) {
                 plugin.remark_once(draft, route, RemarkKind::Missing, &note);

@@ -25,6 +25,14 @@ struct AcceptedCredential {
     method: String,
     key_header: Option<String>,
     note: Option<String>,
+    scopes: Vec<String>,
+}
+
+impl AcceptedCredential {
+    fn is_in_authorization(&self) -> bool {
+        self.method != "api_key"
+            || self.key_header.as_ref().is_none_or(|name| name.to_ascii_lowercase().starts_with("authorization"))
+    }
 }
 
 /// A requirement that cannot be imported. A closed route keeps its method, for the operator who opens it.
@@ -66,19 +74,34 @@ impl<'a> SecurityRules<'a> {
         {
             return (guard, Vec::new());
         }
-        let results: Vec<_> = alternatives.into_iter().map(|alternative| self.requirement(alternative)).collect();
+        let mut results: Vec<_> = alternatives.into_iter().map(|alternative| self.requirement(alternative)).collect();
+        // A route takes either single credentials or one pair.
+        let first_pair = results.iter().position(|one| one.as_ref().is_ok_and(|all| all.len() > 1));
+        let has_single = results.iter().any(|one| one.as_ref().is_ok_and(|all| all.len() == 1));
+        for (at, result) in results.iter_mut().enumerate() {
+            if result.as_ref().is_ok_and(|all| all.len() > 1) && (has_single || Some(at) != first_pair) {
+                let reason =
+                    "a pair of credentials is not imported beside other requirements: add it to `authenticate`";
+                *result = Err(UnmetRequirement { method: None, reason: reason.to_owned() });
+            }
+        }
         guard.is_closed = results.iter().all(Result::is_err);
+        guard.needs_all = first_pair.is_some() && !has_single;
         let add = |list: &mut Vec<String>, new: Option<String>| {
             let new = new.filter(|new| self.root.spend(list.len(), 1) && !list.contains(new));
             list.extend(new);
         };
-        let mut said = Vec::new();
+        // The scopes with which each alternative accepts a token.
+        let (mut said, mut scopes) = (Vec::new(), Vec::new());
         for result in results {
             match result {
-                Ok(AcceptedCredential { method, key_header, note }) => {
-                    add(&mut guard.methods, Some(method));
-                    add(&mut guard.key_headers, key_header);
-                    said.extend(note.map(|note| (RemarkKind::Changed, note)));
+                Ok(credentials) => {
+                    for credential in credentials {
+                        scopes.extend(credential.method.starts_with("token").then_some(credential.scopes));
+                        add(&mut guard.methods, Some(credential.method));
+                        add(&mut guard.key_headers, credential.key_header);
+                        said.extend(credential.note.map(|note| (RemarkKind::Changed, note)));
+                    }
                 }
                 Err(UnmetRequirement { method, reason }) if guard.is_closed => {
                     add(&mut guard.methods, method);
@@ -87,29 +110,46 @@ impl<'a> SecurityRules<'a> {
                 Err(unmet) => said.push((RemarkKind::Missing, unmet.reason)),
             }
         }
+        if !scopes.is_empty() && scopes.iter().all(|list| !list.is_empty()) {
+            let of_keys = if guard.methods.len() > 1 && !guard.needs_all { "context.key_id != \"\" || " } else { "" };
+            guard.requirements.push(format!("{of_keys}{}", Guard::scope_condition(&scopes)));
+        }
         (guard, said)
     }
 
-    fn requirement(&self, requirement: Lookup<'_>) -> Result<AcceptedCredential, UnmetRequirement> {
-        let entries: Vec<_> = requirement.all_entries().collect();
-        let [(name, scopes)] = entries.as_slice() else {
-            let names: Vec<&str> = entries.iter().map(|(name, _)| *name).collect();
-            let reason = format!(
-                "requiring {} together is not imported: set `authenticate` (the only supported combination is `{{ all: \
-                 [client_certificate, token] }}`)",
-                names.join(" and ")
-            );
-            return Err(UnmetRequirement { method: None, reason });
-        };
-        let credential = self.credential(name)?;
-        if scopes.is_map() || !scopes.items().is_empty() {
-            let reason = format!(
-                "{name}: required scopes ({}) are not imported, so this credential is rejected: check them in a policy",
-                scopes.texts().join(", ")
-            );
-            return Err(UnmetRequirement { method: Some(credential.method), reason });
+    /// The credentials that a caller needs together: one or two.
+    fn requirement(&self, requirement: Lookup<'_>) -> Result<Vec<AcceptedCredential>, UnmetRequirement> {
+        let mut all: Vec<AcceptedCredential> = Vec::new();
+        let unsupported = |method, reason: String| Err(UnmetRequirement { method, reason });
+        for (name, scopes) in requirement.all_entries() {
+            let mut new = self.credential(name)?;
+            new.scopes = scopes.texts();
+            let is_read = !scopes.is_map() && new.scopes.len() == scopes.items().len();
+            if !is_read || !(new.scopes.is_empty() || new.method.starts_with("token")) {
+                let reason = format!(
+                    "{name}: only a token's scopes are imported, so this credential is rejected: check its roles in a policy"
+                );
+                return unsupported(Some(new.method), reason);
+            }
+            if let Some(same) = all.iter_mut().find(|one| one.method == new.method && one.key_header == new.key_header)
+            {
+                same.scopes.extend(new.scopes);
+                same.note = Some(format!("{name} shares its header with another scheme, so one credential meets both"));
+            } else if all.len() > 1
+                || all
+                    .iter()
+                    .any(|one| one.method == new.method || (one.is_in_authorization() && new.is_in_authorization()))
+            {
+                let reason = format!(
+                    "requiring {name} with the other credentials is not imported: `authenticate.all` takes two \
+                     different methods in different headers"
+                );
+                return unsupported(None, reason);
+            } else {
+                all.push(new);
+            }
         }
-        Ok(credential)
+        Ok(all)
     }
 
     fn credential(&self, name: &str) -> Result<AcceptedCredential, UnmetRequirement> {
@@ -121,6 +161,7 @@ impl<'a> SecurityRules<'a> {
             Ok(AcceptedCredential {
                 method: method.to_owned(),
                 key_header: key_header.map(str::to_owned),
+                scopes: Vec::new(),
                 note: note.map(|note| format!("{name}: {note}")),
             })
         };

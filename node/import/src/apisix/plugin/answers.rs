@@ -10,9 +10,6 @@ use crate::{
 pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
     if plugin.name == "redirect" {
-        if config.get("http_to_https").truth() == Some(true) {
-            return plugin.remark_once(draft, route, RemarkKind::Missing, answer::HTTPS_REDIRECT_REMARK);
-        }
         let Some(url) = config.get("uri").text() else {
             return plugin.close(
                 draft,

@@ -1,81 +1,142 @@
-//! Transformer plugins. Only their header changes and a fixed path have an equivalent.
+//! Transformer plugins. Only their changes to headers and to the path have an equivalent.
 
 use crate::{
-    draft::{Draft, HeaderEdits, RouteDraft},
+    draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft},
     header,
-    lookup::Lookup,
-    path,
     plugin::PluginUse,
     remark::RemarkKind,
+    shape,
 };
-
-/// Kong's operations that set a header. `add` applies only if the header is absent, `replace` only if it is present.
-const SETTING: [&str; 3] = ["replace", "add", "append"];
 
 pub fn apply_to_request(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let mut edits = std::mem::take(&mut route.request_headers);
-    apply(draft, plugin, route, &mut edits);
+    apply(draft, plugin, route, &mut edits, true);
     route.request_headers = edits;
+    if plugin.config.get("http_method").is_there() {
+        plugin.close(
+            draft,
+            route,
+            "http_method is not supported: let clients send the method that the service expects",
+        );
+    }
     // The paths of a redirect hold its targets.
-    if let Some(uri) =
-        fixed_path(plugin).filter(|uri| route.answer.is_none() && draft.budget.spend(route.paths.len(), uri.len()))
-    {
-        for rule in &mut route.paths {
-            *rule = path::exact(&rule.pattern, Some(&uri));
+    let Some(uri) = plugin.config.get("replace").get("uri").text().filter(|_| route.answer.is_none()) else { return };
+    if !draft.budget.spend(route.paths.len(), uri.len()) {
+        return;
+    }
+    let rules = route.paths.iter().map(|rule| Some(shape::rule(&rule.pattern, upstream_path(&uri, &rule.pattern)?)));
+    match rules.collect::<Option<Vec<_>>>() {
+        Some(rules) => route.paths = rules,
+        None => {
+            plugin.close(draft, route, "replace.uri has no equivalent: set `rewrite` with the route's path parameters")
         }
     }
 }
 
-/// The value of `replace.uri`, unless it is a template.
-fn fixed_path(plugin: &PluginUse<'_>) -> Option<String> {
-    let uri = plugin.config.get("replace").get("uri").text();
-    uri.filter(|uri| uri.starts_with('/') && !uri.contains(['$', '{', '?']))
-}
-
 pub fn apply_to_response(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let mut edits = std::mem::take(&mut route.response_headers);
-    apply(draft, plugin, route, &mut edits);
+    apply(draft, plugin, route, &mut edits, false);
     route.response_headers = edits;
 }
 
-fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edits: &mut HeaderEdits) {
-    let config = plugin.config;
-    for name in config.get("remove").get("headers").texts() {
-        edits.0.insert(name, None);
+/// Turns `replace.uri` into a rewrite for a pattern. Its templates may only name captures that are parameters.
+fn upstream_path(uri: &str, pattern: &str) -> Option<String> {
+    let (mut path, mut rest) = (String::new(), uri);
+    while let Some((before, variable, after)) = next_template(rest) {
+        let variable = variable?;
+        let name =
+            variable.strip_prefix("param:").filter(|name| shape::parameters(pattern).any(|(_, own)| own == *name))?;
+        path.push_str(&shape::literal(before));
+        if path.is_empty() {
+            path.push('/');
+        }
+        let star = if path.ends_with('/') { "" } else { "*" };
+        path.push_str(&format!("{{{star}{name}}}"));
+        rest = after;
     }
-    for how in SETTING {
-        for item in config.get(how).get("headers").items() {
-            let Some(text) = item.text() else { continue };
-            let (name, value) = text.split_once(':').unwrap_or((text.as_str(), ""));
-            let note = "add, append and replace now always overwrite the header: check that nothing relies on its \
-                        original value";
-            plugin.remark_once(draft, route, RemarkKind::Changed, note);
-            match header::to_set(name.trim(), value.trim(), value.contains("$(")) {
-                Ok(()) => drop(edits.0.insert(name.trim().to_owned(), Some(value.trim().to_owned()))),
+    path.push_str(&shape::literal(rest));
+    resources::document::PathTemplate::new(&path).ok().map(|_| path)
+}
+
+/// Splits a text at its first template, such as `$(headers.host)` or `$(uri_captures["id"])`.
+fn next_template(text: &str) -> Option<(&str, Option<String>, &str)> {
+    let (before, rest) = text.split_once("$(")?;
+    let (inside, after) = rest.split_once(')').unwrap_or(("", ""));
+    let variable = inside.trim().split_once(['.', '[']).and_then(|(table, key)| {
+        let key = key.trim_end_matches(']').trim_matches(['"', '\'']);
+        let is_plain = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        match table {
+            _ if !is_plain => None,
+            "headers" if key.eq_ignore_ascii_case("host") => Some("host".to_owned()),
+            "headers" => Some(format!("header:{}", key.replace('_', "-"))),
+            "query_params" => Some(format!("query:{key}")),
+            "uri_captures" if key.parse::<u8>().is_ok() => Some(format!("param:g{key}")),
+            "uri_captures" => Some(format!("param:{key}")),
+            _ => None,
+        }
+    });
+    Some((before, variable, after))
+}
+
+/// Kong removes, renames, replaces, adds and appends, in this order. `replace` applies only if the header is present,
+/// and `add` only if it is absent.
+fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edits: &mut HeaderEdits, is_request: bool) {
+    let config = plugin.config;
+    let listed = |how: &str| -> Vec<(String, String)> {
+        let pair = |text: String| {
+            let (name, value) = text.split_once(':').unwrap_or((&text, ""));
+            (name.trim().to_owned(), value.trim().to_owned())
+        };
+        config.get(how).get("headers").texts().into_iter().map(pair).collect()
+    };
+    let [removed, renamed, replaced, added, appended] = ["remove", "rename", "replace", "add", "append"].map(listed);
+    let count = [&removed, &renamed, &replaced, &added, &appended].iter().map(|list| list.len()).sum::<usize>();
+    if !draft.budget.spend(count, count) {
+        return;
+    }
+    let has = |list: &[(String, String)], name: &str| list.iter().any(|(other, _)| other.eq_ignore_ascii_case(name));
+    for (name, _) in &removed {
+        edits.remove(name);
+    }
+    for (old, new) in renamed.iter().filter(|(old, _)| is_request && !has(&removed, old)) {
+        edits.set(new, HeaderDraft::From(format!("header:{old}")));
+        edits.remove(old);
+    }
+    for (how, list) in [("replace", &replaced), ("add", &added), ("append", &appended)] {
+        for (name, value) in list.iter().filter(|(name, _)| how != "replace" || !has(&removed, name)) {
+            let is_alike = |(other, own): &(String, String)| other.eq_ignore_ascii_case(name) && own == value;
+            let is_exact = how == "add" || has(&removed, name) || (how == "replace" && added.iter().any(is_alike));
+            if !is_exact {
+                let text = format!(
+                    "header {name}: `{how}` now always overwrites it: check that nothing relies on the difference"
+                );
+                plugin.remark_once(draft, route, RemarkKind::Changed, &text);
+            }
+            match header::with_variables(name, value, |text| next_template(text).filter(|_| is_request)) {
+                Ok(_) if how == "add" && edits.has(name) && !has(&removed, name) => {}
+                Ok(value) if how == "add" && !has(&removed, name) => edits.set_if_absent(name, value),
+                Ok(value) => edits.set(name, value),
                 Err(reason) => {
+                    // The sender's own value must not pass in place of the configured one.
+                    if how == "replace" {
+                        edits.remove(name);
+                    }
                     plugin.remark_once(draft, route, RemarkKind::Missing, &format!("header {name}: {reason}"));
                 }
             }
         }
     }
-    let others: Vec<String> = config
-        .entries()
-        .flat_map(|(how, parts)| {
-            let of_parts = parts.entries().filter(|(part, value)| *part != "headers" && has_something(*value));
-            of_parts.map(move |(part, _)| format!("{how}.{part}")).collect::<Vec<_>>()
-        })
-        .chain(has_something(config.get("rename").get("headers")).then(|| "rename.headers".to_owned()))
-        .filter(|other| other != "replace.uri" || fixed_path(plugin).is_none())
-        .collect();
-    if !others.is_empty() {
-        let text = format!(
-            "{}: not imported: use `headers` to set or remove headers, and `rewrite` to change the path",
-            others.join(", ")
-        );
-        plugin.remark_once(draft, route, RemarkKind::Missing, &text);
+    for (how, parts) in config.entries() {
+        for (part, _) in parts.entries().filter(|(_, value)| value.has_content()) {
+            let kind = match (how, part) {
+                ("rename", "headers") if !is_request => RemarkKind::Missing,
+                (_, "headers" | "json_types") | ("replace", "uri") => continue,
+                // These hid data, or kept it from the service.
+                ("remove" | "allow", _) | (_, "if_status") => RemarkKind::Exposed,
+                _ => RemarkKind::Missing,
+            };
+            let text = format!("{how}.{part} is not imported: only `headers`, `rewrite` and `mask` change messages");
+            plugin.remark_once(draft, route, kind, &text);
+        }
     }
-}
-
-fn has_something(value: Lookup<'_>) -> bool {
-    !value.items().is_empty() || value.entries().next().is_some()
 }

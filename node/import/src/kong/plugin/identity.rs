@@ -1,8 +1,8 @@
 //! Plugins that decide who may call.
 
 use crate::{
-    draft::{Draft, RouteDraft},
-    plugin::PluginUse,
+    draft::{Draft, HeaderDraft, RouteDraft},
+    plugin::{PluginUse, authenticate},
     remark::RemarkKind,
 };
 
@@ -28,7 +28,7 @@ const KNOWN: [&str; 18] = [
     "ip-restriction",
 ];
 
-/// Kong requires one of the two lists. A plugin without them gets them from elsewhere, such as `_plugin_configs`.
+/// Kong requires one of the two lists.
 const NO_LIST: &str = "no allow or deny list found: write a policy that permits the intended callers";
 
 /// Whether this module handles a plugin.
@@ -38,8 +38,7 @@ pub fn is_known(name: &str) -> bool {
 
 /// Sets the route's access rules from its plugins.
 pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDraft) {
-    let mut identifying = 0;
-    let mut wants_all = false;
+    let (mut methods, mut needs_all) = (Vec::new(), false);
     for plugin in plugins.iter().filter(|plugin| is_known(&plugin.name)) {
         let config = plugin.config;
         match plugin.name.as_str() {
@@ -50,38 +49,34 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
                 if route.guard.allowed_networks.is_empty() && route.guard.denied_networks.is_empty() {
                     plugin.close(draft, route, NO_LIST);
                 }
+                let status = config.get("status").number().filter(|status| *status != 403);
+                PluginUse::set_error(route, "forbidden", status, "message", config.get("message").text());
             }
             _ => {
-                identifying += 1;
                 let is_optional = config.get("anonymous").text().is_some_and(|anonymous| !anonymous.is_empty());
-                wants_all |= !is_optional;
+                needs_all |= !is_optional;
                 if is_optional {
                     let text = "`anonymous` is not supported, so requests without a credential are rejected: add an \
                                 open route for anonymous callers";
                     plugin.remark_once(draft, route, RemarkKind::Changed, text);
                 }
-                identify(draft, plugin, route);
+                methods.push(identify(draft, plugin, route));
             }
         }
     }
-    if identifying > 1 && wants_all {
-        let message = "requiring several credentials is not imported: set `authenticate` (the only supported \
-                       combination is `{ all: [client_certificate, token] }`)";
-        route.guard.is_closed = true;
-        route.remarks.push(draft.remark(RemarkKind::Closed, route.line, format!("route {}: {message}", route.name)));
-    }
+    authenticate(draft, route, methods, needs_all);
+    let hides = |plugin: &&PluginUse<'_>| plugin.config.get("hide_credentials").truth() == Some(true);
+    let has_key = |plugin: &&&PluginUse<'_>| ["key-auth", "key-auth-enc", "basic-auth"].contains(&plugin.name.as_str());
+    route.forward_key = !plugins.iter().filter(has_key).any(hides);
 }
 
-fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+/// The methods that replace a plugin.
+fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -> Vec<String> {
     let config = plugin.config;
     match plugin.name.as_str() {
         "key-auth" | "key-auth-enc" => {
             let names = config.get("key_names").texts();
             route.guard.key_headers = if names.is_empty() { vec!["apikey".to_owned()] } else { names };
-            route.guard.methods.push("api_key".to_owned());
-            let message = "upstreams no longer receive the API key (regardless of hide_credentials) or \
-                           X-Consumer-Username: read X-Quorate-Consumer instead (docs/http.md)";
-            draft.remark_once(draft.remark(RemarkKind::Changed, plugin.line, message));
             if config.get("key_in_header").truth() == Some(false) {
                 plugin.close(
                     draft,
@@ -96,34 +91,31 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
                             the same name";
                 plugin.remark_once(draft, route, RemarkKind::Changed, text);
             }
+            vec!["api_key".to_owned()]
         }
         "jwt" => {
-            route.guard.methods.push("token".to_owned());
-            let text = "JWT settings are not imported: add the issuer under `issuers`; it must publish its public keys \
-                        (docs/tokens.md)";
-            plugin.close(draft, route, text);
+            let names = config.get("header_names");
+            let headers = if names.is_there() { names.texts() } else { vec!["Authorization".to_owned()] };
+            plugin.jwt_methods(draft, route, "iss", &headers)
         }
         "openid-connect" => {
             let issuer = config.get("issuer").text();
             let audiences = config.either(&["audience_required", "audience", "client_id"]).texts();
-            plugin.accept_issuer_tokens(draft, route, issuer, &audiences);
+            plugin.issuer_method(draft, route, issuer, &audiences)
         }
         "mtls-auth" => {
-            route.guard.methods.push("client_certificate".to_owned());
             let text = "client certificates are not imported: set gateway_tls.client_ca on each node, and add each \
                         certificate's identity to its consumer's `certificates`";
             plugin.close(draft, route, text);
+            vec!["client_certificate".to_owned()]
         }
-        "basic-auth" => {
-            route.guard.methods.push("basic".to_owned());
-            let text = "passwords are not imported, so clients are rejected until they have new ones (docs/import.md)";
-            plugin.remark_once(draft, route, RemarkKind::Changed, text);
+        "basic-auth" => vec!["basic".to_owned()],
+        _ => {
+            let text = "this authentication method is not supported: use API keys, tokens, passwords or client \
+                        certificates";
+            plugin.close(draft, route, text);
+            Vec::new()
         }
-        _ => plugin.close(
-            draft,
-            route,
-            "this authentication method is not supported: use API keys, tokens, passwords or client certificates",
-        ),
     }
 }
 
@@ -135,6 +127,9 @@ fn access_list(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft
     };
     route.guard.allowed = roles(&["allow", "whitelist"]);
     route.guard.denied = roles(&["deny", "blacklist"]);
+    if plugin.config.get("hide_groups_header").truth() != Some(true) {
+        route.request_headers.set("X-Consumer-Groups", HeaderDraft::From("roles".to_owned()));
+    }
     if route.guard.allowed.is_empty() && route.guard.denied.is_empty() {
         plugin.close(draft, route, NO_LIST);
     }

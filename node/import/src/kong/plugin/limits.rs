@@ -56,10 +56,17 @@ fn put(
     counts_by: Lookup<'_>,
 ) {
     let Some(rule) = allowed.rule() else { return plugin.close(draft, route, limit::UNREADABLE) };
+    let status = plugin.config.get("error_code").number().filter(|status| *status != 429);
+    let message = plugin.config.get("error_message").text().filter(|text| text != "API rate limit exceeded");
+    PluginUse::set_error(route, "rate-limited", status, "message", message);
     // On routes without authentication, Kong counts by address.
     let is_open = route.guard.methods.is_empty();
     let per = match counts_by.text().as_deref() {
-        Some("service" | "path") => "route".to_owned(),
+        Some(subject @ ("service" | "path" | "consumer-group")) => {
+            let text = format!("counting by {subject} is not supported, so each route has its own count: check `per`");
+            plugin.remark_once(draft, route, RemarkKind::Exposed, &text);
+            "route".to_owned()
+        }
         Some("header") => format!("header:{}", plugin.config.get("header_name").text().unwrap_or_default()),
         Some("ip") => "ip".to_owned(),
         _ if is_open => "ip".to_owned(),

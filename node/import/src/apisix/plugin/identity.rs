@@ -1,0 +1,119 @@
+//! Plugins that identify callers, or ask a service about them.
+
+use super::rewrite::set_headers;
+use crate::{
+    draft::{Draft, HeaderEdits, RouteDraft, Section},
+    lookup::Lookup,
+    plugin::{PluginUse, authenticate},
+    remark::RemarkKind,
+};
+use serde_json::{Map, Value, json};
+use units::Span;
+use url::{Position, Url};
+
+/// The default `timeout` of `forward-auth`.
+const FORWARD_TIMEOUT_MS: u64 = 3_000;
+
+/// Whether this module handles a plugin.
+pub fn is_known(name: &str) -> bool {
+    ["-auth", "openid-connect", "authz-", "wolf-rbac", "opa"].iter().any(|part| name.contains(part))
+}
+
+/// Sets the route's access rules. A request must pass every plugin.
+pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDraft) {
+    route.forward_key = true;
+    let (services, others): (Vec<&PluginUse<'_>>, Vec<_>) = plugins.iter().partition(|one| one.name == "forward-auth");
+    for plugin in services {
+        forward_auth(draft, plugin, route);
+    }
+    let (listed, needs_all) = match others.as_slice() {
+        // Any one of several methods.
+        [only] if only.name == "multi-auth" => {
+            let entries = only.config.get("auth_plugins").maps().into_iter().flat_map(Lookup::all_entries);
+            let listed: Vec<_> = entries.map(|(name, config)| PluginUse::new(name, config, only.line, "")).collect();
+            if listed.is_empty() {
+                only.close(draft, route, "`auth_plugins` is missing or invalid: set `authenticate` on the route");
+            }
+            (listed, false)
+        }
+        all => (all.iter().map(|one| PluginUse::new(&one.name, one.config, one.line, "")).collect(), true),
+    };
+    let methods = listed.iter().map(|plugin| identify(draft, plugin, route)).collect();
+    authenticate(draft, route, methods, needs_all);
+}
+
+/// The methods that replace a plugin.
+fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -> Vec<String> {
+    let config = plugin.config;
+    if config.get("anonymous_consumer").is_there() {
+        let text = "`anonymous_consumer` is not supported, so requests without a credential are rejected: add an open \
+                    route for anonymous callers";
+        plugin.remark_once(draft, route, RemarkKind::Changed, text);
+    }
+    if ["key-auth", "basic-auth"].contains(&plugin.name.as_str()) {
+        route.forward_key &= config.get("hide_credentials").truth() != Some(true);
+    }
+    match plugin.name.as_str() {
+        "key-auth" => {
+            let header = config.get("header").text().unwrap_or_else(|| "apikey".to_owned());
+            if route.guard.key_headers.iter().any(|other| *other != header) {
+                plugin.close(draft, route, "keys in two headers are required: set `key_headers` to one of them");
+            }
+            route.guard.key_headers = vec![header];
+            let text = "API keys in the query are not accepted: clients must send the key in the header";
+            plugin.remark_once(draft, route, RemarkKind::Changed, text);
+            vec!["api_key".to_owned()]
+        }
+        "basic-auth" => vec!["basic".to_owned()],
+        "jwt-auth" => {
+            let header = config.get("header").text().unwrap_or_else(|| "Authorization".to_owned());
+            if header.eq_ignore_ascii_case("Authorization") {
+                let message = "a JWT in Authorization needs the prefix `Bearer`: clients that omit it must add it";
+                draft.remark_once(draft.remark(RemarkKind::Changed, plugin.line, message));
+            }
+            plugin.jwt_methods(draft, route, "key", &[header])
+        }
+        "openid-connect" => {
+            let audiences = config.either(&["audience", "client_id"]).texts();
+            plugin.issuer_method(draft, route, config.get("discovery").text(), &audiences)
+        }
+        _ => {
+            let text = "this authentication method is not supported: use API keys, tokens, passwords, client \
+                        certificates or `forward_auth`";
+            plugin.close(draft, route, text);
+            Vec::new()
+        }
+    }
+}
+
+fn forward_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+    let config = plugin.config;
+    let url = config.get("uri").text().and_then(|text| Url::parse(&text).ok());
+    let url = url.filter(|url| matches!(url.scheme(), "http" | "https") && url.username().is_empty());
+    let is_get = config.get("request_method").text().is_none_or(|method| method == "GET");
+    let Some(url) = url.filter(|_| is_get && route.guard.forward_auth.is_none()) else {
+        let text = "a route can ask one service, with GET and a plain URL: set `forward_auth` (docs/forward-auth.md)";
+        return plugin.close(draft, route, text);
+    };
+    let timeout = Span::from_ms(config.get("timeout").number().unwrap_or(FORWARD_TIMEOUT_MS));
+    let target = url.origin().ascii_serialization();
+    let service = json!({ "targets": [target], "host": "target", "response_timeout": timeout.to_string() });
+    let upstream = draft.shared(Section::Upstreams, "forward-auth", service, Vec::new());
+    let forwarded = config.get("request_headers").texts();
+    if forwarded.iter().any(|name| name.eq_ignore_ascii_case("Authorization")) {
+        draft.forward_token(&upstream);
+    }
+    let path = &url[Position::BeforePath..Position::AfterQuery];
+    let mut fields = Map::from_iter([("upstream".to_owned(), json!(upstream)), ("path".to_owned(), json!(path))]);
+    let copied = config.get("upstream_headers").texts();
+    fields.extend((!copied.is_empty()).then(|| ("copy_headers".to_owned(), json!(copied))));
+    let mut edits = HeaderEdits::default();
+    if !set_headers(draft, plugin, route, config.get("extra_headers"), &mut edits) {
+        plugin.close(draft, route, "the service would not get all `extra_headers`: set `forward_auth.headers`");
+    }
+    fields.extend(edits.fields().map(|headers| ("headers".to_owned(), headers)));
+    route.guard.forward_auth = Some(Value::Object(fields));
+    let text = "the service now gets all request headers except an accepted key, a refusal keeps only the standard \
+                headers, and a failing service always gives 503 (docs/forward-auth.md)";
+    plugin.remark_once(draft, route, RemarkKind::Changed, text);
+}

@@ -1,0 +1,193 @@
+//! `proxy-rewrite` and `response-rewrite`: the upstream path, and headers.
+
+use crate::{
+    draft::{Draft, HeaderEdits, RouteDraft},
+    header,
+    lookup::Lookup,
+    path::{self, PathRule},
+    plugin::PluginUse,
+    regex,
+    remark::RemarkKind,
+    shape,
+};
+use resources::document::PathTemplate;
+
+/// nginx's variables and their names in header rules.
+const VARIABLES: [(&str, &str); 13] = [
+    ("remote_addr", "ip"),
+    ("scheme", "scheme"),
+    ("host", "host"),
+    ("http_host", "host"),
+    ("request_method", "method"),
+    ("uri", "path"),
+    ("args", "query"),
+    ("query_string", "query"),
+    ("request_uri", "uri"),
+    ("request_id", "request_id"),
+    ("route_name", "route"),
+    ("consumer_name", "consumer"),
+    ("proxy_add_x_forwarded_for", "header:X-Forwarded-For"),
+];
+
+pub fn apply_to_request(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+    let config = plugin.config;
+    if route.answer.is_none() && !rewrite_paths(draft, config, &mut route.paths) {
+        plugin.close(draft, route, "the new path has no equivalent: set `rewrite` with the route's path parameters");
+    }
+    let mut edits = std::mem::take(&mut route.request_headers);
+    edit_headers(draft, plugin, route, &mut edits);
+    route.request_headers = edits;
+    for field in ["scheme", "method"].into_iter().filter(|field| config.get(field).is_there()) {
+        plugin.close(draft, route, &format!("`{field}` is not supported: let the upstream accept the original"));
+    }
+}
+
+pub fn apply_to_response(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+    let config = plugin.config;
+    let mut edits = std::mem::take(&mut route.response_headers);
+    edit_headers(draft, plugin, route, &mut edits);
+    route.response_headers = edits;
+    if ["body", "filters", "status_code"].iter().any(|field| config.get(field).is_there()) {
+        let text = "response bodies and status codes are not rewritten, so clients see the upstream's: use `mask` to \
+                    hide data, or `respond` for a fixed response";
+        plugin.remark_once(draft, route, RemarkKind::Exposed, text);
+    }
+    if config.get("vars").has_content() {
+        plugin.remark_once(draft, route, RemarkKind::Missing, "`vars` is not imported, so all responses are changed");
+    }
+}
+
+/// Applies `uri` or `regex_uri`. Returns false if there is no equivalent.
+fn rewrite_paths(draft: &Draft, config: Lookup<'_>, rules: &mut Vec<PathRule>) -> bool {
+    if let Some(uri) = config.get("uri").text() {
+        let (fixed, keeps_path) = uri.strip_suffix("$uri").map_or((&*uri, false), |prefix| (prefix, true));
+        let is_plain = !fixed.contains(['$', '{']) && (fixed.is_empty() || PathTemplate::new(fixed).is_ok());
+        if is_plain && draft.budget.spend(rules.len(), uri.len()) {
+            for rule in rules {
+                let own = if keeps_path { rule.pattern.replace("/{*", "/{") } else { String::new() };
+                *rule = shape::rule(&rule.pattern, format!("{fixed}{own}"));
+            }
+        }
+        return is_plain;
+    }
+    // The first expression that matches applies.
+    let mut done: Vec<PathRule> = Vec::new();
+    let mut is_imported = true;
+    for pair in config.get("regex_uri").texts().chunks(2) {
+        let [expression, replacement] = pair else { return false };
+        if !draft.budget.spend(2, path::cost(rules) + rules.len() * replacement.len()) {
+            break;
+        }
+        let Some(wide) = prefix_replacement(expression, replacement) else {
+            let is_whole = |rule: &PathRule| rule.pattern.contains("/{*") || !rule.pattern.contains("{*");
+            is_imported &= rules.iter().all(is_whole) && regex::rewrite(rules, expression, replacement);
+            continue;
+        };
+        rules.retain(|rule| {
+            let Some(common) = shape::intersection(&shape::of(&rule.pattern), &shape::of(&wide.pattern)) else {
+                return true;
+            };
+            is_imported &= rule.rewrite.is_none() && !shape::splits_parameter(&rule.pattern, &wide.pattern);
+            done.push(shape::narrow(&wide, &common));
+            !shape::covers(&wide.pattern, &rule.pattern)
+        });
+    }
+    rules.splice(..0, done);
+    is_imported
+}
+
+/// The rule for an expression that replaces a literal prefix: `^/api/(.*)` and `/v2/$1`, `^/api(/.*)` and `$1`, or
+/// `^/api` and `/v2`.
+fn prefix_replacement(expression: &str, replacement: &str) -> Option<PathRule> {
+    let expression = expression.strip_prefix('^')?.replace(r"\/", "/").replace(r"\.", ".");
+    let replacement = replacement.replace("${1}", "$1");
+    let open = expression.strip_suffix('$').unwrap_or(&expression);
+    let (prefix, onto) = if let Some(prefix) = open.strip_suffix("(.*)") {
+        (prefix.to_owned(), replacement.strip_suffix("$1")?.to_owned())
+    } else if let Some(prefix) = open.strip_suffix("(/.*)") {
+        (format!("{prefix}/"), format!("{}/", replacement.strip_suffix("$1")?))
+    } else {
+        (expression.clone(), replacement)
+    };
+    let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~:@,=".contains(&byte));
+    let is_path = prefix.starts_with('/') && (onto.is_empty() || onto.starts_with('/'));
+    (is_path && is_plain(&prefix) && is_plain(&onto)).then(|| shape::prefix_rule(&prefix, Some(&onto)))
+}
+
+/// `headers` is either a map of values, or has `add`, `set` and `remove`.
+fn edit_headers(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edits: &mut HeaderEdits) {
+    let headers = plugin.config.get("headers");
+    let is_operation = |field: &str| headers.get(field).is_there() && headers.get(field).text().is_none();
+    if !["add", "set", "remove"].into_iter().any(is_operation) {
+        set_headers(draft, plugin, route, headers, edits);
+        return;
+    }
+    if headers.get("add").has_content() {
+        let text = "`add` now overwrites a header instead of adding a value: check that nothing relies on the original";
+        plugin.remark_once(draft, route, RemarkKind::Changed, text);
+    }
+    // A response's `add` is a list of header lines.
+    for line in headers.get("add").items().into_iter().filter_map(Lookup::text) {
+        let (name, value) = line.split_once(':').unwrap_or((&line, ""));
+        set_header(draft, plugin, route, (name.trim(), Some(value.trim())), edits);
+    }
+    for operation in ["add", "set"] {
+        set_headers(draft, plugin, route, headers.get(operation), edits);
+    }
+    for name in headers.get("remove").texts() {
+        edits.remove(&name);
+    }
+}
+
+/// Sets the headers of a map. Returns whether all of them have an equivalent.
+pub fn set_headers(
+    draft: &mut Draft,
+    plugin: &PluginUse<'_>,
+    route: &mut RouteDraft,
+    headers: Lookup<'_>,
+    edits: &mut HeaderEdits,
+) -> bool {
+    let entries: Vec<_> = headers.entries().collect();
+    let mut is_complete = draft.budget.spend(entries.len(), entries.len());
+    for (name, value) in entries.into_iter().take(if is_complete { usize::MAX } else { 0 }) {
+        is_complete &= set_header(draft, plugin, route, (name, value.text().as_deref()), edits);
+    }
+    is_complete
+}
+
+fn set_header(
+    draft: &mut Draft,
+    plugin: &PluginUse<'_>,
+    route: &mut RouteDraft,
+    (name, value): (&str, Option<&str>),
+    edits: &mut HeaderEdits,
+) -> bool {
+    let text = value.ok_or("several values are not supported, so the header is not set: join them with commas");
+    match text.and_then(|text| header::with_variables(name, text, next_variable)) {
+        Ok(_) if value == Some("") => edits.remove(name),
+        Ok(value) => edits.set(name, value),
+        Err(reason) => {
+            // The sender's own value must not pass in place of the configured one.
+            edits.remove(name);
+            plugin.remark_once(draft, route, RemarkKind::Missing, &format!("header {name}: {reason}"));
+            return false;
+        }
+    }
+    true
+}
+
+/// Splits a text at its first variable, `$name` or `${name}`.
+fn next_variable(text: &str) -> Option<(&str, Option<String>, &str)> {
+    let (before, rest) = text.split_once('$')?;
+    let (name, after) = match rest.strip_prefix('{') {
+        Some(inside) => inside.split_once('}').unwrap_or(("", "")),
+        None => rest.split_at(rest.find(|one: char| !one.is_ascii_alphanumeric() && one != '_').unwrap_or(rest.len())),
+    };
+    let known = VARIABLES.iter().find(|(own, _)| *own == name).map(|(_, variable)| (*variable).to_owned());
+    let header = || name.strip_prefix("http_").map(|name| format!("header:{}", name.replace('_', "-")));
+    Some((
+        before,
+        known.or_else(header).or_else(|| name.strip_prefix("arg_").map(|name| format!("query:{name}"))),
+        after,
+    ))
+}
