@@ -127,7 +127,7 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) -> Vec<R
     let name = node.get("name").text().filter(is_usable).or_else(|| node.get("id").text());
     let name =
         name.or_else(|| node.either(&["uri", "uris"]).texts().into_iter().next()).unwrap_or_else(|| "route".to_owned());
-    let mut route = RouteDraft { name, line: node.line(), ..RouteDraft::default() };
+    let mut route = RouteDraft { name, line: node.line(), keeps_locations: true, ..RouteDraft::default() };
     if node.get("status").text().as_deref() == Some("0") {
         let message = format!("route {}: not imported, because it is disabled (status: 0)", route.name);
         draft.leave_out(Section::Routes, &route.name, vec![draft.remark(RemarkKind::Changed, route.line, message)]);

@@ -86,7 +86,7 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> 
     let service = route.service.and_then(|service| config.services.get(service));
     let name = node.get("name").text().or_else(|| service.and_then(|service| service.node.get("name").text()));
     let name = name.or_else(|| node.get("id").text()).unwrap_or_else(|| "route".to_owned());
-    let mut new = RouteDraft { name, line: node.line(), ..RouteDraft::default() };
+    let mut new = RouteDraft { name, line: node.line(), keeps_locations: true, ..RouteDraft::default() };
     let alternatives = match alternatives(config, node) {
         Ok(alternatives) => alternatives,
         Err(reason) => {

@@ -364,6 +364,22 @@ consumers:
 }
 
 #[test]
+fn a_kong_consumer_group_is_in_an_access_list_only_if_the_list_includes_groups() {
+    for (includes, is_listed) in [(false, false), (true, true)] {
+        let acl = format!("{{ name: acl, config: {{ allow: [gold], include_consumer_groups: {includes} }} }}");
+        let text = format!(
+            "
+consumer_groups: [{{ name: gold, consumers: [{{ username: acme }}] }}]
+consumers: [{{ username: acme }}]
+services: [{{ url: 'http://a.test', routes: [{{ name: a, plugins: [{{ name: key-auth }}, {acl}] }}] }}]"
+        );
+        let resources = imported(ImportSource::Kong, &text);
+        assert!(resources.contains("roles: [group-gold]"), "{resources}");
+        assert_eq!(resources.contains(r#"Role::"group-gold""#), is_listed, "{resources}");
+    }
+}
+
+#[test]
 fn apisix_consumers_that_a_plugin_restricts_get_no_keys() {
     let (office, harmless) = ("ip-restriction: { whitelist: [10.0.0.0/8] }", "gzip: {}");
     let disabled = "ip-restriction: { whitelist: [10.0.0.0/8], _meta: { disable: true } }";

@@ -33,6 +33,18 @@ fn upstream_certificates_and_health_check_hosts_are_imported() {
 }
 
 #[test]
+fn a_route_that_is_repeated_on_many_paths_is_split() {
+    let narrow: Vec<String> =
+        (0..300).map(|number| format!("{{ uri: /p{number}, methods: [GET], upstream_id: u }}")).collect();
+    let text = format!(
+        "{{ upstreams: [{{ id: u, nodes: {{ 'a.test:80': 1 }} }}], routes: [{{ uri: '/*', upstream_id: u }}, {}] }}",
+        narrow.join(", ")
+    );
+    let translation = translated(Apisix, &text, &ImportChoices::default());
+    assert_eq!((translation.remarks, translation.counts.last()), (Vec::new(), Some(&("routes", 303))));
+}
+
+#[test]
 fn certificates_are_ordered_only_if_the_terms_are_agreed() {
     let traefik = "http: { routers: { a: { rule: 'Host(`a.test`)', service: s, tls: { certResolver: le } } }, \
                    services: { s: { loadBalancer: { servers: [{ url: 'http://b.test' }] } } } }";

@@ -200,6 +200,10 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         plugin.close(draft, route, limit::UNREADABLE);
         return;
     };
+    if per == "route" && (config.get("group").is_there() || plugin.owner != route.name) {
+        let text = "a count that several routes share is not supported, so each route has its own: divide the amount";
+        plugin.remark_once(draft, route, RemarkKind::Exposed, text);
+    }
     keep_error(plugin, route, ("rate-limited", 429), 503);
     let wanted = config.get("group").text().unwrap_or_else(|| plugin.owner.clone());
     let name = limit::put(draft, &wanted, rule, &per, is_of_node);

@@ -36,6 +36,13 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str, host: Option<Strin
         return Err("the upstream has no nodes: add an upstream with at least one target");
     }
     let mut remarks = Vec::new();
+    let priorities = node.get("nodes").maps().into_iter().map(|one| one.get("priority").integer().unwrap_or(0));
+    if priorities.collect::<std::collections::BTreeSet<_>>().len() > 1 {
+        let message = format!(
+            "upstream {name}: node priorities are not supported, so backup nodes get requests too: remove them from `targets`"
+        );
+        remarks.push(draft.remark(RemarkKind::Missing, node.get("nodes").line(), message));
+    }
     let weights = weight::scaled(&nodes.iter().map(|(_, weight)| *weight).collect::<Vec<_>>());
     let targets = nodes.iter().zip(weights).map(|((address, _), weight)| {
         let url = format!("{scheme}://{address}");

@@ -51,6 +51,8 @@ struct ExposureSearch<'d> {
     draft: &'d Draft,
     claims: Vec<Claimed<'d>>,
     comparisons: Cell<usize>,
+    /// Whether any route has a priority, or matches more than it did. If not, none can overtake another.
+    has_rivals: bool,
 }
 
 impl Draft {
@@ -75,7 +77,9 @@ impl Draft {
             .taken
             .iter()
             .flat_map(|((host, shape), all)| all.iter().map(|one| (host.as_str(), shape.as_str(), one)));
-        let search = ExposureSearch { draft: self, claims: claims.collect(), comparisons: Cell::new(0) };
+        let is_rival = |claim: &PathClaim| claim.old.matching.is_wider || claim.old.matching.priority != 0;
+        let has_rivals = self.taken.values().flatten().any(is_rival);
+        let search = ExposureSearch { draft: self, claims: claims.collect(), has_rivals, comparisons: Cell::new(0) };
         let mut remarks = Vec::new();
         for lost in &self.lost {
             if let Some(heir) = search.heir_of_lost(lost) {
@@ -152,7 +156,7 @@ impl<'d> ExposureSearch<'d> {
 
     /// Looks for a weaker route that is more specific, but did not win in the old gateway.
     fn overtaken(&self, (host, shape, claim): Claimed<'_>) -> Option<String> {
-        if claim.old.guard == Guard::default() {
+        if !self.has_rivals || claim.old.guard == Guard::default() {
             return None;
         }
         let (_, _, heir) = self.others().find(|other| {

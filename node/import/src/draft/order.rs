@@ -6,7 +6,7 @@
 //! `/api/orders` for GET, the first route also gets `/api/orders`, so that a POST still reaches it. The routes on each
 //! path are then reduced to the methods and conditions for which they used to win.
 
-use super::{ConditionsDraft, Draft, RouteDraft, TestDraft, lost::hosts_tried, route::cors_for_methods};
+use super::{ConditionsDraft, Draft, HeaderDraft, RouteDraft, TestDraft, lost::hosts_tried, route::cors_for_methods};
 use crate::{
     ImportSource,
     answer::ResponseDraft,
@@ -22,6 +22,7 @@ use std::{
 
 /// Stands for "any method" where a route must give up some methods.
 pub(super) const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "QUERY"];
+const PREFIX_HEADER: &str = "X-Forwarded-Prefix";
 /// From this many routes on one path, no combinations of conditions are added. The gateway accepts 256.
 const COMBINATIONS_MAX: usize = 128;
 
@@ -42,11 +43,13 @@ pub struct RankedPath {
     pub rank: [i64; 6],
     /// Whether the pattern matches more than the original did. It then takes no requests from other routes.
     pub is_wider: bool,
+    /// The value of `X-Forwarded-Prefix`.
+    pub prefix: Option<String>,
 }
 
 /// A route on one host and one path.
 #[derive(Clone, Debug)]
-struct RouteCandidate {
+struct OrderedRoute {
     route: usize,
     /// The specificity of the host if the old gateway compared that first, and the rank of the path.
     rank: (usize, [i64; 6]),
@@ -56,6 +59,7 @@ struct RouteCandidate {
     host: String,
     shape: String,
     rule: PathRule,
+    prefix: Option<String>,
     methods: Vec<String>,
     /// Parameters are keyed by the index of their segment, so that routes can be compared.
     conditions: ConditionsDraft,
@@ -71,7 +75,7 @@ struct RouteOrdering<'o> {
 
 impl RankedPath {
     pub const fn new(rule: PathRule, rank: [i64; 6]) -> Self {
-        Self { rule, params: BTreeMap::new(), rank, is_wider: false }
+        Self { rule, params: BTreeMap::new(), rank, is_wider: false, prefix: None }
     }
 }
 
@@ -106,7 +110,7 @@ impl RankedRoute {
         own.conditions.scheme = Some("https");
         let mut paths = self.paths.clone();
         for path in &mut paths {
-            path.rule.rewrite = None;
+            (path.rule.rewrite, path.prefix) = (None, None);
         }
         Some(Self { route, paths })
     }
@@ -116,7 +120,7 @@ impl Draft {
     /// Adds all routes of a configuration.
     pub fn put_in_order(&mut self, mut routes: Vec<RankedRoute>) {
         let mut ordering = RouteOrdering { draft: self, routes: &routes, said: BTreeSet::new() };
-        let mut slots: BTreeMap<(String, String), Vec<RouteCandidate>> = BTreeMap::new();
+        let mut slots: BTreeMap<(String, String), Vec<OrderedRoute>> = BTreeMap::new();
         for one in ordering.with_copies(ordering.originals()) {
             slots.entry((one.host.clone(), one.shape.clone())).or_default().push(one);
         }
@@ -136,9 +140,13 @@ impl Draft {
         for (RankedRoute { mut route, paths }, own) in routes.into_iter().zip(of_routes) {
             route.paths = paths.into_iter().filter(|path| path.is_wider).map(|path| path.rule).collect();
             let is_alone = own.is_empty();
-            for (hosts, methods, conditions, paths) in grouped(own) {
+            for (hosts, (methods, conditions, prefix), paths) in grouped(own) {
                 let cors = route.cors.clone().and_then(|cors| cors_for_methods(cors, &methods));
-                self.put_route(RouteDraft { hosts, methods, conditions, paths, cors, ..route.clone() });
+                let mut part = RouteDraft { hosts, methods, conditions, paths, cors, ..route.clone() };
+                if let Some(prefix) = prefix.filter(|_| !part.request_headers.has(PREFIX_HEADER)) {
+                    part.request_headers.set(PREFIX_HEADER, HeaderDraft::Literal(prefix));
+                }
+                self.put_route(part);
                 (route.remarks, route.has_lost_paths) = (Vec::new(), false);
             }
             if !route.paths.is_empty() {
@@ -157,7 +165,7 @@ impl Draft {
 }
 
 impl RouteOrdering<'_> {
-    fn originals(&self) -> Vec<RouteCandidate> {
+    fn originals(&self) -> Vec<OrderedRoute> {
         let (mut all, any) = (Vec::new(), [String::new()]);
         for (index, RankedRoute { route, paths }) in self.routes.iter().enumerate() {
             let hosts = if route.hosts.is_empty() { &any[..] } else { &route.hosts };
@@ -169,13 +177,14 @@ impl RouteOrdering<'_> {
                 conditions.params =
                     tests.filter_map(|(name, test)| Some((place(name)?.0.to_string(), test.clone()))).collect();
                 let specificity = if host.starts_with('*') || host.is_empty() { host.len() } else { usize::MAX };
-                let one = RouteCandidate {
+                let one = OrderedRoute {
                     route: index,
                     rank: (if self.draft.source == ImportSource::Apisix { specificity } else { 0 }, path.rank),
                     sequence: all.len(),
                     host: host.to_ascii_lowercase(),
                     shape: shape::of(&path.rule.pattern),
                     rule: path.rule.clone(),
+                    prefix: path.prefix.clone(),
                     methods: route.methods.clone(),
                     conditions,
                     is_copy: false,
@@ -190,9 +199,9 @@ impl RouteOrdering<'_> {
     }
 
     /// Repeats each route on the more specific hosts and paths where Quorate would not reach it.
-    fn with_copies(&mut self, originals: Vec<RouteCandidate>) -> Vec<RouteCandidate> {
+    fn with_copies(&mut self, originals: Vec<OrderedRoute>) -> Vec<OrderedRoute> {
         // Two patterns overlap only if the literal start of one begins with that of the other.
-        let mut index: BTreeMap<&str, BTreeMap<&str, Vec<&RouteCandidate>>> = BTreeMap::new();
+        let mut index: BTreeMap<&str, BTreeMap<&str, Vec<&OrderedRoute>>> = BTreeMap::new();
         for one in &originals {
             index.entry(&one.host).or_default().entry(one.head()).or_default().push(one);
         }
@@ -200,7 +209,7 @@ impl RouteOrdering<'_> {
         while let Some(specific) = all.get(next).cloned() {
             next += 1;
             let head = specific.head();
-            let mut others: Vec<&RouteCandidate> = Vec::new();
+            let mut others: Vec<&OrderedRoute> = Vec::new();
             for heads in
                 hosts_tried(&specific.host).collect::<BTreeSet<_>>().iter().filter_map(|host| index.get(&**host))
             {
@@ -224,7 +233,7 @@ impl RouteOrdering<'_> {
     }
 
     /// The part of `other` that `specific` hides, if `other` used to get some of those requests.
-    fn copy(&mut self, other: &RouteCandidate, specific: &RouteCandidate) -> Option<RouteCandidate> {
+    fn copy(&mut self, other: &OrderedRoute, specific: &OrderedRoute) -> Option<OrderedRoute> {
         if other.host == specific.host && shape::rank(&other.shape) <= shape::rank(&specific.shape) {
             return None;
         }
@@ -252,18 +261,18 @@ impl RouteOrdering<'_> {
             }
         }
         let (host, rule) = (specific.host.clone(), shape::narrow(&other.rule, &common));
-        Some(RouteCandidate { host, shape: common, rule, conditions, is_copy: true, ..other.clone() })
+        Some(OrderedRoute { host, shape: common, rule, conditions, is_copy: true, ..other.clone() })
     }
 
     /// Reduces the routes on one host and path to what each of them used to get.
-    fn winners(&mut self, mut slot: Vec<RouteCandidate>) -> Vec<RouteCandidate> {
+    fn winners(&mut self, mut slot: Vec<OrderedRoute>) -> Vec<OrderedRoute> {
         let mut tried = BTreeSet::new();
         loop {
-            if !self.draft.budget.spend(slot.len(), slot.iter().map(RouteCandidate::cost).sum::<usize>() / 8) {
+            if !self.draft.budget.spend(slot.len(), slot.iter().map(OrderedRoute::cost).sum::<usize>() / 8) {
                 return Vec::new();
             }
             slot.sort_by_key(|one| (one.order(), Reverse(one.conditions.weight())));
-            let mut kept: Vec<RouteCandidate> = Vec::new();
+            let mut kept: Vec<OrderedRoute> = Vec::new();
             for one in slot {
                 kept.extend(self.remainder(one, &kept));
             }
@@ -274,7 +283,7 @@ impl RouteOrdering<'_> {
                     let both = earlier.conditions.and(&later.conditions);
                     match both.filter(|_| kept.len() + added.len() < COMBINATIONS_MAX) {
                         Some(conditions) if tried.insert((earlier.sequence, conditions.clone())) => {
-                            added.push(RouteCandidate { conditions, is_copy: true, ..earlier.clone() });
+                            added.push(OrderedRoute { conditions, is_copy: true, ..earlier.clone() });
                         }
                         Some(_) => {}
                         None => {
@@ -296,10 +305,10 @@ impl RouteOrdering<'_> {
     }
 
     /// A route without the methods that earlier routes take from it. `None` if it never got a request.
-    fn remainder(&mut self, mut one: RouteCandidate, earlier: &[RouteCandidate]) -> Option<RouteCandidate> {
+    fn remainder(&mut self, mut one: OrderedRoute, earlier: &[OrderedRoute]) -> Option<OrderedRoute> {
         let hiding =
             earlier.iter().filter(|other| one.conditions.implies(&other.conditions) && other.shares_method(&one));
-        let hiding: Vec<&RouteCandidate> = hiding.collect();
+        let hiding: Vec<&OrderedRoute> = hiding.collect();
         if hiding.is_empty() {
             return Some(one);
         }
@@ -323,13 +332,13 @@ impl RouteOrdering<'_> {
         (!one.methods.is_empty()).then_some(one)
     }
 
-    fn name(&self, one: &RouteCandidate) -> &str {
+    fn name(&self, one: &OrderedRoute) -> &str {
         self.routes.get(one.route).map_or("", |ranked| &ranked.route.name)
     }
 
     /// Adds a remark to a route. `is_moved` means that requests that it used to get may go to `heir`.
-    fn say(&mut self, one: &RouteCandidate, heir: &RouteCandidate, is_moved: bool, message: String) {
-        let guard = |one: &RouteCandidate| self.routes.get(one.route).map(|ranked| ranked.route.protection());
+    fn say(&mut self, one: &OrderedRoute, heir: &OrderedRoute, is_moved: bool, message: String) {
+        let guard = |one: &OrderedRoute| self.routes.get(one.route).map(|ranked| ranked.route.protection());
         let is_weaker = guard(heir).zip(guard(one)).is_some_and(|(heir, own)| heir.admits_more_than(&own));
         if one.route != heir.route && self.draft.budget.spend(1, message.len()) {
             let kind = if is_moved && is_weaker { RemarkKind::Exposed } else { RemarkKind::Changed };
@@ -338,7 +347,7 @@ impl RouteOrdering<'_> {
     }
 }
 
-impl RouteCandidate {
+impl OrderedRoute {
     /// The old gateway tried the lowest first.
     fn order(&self) -> impl Ord + use<> {
         (Reverse(self.rank), self.sequence)
@@ -372,27 +381,27 @@ impl RouteCandidate {
     }
 }
 
-/// Hosts, methods, conditions and paths.
-type RoutePart = (Vec<String>, Vec<String>, ConditionsDraft, Vec<PathRule>);
+/// Hosts, what all paths share (methods, conditions and the forwarded prefix), and the paths.
+type RoutePart = (Vec<String>, (Vec<String>, ConditionsDraft, Option<String>), Vec<PathRule>);
 
 /// Joins what is left of one route into as few routes as possible. Its own paths come first, and keep its name.
-fn grouped(mut own: Vec<RouteCandidate>) -> Vec<RoutePart> {
+fn grouped(mut own: Vec<OrderedRoute>) -> Vec<RoutePart> {
     own.sort_by_key(|one| (one.is_copy, one.sequence));
     let mut of_hosts: BTreeMap<_, (usize, Vec<PathRule>)> = BTreeMap::new();
-    for (at, RouteCandidate { host, rule, methods, mut conditions, .. }) in own.into_iter().enumerate() {
+    for (at, OrderedRoute { host, rule, prefix, methods, mut conditions, .. }) in own.into_iter().enumerate() {
         let tests = std::mem::take(&mut conditions.params);
         let named = |(place, name): (usize, &str)| Some((name.to_owned(), tests.get(&place.to_string())?.clone()));
         conditions.params = shape::parameters(&rule.pattern).filter_map(named).collect();
-        of_hosts.entry((host, methods, conditions)).or_insert((at, Vec::new())).1.push(rule);
+        of_hosts.entry((host, (methods, conditions, prefix))).or_insert((at, Vec::new())).1.push(rule);
     }
     let mut of_hosts: Vec<_> = of_hosts.into_iter().collect();
     of_hosts.sort_by_key(|(_, (at, _))| *at);
     let (mut parts, mut places) = (Vec::<RoutePart>::new(), BTreeMap::new());
-    for ((host, methods, conditions), (_, paths)) in of_hosts {
+    for ((host, shared), (_, paths)) in of_hosts {
         let rules: Vec<_> = paths.iter().map(|rule| (rule.pattern.clone(), rule.rewrite.clone())).collect();
-        let at = *places.entry((host.is_empty(), methods.clone(), conditions.clone(), rules)).or_insert(parts.len());
+        let at = *places.entry((host.is_empty(), shared.clone(), rules)).or_insert(parts.len());
         if at == parts.len() {
-            parts.push((Vec::new(), methods, conditions, paths));
+            parts.push((Vec::new(), shared, paths));
         }
         if let Some((hosts, ..)) = parts.get_mut(at).filter(|_| !host.is_empty()) {
             hosts.push(host);

@@ -15,6 +15,8 @@ use crate::{
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
+/// The most paths that the gateway accepts for one route.
+const PATHS_MAX: usize = 256;
 const UNREADABLE: &str = "this value is a variable or has the wrong type: correct it, or import again with --env";
 
 /// Paths, keyed by the hosts and the methods for which they are still free.
@@ -51,6 +53,8 @@ pub struct RouteDraft {
     pub guard: Guard,
     /// Whether the upstream gets the API key or password that identified the caller.
     pub forward_key: bool,
+    /// Whether `rewrite` gets `reverse: false`, because the old gateway left `Location` as it was.
+    pub keeps_locations: bool,
     /// The field `compress`.
     pub compress: Option<Value>,
     /// The field `errors`.
@@ -134,7 +138,7 @@ impl Draft {
                 None => rule.rewrite.clone().filter(|_| !goes_nowhere),
             };
             let part = (rewrite, route.conditions.for_path(&rule.pattern));
-            match parts.iter_mut().find(|(of, _)| *of == part) {
+            match parts.iter_mut().find(|(of, patterns)| *of == part && patterns.len() < PATHS_MAX) {
                 Some((_, patterns)) => patterns.push(rule.pattern.clone()),
                 None => parts.push((part, vec![rule.pattern.clone()])),
             }
@@ -312,7 +316,8 @@ impl RouteDraft {
                 put("split", json!(self.split));
             }
             if let Some(path) = rewrite {
-                put("rewrite", json!({ "path": path }));
+                let one_way = json!({ "path": path, "reverse": false });
+                put("rewrite", if self.keeps_locations { one_way } else { json!({ "path": path }) });
             }
         }
         let headers: Map<String, Value> = [("request", &self.request_headers), ("response", &self.response_headers)]

@@ -32,7 +32,8 @@ const SECTIONS: [&str; 24] = [
 ];
 
 /// Sections whose entities belong to a consumer or an upstream.
-const OWNED: [&str; 9] = [
+const OWNED: [&str; 10] = [
+    "consumer_group_consumers",
     "targets",
     "keyauth_credentials",
     "keyauth_enc_credentials",
@@ -54,6 +55,8 @@ pub struct Config<'a> {
     upstreams: BTreeMap<String, Lookup<'a>>,
     /// Entities from top-level sections, keyed by section and by their owner's name or id.
     owned: BTreeMap<(&'static str, String), Vec<Lookup<'a>>>,
+    /// The name of each consumer group, by its id.
+    group_names: BTreeMap<String, String>,
     /// Whether regular expressions are explicitly marked. Formats before 3.0 distinguish them from prefixes by their
     /// characters.
     pub marks_expressions: bool,
@@ -81,6 +84,7 @@ impl<'a> Config<'a> {
             plugins: Vec::new(),
             upstreams: BTreeMap::new(),
             owned: BTreeMap::new(),
+            group_names: BTreeMap::new(),
             marks_expressions: !version.starts_with(['1', '2']),
         };
         for (section, value) in root.entries().filter(|(section, _)| !SECTIONS.contains(section)) {
@@ -102,7 +106,7 @@ impl<'a> Config<'a> {
         for node in root.get("services").maps() {
             let index = config.services.len();
             name_entity(&mut services, node, index);
-            let owner = node.get("name").text().unwrap_or_else(|| "service".to_owned());
+            let owner = owner_name(node, "service", index);
             for route in node.get("routes").maps() {
                 config.routes.push(KongRoute { node: route, service: Some(index), plugins: Vec::new() });
             }
@@ -116,7 +120,7 @@ impl<'a> Config<'a> {
         for index in 0..config.routes.len() {
             let Some(node) = config.routes.get(index).map(|route| route.node) else { continue };
             name_entity(&mut routes, node, index);
-            let owner = node.get("name").text().unwrap_or_else(|| "route".to_owned());
+            let owner = owner_name(node, "route", index);
             let plugins = plugins_of(draft, node, &owner);
             if let Some(route) = config.routes.get_mut(index) {
                 route.plugins = plugins;
@@ -139,6 +143,12 @@ impl<'a> Config<'a> {
         for node in root.get("upstreams").maps() {
             for name in [node.get("name").text(), node.get("id").text()].into_iter().flatten() {
                 config.upstreams.insert(name, node);
+            }
+        }
+        for group in root.get("consumer_groups").maps() {
+            config.group_names.extend(group.get("id").text().zip(group.get("name").text()));
+            for member in group.get("consumers").items().into_iter().filter_map(reference) {
+                config.owned.entry(("consumer_group_consumers", member)).or_default().push(group);
             }
         }
         for section in OWNED {
@@ -176,6 +186,15 @@ impl<'a> Config<'a> {
             found.extend(owned.into_iter().flatten());
         }
         found
+    }
+
+    /// The names of a consumer's consumer groups.
+    pub fn groups_of(&self, consumer: Lookup<'a>) -> BTreeSet<String> {
+        let name = |group: String| self.group_names.get(&group).cloned().unwrap_or(group);
+        let links = self.owned("consumer_group_consumers", consumer).into_iter();
+        let linked =
+            links.map(|link| if link.get("consumer_group").is_there() { link.get("consumer_group") } else { link });
+        consumer.get("groups").items().into_iter().chain(linked).filter_map(reference).map(name).collect()
     }
 
     /// The path's regular expression, or `None` if the path is a plain prefix.
@@ -229,6 +248,11 @@ fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<Plugin
 /// The name or id by which an entity refers to another one.
 pub fn reference(node: Lookup<'_>) -> Option<String> {
     node.text().or_else(|| node.either(&["id", "name", "username"]).text())
+}
+
+/// The name for an entity's limits. Entities without a name must not share one, or they would share a count.
+fn owner_name(node: Lookup<'_>, kind: &str, index: usize) -> String {
+    node.get("name").text().unwrap_or_else(|| format!("{kind}-{}", index + 1))
 }
 
 fn name_entity(names: &mut BTreeMap<String, usize>, node: Lookup<'_>, index: usize) {

@@ -35,6 +35,11 @@ pub fn read(draft: &mut Draft, config: &Config<'_>) {
     draft.separate_users(config.root.get("consumers").line());
 }
 
+/// The role for a consumer group. It differs from that of an ACL group of the same name, which admits other consumers.
+pub fn group_role(group: &str) -> String {
+    format!("group-{group}")
+}
+
 /// The names and ids by which other entities may refer to a consumer or a group.
 fn names(node: Lookup<'_>) -> Vec<String> {
     ["name", "username", "custom_id", "id"].into_iter().filter_map(|key| node.get(key).text()).collect()
@@ -85,8 +90,7 @@ fn read_consumer(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>, restr
         remarks.push(draft.remark(RemarkKind::Changed, node.line(), message));
     }
     let groups = config.owned("acls", node).into_iter().filter_map(|acl| acl.get("group").text());
-    let more =
-        node.get("groups").items().into_iter().filter_map(|group| group.text().or_else(|| group.get("name").text()));
+    let more = config.groups_of(node).into_iter().map(|group| group_role(&group));
     let mut roles: Vec<String> = groups.chain(more).map(|group| draft.role(&group)).collect();
     roles.sort();
     roles.dedup();

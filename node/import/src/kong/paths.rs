@@ -55,7 +55,9 @@ pub fn read(
             }
             let is_prefix = matches!(test, PathTest::Prefix(_));
             let pattern = shape::literal(text) + if is_prefix { "{*rest}" } else { "" };
-            paths.extend(handling.rules(&pattern, is_prefix).into_iter().map(|rule| RankedPath::new(rule, rank)));
+            let prefix = (strips && text != "/").then(|| shape::literal(text));
+            let rules = handling.rules(&pattern, is_prefix).into_iter();
+            paths.extend(rules.map(|rule| RankedPath { prefix: prefix.clone(), ..RankedPath::new(rule, rank) }));
         } else if let Some(patterns) = path_regex::translate(text) {
             if strips && patterns.iter().any(|one| one.ends_in_parameter) {
                 let message = format!(

@@ -110,6 +110,10 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
                 credentials: config.get("credentials").truth() == Some(true),
                 max_age: config.get("max_age").integer().map(|seconds| u64::try_from(seconds).unwrap_or(0)),
             };
+            if config.get("preflight_continue").truth() == Some(true) {
+                let text = "preflight_continue is not supported, so the gateway responds to preflight requests itself";
+                plugin.remark_once(draft, route, RemarkKind::Missing, text);
+            }
             for note in cors.apply(route) {
                 plugin.remark_once(draft, route, RemarkKind::Missing, &note);
             }

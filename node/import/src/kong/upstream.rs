@@ -88,6 +88,10 @@ pub fn read(
         if let Some(balance) = balance(upstream, &name, &mut say) {
             put("balance", json!(balance));
         }
+        if upstream.get("host_header").is_there() && !keeps_host {
+            let message = format!("upstream {name}: host_header is not supported, so requests carry the target's Host");
+            say(RemarkKind::Missing, upstream.get("host_header").line(), message);
+        }
         if let Some(health) = health(upstream) {
             put("health", health);
         }

@@ -159,6 +159,7 @@ fn kong_conditions_transformers_and_errors_keep_their_effect() {
     migrate(&dev, "kong", &kong.replace("URL", &upstream.url()), &[]);
     let send = |request: Call| dev.client(1).send(request);
     assert_eq!([send(get("/tls/a")).status, dev.tls_client(1).send(get("/tls/a")).status], [426, 200]);
+    assert_eq!(received(&dev.tls_client(1).send(get("/tls/a")), "x-forwarded-prefix").as_deref(), Some("/tls"));
     assert_eq!(send(get("/moved/a").host("a.test")).header("location"), Some("https://a.test/moved/a"));
     let requests = [get("/rules?v=2"), get("/rule").header("x-v", "21"), get("/rule").header("x-v", "12")];
     assert_eq!(requests.map(|request| send(request).status), [410, 410, 200]);

@@ -2,6 +2,7 @@
 
 use crate::{
     draft::{Draft, HeaderDraft, RouteDraft},
+    kong::consumer::group_role,
     plugin::{PluginUse, authenticate},
     remark::RemarkKind,
 };
@@ -59,6 +60,11 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
                     let text = "`anonymous` is not supported, so requests without a credential are rejected: add an \
                                 open route for anonymous callers";
                     plugin.remark_once(draft, route, RemarkKind::Changed, text);
+                }
+                if config.get("run_on_preflight").truth() == Some(false) && plugins.iter().all(|one| one.name != "cors")
+                {
+                    let text = "run_on_preflight is false, but OPTIONS now needs a credential: set `cors` on the route";
+                    plugin.remark_once(draft, route, RemarkKind::Missing, text);
                 }
                 methods.push(identify(draft, plugin, route));
             }
@@ -122,7 +128,10 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
 /// Translates the `acl` plugin. Groups become roles.
 fn access_list(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let mut roles = |names: &[&str]| -> Vec<String> {
-        let groups = plugin.config.either(names).texts();
+        let mut groups = plugin.config.either(names).texts();
+        if plugin.config.get("include_consumer_groups").truth() == Some(true) {
+            groups.extend(groups.iter().map(|group| group_role(group)).collect::<Vec<_>>());
+        }
         groups.iter().map(|group| format!("Role::\"{}\"", draft.role(group))).collect()
     };
     route.guard.allowed = roles(&["allow", "whitelist"]);

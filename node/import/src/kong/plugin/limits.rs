@@ -35,6 +35,15 @@ pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
 /// `rate-limiting-advanced`: any number of limits, each with its window in seconds.
 pub fn apply_advanced(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
+    if config.get("window_type").text().is_none_or(|kind| kind == "sliding") {
+        let text = "sliding windows become calendar windows or token buckets, which admit more at a window's start";
+        plugin.remark_once(draft, route, RemarkKind::Changed, text);
+    }
+    if !config.get("limit").has_content()
+        || config.get("limit").items().len() != config.get("window_size").items().len()
+    {
+        plugin.close(draft, route, limit::UNREADABLE);
+    }
     for (count, seconds) in config.get("limit").items().into_iter().zip(config.get("window_size").items()) {
         let (Some(count), Some(seconds)) = (count.number(), seconds.number()) else {
             plugin.close(draft, route, limit::UNREADABLE);
