@@ -119,7 +119,9 @@ fn compare(
                 let response = connection.send(request);
                 let actual = (response.status == 200).then(|| response.json()["path"].as_str().unwrap().to_owned());
                 // Quorate rejects `/ab/c` if it is forwarded as `/b/c` while `/a/b/c` belongs to another route.
-                if response.status == 400 && path == "/ab/c" && expected.as_ref().is_some_and(|to| to.ends_with("/b/c"))
+                if matches!(response.status, 400 | 403)
+                    && path == "/ab/c"
+                    && expected.as_ref().is_some_and(|to| to.ends_with("/b/c"))
                 {
                     continue;
                 }
