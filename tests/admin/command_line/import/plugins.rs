@@ -42,6 +42,7 @@ fn signed_token(key: &Ed25519KeyPair, claims: &Value) -> String {
     token("EdDSA", claims, |data| key.sign(data).as_ref().to_vec())
 }
 
+#[expect(clippy::disallowed_methods, reason = "a real node compares the expiry with its own clock")]
 fn in_an_hour() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() + 3_600
 }
