@@ -13,6 +13,7 @@ use crate::{
     matcher::{self, MatchDraft},
     mistake,
     path::{self, PathRule},
+    plans::{self, PlanTable},
     plugin::PluginUse,
     remark::RemarkKind,
     shape,
@@ -55,6 +56,7 @@ struct Apisix<'a> {
     plugin_configs: BTreeMap<String, Lookup<'a>>,
     /// Global plugins. Each is identified by its line and reported once, however many routes it applies to.
     global: Vec<PluginUse<'a>>,
+    plans: PlanTable<'a>,
 }
 
 /// Reads a configuration.
@@ -90,12 +92,12 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let rules = root.get("global_rules").maps();
     let global = rules.iter().flat_map(|rule| plugins_of(*rule));
     let apisix = Apisix {
+        plans: consumer::read(draft, root),
         upstreams: by_id("upstreams"),
         services: by_id("services"),
         plugin_configs: by_id("plugin_configs"),
         global: global.filter(is_enabled).map(|(name, node)| PluginUse::new(name, node, node.line(), "all")).collect(),
     };
-    consumer::read(draft, root);
     draft.report_unreadable();
     let mut routes = Vec::new();
     for route in root.get("routes").maps() {
@@ -210,9 +212,16 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) -> Vec<R
             }
         }
     }
+    // A consumer's limit replaces that of its group, and both replace the route's.
+    let limits = plugin::LIMITS.map(|name| (name, plugins.remove(name)));
     // Global plugins apply in addition.
     let all: Vec<&PluginUse<'_>> = apisix.global.iter().chain(plugins.values()).collect();
     plugin::apply_all(draft, &all, &mut route);
+    for (name, own) in &limits {
+        let chosen = apisix.plans.chosen(|limit| (limit.plugin.name == *name).then_some(u8::from(!limit.is_of_group)));
+        plans::apply(draft, &mut route, own.as_ref(), &chosen, plugin::limit);
+        own.iter().for_each(|own| plugin::check_meta(draft, own, &mut route));
+    }
     if upstream.is_none() && route.answer.is_none() {
         route.guard.is_closed = true;
         let message = format!("route {}: no upstream found: set `upstream`, `respond` or `redirect`", route.name);

@@ -85,6 +85,7 @@ pub struct Draft {
     /// Whether some consumer has the attribute `custom_id`.
     pub has_custom_ids: bool,
     secret_names: TakenNames,
+    plan_names: TakenNames,
     /// The file that the resource file refers to.
     pub attached: Option<AttachedFile>,
     names: BTreeMap<Section, TakenNames>,
@@ -169,6 +170,7 @@ impl Draft {
             secrets: Vec::new(),
             has_custom_ids: false,
             secret_names: BTreeMap::new(),
+            plan_names: BTreeMap::new(),
             attached: None,
             names: BTreeMap::from([(Section::Policies, BTreeMap::from([(CLOSED.to_owned(), 2)]))]),
             shared: BTreeMap::new(),
@@ -225,6 +227,11 @@ impl Draft {
         let name = self.name(Section::Consumers, wanted);
         self.consumers.entry(wanted.to_owned()).or_insert_with(|| name.clone());
         name
+    }
+
+    /// Reserves a name for a plan.
+    pub fn plan_name(&mut self, wanted: &str) -> String {
+        free_name(&mut self.plan_names, wanted)
     }
 
     /// Reserves a name for a secret, which is also the name of its file.

@@ -6,6 +6,7 @@ mod consumer;
 mod expression;
 mod path_regex;
 mod paths;
+mod plans;
 mod plugin;
 mod upstream;
 
@@ -64,8 +65,8 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
                        dump` or `kong config db_export`";
         return Err(vec![mistake(&draft.file, 1, message)]);
     }
-    let config = Config::new(draft, root);
-    consumer::read(draft, &config);
+    let mut config = Config::new(draft, root);
+    config.plans = consumer::read(draft, &config);
     draft.report_unreadable();
     let mut routes = Vec::new();
     for route in &config.routes {

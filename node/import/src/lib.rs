@@ -29,6 +29,7 @@ mod network;
 mod nginx;
 mod openapi;
 mod path;
+mod plans;
 mod plugin;
 mod regex;
 mod remark;

@@ -145,6 +145,13 @@ impl<'a> Lookup<'a> {
         }
     }
 
+    /// The node as JSON text; `null` if it is missing.
+    pub fn to_json(self) -> String {
+        let text = self.node.and_then(|node| resources::tree::to_json(node).ok()).unwrap_or_default().to_string();
+        self.spend(2, text.len());
+        text
+    }
+
     /// Whether this is a scalar, or a list or map with an entry.
     pub fn has_content(self) -> bool {
         !self.items().is_empty() || !self.map().is_empty()

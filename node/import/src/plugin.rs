@@ -15,7 +15,7 @@ pub const NO_HEADER_FILTER: &str =
     "not imported, so the clients that it blocked are admitted: add firewall rules (docs/firewall.md)";
 
 /// One configured instance of a plugin.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PluginUse<'a> {
     pub name: String,
     pub config: Lookup<'a>,

@@ -1,6 +1,7 @@
 //! Generated nginx configurations run in nginx and, imported, in Quorate. A request that nginx rejects must be rejected
 //! by Quorate too, unless the import lists the rejecting or the forwarding location under "No longer protected".
 
+mod plans;
 mod plugins;
 mod route_order;
 

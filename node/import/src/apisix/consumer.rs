@@ -1,10 +1,16 @@
 //! Imports APISIX consumers and their credentials.
 
-use super::{is_enabled, plugin::protects, plugins_of};
+use super::{
+    is_enabled,
+    plugin::{LIMITS, protects},
+    plugins_of,
+};
 use crate::{
     credentials::JwtSource,
     draft::{Draft, Section},
     lookup::Lookup,
+    plans::{PlanTable, ScopedLimit},
+    plugin::PluginUse,
     remark::{Remark, RemarkKind},
 };
 use serde_json::{Map, Value, json};
@@ -14,8 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const CREDENTIALS: [&str; 7] =
     ["key-auth", "jwt-auth", "basic-auth", "hmac-auth", "ldap-auth", "wolf-rbac", "jwe-decrypt"];
 
-/// Reads all consumers.
-pub fn read(draft: &mut Draft, root: Lookup<'_>) {
+/// Reads all consumers, and returns their plans.
+pub fn read<'a>(draft: &mut Draft, root: Lookup<'a>) -> PlanTable<'a> {
+    let (mut plans, mut groups) = (PlanTable::default(), BTreeMap::new());
     // Credentials may be separate entries with ids like `jack/credentials/one`.
     let mut credentials: BTreeMap<String, Vec<Lookup<'_>>> = BTreeMap::new();
     for node in root.get("consumers").maps().into_iter().chain(root.get("credentials").maps()) {
@@ -28,7 +35,10 @@ pub fn read(draft: &mut Draft, root: Lookup<'_>) {
     let mut restricted_groups = BTreeSet::new();
     for group in root.get("consumer_groups").maps() {
         let Some(id) = group.get("id").text() else { continue };
-        for (name, plugin) in group.get("plugins").entries().filter(is_enabled) {
+        groups.insert(id.clone(), group);
+        for (name, plugin) in
+            group.get("plugins").entries().filter(is_enabled).filter(|(name, _)| !LIMITS.contains(name))
+        {
             let message = format!(
                 "consumer group {id}: plugin {name}: per-group plugins are not imported: use a policy, or a \
                          separate route for the group"
@@ -47,6 +57,11 @@ pub fn read(draft: &mut Draft, root: Lookup<'_>) {
         if let Some(group) = node.get("group_id").text() {
             fields.insert("roles".to_owned(), json!([draft.role(&group)]));
         }
+        let group = node.get("group_id").text().and_then(|id| groups.get_key_value(&id));
+        let mut limits = limits_of(node, false);
+        let plan = group.filter(|_| limits.is_empty()).map_or(&wanted, |(id, _)| id);
+        limits.extend(group.into_iter().flat_map(|(_, group)| limits_of(*group, true)));
+        remarks.extend(plans.assign(draft, plan, limits, &mut fields));
         if let Some(id) = node.get("labels").get("custom_id").text() {
             draft.has_custom_ids = true;
             fields.insert("custom_id".to_owned(), json!(id));
@@ -61,6 +76,15 @@ pub fn read(draft: &mut Draft, root: Lookup<'_>) {
         draft.put(Section::Consumers, name, Value::Object(fields), remarks);
     }
     draft.separate_users(root.get("consumers").line());
+    plans
+}
+
+/// The limit plugins of a consumer or a group. Each has one count for all routes.
+fn limits_of(owner: Lookup<'_>, is_of_group: bool) -> Vec<ScopedLimit<'_>> {
+    let plugins = plugins_of(owner).filter(is_enabled).filter(|(name, _)| LIMITS.contains(name));
+    let plugins =
+        plugins.map(|(name, config)| PluginUse::new(name, config, config.line(), &format!("consumers-{name}")));
+    plugins.map(|plugin| ScopedLimit { plugin, is_of_group, route: None, service: None }).collect()
 }
 
 /// Whether a consumer or a group has a plugin that may refuse its requests.
@@ -72,6 +96,7 @@ fn is_restricted(draft: &Draft, owner: Lookup<'_>) -> bool {
 fn read_credentials(draft: &mut Draft, consumer: &str, plugins: Lookup<'_>, remarks: &mut Vec<Remark>) {
     for (name, plugin) in plugins.entries().filter(is_enabled) {
         let instead = match name {
+            _ if LIMITS.contains(&name) => continue,
             "key-auth" => {
                 let Some(key) = plugin.get("key").text() else { continue };
                 if draft.put_key(consumer, &key) {

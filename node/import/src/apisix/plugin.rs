@@ -22,6 +22,9 @@ const TRACE: &str = "tracing settings are not imported: set telemetry.endpoint o
 const NONE: &str = "not supported, so it no longer applies to requests";
 const TWO_LISTS: &str = "a second whitelist also applies: write a policy that permits the callers on both lists";
 
+/// The plugins whose settings for a consumer or a group become plans.
+pub const LIMITS: [&str; 2] = ["limit-count", "limit-req"];
+
 /// Whether a plugin may refuse requests, other than by a rate limit.
 pub fn protects(draft: &Draft, name: &str, config: Lookup<'_>) -> bool {
     let plugin = PluginUse::new(name, config, config.line(), name);
@@ -38,22 +41,27 @@ pub fn apply_all(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut Rout
         apply(draft, plugin, route);
     }
     for plugin in plugins {
-        let meta = plugin.config.get("_meta");
-        if meta.get("filter").has_content() || meta.get("pre_function").is_there() {
-            plugin.close(
-                draft,
-                route,
-                "conditions on plugins (`_meta`) are not supported: use two routes, one with `match`",
-            );
-        }
-        if meta.get("error_response").is_there() {
-            plugin.remark_once(
-                draft,
-                route,
-                RemarkKind::Missing,
-                "`error_response` is not imported: set `errors` on the route",
-            );
-        }
+        check_meta(draft, plugin, route);
+    }
+}
+
+/// Reports the settings that every plugin can have.
+pub fn check_meta(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+    let meta = plugin.config.get("_meta");
+    if meta.get("filter").has_content() || meta.get("pre_function").is_there() {
+        plugin.close(
+            draft,
+            route,
+            "conditions on plugins (`_meta`) are not supported: use two routes, one with `match`",
+        );
+    }
+    if meta.get("error_response").is_there() {
+        plugin.remark_once(
+            draft,
+            route,
+            RemarkKind::Missing,
+            "`error_response` is not imported: set `errors` on the route",
+        );
     }
 }
 
@@ -161,7 +169,7 @@ fn cors(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     }
 }
 
-fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+pub fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
     let is_open = route.guard.methods.is_empty();
     let key = config.get("key").text().unwrap_or_else(|| "remote_addr".to_owned());
@@ -200,7 +208,7 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         plugin.close(draft, route, limit::UNREADABLE);
         return;
     };
-    if per == "route" && (config.get("group").is_there() || plugin.owner != route.name) {
+    if per == "route" && (config.get("group").is_there() || !(route.name.is_empty() || plugin.owner == route.name)) {
         let text = "a count that several routes share is not supported, so each route has its own: divide the amount";
         plugin.remark_once(draft, route, RemarkKind::Exposed, text);
     }

@@ -1,6 +1,9 @@
 //! Indexes a Kong configuration and links its entities, which are either nested or reference each other by name or id.
 
-use crate::{budget::ITEM_BYTES, draft::Draft, lookup::Lookup, plugin::PluginUse, remark::RemarkKind};
+use super::plans::is_limit;
+use crate::{
+    budget::ITEM_BYTES, draft::Draft, lookup::Lookup, plans::PlanTable, plugin::PluginUse, remark::RemarkKind,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Sections that are read.
@@ -52,6 +55,7 @@ pub struct Config<'a> {
     pub routes: Vec<KongRoute<'a>>,
     /// Global plugins.
     pub plugins: Vec<PluginUse<'a>>,
+    pub plans: PlanTable<'a>,
     upstreams: BTreeMap<String, Lookup<'a>>,
     /// Entities from top-level sections, keyed by section and by their owner's name or id.
     owned: BTreeMap<(&'static str, String), Vec<Lookup<'a>>>,
@@ -69,6 +73,10 @@ pub struct KongService<'a> {
 
 pub struct KongRoute<'a> {
     pub node: Lookup<'a>,
+    /// Index into the list of routes.
+    pub index: usize,
+    /// The plugins that name both this route and a service.
+    pub pinned: Vec<String>,
     /// Index into the list of services.
     pub service: Option<usize>,
     pub plugins: Vec<PluginUse<'a>>,
@@ -82,6 +90,7 @@ impl<'a> Config<'a> {
             services: Vec::new(),
             routes: Vec::new(),
             plugins: Vec::new(),
+            plans: PlanTable::default(),
             upstreams: BTreeMap::new(),
             owned: BTreeMap::new(),
             group_names: BTreeMap::new(),
@@ -108,13 +117,13 @@ impl<'a> Config<'a> {
             name_entity(&mut services, node, index);
             let owner = owner_name(node, "service", index);
             for route in node.get("routes").maps() {
-                config.routes.push(KongRoute { node: route, service: Some(index), plugins: Vec::new() });
+                config.add_route(route, Some(index));
             }
             config.services.push(KongService { node, plugins: plugins_of(draft, node, &owner) });
         }
         for node in root.get("routes").maps() {
             let service = reference(node.get("service")).and_then(|name| services.get(&name)).copied();
-            config.routes.push(KongRoute { node, service, plugins: Vec::new() });
+            config.add_route(node, service);
         }
         let mut routes = BTreeMap::new();
         for index in 0..config.routes.len() {
@@ -133,6 +142,7 @@ impl<'a> Config<'a> {
             let route_index = route.as_ref().and_then(|route| routes.get(route));
             let service_index = service.as_ref().and_then(|service| services.get(service));
             if let Some(route) = route_index.and_then(|index| config.routes.get_mut(*index)) {
+                route.pinned.extend(service_index.map(|_| plugin.name.clone()));
                 route.plugins.push(plugin);
             } else if let Some(service) = service_index.and_then(|index| config.services.get_mut(*index)) {
                 service.plugins.push(plugin);
@@ -159,6 +169,16 @@ impl<'a> Config<'a> {
             }
         }
         config
+    }
+
+    fn add_route(&mut self, node: Lookup<'a>, service: Option<usize>) {
+        self.routes.push(KongRoute {
+            node,
+            index: self.routes.len(),
+            pinned: Vec::new(),
+            service,
+            plugins: Vec::new(),
+        });
     }
 
     /// The plugins that apply to a route. For each name, the most specific definition wins.
@@ -188,9 +208,14 @@ impl<'a> Config<'a> {
         found
     }
 
+    /// The name of the consumer group with this name or id.
+    pub fn group_name(&self, group: String) -> String {
+        self.group_names.get(&group).cloned().unwrap_or(group)
+    }
+
     /// The names of a consumer's consumer groups.
     pub fn groups_of(&self, consumer: Lookup<'a>) -> BTreeSet<String> {
-        let name = |group: String| self.group_names.get(&group).cloned().unwrap_or(group);
+        let name = |group: String| self.group_name(group);
         let links = self.owned("consumer_group_consumers", consumer).into_iter();
         let linked =
             links.map(|link| if link.get("consumer_group").is_there() { link.get("consumer_group") } else { link });
@@ -228,7 +253,7 @@ fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<Plugin
             "plugin {name}: per-consumer plugins are not imported: use a policy, or a separate \
                                route for those consumers"
         );
-        draft.remarks.push(draft.remark(RemarkKind::Missing, node.line(), message));
+        draft.remarks.extend((!is_limit(node)).then(|| draft.remark(RemarkKind::Missing, node.line(), message)));
         return None;
     }
     let protocols = node.get("protocols").texts();
@@ -251,11 +276,11 @@ pub fn reference(node: Lookup<'_>) -> Option<String> {
 }
 
 /// The name for an entity's limits. Entities without a name must not share one, or they would share a count.
-fn owner_name(node: Lookup<'_>, kind: &str, index: usize) -> String {
+pub fn owner_name(node: Lookup<'_>, kind: &str, index: usize) -> String {
     node.get("name").text().unwrap_or_else(|| format!("{kind}-{}", index + 1))
 }
 
-fn name_entity(names: &mut BTreeMap<String, usize>, node: Lookup<'_>, index: usize) {
+pub fn name_entity(names: &mut BTreeMap<String, usize>, node: Lookup<'_>, index: usize) {
     for name in [node.get("name").text(), node.get("id").text()].into_iter().flatten() {
         names.entry(name).or_insert(index);
     }

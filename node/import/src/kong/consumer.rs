@@ -1,10 +1,14 @@
 //! Imports Kong consumers, their groups as roles, and the SHA-256 hashes of their keys.
 
-use super::config::{Config, reference};
+use super::{
+    config::{Config, reference},
+    plans::{ScopedLimits, is_limit},
+};
 use crate::{
     credentials::JwtSource,
     draft::{Draft, Section},
     lookup::Lookup,
+    plans::PlanTable,
     plugin::PluginUse,
     remark::{Remark, RemarkKind},
 };
@@ -26,13 +30,24 @@ const OTHER_CREDENTIALS: [(&str, &str); 3] = [
     ),
 ];
 
-/// Reads all consumers.
-pub fn read(draft: &mut Draft, config: &Config<'_>) {
+/// Reads all consumers, and returns their plans.
+pub fn read<'a>(draft: &mut Draft, config: &Config<'a>) -> PlanTable<'a> {
+    let (scoped, mut plans) = (ScopedLimits::new(config), PlanTable::default());
+    for plugin in config.root.get("consumer_groups").maps().into_iter().flat_map(|group| group.get("plugins").maps()) {
+        let message =
+            "plugins of a consumer group, other than rate limits, are not imported: use a policy for its role";
+        draft.remarks.extend((!is_limit(plugin)).then(|| draft.remark(RemarkKind::Missing, plugin.line(), message)));
+    }
     let restricted = restricted(draft, config);
     for node in config.root.get("consumers").maps() {
-        read_consumer(draft, config, node, &restricted);
+        let (plan, limits) = scoped.of(config, node, names(node));
+        let mut fields = Map::new();
+        let remark = plans.assign(draft, &plan, limits, &mut fields);
+        draft.remarks.extend(remark);
+        read_consumer(draft, config, node, fields, &restricted);
     }
     draft.separate_users(config.root.get("consumers").line());
+    plans
 }
 
 /// The role for a consumer group. It differs from that of an ACL group of the same name, which admits other consumers.
@@ -79,7 +94,13 @@ fn restricted(draft: &Draft, config: &Config<'_>) -> BTreeSet<String> {
     consumers
 }
 
-fn read_consumer(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>, restricted: &BTreeSet<String>) {
+fn read_consumer(
+    draft: &mut Draft,
+    config: &Config<'_>,
+    node: Lookup<'_>,
+    mut fields: Map<String, Value>,
+    restricted: &BTreeSet<String>,
+) {
     let Some(wanted) = node.either(&["username", "custom_id", "id"]).text() else { return };
     let name = draft.new_consumer(&wanted);
     let mut remarks = Vec::new();
@@ -94,7 +115,6 @@ fn read_consumer(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>, restr
     let mut roles: Vec<String> = groups.chain(more).map(|group| draft.role(&group)).collect();
     roles.sort();
     roles.dedup();
-    let mut fields = Map::new();
     if !roles.is_empty() {
         fields.insert("roles".to_owned(), json!(roles));
     }
@@ -105,7 +125,7 @@ fn read_consumer(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>, restr
     if name != wanted {
         fields.insert("original_name".to_owned(), json!(wanted));
     }
-    for plugin in node.get("plugins").maps() {
+    for plugin in node.get("plugins").maps().into_iter().filter(|plugin| !is_limit(*plugin)) {
         let plugin_name = plugin.get("name").text().unwrap_or_default();
         let message = format!(
             "plugin {plugin_name}: per-consumer plugins are not imported: use a policy, or a \

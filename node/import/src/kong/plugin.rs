@@ -6,12 +6,16 @@ mod headers;
 mod identity;
 mod limits;
 
-use super::config::{Config, KongRoute};
+use super::{
+    config::{Config, KongRoute},
+    plans::{LIMITS, rank},
+};
 use crate::{
     acme::AcmeDraft,
     cors::CorsDraft,
     draft::{Draft, RouteDraft},
     later::UnsupportedFeature,
+    plans,
     plugin::PluginUse,
     remark::RemarkKind,
 };
@@ -63,9 +67,13 @@ pub fn apply_all(draft: &mut Draft, config: &Config<'_>, of: &KongRoute<'_>, rou
     identity::apply(draft, &plugins, route);
     // Limits can count per caller only on authenticated routes, so the guard must be complete first.
     for plugin in &plugins {
-        if !identity::is_known(&plugin.name) {
+        if !identity::is_known(&plugin.name) && !LIMITS.contains(&plugin.name.as_str()) {
             apply(draft, plugin, route);
         }
+    }
+    for name in LIMITS {
+        let chosen = config.plans.chosen(|limit| rank(limit, of).filter(|_| limit.plugin.name == name));
+        plans::apply(draft, route, plugins.iter().copied().find(|plugin| plugin.name == name), &chosen, apply);
     }
 }
 
