@@ -1,13 +1,20 @@
-//! Imports nginx configurations. Each proxying `location` becomes a route, and each server group an upstream.
-//! Directives are inherited as in nginx: the nearest block that has a directive supplies all directives of that name.
+//! Imports nginx configurations. [`server`] finds the servers of each host, [`flow`] follows requests through a server's
+//! rewrites and locations, and [`location`] describes what is done with them in the end. Directives are inherited as in
+//! nginx: the nearest block that has a directive supplies all directives of that name.
 
 mod answer;
+mod auth_request;
+mod condition;
 mod cors;
-mod default_server;
 mod directives;
+mod error_page;
+mod flow;
 mod guard;
+mod headers;
 mod limit;
 mod location;
+mod search;
+mod server;
 mod syntax;
 mod target;
 
@@ -15,8 +22,8 @@ pub use syntax::is_match;
 
 use crate::{
     FindIncluded,
-    draft::{Draft, RouteDraft, Section},
-    mistake, path,
+    draft::Draft,
+    mistake,
     remark::{Remark, RemarkKind},
 };
 use resources::Diagnostic;
@@ -28,12 +35,10 @@ struct NginxGlobals<'a> {
     upstreams: BTreeMap<&'a str, &'a Directive>,
     /// Zones of `limit_req`.
     zones: BTreeMap<&'a str, &'a Directive>,
-    /// Whether any server listens on port 80 or 443. If so, servers on other ports may have been internal.
-    has_web_port: bool,
     /// Whether route names must include the server's name.
     has_several_servers: bool,
-    /// The server that answers for unknown hosts without being marked as the default.
-    implicit_default: Option<&'a Directive>,
+    /// Whether the `http` block is there. A site's file alone does not show what it inherits, or which server is first.
+    is_whole: bool,
 }
 
 /// Blocks that are processed separately.
@@ -129,202 +134,18 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         let name = zone.words.iter().find_map(|word| word.strip_prefix("zone="))?;
         Some((name.split(':').next().unwrap_or(name), zone))
     });
-    // A site's file alone does not show which server comes first.
-    let all: Vec<&Directive> = servers.iter().map(|(_, server)| *server).collect();
     let shared = NginxGlobals {
-        implicit_default: default_server::implicit(&all).filter(|_| contexts.len() > 1),
         upstreams: named("upstream").map(|upstream| (upstream.word(0), upstream)).collect(),
         zones: zones.collect(),
-        has_web_port: servers.iter().any(|(_, server)| reach(server) == Reach::Web),
-        has_several_servers: servers.iter().filter(|(_, server)| answers_itself(server).is_none()).count() > 1,
+        has_several_servers: servers.iter().filter(|(_, server)| has_locations(server)).count() > 1,
+        is_whole: contexts.len() > 1,
     };
-    // Of two servers with the same name, the TLS server gets the routes. The other usually just redirects.
-    let has_tls = |server: &Directive| {
-        server.inside().iter().any(|one| one.name == "listen" && one.words.iter().any(|word| word == "ssl"))
-    };
-    servers.sort_by_key(|(_, server)| !has_tls(server));
-    let mut named_hosts = Vec::new();
-    for (scope, server) in servers {
-        if !draft.budget.spend(1, scope.cost()) {
-            break;
-        }
-        let scope = scope.with(server.inside());
-        read_server(draft, &shared, &scope, server);
-        named_hosts.extend(
-            hosts(&shared, &scope, &server_names(&scope), server, &mut Vec::new()).map(|hosts| (server, hosts)),
-        );
-    }
-    if let Some((first, _)) = named_hosts.first()
-        && named_hosts.iter().all(|(_, hosts)| !hosts.is_empty())
-    {
-        let message = "hosts that match no server_name now get 404 instead of reaching the first server: to serve \
-                       them, remove `hosts` from its routes";
-        draft.remarks.push(remark(RemarkKind::Changed, first, message));
-    }
-    for (server, hosts) in named_hosts {
-        reject_other_paths(draft, server, hosts);
-    }
+    server::read_all(draft, &shared, &servers);
     Ok(())
 }
 
-/// In nginx, a request never leaves the server of its host. Here it would go on to the routes for all hosts.
-fn reject_other_paths(draft: &mut Draft, server: &Directive, mut hosts: Vec<String>) {
-    // A server that only redirects to HTTPS leaves its requests to another one.
-    hosts.retain(|host| answers_itself(server).is_none() && draft.falls_through(host));
-    let Some(name) = hosts.first().map(|host| format!("{host}-not-found")) else { return };
-    draft.put_route(RouteDraft {
-        name,
-        line: server.line,
-        file: Some(Arc::clone(&server.file)),
-        hosts,
-        paths: path::below("/", None),
-        answer: crate::answer::ResponseDraft::fixed(404, None, String::new()),
-        ..RouteDraft::default()
-    });
-}
-
-fn server_names<'a>(scope: &BlockScope<'a>) -> Vec<&'a str> {
-    scope.here("server_name").flat_map(|names| names.words.iter().map(String::as_str)).collect()
-}
-
-/// The server-level `return`, if any. It makes all locations unreachable.
-fn answers_itself(server: &Directive) -> Option<&Directive> {
-    server.inside().iter().find(|one| one.name == "return")
-}
-
-/// Where a server is reachable from, judging by its `listen` addresses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reach {
-    /// Port 80 or 443.
-    Web,
-    OtherPort,
-    /// Loopback or Unix sockets only.
-    Machine,
-}
-
-fn reach(server: &Directive) -> Reach {
-    let listens: Vec<&str> = server.inside().iter().filter(|one| one.name == "listen").map(|one| one.word(0)).collect();
-    let is_local =
-        |address: &&str| ["127.", "localhost", "[::1]", "unix:"].iter().any(|begin| address.starts_with(begin));
-    if !listens.is_empty() && listens.iter().all(is_local) {
-        return Reach::Machine;
-    }
-    // Without `listen`, or without a port, the port is 80.
-    let port = |address: &&str| address.rsplit(':').next().and_then(|port| port.parse::<u16>().ok()).unwrap_or(80);
-    let is_web = listens.is_empty() || listens.iter().any(|address| matches!(port(address), 80 | 443));
-    if is_web { Reach::Web } else { Reach::OtherPort }
-}
-
-fn read_server(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_>, server: &Directive) {
-    let names = server_names(scope);
-    let label = names.iter().find(|name| **name != "_").copied().unwrap_or("default").to_owned();
-    let mut remarks = Vec::new();
-    let hosts = hosts(shared, scope, &names, server, &mut remarks);
-    if !remarks.is_empty() && shared.has_several_servers {
-        let message = format!(
-            "server {label}: requests for the server names that are not imported may reach another \
-                               server's routes: add those names to `hosts`"
-        );
-        remarks.push(remark(RemarkKind::Exposed, server, message));
-    }
-    let Some(hosts) = hosts else {
-        draft.leave_out(Section::Routes, &label, remarks);
-        return;
-    };
-    if let Some(answer) = answers_itself(server) {
-        let mut route = RouteDraft {
-            name: label.clone(),
-            line: answer.line,
-            file: Some(Arc::clone(&answer.file)),
-            hosts,
-            paths: path::below("/", None),
-            remarks,
-            ..RouteDraft::default()
-        };
-        let refuses = answer.word(0).starts_with('4') && answer.word(1).is_empty();
-        let result = if route.hosts.is_empty() && refuses {
-            Err("no route is needed, because unknown hosts get 404".to_owned())
-        } else {
-            answer::apply(draft, scope, answer, &label, &mut route)
-        };
-        if let Err(reason) = result {
-            let message = format!("server {label}: {reason}");
-            if is_redirect(answer) || route.hosts.is_empty() {
-                route.remarks.push(remark(RemarkKind::Missing, answer, message));
-                draft.leave_out(Section::Routes, &label, route.remarks);
-                return;
-            }
-            route.remarks.push(remark(RemarkKind::Closed, answer, message));
-            route.guard.is_closed = true;
-        }
-        if reach(server) == Reach::Machine {
-            let message = format!("server {label}: {}", location::LOCAL);
-            route.remarks.push(remark(RemarkKind::Closed, server, message));
-            route.guard.is_closed = true;
-        }
-        draft.put_route(route);
-        return;
-    }
-    directives::remark_unknown(draft, server.inside());
-    for rewrite in scope.here("rewrite") {
-        if !draft.budget.spend(1, crate::budget::of_texts(&hosts)) {
-            return;
-        }
-        let route = if answer::redirects(rewrite) {
-            answer::redirect_route(rewrite, &hosts)
-        } else {
-            Err("a server-level `rewrite` is not imported, so the path is not rewritten: set `rewrite` on \
-                 the routes"
-                .to_owned())
-        };
-        match route {
-            Ok(route) => draft.put_route(route),
-            Err(reason) => {
-                remarks.push(remark(RemarkKind::Missing, rewrite, format!("server {label}: {reason}")));
-            }
-        }
-    }
-    let reach = reach(server);
-    if reach == Reach::OtherPort && shared.has_web_port {
-        let message = format!(
-            "server {label}: it listened on a separate port, but routes are served on all gateway \
-                               ports: if the port was private, protect or delete its routes"
-        );
-        remarks.push(remark(RemarkKind::Exposed, server, message));
-    }
-    let server = location::NginxServer { label, hosts, remarks, is_local: reach == Reach::Machine };
-    location::read_all(draft, shared, scope, server);
-}
-
-/// A server's hosts; empty means any host. `None` if none of its names has an equivalent.
-fn hosts(
-    shared: &NginxGlobals<'_>,
-    scope: &BlockScope<'_>,
-    names: &[&str],
-    server: &Directive,
-    remarks: &mut Vec<Remark>,
-) -> Option<Vec<String>> {
-    let is_default = scope
-        .here("listen")
-        .any(|listen| listen.words.iter().any(|word| word == "default_server" || word == "default"));
-    let is_first = shared.implicit_default.is_some_and(|first| std::ptr::eq(first, server));
-    if is_default || is_first || names.is_empty() || names.iter().any(|name| matches!(*name, "_" | "" | "*")) {
-        return Some(Vec::new());
-    }
-    let mut hosts = Vec::new();
-    for name in names {
-        if let Some(domain) = name.strip_prefix('.') {
-            hosts.extend([domain.to_owned(), format!("*.{domain}")]);
-        } else if name.starts_with('~') || name.ends_with('*') || name.contains('$') {
-            let message =
-                format!("server_name {name} is not imported: use exact names or a leading wildcard (*.example.com)");
-            remarks.push(remark(RemarkKind::Missing, server, message));
-        } else {
-            hosts.push((*name).to_owned());
-        }
-    }
-    hosts.dedup();
-    (!hosts.is_empty()).then_some(hosts)
+fn has_locations(server: &Directive) -> bool {
+    server.inside().iter().any(|one| one.name == "location")
 }
 
 fn is_redirect(answer: &Directive) -> bool {

@@ -1,29 +1,44 @@
-//! Imports Traefik's dynamic configuration in the file provider's formats, YAML or TOML. A router becomes one route per
-//! alternative of its rule. Its middlewares are translated in order.
+//! Imports Traefik's dynamic configuration in the file provider's formats, YAML or TOML. Routers become a list of rules
+//! in the order of their priorities. Like Traefik, the importer ignores the case of field names.
 
+mod headers;
 mod middleware;
+mod redirect;
 mod rule;
 mod service;
 
 use crate::{
     acme::AcmeDraft,
-    answer,
-    draft::{Draft, LostRoute, OldMatching, RouteDraft, Section},
+    answer::ResponseDraft,
+    draft::{Draft, HeaderDraft, RouteDraft, Section},
     lookup::Lookup,
-    mistake, path,
+    mistake,
+    ordered::{self, OrderedRoutes, OrderedRule, RequestSet},
     remark::RemarkKind,
 };
 use resources::{
     Diagnostic,
     tree::{self, YamlNode},
 };
+use std::{cmp::Reverse, collections::BTreeMap};
 
 /// Router fields that are either imported or irrelevant to a gateway. Traefik ignores the case of their names.
 const ROUTER_FIELDS: [&str; 9] =
     ["rule", "service", "middlewares", "entryPoints", "priority", "tls", "ruleSyntax", "observability", "parentRefs"];
 
-/// Common names of public entry points.
-const WEB: [&str; 7] = ["web", "websecure", "http", "https", "web-secure", "web_secure", "public"];
+/// Common names of public entry points without TLS, or that may have either.
+const WEB: [&str; 3] = ["web", "http", "public"];
+/// Common names of public entry points with TLS. The static configuration can switch TLS on for all their routers.
+const WEB_SECURE: [&str; 4] = ["websecure", "https", "web-secure", "web_secure"];
+
+/// The routes so far.
+struct RouterRules {
+    routes: OrderedRoutes,
+    /// The rule that Traefik tried last comes first.
+    reversed: Vec<OrderedRule>,
+    /// Whether any router serves HTTPS. If none does, a proxy before Traefik may have, so routes match both schemes.
+    has_tls: bool,
+}
 
 /// Reads a configuration.
 ///
@@ -34,9 +49,9 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let tree = tree.map_err(|place| vec![place])?;
     let budget = std::rc::Rc::clone(&draft.budget);
     let root = Lookup::root(&tree, &budget);
-    let http = root.get("http");
-    if !http.get("routers").is_there() {
-        let message = if root.get("entryPoints").is_there() || root.get("providers").is_there() {
+    let http = root.any_case("http");
+    if !http.any_case("routers").is_there() {
+        let message = if root.any_case("entryPoints").is_there() || root.any_case("providers").is_there() {
             "this is Traefik's static configuration: import the dynamic configuration, which has http.routers"
         } else {
             "not a Traefik dynamic configuration (no http.routers): import the file provider's file; container labels \
@@ -44,7 +59,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         };
         return Err(vec![mistake(&draft.file, 1, message)]);
     }
-    for (section, value) in root.entries().filter(|(section, _)| *section != "http") {
+    for (section, value) in root.entries().filter(|(section, _)| !section.eq_ignore_ascii_case("http")) {
         let message = match section {
             "tls" => "tls: TLS certificates are not imported: upload them, or order them with ACME \
                       (docs/certificates.md)"
@@ -54,14 +69,19 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         };
         draft.remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
     }
-    // Of two routers with the same rule, prefer one that is not Traefik's dashboard, then the one with TLS.
-    let mut routers: Vec<_> = http.get("routers").entries().collect();
-    let is_internal =
-        |router: &Lookup<'_>| router.any_case("service").text().is_some_and(|name| name.ends_with("@internal"));
-    routers.sort_by_cached_key(|(_, router)| (is_internal(router), !router.any_case("tls").is_set()));
-    for (name, router) in routers {
-        read_router(draft, root, name, router);
+    let mut routers: Vec<_> = http.any_case("routers").entries().collect();
+    // Traefik leaves the order of equal priorities open. The router with middlewares may be the protected one.
+    routers.sort_by_cached_key(|(_, router)| {
+        (is_private(*router), Reverse(priority(*router)), middleware::names(*router).is_empty())
+    });
+    let has_tls = routers.iter().any(|(_, router)| is_secure(*router));
+    let mut rules = RouterRules { routes: OrderedRoutes::default(), reversed: Vec::new(), has_tls };
+    for (name, router) in routers.into_iter().rev() {
+        read_router(draft, root, name, router, &mut rules);
     }
+    rules.reversed.reverse();
+    rules.routes.write(draft, &[], rules.reversed);
+    rules.routes.finish(draft);
     Ok(())
 }
 
@@ -75,84 +95,125 @@ fn toml_tree(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
     Ok(tree::from_json(table))
 }
 
-fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>) {
-    let http = root.get("http");
-    let protection = outer_protection(root, router);
-    let text = router.any_case("rule").text().unwrap_or_default();
-    let middlewares = middleware::names(router);
-    let leave_out = |draft: &mut Draft, reason: &str| {
-        let remark = draft.remark(RemarkKind::Missing, router.line(), format!("router {name}: not imported: {reason}"));
-        draft.leave_out(Section::Routes, name, vec![remark]);
-        let mut guard = draft.protection_by(|draft, route| middleware::apply_all(draft, http, &middlewares, route));
-        guard.is_closed |= protection.is_some();
-        // Only the hosts can be extracted from the rule.
-        let hosts = rule::hosts(&text);
-        draft.lose(LostRoute { name: name.to_owned(), line: router.line(), hosts, patterns: Vec::new(), guard });
+/// Puts a router's rules before those that are there.
+fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>, rules: &mut RouterRules) {
+    let http = root.any_case("http");
+    let mut route = common_route(draft, root, name, router);
+    let middlewares = middleware::expanded(draft, http, router, &mut route);
+    let rule = match rule::read(&router.any_case("rule").text().unwrap_or_default(), &draft.budget) {
+        Ok(rule) => rule,
+        Err(reason) => {
+            let guard = draft.protection_by(|draft, scratch| {
+                let all = middleware::apply_all(draft, &middlewares, RequestSet::all(), route.clone());
+                scratch.guard.is_closed = all.iter().any(|(_, one)| ordered::is_protected(one) || one.answer.is_some());
+            });
+            let kind = if guard.is_closed { RemarkKind::Exposed } else { RemarkKind::Missing };
+            let message = format!("router {name}: not imported, so other routes may receive its requests: {reason}");
+            return draft.leave_out(Section::Routes, name, vec![draft.remark(kind, router.line(), message)]);
+        }
     };
-    if !router.any_case("tls").is_set() && middlewares.iter().any(|name| middleware::redirects(http, name)) {
-        return leave_out(draft, answer::HTTPS_REDIRECT_REMARK);
+    for host in &rule.wider_hosts {
+        let message =
+            format!("router {name}: {host} now matches every subdomain at any depth: list the names in `hosts`");
+        route.remarks.push(draft.remark(RemarkKind::Exposed, router.line(), message));
     }
-    let alternatives = match rule::read(&text) {
-        Ok(alternatives) => alternatives,
-        Err(reason) => return leave_out(draft, &reason),
-    };
-    let mut remarks = Vec::new();
+    certificates(draft, router.any_case("tls"), &rule);
+    let is_on_both = entry_points(router).iter().any(|name| WEB_SECURE.contains(&name.as_str()));
+    let mut actions: BTreeMap<String, usize> = BTreeMap::new();
+    for mut alternative in rule.alternatives.into_iter().rev() {
+        alternative.requests.scheme =
+            if is_secure(router) { Some("https") } else { (rules.has_tls && !is_on_both).then_some("http") };
+        let outcomes = middleware::apply_all(draft, &middlewares, alternative.requests.clone(), route.clone());
+        let lower = rules.reversed.len();
+        for (requests, mut route) in outcomes.into_iter().rev() {
+            if route.answer.is_none() {
+                service::apply(draft, http, router.any_case("service"), &mut route);
+            }
+            let action =
+                *actions.entry(format!("{route:?}")).or_insert_with(|| rules.routes.action(draft, route, false));
+            rules.reversed.push(OrderedRule { requests, action });
+        }
+        // The requests that a negation excludes go to the routers after this one, or to none.
+        for hole in alternative.except.iter().filter_map(|except| alternative.requests.and(except, &draft.budget)) {
+            let name = format!("{name}-not-found");
+            let answer = ResponseDraft::fixed(404, None, String::new());
+            let not_found = RouteDraft { name, line: router.line(), answer, ..RouteDraft::default() };
+            let action = *actions.entry(String::new()).or_insert_with(|| rules.routes.action(draft, not_found, false));
+            let others = rules.reversed.iter().take(lower).take_while(|_| draft.budget.spend(1, 16));
+            let others = others
+                .filter_map(|one| Some(OrderedRule { requests: one.requests.and(&hole, &draft.budget)?, ..*one }));
+            let others: Vec<OrderedRule> = others.collect();
+            rules.reversed.push(OrderedRule { requests: hole, action });
+            rules.reversed.extend(others);
+        }
+    }
+}
+
+/// What all routes of a router have before its middlewares run.
+fn common_route(draft: &Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>) -> RouteDraft {
+    let mut route = RouteDraft { name: name.to_owned(), line: router.line(), ..RouteDraft::default() };
+    let mut say =
+        |kind, line, message: &str| route.remarks.push(draft.remark(kind, line, format!("router {name}: {message}")));
     let is_known = |field: &str| ROUTER_FIELDS.iter().any(|known| known.eq_ignore_ascii_case(field));
     for (field, value) in router.entries().filter(|(field, _)| !is_known(field)) {
-        let message = format!("router {name}: field `{field}` is not supported and is ignored");
-        remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
+        say(RemarkKind::Missing, value.line(), &format!("field `{field}` is not supported and is ignored"));
     }
-    let entry_points = router.any_case("entryPoints");
-    let names = entry_points.texts();
-    if !names.is_empty() && !names.iter().any(|name| WEB.contains(&name.to_ascii_lowercase().as_str())) {
+    let is_internal = router.any_case("service").text().is_some_and(|name| name.ends_with("@internal"));
+    if is_private(router) && !is_internal {
+        let entry_points = router.any_case("entryPoints");
         let message = format!(
-            "router {name}: it listened only on {}, but routes are served on all gateway ports: if that entry point \
-             was private, protect or delete the route",
-            names.join(", ")
+            "it listened only on {}, but routes are served on all gateway ports: if that entry point was private, \
+             protect or delete the route",
+            entry_points.texts().join(", ")
         );
-        remarks.push(draft.remark(RemarkKind::Exposed, entry_points.line(), message));
+        say(RemarkKind::Exposed, entry_points.line(), &message);
     }
-    if let Some(reason) = protection {
-        remarks.push(draft.remark(RemarkKind::Closed, router.line(), format!("router {name}: {reason}")));
+    if let Some(reason) = outer_protection(root, router) {
+        say(RemarkKind::Closed, router.line(), reason);
+        route.guard.is_closed = true;
     }
-    if router.any_case("tls").is_set() {
-        let message = "tls: HTTPS-only routers now also serve plain HTTP: set gateway.https_redirect, or block the \
-                       plain HTTP port";
-        draft.remark_once(draft.remark(RemarkKind::Exposed, router.any_case("tls").line(), message));
-    }
-    let tls = router.any_case("tls");
+    // Traefik sends these to every service.
+    route.request_headers.set("X-Real-IP", HeaderDraft::From("ip".to_owned()));
+    route.request_headers.set("X-Forwarded-Port", HeaderDraft::From("port".to_owned()));
+    route
+}
+
+fn certificates(draft: &mut Draft, tls: Lookup<'_>, rule: &rule::RouterRule) {
     if tls.any_case("certResolver").is_there() {
         let listed =
             tls.any_case("domains").maps().into_iter().flat_map(|one| ["main", "sans"].map(|key| one.any_case(key)));
         let mut domains: Vec<String> = listed.flat_map(Lookup::texts).collect();
         if domains.is_empty() {
-            domains.extend(alternatives.iter().flat_map(|one| one.hosts.iter().flatten().cloned()));
+            domains
+                .extend(rule.alternatives.iter().map(|one| one.requests.host.clone()).filter(|host| !host.is_empty()));
         }
         AcmeDraft { domains, ..AcmeDraft::default() }.apply(draft, tls.line());
+    } else if tls.is_set() {
+        let message = "the routes of a router with `tls` match only HTTPS: upload or order their certificates \
+                       (docs/certificates.md)";
+        draft.remark_once(draft.remark(RemarkKind::Changed, tls.line(), message));
     }
-    // By default, the longer rule wins.
-    let priority = router.any_case("priority").text().and_then(|text| text.parse().ok()).filter(|own| *own != 0);
-    let priority = priority.unwrap_or_else(|| i64::try_from(text.len()).unwrap_or(i64::MAX));
-    let has_string_prefixes = text.contains("PathPrefix") || (text.contains("PathRegexp") && !text.contains('$'));
-    for alternative in alternatives {
-        let mut route = RouteDraft {
-            name: name.to_owned(),
-            line: router.line(),
-            hosts: alternative.hosts.unwrap_or_default(),
-            methods: alternative.methods.unwrap_or_default(),
-            paths: alternative.paths.unwrap_or_else(|| path::below("/", None)),
-            remarks: std::mem::take(&mut remarks),
-            matching: OldMatching { priority, has_string_prefixes, is_wider: !alternative.notes.is_empty() },
-            ..RouteDraft::default()
-        };
-        route.guard.is_closed = protection.is_some();
-        for note in alternative.notes {
-            route.remarks.push(draft.remark(RemarkKind::Changed, router.any_case("rule").line(), note));
-        }
-        service::apply(draft, http, router.any_case("service"), &mut route);
-        middleware::apply_all(draft, http, &middlewares, &mut route);
-        draft.put_route(route);
-    }
+}
+
+/// By default, the longer rule wins.
+fn priority(router: Lookup<'_>) -> i64 {
+    let own = router.any_case("priority").text().and_then(|text| text.parse().ok()).filter(|own| *own != 0);
+    own.unwrap_or_else(|| i64::try_from(router.any_case("rule").text().unwrap_or_default().len()).unwrap_or(i64::MAX))
+}
+
+fn entry_points(router: Lookup<'_>) -> Vec<String> {
+    router.any_case("entryPoints").texts().iter().map(|name| name.to_ascii_lowercase()).collect()
+}
+
+fn is_private(router: Lookup<'_>) -> bool {
+    let names = entry_points(router);
+    !names.is_empty() && !names.iter().any(|name| WEB.contains(&name.as_str()) || WEB_SECURE.contains(&name.as_str()))
+}
+
+fn is_secure(router: Lookup<'_>) -> bool {
+    let names = entry_points(router);
+    router.any_case("tls").is_set()
+        || (!names.is_empty() && names.iter().all(|name| WEB_SECURE.contains(&name.as_str())))
 }
 
 /// The reason to close a router that is protected before its middlewares run: by parent routers or TLS options.

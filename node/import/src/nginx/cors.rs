@@ -1,5 +1,5 @@
-//! Imports hand-written CORS: `add_header Access-Control-…`, and an `if` that answers preflight requests. The result
-//! never allows an origin that nginx did not allow.
+//! Turns hand-written CORS into the field `cors`: `add_header Access-Control-…`, and an `if` that answers preflight
+//! requests. What that field cannot express is imported like other headers and conditions.
 
 use super::{BlockScope, syntax::Directive};
 use crate::{
@@ -15,11 +15,11 @@ pub fn answers_preflight(condition: &Directive) -> bool {
         && condition.inside().iter().all(|one| succeeds(one) || one.name == "add_header")
 }
 
-/// A location's CORS settings, and notes on what they omit. `None` if it has none, or if they cannot be read.
-pub fn read(scope: &BlockScope<'_>, budget: &ImportBudget) -> Option<(CorsDraft, Vec<String>)> {
+/// A location's CORS settings. `None` if it has none, or if `cors` cannot express them.
+pub fn read(scope: &BlockScope<'_>, budget: &ImportBudget) -> Option<CorsDraft> {
     let response = scope.nearest(&["add_header"]);
     let origin = header(&response, "origin")?;
-    let preflight = preflight_headers(scope);
+    let preflight = preflight_headers(scope)?;
     if header(&preflight, "origin") != Some(origin) {
         return None;
     }
@@ -33,31 +33,32 @@ pub fn read(scope: &BlockScope<'_>, budget: &ImportBudget) -> Option<(CorsDraft,
     if [methods, headers, expose].iter().any(|list| list.contains('$')) {
         return None;
     }
-    let mut notes = Vec::new();
-    let cors = CorsDraft {
-        origins: origins(scope, origin, budget, &mut notes)?,
+    Some(CorsDraft {
+        origins: origins(scope, origin, budget)?,
         methods: Some(words(methods)).filter(|list| !list.is_empty())?,
         headers: Some(words(headers)).filter(|list| !list.is_empty())?,
         expose: words(expose),
-        credentials: [&response, &preflight].iter().all(|all| header(all, "credentials") == Some("true")),
+        // Browsers ignore credentials beside a literal `*`.
+        credentials: origin != "*"
+            && [&response, &preflight].iter().all(|all| header(all, "credentials") == Some("true")),
         max_age: value(&preflight, "access-control-max-age").and_then(|text| text.parse().ok()),
-    };
-    Some((cors, notes))
+    })
 }
 
 /// The `add_header` directives that apply to a preflight response. The server's `if` runs before the location's.
-fn preflight_headers<'a>(scope: &BlockScope<'a>) -> Vec<&'a Directive> {
+/// `None` if the upstream gets preflight requests, which it would not with `cors`.
+fn preflight_headers<'a>(scope: &BlockScope<'a>) -> Option<Vec<&'a Directive>> {
     let server = scope.server();
     let answering = [&server, scope]
         .into_iter()
         .find_map(|scope| Some((scope, scope.here("if").find(|condition| answers_preflight(condition))?)));
-    let Some((scope, condition)) = answering else { return scope.nearest(&["add_header"]) };
+    let (scope, condition) = answering?;
     let own: Vec<&Directive> = condition.inside().iter().filter(|one| one.name == "add_header").collect();
-    if own.is_empty() { scope.nearest(&["add_header"]) } else { own }
+    Some(if own.is_empty() { scope.nearest(&["add_header"]) } else { own })
 }
 
 /// The origins that a value of `Access-Control-Allow-Origin` allows.
-fn origins(scope: &BlockScope<'_>, value: &str, budget: &ImportBudget, notes: &mut Vec<String>) -> Option<Vec<String>> {
+fn origins(scope: &BlockScope<'_>, value: &str, budget: &ImportBudget) -> Option<Vec<String>> {
     if !value.contains('$') {
         return Some(vec![value.to_owned()]);
     }
@@ -77,16 +78,9 @@ fn origins(scope: &BlockScope<'_>, value: &str, budget: &ImportBudget, notes: &m
         if entry.name == "default" || (entry.word(0) != "$http_origin" && entry.word(0) != entry.name) {
             return None;
         }
-        match literal(&entry.name) {
-            Some(origin) => origins.push(origin),
-            None => notes.push(format!(
-                "CORS origin {} is not imported, because regular expressions are not supported: list the origins in \
-                 `cors.origins`",
-                entry.name
-            )),
-        }
+        origins.push(literal(&entry.name)?);
     }
-    Some(origins)
+    Some(origins).filter(|origins| !origins.is_empty())
 }
 
 /// The one origin that a key of a `map` matches: `https://a.example` or `~^https://a\.example$`.
@@ -101,7 +95,7 @@ fn literal(key: &str) -> Option<String> {
 }
 
 /// The value of `Access-Control-Allow-NAME`.
-fn header<'a>(headers: &[&'a Directive], name: &str) -> Option<&'a str> {
+pub fn header<'a>(headers: &[&'a Directive], name: &str) -> Option<&'a str> {
     value(headers, &format!("access-control-allow-{name}"))
 }
 

@@ -62,7 +62,7 @@ const KNOWN: [&str; 84] = [
     "quic_*",
     "proxy_pass",
     "proxy_http_version",
-    "proxy_redirect",
+    "error_page",
     "proxy_buffer*",
     "proxy_request_buffering",
     "proxy_busy_*",
@@ -92,7 +92,9 @@ const KNOWN: [&str; 84] = [
     "if",
 ];
 /// More directives of the same kind.
-const KNOWN_TOO: [&str; 25] = [
+const KNOWN_TOO: [&str; 27] = [
+    "break",
+    "chunked_transfer_encoding",
     "stub_status",
     "proxy_ssl_certificate*",
     "proxy_ssl_name",
@@ -122,6 +124,8 @@ const KNOWN_TOO: [&str; 25] = [
 
 /// Adds a remark for each directive that had an effect and has no equivalent.
 pub fn remark_unknown(draft: &mut Draft, level: &[Directive]) {
+    // An authorization service gets a GET without a body, whatever its location says.
+    let is_of_subrequests = level.iter().any(|one| one.name == "internal");
     for directive in level {
         let name = directive.name.as_str();
         let fits = |known: &&str| known.strip_suffix('*').map_or(*known == name, |begin| name.starts_with(begin));
@@ -140,12 +144,10 @@ pub fn remark_unknown(draft: &mut Draft, level: &[Directive]) {
                                or `requests_max` on the upstream";
                 (RemarkKind::Changed, message.to_owned())
             }
-            "error_page" => (
-                RemarkKind::Missing,
-                "`error_page` is not supported: the gateway's errors are application/problem+json \
-                 (docs/http.md)"
-                    .to_owned(),
-            ),
+            "proxy_method" | "proxy_pass_request_body" if is_of_subrequests => continue,
+            "proxy_pass_request_body" | "proxy_pass_request_headers" if directive.word(0) == "on" => continue,
+            "proxy_intercept_errors" if directive.word(0) == "off" => continue,
+            "proxy_redirect" if matches!(directive.word(0), "off" | "default") => continue,
             "mirror" => (
                 RemarkKind::Missing,
                 "`mirror` is not imported, so requests are not mirrored: set `mirror` on the route".to_owned(),

@@ -52,6 +52,9 @@ pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_
         fields.insert("burst".to_owned(), json!(burst.unwrap_or_default().saturating_add(1)));
         fields.insert("per".to_owned(), json!(per));
         fields.insert("scope".to_owned(), json!("node"));
+        if scope.nearest_one("limit_req_dry_run").is_some_and(|one| one.word(0) == "on") {
+            fields.insert("mode".to_owned(), json!("shadow"));
+        }
         let name = draft.shared(Section::Limits, name, Value::Object(fields), Vec::new());
         if !route.limits.contains(&name) {
             route.limits.push(name);

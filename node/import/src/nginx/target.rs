@@ -12,8 +12,10 @@ use units::Span;
 
 /// nginx's default read timeout.
 pub const READ_TIMEOUT: &str = "1min";
-/// Address suffixes that stand for the request's path.
-const WHOLE_PATH: [&str; 5] = ["$request_uri", "$uri$is_args$args", "$is_args$args", "$uri", "$document_uri"];
+/// Address suffixes that stand for the request's path after any rewrites.
+const CURRENT_PATH: [&str; 2] = ["$uri", "$document_uri"];
+/// Address suffixes that stand for the request's query.
+const QUERY: [&str; 4] = ["$is_args$args", "$is_args$query_string", "?$args", "?$query_string"];
 
 /// An address with its variables expanded.
 #[derive(Debug, PartialEq, Eq)]
@@ -21,8 +23,23 @@ pub struct PassAddress {
     is_tls: bool,
     /// The name of a server group, or a host with its port.
     server: String,
-    /// Replaces the location's prefix in the path. `None` leaves the path unchanged.
-    pub path: Option<String>,
+    pub path: PassPath,
+    /// Whether nginx sent the path without the request's query.
+    pub drops_query: bool,
+}
+
+/// The path that an address gives the upstream.
+#[derive(Debug, PartialEq, Eq)]
+pub enum PassPath {
+    Unchanged,
+    /// This text replaces the location's prefix.
+    Moved(String),
+    /// This text comes before the path as the client sent it.
+    BeforeOriginal(String),
+    /// This text comes before the path after any rewrites.
+    BeforeCurrent(String),
+    /// An address with variables names the whole path, which may have groups of the location's expression.
+    Whole(String),
 }
 
 /// Parses the address of `proxy_pass` or `grpc_pass`.
@@ -41,25 +58,34 @@ pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, 
         "https" | "grpcs" => true,
         _ => return Err("the address is not a fixed HTTP URL: add an upstream with fixed targets"),
     };
-    let rest = WHOLE_PATH.iter().find_map(|end| rest.strip_suffix(end)).unwrap_or(rest);
     if rest.starts_with("unix:") {
         return Err("Unix sockets are not supported: add an upstream with a TCP address");
     }
-    let (server, path) = match rest.find('/') {
-        Some(at) => (rest.get(..at).unwrap_or_default(), rest.get(at..).map(str::to_owned)),
-        None => (rest, None),
+    let without_query = QUERY.iter().find_map(|end| rest.strip_suffix(end));
+    let original = rest.strip_suffix("$request_uri");
+    let rest = original.or(without_query).unwrap_or(rest);
+    let current = CURRENT_PATH.iter().find_map(|end| rest.strip_suffix(end));
+    let rest = current.unwrap_or(rest);
+    let (server, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let path = match path.to_owned() {
+        path if original.is_some() => PassPath::BeforeOriginal(path),
+        path if current.is_some() => PassPath::BeforeCurrent(path),
+        path if path.is_empty() => PassPath::Unchanged,
+        path if pass.word(0).contains('$') => PassPath::Whole(path),
+        path => PassPath::Moved(path),
     };
+    let drops_query = without_query.is_none() && matches!(path, PassPath::BeforeCurrent(_) | PassPath::Whole(_));
     if server.is_empty() || server.contains('$') {
         return Err("variables in the address are not supported: add an upstream and a route for each destination");
     }
     if server.contains('@') {
         return Err("credentials in the address are not imported: add an upstream with `credentials`");
     }
-    Ok(PassAddress { is_tls, server: server.to_owned(), path })
+    Ok(PassAddress { is_tls, server: server.to_owned(), path, drops_query })
 }
 
 /// Expands the variables defined by `set`, and leaves all others unchanged. `None` if the text or the result is too long.
-fn with_variables(scope: &BlockScope<'_>, text: &str) -> Option<String> {
+pub fn with_variables(scope: &BlockScope<'_>, text: &str) -> Option<String> {
     let mut filled = String::new();
     let mut parts = text.split('$');
     filled.push_str(parts.next().unwrap_or_default());
@@ -112,7 +138,14 @@ pub fn upstream(
     let host = scope.nearest(&["proxy_set_header"]).into_iter().rfind(|one| one.word(0).eq_ignore_ascii_case("host"));
     match host.map(|host| host.word(1)) {
         Some("$host" | "$http_host" | "$host:$server_port" | "$server_name" | "$host:$proxy_port") => {}
-        None | Some("$proxy_host") => put("host", json!("target")),
+        None | Some("$proxy_host") => {
+            put("host", json!("target"));
+            if shared.upstreams.contains_key(address.server.as_str()) {
+                let message =
+                    "the Host header now has the target's address instead of the name of its `upstream` block";
+                draft.remark_once(remark(RemarkKind::Changed, pass, message));
+            }
+        }
         Some(other) if other == address.server || address.server.strip_suffix(default_port) == Some(other) => {
             put("host", json!("target"))
         }

@@ -1,44 +1,44 @@
-//! Translates Traefik middlewares for a route. A route is closed if it has an unknown middleware, or one that could
-//! reject requests and has no equivalent.
+//! Follows a router's requests through its middlewares. One that applies to only some requests, such as `stripPrefix`,
+//! splits them. A route is closed if it has an unknown middleware, or one that could reject requests and has no equivalent.
 
-use super::{local_name, service::duration};
+use super::{headers, local_name, redirect, service::duration};
 use crate::{
-    answer,
-    cors::CorsDraft,
-    draft::{Draft, RouteDraft},
-    header,
+    draft::{Draft, HeaderDraft, RouteDraft, Section},
     later::UnsupportedFeature,
     limit,
     lookup::Lookup,
-    path, regex,
+    ordered::{self, PathMap, PathTarget, ReplacementStyle, RequestSet, SearchExpression},
     remark::RemarkKind,
 };
-use serde_json::json;
+use serde_json::{Map, Value, json};
+use url::{Position, Url};
 
 /// Maximum middlewares of a router, with its chains expanded. This also ends a chain that contains itself.
 const MIDDLEWARES_MAX: usize = 256;
-/// Boolean options of `headers`, with the header and value that each sets.
-const SWITCHES: [(&str, &str, &str); 3] = [
-    ("frameDeny", "X-Frame-Options", "DENY"),
-    ("contentTypeNosniff", "X-Content-Type-Options", "nosniff"),
-    ("browserXssFilter", "X-XSS-Protection", "1; mode=block"),
-];
-/// String options of `headers`, with the header that each sets.
-const TEXTS: [(&str, &str); 4] = [
-    ("customFrameOptionsValue", "X-Frame-Options"),
-    ("contentSecurityPolicy", "Content-Security-Policy"),
-    ("referrerPolicy", "Referrer-Policy"),
-    ("permissionsPolicy", "Permissions-Policy"),
-];
+/// Options of `forwardAuth` without which the service may decide differently, or clients could forge its headers.
+const AUTH_GUARDS: [&str; 4] = ["authResponseHeadersRegex", "forwardBody", "preserveRequestMethod", "authSigninURL"];
 
-/// Whether a middleware redirects plain HTTP requests to another scheme.
-pub fn redirects(http: Lookup<'_>, name: &str) -> bool {
-    let node = http.any_case("middlewares").get(local_name(name));
-    let inner = node.get("chain").any_case("middlewares").texts();
-    // Nested chains are rare and not searched. Their routers are imported like any other.
-    let inside =
-        inner.iter().any(|name| http.any_case("middlewares").get(local_name(name)).get("redirectScheme").is_there());
-    node.get("redirectScheme").is_there() || inside
+/// A middleware other than a chain.
+pub struct TraefikMiddleware<'a> {
+    pub name: String,
+    /// In lower case. Empty if the file does not define the middleware.
+    kind: String,
+    pub config: Lookup<'a>,
+    line: u32,
+}
+
+/// Some requests, and what has been done with them.
+pub type Outcome = (RequestSet, RouteDraft);
+
+impl TraefikMiddleware<'_> {
+    pub fn say(&self, draft: &mut Draft, kind: RemarkKind, message: &str) {
+        draft.remark_once(draft.remark(kind, self.line, format!("middleware {}: {message}", self.name)));
+    }
+
+    pub fn close(&self, draft: &Draft, route: &mut RouteDraft, message: &str) {
+        route.guard.is_closed = true;
+        route.remarks.push(draft.remark(RemarkKind::Closed, self.line, format!("middleware {}: {message}", self.name)));
+    }
 }
 
 /// The middlewares of a router or chain. What is not a name counts as an unknown middleware.
@@ -48,301 +48,302 @@ pub fn names(owner: Lookup<'_>) -> Vec<String> {
     items.into_iter().map(|item| item.text().unwrap_or_else(|| "(not a name)".to_owned())).collect()
 }
 
-/// Applies a router's middlewares in order.
-pub fn apply_all(draft: &mut Draft, http: Lookup<'_>, names: &[String], route: &mut RouteDraft) {
-    let mut waiting: Vec<String> = names.iter().rev().cloned().collect();
-    let mut count = 0;
+/// A router's middlewares in order, with chains replaced by their members.
+pub fn expanded<'a>(
+    draft: &Draft,
+    http: Lookup<'a>,
+    router: Lookup<'a>,
+    route: &mut RouteDraft,
+) -> Vec<TraefikMiddleware<'a>> {
+    let mut waiting: Vec<String> = names(router).into_iter().rev().collect();
+    let (mut found, mut count) = (Vec::new(), 0);
     while let Some(name) = waiting.pop() {
+        let node = http.any_case("middlewares").get(local_name(&name));
+        let (kind, config) = node.entries().next().or_else(|| node.all_entries().next()).unwrap_or_default();
+        let line = if node.is_set() { node.line() } else { router.line() };
+        let middleware = TraefikMiddleware { name, kind: kind.to_ascii_lowercase(), config, line };
         count += 1;
         if count + waiting.len() > MIDDLEWARES_MAX {
             let message = format!(
-                "middleware {name}: a chain contains itself, or the router has too many middlewares (maximum \
-                         {MIDDLEWARES_MAX}): shorten the chain and import again"
+                "a chain contains itself, or the router has too many middlewares (maximum {MIDDLEWARES_MAX}): shorten \
+                 the chain and import again"
             );
-            return close(draft, route, route.line, message);
+            middleware.close(draft, route, &message);
+            return Vec::new();
         }
-        let node = http.any_case("middlewares").get(local_name(&name));
-        match node.entries().next() {
-            Some(("chain", chain)) => waiting.extend(self::names(chain).into_iter().rev()),
-            _ => apply(draft, node, &name, route),
+        if middleware.kind == "chain" {
+            waiting.extend(names(config).into_iter().rev());
+        } else {
+            found.push(middleware);
         }
     }
+    found
 }
 
-/// Applies a middleware other than a chain.
-fn apply(draft: &mut Draft, node: Lookup<'_>, name: &str, route: &mut RouteDraft) {
-    // Middlewares after one that responds never run.
-    if route.answer.is_some() || !draft.budget.spend(1, path::cost(&route.paths)) {
-        return;
-    }
-    let Some((kind, config)) = node.entries().next() else {
-        let message = format!(
-            "middleware {name}: not defined in this file, and may have rejected requests: add it \
-                               and import again"
-        );
-        close(draft, route, route.line, message);
-        return;
-    };
-    let line = node.line();
-    // A new path or prefix is copied into each of the route's paths.
-    let copied = config.either(&["prefix", "path"]).text().unwrap_or_default();
-    draft.budget.spend(route.paths.len(), copied.len());
-    match kind {
-        "stripPrefix" => {
-            for prefix in config.get("prefixes").texts() {
-                if !draft.budget.spend(1, path::cost(&route.paths) + route.paths.len() * prefix.len()) {
-                    break;
+/// Applies middlewares in order. Of the outcomes, the first that has a request applies to it.
+pub fn apply_all(
+    draft: &mut Draft,
+    all: &[TraefikMiddleware<'_>],
+    requests: RequestSet,
+    route: RouteDraft,
+) -> Vec<Outcome> {
+    let mut outcomes = vec![(requests, route)];
+    for middleware in all {
+        let mut next = Vec::new();
+        for (requests, route) in outcomes {
+            if !draft.budget.spend(2, requests.cost() + ordered::cost(&route)) {
+                return Vec::new();
+            }
+            let reads_path =
+                ["strip", "replacepathregex", "redirectregex"].iter().any(|one| middleware.kind.starts_with(one));
+            match requests.path.merged_part(&draft.budget).filter(|_| reads_path) {
+                // Middlewares after one that responds never run.
+                _ if route.answer.is_some() => next.push((requests, route)),
+                merged => {
+                    for requests in merged.map(|path| requests.with(path)).into_iter().chain([requests]) {
+                        next.extend(apply(draft, middleware, requests, route.clone()));
+                    }
                 }
-                path::strip_prefix(&mut route.paths, &prefix);
             }
         }
-        "addPrefix" => path::add_prefix(&mut route.paths, &config.get("prefix").text().unwrap_or_default()),
-        "replacePath" => {
-            let path = config.get("path").text().unwrap_or_default();
-            for rule in &mut route.paths {
-                *rule = path::exact(&rule.pattern, Some(&path));
+        outcomes = next;
+    }
+    outcomes
+}
+
+fn apply(
+    draft: &mut Draft,
+    middleware: &TraefikMiddleware<'_>,
+    mut requests: RequestSet,
+    mut route: RouteDraft,
+) -> Vec<Outcome> {
+    let text = |field| middleware.config.any_case(field).text().unwrap_or_default();
+    match middleware.kind.as_str() {
+        "stripprefix" | "stripprefixregex" => return strip_prefix(draft, middleware, requests, route),
+        "replacepathregex" => {
+            let expression = SearchExpression::new(text("regex").trim(), false);
+            let maps = expression
+                .and_then(|one| one.rewrites(text("replacement").trim(), ReplacementStyle::Match, &draft.budget));
+            let mut replaced = route.clone();
+            report_replaced_path(draft, middleware, &requests, &mut replaced);
+            let maps = maps.unwrap_or_else(|| vec![PathMap::all().to(PathTarget::Unknown)]);
+            return split(draft, maps.into_iter().map(|map| (map, replaced.clone())), requests, route);
+        }
+        "replacepath" => {
+            report_replaced_path(draft, middleware, &requests, &mut route);
+            requests.path = requests.path.to_fixed(&text("path"));
+        }
+        "addprefix" => requests.path = requests.path.prefixed(&text("prefix")),
+        "redirectscheme" => return redirect::to_scheme(draft, middleware, requests, route),
+        "redirectregex" => return redirect::by_expression(draft, middleware, requests, route),
+        "forwardauth" => match forward_auth(draft, middleware, &requests, &route) {
+            Ok(service) => {
+                // The service's headers replace those that earlier middlewares set.
+                middleware
+                    .config
+                    .any_case("authResponseHeaders")
+                    .texts()
+                    .iter()
+                    .for_each(|name| route.request_headers.forget(name));
+                route.guard.forward_auth = Some(service);
             }
-        }
-        "replacePathRegex" => {
-            let (expression, replacement) = (config.get("regex").text(), config.get("replacement").text());
-            let (expression, replacement) = (expression.unwrap_or_default(), replacement.unwrap_or_default());
-            // `${1}` is `$1`.
-            if !regex::rewrite(&mut route.paths, &expression, &replacement.replace("${", "$").replace('}', "")) {
-                say(
-                    draft,
-                    route,
-                    RemarkKind::Missing,
-                    line,
-                    format!(
-                        "middleware {name}: not imported, so the path is not rewritten: set `rewrite`, whose \
-                             parameters must be whole path segments"
-                    ),
-                );
+            Err(reason) => {
+                middleware.close(draft, &mut route, &format!("{reason}: write `forward_auth` (docs/forward-auth.md)"))
             }
+        },
+        _ => apply_to_route(draft, middleware, &mut route),
+    }
+    vec![(requests, route)]
+}
+
+/// Applies a middleware that treats all requests alike.
+fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
+    let config = middleware.config;
+    match middleware.kind.as_str() {
+        "" => middleware.close(
+            draft,
+            route,
+            "not defined in this file, and may have rejected requests: add it and import again",
+        ),
+        "headers" => headers::apply(draft, middleware, route),
+        "ratelimit" => rate_limit(draft, middleware, route),
+        "compress" => route.compress = Some(compress(draft, middleware)),
+        "ipallowlist" | "ipwhitelist" if !route.guard.allowed_networks.is_empty() => {
+            middleware.close(draft, route, "a second address list is not imported: add it to the route's policy");
         }
-        "headers" => headers(draft, name, config, route),
-        "rateLimit" => rate_limit(draft, name, config, route),
-        "ipAllowList" | "ipWhiteList" if !route.guard.allowed_networks.is_empty() => {
-            close(
-                draft,
-                route,
-                line,
-                format!("middleware {name}: a second address list is not imported: add it to the route's policy"),
-            );
-        }
-        "ipAllowList" | "ipWhiteList" => {
-            route.guard.allowed_networks = config.get("sourceRange").texts();
+        "ipallowlist" | "ipwhitelist" => {
+            route.guard.allowed_networks = config.any_case("sourceRange").texts();
             if route.guard.allowed_networks.is_empty() {
-                close(
+                middleware.close(
                     draft,
                     route,
-                    line,
-                    format!(
-                        "middleware {name}: no sourceRange found: write a policy that permits the intended \
-                             callers"
-                    ),
+                    "no sourceRange found: write a policy that permits the intended callers",
                 );
             }
         }
         "buffering" => {
-            let size = config.get("maxRequestBodyBytes").number().filter(|size| *size > 0);
+            let size = config.any_case("maxRequestBodyBytes").number().filter(|size| *size > 0);
             route.body_bytes_max = size.map(|size| format!("{size}B"));
         }
-        "basicAuth" | "digestAuth" => {
-            close(
-                draft,
-                route,
-                line,
-                format!("middleware {name}: {}", UnsupportedFeature::BasicAuthentication.as_str()),
-            );
-        }
-        "forwardAuth" => {
-            let message = "external authorization is not supported: use `authenticate` and policies instead";
-            close(draft, route, line, format!("middleware {name}: {message}"));
-        }
-        "redirectScheme" => {
-            say(
-                draft,
-                route,
-                RemarkKind::Missing,
-                line,
-                format!("middleware {name}: {}", answer::HTTPS_REDIRECT_REMARK),
-            );
-        }
-        "redirectRegex" => {
-            if let Err(reason) = redirect(draft, config, route) {
-                say(draft, route, RemarkKind::Missing, line, format!("middleware {name}: {reason}"));
-            }
-        }
-        "retry" | "circuitBreaker" => {
+        "basicauth" | "digestauth" => middleware.close(draft, route, UnsupportedFeature::BasicAuthentication.as_str()),
+        "retry" | "circuitbreaker" => {
             let message = "settings are not imported: failing targets are ejected automatically, and the upstream's \
                            `retries` applies to idempotent requests";
-            say(draft, route, RemarkKind::Changed, line, format!("middleware {name}: {message}"));
+            middleware.say(draft, RemarkKind::Changed, message);
         }
-        "inFlightReq" => {
+        "inflightreq" => {
             let message = "concurrency limits are not imported: set gateway.requests_per_address_max on each node, or \
                            `requests_max` on the upstream";
-            say(draft, route, RemarkKind::Changed, line, format!("middleware {name}: {message}"));
+            middleware.say(draft, RemarkKind::Changed, message);
         }
-        "compress" | "contentType" | "errors" | "grpcWeb" | "passTLSClientCert" | "stripPrefixRegex" => {
-            say(
-                draft,
-                route,
-                RemarkKind::Missing,
-                line,
-                format!("middleware {name}: `{kind}` is not supported and is ignored"),
+        "errors" => {
+            let message = "error pages from a service are not supported: write fixed ones for the gateway's own errors \
+                           in `errors` (docs/responses.md)";
+            middleware.say(draft, RemarkKind::Missing, message);
+        }
+        "contenttype" | "grpcweb" | "passtlsclientcert" => {
+            middleware.say(draft, RemarkKind::Missing, "this type is not supported and is ignored");
+        }
+        kind => {
+            let message = format!(
+                "`{kind}` is not supported, and may have rejected requests: replace it with `authenticate` and policies"
             );
-        }
-        _ => close(
-            draft,
-            route,
-            line,
-            format!(
-                "middleware {name}: `{kind}` is not supported, and may have rejected requests: replace it with \
-                     `authenticate` and policies"
-            ),
-        ),
-    }
-}
-
-/// Translates a redirect from `^https?://old.example.com/(.*)` to `https://new.example.com/${1}`. If the route has
-/// other hosts too, the redirected host gets its own route.
-fn redirect(draft: &mut Draft, config: Lookup<'_>, route: &mut RouteDraft) -> Result<(), String> {
-    let expression = config.get("regex").text().unwrap_or_default().replace('\\', "");
-    let url = config.get("replacement").text().unwrap_or_default().replace("${", "$").replace('}', "");
-    let host = expression.trim_end_matches('$').strip_prefix("^https?://").and_then(|rest| rest.strip_suffix("/(.*)"));
-    let is_name = |host: &&str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte));
-    let (Some(host), Some(url)) = (host.filter(is_name), url.strip_suffix("/$1")) else {
-        return Err("only redirects from ^https?://HOST/(.*) to a URL that ends in /${1} are imported: add \
-                    a route with `redirect`"
-            .to_owned());
-    };
-    if !route.hosts.is_empty() && !route.hosts.iter().any(|own| path::is_within(host, own)) {
-        return Ok(());
-    }
-    let status = if config.get("permanent").truth() == Some(true) { 301 } else { 302 };
-    let mut moved = RouteDraft { hosts: vec![host.to_owned()], remarks: Vec::new(), ..route.clone() };
-    answer::redirect(&mut moved, &format!("{url}$request_uri"), status)?;
-    if route.hosts == moved.hosts {
-        moved.remarks = std::mem::take(&mut route.remarks);
-        *route = moved;
-        return Ok(());
-    }
-    route.hosts.retain(|own| own != host);
-    moved.name = format!("{}-moved", moved.name);
-    draft.put_route(moved);
-    Ok(())
-}
-
-/// Adds a remark, but only to the first route that uses the middleware.
-fn say(draft: &mut Draft, route: &mut RouteDraft, kind: RemarkKind, line: u32, message: String) {
-    if draft.is_news(&message) {
-        route.remarks.push(draft.remark(kind, line, message));
-    }
-}
-
-fn close(draft: &Draft, route: &mut RouteDraft, line: u32, message: String) {
-    route.guard.is_closed = true;
-    route.remarks.push(draft.remark(RemarkKind::Closed, line, message));
-}
-
-fn headers(draft: &mut Draft, name: &str, config: Lookup<'_>, route: &mut RouteDraft) {
-    let mut set: Vec<(bool, String, String)> = Vec::new();
-    for (field, is_request) in [("customRequestHeaders", true), ("customResponseHeaders", false)] {
-        let entries = config.get(field).entries();
-        set.extend(entries.filter_map(|(header, value)| Some((is_request, header.to_owned(), value.text()?))));
-    }
-    let switches = SWITCHES.iter().filter(|(field, ..)| config.get(field).truth() == Some(true));
-    set.extend(switches.map(|(_, header, value)| (false, (*header).to_owned(), (*value).to_owned())));
-    let texts =
-        TEXTS.iter().filter_map(|(field, header)| Some((false, (*header).to_owned(), config.get(field).text()?)));
-    set.extend(texts);
-    if let Some(seconds) = config.get("stsSeconds").number().filter(|seconds| *seconds > 0) {
-        let more = [("stsIncludeSubdomains", "; includeSubDomains"), ("stsPreload", "; preload")];
-        let more = more.iter().filter(|(field, _)| config.get(field).truth() == Some(true)).map(|(_, text)| *text);
-        let value = format!("max-age={seconds}{}", more.collect::<String>());
-        set.push((false, "Strict-Transport-Security".to_owned(), value));
-    }
-    for (is_request, header, value) in set {
-        let edits = if is_request { &mut route.request_headers } else { &mut route.response_headers };
-        if value.is_empty() {
-            edits.0.insert(header, None);
-            continue;
-        }
-        match header::to_set(&header, &value, false) {
-            Ok(()) => drop(edits.0.insert(header, Some(value))),
-            Err(reason) => say(
-                draft,
-                route,
-                RemarkKind::Missing,
-                config.line(),
-                format!("middleware {name}: header {header}: {reason}"),
-            ),
+            middleware.close(draft, route, &message);
         }
     }
-    cors(draft, name, config, route);
-    let known = |field: &str| {
-        SWITCHES.iter().any(|(switch, ..)| *switch == field)
-            || TEXTS.iter().any(|(text, _)| *text == field)
-            || field.starts_with("accessControl")
-            || [
-                "customRequestHeaders",
-                "customResponseHeaders",
-                "stsSeconds",
-                "stsIncludeSubdomains",
-                "stsPreload",
-                "forceSTSHeader",
-                "addVaryHeader",
-            ]
-            .contains(&field)
-    };
-    for (field, value) in config.entries().filter(|(field, _)| !known(field)) {
-        let message = format!("middleware {name}: `{field}` is not supported and is ignored");
-        say(draft, route, RemarkKind::Missing, value.line(), message);
-    }
 }
 
-/// Translates the CORS options.
-fn cors(draft: &mut Draft, name: &str, config: Lookup<'_>, route: &mut RouteDraft) {
-    if !config.entries().any(|(field, _)| field.starts_with("accessControlAllow")) {
-        return;
+/// Rewrites the requests by the first map that matches, and leaves the others as they are.
+fn split(
+    draft: &Draft,
+    maps: impl Iterator<Item = (PathMap, RouteDraft)>,
+    requests: RequestSet,
+    route: RouteDraft,
+) -> Vec<Outcome> {
+    let mut outcomes = Vec::new();
+    for (map, changed) in maps.take_while(|(map, changed)| draft.budget.spend(1, map.cost() + ordered::cost(changed))) {
+        let Some(matched) = requests.then(&map, &draft.budget) else { continue };
+        let is_all = requests.path.is_within(&matched.path, &draft.budget);
+        outcomes.push((matched, changed));
+        if is_all {
+            return outcomes;
+        }
     }
-    // If a list is omitted, the browser's defaults apply: these methods, and few headers besides Accept.
-    let or = |found: Vec<String>, usual: &[&str]| {
-        if found.is_empty() { usual.iter().map(|one| (*one).to_owned()).collect() } else { found }
-    };
-    let cors = CorsDraft {
-        origins: config.get("accessControlAllowOriginList").texts(),
-        methods: or(config.get("accessControlAllowMethods").texts(), &["GET", "HEAD", "POST"]),
-        headers: or(config.get("accessControlAllowHeaders").texts(), &["Accept"]),
-        expose: config.get("accessControlExposeHeaders").texts(),
-        credentials: config.get("accessControlAllowCredentials").truth() == Some(true),
-        max_age: config.get("accessControlMaxAge").number(),
-    };
-    let mut notes = cors.apply(route);
-    if config.get("accessControlAllowOriginListRegex").is_there() {
-        notes.push(
-            "accessControlAllowOriginListRegex is not supported: list the origins in `cors.origins` \
-                    (https://*.example.com matches subdomains)"
-                .to_owned(),
+    outcomes.push((requests, route));
+    outcomes
+}
+
+fn strip_prefix(
+    draft: &mut Draft,
+    middleware: &TraefikMiddleware<'_>,
+    requests: RequestSet,
+    route: RouteDraft,
+) -> Vec<Outcome> {
+    let expressions = middleware.config.any_case("regex").texts();
+    if !expressions.is_empty() || route.request_headers.has("X-Forwarded-Prefix") {
+        let message = "X-Forwarded-Prefix has only the last fixed prefix that was removed: set it in `headers` if the \
+                       upstream needs more";
+        middleware.say(draft, RemarkKind::Changed, message);
+    }
+    let fixed =
+        middleware.config.any_case("prefixes").texts().into_iter().filter(|prefix| prefix.starts_with('/')).map(
+            |prefix| {
+                let mut changed = route.clone();
+                changed.request_headers.set("X-Forwarded-Prefix", HeaderDraft::Literal(prefix.clone()));
+                (PathMap::moved(prefix.as_bytes(), b"/"), changed)
+            },
         );
+    let by_expression = expressions.iter().flat_map(|text| {
+        let expression = SearchExpression::new(&format!("^(?:{})", text.trim()), false);
+        let maps = expression.and_then(|one| one.rewrites("/", ReplacementStyle::Match, &draft.budget));
+        maps.unwrap_or_else(|| vec![PathMap::all().to(PathTarget::Unknown)])
+    });
+    split(draft, fixed.chain(by_expression.map(|map| (map, route.clone()))), requests, route.clone())
+}
+
+/// Sets the header in which Traefik tells the service the path that it replaced.
+fn report_replaced_path(
+    draft: &mut Draft,
+    middleware: &TraefikMiddleware<'_>,
+    requests: &RequestSet,
+    route: &mut RouteDraft,
+) {
+    if !requests.path.is_unchanged() {
+        middleware.say(draft, RemarkKind::Changed, "X-Replaced-Path now has the client's path, before all rewrites");
     }
-    for note in notes {
-        say(draft, route, RemarkKind::Missing, config.line(), format!("middleware {name}: CORS: {note}"));
+    route.request_headers.set("X-Replaced-Path", HeaderDraft::From("path".to_owned()));
+}
+
+/// The field `forward_auth`.
+fn forward_auth(
+    draft: &mut Draft,
+    middleware: &TraefikMiddleware<'_>,
+    requests: &RequestSet,
+    route: &RouteDraft,
+) -> Result<Value, String> {
+    let config = middleware.config;
+    if route.guard.forward_auth.is_some() {
+        return Err("a route can ask only one service".to_owned());
     }
+    if !requests.path.is_unchanged() {
+        return Err("the service decided by a rewritten path, but would now get the client's".to_owned());
+    }
+    let is_on = |field: &&str| config.any_case(field).is_there() && config.any_case(field).truth() != Some(false);
+    if let Some(field) = AUTH_GUARDS.into_iter().find(is_on) {
+        return Err(format!("`{field}` is not supported"));
+    }
+    let url = Url::parse(&config.any_case("address").text().unwrap_or_default()).ok();
+    let url = url.filter(|url| {
+        matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none()
+    });
+    let url = url.ok_or("its `address` is not an HTTP URL without credentials")?;
+    for field in ["tls", "authRequestHeaders", "addAuthCookiesToResponse"].into_iter().filter(is_on) {
+        middleware.say(draft, RemarkKind::Missing, &format!("`{field}` is not imported (docs/forward-auth.md)"));
+    }
+    let message = "clients now get 503 if the service fails or responds with a 5xx status";
+    middleware.say(draft, RemarkKind::Changed, message);
+    let fields = json!({ "targets": [url.origin().ascii_serialization()], "host": "target" });
+    let upstream = draft.shared(Section::Upstreams, local_name(&middleware.name), fields, Vec::new());
+    let mut service = Map::new();
+    service.insert("upstream".to_owned(), json!(upstream));
+    service.insert("path".to_owned(), json!(&url[Position::BeforePath..Position::AfterQuery]));
+    let copied = config.any_case("authResponseHeaders").texts();
+    service.extend((!copied.is_empty()).then(|| ("copy_headers".to_owned(), json!(copied))));
+    service.extend(route.request_headers.fields().map(|edits| ("headers".to_owned(), edits)));
+    Ok(Value::Object(service))
+}
+
+/// The field `compress`.
+fn compress(draft: &mut Draft, middleware: &TraefikMiddleware<'_>) -> Value {
+    let config = middleware.config;
+    let mut fields = Map::new();
+    let included = config.any_case("includedContentTypes").texts();
+    if config.any_case("excludedContentTypes").texts().iter().any(|one| one != "text/event-stream") {
+        let message =
+            "types cannot be excluded, so only the usual text types are compressed: list them in `compress.types`";
+        middleware.say(draft, RemarkKind::Changed, message);
+    } else {
+        fields.insert("types".to_owned(), if included.is_empty() { json!(["*/*"]) } else { json!(included) });
+    }
+    let least = config.any_case("minResponseBodyBytes").number().filter(|least| *least > 0);
+    fields.extend(least.map(|least| ("bytes_min".to_owned(), json!(format!("{least}B")))));
+    let encodings = config.any_case("encodings").texts();
+    fields.extend((!encodings.is_empty()).then(|| ("encodings".to_owned(), json!(encodings))));
+    if fields.is_empty() { json!(true) } else { Value::Object(fields) }
 }
 
 /// Translates `rateLimit`, which is a token bucket as in Quorate: `average` per `period`, with a capacity of `burst`.
-fn rate_limit(draft: &mut Draft, name: &str, config: Lookup<'_>, route: &mut RouteDraft) {
-    let criterion = config.get("sourceCriterion");
-    let per = match criterion.get("requestHeaderName").text() {
+fn rate_limit(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
+    let config = middleware.config;
+    let criterion = config.any_case("sourceCriterion");
+    let per = match criterion.any_case("requestHeaderName").text() {
         Some(header) => format!("header:{header}"),
-        None if criterion.get("requestHost").truth() == Some(true) => "route".to_owned(),
+        None if criterion.any_case("requestHost").truth() == Some(true) => "route".to_owned(),
         None => "ip".to_owned(),
     };
-    let period = config.get("period").text().and_then(|text| duration(&text)).unwrap_or_else(|| "1s".to_owned());
+    let period = config.any_case("period").text().and_then(|text| duration(&text)).unwrap_or_else(|| "1s".to_owned());
     let seconds = period.parse::<units::Span>().map_or(1, |span| span.duration().as_secs().max(1));
-    let average = config.get("average").number().unwrap_or_default();
+    let average = config.any_case("average").number().unwrap_or_default();
     let rate = |unit: u64| {
         average.checked_mul(unit).filter(|count| count.is_multiple_of(seconds)).map(|count| count / seconds)
     };
@@ -351,16 +352,16 @@ fn rate_limit(draft: &mut Draft, name: &str, config: Lookup<'_>, route: &mut Rou
     let Some((rate, unit)) = rate else {
         // Without an average the middleware limits nothing.
         if config.any_case("average").text().is_some_and(|average| average != "0") {
-            close(draft, route, config.line(), format!("middleware {name}: {}", limit::UNREADABLE));
+            middleware.close(draft, route, limit::UNREADABLE);
         }
         return;
     };
-    let burst = config.get("burst").number().unwrap_or(1).max(1);
+    let burst = config.any_case("burst").number().unwrap_or(1).max(1);
     let rule = [("rate".to_owned(), json!(format!("{rate}/{unit}"))), ("burst".to_owned(), json!(burst))]
         .into_iter()
         .collect();
     // Without Redis, each Traefik instance counts separately.
-    let limit = limit::put(draft, local_name(name), rule, &per, !config.get("redis").is_there());
+    let limit = limit::put(draft, local_name(&middleware.name), rule, &per, !config.any_case("redis").is_there());
     if !route.limits.contains(&limit) {
         route.limits.push(limit);
     }

@@ -1,74 +1,63 @@
-//! Parses router rules such as ``Host(`a`) && (PathPrefix(`/b`) || Path(`/c`))``, with the matchers of Traefik 2 and 3.
-//! A rule becomes a list of alternatives, each with hosts, paths and methods that must all match.
+//! Parses router rules such as ``Host(`a`) && (PathPrefix(`/b`) || !Path(`/c`))``, with the matchers of Traefik 2 and 3.
 
 use crate::{
-    path::{self, PathRule},
-    regex,
+    budget::ImportBudget,
+    ordered::{PathMap, RequestSet, SearchExpression, TestedValue, TextSet},
 };
 
-/// Maximum alternatives per rule.
-const ALTERNATIVES_MAX: usize = 64;
-/// Maximum paths in all alternatives, because `&&` compares them pairwise.
-const PATHS_MAX: usize = 1_024;
-/// Maximum nesting of parentheses.
+/// Maximum alternatives per rule, and exceptions per alternative.
+const ALTERNATIVES_MAX: usize = 1_024;
+/// Maximum nesting of parentheses and negations.
 const DEPTH_MAX: usize = 16;
 /// Maximum length of a rule.
 const LENGTH_MAX: usize = 8 * 1024;
+/// Ways to write "any text" at the start of a host expression. The first two match subdomains at any depth.
+const ANY_LABEL: [&str; 8] =
+    [".+", ".*", "[a-z]+", "[a-z0-9]+", "[a-z0-9-]+", "[^.]+", "[a-zA-Z0-9-]+", "[A-Za-z0-9-]+"];
 
-/// Conditions that must all match. `None` matches anything.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Alternative {
-    pub hosts: Option<Vec<String>>,
-    pub paths: Option<Vec<PathRule>>,
-    pub methods: Option<Vec<String>>,
-    /// Remarks on this alternative.
-    pub notes: Vec<String>,
+/// A rule, which matches a request if one of its alternatives does.
+#[derive(Debug, Default)]
+pub struct RouterRule {
+    pub alternatives: Vec<RuleAlternative>,
+    /// The host expressions whose wildcard matches more than they did.
+    pub wider_hosts: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+pub struct RuleAlternative {
+    pub requests: RequestSet,
+    /// What negations exclude from `requests`.
+    pub except: Vec<RequestSet>,
 }
 
 /// Parses a rule.
 ///
 /// # Errors
 /// The reason why the rule has no equivalent.
-pub fn read(text: &str) -> Result<Vec<Alternative>, String> {
+pub fn read(text: &str, budget: &ImportBudget) -> Result<RouterRule, String> {
     if text.len() > LENGTH_MAX {
         return Err("the rule is too long: split the router".to_owned());
     }
-    let mut reader = TraefikRuleReader { rest: text.trim(), depth: 0 };
-    let mut alternatives = reader.either()?;
+    let mut reader = TraefikRuleReader { rest: text.trim(), depth: 0, wider_hosts: Vec::new(), budget };
+    let alternatives = reader.either()?;
     if !reader.rest.is_empty() {
         // The rest is not quoted, because it may compare a header with a secret.
         return Err(format!("syntax error in the rule after byte {}", text.trim().len() - reader.rest.len()));
     }
-    // `Host(a) || Host(b)` is one route with two hosts.
-    let mut merged: Vec<Alternative> = Vec::new();
-    for alternative in alternatives.drain(..) {
-        let same =
-            merged.iter_mut().find(|other| other.paths == alternative.paths && other.methods == alternative.methods);
-        match (same, alternative.hosts.clone()) {
-            (Some(Alternative { hosts: Some(hosts), .. }), Some(more)) => {
-                for host in more {
-                    if !hosts.contains(&host) {
-                        hosts.push(host);
-                    }
-                }
-            }
-            _ => merged.push(alternative),
-        }
+    if alternatives.is_empty() {
+        return Err("the rule matches no request".to_owned());
     }
-    Ok(merged)
-}
-
-/// Extracts the hosts from a rule and ignores the rest.
-pub fn hosts(text: &str) -> Vec<String> {
-    let arguments = text.split("Host(").skip(1).filter_map(|rest| rest.split(')').next());
-    // After splitting at backticks, every second part is a quoted value.
-    arguments.flat_map(|list| list.split('`').skip(1).step_by(2)).map(str::to_owned).collect()
+    Ok(RouterRule { alternatives, wider_hosts: reader.wider_hosts })
 }
 
 struct TraefikRuleReader<'a> {
     rest: &'a str,
     depth: usize,
+    wider_hosts: Vec<String>,
+    budget: &'a ImportBudget,
 }
+
+type Alternatives = Result<Vec<RuleAlternative>, String>;
 
 impl TraefikRuleReader<'_> {
     fn takes(&mut self, sign: &str) -> bool {
@@ -77,28 +66,55 @@ impl TraefikRuleReader<'_> {
         true
     }
 
-    fn either(&mut self) -> Result<Vec<Alternative>, String> {
+    fn either(&mut self) -> Alternatives {
         let mut found = self.all()?;
         while self.takes("||") {
-            found.extend(self.all()?);
-        }
-        bounded(found)
-    }
-
-    fn all(&mut self) -> Result<Vec<Alternative>, String> {
-        let mut found = self.one()?;
-        while self.takes("&&") {
-            let other = self.one()?;
-            let pairs = found.iter().flat_map(|one| other.iter().filter_map(move |other| both(one, other)));
-            found = bounded(pairs.collect())?;
+            for next in self.all()? {
+                // ``Method(`GET`) || Method(`HEAD`)`` is one set of requests.
+                let without_methods = |one: &RuleAlternative| {
+                    let mut requests = one.requests.clone();
+                    (!std::mem::take(&mut requests.methods).is_empty() && one.except.is_empty()).then_some(requests)
+                };
+                let own = without_methods(&next);
+                match found.last_mut().filter(|last| own.is_some() && without_methods(last) == own) {
+                    Some(last) => {
+                        last.requests.methods.retain(|method| !next.requests.methods.contains(method));
+                        last.requests.methods.extend(next.requests.methods);
+                    }
+                    None => found.push(next),
+                }
+            }
+            found = bounded(found)?;
         }
         Ok(found)
     }
 
-    fn one(&mut self) -> Result<Vec<Alternative>, String> {
+    fn all(&mut self) -> Alternatives {
+        let mut found = self.one()?;
+        while self.takes("&&") {
+            let other = self.one()?;
+            let budget = self.budget;
+            let both = |one: &RuleAlternative, other: &RuleAlternative| {
+                let cost = one.except.iter().chain(&other.except).map(RequestSet::cost).sum::<usize>();
+                let requests = one.requests.and(&other.requests, budget).filter(|_| budget.spend(1, cost))?;
+                Some(RuleAlternative { requests, except: [one.except.as_slice(), &other.except].concat() })
+            };
+            let pairs = found.iter().flat_map(|one| other.iter().map(move |other| (one, other)));
+            let pairs = pairs.take_while(|_| budget.spend(1, 16)).filter_map(|(one, other)| both(one, other));
+            found = bounded(pairs.take(ALTERNATIVES_MAX + 1).collect())?;
+        }
+        Ok(found)
+    }
+
+    fn one(&mut self) -> Alternatives {
         if self.takes("!") {
-            return Err("negation (!) in a rule is not supported: add routes for the hosts and paths that it matches"
-                .to_owned());
+            self.depth += 1;
+            let inner = if self.depth > DEPTH_MAX { None } else { Some(self.one()?) };
+            self.depth -= 1;
+            let inner = inner.filter(|inner| inner.iter().all(|one| one.except.is_empty()));
+            let except = inner.ok_or("a negation inside a negation is not supported: simplify the rule")?;
+            let except = except.into_iter().map(|one| one.requests).collect();
+            return Ok(vec![RuleAlternative { requests: RequestSet::all(), except }]);
         }
         if self.takes("(") {
             self.depth += 1;
@@ -120,7 +136,8 @@ impl TraefikRuleReader<'_> {
             arguments.push(self.argument()?);
             self.takes(",");
         }
-        bounded(matcher(name, &arguments)?)
+        let found = self.matcher(name, &arguments)?;
+        bounded(found.into_iter().map(|requests| RuleAlternative { requests, except: Vec::new() }).collect())
     }
 
     fn argument(&mut self) -> Result<String, String> {
@@ -130,134 +147,130 @@ impl TraefikRuleReader<'_> {
             return Err("unquoted or unterminated argument in the rule: enclose it in backticks".to_owned());
         };
         self.rest = rest.trim_start();
-        Ok(argument.to_owned())
+        // Go reads escapes between double quotes.
+        Ok(if quote == Some('"') { argument.replace("\\\\", "\\") } else { argument.to_owned() })
     }
-}
 
-fn bounded(found: Vec<Alternative>) -> Result<Vec<Alternative>, String> {
-    match found.len() {
-        0 => Err("the rule matches no request".to_owned()),
-        1..=ALTERNATIVES_MAX if found.iter().flat_map(|one| &one.paths).map(Vec::len).sum::<usize>() <= PATHS_MAX => {
-            Ok(found)
-        }
-        _ => Err("the rule has too many alternatives: split the router".to_owned()),
-    }
-}
-
-/// The intersection of two alternatives; `None` if it is empty.
-fn both(one: &Alternative, other: &Alternative) -> Option<Alternative> {
-    fn common<T: Clone + PartialEq>(one: Option<&Vec<T>>, other: Option<&Vec<T>>) -> Option<Option<Vec<T>>> {
-        match (one, other) {
-            (Some(one), Some(other)) => {
-                let common: Vec<T> = one.iter().filter(|item| other.contains(item)).cloned().collect();
-                (!common.is_empty()).then_some(Some(common))
-            }
-            (one, other) => Some(one.or(other).cloned()),
-        }
-    }
-    let paths = match (&one.paths, &other.paths) {
-        (Some(one), Some(other)) => {
-            // If one path covers the other, keep the narrower one.
-            let within = |list: &[PathRule], outer: &[PathRule]| -> Vec<PathRule> {
-                let fits = |rule: &&PathRule| outer.iter().any(|other| path::covers(&other.pattern, &rule.pattern));
-                list.iter().filter(fits).cloned().collect()
+    /// The requests of one matcher, which takes those of any of the sets.
+    fn matcher(&mut self, name: &str, arguments: &[String]) -> Result<Vec<RequestSet>, String> {
+        let with_host = |host: String| {
+            let mut requests = RequestSet::all();
+            requests.host = host;
+            requests
+        };
+        let name = name.to_ascii_lowercase();
+        let is_expression = name.ends_with("regexp");
+        let test = |subject, value: Option<&str>| {
+            let values = match value {
+                Some(text) if is_expression => SearchExpression::new(text, false).and_then(|one| one.texts()),
+                Some(text) => Some(TextSet::literal(text.as_bytes())),
+                None => Some(TextSet::any()),
             };
-            let mut paths = within(one, other);
-            paths.extend(within(other, one).into_iter().filter(|rule| !one.contains(rule)));
-            if paths.is_empty() {
-                return None;
+            RequestSet::testing(subject, Some(values.ok_or_else(unreadable)?), value.unwrap_or_default())
+        };
+        match (name.as_str(), arguments) {
+            ("host" | "hostheader", _) => {
+                self.wider_hosts.extend(arguments.iter().filter(|host| host.starts_with("*.")).cloned());
+                let host =
+                    |host: &String| if host == "*" { "" } else { host.trim_end_matches('.') }.to_ascii_lowercase();
+                Ok(arguments.iter().map(host).map(with_host).collect())
             }
-            Some(paths)
-        }
-        (one, other) => one.as_ref().or(other.as_ref()).cloned(),
-    };
-    Some(Alternative {
-        hosts: common(one.hosts.as_ref(), other.hosts.as_ref())?,
-        paths,
-        methods: common(one.methods.as_ref(), other.methods.as_ref())?,
-        notes: one.notes.iter().chain(&other.notes).cloned().collect(),
-    })
-}
-
-fn matcher(name: &str, arguments: &[String]) -> Result<Vec<Alternative>, String> {
-    let mut found = Alternative::default();
-    match name {
-        "Host" | "HostHeader" => found.hosts = Some(arguments.iter().map(|host| host.to_ascii_lowercase()).collect()),
-        "HostRegexp" => found.hosts = Some(arguments.iter().map(|text| host(text)).collect::<Result<_, _>>()?),
-        "Method" => found.methods = Some(arguments.iter().map(|method| method.to_ascii_uppercase()).collect()),
-        "Path" | "PathPrefix" => {
-            let mut paths = Vec::new();
-            for argument in arguments {
-                let (pattern, is_wider) = parameters(argument);
-                if is_wider {
-                    found.notes.push(format!(
-                        "path {argument}: parameters now match any whole segment: check the route's `paths`"
-                    ));
-                }
-                if name == "Path" {
-                    paths.push(path::exact(&pattern, None));
-                } else {
-                    paths.extend(path::below(&pattern, None));
-                }
+            ("hostregexp", _) => arguments.iter().map(|text| self.host(text).map(with_host)).collect(),
+            ("method", [_, ..]) => {
+                let mut requests = RequestSet::all();
+                requests.methods = arguments.iter().map(|method| method.to_ascii_uppercase()).collect();
+                Ok(vec![requests])
             }
-            found.paths = Some(paths);
-        }
-        "PathRegexp" => {
-            let mut paths = Vec::new();
-            for argument in arguments {
-                let none = || {
-                    format!(
-                        "regular expression {argument} cannot be converted: add a route with whole-segment \
-                                parameters"
-                    )
-                };
-                let translated = regex::translate(argument).filter(|_| argument.starts_with('^')).ok_or_else(none)?;
-                if translated.is_wider {
-                    found.notes.push(format!(
-                        "path {argument}: the regular expression is converted to a pattern that matches more paths: \
-                         check the route's `paths`"
-                    ));
-                }
-                paths.extend(translated.patterns.iter().map(|one| path::exact(&one.pattern, None)));
+            ("path" | "pathprefix" | "pathregexp", _) => {
+                let paths = arguments.iter().map(|text| paths(&name, text, self.budget)).collect::<Option<Vec<_>>>();
+                Ok(paths.ok_or_else(unreadable)?.into_iter().flatten().map(RequestSet::of).collect())
             }
-            found.paths = Some(paths);
+            ("header" | "headers" | "headerregexp" | "headersregexp", [key, value]) => {
+                Ok(vec![test(TestedValue::Header(key.to_ascii_lowercase()), Some(value))?])
+            }
+            // Traefik 2 writes `a=b`, and all arguments must match.
+            ("query", [first, ..]) if first.contains('=') && !arguments.concat().contains('{') => {
+                let mut all = Some(RequestSet::all());
+                for (key, value) in arguments.iter().map(|pair| pair.split_once('=').unwrap_or((pair, ""))) {
+                    let one = test(TestedValue::Query(key.to_owned()), Some(value).filter(|value| !value.is_empty()))?;
+                    all = all.and_then(|all| all.and(&one, self.budget));
+                }
+                Ok(all.into_iter().collect())
+            }
+            ("query", [key]) if !key.contains('=') => Ok(vec![test(TestedValue::Query(key.clone()), Some(""))?]),
+            ("queryregexp", [key]) => Ok(vec![test(TestedValue::Query(key.clone()), Some("^$"))?]),
+            ("query" | "queryregexp", [key, value]) if !key.contains('=') => {
+                Ok(vec![test(TestedValue::Query(key.clone()), Some(value))?])
+            }
+            _ => Err(format!("this use of the matcher `{name}` is not supported: write `match` or a policy")),
         }
-        _ => return Err(format!("matcher `{name}` is not supported: match by host, path and method instead")),
     }
-    Ok(vec![found])
-}
 
-/// Translates a subdomain wildcard in the syntax of Traefik 2 or 3.
-fn host(text: &str) -> Result<String, String> {
-    let none = || {
-        format!(
-            "host expression {text} cannot be converted: use exact names or a leading wildcard \
-                           (*.example.com)"
-        )
-    };
-    if let Some((_, domain)) = text.strip_prefix('{').and_then(|rest| rest.split_once("}.")) {
-        return if domain.contains('{') { Err(none()) } else { Ok(format!("*.{domain}")) };
-    }
-    let inner = text.strip_prefix('^').and_then(|rest| rest.strip_suffix('$')).ok_or_else(none)?;
-    let domain =
-        [".+", "[a-z]+", "[a-z0-9-]+", "[^.]+", "[a-zA-Z0-9-]+"].iter().find_map(|any| inner.strip_prefix(any));
-    let domain = domain.and_then(|domain| domain.strip_prefix("\\.")).ok_or_else(none)?.replace("\\.", ".");
-    let is_plain = domain.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-'));
-    if is_plain { Ok(format!("*.{domain}")) } else { Err(none()) }
-}
-
-/// Translates Traefik 2 parameters such as `/products/{id:[0-9]+}`. Also returns whether the result matches more paths.
-fn parameters(path: &str) -> (String, bool) {
-    let mut is_wider = false;
-    let segment = |(place, segment): (usize, &str)| {
-        if segment.contains('{') {
-            is_wider |= segment.contains(':') || !segment.starts_with('{');
-            return format!("{{p{place}}}");
+    /// Translates a host expression in the syntax of Traefik 2 or 3.
+    fn host(&mut self, text: &str) -> Result<String, String> {
+        let inner = text.trim_start_matches("(?i)");
+        let (label, domain) = match inner.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
+            Some((variable, domain)) => (Some(variable.split_once(':').map_or("[^.]+", |(_, label)| label)), domain),
+            None => {
+                let inner = inner.trim_start_matches('^').trim_end_matches('$');
+                let found = ANY_LABEL.iter().find_map(|label| Some((Some(*label), inner.strip_prefix(label)?)));
+                found.unwrap_or((None, inner))
+            }
+        };
+        let domain = domain.replace("\\.", ".").to_ascii_lowercase();
+        let is_plain = domain.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-'));
+        let takes_all = matches!(label, Some(".+" | ".*"));
+        match label {
+            Some(_) if takes_all && domain.is_empty() => Ok(domain),
+            Some(_) if is_plain && domain.starts_with('.') => {
+                self.wider_hosts.extend((!takes_all).then(|| text.to_owned()));
+                Ok(format!("*{domain}"))
+            }
+            None if is_plain && !domain.is_empty() && inner.starts_with('^') && inner.ends_with('$') => Ok(domain),
+            _ => Err(format!(
+                "host expression {text} cannot be converted: use exact names or a leading wildcard (*.example.com)"
+            )),
         }
-        segment.to_owned()
+    }
+}
+
+fn bounded(found: Vec<RuleAlternative>) -> Alternatives {
+    let fits = found.len() <= ALTERNATIVES_MAX && found.iter().all(|one| one.except.len() <= ALTERNATIVES_MAX);
+    if fits { Ok(found) } else { Err("the rule has too many alternatives: split the router".to_owned()) }
+}
+
+fn unreadable() -> String {
+    "a regular expression is invalid, or has a feature that routes lack: write `match`".to_owned()
+}
+
+fn paths(matcher: &str, text: &str, budget: &ImportBudget) -> Option<Vec<PathMap>> {
+    let expression = match matcher {
+        "pathregexp" => text.to_owned(),
+        _ if text.contains('{') => format!("^{}{}", with_parameters(text), if matcher == "path" { "$" } else { "" }),
+        _ if !text.starts_with('/') => return Some(Vec::new()),
+        "path" => return Some(vec![PathMap::exact(text.as_bytes())]),
+        _ => return Some(vec![PathMap::prefix(text.as_bytes())]),
     };
-    let pattern = path.split('/').enumerate().map(segment).collect::<Vec<_>>().join("/");
-    (pattern, is_wider)
+    SearchExpression::new(&expression, false)?.paths(budget)
+}
+
+/// The expression for a path of Traefik 2, such as `/products/{id:[0-9]+}`.
+fn with_parameters(path: &str) -> String {
+    let (mut expression, mut parameter, mut depth) = (String::new(), String::new(), 0_usize);
+    for letter in path.chars() {
+        depth += usize::from(letter == '{');
+        match (letter, depth) {
+            (_, 0) => expression.push_str(&regex_syntax::escape(&letter.to_string())),
+            ('}', 1) => {
+                expression.extend(["(?:", parameter.split_once(':').map_or("[^/]+", |(_, own)| own), ")"]);
+                parameter.clear();
+            }
+            _ => parameter.push(letter),
+        }
+        depth = depth.saturating_sub(usize::from(letter == '}'));
+    }
+    // An unclosed parameter stays invalid.
+    expression + if depth > 0 { "(" } else { "" }
 }
 
 #[cfg(test)]
@@ -266,31 +279,31 @@ mod tests {
     use proptest::prelude::*;
 
     fn show(rule: &str) -> String {
-        let one = |one: &Alternative| {
-            let paths = one.paths.iter().flatten().map(|rule| rule.pattern.as_str());
-            let hosts = one.hosts.iter().flatten().map(String::as_str);
-            let methods = one.methods.iter().flatten().map(String::as_str);
-            methods.chain(hosts).chain(paths).collect::<Vec<_>>().join(" ")
+        let set = |one: &RequestSet| {
+            let conditions = one.conditions().field().map(|field| field.to_string().replace('"', ""));
+            let words = [one.methods.join(","), one.host.clone(), one.path.pattern(), conditions.unwrap_or_default()];
+            words.into_iter().filter(|word| !word.is_empty() && word != "/{*rest}").collect::<Vec<_>>().join(" ")
         };
-        match read(rule) {
-            Ok(found) => found.iter().map(one).collect::<Vec<_>>().join(" | "),
+        let one = |one: &RuleAlternative| {
+            std::iter::once(&one.requests).chain(&one.except).map(set).collect::<Vec<_>>().join(" but not ")
+        };
+        match read(rule, &ImportBudget::default()) {
+            Ok(found) => found.alternatives.iter().map(one).collect::<Vec<_>>().join(" | "),
             Err(reason) => reason,
         }
     }
 
     #[test]
-    fn rules_are_alternatives_of_hosts_paths_and_methods() {
+    fn rules_are_alternatives_of_request_sets() {
         for (rule, expected) in [
-            ("Host(`a.example`)", "a.example"),
-            ("Host(`a`) || Host(`b`)", "a b"),
-            ("Host(`a`, `b`) && PathPrefix(`/x`)", "a b /x /x/{*rest}"),
-            ("Host(`a`) || Host(`b`) && PathPrefix(`/x`)", "a | b /x /x/{*rest}"),
-            ("(Host(`a`) || Host(`b`)) && (Path(`/x`) || Path(`/y`))", "a b /x | a b /y"),
-            ("Method(`get`) && PathPrefix(`/x`) && Path(`/x/y`)", "GET /x/y"),
+            ("Host(`a`, `b`) && PathPrefix(`/x`)", "a /x{*rest} | b /x{*rest}"),
+            ("Host(`a`) || Host(`b`) && Path(`/x`)", "a | b /x"),
+            ("(Method(`get`) || Method(`PUT`)) && PathPrefix(`/x`) && Path(`/x/y`)", "GET,PUT /x/y"),
             ("HostRegexp(`{sub:[a-z]+}.a.example`)", "*.a.example"),
             ("HostRegexp(`^.+\\.a\\.example$`)", "*.a.example"),
-            ("PathRegexp(`^/v1/`)", "/v1/{*rest}"),
-            ("Path(`/p/{id:[0-9]+}`)", "/p/{p2}"),
+            ("Path(`/p/{id:[0-9]{2}}`)", "/p/{*rest} {params:{rest:{regex:[0-9]{2}}}}"),
+            ("Header(`X-A`, `b`) && Query(`c=d`)", "{headers:{x-a:b},query:{c:d}}"),
+            ("Host(`a`) && !(Path(`/x`) || Path(`/y`))", "a but not /x but not /y"),
         ] {
             assert_eq!(show(rule), expected, "{rule}");
         }
@@ -299,8 +312,10 @@ mod tests {
     #[test]
     fn unsupported_rules_are_rejected_with_a_reason() {
         for (rule, says) in [
-            ("Header(`X-A`, `b`)", "`Header` is not supported"),
-            ("!Host(`a`)", "negation"),
+            ("ClientIP(`10.0.0.0/8`)", "`clientip` is not supported"),
+            ("Header(`X-Api-Key`, `b`)", "looks like a secret"),
+            ("Header(`X-Forwarded-Proto`, `https`)", "cannot test"),
+            ("!(Host(`a`) && !Path(`/a`))", "negation"),
             ("Host(`a`) && Host(`b`)", "matches no request"),
             ("Host(a)", "backticks"),
             ("Host(`a`", "backticks"),
@@ -311,6 +326,7 @@ mod tests {
             assert!(show(rule).contains(says), "{rule}: {}", show(rule));
         }
         assert!(show(&"(".repeat(1000)).contains("too deeply"));
+        assert!(show(&"!".repeat(1000)).contains("negation"));
     }
 
     proptest! {
@@ -318,7 +334,7 @@ mod tests {
         fn arbitrary_rules_never_panic(words in prop::collection::vec(prop::sample::select(vec![
             "Host", "Path", "(", ")", "`", "a", "/", "&&", "||", "!", ",", " ", "HostRegexp", "^", "{", "}",
         ]), 0..24)) {
-            drop(read(&words.concat()));
+            drop(read(&words.concat(), &ImportBudget::default()));
         }
     }
 }

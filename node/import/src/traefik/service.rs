@@ -2,6 +2,7 @@
 
 use super::local_name;
 use crate::{
+    answer::ResponseDraft,
     draft::{Draft, RouteDraft, Section},
     lookup::Lookup,
     remark::RemarkKind,
@@ -13,6 +14,12 @@ use url::Url;
 /// Sets a route's upstream or split.
 pub fn apply(draft: &mut Draft, http: Lookup<'_>, service: Lookup<'_>, route: &mut RouteDraft) {
     let name = service.text().unwrap_or_default();
+    if name.ends_with("@internal") {
+        let message = format!("service {name}: Traefik's own pages now get 404: use the console (docs/console.md)");
+        route.remarks.push(draft.remark(RemarkKind::Changed, service.line(), message));
+        route.answer = ResponseDraft::fixed(404, None, String::new());
+        return;
+    }
     let result = destination(draft, http, &name, route);
     if let Err(reason) = result {
         route.guard.is_closed = true;
@@ -21,28 +28,31 @@ pub fn apply(draft: &mut Draft, http: Lookup<'_>, service: Lookup<'_>, route: &m
 }
 
 fn destination(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteDraft) -> Result<(), String> {
-    if name.ends_with("@internal") {
-        return Err("Traefik's internal services are not imported: delete the route, and use the console \
-                    and metrics (docs/console.md)"
-            .to_owned());
+    let node = http.any_case("services").get(local_name(name));
+    if node.any_case("middlewares").is_there() {
+        return Err(
+            "its own middlewares may have rejected requests: move them to its routers and import again".to_owned()
+        );
     }
-    let node = http.get("services").get(local_name(name));
-    let parts = node.get("weighted").get("services").maps();
+    let parts = node.any_case("weighted").any_case("services").maps();
     if parts.is_empty() {
         route.upstream = upstream(draft, http, name)?;
         return Ok(());
     }
     for part in parts {
-        let part_name = part.get("name").text().unwrap_or_default();
+        let part_name = part.any_case("name").text().unwrap_or_default();
+        if http.any_case("services").get(local_name(&part_name)).any_case("middlewares").is_there() {
+            return Err(format!("the middlewares of {part_name} may have rejected requests: move them to its routers"));
+        }
         let upstream = upstream(draft, http, &part_name)?;
-        *route.split.entry(upstream).or_default() += part.get("weight").number().unwrap_or(1);
+        *route.split.entry(upstream).or_default() += part.any_case("weight").number().unwrap_or(1);
     }
     Ok(())
 }
 
 fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, String> {
-    let node = http.get("services").get(local_name(name));
-    let balancer = node.get("loadBalancer");
+    let node = http.any_case("services").get(local_name(name));
+    let balancer = node.any_case("loadBalancer");
     if !balancer.is_there() {
         return Err(match node.entries().next() {
             Some(("mirroring", _)) => "`mirroring` is not imported: set the route's `upstream` and `mirror`".to_owned(),
@@ -52,8 +62,8 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
     }
     let mut found: Vec<(String, u64)> = Vec::new();
     let mut remarks = Vec::new();
-    for server in balancer.get("servers").maps() {
-        let text = server.get("url").text().unwrap_or_default();
+    for server in balancer.any_case("servers").maps() {
+        let text = server.any_case("url").text().unwrap_or_default();
         let url = Url::parse(&text)
             .map_err(|_| "invalid server `url`: replace any placeholders in it and import again".to_owned())?;
         let (scheme, host) = match (url.scheme(), url.host_str()) {
@@ -66,7 +76,7 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
                 format!("service {name}: the path in a server URL is not imported: set `rewrite` on the route");
             remarks.push(draft.remark(RemarkKind::Missing, server.line(), message));
         }
-        found.push((format!("{scheme}://{host}{port}"), server.get("weight").number().unwrap_or(1)));
+        found.push((format!("{scheme}://{host}{port}"), server.any_case("weight").number().unwrap_or(1)));
     }
     if found.is_empty() {
         return Err("no servers found: add an upstream with at least one target".to_owned());
@@ -82,14 +92,14 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
     if speaks_http2 {
         fields.insert("protocol".to_owned(), json!("http2"));
     }
-    if balancer.get("passHostHeader").truth() == Some(false) {
+    if balancer.any_case("passHostHeader").truth() == Some(false) {
         fields.insert("host".to_owned(), json!("target"));
     }
-    let health = balancer.get("healthCheck");
-    if let Some(path) = health.get("path").text() {
+    let health = balancer.any_case("healthCheck");
+    if let Some(path) = health.any_case("path").text() {
         let mut check = Map::new();
         check.insert("path".to_owned(), json!(path));
-        if let Some(host) = health.get("hostname").text() {
+        if let Some(host) = health.any_case("hostname").text() {
             check.insert("host".to_owned(), json!(host));
         }
         for key in ["interval", "timeout"] {
@@ -99,19 +109,19 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
         }
         fields.insert("health".to_owned(), Value::Object(check));
     }
-    if balancer.get("sticky").is_there() {
+    if balancer.any_case("sticky").is_there() {
         let message = format!(
             "service {name}: sticky cookies are not supported: set `balance` to hash:consumer, \
                                hash:ip or hash:header:NAME"
         );
-        remarks.push(draft.remark(RemarkKind::Changed, balancer.get("sticky").line(), message));
+        remarks.push(draft.remark(RemarkKind::Changed, balancer.any_case("sticky").line(), message));
     }
-    if balancer.get("serversTransport").is_there() {
+    if balancer.any_case("serversTransport").is_there() {
         let message = format!(
             "service {name}: serversTransport is not imported: set `ca`, `server_name`, \
                                `client_certificate` and `connect_timeout` on the upstream"
         );
-        remarks.push(draft.remark(RemarkKind::Missing, balancer.get("serversTransport").line(), message));
+        remarks.push(draft.remark(RemarkKind::Missing, balancer.any_case("serversTransport").line(), message));
     }
     Ok(draft.shared(Section::Upstreams, local_name(name), Value::Object(fields), remarks))
 }

@@ -1,0 +1,90 @@
+//! Translates `auth_request` into `forward_auth`, if its location does nothing but forward the question.
+
+use super::{
+    BlockScope, flow, headers,
+    location::{ActionSource, close},
+    remark,
+    search::{LocationKind, is_pass},
+    syntax::Directive,
+    target::{self, PassPath},
+};
+use crate::{
+    draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft},
+    remark::RemarkKind,
+};
+use serde_json::{Value, json};
+
+/// What the gateway tells every authorization service.
+const SENT: [(&str, &str); 4] = [
+    ("x-original-uri", "$request_uri"),
+    ("x-forwarded-uri", "$request_uri"),
+    ("x-original-method", "$request_method"),
+    ("x-forwarded-method", "$request_method"),
+];
+
+pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScope<'_>, route: &mut RouteDraft) {
+    let Some(directive) = scope.nearest_one("auth_request").filter(|one| one.word(0) != "off") else { return };
+    match service(draft, source, directive.word(0)) {
+        Ok(service) if route.guard.forward_auth.as_ref().is_none_or(|other| *other == service) => {
+            route.guard.forward_auth = Some(service);
+            let message = "auth_request: clients now get the service's own redirects and rejections, with their bodies, \
+                           and 503 instead of 500 if it fails";
+            draft.remark_once(remark(RemarkKind::Changed, directive, message));
+        }
+        Ok(_) => close(route, directive, "auth_request: a route can ask only one service: combine the two"),
+        Err(reason) => {
+            close(route, directive, &format!("auth_request: {reason}: write `forward_auth` (docs/forward-auth.md)"))
+        }
+    }
+}
+
+/// Translates a `proxy_set_header` whose value `auth_request_set` took from the service's response. Returns whether it
+/// is one.
+pub fn copy(scope: &BlockScope<'_>, header: &Directive, route: &mut RouteDraft) -> bool {
+    let set = scope.nearest(&["auth_request_set"]).into_iter().rfind(|one| one.word(0) == header.word(1));
+    let from = set.and_then(|set| set.word(1).strip_prefix("$upstream_http_")).filter(|name| !name.contains('$'));
+    let (Some(from), Some(Value::Object(service))) = (from, &mut route.guard.forward_auth) else { return false };
+    let from = from.to_ascii_lowercase().replace('_', "-");
+    if let Value::Array(copied) = service.entry("copy_headers").or_insert_with(|| json!([])) {
+        copied.extend(Some(json!(from)).filter(|name| !copied.contains(name)));
+    }
+    if from.eq_ignore_ascii_case(header.word(0)) {
+        route.request_headers.forget(&from);
+        return true;
+    }
+    route.request_headers.set(header.word(0), HeaderDraft::From(format!("header:{from}")));
+    if !scope.nearest(&["proxy_set_header"]).iter().any(|one| one.word(0).eq_ignore_ascii_case(&from)) {
+        route.request_headers.remove(&from);
+    }
+    true
+}
+
+fn service(draft: &mut Draft, source: &ActionSource<'_, '_>, uri: &str) -> Result<Value, &'static str> {
+    let location = source.server.search.find(draft, uri).filter(|_| !uri.contains(['$', '?', '@']));
+    let location = location.ok_or("its path has no location, or has variables or a query")?;
+    let scope = &location.scope;
+    let pass = location.directive.inside().iter().find(|one| is_pass(one));
+    let pass = pass.filter(|_| flow::steps_of(location.directive).is_empty());
+    let pass = pass.ok_or("its location does more than `proxy_pass`")?;
+    if scope.nearest_one("proxy_method").is_some_and(|one| one.word(0) != "GET") {
+        return Err("the gateway asks with GET, and its location has another `proxy_method`");
+    }
+    let address = target::address(scope, pass).map_err(|_| "its location has no fixed upstream")?;
+    let path = match (&address.path, location.kind()) {
+        (PassPath::Unchanged, _) => uri.to_owned(),
+        (PassPath::Whole(path), _) if !path.contains('$') => path.clone(),
+        (PassPath::Moved(onto), (LocationKind::Exact | LocationKind::Prefix | LocationKind::FinalPrefix, prefix)) => {
+            uri.replacen(prefix, onto, 1)
+        }
+        _ => return Err("the path that its location asks for has variables"),
+    };
+    let mut edits = HeaderEdits::default();
+    for header in scope.nearest(&["proxy_set_header"]) {
+        if !SENT.contains(&(header.word(0).to_ascii_lowercase().as_str(), header.word(1))) {
+            headers::set_on_request(draft, scope, None, header, &mut edits);
+        }
+    }
+    let upstream = target::upstream(draft, source.shared, scope, pass, &address);
+    let fields = [("upstream", Some(json!(upstream))), ("path", Some(json!(path))), ("headers", edits.fields())];
+    Ok(fields.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
+}

@@ -1,0 +1,83 @@
+//! Translates `error_page` if its location returns a fixed body. Like nginx, the gateway replaces only its own errors.
+
+use super::{BlockScope, answer, flow, remark, server::NginxServer, syntax::Directive};
+use crate::{
+    answer::ResponseDraft,
+    draft::{Draft, RouteDraft},
+    remark::RemarkKind,
+};
+use serde_json::{Map, Value, json};
+
+/// nginx's default for `limit_req_status`.
+const LIMITED: u16 = 503;
+
+/// The response that replaces an error of nginx. Reports a page that cannot be imported.
+pub fn find(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>, status: u16) -> Option<ResponseDraft> {
+    let page = page_for(scope, status)?;
+    let target = page.words.last()?;
+    let found = server.search.find(draft, target).and_then(|location| {
+        let step = flow::steps_of(location.directive).into_iter().next().filter(|step| step.name == "return")?;
+        let own: u16 = step.word(0).parse().ok().filter(|own| !(300..400).contains(own) && !step.word(1).is_empty())?;
+        let status = match page.words.iter().find_map(|word| word.strip_prefix('=')) {
+            Some("") => own,
+            Some(written) => written.parse().ok()?,
+            None => status,
+        };
+        answer::fixed(&location.scope, status, step.word(1)).ok()
+    });
+    if found.is_none() {
+        report(draft, page);
+    }
+    found
+}
+
+/// Sets `errors` on a route that forwards.
+pub fn apply(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>, route: &mut RouteDraft) {
+    let limited = scope.nearest_one("limit_req_status").and_then(|one| one.word(0).parse().ok()).unwrap_or(LIMITED);
+    let limited = (!route.limits.is_empty()).then_some(("rate-limited", limited));
+    let problems = [("request-too-large", 413), ("upstream-unavailable", 502), ("upstream-timeout", 504)];
+    for (problem, status) in problems.into_iter().chain(limited) {
+        let mut fields = Map::new();
+        match (find(draft, server, scope, status), page_for(scope, status)) {
+            (Some(ResponseDraft::Fixed { status: status @ 400.., content_type, body }), _) => {
+                fields.insert("status".to_owned(), json!(status));
+                fields.extend(content_type.map(|one| ("content_type".to_owned(), json!(one))));
+                fields.insert("body".to_owned(), json!(without_placeholders(&body)));
+            }
+            (Some(_), Some(page)) => report(draft, page),
+            _ => {}
+        }
+        if problem == "rate-limited" && status != 429 {
+            fields.entry("status").or_insert(json!(status));
+        }
+        route.errors.extend((!fields.is_empty()).then(|| (problem.to_owned(), Value::Object(fields))));
+    }
+    // These are the service's own responses here.
+    for status in [401, 403].into_iter().filter(|_| route.guard.forward_auth.is_some()) {
+        if let Some(page) = page_for(scope, status) {
+            let message = "error_page: it does not apply to the rejections of `forward_auth`: make the service send the \
+                           page or the redirect";
+            draft.remark_once(remark(RemarkKind::Missing, page, message));
+        }
+    }
+}
+
+fn page_for<'a>(scope: &BlockScope<'a>, status: u16) -> Option<&'a Directive> {
+    scope.nearest(&["error_page"]).into_iter().find(|page| page.words.contains(&status.to_string()))
+}
+
+fn report(draft: &mut Draft, page: &Directive) {
+    let message = "error_page: only a location that returns a fixed body with an error status is imported, so the standard \
+                   error is sent: write the page in `errors` or `respond` (docs/responses.md)";
+    draft.remark_once(remark(RemarkKind::Missing, page, message));
+}
+
+/// Doubles the braces around lower-case words, which `errors` would read as placeholders.
+fn without_placeholders(body: &str) -> String {
+    let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+    let escaped = |(place, part): (usize, &str)| match part.split_once('}') {
+        Some((word, rest)) if place > 0 && is_word(word) => format!("{{{word}}}}}{rest}"),
+        _ => part.to_owned(),
+    };
+    body.split('{').enumerate().map(escaped).collect::<Vec<_>>().join("{")
+}

@@ -1,0 +1,290 @@
+//! `proxy_set_header`, `add_header`, `proxy_hide_header` and `expires`, with the variables in their values.
+
+use super::{BlockScope, auth_request, condition, cors, location::ActionSource, remark, syntax::Directive, target};
+use crate::{
+    answer::ResponseDraft,
+    budget::ImportBudget,
+    draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft},
+    header,
+    ordered::{RequestSet, SearchExpression, TextSet},
+    remark::RemarkKind,
+};
+
+/// Maximum entries of a `map` whose variable a header uses. Each may become a route.
+const MAP_ENTRIES_MAX: usize = 32;
+/// The statuses to which `add_header` applies without `always`.
+const ADDED_STATUSES: [u16; 10] = [200, 201, 204, 206, 301, 302, 303, 304, 307, 308];
+/// Variables of nginx, and the template for each.
+const VARIABLES: [(&str, &str); 15] = [
+    ("remote_addr", "{ip}"),
+    ("proxy_add_x_forwarded_for", "{header:X-Forwarded-For}"),
+    ("scheme", "{scheme}"),
+    ("host", "{host}"),
+    ("http_host", "{host}"),
+    ("server_port", "{port}"),
+    ("request_method", "{method}"),
+    ("uri", "{path}"),
+    ("document_uri", "{path}"),
+    ("request_uri", "{uri}"),
+    ("args", "{query}"),
+    ("query_string", "{query}"),
+    ("request_id", "{request_id}"),
+    ("content_type", "{header:Content-Type}"),
+    ("http_x_request_id", "{request_id}"),
+];
+
+/// The value that a `map` gives its variable for some requests.
+#[derive(Clone, Copy, Debug)]
+pub struct MappedValue<'a> {
+    variable: &'a str,
+    value: &'a str,
+    /// Whether the entry takes almost any value, as `default` does.
+    takes_any: bool,
+}
+
+/// If the headers use a `map` of something that routes can test, its values in order, each with its requests.
+pub fn mapped_values<'a>(
+    scope: &BlockScope<'a>,
+    forwards: bool,
+    budget: &ImportBudget,
+) -> Vec<(RequestSet, MappedValue<'a>)> {
+    let has_cors = cors::read(scope, budget).is_some();
+    let set = scope.nearest(&["proxy_set_header"]).into_iter().filter(|one| forwards && !is_managed(one));
+    let added = scope.nearest(&["add_header"]).into_iter().filter(|one| !(has_cors && is_cors(one)));
+    let used: Vec<&Directive> = set.chain(added).filter(|one| one.word(1).contains('$')).collect();
+    let all = || scope.levels.iter().flat_map(|level| level.iter().copied());
+    let sets = |one: &Directive, variable: &str| one.name == "set" && one.word(0) == variable;
+    let is_set = |variable| {
+        all().any(|one| sets(one, variable) || (one.name == "if" && one.inside().iter().any(|one| sets(one, variable))))
+    };
+    let is_used =
+        |map: &&Directive| budget.spend(used.len(), 8) && used.iter().any(|one| one.word(1).contains(map.word(1)));
+    let map = all().filter(|one| one.name == "map").find(is_used).filter(|map| !is_set(map.word(1)));
+    map.and_then(|map| entries(map, budget)).unwrap_or_default()
+}
+
+fn entries<'a>(map: &'a Directive, budget: &ImportBudget) -> Option<Vec<(RequestSet, MappedValue<'a>)>> {
+    let (default, mut keys): (Vec<&Directive>, Vec<&Directive>) =
+        map.inside().iter().partition(|one| one.name == "default");
+    if keys.len() > MAP_ENTRIES_MAX || keys.iter().any(|one| one.words.len() != 1) {
+        return None;
+    }
+    // Plain keys win over expressions, and ignore case.
+    keys.sort_by_key(|one| one.name.starts_with('~'));
+    let texts = |entry: &&Directive| match entry.name.strip_prefix('~') {
+        Some(text) => SearchExpression::new(text.trim_start_matches('*'), text.starts_with('*'))?.texts(),
+        None => SearchExpression::new(&format!("^{}$", regex_syntax::escape(&entry.name)), true)?.texts(),
+    };
+    let mut found = Vec::new();
+    for same in keys.chunk_by(|one, other| one.word(0) == other.word(0)) {
+        let values = TextSet::either(same.iter().map(texts).collect::<Option<Vec<_>>>()?);
+        let takes_any = values.after(b"https://any.invalid", budget)?.has_empty_text();
+        let value = MappedValue { variable: map.word(1), value: same.first()?.word(0), takes_any };
+        let written = same.iter().map(|one| &one.name).find(|key| header::to_set("", key, false).is_err());
+        let requests =
+            condition::with_value(map.word(0), values, written.unwrap_or(&same.first()?.name), budget).ok()?;
+        found.extend(requests.into_iter().map(|requests| (requests, value)));
+    }
+    let value = default.last().map_or("", |one| one.word(0));
+    found.push((RequestSet::all(), MappedValue { variable: map.word(1), value, takes_any: true }));
+    Some(found)
+}
+
+pub fn of_request(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteDraft) {
+    for header in source.scope.nearest(&["proxy_set_header", "grpc_set_header"]) {
+        if !auth_request::copy(source.scope, header, route) {
+            set_on_request(draft, source.scope, source.mapped, header, &mut route.request_headers);
+        }
+    }
+}
+
+/// Translates one `proxy_set_header`. If its value is not imported, the client's own copy is still removed.
+pub fn set_on_request(
+    draft: &mut Draft,
+    scope: &BlockScope<'_>,
+    mapped: Option<MappedValue<'_>>,
+    header: &Directive,
+    edits: &mut HeaderEdits,
+) {
+    let (name, written) = (header.word(0), header.word(1));
+    let is_own = written.strip_prefix("$http_").is_some_and(|own| own.replace('_', "-").eq_ignore_ascii_case(name));
+    if is_managed(header) || is_own {
+        return;
+    }
+    match value(scope, mapped, name, written) {
+        Ok(Some(value)) => edits.set(name, value),
+        Ok(None) => edits.remove(name),
+        Err(reason) => {
+            edits.remove(name);
+            draft.remark_once(remark(RemarkKind::Missing, header, format!("{} {name}: {reason}", header.name)));
+        }
+    }
+}
+
+pub fn of_response(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteDraft) {
+    let status = route
+        .answer
+        .as_ref()
+        .map(|(ResponseDraft::Fixed { status, .. } | ResponseDraft::Redirect { status, .. })| *status);
+    if status.is_none() {
+        source
+            .scope
+            .nearest(&["proxy_hide_header"])
+            .iter()
+            .for_each(|header| route.response_headers.remove(header.word(0)));
+    }
+    let is_added = status.is_none_or(|status| ADDED_STATUSES.contains(&status));
+    let mut added = source.scope.nearest(&["add_header"]);
+    added.retain(|one| (is_added || one.word(2) == "always") && !one.word(0).eq_ignore_ascii_case("content-length"));
+    // A fixed response has its own field for this.
+    added.retain(|one| status.is_none() || !one.word(0).eq_ignore_ascii_case("content-type"));
+    cors_of(draft, source, &mut added, route);
+    let mut lines: Vec<(&Directive, String)> = Vec::new();
+    if let Some(expires) = source.scope.nearest_one("expires").filter(|one| is_added && one.word(0) != "off") {
+        match (expires.word(0), target::duration(expires.word(0))) {
+            ("-1" | "epoch", _) => lines.push((expires, "no-cache".to_owned())),
+            ("max", _) => lines.push((expires, "max-age=315360000".to_owned())),
+            (_, Some(time)) => lines.push((expires, format!("max-age={}", time.duration().as_secs()))),
+            _ => draft.remark_once(remark(
+                RemarkKind::Missing,
+                expires,
+                "this `expires` is not imported: set Cache-Control in `headers`",
+            )),
+        }
+    }
+    let name = |one: &Directive| if one.name == "expires" { "Cache-Control" } else { one.word(0) }.to_owned();
+    for header in added {
+        if status.is_none() {
+            let message = "add_header: headers are now set on the upstream's error responses too, and replace its own \
+                           headers of the same name";
+            draft.remark_once(remark(RemarkKind::Changed, header, message));
+        }
+        let is_same = |(other, _): &&mut (&Directive, String)| name(other).eq_ignore_ascii_case(header.word(0));
+        match lines.iter_mut().take_while(|_| draft.budget.spend(1, 32)).find(is_same) {
+            Some(_) if header.word(0).eq_ignore_ascii_case("set-cookie") => {
+                let message =
+                    "add_header Set-Cookie: only the first cookie is imported: set the others in the upstream";
+                draft.remark_once(remark(RemarkKind::Missing, header, message));
+            }
+            Some((_, line)) => line.extend([", ", header.word(1)]),
+            None => lines.push((header, header.word(1).to_owned())),
+        }
+    }
+    for (header, line) in lines {
+        match value(source.scope, source.mapped, &name(header), &line) {
+            Ok(Some(value)) => route.response_headers.set(&name(header), value),
+            Ok(None) => {}
+            Err(reason) => {
+                draft.remark_once(remark(RemarkKind::Missing, header, format!("add_header {}: {reason}", name(header))))
+            }
+        }
+    }
+}
+
+/// Moves the CORS headers to the field `cors` if it can express them. No origin gets credentials unless it is listed.
+fn cors_of(draft: &mut Draft, source: &ActionSource<'_, '_>, added: &mut Vec<&Directive>, route: &mut RouteDraft) {
+    let Some(first) = added.iter().copied().find(|one| is_cors(one)) else { return };
+    if let Some(cors) = cors::read(source.scope, &draft.budget) {
+        added.retain(|one| !is_cors(one));
+        for note in cors.apply(route) {
+            draft.remark_once(remark(RemarkKind::Missing, first, format!("add_header: {note}")));
+        }
+        return;
+    }
+    let written = cors::header(added, "origin").and_then(|origin| target::with_variables(source.scope, origin));
+    let origin = match source.mapped.filter(|mapped| written.as_deref() == Some(mapped.variable)) {
+        Some(mapped) => {
+            if mapped.takes_any {
+                mapped.value
+            } else {
+                ""
+            }
+        }
+        None => written.as_deref().unwrap_or_default(),
+    };
+    if origin.contains("$http_origin") && cors::header(added, "credentials").is_some() {
+        added.retain(|one| !one.word(0).eq_ignore_ascii_case("access-control-allow-credentials"));
+        let message = "add_header: CORS credentials are not allowed for every origin, so browsers no longer send cookies: \
+                       to allow them, list `cors.origins` and set `cors.credentials`";
+        draft.remark_once(remark(RemarkKind::Missing, first, message));
+    }
+}
+
+/// A header's value; `None` if it is empty.
+fn value(
+    scope: &BlockScope<'_>,
+    mapped: Option<MappedValue<'_>>,
+    name: &str,
+    written: &str,
+) -> Result<Option<HeaderDraft>, String> {
+    let text = target::with_variables(scope, written).ok_or("the value is too long, so the header is not set")?;
+    let (mut template, mut literal) = (String::new(), String::new());
+    fill(&text, mapped, &mut template, &mut literal)?;
+    // Separators, schemes and switches are no secrets, whatever the header is called.
+    if literal.contains(char::is_alphanumeric) && !matches!(literal.as_str(), "Bearer " | "Basic " | "true" | "false") {
+        header::to_set(name, &literal, false)?;
+    }
+    let inner = template.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).filter(|_| literal.is_empty());
+    Ok(match inner.filter(|inner| !inner.contains('{')) {
+        _ if template.is_empty() => None,
+        Some(variable) => Some(HeaderDraft::From(variable.to_owned())),
+        None if template == doubled(&literal) => Some(HeaderDraft::Literal(literal)),
+        None => Some(HeaderDraft::Template(template)),
+    })
+}
+
+/// Appends a text to a template, and what is literal in it to `literal`.
+fn fill(
+    text: &str,
+    mapped: Option<MappedValue<'_>>,
+    template: &mut String,
+    literal: &mut String,
+) -> Result<(), String> {
+    for (place, part) in text.split('$').enumerate() {
+        let end = part.find(|one: char| !one.is_ascii_alphanumeric() && one != '_').unwrap_or(part.len());
+        let (name, rest) = match part.strip_prefix('{').and_then(|braced| braced.split_once('}')) {
+            _ if place == 0 => ("", part),
+            Some(found) => found,
+            None => part.split_at(end),
+        };
+        let known = VARIABLES.iter().find(|(own, _)| *own == name);
+        match (known, name.strip_prefix("http_"), name.strip_prefix("arg_"), mapped) {
+            _ if place == 0 => {}
+            (.., Some(mapped)) if mapped.variable.get(1..) == Some(name) => {
+                fill(mapped.value, None, template, literal)?
+            }
+            (Some((_, known)), ..) => template.push_str(known),
+            (_, Some(header), ..) => template.push_str(&format!("{{header:{}}}", header.replace('_', "-"))),
+            (_, _, Some(parameter), _) => template.push_str(&format!("{{query:{parameter}}}")),
+            _ => {
+                return Err(
+                    "the value has a variable that routes lack, so the header is not set: use one of those in \
+                            docs/headers.md"
+                        .to_owned(),
+                );
+            }
+        }
+        template.push_str(&doubled(rest));
+        literal.push_str(rest);
+    }
+    Ok(())
+}
+
+fn doubled(text: &str) -> String {
+    text.replace('{', "{{").replace('}', "}}")
+}
+
+/// Whether the gateway sends the same without a rule, or needs the header for its own connections.
+fn is_managed(header: &Directive) -> bool {
+    matches!(
+        (header.word(0).to_ascii_lowercase().as_str(), header.word(1)),
+        ("host" | "connection" | "upgrade" | "x-request-id" | "content-length", _)
+            | ("x-forwarded-for", "$proxy_add_x_forwarded_for" | "$remote_addr")
+            | ("x-forwarded-proto", "$scheme")
+            | ("x-forwarded-host", "$host" | "$http_host")
+    )
+}
+
+fn is_cors(header: &Directive) -> bool {
+    header.word(0).to_ascii_lowercase().starts_with("access-control-")
+}

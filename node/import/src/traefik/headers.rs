@@ -1,0 +1,113 @@
+//! The middleware `headers`: custom and security headers, and CORS.
+
+use super::middleware::TraefikMiddleware;
+use crate::{
+    cors::CorsDraft,
+    draft::{Draft, HeaderDraft, RouteDraft},
+    header,
+    remark::RemarkKind,
+};
+
+/// Boolean options of `headers`, with the header and value that each sets.
+const SWITCHES: [(&str, &str, &str); 3] = [
+    ("frameDeny", "X-Frame-Options", "DENY"),
+    ("contentTypeNosniff", "X-Content-Type-Options", "nosniff"),
+    ("browserXssFilter", "X-XSS-Protection", "1; mode=block"),
+];
+/// String options of `headers`, with the header that each sets.
+const TEXTS: [(&str, &str); 7] = [
+    ("customBrowserXSSValue", "X-XSS-Protection"),
+    ("contentSecurityPolicyReportOnly", "Content-Security-Policy-Report-Only"),
+    ("featurePolicy", "Feature-Policy"),
+    ("customFrameOptionsValue", "X-Frame-Options"),
+    ("contentSecurityPolicy", "Content-Security-Policy"),
+    ("referrerPolicy", "Referrer-Policy"),
+    ("permissionsPolicy", "Permissions-Policy"),
+];
+
+/// The other options that are imported, in lower case.
+const OTHERS: [&str; 7] = [
+    "customrequestheaders",
+    "customresponseheaders",
+    "stsseconds",
+    "stsincludesubdomains",
+    "stspreload",
+    "forcestsheader",
+    "addvaryheader",
+];
+/// Options that reject or redirect requests, in lower case.
+const GUARDS: [&str; 4] = ["allowedhosts", "sslredirect", "ssltemporaryredirect", "sslforcehost"];
+
+pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
+    let config = middleware.config;
+    let custom =
+        |field| config.any_case(field).all_entries().map(|(name, value)| (name, value.text().unwrap_or_default()));
+    let mut response: Vec<(&str, String)> = custom("customResponseHeaders").collect();
+    let switches = SWITCHES.iter().filter(|(field, ..)| config.any_case(field).truth() == Some(true));
+    response.extend(switches.map(|(_, header, value)| (*header, (*value).to_owned())));
+    response.extend(TEXTS.iter().filter_map(|(field, header)| Some((*header, config.any_case(field).text()?))));
+    if let Some(seconds) = config.any_case("stsSeconds").number().filter(|seconds| *seconds > 0) {
+        let more = [("stsIncludeSubdomains", "; includeSubDomains"), ("stsPreload", "; preload")];
+        let more = more.iter().filter(|(field, _)| config.any_case(field).truth() == Some(true)).map(|(_, text)| *text);
+        response.push(("Strict-Transport-Security", format!("max-age={seconds}{}", more.collect::<String>())));
+    }
+    // A response passes the middlewares in reverse, so an earlier one has the last word.
+    response
+        .retain(|(name, _)| draft.budget.spend(1, crate::ordered::cost(route)) && !route.response_headers.has(name));
+    let request = custom("customRequestHeaders").collect();
+    for (edits, all) in [(&mut route.request_headers, request), (&mut route.response_headers, response)] {
+        for (name, value) in all {
+            match header::to_set(name, &value, false) {
+                _ if !draft.budget.spend(edits.0.len() + 1, 64) => return,
+                _ if value.is_empty() => edits.remove(name),
+                Ok(()) => edits.set(name, HeaderDraft::Literal(value)),
+                Err(reason) => middleware.say(draft, RemarkKind::Missing, &format!("header {name}: {reason}")),
+            }
+        }
+    }
+    cors(draft, middleware, route);
+    for (field, _) in config.entries().filter(|(_, value)| value.truth() != Some(false)) {
+        let lower = field.to_ascii_lowercase();
+        let named = SWITCHES.iter().map(|(one, ..)| one).chain(TEXTS.iter().map(|(one, _)| one));
+        if GUARDS.contains(&lower.as_str()) {
+            let message =
+                format!("`{field}` is not imported, and rejected or redirected requests: set `hosts` or `match`");
+            middleware.close(draft, route, &message);
+        } else if !named.chain(&OTHERS).any(|one| one.eq_ignore_ascii_case(field))
+            && !lower.starts_with("accesscontrol")
+        {
+            middleware.say(draft, RemarkKind::Missing, &format!("`{field}` is not supported and is ignored"));
+        }
+    }
+}
+
+/// Translates the CORS options.
+fn cors(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
+    let config = middleware.config;
+    if !config.entries().any(|(field, _)| field.to_ascii_lowercase().starts_with("accesscontrolallow")) {
+        return;
+    }
+    // If a list is omitted, the browser's defaults apply: these methods, and few headers besides Accept.
+    let or = |found: Vec<String>, usual: &[&str]| {
+        if found.is_empty() { usual.iter().map(|one| (*one).to_owned()).collect() } else { found }
+    };
+    let cors = CorsDraft {
+        origins: config.any_case("accessControlAllowOriginList").texts(),
+        methods: or(config.any_case("accessControlAllowMethods").texts(), &["GET", "HEAD", "POST"]),
+        headers: or(config.any_case("accessControlAllowHeaders").texts(), &["Accept"]),
+        expose: config.any_case("accessControlExposeHeaders").texts(),
+        credentials: config.any_case("accessControlAllowCredentials").truth() == Some(true),
+        max_age: config.any_case("accessControlMaxAge").number(),
+    };
+    let mut notes = cors.apply(route);
+    if config.any_case("accessControlAllowOriginListRegex").is_there() {
+        notes.push(
+            "accessControlAllowOriginListRegex is not supported: list the origins in `cors.origins` \
+                    (https://*.example.com matches subdomains)"
+                .to_owned(),
+        );
+    }
+    for note in notes {
+        middleware.say(draft, RemarkKind::Missing, &format!("CORS: {note}"));
+    }
+}

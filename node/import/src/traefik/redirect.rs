@@ -1,0 +1,152 @@
+//! The middlewares `redirectScheme` and `redirectRegex`.
+
+use super::middleware::{Outcome, TraefikMiddleware};
+use crate::{
+    answer::ResponseDraft,
+    budget::ImportBudget,
+    draft::{Draft, RouteDraft},
+    ordered::{PathMap, ReplacementStyle, RequestSet, SearchExpression},
+    path,
+    remark::RemarkKind,
+};
+use resources::document::RedirectTarget;
+
+/// Stands for the request's host while an expression that takes any host is applied.
+const ANY_HOST: &str = "any.invalid";
+/// Beginnings of an expression's host that take any host.
+const ANY_HOSTS: [&str; 8] = ["[^/]+/", "[^/]*/", "([^/]+)/", "([^/]*)/", "(.*)", "(.+)", ".*", ".+"];
+
+pub fn to_scheme(
+    draft: &mut Draft,
+    middleware: &TraefikMiddleware<'_>,
+    requests: RequestSet,
+    mut route: RouteDraft,
+) -> Vec<Outcome> {
+    let text = |field| middleware.config.any_case(field).text().unwrap_or_default();
+    let (from, to) = if text("scheme") == "http" { ("https", "http") } else { ("http", "https") };
+    let port =
+        Some(text("port")).filter(|port| !matches!((to, port.as_str()), (_, "") | ("http", "80") | ("https", "443")));
+    let origin = format!("{to}://{{host}}{}", port.map(|port| format!(":{port}")).unwrap_or_default());
+    if RedirectTarget::new(&origin).is_err() {
+        middleware.close(draft, &mut route, "its `port` is not a number: correct it and import again");
+        return vec![(requests, route)];
+    }
+    let moved = with_scheme(&requests, from).map(|moved| (moved, redirecting(draft, middleware, &route, origin, None)));
+    moved.into_iter().chain(with_scheme(&requests, to).map(|others| (others, route))).collect()
+}
+
+/// The expression is for the whole URL. With a known host, that is a path like `/https:/example.com/a`, and can be
+/// rewritten like one.
+pub fn by_expression(
+    draft: &mut Draft,
+    middleware: &TraefikMiddleware<'_>,
+    requests: RequestSet,
+    mut route: RouteDraft,
+) -> Vec<Outcome> {
+    let text = |field| middleware.config.any_case(field).text().unwrap_or_default();
+    let replacement = text("replacement");
+    let (url, query) =
+        replacement.split_once('?').map_or((replacement.as_str(), None), |(url, query)| (url, Some(query)));
+    let Some(moved) = moved(&text("regex").replace("\\/", "/"), url, &requests, &draft.budget).filter(|_| {
+        query.is_none_or(|query| !query.contains('$') && RedirectTarget::new(&format!("/?{query}")).is_ok())
+    }) else {
+        let message = "this redirect is not imported, and kept requests from the service: add a route with `redirect`";
+        middleware.close(draft, &mut route, message);
+        return vec![(requests, route)];
+    };
+    let message =
+        "redirectRegex: the expression no longer sees the port or the query string, and the redirect keeps the query";
+    draft.remark_once(draft.remark(RemarkKind::Changed, middleware.config.line(), message));
+    let is_all = moved.iter().any(|(some, _)| requests.is_within(some, &draft.budget));
+    let mut outcomes = Vec::new();
+    for (some, origin) in moved {
+        outcomes.push((some, redirecting(draft, middleware, &route, origin, query.map(str::to_owned))));
+    }
+    outcomes.extend((!is_all).then_some((requests, route)));
+    outcomes
+}
+
+/// The requests that are redirected, each with its origin. `None` if they cannot be described.
+fn moved(
+    expression: &str,
+    url: &str,
+    requests: &RequestSet,
+    budget: &ImportBudget,
+) -> Option<Vec<(RequestSet, String)>> {
+    let (scheme, rest) =
+        expression.trim_start_matches('^').split_once("://").filter(|_| !expression.contains("\\?"))?;
+    // In a host, a dot before a letter is meant literally.
+    let (authority, tail) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let literal = authority.replace("\\.", ".");
+    let dotted = |(place, part): (usize, &str)| match place {
+        0 => part.to_owned(),
+        _ if part.starts_with(char::is_alphanumeric) => format!("\\.{part}"),
+        _ => format!(".{part}"),
+    };
+    let authority: String = if authority.contains('\\') {
+        authority.to_owned()
+    } else {
+        authority.split('.').enumerate().map(dotted).collect()
+    };
+    let mut requests = requests.clone();
+    let host = match requests.host.as_str() {
+        own if !own.is_empty() && !own.starts_with('*') => own.to_owned(),
+        _ if ANY_HOSTS.iter().any(|any| rest.starts_with(any)) => ANY_HOST.to_owned(),
+        _ if !literal.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)) => return None,
+        own if !own.is_empty() && !path::is_within(&literal, own) => return Some(Vec::new()),
+        _ => {
+            requests.host.clone_from(&literal);
+            literal
+        }
+    };
+    let is_absolute = !url.starts_with('/');
+    let replacement = if is_absolute { format!("/{}", url.replacen("://", ":/", 1)) } else { url.to_owned() };
+    let expression = SearchExpression::new(&format!("^/{scheme}:/{authority}{tail}"), false)?;
+    let maps = expression.rewrites(&replacement, ReplacementStyle::Match, budget)?;
+    let of_scheme = |scheme: &str| -> Option<Vec<(RequestSet, String)>> {
+        let whole = requests.with(requests.path.prefixed(&format!("/{scheme}:/{host}")));
+        let all = maps.iter().filter_map(|map| whole.then(map, budget));
+        all.map(|some| if is_absolute { without_origin(&some, budget) } else { Some((some, String::new())) }).collect()
+    };
+    if let Some(scheme) = requests.scheme {
+        return of_scheme(scheme);
+    }
+    let (plain, secure) = (of_scheme("http")?, of_scheme("https")?);
+    if plain == secure {
+        return Some(plain);
+    }
+    let each = |all: Vec<(RequestSet, String)>, scheme| {
+        all.into_iter().filter_map(move |(some, origin)| Some((with_scheme(&some, scheme)?, origin)))
+    };
+    Some(each(plain, "http").chain(each(secure, "https")).collect())
+}
+
+/// Splits a target like `/https:/example.com/a` into its path and its origin.
+fn without_origin(requests: &RequestSet, budget: &ImportBudget) -> Option<(RequestSet, String)> {
+    let template = requests.path.template()?;
+    let mut segments = template.split('/').skip(1);
+    let (scheme, host) = (segments.next()?, segments.next()?);
+    let origin = format!("{scheme}//{}", host.replace(ANY_HOST, "{host}"));
+    RedirectTarget::new(&origin).ok().filter(|_| !origin.contains("{*"))?;
+    let rest = requests.then(&PathMap::moved(format!("/{scheme}/{host}").as_bytes(), b""), budget)?;
+    Some((rest, origin))
+}
+
+fn with_scheme(requests: &RequestSet, scheme: &'static str) -> Option<RequestSet> {
+    let mut some = requests.clone();
+    (*some.scheme.get_or_insert(scheme) == scheme).then_some(some)
+}
+
+fn redirecting(
+    draft: &mut Draft,
+    middleware: &TraefikMiddleware<'_>,
+    route: &RouteDraft,
+    origin: String,
+    query: Option<String>,
+) -> RouteDraft {
+    let (status, old) =
+        if middleware.config.any_case("permanent").truth() == Some(true) { (308, 301) } else { (307, 302) };
+    let message = format!("GET is now redirected with {status} like other methods, not with {old}");
+    draft.remark_once(draft.remark(RemarkKind::Changed, middleware.config.line(), message));
+    RouteDraft { answer: Some(ResponseDraft::Redirect { origin, query, status }), ..route.clone() }
+}
