@@ -124,6 +124,9 @@ const CONFLICT: &str = "some of its requests for ";
 /// The remark for a redirect to the request's host on a route for all hosts.
 const UNLISTED: &str = "unlisted hosts get 404";
 
+/// The remark for a rewrite that treats `/ab` like `/a/b`.
+const JOINED: &str = "/apix now gets 403";
+
 impl ImportBench {
     fn start() -> Self {
         let reporting = |name: &'static str| {
@@ -207,7 +210,12 @@ impl ProxyPair {
         fn edit(observed: &mut Observed, keys: &[&str], change: fn(&str) -> String) {
             observed.iter_mut().filter(|(key, _)| keys.contains(key)).for_each(|(_, value)| *value = change(value));
         }
-        let changes: [(&str, Change); 7] = [
+        let changes: [(&str, Change); 8] = [
+            ("without the route's response headers", |one| {
+                if one["status"] == "401" {
+                    one.remove("x-served");
+                }
+            }),
             ("two slashes", |one| edit(one, &["target"], |path| path.replace("///", "/").replace("//", "/"))),
             ("405 instead of 404", |one| edit(one, &["status"], |status| status.replace("405", "404"))),
             ("GET is now redirected", |one| {
@@ -231,6 +239,7 @@ impl ProxyPair {
         match new.get("problem").map(String::as_str) {
             _ if old.iter().eq(new.iter().filter(|(key, _)| **key != "problem")) => Ok(last),
             Some("unauthenticated") if is_reported("closed: ") => Ok(Some("closed: ")),
+            Some("forbidden") if is_reported(JOINED) && probe.target.contains("/ab") => Ok(Some(JOINED)),
             _ if is_reported(UNLISTED) && new["status"] == "404" && old.get("location").is_some_and(is_own) => {
                 Ok(Some(UNLISTED))
             }
@@ -272,8 +281,8 @@ fn observe(probe: &ProxyProbe, answer: &Answer) -> Observed {
         observed.insert("status", answer.status.to_string().replace("405", "404"));
     } else if answer.text().contains("fixed") {
         observed.insert("body", answer.text());
-    } else if answer.status == 401 && answer.text().contains("unauthenticated") {
-        observed.insert("problem", "unauthenticated".to_owned());
+    } else if let Some(problem) = ["unauthenticated", "forbidden"].into_iter().find(|one| answer.text().contains(one)) {
+        observed.insert("problem", problem.to_owned());
     }
     observed
 }

@@ -11,7 +11,7 @@ mod requests;
 pub use expression::{ReplacementStyle, SearchExpression};
 pub use language::TextSet;
 pub use paths::{PathMap, PathTarget, decoded};
-pub use requests::{METHODS, RequestSet, TestedValue};
+pub use requests::{METHODS, RequestSet, TestedValue, is_reserved_header};
 
 use crate::{
     ImportSource,
@@ -32,6 +32,8 @@ use std::{
 /// The gateway's bounds for a path pattern.
 const PATTERN_BYTES_MAX: usize = 1024;
 const SEGMENTS_MAX: usize = 32;
+/// The gateway's bound for the hosts and for the paths of a route.
+const LIST_MAX: usize = 256;
 
 /// Some requests, and what is done with those that no earlier rule takes.
 #[derive(Clone, Debug)]
@@ -90,6 +92,7 @@ impl OrderedRoutes {
                 report_conflict(draft, first, second, pattern);
             }
         }
+        self.report_joined(draft, &rules, &precedence.entries);
         let mut hosts_of: BTreeMap<(RouteKey, String), Vec<String>> = BTreeMap::new();
         for entry in precedence.entries.iter().take_while(|_| !draft.budget.is_spent()).collect::<Vec<_>>() {
             let Some(key) = rules.get(entry.rule).and_then(|rule| self.key(draft, rule.action, entry)) else {
@@ -116,7 +119,10 @@ impl OrderedRoutes {
         });
         for ((key, own), patterns) in routes {
             let number = key.tie.map(|number| format!("{number:0width$}-")).unwrap_or_default();
-            self.put(draft, key, &number, if own.is_empty() { hosts } else { &own }, &patterns);
+            let hosts = if own.is_empty() { hosts } else { &own };
+            for hosts in hosts.chunks(LIST_MAX).chain(hosts.is_empty().then_some(hosts)) {
+                patterns.chunks(LIST_MAX).for_each(|patterns| self.put(draft, key.clone(), &number, hosts, patterns));
+            }
         }
     }
 
@@ -133,6 +139,22 @@ impl OrderedRoutes {
             if !route.remarks.is_empty() {
                 draft.leave_out(Section::Routes, &route.name, route.remarks);
             }
+        }
+    }
+
+    /// If `/apix` is rewritten like `/api/x`, the gateway requires the guards of the route for `/api/x` too.
+    fn report_joined(&self, draft: &mut Draft, rules: &[OrderedRule], entries: &[RuleEntry]) {
+        let action = |entry: &RuleEntry| rules.get(entry.rule).map(|rule| rule.action);
+        let is_affected = |entry: &&RuleEntry| {
+            let below = entry.requests.with(PathMap::prefix(&[entry.requests.path.lead().as_slice(), b"/"].concat()));
+            let mut others = entries.iter().take_while(|other| other.rule < entry.rule && draft.budget.spend(1, 2));
+            others.any(|other| action(other) != action(entry) && other.requests.overlaps(&below, &draft.budget))
+        };
+        let first = entries.iter().filter(|entry| entry.requests.path.joins_paths()).find(is_affected);
+        if let Some(RuleAction { route, .. }) = first.and_then(action).and_then(|action| self.actions.get(action)) {
+            let message = "where a rewrite sends /apix and /api/x to the same place, /apix now gets 403 if /api/x has \
+                           another route with other guards (docs/routes.md)";
+            draft.remark_once(remark(draft, route, RemarkKind::Changed, message));
         }
     }
 

@@ -187,6 +187,19 @@ fn rules_that_multiply_are_refused() {
 }
 
 #[test]
+fn unusual_methods_that_a_condition_names_are_matched() {
+    let resources = nginx("", "if ($request_method ~ ^(PUT|PROPFIND)$) { return 403; }").resources;
+    assert!(resources.contains("methods: [PUT, PROPFIND]\n    respond: { status: 403 }"), "{resources}");
+}
+
+#[test]
+fn an_expression_is_kept_for_more_prefixes_than_one_route_holds() {
+    let prefixes: String = (0..300).map(|number| format!("location /p{number}/ {{ return 200; }}")).collect();
+    let translation = nginx(&format!(r"location ~ /\. {{ deny all; }} {prefixes}"), "");
+    assert_eq!((severity(&translation), translation.resources.matches("status: 403").count()), (Changed, 2));
+}
+
+#[test]
 fn a_rewrite_loop_responds_500_as_in_nginx() {
     assert!(nginx("", "rewrite ^ /a/b last;").resources.contains("respond: { status: 500 }"));
 }

@@ -27,8 +27,8 @@ pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScop
     match service(draft, source, directive.word(0)) {
         Ok(service) if route.guard.forward_auth.as_ref().is_none_or(|other| *other == service) => {
             route.guard.forward_auth = Some(service);
-            let message = "auth_request: clients now get the service's own redirects and rejections, with their bodies, \
-                           and 503 instead of 500 if it fails";
+            let message = "auth_request: clients now get the service's own redirects and rejections, without the route's \
+                           response headers, and 503 instead of 500 if it fails";
             draft.remark_once(remark(RemarkKind::Changed, directive, message));
         }
         Ok(_) => close(route, directive, "auth_request: a route can ask only one service: combine the two"),

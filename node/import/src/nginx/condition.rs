@@ -5,6 +5,7 @@ use crate::{
     budget::ImportBudget,
     ordered::{METHODS, PathMap, RequestSet, SearchExpression, TestedValue, TextSet},
 };
+use std::collections::BTreeSet;
 
 /// Variables that a client can change and still get the same resource. If a condition on them cannot be imported, it is
 /// only reported. The method, path and query are not among them: they select the resource.
@@ -84,10 +85,12 @@ pub fn with_value(
 ) -> Result<Vec<RequestSet>, String> {
     let subject = match variable {
         "$request_method" => {
-            let only = values.only_text().and_then(|text| String::from_utf8(text).ok());
-            let usual = || METHODS.into_iter().filter(|one| has(&values, one, budget)).map(str::to_owned).collect();
+            let named = written.split(|letter: char| !letter.is_ascii_alphabetic() && letter != '-');
+            let unusual: BTreeSet<String> =
+                named.map(str::to_ascii_uppercase).filter(|one| !METHODS.contains(&one.as_str())).collect();
+            let all = METHODS.map(str::to_owned).into_iter().chain(unusual);
             let mut requests = RequestSet::all();
-            requests.methods = only.map_or_else(usual, |method| vec![method]);
+            requests.methods = all.filter(|one| has(&values, one, budget)).collect();
             // The gateway rejects these two itself.
             requests
                 .methods

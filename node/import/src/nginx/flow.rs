@@ -55,7 +55,7 @@ pub struct FlowState<'f, 'a> {
     is_rewritten: bool,
     /// Whether the path has changed since the last search.
     needs_search: bool,
-    /// Whether `break` followed a rewrite. `proxy_pass` then ignores its own path.
+    /// Whether `break` followed a rewrite. `proxy_pass` then ignores its own path, even in a later location.
     keeps_rewrite: bool,
     searches: usize,
     depth: usize,
@@ -86,7 +86,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
                     true
                 }
                 "break" => {
-                    (state.keeps_rewrite, state.needs_search) = (state.needs_search, false);
+                    state.keeps_rewrite |= std::mem::take(&mut state.needs_search);
                     break;
                 }
                 "rewrite" => self.rewrite(step, rest, requests, &mut state, rules),
@@ -134,7 +134,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             } else {
                 url.report_query(self.draft, rewrite);
                 (state.is_rewritten, state.needs_search) = (true, rewrite.word(2) != "break");
-                state.keeps_rewrite = !state.needs_search;
+                state.keeps_rewrite |= !state.needs_search;
                 self.run(if rewrite.word(2).is_empty() { rest } else { &[] }, &matched, state, rules);
             }
             if is_all {
@@ -236,7 +236,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         if let Some(merged) = requests.path.merged_part(&self.draft.budget) {
             self.search(&requests.with(merged), FlowState { searches: state.searches - 1, ..state }, rules);
         }
-        state = FlowState { branch: None, needs_search: false, keeps_rewrite: false, ..state };
+        state = FlowState { branch: None, needs_search: false, ..state };
         for entry in &server.search.entries {
             let Some(location) = server.search.location(entry.location).filter(|_| self.draft.budget.spend(1, 16))
             else {
@@ -312,7 +312,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         if let Some(named) = fallback.and_then(|name| self.server.search.find(self.draft, name)) {
             let message = "try_files: static files are not served, so all requests go to the named location";
             self.draft.remark_once(remark(RemarkKind::Changed, location.directive, message));
-            let state = FlowState { location: Some(named), tried: Some(location), keeps_rewrite: false, ..state };
+            let state = FlowState { location: Some(named), tried: Some(location), ..state };
             return self.enter(named, requests, state, rules);
         }
         let forwarded = match pass.and_then(|pass| target::address(&scope, pass).ok()).map(|address| address.path) {

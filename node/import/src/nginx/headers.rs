@@ -6,7 +6,7 @@ use crate::{
     budget::ImportBudget,
     draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft},
     header,
-    ordered::{RequestSet, SearchExpression, TextSet},
+    ordered::{RequestSet, SearchExpression, TextSet, is_reserved_header},
     remark::RemarkKind,
 };
 
@@ -110,6 +110,10 @@ pub fn set_on_request(
     let is_own = written.strip_prefix("$http_").is_some_and(|own| own.replace('_', "-").eq_ignore_ascii_case(name));
     if is_managed(header) || is_own {
         return;
+    }
+    if is_reserved_header(name) {
+        let message = format!("{} {name}: routes cannot change this header", header.name);
+        return draft.remark_once(remark(RemarkKind::Missing, header, message));
     }
     match value(scope, mapped, name, written) {
         Ok(Some(value)) => edits.set(name, value),
@@ -280,6 +284,7 @@ fn is_managed(header: &Directive) -> bool {
         (header.word(0).to_ascii_lowercase().as_str(), header.word(1)),
         ("host" | "connection" | "upgrade" | "x-request-id" | "content-length", _)
             | ("x-forwarded-for", "$proxy_add_x_forwarded_for" | "$remote_addr")
+            | ("expect" | "keep-alive" | "te" | "transfer-encoding", "")
             | ("x-forwarded-proto", "$scheme")
             | ("x-forwarded-host", "$host" | "$http_host")
     )

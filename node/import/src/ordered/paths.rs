@@ -13,6 +13,8 @@ pub struct PathMap {
     target: PathTarget,
     /// Whether the old gateway would have written `//` where the target has one slash.
     pub merges_slashes: bool,
+    /// Whether the target is `/` only because it would be empty. A prefix then replaces it.
+    is_empty: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,8 +67,26 @@ impl TargetPiece {
 
 impl PathMap {
     /// The target gets a leading slash, and loses repeated ones.
-    pub fn new(parts: Vec<PathPart>, target: PathTarget) -> Self {
-        let PathTarget::Pieces(mut pieces) = target else { return Self { parts, target, merges_slashes: false } };
+    pub fn new(mut parts: Vec<PathPart>, mut target: PathTarget) -> Self {
+        // A rest that can be only one text is that text.
+        if let Some(PathPart::Rest(rest)) = parts.last()
+            && let Some(text) = rest.only_text()
+        {
+            parts.pop();
+            if let PathTarget::Pieces(pieces) = &mut target {
+                let filled = |piece: &TargetPiece| match piece {
+                    TargetPiece::Part(index) if *index == parts.len() => {
+                        text.iter().copied().map(TargetPiece::Byte).collect()
+                    }
+                    other => vec![*other],
+                };
+                *pieces = pieces.iter().flat_map(filled).collect();
+            }
+            parts.extend(text.into_iter().map(PathPart::Byte));
+        }
+        let PathTarget::Pieces(mut pieces) = target else {
+            return Self { parts, target, merges_slashes: false, is_empty: false };
+        };
         let (slash, count) = (TargetPiece::Byte(b'/'), pieces.len());
         pieces.dedup_by(|one, other| *one == slash && *other == slash);
         let merges_slashes = pieces.len() < count || follows_slash(&parts, &pieces);
@@ -74,7 +94,12 @@ impl PathMap {
             pieces.insert(0, slash);
         }
         let is_same = pieces == TargetPiece::of(&parts, 0..parts.len());
-        Self { parts, target: if is_same { PathTarget::Same } else { PathTarget::Pieces(pieces) }, merges_slashes }
+        Self {
+            parts,
+            target: if is_same { PathTarget::Same } else { PathTarget::Pieces(pieces) },
+            merges_slashes,
+            is_empty: count == 0,
+        }
     }
 
     pub fn all() -> Self {
@@ -113,7 +138,23 @@ impl PathMap {
     /// Puts a prefix, which may be percent-encoded, before the target.
     pub fn prefixed(&self, prefix: &str) -> Self {
         let Some((prefix, own)) = decoded(prefix).zip(self.pieces()) else { return self.to(PathTarget::Unknown) };
+        let own = own.into_iter().filter(|_| !self.is_empty);
         self.derived(self.parts.clone(), Some(prefix.into_iter().map(TargetPiece::Byte).chain(own).collect()))
+    }
+
+    /// For a map that removes a prefix, the path that is only that prefix, with an empty target.
+    pub fn emptied(&self) -> Option<Self> {
+        let (last, prefix) = self.parts.split_last()?;
+        let parts = match last {
+            PathPart::Rest(rest) => Some(prefix).filter(|_| rest.is_any())?,
+            _ => &self.parts,
+        };
+        Some(Self::new(parts.to_vec(), PathTarget::Pieces(Vec::new())))
+    }
+
+    /// Whether the target gives `/apix` and `/api/x` the same path.
+    pub fn joins_paths(&self) -> bool {
+        matches!(&self.target, PathTarget::Pieces(pieces) if follows_slash(&self.parts, pieces))
     }
 
     pub fn is_unchanged(&self) -> bool {
@@ -144,7 +185,9 @@ impl PathMap {
         let meeting = meet(&self.parts, &other.parts, budget)?;
         let is_wider = !meeting.is_within(&self.parts, &other.parts, budget);
         let map = match &self.target {
-            PathTarget::Same => Self { parts: meeting.parts, ..self.clone() },
+            PathTarget::Same => {
+                Self { merges_slashes: self.merges_slashes, ..Self::new(meeting.parts, PathTarget::Same) }
+            }
             _ => self.derived(meeting.parts.clone(), self.pieces().and_then(|pieces| meeting.copy(0, &pieces))),
         };
         Some((map, is_wider))
@@ -198,9 +241,8 @@ impl PathMap {
     /// The paths below a prefix that ends inside a segment, if the target merges their slash with its own. They need a
     /// rule of their own before the target can be compared with anything.
     pub fn merged_part(&self, budget: &ImportBudget) -> Option<Self> {
-        let PathTarget::Pieces(pieces) = &self.target else { return None };
         let mut parts = self.parts.clone();
-        parts.pop().filter(|_| follows_slash(&self.parts, pieces))?;
+        parts.pop().filter(|_| self.joins_paths())?;
         parts.extend([SLASH, PathPart::Rest(TextSet::any())]);
         Some(self.and(&Self::new(parts, PathTarget::Same), budget)?.0)
     }

@@ -11,8 +11,8 @@ use crate::{
 };
 use std::{cmp::Reverse, collections::BTreeMap};
 
-/// Headers that a route cannot test, because the gateway manages them. A trailing hyphen stands for any suffix.
-const MANAGED: [&str; 15] = [
+/// Headers that a route can neither test nor change. A trailing hyphen stands for any suffix.
+const RESERVED: [&str; 14] = [
     "cdn-loop",
     "connection",
     "content-length",
@@ -25,7 +25,6 @@ const MANAGED: [&str; 15] = [
     "trailer",
     "transfer-encoding",
     "upgrade",
-    "x-forwarded-",
     "x-quorate-",
     "x-request-id",
 ];
@@ -79,8 +78,7 @@ impl RequestSet {
     /// Why a route cannot have this condition.
     pub fn testing(subject: TestedValue, values: Option<TextSet>, written: &str) -> Result<Self, String> {
         let (TestedValue::Header(name) | TestedValue::Query(name)) = &subject;
-        let is_managed = |one: &&str| name == one || (one.ends_with('-') && name.starts_with(one));
-        if matches!(subject, TestedValue::Header(_)) && MANAGED.iter().any(is_managed) {
+        if matches!(subject, TestedValue::Header(_)) && (is_reserved_header(name) || name.starts_with("x-forwarded-")) {
             return Err(format!("routes cannot test the header {name}"));
         }
         if name.is_empty() || secret::is_in_header(name, written) {
@@ -212,6 +210,12 @@ impl RequestSet {
             self.tests.values().map(|texts| ITEM_BYTES + 4 * texts.as_ref().map_or(0, TextSet::nodes)).sum();
         4 * ITEM_BYTES + self.host.len() + self.path.cost() + budget::of_texts(&self.methods) + tests
     }
+}
+
+/// Whether the gateway alone manages a header.
+pub fn is_reserved_header(name: &str) -> bool {
+    let name = name.to_ascii_lowercase().replace('_', "-");
+    RESERVED.iter().any(|one| name == *one || (one.ends_with('-') && name.starts_with(one)))
 }
 
 fn is_host_within(inner: &str, outer: &str) -> bool {

@@ -4,7 +4,7 @@ use super::middleware::TraefikMiddleware;
 use crate::{
     cors::CorsDraft,
     draft::{Draft, HeaderDraft, RouteDraft},
-    header,
+    header, ordered,
     remark::RemarkKind,
 };
 
@@ -52,13 +52,15 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
         response.push(("Strict-Transport-Security", format!("max-age={seconds}{}", more.collect::<String>())));
     }
     // A response passes the middlewares in reverse, so an earlier one has the last word.
-    response
-        .retain(|(name, _)| draft.budget.spend(1, crate::ordered::cost(route)) && !route.response_headers.has(name));
+    response.retain(|(name, _)| draft.budget.spend(1, ordered::cost(route)) && !route.response_headers.has(name));
     let request = custom("customRequestHeaders").collect();
     for (edits, all) in [(&mut route.request_headers, request), (&mut route.response_headers, response)] {
         for (name, value) in all {
             match header::to_set(name, &value, false) {
                 _ if !draft.budget.spend(edits.0.len() + 1, 64) => return,
+                _ if ordered::is_reserved_header(name) => {
+                    middleware.say(draft, RemarkKind::Missing, &format!("header {name}: routes cannot change it"));
+                }
                 _ if value.is_empty() => edits.remove(name),
                 Ok(()) => edits.set(name, HeaderDraft::Literal(value)),
                 Err(reason) => middleware.say(draft, RemarkKind::Missing, &format!("header {name}: {reason}")),
@@ -66,7 +68,7 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
         }
     }
     cors(draft, middleware, route);
-    for (field, _) in config.entries().filter(|(_, value)| value.truth() != Some(false)) {
+    for (field, _) in config.entries().filter(|(_, value)| value.text().as_deref() != Some("false")) {
         let lower = field.to_ascii_lowercase();
         let named = SWITCHES.iter().map(|(one, ..)| one).chain(TEXTS.iter().map(|(one, _)| one));
         if GUARDS.contains(&lower.as_str()) {

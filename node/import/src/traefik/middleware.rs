@@ -25,6 +25,8 @@ pub struct TraefikMiddleware<'a> {
     kind: String,
     pub config: Lookup<'a>,
     line: u32,
+    /// Whether a later middleware adds a prefix.
+    precedes_prefix: bool,
 }
 
 /// Some requests, and what has been done with them.
@@ -56,12 +58,13 @@ pub fn expanded<'a>(
     route: &mut RouteDraft,
 ) -> Vec<TraefikMiddleware<'a>> {
     let mut waiting: Vec<String> = names(router).into_iter().rev().collect();
-    let (mut found, mut count) = (Vec::new(), 0);
+    let (mut found, mut count) = (Vec::<TraefikMiddleware<'a>>::new(), 0);
     while let Some(name) = waiting.pop() {
         let node = http.any_case("middlewares").get(local_name(&name));
         let (kind, config) = node.entries().next().or_else(|| node.all_entries().next()).unwrap_or_default();
         let line = if node.is_set() { node.line() } else { router.line() };
-        let middleware = TraefikMiddleware { name, kind: kind.to_ascii_lowercase(), config, line };
+        let middleware =
+            TraefikMiddleware { name, kind: kind.to_ascii_lowercase(), config, line, precedes_prefix: false };
         count += 1;
         if count + waiting.len() > MIDDLEWARES_MAX {
             let message = format!(
@@ -74,6 +77,7 @@ pub fn expanded<'a>(
         if middleware.kind == "chain" {
             waiting.extend(names(config).into_iter().rev());
         } else {
+            found.iter_mut().for_each(|earlier| earlier.precedes_prefix |= middleware.kind == "addprefix");
             found.push(middleware);
         }
     }
@@ -258,7 +262,12 @@ fn strip_prefix(
         let maps = expression.and_then(|one| one.rewrites("/", ReplacementStyle::Match, &draft.budget));
         maps.unwrap_or_else(|| vec![PathMap::all().to(PathTarget::Unknown)])
     });
-    split(draft, fixed.chain(by_expression.map(|map| (map, route.clone()))), requests, route.clone())
+    // The prefix alone leaves an empty path, so `addPrefix` gives `/v2` for it and not `/v2/`.
+    let maps = fixed.chain(by_expression.map(|map| (map, route.clone()))).flat_map(|(map, changed)| {
+        let alone = map.emptied().filter(|_| middleware.precedes_prefix).map(|alone| (alone, changed.clone()));
+        alone.into_iter().chain([(map, changed)])
+    });
+    split(draft, maps, requests, route.clone())
 }
 
 /// Sets the header in which Traefik tells the service the path that it replaced.
@@ -288,7 +297,8 @@ fn forward_auth(
     if !requests.path.is_unchanged() {
         return Err("the service decided by a rewritten path, but would now get the client's".to_owned());
     }
-    let is_on = |field: &&str| config.any_case(field).is_there() && config.any_case(field).truth() != Some(false);
+    let is_on =
+        |field: &&str| config.any_case(field).is_there() && config.any_case(field).text().as_deref() != Some("false");
     if let Some(field) = AUTH_GUARDS.into_iter().find(is_on) {
         return Err(format!("`{field}` is not supported"));
     }
@@ -300,7 +310,7 @@ fn forward_auth(
     for field in ["tls", "authRequestHeaders", "addAuthCookiesToResponse"].into_iter().filter(is_on) {
         middleware.say(draft, RemarkKind::Missing, &format!("`{field}` is not imported (docs/forward-auth.md)"));
     }
-    let message = "clients now get 503 if the service fails or responds with a 5xx status";
+    let message = "clients now get the service's rejections without the route's response headers, and 503 if it fails";
     middleware.say(draft, RemarkKind::Changed, message);
     let fields = json!({ "targets": [url.origin().ascii_serialization()], "host": "target" });
     let upstream = draft.shared(Section::Upstreams, local_name(&middleware.name), fields, Vec::new());
