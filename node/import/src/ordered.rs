@@ -184,7 +184,7 @@ impl OrderedRoutes {
         let (route, requests) = (&self.actions.get(action)?.route, &entry.requests);
         let has_target = match &route.answer {
             Some(answer) => matches!(answer, ResponseDraft::Redirect { .. }),
-            None => !requests.path.is_unchanged() && !(route.upstream.is_empty() && route.split.is_empty()),
+            None => !requests.path.is_unchanged() && (!route.upstream.is_empty() || !route.split.is_empty()),
         };
         let target = requests.path.template().filter(|_| has_target);
         let is_nginx = draft.source == ImportSource::Nginx;

@@ -65,26 +65,6 @@ pub fn add_prefix(rules: &mut [PathRule], prefix: &str) {
     }
 }
 
-/// Strips a prefix from the upstream paths that have it.
-pub fn strip_prefix(rules: &mut Vec<PathRule>, prefix: &str) {
-    let prefix = prefix.trim_end_matches('/');
-    let mut is_found = false;
-    for rule in rules.iter_mut() {
-        let target = rule.target();
-        let Some(rest) = target.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with('/')) else {
-            continue;
-        };
-        is_found = true;
-        let rest = if rest.is_empty() { "/" } else { rest };
-        *rule = PathRule::new(rule.pattern.clone(), Some(rest.to_owned()));
-    }
-    // If the route matches more than the prefix, the paths below the prefix need their own rule.
-    let is_inside = |rule: &PathRule| rule.rewrite.is_none() && covers(&rule.pattern, &format!("{prefix}/{{*rest}}"));
-    if !is_found && !prefix.is_empty() && rules.iter().any(is_inside) {
-        rules.extend(below(prefix, Some("/")));
-    }
-}
-
 /// A pattern without its parameter names. Patterns of equal shape match the same paths.
 pub fn shape(pattern: &str) -> String {
     let segments = pattern.split('/').map(|segment| match segment.strip_prefix('{') {
@@ -114,17 +94,6 @@ pub fn covers(outer: &str, inner: &str) -> bool {
         }
     }
     inner.next().is_none()
-}
-
-/// Whether some path matches both patterns, and the gateway prefers `pattern` for it.
-pub fn wins_over(pattern: &str, other: &str) -> bool {
-    overlap(pattern, other) && rank(pattern) < rank(other)
-}
-
-/// The order in which the gateway prefers the patterns that match a path.
-pub fn rank(pattern: &str) -> impl Ord + use<> {
-    let parameters: Vec<bool> = pattern.split('/').map(|segment| segment.starts_with('{')).collect();
-    (pattern.contains("{*"), std::cmp::Reverse(parameters.len()), parameters)
 }
 
 /// The pattern for the paths that match both patterns, if there are any.
@@ -182,21 +151,13 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_are_added_and_stripped() {
+    fn prefixes_are_added() {
         let show = |rules: &[PathRule]| {
             rules.iter().map(|rule| format!("{} -> {}", rule.pattern, rule.target())).collect::<Vec<_>>().join(", ")
         };
-        let mut rules = below("/api/v1", None);
-        strip_prefix(&mut rules, "/api");
-        assert_eq!(show(&rules), "/api/v1 -> /v1, /api/v1/{*rest} -> /v1/{rest}");
+        let mut rules = below("/api", Some("/v1"));
         add_prefix(&mut rules, "/in/");
-        assert_eq!(show(&rules), "/api/v1 -> /in/v1, /api/v1/{*rest} -> /in/v1/{rest}");
-        let mut rules = below("/", None);
-        strip_prefix(&mut rules, "/api");
-        assert_eq!(show(&rules), "/{*rest} -> /{rest}, /api -> /, /api/{*rest} -> /{rest}");
-        let mut rules = below("/apis", None);
-        strip_prefix(&mut rules, "/api");
-        assert_eq!(show(&rules), "/apis -> /apis, /apis/{*rest} -> /apis/{rest}");
+        assert_eq!(show(&rules), "/api -> /in/v1, /api/{*rest} -> /in/v1/{rest}");
     }
 
     #[test]

@@ -42,13 +42,7 @@ pub fn action(draft: &mut Draft, source: &ActionSource<'_, '_>, answer: Option<R
         (Some(ResponseDraft::Redirect { .. }), "location") => "-slash",
         (Some(ResponseDraft::Redirect { .. }), "rewrite") => "-moved",
         (Some(_), "server") => "-not-found",
-        (Some(_), _) if state.branch.is_some() || state.location.is_none() => {
-            if refuses {
-                "-rejected"
-            } else {
-                ""
-            }
-        }
+        _ if refuses && (state.branch.is_some() || state.location.is_none()) => "-rejected",
         _ => "",
     };
     let mut route = RouteDraft {

@@ -7,7 +7,10 @@ use crate::{
     ordered::{PathMap, SearchExpression},
     remark::RemarkKind,
 };
-use std::{cmp::Reverse, collections::BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// A `location` block.
 pub struct NginxLocation<'a> {
@@ -134,6 +137,8 @@ impl<'a> LocationSearch<'a> {
         expressions.extend_from_slice(outer);
         let entry = |paths, location, adds_slash| SearchEntry { paths, is_wider: false, location, adds_slash };
         let paths: BTreeSet<&str> = literals.iter().map(|(_, path, _)| path.as_str()).collect();
+        let exact = literals.iter().filter(|(kind, ..)| *kind == LocationKind::Exact);
+        let exact: BTreeMap<&str, usize> = exact.map(|(_, path, index)| (path.as_str(), *index)).collect();
         for (kind, path, index) in &literals {
             if *kind == LocationKind::Exact {
                 self.entries.push(entry(PathMap::exact(path.as_bytes()), *index, false));
@@ -142,7 +147,9 @@ impl<'a> LocationSearch<'a> {
             if let Some(bare) =
                 path.strip_suffix('/').filter(|bare| passes && !bare.is_empty() && !paths.contains(bare))
             {
-                self.entries.push(entry(PathMap::exact(bare.as_bytes()), *index, true));
+                // The redirect has the settings of the exact location, if the path has both kinds.
+                let location = exact.get(path.as_str()).unwrap_or(index);
+                self.entries.push(entry(PathMap::exact(bare.as_bytes()), *location, true));
             }
         }
         literals.sort_by_key(|(_, path, _)| Reverse(path.len()));

@@ -234,7 +234,8 @@ impl PathMap {
             TargetPiece::Part(at) => moved.iter().find(|(from, _)| *from == at).map(|(_, to)| TargetPiece::Part(*to)),
             byte => Some(byte),
         };
-        let map = self.derived(parts, target.and_then(|target| target.into_iter().map(back).collect()));
+        let mut map = self.derived(parts, target.and_then(|target| target.into_iter().map(back).collect()));
+        map.is_empty |= next.is_empty;
         Some((map, !is_within(&meeting.parts, &next.parts, budget)))
     }
 
