@@ -2,6 +2,7 @@
 //! added with their access rules ([`Guard`]), and the draft generates the matching fields and policies.
 
 mod conditions;
+mod decided;
 mod guard;
 mod headers;
 mod lost;

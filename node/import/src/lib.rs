@@ -26,6 +26,7 @@ mod lookup;
 mod network;
 mod nginx;
 mod openapi;
+mod ordered;
 mod path;
 mod plugin;
 mod regex;

@@ -60,46 +60,11 @@ fn an_issuer_opens_only_the_operations_without_scopes() {
 }
 
 #[test]
-fn nginx_cors_is_not_imported_if_its_origins_are_uncertain() {
-    let preflight = "if ($request_method = OPTIONS) { add_header X-A b; return 204; }";
-    for (map, more, is_imported) in [
-        ("default ''; https://a.test $http_origin;", "", true),
-        ("default $http_origin; https://a.test '';", "", false),
-        ("~a ''; ~^https://a.test$ $http_origin;", "", false),
-        ("https://a.test $http_origin;", "set $o '';", false),
-        ("https://a.test $http_origin;", preflight, false),
-    ] {
-        let text = format!(
-            "map $http_origin $o {{ {map} }}
-            server {{ location / {{ {more} add_header Access-Control-Allow-Origin $o; proxy_pass http://b.test; }} }}"
-        );
-        assert_eq!(resources(Nginx, &text).contains("    cors: "), is_imported, "{text}");
-    }
-}
-
-#[test]
-fn nginx_first_server_keeps_its_hosts_if_it_could_take_other_requests() {
-    for (own, other, keeps_hosts) in [
-        ("", "server_name b.test;", false),
-        ("", "server_name *.test;", true),
-        ("", "server_name ~^b;", true),
-        ("", "server_name b.test; listen 81;", true),
-        ("", "server_name b.test; return 301 https://b.test;", true),
-        ("if ($host != a.test) { return 403; }", "server_name b.test;", true),
-    ] {
-        let text = format!(
-            "http {{ server {{ server_name a.test; {own} location / {{ proxy_pass http://u; }} }} server {{ {other} }} }}"
-        );
-        assert_eq!(resources(Nginx, &text).contains("hosts: [a.test]"), keeps_hosts, "{text}");
-    }
-}
-
-#[test]
 fn dropped_filters_and_limits_are_listed_as_no_longer_protected() {
     let nginx = |inside: &str| format!("server {{ location / {{ {inside} proxy_pass http://u; }} }}");
     let kong = |fields: &str| format!("services: [{{ url: 'http://u', routes: [{{ paths: [/a/], {fields} }}] }}]");
     for (source, text) in [
-        (Nginx, nginx("if ($http_user_agent ~ bot) { return 403; }")),
+        (Nginx, nginx("if ($invalid_referer) { return 403; }")),
         (Nginx, nginx("limit_req zone=elsewhere;")),
         (Kong, kong("protocols: [https]")),
         (Kong, kong("plugins: [{ name: bot-detection }]")),

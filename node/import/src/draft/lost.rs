@@ -61,14 +61,6 @@ impl Draft {
         }
     }
 
-    /// Whether requests for a host reach the routes of a wildcard or of all hosts, if it has no route for their path.
-    pub fn falls_through(&self, host: &str) -> bool {
-        let host = host.to_ascii_lowercase();
-        let for_all_paths = self.taken.get(&(host.clone(), "/{*}".to_owned()));
-        !for_all_paths.into_iter().flatten().any(|claim| claim.conditions.is_empty())
-            && hosts_tried(&host).any(|other| other != host && self.shapes_of(&other).next().is_some())
-    }
-
     /// Reports protected routes whose requests a weaker route may now receive.
     pub fn find_exposed(&mut self) {
         let claims = self

@@ -238,7 +238,7 @@ impl Draft {
 }
 
 /// Narrows the field `cors` to a route's methods, as validation requires. `None` if it allows none of them.
-fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
+pub(super) fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
     if !methods.is_empty()
         && let Some(allowed) = cors.get_mut("methods").and_then(Value::as_array_mut)
     {
@@ -257,7 +257,12 @@ impl RouteDraft {
         Guard { is_closed: self.guard.is_closed || refuses, ..self.guard.clone() }
     }
 
-    fn fields(&self, patterns: &[String], rewrite: Option<String>, conditions: &ConditionsDraft) -> Map<String, Value> {
+    pub(super) fn fields(
+        &self,
+        patterns: &[String],
+        rewrite: Option<String>,
+        conditions: &ConditionsDraft,
+    ) -> Map<String, Value> {
         let mut fields = Map::new();
         let mut put = |key: &str, value: Value| drop(fields.insert(key.to_owned(), value));
         if !self.hosts.is_empty() {
