@@ -33,6 +33,18 @@ fn upstream_certificates_and_health_check_hosts_are_imported() {
 }
 
 #[test]
+fn a_route_that_is_repeated_on_many_paths_is_split() {
+    let narrow: Vec<String> =
+        (0..300).map(|number| format!("{{ uri: /p{number}, methods: [GET], upstream_id: u }}")).collect();
+    let text = format!(
+        "{{ upstreams: [{{ id: u, nodes: {{ 'a.test:80': 1 }} }}], routes: [{{ uri: '/*', upstream_id: u }}, {}] }}",
+        narrow.join(", ")
+    );
+    let translation = translated(Apisix, &text, &ImportChoices::default());
+    assert_eq!((translation.remarks, translation.counts.last()), (Vec::new(), Some(&("routes", 303))));
+}
+
+#[test]
 fn certificates_are_ordered_only_if_the_terms_are_agreed() {
     let traefik = "http: { routers: { a: { rule: 'Host(`a.test`)', service: s, tls: { certResolver: le } } }, \
                    services: { s: { loadBalancer: { servers: [{ url: 'http://b.test' }] } } } }";
@@ -48,15 +60,15 @@ fn certificates_are_ordered_only_if_the_terms_are_agreed() {
 }
 
 #[test]
-fn an_issuer_opens_only_the_operations_without_scopes() {
+fn an_issuer_opens_operations_for_tokens_with_their_scopes() {
     let text = "{ openapi: 3.1.0, components: { securitySchemes: { o: { type: oauth2 }, k: { type: apiKey, in: header, \
                 name: X-K } } }, paths: { /a: { get: { security: [{ o: [] }] } }, \
                 /b: { get: { security: [{ o: [admin] }] } }, /c: { get: { security: [{ o: [admin] }, { k: [] }] } } } }";
     let issuer = Some("https://id.test".to_owned());
     let choices = ImportChoices { issuer, audience: vec!["shop".to_owned()], ..ImportChoices::default() };
     let text = translated(Openapi, text, &choices).resources;
-    assert_eq!(text.matches("token:id.test").count(), 2, "{text}");
-    assert!(text.matches("forbid(").count() == 1 && text.contains(r#"Route::"b""#), "{text}");
+    assert_eq!(text.matches("token:id.test").count(), 3, "{text}");
+    assert!(text.matches("scopes.containsAll").count() == 2 && !text.contains("closed-by-import"), "{text}");
 }
 
 #[test]
@@ -66,7 +78,7 @@ fn dropped_filters_and_limits_are_listed_as_no_longer_protected() {
     for (source, text) in [
         (Nginx, nginx("if ($invalid_referer) { return 403; }")),
         (Nginx, nginx("limit_req zone=elsewhere;")),
-        (Kong, kong("protocols: [https]")),
+        (Kong, kong("plugins: [{ name: response-transformer, config: { remove: { json: [pin] } } }]")),
         (Kong, kong("plugins: [{ name: bot-detection }]")),
         (Apisix, "routes: [{ upstream: { nodes: { 'u:80': 1 } }, plugins: { ua-restriction: {} } }]".to_owned()),
     ] {

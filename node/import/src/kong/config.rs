@@ -32,7 +32,8 @@ const SECTIONS: [&str; 24] = [
 ];
 
 /// Sections whose entities belong to a consumer or an upstream.
-const OWNED: [&str; 9] = [
+const OWNED: [&str; 10] = [
+    "consumer_group_consumers",
     "targets",
     "keyauth_credentials",
     "keyauth_enc_credentials",
@@ -54,9 +55,11 @@ pub struct Config<'a> {
     upstreams: BTreeMap<String, Lookup<'a>>,
     /// Entities from top-level sections, keyed by section and by their owner's name or id.
     owned: BTreeMap<(&'static str, String), Vec<Lookup<'a>>>,
+    /// The name of each consumer group, by its id.
+    group_names: BTreeMap<String, String>,
     /// Whether regular expressions are explicitly marked. Formats before 3.0 distinguish them from prefixes by their
     /// characters.
-    marks_expressions: bool,
+    pub marks_expressions: bool,
 }
 
 pub struct KongService<'a> {
@@ -81,6 +84,7 @@ impl<'a> Config<'a> {
             plugins: Vec::new(),
             upstreams: BTreeMap::new(),
             owned: BTreeMap::new(),
+            group_names: BTreeMap::new(),
             marks_expressions: !version.starts_with(['1', '2']),
         };
         for (section, value) in root.entries().filter(|(section, _)| !SECTIONS.contains(section)) {
@@ -102,7 +106,7 @@ impl<'a> Config<'a> {
         for node in root.get("services").maps() {
             let index = config.services.len();
             name_entity(&mut services, node, index);
-            let owner = node.get("name").text().unwrap_or_else(|| "service".to_owned());
+            let owner = owner_name(node, "service", index);
             for route in node.get("routes").maps() {
                 config.routes.push(KongRoute { node: route, service: Some(index), plugins: Vec::new() });
             }
@@ -116,13 +120,13 @@ impl<'a> Config<'a> {
         for index in 0..config.routes.len() {
             let Some(node) = config.routes.get(index).map(|route| route.node) else { continue };
             name_entity(&mut routes, node, index);
-            let owner = node.get("name").text().unwrap_or_else(|| "route".to_owned());
+            let owner = owner_name(node, "route", index);
             let plugins = plugins_of(draft, node, &owner);
             if let Some(route) = config.routes.get_mut(index) {
                 route.plugins = plugins;
             }
         }
-        for node in root.get("plugins").maps() {
+        for node in listed_plugins(root) {
             let (service, route) = (reference(node.get("service")), reference(node.get("route")));
             let owner = route.clone().or_else(|| service.clone()).unwrap_or_else(|| "all".to_owned());
             let Some(plugin) = plugin(draft, node, &owner) else { continue };
@@ -139,6 +143,12 @@ impl<'a> Config<'a> {
         for node in root.get("upstreams").maps() {
             for name in [node.get("name").text(), node.get("id").text()].into_iter().flatten() {
                 config.upstreams.insert(name, node);
+            }
+        }
+        for group in root.get("consumer_groups").maps() {
+            config.group_names.extend(group.get("id").text().zip(group.get("name").text()));
+            for member in group.get("consumers").items().into_iter().filter_map(reference) {
+                config.owned.entry(("consumer_group_consumers", member)).or_default().push(group);
             }
         }
         for section in OWNED {
@@ -178,6 +188,15 @@ impl<'a> Config<'a> {
         found
     }
 
+    /// The names of a consumer's consumer groups.
+    pub fn groups_of(&self, consumer: Lookup<'a>) -> BTreeSet<String> {
+        let name = |group: String| self.group_names.get(&group).cloned().unwrap_or(group);
+        let links = self.owned("consumer_group_consumers", consumer).into_iter();
+        let linked =
+            links.map(|link| if link.get("consumer_group").is_there() { link.get("consumer_group") } else { link });
+        consumer.get("groups").items().into_iter().chain(linked).filter_map(reference).map(name).collect()
+    }
+
     /// The path's regular expression, or `None` if the path is a plain prefix.
     pub fn expression<'t>(&self, path: &'t str) -> Option<&'t str> {
         if self.marks_expressions {
@@ -189,12 +208,18 @@ impl<'a> Config<'a> {
 }
 
 fn plugins_of<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Vec<PluginUse<'a>> {
-    node.get("plugins").maps().into_iter().filter_map(|node| plugin(draft, node, owner)).collect()
+    listed_plugins(node).into_iter().filter_map(|node| plugin(draft, node, owner)).collect()
+}
+
+/// An entity's plugins. Anything but a list of maps counts as an unknown plugin.
+fn listed_plugins(owner: Lookup<'_>) -> Vec<Lookup<'_>> {
+    let plugins = owner.get("plugins");
+    if plugins.is_map() && plugins.has_content() { vec![plugins] } else { plugins.items() }
 }
 
 /// Reads a plugin. `None` if it is disabled or applies only to some consumers.
 fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<PluginUse<'a>> {
-    let name = node.get("name").text()?;
+    let name = node.get("name").text().unwrap_or_else(|| "without a name".to_owned());
     if node.get("enabled").truth() == Some(false) {
         return None;
     }
@@ -206,12 +231,28 @@ fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<Plugin
         draft.remarks.push(draft.remark(RemarkKind::Missing, node.line(), message));
         return None;
     }
-    Some(PluginUse::new(&name, node.get("config"), node.get("name").line(), owner))
+    let protocols = node.get("protocols").texts();
+    if node.get("condition").is_there()
+        || !(protocols.is_empty() || ["http", "https"].iter().all(|one| protocols.iter().any(|own| own == one)))
+    {
+        let message =
+            format!("plugin {name}: `protocols` and `condition` are not imported, so it applies to all requests");
+        draft.remarks.push(draft.remark(RemarkKind::Changed, node.line(), message));
+    }
+    // decK merges a shared configuration from `_plugin_configs` into the plugin's own.
+    let name =
+        if node.get("_config").is_there() { format!("{name} with _config (run `deck file render`)") } else { name };
+    Some(PluginUse::new(&name, node.get("config"), node.get("name").line().max(node.line()), owner))
 }
 
 /// The name or id by which an entity refers to another one.
 pub fn reference(node: Lookup<'_>) -> Option<String> {
     node.text().or_else(|| node.either(&["id", "name", "username"]).text())
+}
+
+/// The name for an entity's limits. Entities without a name must not share one, or they would share a count.
+fn owner_name(node: Lookup<'_>, kind: &str, index: usize) -> String {
+    node.get("name").text().unwrap_or_else(|| format!("{kind}-{}", index + 1))
 }
 
 fn name_entity(names: &mut BTreeMap<String, usize>, node: Lookup<'_>, index: usize) {
