@@ -80,6 +80,7 @@ fn generated_traefik_configurations_mean_the_same_after_the_import() {
     compare_generated("traefik", traefik::start, traefik::generate, 0..3);
 }
 
+#[allow(clippy::print_stdout, reason = "`--show-output` shows how the requests compared")]
 fn compare_generated(product: &str, start: StartProxy, generate: fn(&mut SeededChoices) -> String, usual: Range<u64>) {
     let Some(program) = tests::programs::installed(product) else { return };
     let seeds = std::env::var("QUORATE_IMPORT_SEEDS").map_or(usual, |text| {

@@ -75,6 +75,8 @@ fn nginx_directives_without_an_equivalent_are_closed_or_reported() {
         (ask, "auth_request /ask; auth_request_set $s $upstream_status; if ($s = 401) { return 401; }", Changed),
         ("", "proxy_set_header X-User $remote_user;", Missing),
         ("error_page 502 /50x.html;", "", Missing),
+        ("", "client_max_body_size $SIZE;", Closed),
+        ("", "client_max_body_size 0;", Changed),
     ] {
         let translation = nginx(server, location);
         assert_eq!(severity(&translation), kind, "{server} | {location}: {}", translation.resources);
@@ -163,6 +165,9 @@ fn traefik_features_without_an_equivalent_are_closed_or_reported() {
         ("Path(`/a`)", check, strip, Changed),
         ("Path(`/a`)", strip, check, Closed),
         ("Path(`/a`)", check, check, Closed),
+        ("Path(`/a`)", "rateLimit: { average: 5, period: $PERIOD }", plain, Closed),
+        ("Path(`/a`)", "rateLimit: { average: 5, period: 100ms }", plain, Changed),
+        ("Path(`/a`)", "buffering: { maxRequestBodyBytes: 2M }", plain, Closed),
         ("Path(`/a`)", "forwardAuth: { address: 'http://check', authResponseHeadersRegex: ^X- }", plain, Closed),
         ("Path(`/a`)", "forwardAuth: { address: 'http://ann:tulip@check' }", plain, Closed),
         ("Path(`/a`)", "headers: { allowedHosts: [a.test] }", plain, Closed),

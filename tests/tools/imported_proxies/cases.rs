@@ -127,11 +127,14 @@ fn a_typical_traefik_configuration_is_imported_whole() {
     reads: { rule: 'PathPrefix(`/api`) && Method(`GET`)', service: two, middlewares: [strip], priority: 10, tls: {} }
     writes: { rule: 'PathPrefix(`/api`) && !Method(`GET`)', service: two, middlewares: [check, strip], priority: 11, tls: {} }
     own: { Rule: 'Path(`/api/own`) && Method(`GET`)', Service: two, Middlewares: [check], Priority: 12, TLS: {} }
+    old: { rule: 'PathPrefix(`/v1`)', service: one, middlewares: [unversioned, versioned], priority: 6, tls: {} }
     next: { rule: 'Header(`X-Version`, `2`)', service: three, middlewares: [docs], priority: 5, tls: {} }
   middlewares:
     secure: { redirectScheme: { scheme: https, permanent: true } }
     bare: { redirectRegex: { regex: '^https://www\.(.+)', replacement: 'https://${1}' } }
     small: { compress: {} }
+    unversioned: { stripPrefix: { prefixes: [/v1] } }
+    versioned: { addPrefix: { prefix: /v2 } }
     strip: { stripprefix: { prefixes: [/api] } }
     docs: { replacePathRegex: { regex: '^/shop/docs(.*)', replacement: '/docs${1}' } }
     check: { forwardAuth: { address: 'CHECK/check', authResponseHeaders: [X-User] } }
@@ -151,6 +154,8 @@ fn a_typical_traefik_configuration_is_imported_whole() {
             ("GET", "https://other.test/apis", &[], &["upstream=TWO", "target=/s ", "address=127.0.0.1"]),
             ("POST", "https://shop.test/api/a", &[FORGED], &["status=401"]),
             ("GET", "https://shop.test/api/own", &[], &["status=401"]),
+            ("GET", "https://shop.test/v1", &[], &["target=/v2 "]),
+            ("GET", "https://shop.test/v1/", &[], &["target=/v2/ "]),
             ("PUT", "https://shop.test/api/own", &[PASS, FORGED], &["target=/own ", "x-user=ada;"]),
             (
                 "GET",

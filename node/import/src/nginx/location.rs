@@ -67,7 +67,11 @@ pub fn action(draft: &mut Draft, source: &ActionSource<'_, '_>, answer: Option<R
         headers::of_request(draft, source, &mut route);
         let read = scope.nearest_one("proxy_read_timeout").and_then(|one| target::duration(one.word(0)));
         route.response_timeout = read.map(|read| read.to_string()).filter(|read| read != target::READ_TIMEOUT);
-        let written = scope.nearest_one("client_max_body_size").map(|one| one.word(0));
+        let maximum = scope.nearest_one("client_max_body_size");
+        if let Some(unreadable) = maximum.filter(|one| size(one.word(0)).is_none() && !one.word(0).starts_with('0')) {
+            close(&mut route, unreadable, "client_max_body_size is not a size: set `body_bytes_max`");
+        }
+        let written = maximum.map(|one| one.word(0));
         route.body_bytes_max = written.or(source.shared.is_whole.then_some(BODY_SIZE)).and_then(size);
         error_page::apply(draft, server, scope, &mut route);
     }

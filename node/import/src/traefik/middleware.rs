@@ -186,8 +186,11 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
             }
         }
         "buffering" => {
-            let size = config.any_case("maxRequestBodyBytes").number().filter(|size| *size > 0);
-            route.body_bytes_max = size.map(|size| format!("{size}B"));
+            let size = config.any_case("maxRequestBodyBytes");
+            if size.is_there() && size.number().is_none() {
+                middleware.close(draft, route, "maxRequestBodyBytes is not a number: set `body_bytes_max`");
+            }
+            route.body_bytes_max = size.number().filter(|size| *size > 0).map(|size| format!("{size}B"));
         }
         "basicauth" | "digestauth" => middleware.close(draft, route, UnsupportedFeature::BasicAuthentication.as_str()),
         "retry" | "circuitbreaker" => {
@@ -351,11 +354,14 @@ fn rate_limit(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut
         None if criterion.any_case("requestHost").truth() == Some(true) => "route".to_owned(),
         None => "ip".to_owned(),
     };
-    let period = config.any_case("period").text().and_then(|text| duration(&text)).unwrap_or_else(|| "1s".to_owned());
-    let seconds = period.parse::<units::Span>().map_or(1, |span| span.duration().as_secs().max(1));
+    let period = duration(&config.any_case("period").text().unwrap_or_else(|| "1s".to_owned()));
+    let Some(period) = period.and_then(|period| period.parse::<units::Span>().ok()) else {
+        return middleware.close(draft, route, limit::UNREADABLE);
+    };
+    let period_ms = u64::try_from(period.duration().as_millis()).unwrap_or(u64::MAX).max(1);
     let average = config.any_case("average").number().unwrap_or_default();
     let rate = |unit: u64| {
-        average.checked_mul(unit).filter(|count| count.is_multiple_of(seconds)).map(|count| count / seconds)
+        average.checked_mul(unit * 1_000).filter(|count| count.is_multiple_of(period_ms)).map(|count| count / period_ms)
     };
     let units = [("s", 1), ("min", 60), ("hour", 3_600), ("day", 86_400)];
     let rate = units.iter().find_map(|(name, length)| Some((rate(*length).filter(|rate| *rate > 0)?, name)));
