@@ -46,13 +46,13 @@ pub struct OrderedRule {
 /// The actions of a configuration, which are written as the rules need them.
 #[derive(Debug, Default)]
 pub struct OrderedRoutes {
-    actions: Vec<RuleAction>,
+    actions: Vec<OrderedAction>,
     /// A remark is written above the first route that has it.
     written: BTreeSet<Remark>,
 }
 
 #[derive(Debug)]
-struct RuleAction {
+struct OrderedAction {
     route: RouteDraft,
     maps_back: bool,
     is_used: bool,
@@ -78,7 +78,7 @@ impl OrderedRoutes {
             route.remarks.push(remark(draft, &route, RemarkKind::Closed, reason));
         }
         draft.budget.spend(1, cost(&route));
-        self.actions.push(RuleAction { route, maps_back, is_used: false });
+        self.actions.push(OrderedAction { route, maps_back, is_used: false });
         self.actions.len() - 1
     }
 
@@ -129,7 +129,7 @@ impl OrderedRoutes {
     /// Keeps the remarks of actions that no request reaches. Some of them are made only once.
     pub fn finish(mut self, draft: &mut Draft) {
         let used: BTreeSet<_> = self.actions.iter().filter(|one| one.is_used).map(|one| place(&one.route)).collect();
-        for RuleAction { mut route, .. } in self.actions.into_iter().filter(|action| !action.is_used) {
+        for OrderedAction { mut route, .. } in self.actions.into_iter().filter(|action| !action.is_used) {
             route.remarks.retain(|remark| remark.kind != RemarkKind::Closed);
             if !used.contains(&place(&route)) && !refuses(&route) {
                 let message = "no route is written, because earlier rules take all of its requests";
@@ -151,7 +151,7 @@ impl OrderedRoutes {
             others.any(|other| action(other) != action(entry) && other.requests.overlaps(&below, &draft.budget))
         };
         let first = entries.iter().filter(|entry| entry.requests.path.joins_paths()).find(is_affected);
-        if let Some(RuleAction { route, .. }) = first.and_then(action).and_then(|action| self.actions.get(action)) {
+        if let Some(OrderedAction { route, .. }) = first.and_then(action).and_then(|action| self.actions.get(action)) {
             let message = "where a rewrite sends /apix and /api/x to the same place, /apix now gets 403 if /api/x has \
                            another route with other guards (docs/routes.md)";
             draft.remark_once(remark(draft, route, RemarkKind::Changed, message));
@@ -165,7 +165,7 @@ impl OrderedRoutes {
         if !is_long && PathTemplate::new(&pattern.replace("{*rest}", "r").replace('*', "r")).is_ok() {
             return true;
         }
-        if let Some(RuleAction { route, .. }) = self.actions.get(rule.action) {
+        if let Some(OrderedAction { route, .. }) = self.actions.get(rule.action) {
             let (kind, reason) = match is_long {
                 true if is_protected(route) => {
                     (RemarkKind::Exposed, "it is too long, so other routes get its requests")

@@ -61,16 +61,20 @@ pub struct FlowState<'f, 'a> {
     depth: usize,
 }
 
-type Rules = Vec<OrderedRule>;
-
 impl<'f, 'a> ServerFlow<'f, 'a> {
     /// Appends the rules for these requests.
-    pub fn follow(mut self, requests: RequestSet, rules: &mut Rules) {
+    pub fn follow(mut self, requests: RequestSet, rules: &mut Vec<OrderedRule>) {
         let steps = steps_of(self.server.directive);
         self.run(&steps, &requests, FlowState::default(), rules);
     }
 
-    fn run(&mut self, steps: &[&'a Directive], requests: &RequestSet, mut state: FlowState<'f, 'a>, rules: &mut Rules) {
+    fn run(
+        &mut self,
+        steps: &[&'a Directive],
+        requests: &RequestSet,
+        mut state: FlowState<'f, 'a>,
+        rules: &mut Vec<OrderedRule>,
+    ) {
         state.depth += 1;
         let mut left = steps;
         while let Some((step, rest)) = left.split_first().filter(|(step, _)| self.draft.budget.spend(1, step.cost())) {
@@ -112,7 +116,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         rest: &[&'a Directive],
         requests: &RequestSet,
         state: &mut FlowState<'f, 'a>,
-        rules: &mut Rules,
+        rules: &mut Vec<OrderedRule>,
     ) -> bool {
         let url = answer::RewriteUrl::of(rewrite, &self.server.label);
         let expression = SearchExpression::new(rewrite.word(0), false);
@@ -158,7 +162,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         rest: &[&'a Directive],
         requests: &RequestSet,
         state: &mut FlowState<'f, 'a>,
-        rules: &mut Rules,
+        rules: &mut Vec<OrderedRule>,
     ) -> bool {
         let scope = state.location.map_or(&self.server.scope, |location| &location.scope);
         if cors::answers_preflight(block) && cors::read(scope, &self.draft.budget).is_some() {
@@ -227,7 +231,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         }
     }
 
-    fn search(&mut self, requests: &RequestSet, mut state: FlowState<'f, 'a>, rules: &mut Rules) {
+    fn search(&mut self, requests: &RequestSet, mut state: FlowState<'f, 'a>, rules: &mut Vec<OrderedRule>) {
         let (server, from) = (self.server, state.location.map_or(self.server.directive, |location| location.directive));
         state.searches += 1;
         if state.searches > SEARCHES_MAX {
@@ -277,7 +281,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         location: &'f NginxLocation<'a>,
         requests: &RequestSet,
         state: FlowState<'f, 'a>,
-        rules: &mut Rules,
+        rules: &mut Vec<OrderedRule>,
     ) {
         let steps = steps_of(location.directive);
         let Some(limit) = location.scope.here("limit_except").next() else {
@@ -300,7 +304,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         location: &'f NginxLocation<'a>,
         requests: &RequestSet,
         state: FlowState<'f, 'a>,
-        rules: &mut Rules,
+        rules: &mut Vec<OrderedRule>,
     ) {
         let scope = self.scope(state);
         if guard::denies_all(&scope) {
@@ -353,7 +357,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         directive: &'a Directive,
         requests: &RequestSet,
         state: FlowState<'f, 'a>,
-        rules: &mut Rules,
+        rules: &mut Vec<OrderedRule>,
     ) {
         // `return URL` is `return 302 URL`.
         let (status, text) =
@@ -388,7 +392,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         status: u16,
         requests: &RequestSet,
         state: FlowState<'f, 'a>,
-        rules: &mut Rules,
+        rules: &mut Vec<OrderedRule>,
     ) {
         if status == 444 {
             let message = "`return 444` closed the connection, but the route responds 404";
@@ -407,7 +411,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         redirect: answer::RedirectResult,
         mut requests: RequestSet,
         state: FlowState<'f, 'a>,
-        rules: &mut Rules,
+        rules: &mut Vec<OrderedRule>,
     ) {
         let (origin, query, status) = match redirect {
             Ok((ResponseDraft::Redirect { origin, query, status }, note)) => {
@@ -463,7 +467,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         answer: Option<ResponseDraft>,
         requests: &RequestSet,
         state: FlowState<'f, 'a>,
-        rules: &mut Rules,
+        rules: &mut Vec<OrderedRule>,
     ) {
         let scope = self.scope(state);
         if !self.draft.budget.spend(1, scope.cost()) {

@@ -30,7 +30,7 @@ pub struct TraefikMiddleware<'a> {
 }
 
 /// Some requests, and what has been done with them.
-pub type Outcome = (RequestSet, RouteDraft);
+pub type MiddlewareOutcome = (RequestSet, RouteDraft);
 
 impl TraefikMiddleware<'_> {
     pub fn say(&self, draft: &mut Draft, kind: RemarkKind, message: &str) {
@@ -90,7 +90,7 @@ pub fn apply_all(
     all: &[TraefikMiddleware<'_>],
     requests: RequestSet,
     route: RouteDraft,
-) -> Vec<Outcome> {
+) -> Vec<MiddlewareOutcome> {
     let mut outcomes = vec![(requests, route)];
     for middleware in all {
         let mut next = Vec::new();
@@ -120,7 +120,7 @@ fn apply(
     middleware: &TraefikMiddleware<'_>,
     mut requests: RequestSet,
     mut route: RouteDraft,
-) -> Vec<Outcome> {
+) -> Vec<MiddlewareOutcome> {
     let text = |field| middleware.config.any_case(field).text().unwrap_or_default();
     match middleware.kind.as_str() {
         "stripprefix" | "stripprefixregex" => return strip_prefix(draft, middleware, requests, route),
@@ -226,7 +226,7 @@ fn split(
     maps: impl Iterator<Item = (PathMap, RouteDraft)>,
     requests: RequestSet,
     route: RouteDraft,
-) -> Vec<Outcome> {
+) -> Vec<MiddlewareOutcome> {
     let mut outcomes = Vec::new();
     for (map, changed) in maps.take_while(|(map, changed)| draft.budget.spend(1, map.cost() + ordered::cost(changed))) {
         let Some(matched) = requests.then(&map, &draft.budget) else { continue };
@@ -245,7 +245,7 @@ fn strip_prefix(
     middleware: &TraefikMiddleware<'_>,
     requests: RequestSet,
     route: RouteDraft,
-) -> Vec<Outcome> {
+) -> Vec<MiddlewareOutcome> {
     let expressions = middleware.config.any_case("regex").texts();
     if !expressions.is_empty() || route.request_headers.has("X-Forwarded-Prefix") {
         let message = "X-Forwarded-Prefix has only the last fixed prefix that was removed: set it in `headers` if the \

@@ -1,6 +1,6 @@
 //! The middlewares `redirectScheme` and `redirectRegex`.
 
-use super::middleware::{Outcome, TraefikMiddleware};
+use super::middleware::{MiddlewareOutcome, TraefikMiddleware};
 use crate::{
     answer::ResponseDraft,
     budget::ImportBudget,
@@ -21,7 +21,7 @@ pub fn to_scheme(
     middleware: &TraefikMiddleware<'_>,
     requests: RequestSet,
     mut route: RouteDraft,
-) -> Vec<Outcome> {
+) -> Vec<MiddlewareOutcome> {
     let text = |field| middleware.config.any_case(field).text().unwrap_or_default();
     let (from, to) = if text("scheme") == "http" { ("https", "http") } else { ("http", "https") };
     let port =
@@ -42,7 +42,7 @@ pub fn by_expression(
     middleware: &TraefikMiddleware<'_>,
     requests: RequestSet,
     mut route: RouteDraft,
-) -> Vec<Outcome> {
+) -> Vec<MiddlewareOutcome> {
     let text = |field| middleware.config.any_case(field).text().unwrap_or_default();
     let replacement = text("replacement");
     let (url, query) =
