@@ -1,9 +1,13 @@
 //! The clap definition of the command line: names, arguments and help. Each command is implemented in its noun's file.
 
+mod consumers;
 mod keys;
+mod limits;
 mod nodes;
 
+pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
 pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
+pub use limits::{LimitGrant, LimitOverride, LimitReport, LimitUsage, LimitsVerb};
 pub use nodes::{ClusterVerb, JoinTokenVerb, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb};
 
 use crate::render::Format;
@@ -171,6 +175,8 @@ pub struct Top {
 /// An operator's role.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum RoleArg {
+    /// Manage only the consumers of the owner `api`, their keys and their usage.
+    Provisioner,
     /// Read everything except secrets.
     Viewer,
     /// Also change keys, consumers and resources.
@@ -205,6 +211,23 @@ pub enum OperatorsVerb {
         /// Context file to write. Defaults to NAME.toml in the current directory.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
+        /// Also write ca.pem, operator.pem and operator.key into this folder, for curl and generated clients.
+        #[arg(long, conflicts_with = "certificate", value_name = "DIR")]
+        pem_dir: Option<PathBuf>,
+        /// Allow a provisioner to give consumers this role. Repeat it for several roles.
+        #[arg(long = "allow-role", value_name = "ROLE")]
+        allowed_roles: Vec<String>,
+    },
+    /// Replace the roles that a provisioner may give to consumers.
+    Update {
+        /// Name of the provisioner.
+        name: String,
+        /// Allow this role. Repeat it for several roles.
+        #[arg(long = "allow-role", value_name = "ROLE", required_unless_present = "no_roles")]
+        allowed_roles: Vec<String>,
+        /// Allow no roles.
+        #[arg(long, conflicts_with = "allowed_roles")]
+        no_roles: bool,
     },
     /// List operators.
     List,
@@ -307,24 +330,6 @@ pub enum ResourceVerb {
     },
 }
 
-/// `consumers`.
-#[derive(Debug, Subcommand)]
-pub enum ConsumersVerb {
-    /// The subcommands that all resource kinds share.
-    #[command(flatten)]
-    Resource(ResourceVerb),
-    /// Disable a consumer: its keys are kept, but rejected.
-    Disable {
-        /// Name of the consumer.
-        name: String,
-    },
-    /// Enable a consumer: its keys are accepted again.
-    Enable {
-        /// Name of the consumer.
-        name: String,
-    },
-}
-
 /// `upstreams`.
 #[derive(Debug, Subcommand)]
 pub enum UpstreamsVerb {
@@ -398,25 +403,6 @@ pub struct PoliciesTest {
     pub resources: Vec<PathBuf>,
 }
 
-/// `limits`.
-#[derive(Debug, Subcommand)]
-pub enum LimitsVerb {
-    /// The subcommands that all resource kinds share.
-    #[command(flatten)]
-    Resource(ResourceVerb),
-    /// Show the remaining amount of a limit for one subject, and how much each node holds.
-    Usage(LimitUsage),
-    /// Give a subject back the tokens of a quota that crashed nodes left unconfirmed.
-    Reset {
-        /// The quota and the subject.
-        #[command(flatten)]
-        bucket: LimitUsage,
-        /// Reset the unconfirmed tokens. Some may have been spent, so the quota can be exceeded by their number.
-        #[arg(long, required = true)]
-        unconfirmed: bool,
-    },
-}
-
 /// `suspensions`.
 #[derive(Debug, Subcommand)]
 pub enum SuspensionsVerb {
@@ -432,21 +418,6 @@ pub enum SuspensionsVerb {
     Rules(ResourceVerb),
 }
 
-/// `limits usage` and `limits reset`.
-#[derive(Args, Debug)]
-pub struct LimitUsage {
-    /// Name of the limit.
-    pub name: String,
-    /// Subject to look up: one value for each part of the limit's `per`, in order, separated by commas or given by
-    /// repeating the option. For a key, give its ID or the full key (only the ID is sent). For a header, give its
-    /// value, or an empty value for requests without the header.
-    #[arg(long, value_name = "S", allow_hyphen_values = true)]
-    pub subject: Vec<String>,
-    /// Select the overflow bucket, which all subjects beyond `max_subjects` share.
-    #[arg(long, conflicts_with = "subject")]
-    pub overflow: bool,
-}
-
 /// The resource files that a command reads.
 #[derive(Args, Debug)]
 pub struct ResourceFiles {
@@ -456,14 +427,28 @@ pub struct ResourceFiles {
     pub files: Vec<PathBuf>,
 }
 
+/// On whose behalf resource files are applied.
+#[derive(Args, Debug)]
+pub struct OwnerArgs {
+    /// Apply the files as this team, which then owns their resources. Changing a resource of another owner fails.
+    #[arg(long, value_name = "TEAM", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub owner: Option<String>,
+    /// Take over the resources in the files that have another owner. Without --owner, they then have none.
+    #[arg(long)]
+    pub take_over: bool,
+}
+
 /// `apply`.
 #[derive(Args, Debug)]
 pub struct Apply {
     /// The resource files.
     #[command(flatten)]
     pub files: ResourceFiles,
-    /// Delete resources that are not in the files. Deleting more than half of all resources, of the routes or of the
-    /// keys requires --yes or confirmation on a terminal.
+    /// The owner.
+    #[command(flatten)]
+    pub owner: OwnerArgs,
+    /// Delete the owner's resources that are not in the files; without --owner, those that have no owner. Deleting more
+    /// than half of them, of their routes or of their keys requires --yes or confirmation on a terminal.
     #[arg(long)]
     pub prune: bool,
     /// Show the changes without applying them, like `diff`.
@@ -477,6 +462,9 @@ pub struct Diff {
     /// The resource files.
     #[command(flatten)]
     pub files: ResourceFiles,
+    /// The owner.
+    #[command(flatten)]
+    pub owner: OwnerArgs,
     /// Include the deletions that `apply --prune` would make.
     #[arg(long)]
     pub prune: bool,

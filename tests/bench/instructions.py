@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Counts the instructions that a worker spends on one request, in each given build of quorate.
 
-    tests/bench/instructions.py --quoratectl target/release/quoratectl baseline/quorate target/release/quorate
+    tests/bench/instructions.py --quoratectl target/release/quoratectl --row key baseline/quorate target/release/quorate
 
 One node runs under callgrind, in front of nginx. One client sends requests in turn on one connection. Unlike a time,
 the count hardly depends on the machine's load. Needs valgrind, nginx and openssl.
@@ -9,12 +9,16 @@ the count hardly depends on the machine's load. Needs valgrind, nginx and openss
 
 import argparse
 import contextlib
+import ctypes
+import errno
 import hashlib
 import http.client
 import os
+import platform
 import re
 import socket
 import ssl
+import struct
 import subprocess
 import tempfile
 import time
@@ -35,12 +39,16 @@ class Row:
 
     route: str
     full_stack: bool = False
+    limit: str = "rate: 1000000/s, per: key"
 
 
+PLANS = "rate: 1/s, per: consumer, plans: { free: { rate: 5/s }, pro: { rate: 1000000/s }, top: unlimited }"
 ROWS = {
     "plain": Row("authenticate: [none], policies: off"),
     "key": Row("policies: off"),
     "full": Row("limits: [calls]", full_stack=True),
+    "limit": Row("policies: off, limits: [calls]", limit="rate: 1000000/s, per: consumer"),
+    "plan": Row("policies: off, limits: [calls]", limit=PLANS),
 }
 
 
@@ -50,10 +58,30 @@ def main() -> None:
     parser.add_argument("--quoratectl", required=True, type=Path)
     parser.add_argument("--row", action="append", choices=ROWS, help="default: all")
     options = parser.parse_args()
+    hide_auxiliary_vector()
     for name in options.row or ROWS:
         counts = [count(build.resolve(), options.quoratectl.resolve(), ROWS[name]) for build in options.builds]
         cells = (f"{each:>9,} ({each / counts[0] - 1:+.1%})" for each in counts[1:])
         print(f"{name:<6}{counts[0]:>9,}", *cells, flush=True)
+
+
+def hide_auxiliary_vector() -> None:
+    """Makes prctl(PR_GET_AUXV) fail in this process and its children, on x86-64.
+
+    valgrind 3.19 passes that call on to the kernel, whose response names a vDSO that valgrind has unmapped. The node
+    would crash on its first reading of a clock. If the call fails, it reads /proc/self/auxv, which valgrind corrects.
+    """
+    if platform.machine() != "x86_64":
+        return
+    load, jump_if_equal, finish = 0x20, 0x15, 0x06
+    sys_prctl, get_auxv, allow, fail = 157, 0x41555856, 0x7FFF0000, 0x50000 | errno.EINVAL
+    steps = [(load, 0, 0, 0), (jump_if_equal, 0, 3, sys_prctl), (load, 0, 0, 16), (jump_if_equal, 0, 1, get_auxv)]
+    steps += [(finish, 0, 0, fail), (finish, 0, 0, allow)]
+    program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
+    set_no_new_privileges, set_seccomp, filter_mode = 38, 22, 2
+    prctl = ctypes.CDLL(None).prctl
+    prctl(set_no_new_privileges, 1, 0, 0, 0)
+    prctl(set_seccomp, filter_mode, struct.pack("HP", len(steps), ctypes.addressof(program)), 0, 0)
 
 
 def count(quorate: Path, quoratectl: Path, row: Row) -> int:
@@ -108,9 +136,9 @@ def write_settings(folder: Path, row: Row, gateway: int, cluster: int) -> Path:
 def configure(folder: Path, quoratectl: Path, row: Row, upstream: int) -> None:
     (folder / "resources.yaml").write_text(
         f"upstreams: {{ up: {{ targets: ['http://127.0.0.1:{upstream}'] }} }}\n"
-        "consumers: { acme: { roles: [caller] } }\n"
+        "consumers: { acme: { roles: [caller], plan: pro } }\n"
         "policies: { callers: 'permit(principal in Role::\"caller\", action, resource);' }\n"
-        "limits: { calls: { rate: 1000000/s, per: key } }\n"
+        f"limits: {{ calls: {{ {row.limit} }} }}\n"
         f"routes: {{ all: {{ paths: [/], upstream: up, {row.route} }} }}\n"
     )
     digest = hashlib.sha256(KEY.encode()).hexdigest()

@@ -400,8 +400,14 @@ impl Operators for Node {
             expires_at_ms: NOW_MS + 90 * DAY_MS,
             certificate_sha256: "ab".repeat(32),
             revision: 1,
+            allowed_roles: Vec::new(),
         };
         Ok(Response::new(ListOperatorsReply { operators: vec![operator] }))
+    }
+
+    async fn update(&self, request: Request<proto::admin::UpdateOperatorRequest>) -> Answer<WriteResult> {
+        let request = request.into_inner();
+        Ok(Response::new(self.write("operators.update", &request.write, &request).await?))
     }
 
     async fn revoke(&self, request: Request<RevokeOperatorRequest>) -> Answer<WriteResult> {
@@ -573,6 +579,7 @@ impl Resources for Node {
                 mode: mode.into(),
                 scope: "cluster".into(),
                 remaining: (per == "key").then_some(9_000),
+                ..LimitUse::default()
             };
             return Ok(Response::new(ExplainReply {
                 allowed: true,
@@ -625,6 +632,7 @@ impl Resources for Node {
             used: is_quota.then_some(9_818),
             unconfirmed: is_quota.then_some(32),
             carried: is_quota.then_some(0),
+            ..LimitUsageReply::default()
         }))
     }
 }
@@ -641,5 +649,5 @@ fn resource(kind: &str, name: &str) -> ResourceInfo {
         _ => "{\"targets\":[\"http://10.0.0.5\"]}",
     };
     let (kind, name, json) = (kind.into(), name.into(), json.into());
-    ResourceInfo { kind, name, revision: 9, json, enabled: true, keys: 2, certificate: None }
+    ResourceInfo { kind, name, revision: 9, json, enabled: true, keys: 2, certificate: None, owner: String::new() }
 }

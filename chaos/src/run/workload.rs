@@ -2,6 +2,7 @@
 //! and revoke keys and edit resources through any node. Everything is recorded; nothing is checked here.
 
 pub mod administrator;
+mod amounts;
 pub mod attempt;
 pub mod client;
 pub mod credentials;

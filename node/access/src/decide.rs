@@ -193,7 +193,7 @@ pub fn decide<'s>(
     };
     denied.route = Some(index);
     let Some(route) = compiled.routes.get(index) else {
-        return Err(denied.because(Rejection::new(ProblemType::NoRoute, "there is no such route")));
+        return Err(denied.because(Rejection::new(ProblemType::NoRoute, "unknown route")));
     };
     if !rules.has_lease && !route.serves_isolated {
         return Err(denied.into());

@@ -9,6 +9,7 @@ mod cache;
 mod certificates;
 mod cluster;
 mod compliance;
+mod consumers;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod jobs;
@@ -16,12 +17,16 @@ mod join_tokens;
 mod json_api;
 mod key_uses;
 mod keys;
+mod latest;
+mod limits;
 mod live_explain;
 mod majority;
 mod members;
 mod operators;
+mod owners;
 mod passwords;
 mod policies;
+mod provisioners;
 mod resource_files;
 mod revocations;
 mod secrets;
@@ -40,9 +45,10 @@ use machine::{Name, Registry, View, Wall, operator::Role};
 use pki::{enrol::Registrar, problem::Problem};
 use proto::admin::{
     audit_server::AuditServer, ca_server::CaServer, cache_server::CacheServer, cluster_server::ClusterServer,
-    keys_server::KeysServer, members_server::MembersServer, operators_server::OperatorsServer,
-    resources_server::ResourcesServer, revocations_server::RevocationsServer, secrets_server::SecretsServer,
-    snapshots_server::SnapshotsServer, suspensions_server::SuspensionsServer,
+    consumers_server::ConsumersServer, keys_server::KeysServer, limits_server::LimitsServer,
+    members_server::MembersServer, operators_server::OperatorsServer, resources_server::ResourcesServer,
+    revocations_server::RevocationsServer, secrets_server::SecretsServer, snapshots_server::SnapshotsServer,
+    suspensions_server::SuspensionsServer,
 };
 use std::sync::Arc;
 use tonic::{Code, Request, service::Routes};
@@ -109,6 +115,7 @@ struct Admin {
     registrar: Registrar,
     settings: NodeCapabilities,
     jobs: Jobs,
+    latest: Arc<latest::LatestResources>,
     uses: Arc<dyn KeyUseSource>,
 }
 
@@ -164,17 +171,20 @@ fn add(
     (settings, reads): (NodeCapabilities, ReadFrom),
     uses: Arc<dyn KeyUseSource>,
 ) -> Routes {
-    let admin = Admin { reads, settings, registrar: registrar.clone(), jobs: Jobs::default(), uses };
+    let admin =
+        Admin { reads, settings, registrar: registrar.clone(), jobs: Jobs::default(), latest: Arc::default(), uses };
     routes
         .add_service(ClusterServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(MembersServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(OperatorsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(CaServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SnapshotsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(ConsumersServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(KeysServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(ResourcesServer::new(admin.clone()).max_decoding_message_size(FILES_REQUEST_BYTES_MAX))
         .add_service(RevocationsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SecretsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(LimitsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(CacheServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SuspensionsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(AuditServer::new(admin).max_decoding_message_size(FILES_REQUEST_BYTES_MAX))

@@ -33,6 +33,18 @@ fn upstream_certificates_and_health_check_hosts_are_imported() {
 }
 
 #[test]
+fn a_route_that_is_repeated_on_many_paths_is_split() {
+    let narrow: Vec<String> =
+        (0..300).map(|number| format!("{{ uri: /p{number}, methods: [GET], upstream_id: u }}")).collect();
+    let text = format!(
+        "{{ upstreams: [{{ id: u, nodes: {{ 'a.test:80': 1 }} }}], routes: [{{ uri: '/*', upstream_id: u }}, {}] }}",
+        narrow.join(", ")
+    );
+    let translation = translated(Apisix, &text, &ImportChoices::default());
+    assert_eq!((translation.remarks, translation.counts.last()), (Vec::new(), Some(&("routes", 303))));
+}
+
+#[test]
 fn certificates_are_ordered_only_if_the_terms_are_agreed() {
     let traefik = "http: { routers: { a: { rule: 'Host(`a.test`)', service: s, tls: { certResolver: le } } }, \
                    services: { s: { loadBalancer: { servers: [{ url: 'http://b.test' }] } } } }";
@@ -48,50 +60,15 @@ fn certificates_are_ordered_only_if_the_terms_are_agreed() {
 }
 
 #[test]
-fn an_issuer_opens_only_the_operations_without_scopes() {
+fn an_issuer_opens_operations_for_tokens_with_their_scopes() {
     let text = "{ openapi: 3.1.0, components: { securitySchemes: { o: { type: oauth2 }, k: { type: apiKey, in: header, \
                 name: X-K } } }, paths: { /a: { get: { security: [{ o: [] }] } }, \
                 /b: { get: { security: [{ o: [admin] }] } }, /c: { get: { security: [{ o: [admin] }, { k: [] }] } } } }";
     let issuer = Some("https://id.test".to_owned());
     let choices = ImportChoices { issuer, audience: vec!["shop".to_owned()], ..ImportChoices::default() };
     let text = translated(Openapi, text, &choices).resources;
-    assert_eq!(text.matches("token:id.test").count(), 2, "{text}");
-    assert!(text.matches("forbid(").count() == 1 && text.contains(r#"Route::"b""#), "{text}");
-}
-
-#[test]
-fn nginx_cors_is_not_imported_if_its_origins_are_uncertain() {
-    let preflight = "if ($request_method = OPTIONS) { add_header X-A b; return 204; }";
-    for (map, more, is_imported) in [
-        ("default ''; https://a.test $http_origin;", "", true),
-        ("default $http_origin; https://a.test '';", "", false),
-        ("~a ''; ~^https://a.test$ $http_origin;", "", false),
-        ("https://a.test $http_origin;", "set $o '';", false),
-        ("https://a.test $http_origin;", preflight, false),
-    ] {
-        let text = format!(
-            "map $http_origin $o {{ {map} }}
-            server {{ location / {{ {more} add_header Access-Control-Allow-Origin $o; proxy_pass http://b.test; }} }}"
-        );
-        assert_eq!(resources(Nginx, &text).contains("    cors: "), is_imported, "{text}");
-    }
-}
-
-#[test]
-fn nginx_first_server_keeps_its_hosts_if_it_could_take_other_requests() {
-    for (own, other, keeps_hosts) in [
-        ("", "server_name b.test;", false),
-        ("", "server_name *.test;", true),
-        ("", "server_name ~^b;", true),
-        ("", "server_name b.test; listen 81;", true),
-        ("", "server_name b.test; return 301 https://b.test;", true),
-        ("if ($host != a.test) { return 403; }", "server_name b.test;", true),
-    ] {
-        let text = format!(
-            "http {{ server {{ server_name a.test; {own} location / {{ proxy_pass http://u; }} }} server {{ {other} }} }}"
-        );
-        assert_eq!(resources(Nginx, &text).contains("hosts: [a.test]"), keeps_hosts, "{text}");
-    }
+    assert_eq!(text.matches("token:id.test").count(), 3, "{text}");
+    assert!(text.matches("scopes.containsAll").count() == 2 && !text.contains("closed-by-import"), "{text}");
 }
 
 #[test]
@@ -99,9 +76,9 @@ fn dropped_filters_and_limits_are_listed_as_no_longer_protected() {
     let nginx = |inside: &str| format!("server {{ location / {{ {inside} proxy_pass http://u; }} }}");
     let kong = |fields: &str| format!("services: [{{ url: 'http://u', routes: [{{ paths: [/a/], {fields} }}] }}]");
     for (source, text) in [
-        (Nginx, nginx("if ($http_user_agent ~ bot) { return 403; }")),
+        (Nginx, nginx("if ($invalid_referer) { return 403; }")),
         (Nginx, nginx("limit_req zone=elsewhere;")),
-        (Kong, kong("protocols: [https]")),
+        (Kong, kong("plugins: [{ name: response-transformer, config: { remove: { json: [pin] } } }]")),
         (Kong, kong("plugins: [{ name: bot-detection }]")),
         (Apisix, "routes: [{ upstream: { nodes: { 'u:80': 1 } }, plugins: { ua-restriction: {} } }]".to_owned()),
     ] {

@@ -177,6 +177,10 @@ impl From<ProposalRejection> for Problem {
             ProposalRejection::KeyHoldersLeft { .. } => {
                 (Code::FailedPrecondition, "last_key_holder", "wait until another node is a voter, then try again")
             }
+            ProposalRejection::Adjustment(machine::adjustment::AdjustmentRejection::IdReused { .. }) => {
+                (Code::AlreadyExists, "already_exists", "")
+            }
+            ProposalRejection::Adjustment(_) => (Code::FailedPrecondition, "not_adjustable", ""),
             ProposalRejection::RequestOutdated => (Code::FailedPrecondition, "outdated_request", ""),
             ProposalRejection::AlreadyInitialized => (Code::FailedPrecondition, "already_initialized", ""),
             ProposalRejection::NotInitialized => (Code::FailedPrecondition, "not_initialized", ""),
@@ -202,8 +206,8 @@ impl From<ProposalRejection> for Problem {
 const fn where_to_look(object: ObjectKind) -> &'static str {
     match object {
         ObjectKind::Consumer => {
-            "`quoratectl consumers list` lists them; create one with a resource file, `consumers: { NAME: {} }`, and \
-             `quoratectl apply -f FILE`"
+            "`quoratectl consumers list` lists them; create one with `quoratectl consumers create NAME`, or in a \
+             resource file"
         }
         ObjectKind::Key => "`quoratectl keys list` lists them",
         ObjectKind::Operator => "`quoratectl operators list` lists them",

@@ -28,8 +28,8 @@ fn apply(registry: &mut Registry, changes: &[Change]) {
             Change::PutConsumer { name, spec } => {
                 let consumer = Consumer {
                     name: name.clone(),
-                    roles: spec.roles,
-                    attributes: spec.attributes,
+                    roles: spec.roles.into(),
+                    attributes: spec.attributes.into(),
                     certificates: spec.certificates,
                     enabled: true,
                     revision,
@@ -39,10 +39,12 @@ fn apply(registry: &mut Registry, changes: &[Change]) {
             Change::DeleteConsumer { name } => {
                 registry.consumers.remove(&name);
             }
+            Change::SetOwner { resource, owner: Some(owner) } => drop(registry.owners.insert(resource, owner)),
+            Change::SetOwner { resource, owner: None } => drop(registry.owners.remove(&resource)),
             Change::PutSuspension { name, bytes, .. } => {
                 registry.documents.insert((Kind::Suspension, name), Document { bytes, revision });
             }
-            Change::PutLimit { name, bytes, rule } => {
+            Change::PutLimit { name, bytes, rule } | Change::PutPlannedLimit { name, bytes, rule, .. } => {
                 registry.documents.insert((Kind::Limit, name.clone()), Document { bytes, revision });
                 registry
                     .limits

@@ -1,5 +1,9 @@
 //! Consumers: the callers of an API. A consumer owns keys, and has roles and attributes that policies read.
 
+mod labels;
+
+pub use labels::{ConsumerAttributes, ConsumerRoles};
+
 use crate::{
     apply::Effect,
     cap::{CONSUMERS_MAX, LABEL_BYTES_MAX, LABELS_MAX},
@@ -7,6 +11,7 @@ use crate::{
     key::lifecycle,
     name::Name,
     outcome::{Field, ObjectKind, ProposalRejection},
+    owner::{self, Ownable},
     registry::Registry,
 };
 use serde::{Deserialize, Serialize};
@@ -21,9 +26,9 @@ pub struct Consumer {
     /// Unique in the cluster.
     pub name: Name,
     /// The roles, which policies see as `Role::"…"`.
-    pub roles: BTreeSet<Name>,
+    pub roles: ConsumerRoles,
     /// Free-form text attributes (`env: prod`).
-    pub attributes: BTreeMap<Name, String>,
+    pub attributes: ConsumerAttributes,
     /// Client certificates that identify the consumer: `uri:spiffe://prod/orders`, `dns:…`, `email:…`, `cn:…` or
     /// `sha256:…`.
     pub certificates: BTreeSet<String>,
@@ -44,12 +49,71 @@ pub struct ConsumerSpec {
     pub certificates: BTreeSet<String>,
 }
 
+/// An edit of one consumer. It depends on no other resource, so edits of different consumers never conflict.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ConsumerEdit {
+    /// Creates a consumer of the owner [`owner::API`], unless the name is taken.
+    Create {
+        /// See [`Consumer::roles`].
+        roles: BTreeSet<Name>,
+        /// See [`Consumer::attributes`].
+        attributes: BTreeMap<Name, String>,
+    },
+    /// Changes some roles and attributes, and keeps the others.
+    Update {
+        /// What changes.
+        patch: ConsumerPatch,
+        /// The consumer's expected revision.
+        precondition: Precondition,
+    },
+    /// Deletes the consumer and all its keys.
+    Delete {
+        /// The consumer's expected revision.
+        precondition: Precondition,
+    },
+}
+
+/// The roles and attributes that an update names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsumerPatch {
+    /// Attributes to add or replace.
+    pub set: BTreeMap<Name, String>,
+    /// Attributes to remove, if the consumer has them.
+    pub unset: BTreeSet<Name>,
+    /// Roles to add.
+    pub add_roles: BTreeSet<Name>,
+    /// Roles to remove, if the consumer has them.
+    pub remove_roles: BTreeSet<Name>,
+}
+
+impl ConsumerEdit {
+    /// The edit's name in the audit log and metrics.
+    pub(crate) const fn action(&self) -> &'static str {
+        match self {
+            Self::Create { .. } => "consumer.create",
+            Self::Update { .. } => "consumer.update",
+            Self::Delete { .. } => "consumer.delete",
+        }
+    }
+}
+
+impl ConsumerPatch {
+    fn applied_to(&self, mut spec: ConsumerSpec) -> ConsumerSpec {
+        spec.attributes.retain(|name, _| !self.unset.contains(name));
+        spec.attributes.extend(self.set.clone());
+        spec.roles.retain(|role| !self.remove_roles.contains(role));
+        spec.roles.extend(self.add_roles.iter().cloned());
+        spec
+    }
+}
+
 impl Consumer {
     /// The part of the consumer that a resource file defines.
     #[must_use]
     pub fn spec(&self) -> ConsumerSpec {
         let Self { roles, attributes, certificates, .. } = self;
-        ConsumerSpec { roles: roles.clone(), attributes: attributes.clone(), certificates: certificates.clone() }
+        let attributes = attributes.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
+        ConsumerSpec { roles: roles.iter().cloned().collect(), attributes, certificates: certificates.clone() }
     }
 }
 
@@ -71,6 +135,46 @@ impl ConsumerSpec {
     }
 }
 
+/// Applies an edit of one consumer.
+///
+/// INVARIANT: a creation or an update leaves [`Registry::resources_revision`] as it is. Otherwise every node would
+/// compile all resources again for each sign-up, and a steady stream of sign-ups would starve every `apply`. Neither
+/// changes a certificate, which is all that the compiled resources hold of a consumer. Watched by
+/// `sign_ups_do_not_disturb_a_planned_file`.
+pub(crate) fn edit(registry: &mut Registry, name: &Name, edit: &ConsumerEdit) -> Result<Effect, ProposalRejection> {
+    registry.check_owners_level()?;
+    let before = registry.consumers.get(name).cloned();
+    let expect = |precondition: &Precondition| {
+        let consumer = before.as_ref().ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
+        precondition.check(ObjectKind::Consumer, consumer.revision).map(|()| consumer)
+    };
+    let sign = match edit {
+        ConsumerEdit::Create { .. } if before.is_some() => {
+            return Err(ProposalRejection::already_exists(ObjectKind::Consumer, name));
+        }
+        ConsumerEdit::Create { roles, attributes } => {
+            let spec = ConsumerSpec { roles: roles.clone(), attributes: attributes.clone(), ..ConsumerSpec::default() };
+            put(registry, name, &spec)?;
+            owner::set(registry, &Ownable::Consumer(name.clone()), Name::new(owner::API).ok().as_ref())?;
+            ""
+        }
+        ConsumerEdit::Update { patch, precondition } => {
+            if !put(registry, name, &patch.applied_to(expect(precondition)?.spec()))? {
+                return Ok(Effect::Unchanged);
+            }
+            ""
+        }
+        ConsumerEdit::Delete { precondition } => {
+            expect(precondition)?;
+            delete(registry, name)?;
+            // No record is left from which a planned file could tell that the consumer has changed.
+            registry.resources_revision = registry.revision;
+            "-"
+        }
+    };
+    Ok(Effect::changed(format_args!("{sign}consumer/{name}"), before.map(|consumer| consumer.revision)))
+}
+
 /// Creates a consumer or replaces its spec. Returns `false` if nothing changed.
 pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> Result<bool, ProposalRejection> {
     spec.check()?;
@@ -83,7 +187,7 @@ pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> 
         }
     };
     let ConsumerSpec { roles, attributes, certificates } = spec.clone();
-    let revision = registry.revision;
+    let (roles, attributes, revision) = (roles.into(), attributes.into(), registry.revision);
     let consumer = Consumer { name: name.clone(), roles, attributes, certificates, enabled, revision };
     registry.consumers.insert(name, Arc::new(consumer));
     Ok(true)
@@ -93,6 +197,7 @@ pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> 
 pub(crate) fn delete(registry: &mut Registry, name: &Name) -> Result<(), ProposalRejection> {
     registry.consumers.remove(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
     lifecycle::delete_all(registry, name);
+    registry.owners.remove(&Ownable::Consumer(name.clone()));
     Ok(())
 }
 

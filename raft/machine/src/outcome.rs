@@ -52,7 +52,7 @@ pub enum ProposalRejection {
         name: String,
     },
     /// The precondition does not hold.
-    #[error("the revision of the {object} is {actual}, not {expected}: it was changed in between")]
+    #[error("the revision of the {object} is {actual}, not {expected}: it was changed in the meantime")]
     Conflict {
         /// The kind of object edited.
         object: ObjectKind,
@@ -62,7 +62,7 @@ pub enum ProposalRejection {
         actual: u64,
     },
     /// A collection is full.
-    #[error("no room for another {object}: there are already {cap}, which is the most a cluster holds")]
+    #[error("cannot add another {object}: the cluster has the maximum of {cap}")]
     CapReached {
         /// The kind of object in the collection.
         object: ObjectKind,
@@ -70,7 +70,7 @@ pub enum ProposalRejection {
         cap: u64,
     },
     /// A text or list is too long, or a value is out of range.
-    #[error("{what} is out of bounds: the most is {max}")]
+    #[error("{what} is out of range (maximum {max})")]
     OutOfBounds {
         /// The offending field.
         what: Field,
@@ -81,16 +81,16 @@ pub enum ProposalRejection {
     #[error("the key is revoked or has expired: create a new one")]
     KeyRevoked,
     /// No such join token.
-    #[error("the join token is not known to this cluster: it was mistyped, or is of another cluster")]
+    #[error("the join token is unknown: it was mistyped, or belongs to another cluster")]
     TokenUnknown,
     /// The join token was used before.
-    #[error("the join token was already used by node {by}: make a new one with `quoratectl cluster join-token`")]
+    #[error("the join token was already used by node {by}: create a new one with `quoratectl cluster join-token`")]
     TokenUsed {
         /// The node that used it.
         by: NodeId,
     },
     /// The join token has expired.
-    #[error("the join token has expired: make a new one with `quoratectl cluster join-token`")]
+    #[error("the join token has expired: create a new one with `quoratectl cluster join-token`")]
     TokenExpired,
     /// The operator's role is too low, or the operator is revoked.
     #[error("this needs the role {needed:?}")]
@@ -153,13 +153,13 @@ pub enum ProposalRejection {
         id: NodeId,
     },
     /// A limit's document was written without its rule.
-    #[error("the limit {name} says neither a rate nor a quota")]
+    #[error("the limit {name} has neither a rate nor a quota")]
     LimitWithoutRule {
         /// The limit's name.
         name: Name,
     },
     /// A pool has as many members as its join token allows.
-    #[error("{nodes_max} nodes that joined with this token are members, which is the most that it allows at a time")]
+    #[error("the pool of this join token is full (maximum {nodes_max} members)")]
     PoolFull {
         /// The pool's maximum number of members.
         nodes_max: u32,
@@ -172,6 +172,9 @@ pub enum ProposalRejection {
         /// The member that was to be removed.
         id: NodeId,
     },
+    /// An override, a grant, a reset or a plan does not fit its limit.
+    #[error("{0}")]
+    Adjustment(crate::adjustment::AdjustmentRejection),
 }
 
 impl ProposalRejection {

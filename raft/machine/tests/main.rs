@@ -7,6 +7,8 @@ mod bucket_change;
 mod cap;
 mod frozen;
 mod hostile;
+mod owners;
+mod plans;
 mod property;
 mod purity;
 mod quota;

@@ -30,7 +30,8 @@ impl Asker<'_> {
                 28..42 => self.revoke_key(),
                 42..50 => self.show_key(),
                 50..64 => self.put(),
-                64..78 => self.look(),
+                64..75 => self.look(),
+                75..78 => self.change_amount(),
                 78..83 => self.delete(),
                 83..97 => self.toggle(),
                 // Only one administrator edits the limit, because the order of concurrent edits would be unknown.
@@ -211,8 +212,12 @@ impl Asker<'_> {
             wish,
             |result: &WriteResult| Some(result),
             async |channel, write| {
-                let message =
-                    DeleteResourceRequest { write: Some(write), kind: "consumer".to_owned(), name: name.to_owned() };
+                let message = DeleteResourceRequest {
+                    write: Some(write),
+                    kind: "consumer".to_owned(),
+                    name: name.to_owned(),
+                    owner: String::new(),
+                };
                 ResourcesClient::new(channel).delete(timed(message)).await
             },
         );

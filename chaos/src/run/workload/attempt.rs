@@ -86,6 +86,11 @@ impl Asker<'_> {
         (answer, began_us)
     }
 
+    /// Runs an operation that the history does not describe. Returns whether it succeeded.
+    pub(super) fn unrecorded<T>(&mut self, call: impl AsyncFn(Channel) -> Result<Response<T>, Status>) -> bool {
+        self.ask(call).ended.is_ok()
+    }
+
     /// Runs a read. Returns the version if the read succeeded and the object exists.
     pub(crate) fn read<T>(
         &mut self,

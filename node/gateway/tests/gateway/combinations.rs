@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use tokio::net::TcpStream;
 
 const LARGER_SETS: usize = 60;
-const DESTINATIONS: [&str; 6] = ["upstream", "split", "respond", "redirect", "exchange", "key_set"];
+const DESTINATIONS: [&str; 7] = ["upstream", "split", "respond", "redirect", "exchange", "key_set", "usage"];
 /// The only reasons for which `apply` may refuse a combination.
 const CONFLICTS: [&str; 4] = [
     "a metered cost needs an upstream",
@@ -137,6 +137,7 @@ impl CombinationRig {
                 "app": { "issuer": "app", "shared_secret": format!("env:{SECRET}"), "audiences": ["api"] },
             },
             "limits": {
+                "seen": { "quota": "5/day", "per": "ip", "max_subjects": 5 },
                 "calls": { "rate": "1/hour", "burst": 1, "per": "header:x-call", "scope": "node" },
                 "tokens": { "rate": "1/hour", "burst": 1000, "per": "header:x-budget", "scope": "node" },
             },
@@ -172,8 +173,8 @@ impl CombinationRig {
     }
 
     async fn check(&mut self, options: &[&RouteOption], fields: &RouteFields) {
-        // This cluster has no signing keys, so these routes end with 503 after all their guards.
-        let is_unsigned = fields.contains_key("exchange") || fields.contains_key("key_set");
+        // This cluster has no signing keys and no buckets, so these routes end with 503 after all their guards.
+        let is_unsigned = ["exchange", "key_set", "usage"].iter().any(|field| fields.contains_key(field));
         let holds: fn(&Reply) -> bool = if is_unsigned { |r| r.status == 503 } else { |r| r.status.as_u16() < 400 };
         let ordinary = [GuardProbe { holds, ..GET }, GuardProbe { holds, ..POST }];
         for probe in ordinary.iter().chain(options.iter().flat_map(|option| option.probes)) {

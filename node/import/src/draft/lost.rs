@@ -5,6 +5,7 @@ use super::{Draft, Guard, PathClaim};
 use crate::{
     ImportSource, path,
     remark::{Remark, RemarkKind, plain},
+    shape,
 };
 use std::{cell::Cell, collections::BTreeSet, sync::Arc};
 
@@ -50,6 +51,8 @@ struct ExposureSearch<'d> {
     draft: &'d Draft,
     claims: Vec<Claimed<'d>>,
     comparisons: Cell<usize>,
+    /// Whether any route has a priority, or matches more than it did. If not, none can overtake another.
+    has_rivals: bool,
 }
 
 impl Draft {
@@ -60,20 +63,15 @@ impl Draft {
         }
     }
 
-    /// Whether requests for a host reach the routes of a wildcard or of all hosts, if it has no route for their path.
-    pub fn falls_through(&self, host: &str) -> bool {
-        let host = host.to_ascii_lowercase();
-        !self.taken.contains_key(&(host.clone(), "/{*}".to_owned()))
-            && hosts_tried(&host).any(|other| other != host && self.shapes_of(&other).next().is_some())
-    }
-
     /// Reports protected routes whose requests a weaker route may now receive.
     pub fn find_exposed(&mut self) {
         let claims = self
             .taken
             .iter()
             .flat_map(|((host, shape), all)| all.iter().map(|one| (host.as_str(), shape.as_str(), one)));
-        let search = ExposureSearch { draft: self, claims: claims.collect(), comparisons: Cell::new(0) };
+        let is_rival = |claim: &PathClaim| claim.old.matching.is_wider || claim.old.matching.priority != 0;
+        let has_rivals = self.taken.values().flatten().any(is_rival);
+        let search = ExposureSearch { draft: self, claims: claims.collect(), has_rivals, comparisons: Cell::new(0) };
         let mut remarks = Vec::new();
         for lost in &self.lost {
             if let Some(heir) = search.heir_of_lost(lost) {
@@ -120,7 +118,7 @@ impl<'d> ExposureSearch<'d> {
         let hosts = if lost.hosts.is_empty() { &any[..] } else { &lost.hosts };
         let takes = |other: Claimed<'_>, host: &str| match lost.patterns.as_slice() {
             [] => common_host(host, other.0).is_some(),
-            patterns => patterns.iter().any(|pattern| self.receives(other, host, &path::shape(pattern))),
+            patterns => patterns.iter().any(|pattern| self.receives(other, host, &shape::of(pattern))),
         };
         let heir = self.others().find(|other| {
             other.2.old.guard.admits_more_than(&lost.guard)
@@ -150,7 +148,7 @@ impl<'d> ExposureSearch<'d> {
 
     /// Looks for a weaker route that is more specific, but did not win in the old gateway.
     fn overtaken(&self, (host, shape, claim): Claimed<'_>) -> Option<String> {
-        if claim.old.guard == Guard::default() {
+        if !self.has_rivals || claim.old.guard == Guard::default() {
             return None;
         }
         let (_, _, heir) = self.others().find(|other| {
@@ -185,22 +183,31 @@ impl<'d> ExposureSearch<'d> {
     /// Whether a route receives some of the requests for this host and shape.
     fn receives(&self, (own_host, own_shape, claim): Claimed<'_>, host: &str, shape: &str) -> bool {
         let Some(host) = common_host(own_host, host).filter(|_| self.may_compare()) else { return false };
-        path::intersection(own_shape, shape)
-            .is_some_and(|common| self.receivers(host, &common).iter().any(|one| std::ptr::eq(one, claim)))
+        shape::intersection(own_shape, shape)
+            .is_some_and(|common| self.receivers(host, &common).iter().any(|one| std::ptr::eq(*one, claim)))
     }
 
     /// The routes that Quorate chooses from by method, for a typical path of this shape.
-    fn receivers(&self, host: &str, shape: &str) -> &'d [PathClaim] {
+    fn receivers(&self, host: &str, shape: &str) -> Vec<&'d PathClaim> {
         self.receivers_among(host, shape, |_| true)
     }
 
-    fn receivers_among(&self, host: &str, shape: &str, counts: fn(&[PathClaim]) -> bool) -> &'d [PathClaim] {
-        let best = hosts_tried(host).find_map(|host| {
+    /// A request that fails a route's conditions goes on, so the list ends with the first path that has a route without.
+    fn receivers_among(&self, host: &str, shape: &str, counts: fn(&[PathClaim]) -> bool) -> Vec<&'d PathClaim> {
+        let mut receivers = Vec::new();
+        for host in hosts_tried(host) {
             let all = self.draft.shapes_of(&host).take_while(|_| self.may_compare());
-            all.filter(|(other, claims)| counts(claims) && path::covers(other, shape))
-                .min_by_key(|(other, _)| path::rank(other))
-        });
-        best.map_or(&[], |(_, claims)| claims)
+            let mut paths: Vec<_> =
+                all.filter(|(other, claims)| counts(claims) && shape::covers(other, shape)).collect();
+            paths.sort_by_cached_key(|(other, _)| shape::rank(other));
+            for (_, claims) in paths {
+                receivers.extend(claims);
+                if claims.iter().any(|claim| claim.conditions.is_empty()) {
+                    return receivers;
+                }
+            }
+        }
+        receivers
     }
 
     fn others(&self) -> impl Iterator<Item = Claimed<'d>> {
@@ -226,7 +233,7 @@ impl PathClaim {
 }
 
 /// The host patterns that Quorate tries for a host, in order. The empty one matches any host.
-fn hosts_tried(host: &str) -> impl Iterator<Item = String> {
+pub(super) fn hosts_tried(host: &str) -> impl Iterator<Item = String> {
     let wildcards = host.match_indices('.').filter_map(|(dot, _)| Some(format!("*{}", host.get(dot..)?)));
     std::iter::once(host.to_owned()).chain(wildcards).chain([String::new()])
 }

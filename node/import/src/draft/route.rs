@@ -1,15 +1,23 @@
 //! Routes in the draft. One source route can become several, because a route has a single rewrite whose parameters must
 //! exist in all its paths.
 
-use super::{Draft, DraftBody, DraftEntry, Guard, LostRoute, OldMatching, PathClaim, Section, lost::OldRoute};
+use super::{
+    ConditionsDraft, Draft, DraftBody, DraftEntry, Guard, HeaderEdits, LostRoute, OldMatching, PathClaim, Section,
+    lost::OldRoute, order::METHODS,
+};
 use crate::{
     answer::ResponseDraft,
     budget::{self, BYTES_PER_OUTPUT_BYTE, ITEM_BYTES},
     path::{self, PathRule},
     remark::{Remark, RemarkKind},
+    shape,
 };
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+
+/// The most paths that the gateway accepts for one route.
+const PATHS_MAX: usize = 256;
+const UNREADABLE: &str = "this value is a variable or has the wrong type: correct it, or import again with --env";
 
 /// Paths, keyed by the hosts and the methods for which they are still free.
 type Remainders = BTreeMap<(Vec<String>, Vec<String>), Vec<PathRule>>;
@@ -28,6 +36,7 @@ pub struct RouteDraft {
     /// Empty means any method.
     pub methods: Vec<String>,
     pub paths: Vec<PathRule>,
+    pub conditions: ConditionsDraft,
     /// Whether some of the route's paths have no equivalent and were dropped.
     pub has_lost_paths: bool,
     pub matching: OldMatching,
@@ -42,6 +51,14 @@ pub struct RouteDraft {
     /// The field `validate`.
     pub validate: Option<Value>,
     pub guard: Guard,
+    /// Whether the upstream gets the API key or password that identified the caller.
+    pub forward_key: bool,
+    /// Whether `rewrite` gets `reverse: false`, because the old gateway left `Location` as it was.
+    pub keeps_locations: bool,
+    /// The field `compress`.
+    pub compress: Option<Value>,
+    /// The field `errors`.
+    pub errors: Map<String, Value>,
     pub limits: Vec<String>,
     pub request_headers: HeaderEdits,
     pub response_headers: HeaderEdits,
@@ -50,26 +67,6 @@ pub struct RouteDraft {
     /// `60s`
     pub response_timeout: Option<String>,
     pub remarks: Vec<Remark>,
-}
-
-/// Headers to set, or to remove if the value is `None`.
-#[derive(Clone, Debug, Default)]
-pub struct HeaderEdits(pub BTreeMap<String, Option<String>>);
-
-impl HeaderEdits {
-    fn fields(&self) -> Option<Value> {
-        let set: Map<String, Value> =
-            self.0.iter().filter_map(|(name, value)| Some((name.clone(), json!(value.as_ref()?)))).collect();
-        let removed: Vec<&String> = self.0.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name).collect();
-        let mut fields = Map::new();
-        if !set.is_empty() {
-            fields.insert("set".to_owned(), Value::Object(set));
-        }
-        if !removed.is_empty() {
-            fields.insert("remove".to_owned(), json!(removed));
-        }
-        (!fields.is_empty()).then_some(Value::Object(fields))
-    }
 }
 
 impl Draft {
@@ -83,6 +80,21 @@ impl Draft {
         let mut route = RouteDraft { paths: path::below("/", None), ..RouteDraft::default() };
         apply(&mut Self { budget: Rc::clone(&self.budget), ..Self::new(self.source, &self.file) }, &mut route);
         route.protection()
+    }
+
+    /// Closes a route if a value that was read for it has the wrong type, because the default may admit more.
+    pub fn close_if_unreadable(&self, route: &mut RouteDraft) {
+        for line in self.budget.take_unreadable() {
+            route.guard.is_closed = true;
+            route.remarks.push(self.remark(RemarkKind::Closed, line, format!("route {}: {UNREADABLE}", route.name)));
+        }
+    }
+
+    /// Reports the values of the wrong type that belong to no route.
+    pub fn report_unreadable(&mut self) {
+        for line in self.budget.take_unreadable() {
+            self.remarks.push(self.remark(RemarkKind::Missing, line, UNREADABLE));
+        }
     }
 
     /// Adds a route, or records why it is omitted.
@@ -118,24 +130,30 @@ impl Draft {
             route.upstream = self.nowhere();
         }
         // The order of the paths decides which part keeps the name.
-        let mut parts: Vec<(Option<String>, Vec<String>)> = Vec::new();
+        let mut parts: Vec<(_, Vec<String>)> = Vec::new();
         for rule in &route.paths {
             let rewrite = match &route.answer {
-                Some(ResponseDraft::Redirect { .. }) => Some(rule.target()),
+                Some(ResponseDraft::Redirect { .. }) => Some(shape::target(rule)),
                 Some(ResponseDraft::Fixed { .. }) => None,
                 None => rule.rewrite.clone().filter(|_| !goes_nowhere),
             };
-            match parts.iter_mut().find(|(of, _)| *of == rewrite) {
+            let part = (rewrite, route.conditions.for_path(&rule.pattern));
+            match parts.iter_mut().find(|(of, patterns)| *of == part && patterns.len() < PATHS_MAX) {
                 Some((_, patterns)) => patterns.push(rule.pattern.clone()),
-                None => parts.push((rewrite, vec![rule.pattern.clone()])),
+                None => parts.push((part, vec![rule.pattern.clone()])),
             }
         }
         // The part that matches subpaths matters more than the exact path, so it comes first.
         parts.sort_by_key(|(_, patterns)| !patterns.iter().any(|pattern| pattern.contains("{*")));
+        let suffix = |patterns: &[String]| if patterns.iter().any(|one| one.contains("{*")) { "" } else { "-root" };
         let mut remarks = std::mem::take(&mut route.remarks);
-        for (index, (rewrite, patterns)) in parts.into_iter().enumerate() {
-            let name = if index == 0 { name.clone() } else { self.name(Section::Routes, &format!("{name}-root")) };
-            let fields = route.fields(&patterns, rewrite);
+        for (index, ((rewrite, conditions), patterns)) in parts.into_iter().enumerate() {
+            let name = if index == 0 {
+                name.clone()
+            } else {
+                self.name(Section::Routes, &format!("{name}{}", suffix(&patterns)))
+            };
+            let fields = route.fields(&patterns, rewrite, &conditions);
             let policy = route.guard.policy(&name);
             let bytes = json!(fields).to_string().len() + policy.as_ref().map_or(0, String::len);
             if !self.budget.spend(bytes, BYTES_PER_OUTPUT_BYTE) {
@@ -161,7 +179,7 @@ impl Draft {
     /// Counts a route's remarks, and its claims: one for each path on each host.
     fn can_claim(&self, route: &RouteDraft) -> bool {
         let (hosts, paths) = (route.hosts.len().max(1), route.paths.len());
-        let claim = 6 * ITEM_BYTES + budget::of_texts(&route.methods);
+        let claim = 6 * ITEM_BYTES + budget::of_texts(&route.methods) + 4 * route.conditions.cost();
         self.budget.spend(hosts, path::cost(&route.paths) + paths * claim)
             && self.budget.spend(paths + 1, budget::of_texts(&route.hosts) + paths)
             && route.remarks.iter().all(|remark| self.budget.spend(remark.message.len(), BYTES_PER_OUTPUT_BYTE))
@@ -180,12 +198,14 @@ impl Draft {
             if self.budget.is_spent() {
                 return false;
             }
-            let shape = path::shape(&rule.pattern);
+            let shape = shape::of(&rule.pattern);
+            let conditions = route.conditions.for_path(&rule.pattern);
             let key = |host: &String| (host.to_ascii_lowercase(), shape.clone());
             let same_methods = |other: &&PathClaim| {
-                let both_any = other.methods.is_empty() && route.methods.is_empty();
+                let takes_any = other.methods.is_empty() || route.methods.is_empty();
                 self.budget.spend(other.methods.len() + 1, route.methods.len() + 1)
-                    && (both_any || other.methods.iter().any(|method| route.methods.contains(method)))
+                    && other.conditions == conditions
+                    && (takes_any || other.methods.iter().any(|method| route.methods.contains(method)))
             };
             // Hosts, keyed by the methods that are free on them.
             let mut free: BTreeMap<Vec<String>, Vec<String>> = BTreeMap::new();
@@ -194,7 +214,12 @@ impl Draft {
                 let claims: Vec<&PathClaim> =
                     self.taken.get(&key(host)).into_iter().flatten().filter(same_methods).collect();
                 let mut methods = route.methods.clone();
-                methods.retain(|method| !claims.iter().any(|other| other.methods.contains(method)));
+                if methods.is_empty() && !claims.is_empty() {
+                    methods = METHODS.map(str::to_owned).to_vec();
+                }
+                methods.retain(|method| {
+                    !claims.iter().any(|other| other.methods.is_empty() || other.methods.contains(method))
+                });
                 if claims.is_empty() || !methods.is_empty() {
                     free.entry(methods).or_default().push(host.clone());
                 }
@@ -212,7 +237,12 @@ impl Draft {
                 return false;
             }
             for host in &hosts {
-                let taking = PathClaim { methods: route.methods.clone(), route: name.to_owned(), old: Rc::clone(&old) };
+                let taking = PathClaim {
+                    methods: route.methods.clone(),
+                    conditions: conditions.clone(),
+                    route: name.to_owned(),
+                    old: Rc::clone(&old),
+                };
                 self.taken.entry(key(host)).or_default().push(taking);
             }
             true
@@ -239,7 +269,7 @@ impl Draft {
 }
 
 /// Narrows the field `cors` to a route's methods, as validation requires. `None` if it allows none of them.
-fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
+pub(super) fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
     if !methods.is_empty()
         && let Some(allowed) = cors.get_mut("methods").and_then(Value::as_array_mut)
     {
@@ -253,12 +283,17 @@ fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
 
 impl RouteDraft {
     /// The route's access rules. A fixed error response counts as closed.
-    fn protection(&self) -> Guard {
+    pub fn protection(&self) -> Guard {
         let refuses = matches!(self.answer, Some(ResponseDraft::Fixed { status: 400.., .. }));
         Guard { is_closed: self.guard.is_closed || refuses, ..self.guard.clone() }
     }
 
-    fn fields(&self, patterns: &[String], rewrite: Option<String>) -> Map<String, Value> {
+    pub(super) fn fields(
+        &self,
+        patterns: &[String],
+        rewrite: Option<String>,
+        conditions: &ConditionsDraft,
+    ) -> Map<String, Value> {
         let mut fields = Map::new();
         let mut put = |key: &str, value: Value| drop(fields.insert(key.to_owned(), value));
         if !self.hosts.is_empty() {
@@ -267,6 +302,9 @@ impl RouteDraft {
         put("paths", json!(patterns));
         if !self.methods.is_empty() {
             put("methods", json!(self.methods));
+        }
+        if let Some(conditions) = conditions.field() {
+            put("match", conditions);
         }
         if let Some(answer) = &self.answer {
             let (key, value) = answer.field(&rewrite.unwrap_or_default());
@@ -278,7 +316,8 @@ impl RouteDraft {
                 put("split", json!(self.split));
             }
             if let Some(path) = rewrite {
-                put("rewrite", json!({ "path": path }));
+                let one_way = json!({ "path": path, "reverse": false });
+                put("rewrite", if self.keeps_locations { one_way } else { json!({ "path": path }) });
             }
         }
         let headers: Map<String, Value> = [("request", &self.request_headers), ("response", &self.response_headers)]
@@ -290,12 +329,19 @@ impl RouteDraft {
         if !headers.is_empty() {
             put("headers", Value::Object(headers));
         }
-        for (key, value) in [("cors", &self.cors), ("validate", &self.validate)] {
+        for (key, value) in [("cors", &self.cors), ("validate", &self.validate), ("compress", &self.compress)] {
             if let Some(value) = value {
                 put(key, value.clone());
             }
         }
+        if !self.errors.is_empty() {
+            put("errors", Value::Object(self.errors.clone()));
+        }
         self.guard.write(&mut fields);
+        let has_key = self.guard.methods.iter().any(|method| method == "api_key" || method == "basic");
+        if self.forward_key && has_key && self.answer.is_none() {
+            fields.insert("forward_key".to_owned(), json!(true));
+        }
         if !self.limits.is_empty() {
             fields.insert("limits".to_owned(), json!(self.limits));
         }

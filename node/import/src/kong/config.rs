@@ -1,6 +1,9 @@
 //! Indexes a Kong configuration and links its entities, which are either nested or reference each other by name or id.
 
-use crate::{budget::ITEM_BYTES, draft::Draft, lookup::Lookup, plugin::PluginUse, remark::RemarkKind};
+use super::plans::is_limit;
+use crate::{
+    budget::ITEM_BYTES, draft::Draft, lookup::Lookup, plans::PlanTable, plugin::PluginUse, remark::RemarkKind,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Sections that are read.
@@ -32,7 +35,8 @@ const SECTIONS: [&str; 24] = [
 ];
 
 /// Sections whose entities belong to a consumer or an upstream.
-const OWNED: [&str; 9] = [
+const OWNED: [&str; 10] = [
+    "consumer_group_consumers",
     "targets",
     "keyauth_credentials",
     "keyauth_enc_credentials",
@@ -51,12 +55,15 @@ pub struct Config<'a> {
     pub routes: Vec<KongRoute<'a>>,
     /// Global plugins.
     pub plugins: Vec<PluginUse<'a>>,
+    pub plans: PlanTable<'a>,
     upstreams: BTreeMap<String, Lookup<'a>>,
     /// Entities from top-level sections, keyed by section and by their owner's name or id.
     owned: BTreeMap<(&'static str, String), Vec<Lookup<'a>>>,
+    /// The name of each consumer group, by its id.
+    group_names: BTreeMap<String, String>,
     /// Whether regular expressions are explicitly marked. Formats before 3.0 distinguish them from prefixes by their
     /// characters.
-    marks_expressions: bool,
+    pub marks_expressions: bool,
 }
 
 pub struct KongService<'a> {
@@ -66,6 +73,10 @@ pub struct KongService<'a> {
 
 pub struct KongRoute<'a> {
     pub node: Lookup<'a>,
+    /// Index into the list of routes.
+    pub index: usize,
+    /// The plugins that name both this route and a service.
+    pub pinned: Vec<String>,
     /// Index into the list of services.
     pub service: Option<usize>,
     pub plugins: Vec<PluginUse<'a>>,
@@ -79,8 +90,10 @@ impl<'a> Config<'a> {
             services: Vec::new(),
             routes: Vec::new(),
             plugins: Vec::new(),
+            plans: PlanTable::default(),
             upstreams: BTreeMap::new(),
             owned: BTreeMap::new(),
+            group_names: BTreeMap::new(),
             marks_expressions: !version.starts_with(['1', '2']),
         };
         for (section, value) in root.entries().filter(|(section, _)| !SECTIONS.contains(section)) {
@@ -102,33 +115,34 @@ impl<'a> Config<'a> {
         for node in root.get("services").maps() {
             let index = config.services.len();
             name_entity(&mut services, node, index);
-            let owner = node.get("name").text().unwrap_or_else(|| "service".to_owned());
+            let owner = owner_name(node, "service", index);
             for route in node.get("routes").maps() {
-                config.routes.push(KongRoute { node: route, service: Some(index), plugins: Vec::new() });
+                config.add_route(route, Some(index));
             }
             config.services.push(KongService { node, plugins: plugins_of(draft, node, &owner) });
         }
         for node in root.get("routes").maps() {
             let service = reference(node.get("service")).and_then(|name| services.get(&name)).copied();
-            config.routes.push(KongRoute { node, service, plugins: Vec::new() });
+            config.add_route(node, service);
         }
         let mut routes = BTreeMap::new();
         for index in 0..config.routes.len() {
             let Some(node) = config.routes.get(index).map(|route| route.node) else { continue };
             name_entity(&mut routes, node, index);
-            let owner = node.get("name").text().unwrap_or_else(|| "route".to_owned());
+            let owner = owner_name(node, "route", index);
             let plugins = plugins_of(draft, node, &owner);
             if let Some(route) = config.routes.get_mut(index) {
                 route.plugins = plugins;
             }
         }
-        for node in root.get("plugins").maps() {
+        for node in listed_plugins(root) {
             let (service, route) = (reference(node.get("service")), reference(node.get("route")));
             let owner = route.clone().or_else(|| service.clone()).unwrap_or_else(|| "all".to_owned());
             let Some(plugin) = plugin(draft, node, &owner) else { continue };
             let route_index = route.as_ref().and_then(|route| routes.get(route));
             let service_index = service.as_ref().and_then(|service| services.get(service));
             if let Some(route) = route_index.and_then(|index| config.routes.get_mut(*index)) {
+                route.pinned.extend(service_index.map(|_| plugin.name.clone()));
                 route.plugins.push(plugin);
             } else if let Some(service) = service_index.and_then(|index| config.services.get_mut(*index)) {
                 service.plugins.push(plugin);
@@ -141,6 +155,12 @@ impl<'a> Config<'a> {
                 config.upstreams.insert(name, node);
             }
         }
+        for group in root.get("consumer_groups").maps() {
+            config.group_names.extend(group.get("id").text().zip(group.get("name").text()));
+            for member in group.get("consumers").items().into_iter().filter_map(reference) {
+                config.owned.entry(("consumer_group_consumers", member)).or_default().push(group);
+            }
+        }
         for section in OWNED {
             for node in root.get(section).maps() {
                 if let Some(owner) = reference(node.either(&["consumer", "upstream"])) {
@@ -149,6 +169,16 @@ impl<'a> Config<'a> {
             }
         }
         config
+    }
+
+    fn add_route(&mut self, node: Lookup<'a>, service: Option<usize>) {
+        self.routes.push(KongRoute {
+            node,
+            index: self.routes.len(),
+            pinned: Vec::new(),
+            service,
+            plugins: Vec::new(),
+        });
     }
 
     /// The plugins that apply to a route. For each name, the most specific definition wins.
@@ -178,6 +208,20 @@ impl<'a> Config<'a> {
         found
     }
 
+    /// The name of the consumer group with this name or id.
+    pub fn group_name(&self, group: String) -> String {
+        self.group_names.get(&group).cloned().unwrap_or(group)
+    }
+
+    /// The names of a consumer's consumer groups.
+    pub fn groups_of(&self, consumer: Lookup<'a>) -> BTreeSet<String> {
+        let name = |group: String| self.group_name(group);
+        let links = self.owned("consumer_group_consumers", consumer).into_iter();
+        let linked =
+            links.map(|link| if link.get("consumer_group").is_there() { link.get("consumer_group") } else { link });
+        consumer.get("groups").items().into_iter().chain(linked).filter_map(reference).map(name).collect()
+    }
+
     /// The path's regular expression, or `None` if the path is a plain prefix.
     pub fn expression<'t>(&self, path: &'t str) -> Option<&'t str> {
         if self.marks_expressions {
@@ -189,12 +233,18 @@ impl<'a> Config<'a> {
 }
 
 fn plugins_of<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Vec<PluginUse<'a>> {
-    node.get("plugins").maps().into_iter().filter_map(|node| plugin(draft, node, owner)).collect()
+    listed_plugins(node).into_iter().filter_map(|node| plugin(draft, node, owner)).collect()
+}
+
+/// An entity's plugins. Anything but a list of maps counts as an unknown plugin.
+fn listed_plugins(owner: Lookup<'_>) -> Vec<Lookup<'_>> {
+    let plugins = owner.get("plugins");
+    if plugins.is_map() && plugins.has_content() { vec![plugins] } else { plugins.items() }
 }
 
 /// Reads a plugin. `None` if it is disabled or applies only to some consumers.
 fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<PluginUse<'a>> {
-    let name = node.get("name").text()?;
+    let name = node.get("name").text().unwrap_or_else(|| "without a name".to_owned());
     if node.get("enabled").truth() == Some(false) {
         return None;
     }
@@ -203,10 +253,21 @@ fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<Plugin
             "plugin {name}: per-consumer plugins are not imported: use a policy, or a separate \
                                route for those consumers"
         );
-        draft.remarks.push(draft.remark(RemarkKind::Missing, node.line(), message));
+        draft.remarks.extend((!is_limit(node)).then(|| draft.remark(RemarkKind::Missing, node.line(), message)));
         return None;
     }
-    Some(PluginUse::new(&name, node.get("config"), node.get("name").line(), owner))
+    let protocols = node.get("protocols").texts();
+    if node.get("condition").is_there()
+        || !(protocols.is_empty() || ["http", "https"].iter().all(|one| protocols.iter().any(|own| own == one)))
+    {
+        let message =
+            format!("plugin {name}: `protocols` and `condition` are not imported, so it applies to all requests");
+        draft.remarks.push(draft.remark(RemarkKind::Changed, node.line(), message));
+    }
+    // decK merges a shared configuration from `_plugin_configs` into the plugin's own.
+    let name =
+        if node.get("_config").is_there() { format!("{name} with _config (run `deck file render`)") } else { name };
+    Some(PluginUse::new(&name, node.get("config"), node.get("name").line().max(node.line()), owner))
 }
 
 /// The name or id by which an entity refers to another one.
@@ -214,7 +275,12 @@ pub fn reference(node: Lookup<'_>) -> Option<String> {
     node.text().or_else(|| node.either(&["id", "name", "username"]).text())
 }
 
-fn name_entity(names: &mut BTreeMap<String, usize>, node: Lookup<'_>, index: usize) {
+/// The name for an entity's limits. Entities without a name must not share one, or they would share a count.
+pub fn owner_name(node: Lookup<'_>, kind: &str, index: usize) -> String {
+    node.get("name").text().unwrap_or_else(|| format!("{kind}-{}", index + 1))
+}
+
+pub fn name_entity(names: &mut BTreeMap<String, usize>, node: Lookup<'_>, index: usize) {
     for name in [node.get("name").text(), node.get("id").text()].into_iter().flatten() {
         names.entry(name).or_insert(index);
     }

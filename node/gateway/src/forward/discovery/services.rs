@@ -36,7 +36,7 @@ pub(super) async fn resolve(
         }
     }
     if records.is_empty() {
-        return Err("there is no such service".to_owned());
+        return Err("unknown service".to_owned());
     }
     records.sort_by_key(|record| (record.priority, record.target.clone(), record.port));
     records.truncate(TARGETS_MAX);
