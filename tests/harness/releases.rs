@@ -23,7 +23,7 @@ static BUILDING: Mutex<()> = Mutex::new(());
 impl Release {
     /// The newest release that is frozen in `tests/releases`.
     pub fn last() -> Self {
-        Self { version: "0.2.0".to_owned(), commit: "d1db992".to_owned() }
+        Self { version: "0.2.0".to_owned(), commit: "92c6f66".to_owned() }
     }
 
     /// The release's gateway binary. It is built on first use, which takes minutes.
