@@ -1,5 +1,6 @@
 //! Quorate beside other programs: load balancers, monitoring, packaging and third-party suites.
 
+mod ansible;
 mod imported_proxies;
 mod load_balancer;
 mod monitoring;

@@ -122,7 +122,7 @@ pub fn bucket(asked: LimitUsage) -> LimitUsageRequest {
     for part in subject.iter_mut().filter(|part| keys::is_id(keys::id_of(part))) {
         *part = keys::id_of(part).to_owned();
     }
-    LimitUsageRequest { name: asked.name, subject, overflow: asked.overflow }
+    LimitUsageRequest { name: asked.name, subject, overflow: asked.overflow, rule_only: false }
 }
 
 async fn enable(session: &Session, name: String, enabled: bool) -> Result<CommandOutput, Failure> {

@@ -25,6 +25,7 @@ pub async fn run(session: &Session, verb: LimitsVerb) -> Result<CommandOutput, F
         LimitsVerb::Resource(verb) => resources::run(session, KindArg::Limit, verb).await,
         LimitsVerb::Usage(asked) => usage(session, asked).await,
         LimitsVerb::Reset { bucket, unconfirmed } => reset(session, bucket, unconfirmed).await,
+        LimitsVerb::Override(asked) if asked.show => show_override(session, asked.bucket).await,
         LimitsVerb::Override(asked) => set_override(session, asked).await,
         LimitsVerb::Grant(asked) => grant(session, asked).await,
         LimitsVerb::Report(asked) => report::run(session, asked).await,
@@ -72,8 +73,37 @@ pub fn rule_text(rule: &str, source: &str, plan: &str) -> String {
     }
 }
 
-async fn set_override(session: &Session, asked: LimitOverride) -> Result<CommandOutput, Failure> {
-    let LimitUsageRequest { name, subject, overflow } = bucket(session, asked.bucket).await?;
+#[derive(Serialize)]
+struct OverrideData {
+    limit: String,
+    subject: String,
+    /// The override without grants; `None` if the subject has none.
+    rule: Option<String>,
+    until: Option<String>,
+}
+
+/// Reads the amount that applies to a subject, at any scope and without its counts.
+pub async fn amount(session: &Session, asked: LimitUsage) -> Result<LimitUsageReply, Failure> {
+    let request = LimitUsageRequest { rule_only: true, ..bucket(session, asked).await? };
+    session.client.read(async |channel| resources(channel).limit_usage(request.clone()).await).await
+}
+
+async fn show_override(session: &Session, asked: LimitUsage) -> Result<CommandOutput, Failure> {
+    let LimitUsageReply { limit, subject, override_rule, override_until_ms, .. } = amount(session, asked).await?;
+    let rule = (!override_rule.is_empty()).then_some(override_rule);
+    let data = OverrideData { limit, subject, rule, until: override_until_ms.and_then(moment::text) };
+    let mut pairs = vec![
+        ("limit", data.limit.clone()),
+        ("subject", data.subject.clone()),
+        ("override", data.rule.clone().unwrap_or_else(|| "none".to_owned())),
+    ];
+    pairs.extend(data.until.clone().map(|end| ("override ends", end)));
+    Ok(CommandOutput::new(data, vec![Block::Pairs(pairs)]))
+}
+
+/// Sets or removes an override.
+pub async fn set_override(session: &Session, asked: LimitOverride) -> Result<CommandOutput, Failure> {
+    let LimitUsageRequest { name, subject, overflow, .. } = bucket(session, asked.bucket).await?;
     let request = OverrideLimitRequest {
         write: None,
         name,
@@ -96,7 +126,7 @@ async fn set_override(session: &Session, asked: LimitOverride) -> Result<Command
 }
 
 async fn grant(session: &Session, asked: LimitGrant) -> Result<CommandOutput, Failure> {
-    let LimitUsageRequest { name, subject, overflow } = bucket(session, asked.bucket).await?;
+    let LimitUsageRequest { name, subject, overflow, .. } = bucket(session, asked.bucket).await?;
     let (amount, id) = (asked.amount, asked.id.unwrap_or_default());
     let request = GrantLimitRequest { write: None, name, subject, overflow, amount, id };
     let result = session
@@ -110,7 +140,7 @@ async fn grant(session: &Session, asked: LimitGrant) -> Result<CommandOutput, Fa
 }
 
 async fn reset(session: &Session, asked: LimitUsage, unconfirmed: bool) -> Result<CommandOutput, Failure> {
-    let LimitUsageRequest { name, subject, overflow } = bucket(session, asked).await?;
+    let LimitUsageRequest { name, subject, overflow, .. } = bucket(session, asked).await?;
     let request = ResetLimitRequest { write: None, name, subject, overflow, unconfirmed };
     let result = session
         .client
@@ -138,7 +168,7 @@ async fn bucket(session: &Session, asked: LimitUsage) -> Result<LimitUsageReques
         }
         parts
     };
-    Ok(LimitUsageRequest { name: asked.name, subject, overflow: asked.overflow })
+    Ok(LimitUsageRequest { name: asked.name, subject, overflow: asked.overflow, rule_only: false })
 }
 
 async fn usage(session: &Session, asked: LimitUsage) -> Result<CommandOutput, Failure> {

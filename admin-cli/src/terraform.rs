@@ -4,6 +4,7 @@
 
 mod document;
 mod key;
+mod limit_override;
 mod operator;
 mod secret;
 mod set;
@@ -109,6 +110,7 @@ fn schemas() -> Schemas {
     let others = [
         ("resources", (set::DESCRIPTION, set::ATTRIBUTES)),
         ("key", (key::DESCRIPTION, key::ATTRIBUTES)),
+        ("limit_override", (limit_override::DESCRIPTION, limit_override::ATTRIBUTES)),
         ("operator", (operator::DESCRIPTION, operator::ATTRIBUTES)),
         ("secret", (secret::DESCRIPTION, secret::ATTRIBUTES)),
         ("settings", (settings::DESCRIPTION, settings::ATTRIBUTES)),
@@ -194,6 +196,7 @@ impl Provider {
             ResourceType::Document(kind) => document::read(session, kind, state, private).await,
             ResourceType::Set => set::read(session, state).await,
             ResourceType::Key => key::read(session, state, private).await,
+            ResourceType::LimitOverride => limit_override::read(session, state).await,
             ResourceType::Operator => operator::read(session, state, private).await,
             ResourceType::Secret => secret::read(session, state, private).await,
             ResourceType::Settings => settings::read(session, state).await,
@@ -211,6 +214,7 @@ impl Provider {
             ResourceType::Document(kind) => self.plan_document(kind, prior, proposed, private).await,
             ResourceType::Set => set::plan(self.session()?, prior, proposed).await,
             ResourceType::Key => Ok(plan(key::ATTRIBUTES, prior, proposed, private)),
+            ResourceType::LimitOverride => limit_override::plan(prior, proposed),
             ResourceType::Operator => Ok(plan(operator::ATTRIBUTES, prior, proposed, private)),
             ResourceType::Secret => {
                 if prior.is_nil() {
@@ -231,6 +235,7 @@ impl Provider {
             // the cluster does not report.
             ResourceType::Key | ResourceType::Operator if !prior.is_nil() => Ok(ProviderResponse::state(planned)),
             ResourceType::Key => key::create(session, planned).await,
+            ResourceType::LimitOverride => limit_override::set(session, planned).await,
             ResourceType::Operator => operator::create(session, planned).await,
             ResourceType::Secret => secret::set(session, planned).await,
             ResourceType::Settings => settings::put(session, planned).await,
@@ -245,6 +250,7 @@ impl Provider {
                 ResourceType::Document(kind) => document::delete(session, kind, prior).await,
                 ResourceType::Set => set::delete(session, prior).await,
                 ResourceType::Key => key::revoke(session, prior).await,
+                ResourceType::LimitOverride => limit_override::remove(session, prior).await,
                 ResourceType::Operator => operator::revoke(session, prior).await,
                 ResourceType::Secret => secret::delete(session, prior).await,
                 // Settings cannot be deleted: they exist as long as the cluster does.
@@ -266,6 +272,7 @@ impl Provider {
             ResourceType::Document(kind) => document::import(session, kind, id).await,
             ResourceType::Set => set::import(session).await,
             ResourceType::Key => key::import(session, id).await,
+            ResourceType::LimitOverride => limit_override::import(session, id).await,
             ResourceType::Operator => operator::import(session, id).await,
             ResourceType::Secret => secret::import(session, id).await,
             ResourceType::Settings => settings::import(session).await,

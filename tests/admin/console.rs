@@ -163,6 +163,53 @@ fn a_session_has_its_operators_role_and_ends_when_the_operator_is_revoked() {
     }
 }
 
+#[test]
+fn plans_are_shown_and_operators_set_overrides_and_grants() {
+    let (name, folder) = ("console-plans", tempfile::tempdir().unwrap());
+    let plans = "{ pro: { quota: 60/month }, gold: { quota: 777/month }, top: unlimited }";
+    ctl().apply(&format!(
+        "consumers: {{ {name}: {{ plan: pro }}, {name}-markup: {{ plan: <b>x }} }}\n\
+         limits:\n  {name}: {{ quota: 3/month, per: consumer, plans: {plans} }}\n  \
+         {name}-node: {{ rate: 5/s, per: consumer, scope: node }}\n  \
+         {name}-keys: {{ rate: 5/s, per: key, plans: {{ pro: {{ rate: 9/s }} }} }}"
+    ));
+    let browser = Browser::signed_in(&ctl(), 1);
+    let shows = |path: &str, texts: &[&str]| {
+        eventually("the page shows the amounts", || {
+            let page = browser.get(path).text();
+            if texts.iter().all(|text| page.contains(text)) { Ok(page) } else { Err(format!("{texts:?}: {page}")) }
+        })
+    };
+    let (consumer, subject) = (format!("/consumers?name={name}"), format!("name={name}&subject={name}"));
+    let page = shows(&consumer, &["<dt>Plan</dt><dd>pro<", "60/month (plan pro)", "9/s (plan pro)", "<dt>Used<"]);
+    assert!(!page.contains("777/month"), "{page}");
+    let page = shows(&format!("/consumers?search={name}"), &["data-label=\"Plan\">pro<", "&lt;b&gt;x"]);
+    assert!(!page.contains("<b>x"), "{page}");
+    shows(&format!("/limits?{subject}"), &["777/month", "unlimited", "Override…", "Grant…"]);
+
+    let set = format!("/change?do=override&{subject}&amount=90/month&lasts=86400000");
+    let viewer = Browser::signed_in(&operator("console-plans-viewer", "viewer", folder.path()), 1);
+    assert!(!viewer.get(&format!("/limits?{subject}")).text().contains("Override…"));
+    assert_eq!(viewer.confirm(&set).status, 403);
+    assert_eq!(browser.confirm(&set).status, 200);
+    shows(&consumer, &["90/month (override)", "Override ends"]);
+
+    let grant = form(&browser.get(&format!("/change?do=grant&{subject}&amount=5")));
+    for _ in 0..2 {
+        let answer = browser.post("/change", &grant);
+        assert_eq!(answer.status, 200, "{answer}");
+    }
+    assert_eq!(browser.get(&format!("/change?do=grant&{subject}&amount=many")).status, 400);
+    assert_eq!(browser.confirm(&format!("/change?do=override&{subject}&amount=9/day")).status, 400);
+    assert_eq!(ctl().json(["limits", "usage", name, "--subject", name])["rule"], "95/month");
+
+    shows(&format!("/limits?{subject}"), &["Remove the override…"]);
+    assert_eq!(browser.confirm(&format!("/change?do=remove-override&{subject}")).status, 200);
+    let local = format!("/change?do=override&name={name}-node&subject={name}&amount=7/s&burst=8");
+    assert_eq!(browser.confirm(&local).status, 200);
+    shows(&consumer, &["65/month (plan pro)", "7/s, burst 8 (override)"]);
+}
+
 /// Resources with an upstream that has one target down, and a consumer that may read orders but not write them.
 fn shop(upstream: &str) -> String {
     format!(

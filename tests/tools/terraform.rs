@@ -345,3 +345,97 @@ fn an_interrupted_apply_records_every_key_that_it_created() {
         assert!(!apply.stderr().contains("Plugin did not respond"), "{}", apply.tail());
     }
 }
+
+/// Every setting for plans, some in another spelling than the cluster's, and an override of each kind.
+const PLANS: &str = r#"
+variable "quota" { default = "50/month" }
+
+resource "quorate_consumer" "acme" {
+  name = "acme"
+  spec = { tier = "pro", billing_day = "17" }
+}
+resource "quorate_limit" "monthly" {
+  name = "monthly"
+  spec = {
+    quota        = "3/month"
+    per          = "consumer"
+    plans        = { pro = { quota = "6/month" }, enterprise = "unlimited" }
+    plan_by      = "tier"
+    window_start = "billing_day"
+    notify_at    = ["100%", "80%"]
+    keep_windows = 24
+  }
+}
+resource "quorate_limit" "burst" {
+  name = "burst"
+  spec = { rate = "10/s", per = "consumer", scope = "node", plan_by = "plan", plans = { pro = { rate = "20/s", burst = 20 } } }
+}
+resource "quorate_route" "usage" {
+  name = "usage"
+  spec = { paths = ["/usage"], usage = [quorate_limit.monthly.name], policies = "off" }
+}
+resource "quorate_limit_override" "monthly" {
+  limit   = quorate_limit.monthly.name
+  subject = quorate_consumer.acme.name
+  quota   = var.quota
+}
+resource "quorate_limit_override" "burst" {
+  limit   = quorate_limit.burst.name
+  subject = quorate_consumer.acme.name
+  rate    = "100/s"
+  burst   = 200
+}
+"#;
+
+#[test]
+fn terraform_manages_plans_and_overrides() {
+    let Some(program) = programs::installed("tofu") else { return };
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    let mut terraform = Terraform::new(program, &cluster, &[]);
+    let main = terraform.folder.path().join("main.tf");
+    let configuration = format!("{}{PLANS}", CONFIGURATION.split_once("variable").unwrap().0);
+    fs::write(&main, &configuration).unwrap();
+    let of =
+        |limit: &str, more: &[&str]| ctl.json([&["limits", "override", limit, "--subject", "acme"], more].concat());
+    let rule = |limit: &str| of(limit, &["--show"])["rule"].clone();
+
+    terraform.apply();
+    assert_eq!([rule("monthly"), rule("burst")], ["50/month", "100/s, burst 200"]);
+    // A grant is no drift.
+    ctl.json(["limits", "grant", "monthly", "--subject", "acme", "--amount", "5"]);
+    assert_eq!(terraform.changes(), []);
+
+    // A removal is drift, and so is an end.
+    of("burst", &["--remove"]);
+    of("monthly", &["--quota", "50/month", "--for", "7d"]);
+    let drift = [("quorate_limit_override.burst", "create"), ("quorate_limit_override.monthly", "update")];
+    assert_eq!(terraform.changes(), changed(&drift));
+    terraform.set("quota", "unlimited");
+    terraform.apply();
+    assert_eq!([rule("monthly"), rule("burst")], ["unlimited", "100/s, burst 200"]);
+    assert!(of("monthly", &["--show"])["until"].is_null());
+
+    // An import leaves nothing to change.
+    let imports = [
+        ("quorate_limit.monthly", "monthly"),
+        ("quorate_route.usage", "usage"),
+        ("quorate_limit_override.monthly", "monthly/acme"),
+        ("quorate_limit_override.burst", "burst/acme"),
+    ];
+    terraform.run(&[["state", "rm"].as_slice(), &imports.map(|(address, _)| address)].concat());
+    for (address, id) in imports {
+        terraform.run(&["import", "-no-color", address, id]);
+    }
+    assert_eq!(terraform.changes(), []);
+
+    terraform.set("quota", "5/day");
+    let (is_done, told) = terraform.try_run(&["apply", "-no-color", "-auto-approve"]);
+    assert!(!is_done && told.contains("must be a quota with the same window"), "{told}");
+
+    // Without its resource, the subject has its plan's amount and its grant.
+    fs::write(&main, configuration.split_once("resource \"quorate_limit_override\"").unwrap().0).unwrap();
+    terraform.apply();
+    assert!(rule("burst").is_null());
+    assert_eq!(ctl.json(["limits", "usage", "monthly", "--subject", "acme"])["rule"], "11/month");
+}

@@ -48,7 +48,7 @@ pub struct LimitUsage {
 
 /// `limits override`.
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("amount").required(true).args(["quota", "rate", "remove"])))]
+#[command(group(ArgGroup::new("amount").required(true).args(["quota", "rate", "remove", "show"])))]
 pub struct LimitOverride {
     /// The limit and the subject.
     #[command(flatten)]
@@ -65,6 +65,9 @@ pub struct LimitOverride {
     /// Remove the override.
     #[arg(long)]
     pub remove: bool,
+    /// Show the override, and change nothing.
+    #[arg(long, conflicts_with_all = ["burst", "lasts"])]
+    pub show: bool,
     /// Let the override expire after this time, such as `7d`.
     #[arg(long = "for", value_name = "DURATION", conflicts_with = "remove", value_parser = duration::parse_positive)]
     pub lasts: Option<Duration>,

@@ -79,6 +79,8 @@ pub enum ResourceType {
     Set,
     /// An API key.
     Key,
+    /// One subject's own amount of a limit.
+    LimitOverride,
     /// An operator.
     Operator,
     /// A secret that resources refer to.
@@ -94,6 +96,7 @@ impl ResourceType {
         Ok(match name {
             "resources" => Self::Set,
             "key" => Self::Key,
+            "limit_override" => Self::LimitOverride,
             "operator" => Self::Operator,
             "secret" => Self::Secret,
             "settings" => Self::Settings,

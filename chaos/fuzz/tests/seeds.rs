@@ -299,8 +299,11 @@ fn admin_messages() {
         key_id: id,
         ..Default::default()
     };
-    let usage =
-        admin::LimitUsageRequest { name: "near".to_owned(), subject: vec!["192.0.2.1".to_owned()], overflow: false };
+    let usage = admin::LimitUsageRequest {
+        name: "near".to_owned(),
+        subject: vec!["192.0.2.1".to_owned()],
+        ..Default::default()
+    };
     let all = [
         ("create-key", create.encode_to_vec()),
         ("import-keys", import.encode_to_vec()),

@@ -164,8 +164,12 @@ fn measure_full_rate(cluster: &Cluster, shared: &Shared) {
 pub fn read_quotas(cluster: &Cluster) -> Result<(), String> {
     let patience = Duration::from_secs(20);
     for consumer in rules::CONSUMERS {
-        let request =
-            LimitUsageRequest { name: rules::BILLED.to_owned(), subject: vec![consumer.to_owned()], overflow: false };
+        let request = LimitUsageRequest {
+            name: rules::BILLED.to_owned(),
+            subject: vec![consumer.to_owned()],
+            overflow: false,
+            rule_only: false,
+        };
         let read = |place| {
             cluster
                 .operator

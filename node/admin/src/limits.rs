@@ -42,7 +42,7 @@ impl Limits for Admin {
         let mut request = request.into_inner();
         let write = Write::new(request.write.take())?;
         let (name, subject) = (request.name.clone(), request.subject.clone());
-        let asked = LimitUsageRequest { name, subject, overflow: request.overflow };
+        let asked = LimitUsageRequest { name, subject, overflow: request.overflow, rule_only: false };
         self.check_limit_subject(&caller, &asked.name, &asked.subject, asked.overflow).await?;
         let command = self.adjust_command(&asked, |limit| override_action(&request, limit)).await?;
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
@@ -52,7 +52,7 @@ impl Limits for Admin {
         let caller = caller(&request)?;
         let GrantLimitRequest { write, name, subject, overflow, amount, id } = request.into_inner();
         let write = Write::new(write)?;
-        let asked = LimitUsageRequest { name, subject, overflow };
+        let asked = LimitUsageRequest { name, subject, overflow, rule_only: false };
         self.check_limit_subject(&caller, &asked.name, &asked.subject, asked.overflow).await?;
         let command = self.adjust_command(&asked, |_| grant_action(amount, id)).await?;
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))

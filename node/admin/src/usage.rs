@@ -4,8 +4,8 @@
 use super::{Admin, cluster::now, limits::source_text, name};
 use allowances::CallTokens;
 use machine::{
-    Command, Name, ProposalRejection, Registry, adjustment::AdjustmentAction, allowance::BucketId, bucket::TALLY_LEVEL,
-    limit::Rule, member::NodeId, resource::Kind,
+    Command, Name, ProposalRejection, Registry, Wall, adjustment::AdjustmentAction, allowance::BucketId,
+    bucket::TALLY_LEVEL, limit::Rule, member::NodeId, plan::AmountSource, resource::Kind,
 };
 use pki::{ask::ask_members, problem::Problem};
 use proto::{
@@ -28,8 +28,14 @@ impl Admin {
         let name = name(&request.name)?;
         let view = self.read().await?;
         let limit = find(&view.registry, &name)?;
-        let subject = bucket_of(&name, &limit, &request, &view.registry)?;
+        if !request.rule_only {
+            check_counted(&name, &limit)?;
+        }
+        let subject = subject_of(&name, &limit, &request, &view.registry)?;
         let id = BucketId { limit: name.clone(), subject: subject.bytes.into() };
+        if request.rule_only {
+            return self.amount_of(&id, subject.text, &limit, now(&view, self.raft()));
+        }
         let usage = self.led(self.raft().usage(&id)).await?;
         if usage.limit_value == 0 {
             // The limit was deleted after the lookup above.
@@ -49,18 +55,7 @@ impl Admin {
             confirmed = confirmed.saturating_add(unreported.min(held.amount));
             held.amount = held.amount.saturating_sub(unreported);
         }
-        let state = self.raft().state();
-        let own = state.buckets.subject_limit(&state.registry, now, &id).ok_or_else(|| missing(&name))?;
-        let adjustment = state.registry.adjustments.get(&name, &id.subject);
         Ok(LimitUsageReply {
-            source: source_text(own.source),
-            plan: own.plan.as_ref().map(Name::to_string).unwrap_or_default(),
-            granted: own.granted,
-            override_until_ms: adjustment.and_then(|it| it.rule_until).filter(|end| now < *end).map(|end| end.0),
-            limit: name.to_string(),
-            subject: subject.text,
-            rule: amount_text(&own.limit.rule, own.source),
-            mode: limit.mode.as_str().to_owned(),
             limit_value: usage.limit_value,
             available: usage.available,
             outstanding: outstanding.into_values().collect(),
@@ -69,13 +64,45 @@ impl Admin {
             used: usage.quota.map(|quota| quota.used.saturating_add(confirmed)),
             unconfirmed: usage.quota.map(|quota| quota.unconfirmed),
             carried: usage.quota.map(|quota| quota.carried),
+            ..self.amount_of(&id, subject.text, &limit, now)?
+        })
+    }
+
+    /// The amount that applies to a subject, without its counts.
+    fn amount_of(
+        &self,
+        id: &BucketId,
+        subject: String,
+        limit: &LimitDocument,
+        now: Wall,
+    ) -> Result<LimitUsageReply, Problem> {
+        let state = self.raft().state();
+        let own = state.buckets.subject_limit(&state.registry, now, id).ok_or_else(|| missing(&id.limit))?;
+        let adjustment = state.registry.adjustments.get(&id.limit, &id.subject);
+        let override_rule = adjustment.and_then(|it| it.override_at(now));
+        Ok(LimitUsageReply {
+            limit: id.limit.to_string(),
+            subject,
+            rule: amount_text(&own.limit.rule, own.source),
+            mode: limit.mode.as_str().to_owned(),
+            source: source_text(own.source),
+            plan: own.plan.as_ref().map(Name::to_string).unwrap_or_default(),
+            granted: own.granted,
+            override_rule: override_rule.map(|rule| amount_text(&rule, AmountSource::Override)).unwrap_or_default(),
+            override_until_ms: adjustment.and_then(|it| it.rule_until).filter(|end| now < *end).map(|end| end.0),
+            ..LimitUsageReply::default()
         })
     }
 
     /// Checks a request to reset a quota, and builds its command.
     pub(super) async fn reset_command(&self, request: ResetLimitRequest) -> Result<Command, Problem> {
         if !request.unconfirmed {
-            let asked = LimitUsageRequest { name: request.name, subject: request.subject, overflow: request.overflow };
+            let asked = LimitUsageRequest {
+                name: request.name,
+                subject: request.subject,
+                overflow: request.overflow,
+                rule_only: false,
+            };
             return self.adjust_command(&asked, |_| Ok(AdjustmentAction::Reset)).await;
         }
         let name = name(&request.name)?;
@@ -84,7 +111,12 @@ impl Admin {
             // Members of an older release could not read the entry.
             return Err(ProposalRejection::NeedsFeatureLevel { needed: TALLY_LEVEL }.into());
         }
-        let asked = LimitUsageRequest { name: request.name, subject: request.subject, overflow: request.overflow };
+        let asked = LimitUsageRequest {
+            name: request.name,
+            subject: request.subject,
+            overflow: request.overflow,
+            rule_only: false,
+        };
         let subject = bucket_of(&name, &find(registry, &name)?, &asked, registry)?;
         if registry.limits.get(&name).is_some_and(|limit| matches!(limit.rule, Rule::Rate(_))) {
             let message = format!("the limit {name:?} is a rate: only a quota has unconfirmed tokens");
@@ -177,7 +209,7 @@ pub(super) fn subject_of(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use machine::{Wall, resource::Document};
+    use machine::resource::Document;
     use tonic::Code;
 
     fn asked(json: &str, subject: &[&str], overflow: bool) -> Result<String, (Code, String)> {
@@ -186,7 +218,7 @@ mod tests {
         let document = Document { bytes: json.as_bytes().into(), revision: 1 };
         registry.documents.insert((Kind::Limit, name.clone()), document);
         let subject = subject.iter().map(|part| (*part).to_owned()).collect();
-        let request = LimitUsageRequest { name: "l".to_owned(), subject, overflow };
+        let request = LimitUsageRequest { name: "l".to_owned(), subject, overflow, rule_only: false };
         find(&registry, &name)
             .and_then(|limit| bucket_of(&name, &limit, &request, &registry))
             .map(|named| named.text)

@@ -7,7 +7,8 @@ use http::StatusCode;
 use prost::Message as _;
 use proto::admin::{
     Place, Problem, WriteOptions, audit_client::AuditClient, cluster_client::ClusterClient, keys_client::KeysClient,
-    resources_client::ResourcesClient, suspensions_client::SuspensionsClient, upstreams_client::UpstreamsClient,
+    limits_client::LimitsClient, resources_client::ResourcesClient, suspensions_client::SuspensionsClient,
+    upstreams_client::UpstreamsClient,
 };
 use std::{
     convert::Infallible,
@@ -86,7 +87,7 @@ impl Api {
     }
 
     clients! {
-        audit: AuditClient, cluster: ClusterClient, keys: KeysClient, resources: ResourcesClient,
+        audit: AuditClient, cluster: ClusterClient, keys: KeysClient, limits: LimitsClient, resources: ResourcesClient,
         suspensions: SuspensionsClient, upstreams: UpstreamsClient,
     }
 }

@@ -1,5 +1,6 @@
 //! The table of pages and forms. A new page needs its own file and one entry here.
 
+mod adjust;
 mod audit;
 mod change;
 mod consumers;

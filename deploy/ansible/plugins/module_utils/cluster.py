@@ -20,6 +20,7 @@ class Cluster:
         """Runs a command of quoratectl, and returns what it says. What the cluster refuses ends the module.
 
         With `missing`, that is the answer of a dry run about something that an earlier task would have made.
+        With `may_be_missing`, it is the answer in a real run too.
         """
         command = ["quoratectl", "--context", self.wants["context"], "--output", "json", *arguments]
         code, output, errors = self.module.run_command(command)
@@ -31,7 +32,8 @@ class Cluster:
             message = ": ".join(filter(None, [error["message"], error.get("hint")]))
         except (KeyError, TypeError, ValueError):
             error, message = {}, errors.strip() or "quoratectl ended with %s" % code
-        if self.only_looks and error.get("type") == "not_found" and "missing" in answers:
+        may_be_missing = self.only_looks or answers.get("may_be_missing")
+        if may_be_missing and error.get("type") == "not_found" and "missing" in answers:
             return answers["missing"]
         self.module.fail_json(msg=message, rc=code)
 

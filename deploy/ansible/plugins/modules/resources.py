@@ -16,8 +16,15 @@ options:
     description: Resource files and folders on the host.
     type: list
     elements: path
+  owner:
+    description: The team that owns these resources. Resources of other owners are neither changed nor pruned.
+    type: str
+  take_over:
+    description: Take over listed resources that have another owner.
+    type: bool
+    default: false
   prune:
-    description: Delete unlisted resources. Deleting more than half of the resources requires I(force).
+    description: Delete the owner's unlisted resources. Deleting more than half of the resources requires I(force).
     type: bool
     default: false
   force:
@@ -61,6 +68,8 @@ def main():
     cluster = Cluster(
         resources={"type": "dict"},
         files={"type": "list", "elements": "path", "default": []},
+        owner={"type": "str"},
+        take_over={"type": "bool", "default": False},
         prune={"type": "bool", "default": False},
         force={"type": "bool", "default": False},
     )
@@ -73,6 +82,10 @@ def main():
     if not files:
         cluster.module.fail_json(msg="give `resources` or `files`")
     options = [option for file in files for option in ("-f", file)]
+    if cluster.wants["owner"] is not None:
+        options += ["--owner", cluster.wants["owner"]]
+    if cluster.wants["take_over"]:
+        options.append("--take-over")
     if cluster.wants["prune"]:
         options.append("--prune")
     answer = cluster.ask("diff", *options)

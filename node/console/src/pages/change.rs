@@ -1,7 +1,7 @@
-//! One-click changes to a consumer, a key or a suspension. The change is previewed first, and is applied only if the
-//! object is still at the previewed revision.
+//! One-click changes to a consumer, a key, a suspension or a subject's amount. The change is previewed first. An object
+//! that has a revision is changed only if it is still at the previewed one.
 
-use super::{PageContent, Visit, resource};
+use super::{PageContent, Visit, adjust, resource};
 use crate::{
     api::{ApiFailure, ReadAt, read, write, write_options},
     html::{Html, html},
@@ -15,36 +15,36 @@ use proto::admin::{
 };
 
 /// A change that the operator is asked to confirm.
-struct Proposed {
+pub(super) struct Proposed {
     /// `Revoke the key ds5yiz4nyccdevat`
-    title: String,
+    pub title: String,
     /// The change as a diff.
-    diff: String,
+    pub diff: String,
     /// The effect of the change, in words.
-    consequence: &'static str,
+    pub consequence: &'static str,
     /// The object's revision at the time of the preview.
-    revision: Option<u64>,
+    pub revision: Option<u64>,
     /// The path of the object's page, for the link back.
-    path: &'static str,
-    query: (&'static str, String),
+    pub path: &'static str,
+    pub query: Vec<(&'static str, String)>,
 }
 
 pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let proposed = propose(visit).await?;
     let random = request_random()?;
-    let (field, subject) = &proposed.query;
+    let query: Vec<(&str, &str)> = proposed.query.iter().map(|(field, value)| (*field, value.as_str())).collect();
+    let carried = ["do", "id", "name"].into_iter().chain(adjust::FIELDS);
+    let carried: Html = carried.map(|field| hidden(field, visit.fields.get(field))).collect();
     let form = html!(
-        "{}<p>{}</p><form method=\"post\" action=\"/change\">{}{}{}{}{}{}<p class=\"actions\"><button class=\"danger\">{}</button>{}</p></form>",
+        "{}<p>{}</p><form method=\"post\" action=\"/change\">{}{}{}{}<p class=\"actions\"><button class=\"danger\">{}</button>{}</p></form>",
         diff(&proposed.diff),
         proposed.consequence,
-        hidden("do", visit.fields.get("do")),
-        hidden("id", visit.fields.get("id")),
-        hidden("name", visit.fields.get("name")),
+        carried,
         hidden("revision", &proposed.revision.map_or_else(String::new, |revision| revision.to_string())),
         hidden("request", &random),
         hidden("issued", &visit.here.now_ms.to_string()),
         proposed.title,
-        link(proposed.path, &[(field, subject)], "Cancel"),
+        link(proposed.path, &query, "Cancel"),
     );
     Ok(PageContent::titled(format!("{}?", proposed.title), still("change", "What changes", &form)))
 }
@@ -68,7 +68,7 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
                 },
                 revision: Some(info.revision),
                 path: "/consumers",
-                query: ("name", name),
+                query: vec![("name", name)],
             }
         }
         "revoke" => {
@@ -79,9 +79,10 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
                 consequence: "Every node rejects the key once this is applied. This cannot be undone.",
                 revision: Some(key.revision),
                 path: "/keys",
-                query: ("id", id),
+                query: vec![("id", id)],
             }
         }
+        "override" | "remove-override" | "grant" => adjust::propose(visit).await?,
         "lift" => {
             let all = read(visit.admin.suspensions(ReadAt::Cluster).list(ListSuspensionsRequest {})).await?;
             let found = all.suspensions.iter().find(|one| one.id.to_string() == id);
@@ -92,7 +93,7 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
                 consequence: "Every node admits the caller again once this is applied. The rule keeps counting.",
                 revision: None,
                 path: "/suspensions",
-                query: ("id", String::new()),
+                query: Vec::new(),
             }
         }
         _ => return Err(ApiFailure::not_found("such change")),
@@ -121,6 +122,15 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
             let request = RevokeKeyRequest { write: options, id: id.clone() };
             let made = write(visit.admin.keys(ReadAt::Cluster).revoke(request)).await;
             (format!("The key {id} is revoked"), link("/keys", &[("id", &id)], "Back to the key"), made)
+        }
+        what @ ("override" | "remove-override" | "grant") => {
+            let title = match what {
+                "override" => "The override is set",
+                "grant" => "The grant is recorded",
+                _ => "The override is removed",
+            };
+            let back = link("/limits", &[("name", &name), ("subject", fields.get("subject"))], "Back to the limit");
+            (title.to_owned(), back, adjust::make(visit, options).await)
         }
         "lift" => {
             let request = LiftSuspensionRequest { write: options, id: fields.number("id").unwrap_or_default() };

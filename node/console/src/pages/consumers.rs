@@ -1,4 +1,4 @@
-//! The consumers page: whether each is enabled, its keys, and what is left of its limits.
+//! The consumers page: whether each is enabled, its keys, its plan, and what is left of its limits.
 
 use super::{PageContent, Visit, limits, resource};
 use crate::{
@@ -23,9 +23,11 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         Html::default()
     };
     let keys = link("/keys", &[("consumer", name)], &count(info.keys, "key"));
-    let about = html!("{}<p class=\"actions\">{}</p>", facts(&[("State", state), ("Keys", keys)]), change);
+    let plan = html!("{}", resource::field(&info, "plan"));
+    let about = facts(&[("State", state), ("Plan", plan), ("Keys", keys)]);
+    let about = html!("{}<p class=\"actions\">{}</p>", about, change);
     let (text, left) =
-        futures::join!(resource::one(visit, "consumer", name), limits::left_for(visit, "consumer", name));
+        futures::join!(resource::one(visit, "consumer", name), limits::left_for(visit, "consumer", name, Some(&info)));
     Ok(PageContent::titled(
         format!("Consumer {name}"),
         html!("{}{}{}", section("about", "Access", &about), left, text?),

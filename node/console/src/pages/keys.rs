@@ -113,7 +113,7 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
         ),
         input("URL or path", "url", "", "/orders/42"),
     );
-    let left = limits::left_for(visit, "key", &key.id).await;
+    let left = limits::left_for(visit, "key", &key.id, None).await;
     Ok(PageContent::titled(
         format!("Key {}", key.id),
         html!(

@@ -50,7 +50,7 @@ const VIEWS: [ResourceView; 6] = [
         plural: "consumers",
         path: "/consumers",
         title: "Consumers",
-        columns: &[("Roles", "roles")],
+        columns: &[("Plan", "plan"), ("Roles", "roles")],
         none: "A consumer is an API client: it has keys, and roles that policies read.",
     },
     ResourceView {

@@ -1,0 +1,145 @@
+//! Overrides and grants for one subject of a limit: their forms, their preview and their writes. `change.rs` asks for
+//! the confirmation, whose request id makes a repeated submission count once.
+
+use super::{Visit, change::Proposed, limits, resource};
+use crate::{
+    api::{ApiFailure, ReadAt, write},
+    html::{Html, html},
+    parts::{button, choice, hidden, input, span, still},
+};
+use http::StatusCode;
+use proto::admin::{GrantLimitRequest, LimitUsageReply, OverrideLimitRequest, ResourceInfo, WriteOptions, WriteResult};
+
+/// The fields that the confirmation carries, besides `name` and `id`.
+pub(super) const FIELDS: [&str; 4] = ["subject", "amount", "burst", "lasts"];
+/// How long an override can last, in milliseconds.
+const DURATIONS: [(&str, &str); 5] = [
+    ("", "until it is removed"),
+    ("3600000", "1 hour"),
+    ("86400000", "1 day"),
+    ("604800000", "7 days"),
+    ("2592000000", "30 days"),
+];
+
+/// Renders the forms for the subject that `usage` describes. `subject` is as the operator wrote it.
+pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply) -> Html {
+    let form = |what: &str, inputs: Html, text: &str| {
+        html!(
+            "<form class=\"filter\" method=\"get\" action=\"/change\">{}{}{}{}<button>{}</button></form>",
+            hidden("do", what),
+            hidden("name", &limit.name),
+            hidden("subject", subject),
+            inputs,
+            text
+        )
+    };
+    let amount = match resource::field(limit, "quota").as_str() {
+        "" => html!(
+            "{}{}",
+            input("Rate", "amount", "", &format!("{} or unlimited", resource::field(limit, "rate"))),
+            input("Burst", "burst", "", "one second's worth")
+        ),
+        quota => input("Quota", "amount", "", &format!("{quota} or unlimited")),
+    };
+    let mut forms = form("override", html!("{}{}", amount, choice("Lasts", "lasts", "", &DURATIONS)), "Override…");
+    // Only a quota that the cluster counts has a window.
+    if usage.window_end_ms.is_some() {
+        let inputs =
+            html!("{}{}", input("More in this window", "amount", "", "1000"), input("Order id", "id", "", "optional"));
+        forms.push(&form("grant", inputs, "Grant…"));
+    }
+    if !usage.override_rule.is_empty() {
+        let query = [("do", "remove-override"), ("name", limit.name.as_str()), ("subject", subject)];
+        forms.push(&html!("<p class=\"actions\">{}</p>", button("/change", &query, "Remove the override…")));
+    }
+    still("adjust", "Change this subject's amount", &forms)
+}
+
+/// Describes the change that one of the forms asks for.
+pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
+    let (name, subject) = (visit.fields.get("name"), visit.fields.get("subject"));
+    let limit = resource::get(visit, ReadAt::Cluster, "limit", name).await?;
+    let now = limits::usage(visit, ReadAt::Cluster, &limit, subject).await?;
+    let who = &now.subject;
+    let before = match now.override_rule.as_str() {
+        "" => format!(" amount: {}\n", now.rule),
+        rule => format!("-override: {rule}\n"),
+    };
+    let (title, lines, consequence) = match visit.fields.get("do") {
+        "grant" => {
+            let amount = granted(visit)?;
+            (
+                format!("Grant {who} {amount} more of {name}"),
+                format!(" amount: {}\n+granted: {amount}\n", now.rule),
+                "The grant lasts for the current window, and cannot be undone. An order id counts once for 100 days.",
+            )
+        }
+        "override" => {
+            let burst = number(visit, "burst")?.map(|burst| format!(", burst {burst}")).unwrap_or_default();
+            let lasts = number(visit, "lasts")?.map(|ms| format!(" for {}", span(ms))).unwrap_or_default();
+            (
+                format!("Override {name} for {who}"),
+                format!("{before}+override: {}{burst}{lasts}\n", amount(visit)?),
+                "Every node enforces this amount instead of the plan's. What the subject has used still counts.",
+            )
+        }
+        _ => (
+            format!("Remove the override of {name} for {who}"),
+            before,
+            "Every node enforces the amount of the subject's plan again, or else the limit's own.",
+        ),
+    };
+    Ok(Proposed {
+        title,
+        diff: format!(" limit: {name}\n subject: {who}\n{lines}"),
+        consequence,
+        revision: None,
+        path: "/limits",
+        query: vec![("name", name.to_owned()), ("subject", subject.to_owned())],
+    })
+}
+
+/// Makes the confirmed change.
+pub(super) async fn make(visit: &Visit, options: Option<WriteOptions>) -> Result<WriteResult, ApiFailure> {
+    let fields = &visit.fields;
+    let limit = resource::get(visit, ReadAt::Cluster, "limit", fields.get("name")).await?;
+    let (name, subject) = (limit.name.clone(), limits::subject_parts(&limit, fields.get("subject")));
+    let mut client = visit.admin.limits(ReadAt::Cluster);
+    if fields.get("do") == "grant" {
+        let (amount, id) = (granted(visit)?, fields.get("id").to_owned());
+        let request = GrantLimitRequest { write: options, name, subject, overflow: false, amount, id };
+        return write(client.grant(request)).await;
+    }
+    let mut request = OverrideLimitRequest { write: options, name, subject, ..OverrideLimitRequest::default() };
+    if fields.get("do") == "override" {
+        let is_rate = resource::field(&limit, "quota").is_empty();
+        let rule = if is_rate { &mut request.rate } else { &mut request.quota };
+        amount(visit)?.clone_into(rule);
+        request.burst = number(visit, "burst")?.unwrap_or_default();
+        request.lasts_ms = number(visit, "lasts")?.unwrap_or_default();
+    } else {
+        request.remove = true;
+    }
+    write(client.r#override(request)).await
+}
+
+fn amount(visit: &Visit) -> Result<&str, ApiFailure> {
+    Some(visit.fields.get("amount")).filter(|amount| !amount.is_empty()).ok_or_else(|| invalid("The amount is missing"))
+}
+
+fn granted(visit: &Visit) -> Result<u64, ApiFailure> {
+    number(visit, "amount")?.ok_or_else(|| invalid("The amount is missing"))
+}
+
+/// Reads an optional number. Other text is an error, so that a typing mistake does not become a default.
+fn number(visit: &Visit, field: &str) -> Result<Option<u64>, ApiFailure> {
+    match visit.fields.number(field) {
+        Some(number @ 1..) => Ok(Some(number)),
+        _ if visit.fields.get(field).is_empty() => Ok(None),
+        _ => Err(invalid(&format!("The field {field} must be a whole number from 1"))),
+    }
+}
+
+fn invalid(title: &str) -> ApiFailure {
+    ApiFailure::new(StatusCode::BAD_REQUEST, title, "Nothing was changed. Go back and correct the form.")
+}
