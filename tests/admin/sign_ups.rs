@@ -198,3 +198,31 @@ fn a_node_renews_its_certificate_for_a_new_advertised_host() {
     node.run();
     tests::eventually("curl accepts the node", || request().filter(|code| *code == 0).ok_or("it does not"));
 }
+
+#[test]
+fn a_reused_idempotency_key_gives_away_no_key_and_drops_no_write() {
+    let Some(_) = programs::installed("curl") else { return };
+    let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let ctl = cluster.ctl();
+    ctl.apply("limits: { plan: { quota: 9/day, per: consumer } }");
+    provisioner(&ctl, folder.path());
+    let issued = tests::admin::write_options().request_issued_ms;
+    let call = |path: &str, mut body: Value| {
+        body["write"] = json!({ "request_random": "AAECAwQFBgcICQoLDA0ODw==", "request_issued_ms": issued });
+        curl(folder.path(), &cluster.node(1).cluster, path, &body)
+    };
+    for name in ["ann", "bob", "bob"] {
+        assert_eq!(call("/consumers/create", json!({ "name": name })).1["consumer"]["name"], name);
+        assert_eq!(call("/limits/grant", json!({ "name": "plan", "subject": [name], "amount": 5 })).0, 200);
+    }
+    for name in ["ann", "bob"] {
+        assert_eq!(ctl.json(["limits", "usage", "plan", "--subject", name])["granted"], 5, "{name}");
+    }
+
+    let create = |consumer: &str| call("/keys/create", json!({ "consumer": consumer }));
+    let keys = [create("ann").1, create("ann").1, create("ann").1];
+    assert!(keys.iter().all(|key| key["id"] == keys[0]["id"]) && keys[1]["key"] != keys[2]["key"]);
+    assert_eq!(create("bob").0, 409);
+    ctl.json(["keys", "rotate", text(&keys[0], "id")]);
+    assert_eq!(create("ann").0, 409, "a late duplicate must not undo the rotation");
+}

@@ -114,6 +114,8 @@ impl Admin {
         name: Name,
         edit: ConsumerEdit,
     ) -> Result<ConsumerReply, Problem> {
+        // An idempotency key that is reused for another edit must not make that edit a retry.
+        let write = &write.step(&format!("{} consumer {name}", verb(&edit)));
         let view = self.read().await?;
         // Members of an older release could not read the entry.
         view.registry.check_owners_level()?;
@@ -123,10 +125,21 @@ impl Admin {
         let notices = warnings(&view.registry, &edit);
         let done = self.write(caller, write, Command::EditConsumer { name: name.clone(), edit }).await?;
         let registry = &self.applied(done.index).await?.registry;
-        // A reused request id succeeds whichever consumer it names.
+        // Before a retry, the consumer may have passed to another owner.
         let consumer = registry.consumers.get(&name).filter(|_| caller.check_consumer(registry, &name).is_ok());
         let result = Some(WriteResult { notices, ..done.result() });
         Ok(ConsumerReply { result, consumer: consumer.map(|consumer| info(registry, consumer)) })
+    }
+}
+
+/// Names an edit by its contents. It is part of request ids, so it must stay the same in every release.
+fn verb(edit: &ConsumerEdit) -> String {
+    match edit {
+        ConsumerEdit::Create { .. } => "create".to_owned(),
+        ConsumerEdit::Update { patch, .. } => {
+            format!("update {}", serde_json::json!([patch.set, patch.unset, patch.add_roles, patch.remove_roles]))
+        }
+        ConsumerEdit::Delete { .. } => "delete".to_owned(),
     }
 }
 

@@ -32,6 +32,8 @@ const PAGE_MAX: usize = 1_000;
 const NAMED_MAX: usize = 10;
 /// Maximum overlap between a key's old and new secrets.
 const OVERLAP_MAX_MS: u64 = 366 * 24 * 60 * 60 * 1000;
+/// Maximum retries of one creation that each replace the secret.
+const REPLACEMENTS_MAX: usize = 32;
 
 #[tonic::async_trait]
 impl Keys for Admin {
@@ -41,7 +43,7 @@ impl Keys for Admin {
         let write = Write::new(request.write)?;
         let consumer = name(&request.consumer)?;
         self.check_consumer(&caller, &consumer).await?;
-        let id = KeyId(write.derive("key id"));
+        let (id, owner) = (KeyId(write.derive("key id")), consumer.clone());
         let not_after = (request.ttl_ms != 0).then(|| self.raft().time().wall.plus_ms(request.ttl_ms));
         let scopes = scopes(&request.scopes)?;
         let is_password = !request.basic_user.is_empty() || !request.password.is_empty();
@@ -56,24 +58,24 @@ impl Keys for Admin {
             (key, Command::CreateKey { id, consumer, label, scopes, hash, not_after })
         };
         inject_bug!(LogsSecrets, tracing::info!(key = %*credential.text(), "a key is made"));
-        let done = self.write(&caller, &write, command).await?;
-        let view = self.applied(done.index).await?;
-        if holds(&view, &credential) {
-            return Ok(Response::new(created(&done, &credential, &view)));
+        let mut done = self.write(&caller, &write, command).await?;
+        for attempt in 0..REPLACEMENTS_MAX {
+            let view = self.applied(done.index).await?;
+            let is_asked_for =
+                |key: &&Key| *key.consumer() == owner && (key.origin == KeyOrigin::Password) == is_password;
+            let key = view.registry.keys.get(&id).filter(is_asked_for).ok_or_else(reused_request)?;
+            if holds(&view, &credential) {
+                return Ok(Response::new(created(&done, &credential, &view)));
+            }
+            // An earlier attempt set the secret, but its response was lost. No client has that secret, so replace it,
+            // unless the key was rotated since. Replacements that earlier retries made return their revisions.
+            let precondition =
+                if key.revoked_at().is_some() { Precondition::Any } else { Precondition::Revision(done.revision) };
+            let command =
+                Command::RotateKey { id, hash: credential.hash(), overlap_ms: 0, not_after: None, precondition };
+            done = self.write(&caller, &write.step(&format!("replacement {attempt}")), command).await?;
         }
-        // An earlier attempt created the key, but its response was lost. No client has that secret, so replace it.
-        let again =
-            write.step(&hex::encode(pki::random::<16>().map_err(|error| Problem::internal(error.to_string()))?));
-        let command = Command::RotateKey {
-            id: credential.id(),
-            hash: credential.hash(),
-            overlap_ms: 0,
-            not_after: None,
-            precondition: Precondition::Any,
-        };
-        let done = self.write(&caller, &again, command).await?;
-        let view = self.applied(done.index).await?;
-        Ok(Response::new(created(&done, &credential, &view)))
+        Err(reused_request().into())
     }
 
     async fn list(&self, request: Request<ListKeysRequest>) -> Result<Response<ListKeysReply>, Status> {
@@ -238,6 +240,11 @@ impl Keys for Admin {
 
 fn generate(id: KeyId) -> Result<Credential, Problem> {
     Credential::generate_for(id).map_err(|error| Problem::internal(error.to_string()))
+}
+
+fn reused_request() -> Problem {
+    Problem::refused("request_reused", "this idempotency key belongs to another request, or its key was deleted")
+        .hint("use a new write.request_random for each write")
 }
 
 /// Whether `credential` is the key's current secret.

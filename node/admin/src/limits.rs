@@ -21,7 +21,7 @@ use machine::{
 use pki::problem::Problem;
 use proto::admin::{
     GrantLimitRequest, LimitReportReply, LimitReportRequest, LimitUsageRequest, OverrideLimitRequest, SubjectUsage,
-    WriteResult, limits_server::Limits,
+    WriteOptions, WriteResult, limits_server::Limits,
 };
 use resources::{
     document::{LimitDocument, amount_text},
@@ -40,7 +40,7 @@ impl Limits for Admin {
     async fn r#override(&self, request: Request<OverrideLimitRequest>) -> Result<Response<WriteResult>, Status> {
         let caller = caller(&request)?;
         let mut request = request.into_inner();
-        let write = Write::new(request.write.take())?;
+        let write = bound(request.write.take(), "override", &request)?;
         let (name, subject) = (request.name.clone(), request.subject.clone());
         let asked = LimitUsageRequest { name, subject, overflow: request.overflow, rule_only: false };
         self.check_limit_subject(&caller, &asked.name, &asked.subject, asked.overflow).await?;
@@ -50,8 +50,9 @@ impl Limits for Admin {
 
     async fn grant(&self, request: Request<GrantLimitRequest>) -> Result<Response<WriteResult>, Status> {
         let caller = caller(&request)?;
-        let GrantLimitRequest { write, name, subject, overflow, amount, id } = request.into_inner();
-        let write = Write::new(write)?;
+        let mut request = request.into_inner();
+        let write = bound(request.write.take(), "grant", &request)?;
+        let GrantLimitRequest { name, subject, overflow, amount, id, .. } = request;
         let asked = LimitUsageRequest { name, subject, overflow, rule_only: false };
         self.check_limit_subject(&caller, &asked.name, &asked.subject, asked.overflow).await?;
         let command = self.adjust_command(&asked, |_| grant_action(amount, id)).await?;
@@ -92,6 +93,11 @@ impl Admin {
             action,
         })))
     }
+}
+
+/// The write of one request. An idempotency key that is reused for another request must not make that one a retry.
+fn bound(options: Option<WriteOptions>, verb: &str, request: &impl prost::Message) -> Result<Write, Problem> {
+    Ok(Write::new(options)?.step(&format!("{verb} {}", hex::encode(request.encode_to_vec()))))
 }
 
 /// `plan` or `override`, and nothing for a limit's own amount.
