@@ -1,6 +1,6 @@
 //! Parses a subject as operators write it, part by part.
 
-use super::{SubjectPart, encode_parts};
+use super::{HASH_BYTES, SubjectPart, encode_parts};
 use crate::document::{LimitDocument, Per};
 use machine::{Name, Registry, key::KeyId, resource::Kind};
 use std::net::IpAddr;
@@ -112,7 +112,12 @@ fn known<'a>(per: &Per, text: &'a str, registry: &Registry) -> Result<ParsedPart
         // Empty text means requests without the header. An empty header value is a different subject, which clients do
         // not send.
         Per::Header(_) | Per::Claim(_) if text.is_empty() => Ok(ParsedPart::Absent),
-        Per::Header(_) | Per::Claim(_) => Ok(ParsedPart::Header(text)),
+        Per::Header(_) | Per::Claim(_) => {
+            let is_hash = |hash: &&str| {
+                hash.len() == 2 * HASH_BYTES && hash.bytes().all(|byte| b"0123456789abcdef".contains(&byte))
+            };
+            Ok(text.strip_prefix("hash:").filter(is_hash).map_or(ParsedPart::Header(text), ParsedPart::Subject))
+        }
     }
 }
 
@@ -135,6 +140,14 @@ mod tests {
             Resource::Limit(limit) => limit,
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn a_claim_can_be_named_by_the_hash_that_reports_show() {
+        let named = |text: &str| read(&limit(r#""claim:org""#), &[text.to_owned()], &registry()).unwrap();
+        assert_eq!(named("x").text, "2d711642b726b04401627ca9fbac32f5");
+        assert_eq!(named("hash:2d711642b726b04401627ca9fbac32f5"), named("x"));
+        assert_ne!(named("2d711642b726b04401627ca9fbac32f5"), named("x"));
     }
 
     fn registry() -> Registry {
