@@ -27,7 +27,10 @@ use crate::{
     remark::{Remark, RemarkKind},
 };
 use resources::Diagnostic;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use syntax::Directive;
 
 /// Settings shared by all servers.
@@ -141,6 +144,9 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         is_whole: contexts.len() > 1,
     };
     server::read_all(draft, &shared, &servers);
+    // A remark that stands above a route is not repeated for the whole file.
+    let attached: BTreeSet<&Remark> = draft.entries.values().flatten().flat_map(|entry| &entry.remarks).collect();
+    draft.remarks.retain(|remark| !attached.contains(remark));
     Ok(())
 }
 
@@ -151,6 +157,13 @@ fn has_locations(server: &Directive) -> bool {
 fn is_redirect(answer: &Directive) -> bool {
     let status = answer.word(0);
     status.starts_with('3') || status.contains("://")
+}
+
+/// Reports a directive once, however many requests pass it. Each directive with this message gets its own entry.
+fn remark_here(draft: &mut Draft, kind: RemarkKind, directive: &Directive, message: &str) {
+    if draft.is_news(&format!("{}:{} {message}", directive.file, directive.line)) {
+        draft.remarks.push(remark(kind, directive, message));
+    }
 }
 
 /// Creates a remark about a directive, which may be in an included file.

@@ -256,7 +256,8 @@ impl OrderedRoutes {
             }
         }
         route.remarks.retain(|remark| self.written.insert(remark.clone()));
-        route.name.insert_str(0, number);
+        route.name =
+            format!("{number}{}", route.name.trim_start_matches(|letter: char| !letter.is_ascii_alphanumeric()));
         draft.put_decided(route, patterns, target, action.maps_back);
     }
 }

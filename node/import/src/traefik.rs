@@ -105,7 +105,15 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
         Err(reason) => {
             let guard = draft.protection_by(|draft, scratch| {
                 let all = middleware::apply_all(draft, &middlewares, RequestSet::all(), route.clone());
-                scratch.guard.is_closed = all.iter().any(|(_, one)| ordered::is_protected(one) || one.answer.is_some());
+                // A service without servers, or one of Traefik's own, is the usual way to block requests.
+                service::apply(draft, http, router.any_case("service"), scratch);
+                let rejects = |one: &RouteDraft| {
+                    ordered::is_protected(one)
+                        || one.answer.is_some()
+                        || !one.limits.is_empty()
+                        || one.body_bytes_max.is_some()
+                };
+                scratch.guard.is_closed |= all.iter().any(|(_, one)| rejects(one));
             });
             let kind = if guard.is_closed { RemarkKind::Exposed } else { RemarkKind::Missing };
             let message = format!("router {name}: not imported, so other routes may receive its requests: {reason}");

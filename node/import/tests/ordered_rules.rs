@@ -167,6 +167,7 @@ fn traefik_features_without_an_equivalent_are_closed_or_reported() {
         ("Path(`/a`)", check, check, Closed),
         ("Path(`/a`)", "rateLimit: { average: 5, period: $PERIOD }", plain, Closed),
         ("Path(`/a`)", "rateLimit: { average: 5, period: 100ms }", plain, Changed),
+        ("Path(`/a`)", "rateLimit: { average: 5, sourceCriterion: { requestHost: true } }", plain, Exposed),
         ("Path(`/a`)", "buffering: { maxRequestBodyBytes: 2M }", plain, Closed),
         ("Path(`/a`)", "forwardAuth: { address: 'http://check', authResponseHeadersRegex: ^X- }", plain, Closed),
         ("Path(`/a`)", "forwardAuth: { address: 'http://ann:tulip@check' }", plain, Closed),
@@ -207,4 +208,166 @@ fn an_expression_is_kept_for_more_prefixes_than_one_route_holds() {
 #[test]
 fn a_rewrite_loop_responds_500_as_in_nginx() {
     assert!(nginx("", "rewrite ^ /a/b last;").resources.contains("respond: { status: 500 }"));
+}
+
+/// The messages of one kind.
+fn messages(translation: &Translation, kind: RemarkKind) -> Vec<&str> {
+    translation.remarks.iter().filter(|one| one.kind == kind).map(|one| one.message.as_str()).collect()
+}
+
+/// A location that asks one with these directives.
+fn nginx_check(server: &str, check: &str) -> Translation {
+    let server = format!("{server} location = /ask {{ internal; {check} proxy_pass http://check; }}");
+    nginx(&server, "set $role admin; auth_request /ask;")
+}
+
+#[test]
+fn a_check_that_loses_a_header_closes_its_route() {
+    let level = "proxy_set_header X-Level $level;";
+    for (server, check, kind) in [
+        ("", "proxy_set_header X-Role $role;", Closed),
+        ("", "proxy_set_header X-Api-Key tulip;", Closed),
+        ("", "proxy_set_header Proxy-Authorization $http_x_a;", Closed),
+        ("", "proxy_set_header Host admin.test;", Closed),
+        ("set $level low; if ($http_x_a) { set $level high; }", level, Closed),
+        ("set $level low;", level, Changed),
+        ("", "proxy_set_header X-Role admin; proxy_set_header Host $host; proxy_method GET;", Changed),
+    ] {
+        assert_eq!(severity(&nginx_check(server, check)), kind, "{check}");
+    }
+    let check = "forwardAuth: { address: 'http://check' }";
+    let secret = "headers: { customRequestHeaders: { X-Api-Key: tulip } }";
+    for (one, two, kind) in [
+        (secret, check, Closed),
+        ("headers: { customRequestHeaders: { Host: admin.test } }", check, Closed),
+        ("passTLSClientCert: { pem: true }", check, Closed),
+        ("headers: { customRequestHeaders: { X-Role: admin } }", check, Changed),
+        (check, secret, Missing),
+    ] {
+        assert_eq!(severity(&traefik("Path(`/a`)", &format!("one: {{ {one} }}, two: {{ {two} }}"))), kind, "{one}");
+    }
+}
+
+#[test]
+fn credentials_that_were_withheld_stay_withheld() {
+    let off = "proxy_pass_request_headers off;";
+    let listing = |name: &str| {
+        let check = format!("forwardAuth: {{ address: 'http://check', authRequestHeaders: [{name}] }}");
+        traefik("Path(`/a`)", &format!("one: {{ {check} }}, two: {{ compress: {{}} }}"))
+    };
+    for (translation, field, removed) in [
+        (nginx_check("", off), "forward_auth:", "Authorization, Cookie"),
+        (nginx_check("", &format!("{off} proxy_set_header Cookie $http_cookie;")), "forward_auth:", "Authorization"),
+        (nginx("", off), "headers:", "Authorization, Cookie"),
+        (listing("cookie"), "forward_auth:", "Authorization"),
+        (listing("X-Id"), "forward_auth:", "Authorization, Cookie"),
+    ] {
+        let (_, rules) = translation.resources.split_once(&format!("\n    {field}")).unwrap();
+        assert!(rules.contains(&format!("remove: [{removed}]")), "{}", translation.resources);
+        assert_eq!(severity(&translation), Exposed);
+    }
+}
+
+/// Routers `a` and `b` with the same middleware. `a` has this rule and service.
+fn traefik_pair(rule: &str, service: &str, middleware: &str) -> Translation {
+    let text = format!(
+        "http: {{ routers: {{ a: {{ rule: '{rule}', service: {service}, middlewares: [m] }},
+                              b: {{ rule: 'PathPrefix(`/`)', service: s, middlewares: [m] }} }},
+          middlewares: {{ m: {{ {middleware} }} }},
+          services: {{ s: {{ loadBalancer: {{ servers: [{{ url: 'http://u' }}] }} }},
+                       empty: {{ loadBalancer: {{ servers: [] }} }} }} }}"
+    );
+    translated(Traefik, &text)
+}
+
+#[test]
+fn an_omitted_router_that_rejected_requests_is_no_longer_protected() {
+    for (service, middleware, kind) in [
+        ("noop@internal", "compress: {}", Exposed),
+        ("empty", "compress: {}", Exposed),
+        ("s", "rateLimit: { average: 1 }", Exposed),
+        ("s", "buffering: { maxRequestBodyBytes: 9 }", Exposed),
+        ("s", "compress: {}", Missing),
+    ] {
+        let translation = traefik_pair("PathPrefix(`/a`) && !ClientIP(`10.0.0.0/8`)", service, middleware);
+        assert_eq!(severity(&translation), kind, "{service} | {middleware}");
+    }
+}
+
+#[test]
+fn traefik_routers_share_a_counter_only_in_redis() {
+    for (store, limits) in [("", ["[a-m]", "[b-m]"]), (", redis: { endpoints: [r] }", ["[m]", "[m]"])] {
+        let resources = traefik_pair("PathPrefix(`/a`)", "s", &format!("rateLimit: {{ average: 1{store} }}")).resources;
+        let mut used: Vec<&str> = resources.lines().filter_map(|line| line.strip_prefix("    limits: ")).collect();
+        used.sort_unstable();
+        assert_eq!(used, limits, "{resources}");
+    }
+}
+
+#[test]
+fn an_nginx_zone_that_becomes_two_counters_is_reported() {
+    for (key, burst, kind) in [("$remote_addr", 5, Exposed), ("$remote_addr", 2, Changed), ("$host", 2, Exposed)] {
+        let text = format!(
+            "limit_req_zone {key} zone=z:1m rate=1r/m; server {{
+               location /a/ {{ limit_req zone=z burst=2 nodelay; proxy_pass http://u; }}
+               location /b/ {{ limit_req zone=z burst={burst} nodelay; proxy_pass http://u; }} }}"
+        );
+        assert_eq!(severity(&translated(Nginx, &text)), kind, "{key} {burst}");
+    }
+}
+
+#[test]
+fn the_smallest_traefik_body_limit_applies() {
+    for (one, two) in [(100, 9_000), (9_000, 100), (100, 0)] {
+        let [one, two] = [one, two].map(|size| format!("{{ buffering: {{ maxRequestBodyBytes: {size} }} }}"));
+        let resources = traefik("Path(`/a`)", &format!("one: {one}, two: {two}")).resources;
+        assert!(resources.contains(r#"body_bytes_max: "100B""#), "{resources}");
+    }
+}
+
+#[test]
+fn a_header_that_traefik_overwrote_does_not_come_from_the_client() {
+    let translation = traefik_pair("PathPrefix(`/a`)", "s", "headers: { customRequestHeaders: { X-Api-Key: tulip } }");
+    assert!(translation.resources.contains("remove: [X-Api-Key]"), "{}", translation.resources);
+}
+
+#[test]
+fn traefik_preflights_that_were_checked_are_reported() {
+    let check = "{ forwardAuth: { address: 'http://check' } }";
+    let cors = "{ headers: { accessControlAllowOriginList: ['https://a.test'] } }";
+    for (one, two, kind) in [(check, cors, Exposed), (cors, check, Changed)] {
+        assert_eq!(severity(&traefik("Path(`/a`)", &format!("one: {one}, two: {two}"))), kind, "{one}");
+    }
+}
+
+#[test]
+fn an_nginx_difference_is_reported_once_with_its_consequence() {
+    for (location, kind, says) in [
+        ("proxy_method GET;", Closed, "the client's method"),
+        ("if ($cookie_a) { return 403; }", Closed, "cannot test that variable"),
+        ("if ($arg_mode != read) { return 403; }", Exposed, "the decoded value"),
+        ("if ($arg_mode = read) { break; } return 403;", Exposed, "the decoded value"),
+        ("if ($http_host != a.test) { return 403; }", Exposed, "ignores the port"),
+        ("if ($http_upgrade) { return 403; }", Exposed, "unwanted upgrades"),
+    ] {
+        let translation = nginx("server_name a.test;", location);
+        let mut found = messages(&translation, kind);
+        found.retain(|message| !message.contains("static files"));
+        assert!(matches!(found.as_slice(), [one] if one.contains(says)), "{location}: {found:?}");
+        assert_eq!(severity(&translation), kind, "{location}");
+    }
+    let two = nginx("", "if ($cookie_a) { return 403; } if ($cookie_b) { return 403; }");
+    assert_eq!(messages(&two, Closed).len(), 2);
+}
+
+#[test]
+fn numbered_routes_of_a_wildcard_server_have_plain_names() {
+    for name in [".shop.test", "*.shop.test"] {
+        let text = format!(
+            r"server {{ server_name {name}; location ~ \.sql$ {{ deny all; }} location ~ /b/ {{ proxy_pass http://u; }} }}
+              server {{ server_name b.test; location / {{ return 200; }} }}"
+        );
+        let resources = translated(Nginx, &text).resources;
+        assert!(resources.contains(r#""1-shop.test-sql":"#), "{resources}");
+    }
 }

@@ -59,6 +59,19 @@ pub fn copy(scope: &BlockScope<'_>, header: &Directive, route: &mut RouteDraft) 
     true
 }
 
+/// Whether a value has a variable that an `if` sets.
+fn is_conditional(draft: &Draft, scope: &BlockScope<'_>, value: &str) -> bool {
+    let names = || value.split('$').skip(1).filter_map(|part| part.trim_start_matches('{').split(is_after_name).next());
+    let conditions = scope.levels.iter().flat_map(|level| level.iter()).filter(|one| one.name == "if");
+    let mut inner = conditions.flat_map(|one| one.inside()).take_while(|_| draft.budget.spend(1, value.len()));
+    value.contains('$')
+        && inner.any(|one| one.name == "set" && names().any(|name| one.word(0).strip_prefix('$') == Some(name)))
+}
+
+fn is_after_name(letter: char) -> bool {
+    !letter.is_ascii_alphanumeric() && letter != '_'
+}
+
 fn service(draft: &mut Draft, source: &ActionSource<'_, '_>, uri: &str) -> Result<Value, &'static str> {
     let location = source.server.search.find(draft, uri).filter(|_| !uri.contains(['$', '?', '@']));
     let location = location.ok_or("its path has no location, or has variables or a query")?;
@@ -79,11 +92,17 @@ fn service(draft: &mut Draft, source: &ActionSource<'_, '_>, uri: &str) -> Resul
         _ => return Err("the path that its location asks for has variables"),
     };
     let mut edits = HeaderEdits::default();
+    let mut is_whole = target::custom_host(scope, &address).is_none();
     for header in scope.nearest(&["proxy_set_header"]) {
         if !SENT.contains(&(header.word(0).to_ascii_lowercase().as_str(), header.word(1))) {
-            headers::set_on_request(draft, scope, None, header, &mut edits);
+            is_whole &= headers::set_on_request(draft, scope, None, header, &mut edits);
+            is_whole &= !is_conditional(draft, scope, header.word(1));
         }
     }
+    if !is_whole {
+        return Err("a `proxy_set_header` of its location is not imported, and the service may decide by that header");
+    }
+    headers::withhold(draft, scope, &mut edits);
     let upstream = target::upstream(draft, source.shared, scope, pass, &address);
     let fields = [("upstream", Some(json!(upstream))), ("path", Some(json!(path))), ("headers", edits.fields())];
     Ok(fields.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())

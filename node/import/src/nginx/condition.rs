@@ -118,6 +118,39 @@ pub fn with_value(
     std::iter::once(Some(values)).chain(absent).map(|one| RequestSet::testing(subject.clone(), one, written)).collect()
 }
 
+/// The remark for an `if` that closes its routes, because routes cannot test it.
+pub fn why_closed(condition: &Directive, reason: &str) -> String {
+    format!(
+        "`if` on {} rejected or rewrote some requests, and is not imported, because {reason}: replace it with a policy",
+        subject(condition)
+    )
+}
+
+/// What can replace an `if` that is left out although it rejected or redirected requests.
+pub fn replacement(condition: &Directive) -> &'static str {
+    match subject(condition) {
+        "$host" | "$http_host" => "list the intended names in `hosts`",
+        "$http_upgrade" => "reject unwanted upgrades in the upstream",
+        "$http_user_agent" | "$http_referer" | "$invalid_referer" => "write a route with `match`, or firewall rules",
+        _ => "write a route with `redirect`, or for a redirect to HTTPS set gateway.https_redirect",
+    }
+}
+
+/// How routes read the variable of an `if` differently, if they do.
+pub fn difference(condition: &Directive) -> Option<&'static str> {
+    match subject(condition) {
+        "$http_host" => Some(
+            "now ignores the port and the case of Host, so `a.example:81` is treated like `a.example`: check Host in \
+             the upstream if that matters",
+        ),
+        variable if variable.starts_with("$arg_") => Some(
+            "now tests the decoded value, so `%72ead` is treated like `read`: if it looked for encoded characters, \
+             correct the route's `match`",
+        ),
+        _ => None,
+    }
+}
+
 /// The variable that an `if` tests.
 pub fn subject(condition: &Directive) -> &str {
     words(condition).into_iter().find(|word| word.starts_with('$')).unwrap_or("a file")

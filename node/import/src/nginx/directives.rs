@@ -92,8 +92,10 @@ const KNOWN: [&str; 84] = [
     "if",
 ];
 /// More directives of the same kind.
-const KNOWN_TOO: [&str; 27] = [
+const KNOWN_TOO: [&str; 29] = [
     "break",
+    "proxy_method",
+    "proxy_pass_request_headers",
     "chunked_transfer_encoding",
     "stub_status",
     "proxy_ssl_certificate*",
@@ -144,8 +146,7 @@ pub fn remark_unknown(draft: &mut Draft, level: &[Directive]) {
                                or `requests_max` on the upstream";
                 (RemarkKind::Changed, message.to_owned())
             }
-            "proxy_method" | "proxy_pass_request_body" if is_of_subrequests => continue,
-            "proxy_pass_request_body" | "proxy_pass_request_headers" if directive.word(0) == "on" => continue,
+            "proxy_pass_request_body" if is_of_subrequests || directive.word(0) == "on" => continue,
             "proxy_intercept_errors" if directive.word(0) == "off" => continue,
             "proxy_redirect" if matches!(directive.word(0), "off" | "default") => continue,
             "mirror" => (

@@ -6,8 +6,8 @@ use super::{
     BlockScope, NginxGlobals, answer, condition, cors, error_page, guard,
     headers::{self, MappedValue},
     location::{self, ActionSource},
-    remark,
-    search::{LocationKind, NginxLocation},
+    remark, remark_here,
+    search::{LocationKind, NginxLocation, is_pass},
     server::NginxServer,
     syntax::Directive,
     target::{self, PassPath},
@@ -186,6 +186,12 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
                 return false;
             }
         };
+        if let Some(difference) = condition::difference(block) {
+            // A block that forwards may be the exception to a later `return`.
+            let admits = block.inside().iter().any(|one| one.name == "break" || is_pass(one));
+            let kind = if admits || condition::may_refuse(block) { RemarkKind::Exposed } else { RemarkKind::Changed };
+            remark_here(self.draft, kind, block, &format!("`if` on {} {difference}", condition::subject(block)));
+        }
         super::directives::remark_unknown(self.draft, block.inside());
         let inside = [steps_of(block), rest.to_vec()].concat();
         let entered = FlowState { branch: state.location.and(Some(block)), ..*state };
@@ -214,21 +220,19 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
     fn skip(&mut self, block: &'a Directive, reason: &str, state: &mut FlowState<'f, 'a>) {
         let subject = condition::subject(block);
         let redirects = block.inside().iter().any(|one| one.name == "return" || one.name == "rewrite");
-        let (kind, consequence) = if condition::may_refuse(block) && !condition::is_chosen_by_client(block) {
+        let left_out = format!("`if` on {subject} is not imported, because {reason}");
+        let (kind, message) = if condition::may_refuse(block) && !condition::is_chosen_by_client(block) {
             state.closed_by =
                 Some((block, "this condition rejected or rewrote some requests: replace it with a policy"));
-            (RemarkKind::Closed, "its routes are closed")
+            (RemarkKind::Closed, condition::why_closed(block, reason))
         } else if redirects {
-            let consequence = "the requests that it rejected or redirected are admitted: add `hosts`, firewall rules or \
-                               gateway.https_redirect";
-            (RemarkKind::Exposed, consequence)
+            let advice = condition::replacement(block);
+            let message = format!("{left_out}, so the requests that it rejected or redirected are admitted: {advice}");
+            (RemarkKind::Exposed, message)
         } else {
-            (RemarkKind::Missing, "its block is ignored")
+            (RemarkKind::Missing, format!("{left_out}, so its block is ignored"))
         };
-        let message = format!("`if` on {subject} is not imported, because {reason}, so {consequence}");
-        if self.draft.is_news(&format!("{}:{} {message}", block.file, block.line)) {
-            self.draft.remarks.push(remark(kind, block, message));
-        }
+        remark_here(self.draft, kind, block, &message);
     }
 
     fn search(&mut self, requests: &RequestSet, mut state: FlowState<'f, 'a>, rules: &mut Vec<OrderedRule>) {

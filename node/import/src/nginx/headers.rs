@@ -1,6 +1,8 @@
 //! `proxy_set_header`, `add_header`, `proxy_hide_header` and `expires`, with the variables in their values.
 
-use super::{BlockScope, auth_request, condition, cors, location::ActionSource, remark, syntax::Directive, target};
+use super::{
+    BlockScope, auth_request, condition, cors, location::ActionSource, remark, remark_here, syntax::Directive, target,
+};
 use crate::{
     answer::ResponseDraft,
     budget::ImportBudget,
@@ -96,24 +98,41 @@ pub fn of_request(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut 
             set_on_request(draft, source.scope, source.mapped, header, &mut route.request_headers);
         }
     }
+    withhold(draft, source.scope, &mut route.request_headers);
+}
+
+/// Translates `proxy_pass_request_headers off` as far as rules can, which remove headers only by name.
+pub fn withhold(draft: &mut Draft, scope: &BlockScope<'_>, edits: &mut HeaderEdits) {
+    let Some(off) = scope.nearest_one("proxy_pass_request_headers").filter(|one| one.word(0) == "off") else { return };
+    let set = scope.nearest(&["proxy_set_header"]);
+    for name in ["Authorization", "Cookie"] {
+        if !set.iter().any(|one| one.word(0).eq_ignore_ascii_case(name)) {
+            edits.remove(name);
+        }
+    }
+    let message = "proxy_pass_request_headers off: only Authorization and Cookie are still withheld, so the service now \
+                   gets the client's other headers: add those that it must not trust to `remove`";
+    remark_here(draft, RemarkKind::Exposed, off, message);
 }
 
 /// Translates one `proxy_set_header`. If its value is not imported, the client's own copy is still removed.
+/// Returns whether the recipient gets what nginx sent.
 pub fn set_on_request(
     draft: &mut Draft,
     scope: &BlockScope<'_>,
     mapped: Option<MappedValue<'_>>,
     header: &Directive,
     edits: &mut HeaderEdits,
-) {
+) -> bool {
     let (name, written) = (header.word(0), header.word(1));
     let is_own = written.strip_prefix("$http_").is_some_and(|own| own.replace('_', "-").eq_ignore_ascii_case(name));
     if is_managed(header) || is_own {
-        return;
+        return true;
     }
     if is_reserved_header(name) {
         let message = format!("{} {name}: routes cannot change this header", header.name);
-        return draft.remark_once(remark(RemarkKind::Missing, header, message));
+        draft.remark_once(remark(RemarkKind::Missing, header, message));
+        return written.is_empty();
     }
     match value(scope, mapped, name, written) {
         Ok(Some(value)) => edits.set(name, value),
@@ -121,8 +140,10 @@ pub fn set_on_request(
         Err(reason) => {
             edits.remove(name);
             draft.remark_once(remark(RemarkKind::Missing, header, format!("{} {name}: {reason}", header.name)));
+            return false;
         }
     }
+    true
 }
 
 pub fn of_response(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteDraft) {

@@ -37,6 +37,12 @@ pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_
                          the rate, or split the route"
             );
             draft.remark_once(remark(RemarkKind::Changed, zone, message));
+        } else if per == "route" {
+            let message = format!(
+                "limit_req_zone {name}: each route now counts separately, so a host with several routes admits more \
+                 requests: divide the rate among them"
+            );
+            draft.remark_once(remark(RemarkKind::Exposed, zone, message));
         }
         let burst =
             limit.words.iter().find_map(|word| word.strip_prefix("burst=")).and_then(|text| text.parse::<u64>().ok());
@@ -55,9 +61,16 @@ pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_
         if scope.nearest_one("limit_req_dry_run").is_some_and(|one| one.word(0) == "on") {
             fields.insert("mode".to_owned(), json!("shadow"));
         }
-        let name = draft.shared(Section::Limits, name, Value::Object(fields), Vec::new());
-        if !route.limits.contains(&name) {
-            route.limits.push(name);
+        let own = draft.shared(Section::Limits, name, Value::Object(fields), Vec::new());
+        if draft.is_news(&format!("limit {own}")) && !draft.is_news(&format!("zone {name}")) {
+            let message = format!(
+                "limit_req: zone {name} is used with different settings, which now count separately, so the limit \
+                 {own} admits clients that used up the zone elsewhere: give the routes one limit, or lower the rates"
+            );
+            draft.remarks.push(remark(RemarkKind::Exposed, limit, message));
+        }
+        if !route.limits.contains(&own) {
+            route.limits.push(own);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What a location does with the requests that end in it: everything of a route but the requests that it matches.
 
 use super::{
-    BlockScope, NginxGlobals, auth_request, error_page,
+    BlockScope, NginxGlobals, auth_request, condition, error_page,
     flow::FlowState,
     guard,
     headers::{self, MappedValue},
@@ -89,7 +89,12 @@ pub fn pass<'a>(state: FlowState<'_, 'a>) -> Option<&'a Directive> {
 
 fn protect(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteDraft) {
     if let Some((directive, reason)) = source.state.closed_by {
-        close(route, directive, &format!("{}: {reason}", directive.name));
+        let unreadable = (directive.name == "if").then(|| condition::read(directive, source.scope, &[], &draft.budget));
+        let message = match unreadable {
+            Some(Err(reason)) => condition::why_closed(directive, &reason),
+            _ => format!("{}: {reason}", directive.name),
+        };
+        close(route, directive, &message);
     }
     if source.server.is_local {
         let message = "the server listened only on loopback or a Unix socket: set `authenticate`, and permit the intended \
@@ -121,6 +126,11 @@ fn upstream(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteD
         };
         return close(route, source.cause, &message);
     };
+    if let Some(method) = source.scope.nearest_one("proxy_method").filter(|one| one.word(0) != "$request_method") {
+        let message = "proxy_method is not supported, so the upstream would get the client's method: set `methods` to \
+                       those that it may get";
+        close(route, method, message);
+    }
     match target::address(source.scope, pass) {
         Ok(address) => {
             route.upstream = target::upstream(draft, source.shared, source.scope, pass, &address);

@@ -88,7 +88,8 @@ impl<'a> LocationSearch<'a> {
         let name = |directive: &Directive| {
             let path = directive.words.last().map_or("", String::as_str).replace("\\d", "").replace("\\w", "");
             let words = path.split(|letter: char| !letter.is_ascii_alphanumeric() && !"._-".contains(letter));
-            let words: Vec<&str> = words.filter(|word| word.contains(char::is_alphanumeric)).collect();
+            let words: Vec<&str> =
+                words.filter(|word| word.contains(char::is_alphanumeric)).map(|word| word.trim_matches('.')).collect();
             let server = (is_one_of_several || words.is_empty()).then_some(label);
             server.into_iter().chain(words).collect::<Vec<_>>().join("-")
         };

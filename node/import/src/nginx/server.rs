@@ -126,7 +126,7 @@ impl<'a> NginxServer<'a> {
     fn read(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: BlockScope<'a>, directive: &'a Directive) -> Self {
         let names = scope.here("server_name").flat_map(|names| &names.words);
         let names: Vec<&String> = names.filter(|name| !matches!(name.as_str(), "_" | "" | "*")).collect();
-        let label = names.first().map_or("default", |name| name.as_str()).to_owned();
+        let label = names.first().map_or("default", |name| name.trim_start_matches('.')).to_owned();
         let (mut hosts, mut has_lost_names) = (Vec::new(), false);
         for name in &names {
             let lower = name.to_ascii_lowercase();

@@ -16,6 +16,8 @@ pub const READ_TIMEOUT: &str = "1min";
 const CURRENT_PATH: [&str; 2] = ["$uri", "$document_uri"];
 /// Address suffixes that stand for the request's query.
 const QUERY: [&str; 4] = ["$is_args$args", "$is_args$query_string", "?$args", "?$query_string"];
+/// Values of the `Host` header that stand for the client's.
+const CLIENT_HOST: [&str; 5] = ["$host", "$http_host", "$host:$server_port", "$server_name", "$host:$proxy_port"];
 
 /// An address with its variables expanded.
 #[derive(Debug, PartialEq, Eq)]
@@ -134,25 +136,18 @@ pub fn upstream(
     if pass.name == "grpc_pass" {
         put("protocol", json!("http2"));
     }
-    let default_port = if address.is_tls { ":443" } else { ":80" };
-    let host = scope.nearest(&["proxy_set_header"]).into_iter().rfind(|one| one.word(0).eq_ignore_ascii_case("host"));
-    match host.map(|host| host.word(1)) {
-        Some("$host" | "$http_host" | "$host:$server_port" | "$server_name" | "$host:$proxy_port") => {}
-        None | Some("$proxy_host") => {
+    if let Some(host) = custom_host(scope, address) {
+        let message = "proxy_set_header Host: a custom Host is not supported, so the upstream receives the client's \
+                       Host: set `host: target` to send the target's";
+        remarks.push(remark(RemarkKind::Missing, host, message));
+    } else {
+        let host = host_header(scope).map_or("$proxy_host", |host| host.word(1));
+        if !CLIENT_HOST.contains(&host) {
             put("host", json!("target"));
-            if shared.upstreams.contains_key(address.server.as_str()) {
-                let message =
-                    "the Host header now has the target's address instead of the name of its `upstream` block";
-                draft.remark_once(remark(RemarkKind::Changed, pass, message));
-            }
         }
-        Some(other) if other == address.server || address.server.strip_suffix(default_port) == Some(other) => {
-            put("host", json!("target"))
-        }
-        Some(_) => {
-            let message = "proxy_set_header Host: a custom Host is not supported, so the upstream receives the \
-                           client's Host: set `host: target` to send the target's";
-            remarks.extend(host.map(|host| remark(RemarkKind::Missing, host, message)));
+        if host == "$proxy_host" && shared.upstreams.contains_key(address.server.as_str()) {
+            let message = "the Host header now has the target's address instead of the name of its `upstream` block";
+            draft.remark_once(remark(RemarkKind::Changed, pass, message));
         }
     }
     let time = |name: &str| scope.nearest_one(name).and_then(|one| duration(one.word(0)));
@@ -185,6 +180,17 @@ pub fn upstream(
         draft.raise_idle_timeout(&name, read);
     }
     name
+}
+
+fn host_header<'a>(scope: &BlockScope<'a>) -> Option<&'a Directive> {
+    scope.nearest(&["proxy_set_header"]).into_iter().rfind(|one| one.word(0).eq_ignore_ascii_case("host"))
+}
+
+/// The directive that sets a `Host` other than the client's or the target's.
+pub fn custom_host<'a>(scope: &BlockScope<'a>, address: &PassAddress) -> Option<&'a Directive> {
+    let short = address.server.strip_suffix(if address.is_tls { ":443" } else { ":80" });
+    let is_target = |host: &str| host == "$proxy_host" || host == address.server || short == Some(host);
+    host_header(scope).filter(|host| !CLIENT_HOST.contains(&host.word(1)) && !is_target(host.word(1)))
 }
 
 fn targets(group: &Directive, scheme: &str, remarks: &mut Vec<Remark>) -> Vec<Value> {

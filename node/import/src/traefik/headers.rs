@@ -54,7 +54,9 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
     // A response passes the middlewares in reverse, so an earlier one has the last word.
     response.retain(|(name, _)| draft.budget.spend(1, ordered::cost(route)) && !route.response_headers.has(name));
     let request = custom("customRequestHeaders").collect();
-    for (edits, all) in [(&mut route.request_headers, request), (&mut route.response_headers, response)] {
+    for (edits, all, is_request) in
+        [(&mut route.request_headers, request, true), (&mut route.response_headers, response, false)]
+    {
         for (name, value) in all {
             match header::to_set(name, &value, false) {
                 _ if !draft.budget.spend(edits.0.len() + 1, 64) => return,
@@ -63,7 +65,13 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
                 }
                 _ if value.is_empty() => edits.remove(name),
                 Ok(()) => edits.set(name, HeaderDraft::Literal(value)),
-                Err(reason) => middleware.say(draft, RemarkKind::Missing, &format!("header {name}: {reason}")),
+                Err(reason) => {
+                    // The client's own copy must not take its place.
+                    if is_request {
+                        edits.remove(name);
+                    }
+                    middleware.say(draft, RemarkKind::Missing, &format!("header {name}: {reason}"));
+                }
             }
         }
     }
@@ -81,6 +89,14 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
             middleware.say(draft, RemarkKind::Missing, &format!("`{field}` is not supported and is ignored"));
         }
     }
+}
+
+/// Whether the middleware sets a request header that is not imported.
+pub fn loses_request_header(middleware: &TraefikMiddleware<'_>) -> bool {
+    middleware.config.any_case("customRequestHeaders").all_entries().any(|(name, value)| {
+        let value = value.text().unwrap_or_default();
+        !value.is_empty() && (ordered::is_reserved_header(name) || header::to_set(name, &value, false).is_err())
+    })
 }
 
 /// Translates the CORS options.
@@ -101,7 +117,13 @@ fn cors(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut Route
         credentials: config.any_case("accessControlAllowCredentials").truth() == Some(true),
         max_age: config.any_case("accessControlMaxAge").number(),
     };
+    let checked_preflights = route.guard.forward_auth.is_some() && route.cors.is_none();
     let mut notes = cors.apply(route);
+    if checked_preflights && route.cors.is_some() {
+        let message = "CORS came after `forwardAuth`, but the gateway now responds to preflight requests without asking \
+                       the service: remove `cors` if they must be checked";
+        middleware.say(draft, RemarkKind::Exposed, message);
+    }
     if config.any_case("accessControlAllowOriginListRegex").is_there() {
         notes.push(
             "accessControlAllowOriginListRegex is not supported: list the origins in `cors.origins` \

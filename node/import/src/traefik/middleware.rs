@@ -3,7 +3,7 @@
 
 use super::{headers, local_name, redirect, service::duration};
 use crate::{
-    draft::{Draft, HeaderDraft, RouteDraft, Section},
+    draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft, Section},
     later::UnsupportedFeature,
     limit,
     lookup::Lookup,
@@ -27,6 +27,8 @@ pub struct TraefikMiddleware<'a> {
     line: u32,
     /// Whether a later middleware adds a prefix.
     precedes_prefix: bool,
+    /// Whether an earlier middleware sets a request header that is not imported.
+    follows_lost_header: bool,
 }
 
 /// Some requests, and what has been done with them.
@@ -59,12 +61,19 @@ pub fn expanded<'a>(
 ) -> Vec<TraefikMiddleware<'a>> {
     let mut waiting: Vec<String> = names(router).into_iter().rev().collect();
     let (mut found, mut count) = (Vec::<TraefikMiddleware<'a>>::new(), 0);
+    let mut follows_lost_header = false;
     while let Some(name) = waiting.pop() {
         let node = http.any_case("middlewares").get(local_name(&name));
         let (kind, config) = node.entries().next().or_else(|| node.all_entries().next()).unwrap_or_default();
         let line = if node.is_set() { node.line() } else { router.line() };
-        let middleware =
-            TraefikMiddleware { name, kind: kind.to_ascii_lowercase(), config, line, precedes_prefix: false };
+        let middleware = TraefikMiddleware {
+            name,
+            kind: kind.to_ascii_lowercase(),
+            config,
+            line,
+            precedes_prefix: false,
+            follows_lost_header,
+        };
         count += 1;
         if count + waiting.len() > MIDDLEWARES_MAX {
             let message = format!(
@@ -78,6 +87,7 @@ pub fn expanded<'a>(
             waiting.extend(names(config).into_iter().rev());
         } else {
             found.iter_mut().for_each(|earlier| earlier.precedes_prefix |= middleware.kind == "addprefix");
+            follows_lost_header |= middleware.kind == "passtlsclientcert" || headers::loses_request_header(&middleware);
             found.push(middleware);
         }
     }
@@ -190,7 +200,9 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
             if size.is_there() && size.number().is_none() {
                 middleware.close(draft, route, "maxRequestBodyBytes is not a number: set `body_bytes_max`");
             }
-            route.body_bytes_max = size.number().filter(|size| *size > 0).map(|size| format!("{size}B"));
+            let earlier = route.body_bytes_max.as_ref().and_then(|size| size.strip_suffix('B')?.parse().ok());
+            let least = size.number().filter(|size| *size > 0).into_iter().chain(earlier).min();
+            route.body_bytes_max = least.map(|size| format!("{size}B"));
         }
         "basicauth" | "digestauth" => middleware.close(draft, route, UnsupportedFeature::BasicAuthentication.as_str()),
         "retry" | "circuitbreaker" => {
@@ -300,6 +312,11 @@ fn forward_auth(
     if !requests.path.is_unchanged() {
         return Err("the service decided by a rewritten path, but would now get the client's".to_owned());
     }
+    if middleware.follows_lost_header {
+        return Err(
+            "a header that an earlier middleware sets is not imported, and the service may decide by it".to_owned()
+        );
+    }
     let is_on =
         |field: &&str| config.any_case(field).is_there() && config.any_case(field).text().as_deref() != Some("false");
     if let Some(field) = AUTH_GUARDS.into_iter().find(is_on) {
@@ -310,7 +327,7 @@ fn forward_auth(
         matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none()
     });
     let url = url.ok_or("its `address` is not an HTTP URL without credentials")?;
-    for field in ["tls", "authRequestHeaders", "addAuthCookiesToResponse"].into_iter().filter(is_on) {
+    for field in ["tls", "addAuthCookiesToResponse"].into_iter().filter(is_on) {
         middleware.say(draft, RemarkKind::Missing, &format!("`{field}` is not imported (docs/forward-auth.md)"));
     }
     let message = "clients now get the service's rejections without the route's response headers, and 503 if it fails";
@@ -322,8 +339,27 @@ fn forward_auth(
     service.insert("path".to_owned(), json!(&url[Position::BeforePath..Position::AfterQuery]));
     let copied = config.any_case("authResponseHeaders").texts();
     service.extend((!copied.is_empty()).then(|| ("copy_headers".to_owned(), json!(copied))));
-    service.extend(route.request_headers.fields().map(|edits| ("headers".to_owned(), edits)));
+    service.extend(check_headers(draft, middleware, route).fields().map(|edits| ("headers".to_owned(), edits)));
     Ok(Value::Object(service))
+}
+
+/// The header rules for an authorization service. Rules remove headers only by name, so `authRequestHeaders` is
+/// imported in part.
+fn check_headers(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &RouteDraft) -> HeaderEdits {
+    let mut edits = route.request_headers.clone();
+    let listed = middleware.config.any_case("authRequestHeaders").texts();
+    if listed.is_empty() {
+        return edits;
+    }
+    for name in ["Authorization", "Cookie"] {
+        if !listed.iter().any(|one| one.eq_ignore_ascii_case(name)) {
+            edits.remove(name);
+        }
+    }
+    let message = "`authRequestHeaders`: only Authorization and Cookie are still withheld if they are not listed, so the \
+                   service now gets the other headers: add those that it must not trust to `forward_auth.headers.remove`";
+    middleware.say(draft, RemarkKind::Exposed, message);
+    edits
 }
 
 /// The field `compress`.
@@ -376,8 +412,15 @@ fn rate_limit(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut
     let rule = [("rate".to_owned(), json!(format!("{rate}/{unit}"))), ("burst".to_owned(), json!(burst))]
         .into_iter()
         .collect();
-    // Without Redis, each Traefik instance counts separately.
-    let limit = limit::put(draft, local_name(&middleware.name), rule, &per, !config.any_case("redis").is_there());
+    if per == "route" {
+        let message = "`requestHost`: each route now counts separately, so a host admits more requests if its router \
+                       became several routes: divide the rate among them";
+        middleware.say(draft, RemarkKind::Exposed, message);
+    }
+    // Without Redis, each router of each Traefik instance counts separately.
+    let (is_local, name) = (!config.any_case("redis").is_there(), local_name(&middleware.name));
+    let name = if is_local { format!("{}-{name}", route.name) } else { name.to_owned() };
+    let limit = limit::put(draft, &name, rule, &per, is_local);
     if !route.limits.contains(&limit) {
         route.limits.push(limit);
     }
