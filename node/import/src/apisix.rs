@@ -274,6 +274,7 @@ fn alternatives(node: Lookup<'_>) -> Result<Vec<MatchDraft>, &'static str> {
     let own = [MatchDraft { methods: node.get("methods").texts(), ..MatchDraft::default() }];
     let all = vars::read(node.get("vars")).and_then(|vars| matcher::both(&own, &vars));
     all.ok_or("`vars` has no equivalent: add a route with `match` (docs/import-apisix.md)")
+        .and_then(matcher::without_secrets)
 }
 
 /// Translates a route's paths: `/a` is exact, `/a*` is a prefix, and `/a/:id` has a parameter. APISIX tries exact paths

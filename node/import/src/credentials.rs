@@ -9,9 +9,15 @@ use crate::{
 };
 use serde_json::{Value, json};
 use std::fmt;
+use units::Span;
 
 /// A shorter shared secret needs `allow_short`.
 const SECRET_BYTES_MIN: usize = 32;
+/// The largest `clock_skew` of an issuer.
+const SKEW_SECONDS_MAX: u64 = 600;
+/// The bounds within which `quoratectl keys create` accepts a password.
+const PASSWORD_CHARS_MIN: usize = 8;
+const PASSWORD_BYTES_MAX: usize = 256;
 
 /// A value that the cluster needs besides the resource file.
 #[derive(Clone, PartialEq, Eq)]
@@ -38,6 +44,8 @@ pub struct JwtSource {
     pub secret: Option<String>,
     pub public_key: Option<String>,
     pub is_base64: bool,
+    /// How long after its expiry a token was still accepted.
+    pub grace_seconds: u64,
     pub line: u32,
 }
 
@@ -56,6 +64,11 @@ pub fn is_reference(value: &str) -> bool {
         |name: &str| name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_' || byte.is_ascii_digit());
     ["${", "{{", "{vault://", "$env://", "$secret://", "$ENV://"].iter().any(|begin| value.starts_with(begin))
         || value.strip_prefix('$').is_some_and(is_variable)
+}
+
+/// The field `clock_skew` of an issuer whose tokens were accepted for this long after their expiry.
+pub fn clock_skew(seconds: u64) -> Value {
+    json!(Span::from_ms(seconds.min(SKEW_SECONDS_MAX) * 1_000).to_string())
 }
 
 impl Draft {
@@ -84,6 +97,7 @@ impl Draft {
         }
         put("any_audience", json!(true));
         put("any_lifetime", json!(true));
+        put("clock_skew", clock_skew(source.grace_seconds));
         // An issuer that validation removes later would take its routes with it.
         let probe = format!("issuers: {}", yaml::flow(&json!({ "it": fields })));
         if let Err(places) = resources::parse("resources", &probe) {
@@ -163,13 +177,26 @@ impl Draft {
                            with --secrets (docs/import.md)";
             self.remark_once(self.remark(RemarkKind::Changed, line, message));
         }
-        if self.choices.secrets.is_some() {
-            let name = self.secret_name(&format!("password-{user}"));
-            self.secrets.push(CarriedSecret { name, value, user: Some((consumer.to_owned(), user)) });
-        } else {
+        if self.choices.secrets.is_none() {
             self.users.push((user, consumer.to_owned()));
+            return None;
         }
-        None
+        let is_refused = value.as_ref().is_some_and(|text| {
+            text.chars().count() < PASSWORD_CHARS_MIN
+                || text.len() > PASSWORD_BYTES_MAX
+                || text.contains(char::is_control)
+        });
+        let remark = is_refused.then(|| {
+            let message = format!(
+                "consumer {consumer}: user {user} gets a new password, because a password needs at least \
+                 {PASSWORD_CHARS_MIN} characters, at most {PASSWORD_BYTES_MAX} bytes and no control characters: give \
+                 the client the one that after-apply.sh prints"
+            );
+            self.remark(RemarkKind::Missing, line, message)
+        });
+        let (name, value) = (self.secret_name(&format!("password-{user}")), value.filter(|_| !is_refused));
+        self.secrets.push(CarriedSecret { name, value, user: Some((consumer.to_owned(), user)) });
+        remark
     }
 
     /// Drops the users if there are keys too, because `quoratectl keys import` reads only one of the two from a file.

@@ -104,6 +104,8 @@ pub struct Draft {
     closing: Vec<String>,
     /// Protected routes that are left out.
     lost: Vec<LostRoute>,
+    /// Protected routes, with patterns that they matched only through a dot in a regular expression.
+    dotted: Vec<LostRoute>,
     /// Remarks already made, so that they are not repeated.
     said: BTreeSet<String>,
 }
@@ -182,6 +184,7 @@ impl Draft {
             closed: Vec::new(),
             closing: vec![CLOSED.to_owned()],
             lost: Vec::new(),
+            dotted: Vec::new(),
             said: BTreeSet::new(),
         }
     }
@@ -276,9 +279,11 @@ impl Draft {
     }
 
     /// Adds an issuer of tokens, and returns the authentication method that accepts them.
-    pub fn token_method(&mut self, issuer: &str, audiences: &[String]) -> String {
+    pub fn token_method(&mut self, issuer: &str, audiences: &[String], grace_seconds: Option<u64>) -> String {
         let host = issuer.split('/').nth(2).unwrap_or("issuer");
-        let fields = json!({ "issuer": issuer, "audiences": audiences });
+        let fields = [("issuer", json!(issuer)), ("audiences", json!(audiences))].into_iter();
+        let fields =
+            fields.chain(grace_seconds.map(|seconds| ("clock_skew", credentials::clock_skew(seconds)))).collect();
         format!("token:{}", self.shared(Section::Issuers, host, fields, Vec::new()))
     }
 

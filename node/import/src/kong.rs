@@ -14,9 +14,10 @@ use crate::{
     draft::{Draft, LostRoute, RankedRoute, RouteDraft, Section, TestDraft},
     header,
     lookup::Lookup,
-    matcher::{MatchDraft, PathTest},
+    matcher::{self, MatchDraft, PathTest},
     mistake,
     remark::RemarkKind,
+    secret,
 };
 use config::{Config, KongRoute, KongService};
 use resources::{Diagnostic, tree};
@@ -116,11 +117,11 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> 
         !protocols.is_empty() && !protocols.iter().any(|one| ["http", "grpc", "ws"].contains(&one.as_str()));
     let redirect = node.get("https_redirect_status_code").number().and_then(|status| u16::try_from(status).ok());
     let mut routes = Vec::new();
-    for MatchDraft { hosts, methods, paths, conditions } in alternatives {
+    for MatchDraft { hosts, methods, paths: tests, conditions, .. } in alternatives {
         let mut one = RouteDraft { methods, conditions, ..new.clone() };
         new.remarks.clear();
         read_hosts(draft, &hosts, &mut one);
-        let mut paths = paths::read(draft, config, node, &paths, &address.path, &mut one);
+        let mut paths = paths::read(draft, config, node, &tests, &address.path, &mut one);
         one.paths = paths.iter().map(|path| path.rule.clone()).collect();
         // Plugins change the rewrite of each path, and neither add nor remove one.
         plugin::apply_all(draft, config, route, &mut one);
@@ -133,6 +134,9 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> 
             let (name, guard) = (one.name.clone(), one.protection());
             draft.lose(LostRoute { name, line: one.line, hosts: Vec::new(), patterns, guard });
         }
+        let patterns = tests.iter().flat_map(paths::matched_by_dots).collect();
+        let (name, hosts, guard) = (one.name.clone(), one.hosts.clone(), one.protection());
+        draft.lose_dotted(LostRoute { name, line: one.line, hosts, patterns, guard });
         let mut ranked = RankedRoute { route: one, paths };
         let plain = needs_tls.then(|| ranked.require_https(draft, redirect.filter(|status| *status != 426)));
         routes.extend([ranked].into_iter().chain(plain.flatten()));
@@ -152,10 +156,11 @@ fn alternatives(config: &Config<'_>, node: Lookup<'_>) -> Result<Vec<MatchDraft>
         return Err("TCP, TLS and UDP proxying are not supported");
     }
     if node.get("expression").is_there() {
-        return node.get("expression").text().as_deref().and_then(expression::parse).ok_or(
+        let all = node.get("expression").text().as_deref().and_then(expression::parse).ok_or(
             "the expression has no equivalent: add a route with `hosts`, `paths`, `methods` and `match` \
              (docs/import-kong.md)",
-        );
+        )?;
+        return matcher::without_secrets(all);
     }
     if ["snis", "sources", "destinations"].iter().any(|field| node.get(field).has_content()) {
         return Err("matching by SNI or address is not supported: match by host, or restrict addresses in a policy");
@@ -167,6 +172,9 @@ fn alternatives(config: &Config<'_>, node: Lookup<'_>) -> Result<Vec<MatchDraft>
         return Err(unreadable);
     }
     for (name, values) in headers.all_entries() {
+        if values.texts().iter().any(|value| secret::is_compared(name, value.trim_start_matches("~*"))) {
+            return Err(matcher::COMPARES_SECRET);
+        }
         let test = match values.texts().as_slice() {
             [] => None,
             [only] if only.starts_with("~*") => only.get(2..).and_then(|text| TestDraft::search(text, true)),

@@ -8,6 +8,10 @@ const ALTERNATIVES_MAX: usize = 64;
 /// Maximum nesting of a rule, which bounds stack use.
 pub const DEPTH_MAX: usize = 16;
 
+/// Why a route that compares with a secret is left out.
+pub const COMPARES_SECRET: &str = "a condition compares with what looks like a secret, which is not copied: add a route \
+                                   that requires an API key, and import the secret as that key";
+
 /// What a request must have. An empty list matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MatchDraft {
@@ -15,6 +19,8 @@ pub struct MatchDraft {
     pub methods: Vec<String>,
     pub paths: Vec<PathTest>,
     pub conditions: ConditionsDraft,
+    /// Whether a comparison with a secret is missing from `conditions`.
+    pub has_secret: bool,
 }
 
 /// How a path is compared.
@@ -39,10 +45,23 @@ impl MatchDraft {
         Self { conditions: ConditionsDraft { query, ..ConditionsDraft::default() }, ..Self::default() }
     }
 
+    /// Stands for a comparison with a secret.
+    pub fn secret() -> Self {
+        Self { has_secret: true, ..Self::default() }
+    }
+
     pub fn scheme(scheme: &str) -> Option<Self> {
         let scheme = Some(["http", "https"].into_iter().find(|known| *known == scheme)?);
         Some(Self { conditions: ConditionsDraft { scheme, ..ConditionsDraft::default() }, ..Self::default() })
     }
+}
+
+/// Returns the alternatives of a whole rule.
+///
+/// # Errors
+/// If one of them compares with a secret.
+pub fn without_secrets(all: Vec<MatchDraft>) -> Result<Vec<MatchDraft>, &'static str> {
+    if all.iter().any(|one| one.has_secret) { Err(COMPARES_SECRET) } else { Ok(all) }
 }
 
 /// The alternatives of "one and the other".
@@ -60,6 +79,7 @@ pub fn both(one: &[MatchDraft], other: &[MatchDraft]) -> Option<Vec<MatchDraft>>
             methods: either(&left.methods, &right.methods)?,
             paths: either(&left.paths, &right.paths)?,
             conditions: left.conditions.and(&right.conditions)?,
+            has_secret: left.has_secret || right.has_secret,
         })
     });
     joined.collect()
@@ -85,6 +105,7 @@ pub fn any(mut one: Vec<MatchDraft>, other: Vec<MatchDraft>) -> Option<Vec<Match
                 join(&mut known.hosts, &new.hosts);
                 join(&mut known.methods, &new.methods);
                 join(&mut known.paths, &new.paths);
+                known.has_secret |= new.has_secret;
             }
             None => one.push(new),
         }

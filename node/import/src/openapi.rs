@@ -35,6 +35,8 @@ type ApiServer = (String, String);
 /// Operations with the same path, server and access rules, which become one route.
 struct OperationGroup {
     pattern: String,
+    /// The paths as the document spells them.
+    written: Vec<String>,
     line: u32,
     methods: Vec<String>,
     server: ApiServer,
@@ -84,6 +86,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
             line: group.line,
             methods: group.methods,
             paths: vec![path::exact(&group.pattern, None)],
+            written_paths: Some(group.written.join(", ")),
             upstream: upstream.clone(),
             guard: group.guard,
             validate: api.as_ref().map(validate),
@@ -94,6 +97,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         }
         draft.put_route(route);
     }
+    rules.report_merged(draft);
     Ok(())
 }
 
@@ -224,13 +228,20 @@ fn groups(
                 .iter()
                 .find(|at| groups.get(**at).is_some_and(|group| group.guard == guard && group.server == server));
             match known.and_then(|at| groups.get_mut(*at)) {
-                Some(group) if group.methods.contains(&method) => {}
-                Some(group) => group.methods.push(method),
+                Some(group) => {
+                    if !group.methods.contains(&method) {
+                        group.methods.push(method);
+                    }
+                    if group.written.last().is_none_or(|last| last != text) {
+                        group.written.push(text.to_owned());
+                    }
+                }
                 None => {
                     alike.push(groups.len());
                     let line = operation.line();
                     groups.push(OperationGroup {
                         pattern: pattern.clone(),
+                        written: vec![text.to_owned()],
                         line,
                         methods: vec![method],
                         server,

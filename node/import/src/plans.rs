@@ -9,7 +9,10 @@ use crate::{
     remark::{Remark, RemarkKind},
 };
 use serde_json::{Map, Value, json};
-use std::{collections::BTreeMap, rc::Rc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 /// Maximum plans of one limit.
 const PLANS_MAX: usize = 256;
@@ -33,10 +36,18 @@ pub struct ScopedLimit<'a> {
 /// The plans of a configuration.
 #[derive(Debug, Default)]
 pub struct PlanTable<'a> {
-    plans: Vec<(String, Vec<ScopedLimit<'a>>)>,
+    /// Each plan's name, and its limits with their texts.
+    plans: Vec<(String, Vec<(ScopedLimit<'a>, String)>)>,
+    /// The line and the text of each group limit that has a member.
+    joined: BTreeSet<(u32, String)>,
+    /// The texts of the group limits that have several members.
+    shared: BTreeSet<String>,
     /// The index of each plan, by the text of its limits.
     known: BTreeMap<String, usize>,
 }
+
+/// A plan's name, one of its limits, and whether that limit applied to several consumers.
+type ChosenLimit<'t, 'a> = (&'t str, &'t ScopedLimit<'a>, bool);
 
 /// A limit while its plans are collected.
 struct PlannedLimit {
@@ -64,9 +75,15 @@ impl<'a> PlanTable<'a> {
             let ScopedLimit { plugin, is_of_group, route, service } = one;
             format!("{} {is_of_group} {route:?} {service:?} {}\n", plugin.name, plugin.config.to_json())
         };
-        let index = *self.known.entry(limits.iter().map(text).collect()).or_insert(self.plans.len());
+        let texts: Vec<String> = limits.iter().map(text).collect();
+        for (one, text) in limits.iter().zip(&texts) {
+            if one.is_of_group && !self.joined.insert((one.plugin.line, text.clone())) {
+                self.shared.insert(text.clone());
+            }
+        }
+        let index = *self.known.entry(texts.concat()).or_insert(self.plans.len());
         if index == self.plans.len() && index < PLANS_MAX {
-            self.plans.push((draft.plan_name(wanted), limits));
+            self.plans.push((draft.plan_name(wanted), limits.into_iter().zip(texts).collect()));
         }
         let Some((plan, _)) = self.plans.get(index) else {
             let message = format!(
@@ -80,12 +97,16 @@ impl<'a> PlanTable<'a> {
     }
 
     /// For each plan, the limit with the highest rank. `rank` is `None` for a limit that does not apply.
-    pub fn chosen(&self, rank: impl Fn(&ScopedLimit<'a>) -> Option<u8>) -> Vec<(&str, &ScopedLimit<'a>)> {
+    pub fn chosen(&self, rank: impl Fn(&ScopedLimit<'a>) -> Option<u8>) -> Vec<ChosenLimit<'_, 'a>> {
         let mut chosen = Vec::new();
         for (plan, limits) in &self.plans {
             // Of equal ranks, the first wins.
-            let ranked = limits.iter().rev().filter_map(|one| Some((rank(one)?, one)));
-            chosen.extend(ranked.max_by_key(|(rank, _)| *rank).map(|(_, one)| (plan.as_str(), one)));
+            let ranked = limits.iter().rev().filter_map(|(one, text)| Some((rank(one)?, one, text)));
+            chosen.extend(
+                ranked
+                    .max_by_key(|(rank, ..)| *rank)
+                    .map(|(_, one, text)| (plan.as_str(), one, self.shared.contains(text))),
+            );
         }
         chosen
     }
@@ -96,7 +117,7 @@ pub fn apply(
     draft: &mut Draft,
     route: &mut RouteDraft,
     own: Option<&PluginUse<'_>>,
-    chosen: &[(&str, &ScopedLimit<'_>)],
+    chosen: &[ChosenLimit<'_, '_>],
     translate: LimitTranslator,
 ) {
     // An open route has no consumers.
@@ -106,14 +127,14 @@ pub fn apply(
     let mut limits = own.map(|plugin| limits_of(draft, plugin, route, translate)).unwrap_or_default();
     for limit in &mut limits {
         if limit.is_per_consumer() {
-            limit.plans = chosen.iter().map(|(plan, _)| ((*plan).to_owned(), json!("unlimited"))).collect();
+            limit.plans = chosen.iter().map(|(plan, ..)| ((*plan).to_owned(), json!("unlimited"))).collect();
         } else if let Some(plugin) = own {
             let text = "consumers with their own limit are now subject to this one too, because it does not count per \
                         consumer: set `per: consumer`, and list their plans as `unlimited`";
             plugin.remark_once(draft, route, RemarkKind::Missing, text);
         }
     }
-    for (plan, ScopedLimit { plugin, is_of_group, .. }) in chosen {
+    for (plan, ScopedLimit { plugin, .. }, is_shared) in chosen {
         if !draft.budget.spend(limits.len() + 8, ITEM_BYTES) {
             return;
         }
@@ -121,7 +142,7 @@ pub fn apply(
         probe.guard.methods.push("api_key".to_owned());
         for mut new in limits_of(draft, plugin, &mut probe, translate) {
             if let Some(per) = new.counting.get("per").filter(|_| !new.is_per_consumer()).cloned() {
-                if *is_of_group {
+                if *is_shared {
                     let text = "a group's members no longer share a count, so each of them gets the whole amount";
                     plugin.remark_once(draft, route, RemarkKind::Exposed, text);
                 }

@@ -1,6 +1,7 @@
 //! Helpers shared by the importers for plugin-based gateways: a plugin's configuration, its owner and its remarks.
 
 use crate::{
+    ImportSource,
     draft::{Draft, Guard, HeaderDraft, RouteDraft},
     lookup::Lookup,
     remark::RemarkKind,
@@ -9,6 +10,16 @@ use serde_json::{Map, Value, json};
 
 /// Fields with which the `openid-connect` plugins of Kong and APISIX reject valid tokens because of their claims.
 const REQUIRED_CLAIMS: [&str; 4] = ["groups_required", "roles_required", "claim_schema", "claim_validator"];
+
+/// The headers in which the old gateway described the caller, and which upstreams therefore trust.
+const IDENTITY_HEADERS: [&str; 6] = [
+    "X-Anonymous-Consumer",
+    "X-Authenticated-Groups",
+    "X-Consumer-Custom-ID",
+    "X-Consumer-Groups",
+    "X-Consumer-ID",
+    "X-Credential-Identifier",
+];
 
 /// The remark for plugins that reject requests by `User-Agent` or `Referer`.
 pub const NO_HEADER_FILTER: &str =
@@ -75,7 +86,9 @@ impl<'a> PluginUse<'a> {
             }
         }
         draft.forward_token(&route.upstream);
-        vec![draft.token_method(&issuer, audiences)]
+        // APISIX's own tolerance is larger than the default.
+        let leeway = (draft.source == ImportSource::Kong).then(|| self.config.get("leeway").number().unwrap_or(0));
+        vec![draft.token_method(&issuer, audiences, leeway)]
     }
 
     /// The methods that accept the consumers' JWTs in these headers. `claim` is the default for the claim that names a
@@ -140,6 +153,19 @@ impl<'a> PluginUse<'a> {
     }
 }
 
+/// The variable for a header rule of this route. On an authenticated route, the old gateway had replaced the identity
+/// headers before a plugin read them, whereas `header:NAME` would read the caller's own. `None` if there is no equivalent.
+pub fn trusted_variable(route: &RouteDraft, variable: String) -> Option<String> {
+    let header = variable.strip_prefix("header:").filter(|_| !route.guard.methods.is_empty()).unwrap_or_default();
+    match header.to_ascii_lowercase().as_str() {
+        "x-consumer-username" => Some("consumer".to_owned()),
+        "x-consumer-custom-id" => Some("attribute:custom_id".to_owned()),
+        "x-consumer-groups" => Some("roles".to_owned()),
+        _ if IDENTITY_HEADERS.iter().any(|name| name.eq_ignore_ascii_case(header)) => None,
+        _ => Some(variable),
+    }
+}
+
 /// Sets a route's methods from those of each of its plugins. Any one of them admits a caller, unless `needs_all`.
 pub fn authenticate(draft: &Draft, route: &mut RouteDraft, mut plugins: Vec<Vec<String>>, needs_all: bool) {
     plugins.retain(|methods| !methods.is_empty());
@@ -175,6 +201,15 @@ pub fn authenticate(draft: &Draft, route: &mut RouteDraft, mut plugins: Vec<Vec<
         route.request_headers.set("X-Consumer-Username", HeaderDraft::From("consumer".to_owned()));
         if draft.has_custom_ids {
             route.request_headers.set("X-Consumer-Custom-ID", HeaderDraft::From("attribute:custom_id".to_owned()));
+        }
+        // A trusted proxy may pass on a caller's own values. Those of `copy_headers` are replaced already.
+        let copied = route.guard.forward_auth.as_ref().and_then(|service| service.get("copy_headers")?.as_array());
+        for name in IDENTITY_HEADERS {
+            let is_copied =
+                copied.into_iter().flatten().filter_map(Value::as_str).any(|one| one.eq_ignore_ascii_case(name));
+            if !is_copied && !route.request_headers.has(name) {
+                route.request_headers.remove(name);
+            }
         }
     }
 }

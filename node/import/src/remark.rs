@@ -32,7 +32,7 @@ impl RemarkKind {
     const fn heading(self) -> &'static str {
         match self {
             Self::Exposed => "No longer protected: look at these first",
-            Self::Closed => "Closed until you decide, because what it did or what protected it is not taken over",
+            Self::Closed => "Closed, because their behaviour or protection could not be imported",
             Self::Missing => "No counterpart",
             Self::Changed => "Works in another way",
         }

@@ -29,6 +29,17 @@ pub fn is_in_header(name: &str, value: &str) -> bool {
     !value.is_empty() && (is_secret_name(name) || has_field || is_key || (has_scheme && !is_challenge))
 }
 
+/// Whether a route's condition probably compares a header, query parameter or cookie with a secret. `written` is a
+/// value, a part of one, or a regular expression.
+pub fn is_compared(name: &str, written: &str) -> bool {
+    let plain = ["(?i)", r"\s", r"\S"].iter().fold(written.to_owned(), |text, syntax| text.replace(syntax, " "));
+    let words = || plain.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty());
+    // `^Bearer .+` tests only the kind of credential.
+    !words().all(|word| SCHEMES.contains(&&*word.to_ascii_lowercase()))
+        && (is_in_header(&name.replace('_', "-"), written.trim_start_matches('^'))
+            || words().any(|word| is_in_header("", word)))
+}
+
 /// Replaces the secrets in all URLs of the draft, such as the token in the query of a health check.
 pub fn redact_urls(draft: &mut Draft) {
     // An API has no URLs that are requested, and its patterns must not change.

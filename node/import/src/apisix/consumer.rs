@@ -112,6 +112,7 @@ fn read_credentials(draft: &mut Draft, consumer: &str, plugins: Lookup<'_>, rema
                     secret: plugin.get("secret").text(),
                     public_key: plugin.get("public_key").text(),
                     is_base64: plugin.get("base64_secret").truth() == Some(true),
+                    grace_seconds: plugin.get("lifetime_grace_period").number().unwrap_or(0),
                     line: plugin.line(),
                 };
                 remarks.extend(draft.put_jwt(consumer, source));

@@ -5,6 +5,7 @@ use crate::{
     draft::TestDraft,
     lookup::Lookup,
     matcher::{self, DEPTH_MAX, MatchDraft},
+    secret,
 };
 
 /// The alternatives of the list. `None` if it has no equivalent.
@@ -35,6 +36,10 @@ fn comparison(variable: &str, operator: &str, value: Lookup<'_>) -> Option<Vec<M
         "~~" | "~*" => TestDraft::search(&value.text()?, operator == "~*")?,
         _ => return None,
     };
+    let name = ["arg_", "http_", "cookie_"].into_iter().find_map(|kind| variable.strip_prefix(kind));
+    if name.is_some_and(|name| value.texts().iter().any(|text| secret::is_compared(name, text))) {
+        return Some(vec![MatchDraft::secret()]);
+    }
     if let Some(name) = variable.strip_prefix("arg_") {
         return Some(vec![MatchDraft::query(name, test)]);
     }

@@ -47,6 +47,11 @@ impl HeaderEdits {
         self.0.keys().chain(self.1.keys()).any(|other| other.eq_ignore_ascii_case(name))
     }
 
+    /// Whether a header's rule removes it.
+    pub fn removes(&self, name: &str) -> bool {
+        self.0.iter().any(|(other, value)| value.is_none() && other.eq_ignore_ascii_case(name))
+    }
+
     /// The fields `set`, `set_if_absent` and `remove`; `None` if there are no rules.
     pub fn fields(&self) -> Option<Value> {
         let mut fields = Map::new();

@@ -63,6 +63,13 @@ impl Draft {
         }
     }
 
+    /// Records the patterns that a route no longer matches, because the dots of its expression are taken literally.
+    pub fn lose_dotted(&mut self, route: LostRoute) {
+        if route.guard != Guard::default() && !route.patterns.is_empty() {
+            self.dotted.push(route);
+        }
+    }
+
     /// Reports protected routes whose requests a weaker route may now receive.
     pub fn find_exposed(&mut self) {
         let claims = self
@@ -79,6 +86,18 @@ impl Draft {
                     "{}: this protected route is not imported, and {} may receive its requests: add a protected route \
                      for its paths",
                     lost.name,
+                    heir.described()
+                );
+                remarks.push(self.remark(RemarkKind::Exposed, lost.line, message));
+            }
+        }
+        for lost in &self.dotted {
+            if let Some((heir, example)) = search.heir_of_lost(lost).zip(lost.patterns.first()) {
+                let message = format!(
+                    "{}: an unescaped dot matched any character, so the route also protected paths such as {}, which \
+                     now go to {}: add any that exist to `paths`",
+                    lost.name,
+                    example.trim_end_matches("{*rest}"),
                     heir.described()
                 );
                 remarks.push(self.remark(RemarkKind::Exposed, lost.line, message));

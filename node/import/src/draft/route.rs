@@ -36,6 +36,8 @@ pub struct RouteDraft {
     /// Empty means any method.
     pub methods: Vec<String>,
     pub paths: Vec<PathRule>,
+    /// The paths as an OpenAPI document spells them, for remarks.
+    pub written_paths: Option<String>,
     pub conditions: ConditionsDraft,
     /// Whether some of the route's paths have no equivalent and were dropped.
     pub has_lost_paths: bool,
@@ -193,7 +195,7 @@ impl Draft {
         let file = Arc::clone(route.file.as_ref().unwrap_or(&self.file));
         let old = Rc::new(OldRoute { file, line: route.line, guard: route.protection(), matching: route.matching });
         let is_weaker = |other: &PathClaim| other.old.guard.admits_more_than(&old.guard);
-        let mut lost: Vec<(String, String, bool)> = Vec::new();
+        let mut lost: Vec<(String, String, bool, bool)> = Vec::new();
         route.paths.retain(|rule| {
             if self.budget.is_spent() {
                 return false;
@@ -228,7 +230,12 @@ impl Draft {
             // A weaker route is the one to report.
             if let Some(other) = others.into_iter().min_by_key(|other| !is_weaker(other)) {
                 if other.route != name {
-                    lost.push((rule.pattern.clone(), other.route.clone(), is_weaker(other)));
+                    lost.push((
+                        rule.pattern.clone(),
+                        other.route.clone(),
+                        is_weaker(other),
+                        other.old.guard == Guard::default(),
+                    ));
                 }
                 for (methods, free_hosts) in free {
                     let free_hosts = if route.hosts.is_empty() { Vec::new() } else { free_hosts };
@@ -247,8 +254,21 @@ impl Draft {
             }
             true
         });
-        for (pattern, other, is_exposed) in lost {
+        for (pattern, other, is_exposed, is_open) in lost {
             let kind = if is_exposed { RemarkKind::Exposed } else { RemarkKind::Missing };
+            if let Some(written) = &route.written_paths {
+                let result = match (is_exposed, is_open) {
+                    (true, true) => "is now open",
+                    (true, false) => "is now less protected",
+                    (false, _) => "is not imported",
+                };
+                let message = format!(
+                    "path {written} {result}, because parameters match whole segments and route {other} gets its \
+                     requests: add a route for it with `match.params` (docs/routes.md)"
+                );
+                route.remarks.push(self.remark(kind, route.line, message));
+                continue;
+            }
             let message = format!(
                 "path {pattern} is not imported, because route {other} already matches it: give the routes \
                          different hosts, paths or methods"

@@ -173,6 +173,7 @@ fn read_credentials(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>, na
             secret: credential.get("secret").text(),
             public_key: credential.get("rsa_public_key").text(),
             is_base64: false,
+            grace_seconds: 0,
             line: credential.line(),
         };
         remarks.extend(draft.put_jwt(name, source));

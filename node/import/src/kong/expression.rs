@@ -3,6 +3,7 @@
 use crate::{
     draft::TestDraft,
     matcher::{self, DEPTH_MAX, MatchDraft, PathTest},
+    secret,
 };
 
 /// Maximum length of an expression.
@@ -89,6 +90,10 @@ impl<'t> ExpressionReader<'t> {
 }
 
 fn predicate(field: &str, operator: &str, value: String, is_lower: bool) -> Option<MatchDraft> {
+    let name = field.strip_prefix("http.headers.").or_else(|| field.strip_prefix("http.queries."));
+    if name.is_some_and(|name| secret::is_compared(name, &value)) {
+        return Some(MatchDraft::secret());
+    }
     // A value with capitals never equals one in lower case.
     if is_lower && operator != "~" && value.chars().any(char::is_uppercase) {
         return None;

@@ -36,6 +36,19 @@ pub fn translate(expression: &str) -> Option<Vec<ExactPattern>> {
     of_segments(&expression)
 }
 
+/// The expression with an `x` for each single dot that is not escaped, which [`translate`] takes literally. `None` if
+/// there is no such dot.
+pub fn with_dots_replaced(expression: &str) -> Option<String> {
+    let (mut letters, mut replaced, mut in_class) = (expression.chars().peekable(), String::new(), false);
+    while let Some(letter) = letters.next() {
+        in_class = letter == '[' || (in_class && letter != ']');
+        let is_single = letter == '.' && !in_class && letters.peek().is_none_or(|next| !"*+?{".contains(*next));
+        replaced.push(if is_single { 'x' } else { letter });
+        replaced.extend(letters.next_if(|_| letter == '\\'));
+    }
+    (replaced != expression).then_some(replaced)
+}
+
 fn of_segments(expression: &str) -> Option<Vec<ExactPattern>> {
     let closed = expression.strip_suffix('$').filter(|start| !start.ends_with('\\'));
     let segments = split(closed.unwrap_or(expression).strip_prefix('/')?)?;

@@ -94,6 +94,16 @@ pub fn read(
     paths
 }
 
+/// Examples of the patterns that a path matched only because a dot in its expression stands for any character.
+pub fn matched_by_dots(test: &PathTest) -> Vec<String> {
+    let PathTest::Regex(text) = test else { return Vec::new() };
+    let Some(text) = path_regex::with_dots_replaced(text) else { return Vec::new() };
+    match path_regex::translate(&text) {
+        Some(exact) => exact.into_iter().map(|one| one.pattern).collect(),
+        None => regex::translate(&text).into_iter().flat_map(|found| found.patterns).map(|one| one.pattern).collect(),
+    }
+}
+
 /// Kong tries expression routes first, by their priority. Then come routes with more kinds of conditions, with plain
 /// hosts only, with more headers, with a regular expression, and with the higher `regex_priority` or the longer prefix.
 fn rank(node: Lookup<'_>, test: &PathTest, has_no_paths: bool) -> [i64; 6] {

@@ -7,9 +7,13 @@ use crate::{
     lookup::Lookup,
     remark::RemarkKind,
 };
+use std::{cell::RefCell, collections::BTreeSet};
 
 /// The entry of `key_headers` for keys that are sent like tokens.
 const BEARER_HEADER: &str = "Authorization: Bearer";
+
+/// The methods whose credentials belong to a consumer and not to a scheme, with the names of those credentials.
+const STORED: [(&str, &str); 2] = [("api_key", "API keys"), ("basic", "passwords")];
 
 /// What the security requirements of one document mean.
 pub struct SecurityRules<'a> {
@@ -18,10 +22,13 @@ pub struct SecurityRules<'a> {
     token: Option<String>,
     bearer_keys: bool,
     default_auth: Option<DefaultAuth>,
+    /// The names of the schemes that some operation accepts, with their method.
+    accepted: RefCell<BTreeSet<(&'static str, BTreeSet<String>)>>,
 }
 
 /// One way to authenticate.
 struct AcceptedCredential {
+    scheme: String,
     method: String,
     key_header: Option<String>,
     note: Option<String>,
@@ -45,8 +52,31 @@ impl<'a> SecurityRules<'a> {
     /// Adds the operator's issuer to the draft.
     pub fn new(draft: &mut Draft, root: Lookup<'a>) -> Self {
         let choices = draft.choices.clone();
-        let token = choices.issuer.map(|issuer| draft.token_method(&issuer, &choices.audience));
-        Self { root, token, bearer_keys: choices.bearer_keys, default_auth: choices.default_auth }
+        let token = choices.issuer.map(|issuer| draft.token_method(&issuer, &choices.audience, None));
+        Self {
+            root,
+            token,
+            bearer_keys: choices.bearer_keys,
+            default_auth: choices.default_auth,
+            accepted: RefCell::default(),
+        }
+    }
+
+    /// Reports schemes that protect different operations in the document, but now accept the same credentials.
+    pub fn report_merged(&self, draft: &mut Draft) {
+        let accepted = self.accepted.borrow();
+        for (method, what) in STORED {
+            let lists = || accepted.iter().filter(|(own, _)| *own == method).map(|(_, schemes)| schemes);
+            if lists().count() > 1 {
+                let names = Vec::from_iter(lists().flatten().map(String::as_str).collect::<BTreeSet<_>>()).join(", ");
+                let message = format!(
+                    "several security schemes now accept the same {what}: to separate them, give consumers a role for \
+                     each scheme, remove `policies: \"off\"` from its routes, and permit only that role in a policy \
+                     (docs/policies.md). The schemes are {names}"
+                );
+                draft.remarks.push(draft.remark(RemarkKind::Exposed, 0, message));
+            }
+        }
     }
 
     /// The access rules for a list of requirements, with remarks. Any one requirement admits a caller, so omitting one
@@ -84,6 +114,11 @@ impl<'a> SecurityRules<'a> {
                     "a pair of credentials is not imported beside other requirements: add it to `authenticate`";
                 *result = Err(UnmetRequirement { method: None, reason: reason.to_owned() });
             }
+        }
+        for (method, _) in STORED {
+            let own = results.iter().flatten().flatten().filter(|one| one.method == method);
+            let schemes: BTreeSet<String> = own.map(|one| one.scheme.clone()).collect();
+            self.accepted.borrow_mut().extend((!schemes.is_empty()).then_some((method, schemes)));
         }
         guard.is_closed = results.iter().all(Result::is_err);
         guard.needs_all = first_pair.is_some() && !has_single;
@@ -159,6 +194,7 @@ impl<'a> SecurityRules<'a> {
         let text = |field: &str| scheme.get(field).text().unwrap_or_default();
         let accept = |method: &str, key_header: Option<&str>, note: Option<&str>| {
             Ok(AcceptedCredential {
+                scheme: name.to_owned(),
                 method: method.to_owned(),
                 key_header: key_header.map(str::to_owned),
                 scopes: Vec::new(),

@@ -100,7 +100,8 @@ fn forward_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraf
     let service = json!({ "targets": [target], "host": "target", "response_timeout": timeout.to_string() });
     let upstream = draft.shared(Section::Upstreams, "forward-auth", service, Vec::new());
     let forwarded = config.get("request_headers").texts();
-    if forwarded.iter().any(|name| name.eq_ignore_ascii_case("Authorization")) {
+    let is_forwarded = |header: &str| forwarded.iter().any(|name| name.eq_ignore_ascii_case(header));
+    if is_forwarded("Authorization") {
         draft.forward_token(&upstream);
     }
     let path = &url[Position::BeforePath..Position::AfterQuery];
@@ -108,12 +109,17 @@ fn forward_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraf
     let copied = config.get("upstream_headers").texts();
     fields.extend((!copied.is_empty()).then(|| ("copy_headers".to_owned(), json!(copied))));
     let mut edits = HeaderEdits::default();
+    // APISIX sends only the listed headers, so the service never admitted a request because of another credential.
+    for name in ["Authorization", "Cookie"].into_iter().filter(|name| !is_forwarded(name)) {
+        edits.remove(name);
+    }
     if !set_headers(draft, plugin, route, config.get("extra_headers"), &mut edits) {
         plugin.close(draft, route, "the service would not get all `extra_headers`: set `forward_auth.headers`");
     }
     fields.extend(edits.fields().map(|headers| ("headers".to_owned(), headers)));
     route.guard.forward_auth = Some(Value::Object(fields));
-    let text = "the service now gets all request headers except an accepted key, a refusal keeps only the standard \
-                headers, and a failing service always gives 503 (docs/forward-auth.md)";
+    let text = "the service now gets all request headers except an accepted key and an unlisted Authorization or \
+                Cookie, a refusal keeps only the standard headers, and a failing service always gives 503 \
+                (docs/forward-auth.md)";
     plugin.remark_once(draft, route, RemarkKind::Changed, text);
 }

@@ -5,7 +5,7 @@ use crate::{
     header,
     lookup::Lookup,
     path::{self, PathRule},
-    plugin::PluginUse,
+    plugin::{PluginUse, trusted_variable},
     regex,
     remark::RemarkKind,
     shape,
@@ -163,7 +163,13 @@ fn set_header(
     edits: &mut HeaderEdits,
 ) -> bool {
     let text = value.ok_or("several values are not supported, so the header is not set: join them with commas");
-    match text.and_then(|text| header::with_variables(name, text, next_variable)) {
+    let translated = text.and_then(|text| {
+        header::with_variables(name, text, |text| {
+            let (before, variable, after) = next_variable(text)?;
+            Some((before, variable.and_then(|variable| trusted_variable(route, variable)), after))
+        })
+    });
+    match translated {
         Ok(_) if value == Some("") => edits.remove(name),
         Ok(value) => edits.set(name, value),
         Err(reason) => {

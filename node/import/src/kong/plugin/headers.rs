@@ -3,7 +3,7 @@
 use crate::{
     draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft},
     header,
-    plugin::PluginUse,
+    plugin::{PluginUse, trusted_variable},
     remark::RemarkKind,
     shape,
 };
@@ -99,7 +99,13 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edit
         edits.remove(name);
     }
     for (old, new) in renamed.iter().filter(|(old, _)| is_request && !has(&removed, old)) {
-        edits.set(new, HeaderDraft::From(format!("header:{old}")));
+        if let Some(variable) = trusted_variable(route, format!("header:{old}")) {
+            edits.set(new, HeaderDraft::From(variable));
+        } else {
+            edits.remove(new);
+            let text = format!("header {old} has no equivalent, so {new} is not set: see docs/headers.md");
+            plugin.remark_once(draft, route, RemarkKind::Missing, &text);
+        }
         edits.remove(old);
     }
     for (how, list) in [("replace", &replaced), ("add", &added), ("append", &appended)] {
@@ -112,7 +118,12 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edit
                 );
                 plugin.remark_once(draft, route, RemarkKind::Changed, &text);
             }
-            match header::with_variables(name, value, |text| next_template(text).filter(|_| is_request)) {
+            let translated = header::with_variables(name, value, |text| {
+                let (before, variable, after) = next_template(text).filter(|_| is_request)?;
+                Some((before, variable.and_then(|variable| trusted_variable(route, variable)), after))
+            });
+            match translated {
+                Ok(value) if edits.removes(name) => edits.set(name, value),
                 Ok(_) if how == "add" && edits.has(name) && !has(&removed, name) => {}
                 Ok(value) if how == "add" && !has(&removed, name) => edits.set_if_absent(name, value),
                 Ok(value) => edits.set(name, value),
