@@ -92,8 +92,9 @@ pub struct LimitGrant {
 pub struct LimitReport {
     /// Name of the quota. It may have been deleted.
     pub name: String,
-    /// Each subject's `current` or `previous` window, or the one that contains a UTC date or an RFC 3339 time.
-    #[arg(long, value_name = "current|previous|DATE", default_value = "current")]
+    /// Each subject's `current` or `previous` window, `all` that are kept, or the one that contains a UTC date or an
+    /// RFC 3339 time.
+    #[arg(long, value_name = "current|previous|all|DATE", default_value = "current")]
     pub window: String,
     /// Print CSV, whatever the output format.
     #[arg(long)]

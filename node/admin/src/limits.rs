@@ -160,6 +160,7 @@ fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitRe
     let wanted = match request.window.as_str() {
         "" | "current" => ReportedWindow::Containing(began),
         "previous" => ReportedWindow::Before(began),
+        "all" => ReportedWindow::All,
         text => ReportedWindow::Containing(read_instant(text)?),
     };
     let page = state.usage_report(&name, wanted, after.as_deref(), most as usize, at);
@@ -201,6 +202,7 @@ fn dropped_warning(state: &State, window: Option<Window>, wanted: ReportedWindow
     let earliest = match wanted {
         ReportedWindow::Containing(instant) => instant,
         ReportedWindow::Before(instant) => Wall(instant.0.saturating_sub(2 * window.longest_ms())),
+        ReportedWindow::All => Wall(0),
     };
     let message =
         "the usage history was full, so subjects may be missing: set keep_windows: 0 on quotas that need no report";
@@ -219,7 +221,7 @@ fn read_instant(text: &str) -> Result<Wall, Problem> {
         || Some(text.parse::<Date>().ok().filter(|_| text.len() == 10)?.to_zoned(TimeZone::UTC).ok()?.timestamp());
     let ms = text.parse::<Timestamp>().ok().or_else(of_date).and_then(|time| u64::try_from(time.as_millisecond()).ok());
     ms.map(Wall).ok_or_else(|| {
-        Problem::invalid("window: must be current, previous, a date (2026-11-17) or a time (2026-11-17T09:30:00Z)")
+        Problem::invalid("window: must be current, previous, all, a date (2026-11-17) or a time (2026-11-17T09:30:00Z)")
     })
 }
 

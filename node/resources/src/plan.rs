@@ -159,7 +159,10 @@ pub fn plan_indexed(
             line: 0,
             column: 0,
             field: path_of(listing.resource_kind, &listing.name, ""),
-            message: format!("its {} keys are deleted with it", listing.keys),
+            message: match listing.keys {
+                1 => "its key is deleted with it".to_owned(),
+                keys => format!("its {keys} keys are deleted with it"),
+            },
         })
         .collect();
     let of_this_file = |one: &Finding| {
@@ -171,6 +174,7 @@ pub fn plan_indexed(
         let message = format!("a change of {field} resets the limit: its buckets start full");
         file.place(ResourceKind::Document(Kind::Limit), name, field, None, message)
     }));
+    warnings.extend(deleted_adjustments(registry, file));
     warnings.extend(inert_attributes(file, &resource_set));
     if owners.are_in_use() {
         let written = PlannedOwners::written_routes(&draft.listing);
@@ -183,6 +187,27 @@ pub fn plan_indexed(
         warnings,
         validated_against: registry.plan_revision(),
     })
+}
+
+/// Warns about the overrides and grants that are deleted because their limit changes its kind or window.
+fn deleted_adjustments(registry: &Registry, file: &ResourceFile) -> Vec<Diagnostic> {
+    let mut warnings = Vec::new();
+    for ((resource_kind, name), resource) in &file.resources {
+        let Resource::Limit(after) = resource else { continue };
+        let is_unlike = registry.limits.get(name).is_some_and(|before| !before.rule.is_like(&after.rule));
+        let Some(subjects) = registry.adjustments.of_limit(name).filter(|_| is_unlike) else { continue };
+        let overrides = subjects.values().filter(|one| one.rule.is_some()).count();
+        let grants = subjects.values().filter(|one| one.granted > 0).count();
+        if overrides > 0 || grants > 0 {
+            let message = format!(
+                "a change of the kind or window deletes the limit's overrides and grants (subjects with an override: \
+                 {overrides}, with a grant: {grants})"
+            );
+            let field = if after.rule.window().is_some() { "quota" } else { "rate" };
+            warnings.push(file.place(*resource_kind, name, field, None, message));
+        }
+    }
+    warnings
 }
 
 /// Warns about the attributes of the file's consumers that look like settings.

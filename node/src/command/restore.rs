@@ -77,8 +77,10 @@ pub fn restore(
     let backup = restored.state.clone();
     let (survivors, keys) = survivor::relate(directories, &backup, &mut warnings)?;
     let now = backup.at.wall.max(Wall(clock.utc_ms()));
+    let quotas = quotas::plan(wish.quotas, (&file, &backup), &survivors, now);
+    warnings.extend(quotas::warnings(&quotas, &backup, &survivors));
     let plan = RestorePlan {
-        quotas: quotas::plan(wish.quotas, (&file, &backup), &survivors, now),
+        quotas,
         lost_keys: losses::lost_keys(&backup.registry, &survivors, now),
         file,
         backup,

@@ -7,6 +7,7 @@
 //! INVARIANT: every confirmed token is in the `used` of exactly one window (`chaos/sim/tests/plans.rs`).
 
 mod report;
+mod restored;
 
 pub use report::{ReportPage, ReportedWindow};
 
@@ -147,10 +148,15 @@ impl WindowUsage {
         self.closed.filter(|_| !self.late.is_empty()).map_or(Wall(0), |closed| closed.plus_ms(LATE_REPORTS_MS))
     }
 
+    /// When the window stopped counting, or will: before its end if its limit was deleted.
+    fn until(&self) -> Wall {
+        self.closed.map_or(self.end, |closed| closed.min(self.end))
+    }
+
     /// Starts the window no earlier than `before` ends. The first window after a change of the billing day is short.
     fn follow(&mut self, before: &Self) {
-        if before.end < self.end {
-            self.start = self.start.max(before.end);
+        if before.until() < self.until() {
+            self.start = self.start.max(before.until());
         }
     }
 
@@ -219,14 +225,14 @@ impl UsageBook {
                 Vec::new()
             }
         };
-        let place = windows.partition_point(|there| there.end <= usage.end);
+        let place = windows.partition_point(|there| there.until() <= usage.until());
         windows.iter().take(place).for_each(|before| usage.follow(before));
         self.counters.late_until = self.counters.late_until.max(usage.late_until());
         windows.insert(place, usage);
         windows.drain(..windows.len().saturating_sub(kept.into()));
         windows.shrink_to_fit();
         let kept_ms = window.longest_ms().saturating_mul(kept.into()).max(HISTORY_KEPT_MIN_MS);
-        let kept_until = windows.last().map_or(Wall(0), |last| last.end.plus_ms(kept_ms));
+        let kept_until = windows.iter().map(|usage| usage.end.plus_ms(kept_ms)).max().unwrap_or_default();
         self.histories.insert(id.clone(), Arc::new(UsageHistory { windows, window, kept_until }));
     }
 

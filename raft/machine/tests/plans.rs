@@ -65,3 +65,32 @@ fn a_restore_keeps_the_use_of_windows_that_have_ended() {
     let rows = state.usage_report(&id.limit, ReportedWindow::Before(state.at.wall), None, 10, state.at).rows;
     assert_eq!((rows.len(), rows[0].1.used, rows[0].1.unconfirmed), (1, 5, 1));
 }
+
+#[test]
+fn a_restore_takes_over_closed_windows_unless_they_confirm_less() {
+    let mut empty = at_level(PLANS_LEVEL);
+    let rule = Rule::Quota(Quota { amount: 100, window: Window::Minute });
+    let changes = vec![Change::PutLimit { name: name("m"), bytes: b"{}".as_slice().into(), rule }];
+    apply(&mut empty, Actor::Operator(name("root")), Command::ApplyResources { validated_against: 0, changes });
+    let id = BucketId { limit: name("m"), subject: b"acme".as_slice().into() };
+    let end = Window::Minute.end(Wall(START));
+    let with_use = |used, unconfirmed| {
+        let mut state = empty.clone();
+        state.buckets.book_local(&state.registry, state.at, &id, end, used, unconfirmed);
+        state
+    };
+    let restored = |mut state: State, later: &State| {
+        state.at = At { tick: Tick(2), wall: end.plus_ms(10_000) };
+        let mut first = Initialize { cluster: [8; 16], operator_certificate_sha256: [102; 32], ..first() };
+        first.member.feature_level_max = PLANS_LEVEL;
+        apply(&mut state, Actor::Bootstrap, Command::Restore(Box::new(Restore { first, quotas_are_spent: false })));
+        state.take_closed_windows(later, &id.limit);
+        let state = State::from_records(state.records()).unwrap();
+        let rows = state.usage_report(&id.limit, ReportedWindow::All, None, 10, state.at).rows;
+        rows.iter().map(|(_, usage)| (usage.used, usage.unconfirmed)).collect::<Vec<_>>()
+    };
+    assert_eq!(restored(with_use(6, 90), &with_use(15, 0)), [(15, 0)]);
+    assert_eq!(restored(empty.clone(), &with_use(15, 0)), [(15, 0)]);
+    assert_eq!(restored(with_use(6, 90), &with_use(2, 0)), [(6, 90)]);
+    assert_eq!(restored(with_use(6, 90), &empty), [(6, 90)]);
+}

@@ -2,8 +2,11 @@
 //! change that the restore may be meant to undo.
 
 use super::survivor::Survivor;
-use machine::{Registry, Wall, key::Key};
-use std::collections::{BTreeMap, BTreeSet};
+use machine::{Registry, Wall, adjustment::Adjustment, key::Key};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// The keys that clients hold and the restored cluster rejects, because they were created or rotated after the backup.
 /// Sorted by consumer.
@@ -35,6 +38,7 @@ pub(super) fn was_resealed(backup: &Registry, survivor: &Survivor) -> bool {
 }
 
 /// The resources and secrets that a survivor has created, changed or deleted and the backup has not, as `kind/name`.
+/// Overrides and grants are `override/limit for subject` and `grant/limit for subject`.
 pub(super) fn lost_changes(backup: &Registry, survivors: &[Survivor]) -> Vec<String> {
     let mut lost = BTreeSet::new();
     for survivor in survivors {
@@ -57,6 +61,22 @@ pub(super) fn lost_changes(backup: &Registry, survivors: &[Survivor]) -> Vec<Str
                 && old.map(|one| one.spec()) != new.map(|one| one.spec())
             {
                 lost.insert(format!("consumer/{name}"));
+            }
+        }
+        let at = survivor.state.at.wall;
+        for id in later.adjustments.changed_since(&backup.adjustments) {
+            let [old, new] = [backup, later].map(|of| of.adjustments.get(&id.limit, &id.subject).map(Arc::as_ref));
+            if !is_its_change(old.map(|one| one.revision), new.map(|one| one.revision)) {
+                continue;
+            }
+            let overridden = |one: &Adjustment| one.override_at(at).map(|rule| (rule, one.rule_until));
+            let granted = |one: Option<&Adjustment>| one.map_or(0, |one| one.granted_at(at));
+            let subject = resources::subject::text(&id.subject);
+            if old.and_then(overridden) != new.and_then(overridden) {
+                lost.insert(format!("override/{} for {subject}", id.limit));
+            }
+            if granted(old) != granted(new) {
+                lost.insert(format!("grant/{} for {subject} ({} instead of {})", id.limit, granted(old), granted(new)));
             }
         }
         for name in backup.secrets.keys().chain(later.secrets.keys()) {

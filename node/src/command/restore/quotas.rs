@@ -17,6 +17,7 @@ use resources::{
     resource_set,
 };
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -44,6 +45,8 @@ pub(super) struct RestoredQuota {
     pub(super) source: PathBuf,
     pub(super) counted_at: Wall,
     pub(super) counts: Vec<SubjectCount>,
+    /// The source's state, whose closed windows are taken over.
+    source_state: State,
 }
 
 /// What one subject is charged in the current window.
@@ -88,13 +91,38 @@ pub(super) fn plan(
             source: source.to_owned(),
             counted_at: state.at.wall,
             counts: if start == QuotaRestore::Continue { counts(state, name, now) } else { Vec::new() },
+            source_state: state.clone(),
         })
     };
     backup.1.registry.limits.keys().filter_map(restored).collect()
 }
 
-/// Writes the counts into the restored state, which has no buckets yet.
+/// Warns about the quotas whose use a survivor knows better than the restored cluster will.
+pub(super) fn warnings(quotas: &[RestoredQuota], backup: &State, survivors: &[Survivor]) -> Vec<String> {
+    let mut ignored = BTreeMap::new();
+    for Survivor { folder, state, .. } in survivors.iter().filter(|survivor| survivor.state.registry.keeps_usage()) {
+        for name in backup.registry.limits.keys().chain(state.registry.limits.keys()) {
+            let taken = quotas.iter().find(|quota| quota.name == *name && backup.registry.keeps_usage());
+            if taken.map_or(backup.at.wall, |quota| quota.counted_at) < state.at.wall && state.has_usage(name) {
+                ignored.insert(name, folder);
+            }
+        }
+    }
+    let warning = |(name, folder): (&Name, &PathBuf)| {
+        format!(
+            "{} has later use of the quota {name}, which reports will lack: the quota or the feature level there \
+             differs from the backup's. Check reports against your invoices before you bill from them.",
+            folder.display()
+        )
+    };
+    ignored.into_iter().map(warning).collect()
+}
+
+/// Writes the counts and the closed windows into the restored state, which has no buckets yet.
 pub(super) fn install(quotas: &[RestoredQuota], state: &mut State) {
+    for quota in quotas {
+        state.take_closed_windows(&quota.source_state, &quota.name);
+    }
     for quota in quotas.iter().filter(|quota| quota.start != QuotaRestore::Exhaust) {
         let Some(limit) = state.registry.limits.get_mut(&quota.name) else { continue };
         limit.spent_until = Wall(0);
@@ -103,7 +131,7 @@ pub(super) fn install(quotas: &[RestoredQuota], state: &mut State) {
             let Some(subject) = subject.filter(|_| state.at.wall < count.earlier.window_end()) else { continue };
             let level = state.registry.feature_level;
             let bucket = Bucket::resumed(&subject.limit, state.at, count.used, count.unconfirmed, level);
-            let bucket = if level >= PLANS_LEVEL { bucket.continuing(&count.earlier) } else { bucket };
+            let bucket = if level >= PLANS_LEVEL { bucket.continuing(&count.earlier, &subject) } else { bucket };
             state.buckets.buckets.insert(count.bucket.clone(), Arc::new(bucket));
         }
     }

@@ -65,9 +65,10 @@ impl Bucket {
         self.billing()?.token_plan
     }
 
-    /// For a restore: continues the window of `earlier`, a bucket of the old cluster, with its billing day.
+    /// For a restore: continues the window of `earlier`, a bucket of the old cluster, with its billing day. Of its
+    /// grants, only those that the restored `subject` has remain.
     #[must_use]
-    pub fn continuing(mut self, earlier: &Self) -> Self {
+    pub fn continuing(mut self, earlier: &Self, subject: &SubjectLimit) -> Self {
         if let (Meter::Quota { rule, window_end, .. }, Rule::Quota(old)) = (&mut self.meter, earlier.rule())
             && rule.window.calendar() == old.window.calendar()
             && rule.window != old.window
@@ -76,6 +77,7 @@ impl Bucket {
         }
         // The ids of the old cluster's allowances mean nothing here.
         self.with_billing(BucketBilling {
+            granted: subject.granted,
             reset_below: 0,
             late: Vec::new(),
             ..earlier.billing().cloned().unwrap_or_default()

@@ -17,12 +17,15 @@ pub enum ReportedWindow {
     Containing(Wall),
     /// The window before that one.
     Before(Wall),
+    /// Every window that is kept, oldest first.
+    All,
 }
 
 /// A page of a report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReportPage {
     /// The subjects that had use, in order. A subject has two rows if its limit was deleted and created again.
+    /// A row that was closed early ends at that time.
     pub rows: Vec<(Arc<[u8]>, WindowUsage)>,
     /// The subject after which the next page starts; `None` on the last page.
     pub next: Option<Arc<[u8]>>,
@@ -30,6 +33,7 @@ pub struct ReportPage {
 
 impl State {
     /// Reports on up to `most` subjects after `after`. A page can have fewer rows, even none, and not be the last.
+    /// It ends with the subject that brings it to `most` rows.
     #[must_use]
     pub fn usage_report(
         &self,
@@ -49,7 +53,10 @@ impl State {
         for (count, id) in (1..=most).zip(ids) {
             let rows = self.windows_of(id, wanted, self.at.max(at));
             page.rows.extend(rows.into_iter().map(|usage| (Arc::clone(&id.subject), usage)));
-            page.next = (count == most).then(|| Arc::clone(&id.subject));
+            if count == most || page.rows.len() >= most {
+                page.next = Some(Arc::clone(&id.subject));
+                break;
+            }
         }
         page
     }
@@ -84,20 +91,31 @@ impl State {
             windows.push(usage);
         }
         let window = bucket.and_then(|bucket| bucket.rule().window()).or(history.map(|history| history.window));
-        let instant = match wanted {
-            ReportedWindow::Containing(instant) => instant,
-            ReportedWindow::Before(instant) => Wall(start_at(&windows, window, instant).0.saturating_sub(1)),
+        let end = match wanted {
+            ReportedWindow::Containing(instant) => end_at(&windows, window, instant),
+            ReportedWindow::Before(instant) => {
+                end_at(&windows, window, Wall(start_at(&windows, window, instant).0.saturating_sub(1)))
+            }
+            ReportedWindow::All => None,
         };
-        windows.retain(|usage| usage.has_use() && (usage.start..usage.end).contains(&instant));
-        windows
+        windows.retain(|usage| usage.has_use() && (wanted == ReportedWindow::All || Some(usage.end) == end));
+        windows.into_iter().map(|usage| WindowUsage { end: usage.until(), ..usage }).collect()
     }
+}
+
+/// The end of a subject's window that contains `instant`. The parts of a window whose limit was deleted and created
+/// again all have this end, so they are reported together.
+fn end_at(known: &[WindowUsage], window: Option<Window>, instant: Wall) -> Option<Wall> {
+    let containing = known.iter().find(|usage| (usage.start..usage.until()).contains(&instant));
+    containing.map(|usage| usage.end).or_else(|| window.map(|window| window.end(instant)))
 }
 
 /// The start of a subject's window that contains `instant`, even if that window had no use.
 fn start_at(known: &[WindowUsage], window: Option<Window>, instant: Wall) -> Wall {
-    let containing = known.iter().filter(|usage| (usage.start..usage.end).contains(&instant));
-    containing.map(|usage| usage.start).min().unwrap_or_else(|| {
-        let ends = known.iter().map(|usage| usage.end).filter(|end| *end <= instant);
+    let end = end_at(known, window, instant);
+    let parts = known.iter().filter(|usage| Some(usage.end) == end);
+    parts.map(|usage| usage.start).min().unwrap_or_else(|| {
+        let ends = known.iter().map(WindowUsage::until).filter(|end| *end <= instant);
         ends.chain(window.map(|window| window.start(instant))).max().unwrap_or(instant)
     })
 }

@@ -3,7 +3,7 @@
 //! A limit's rule may be followed by `,PLAN=RULE`, `,PLAN=unlimited`, `,by-token`, `,billing-day`, `,keep=N` and
 //! `,notify=PERCENT`. Its subjects are consumers, with the attributes `plan` and `day`. The commands are
 //! `limit.override BUCKET RULE|remove [for=1h]`, `limit.grant BUCKET AMOUNT [id=ID]`, `limit.reset BUCKET` and
-//! `limit.report LIMIT current|previous`. The report `BUCKET:plan:PLAN:ISSUED` names the plan of a token.
+//! `limit.report LIMIT current|previous|all`. The report `BUCKET:plan:PLAN:ISSUED` names the plan of a token.
 
 use super::language::{Result, bucket_id, duration, name, parse, rule};
 use machine::{
@@ -69,6 +69,7 @@ pub(super) fn report(state: &State, words: &[&str], out: &mut String) -> Result<
     let (limit, wanted) = match words {
         [limit, "current"] => (name(limit)?, ReportedWindow::Containing(state.at.wall)),
         [limit, "previous"] => (name(limit)?, ReportedWindow::Before(state.at.wall)),
+        [limit, "all"] => (name(limit)?, ReportedWindow::All),
         _ => return Err("a report needs a limit and a window".to_owned()),
     };
     let (mut after, before) = (None, out.len());

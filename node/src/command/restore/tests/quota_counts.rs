@@ -2,9 +2,11 @@
 
 use super::*;
 use machine::{
+    adjustment::{AdjustmentAction, LimitAdjustment},
     allowance::BucketId,
     bucket::Bucket,
     limit::{Quota, Rule, Window},
+    usage::ReportedWindow,
 };
 
 fn bucket() -> BucketId {
@@ -57,4 +59,47 @@ fn a_quota_that_an_earlier_restore_exhausted_can_be_recovered() {
     assert_eq!(available(QuotaRestore::Continue, &exhausted, &[], 10), 0, "no counts are known");
     assert_eq!(available(QuotaRestore::Reset, &exhausted, &[], 10), 100);
     assert_eq!(available(QuotaRestore::Continue, &exhausted, &[original], 10), 90);
+}
+
+fn adjusted(state: &State, action: AdjustmentAction) -> State {
+    let adjustment = LimitAdjustment { bucket: bucket(), subject: "acme".to_owned(), consumer: None, action };
+    after(state, Command::AdjustLimit(Box::new(adjustment)))
+}
+
+#[test]
+fn a_change_of_the_window_warns_about_the_grants_that_it_deletes() {
+    let state = adjusted(&with_use(&cluster(), 100, "consumer", 6), AdjustmentAction::Grant { amount: 4, id: None });
+    let warns = |rule: &str| {
+        let file = resources::parse("a.yaml", &format!("limits: {{ plan: {{ {rule}, per: consumer }} }}")).unwrap();
+        let warnings = resources::plan(&state.registry, &file, false).unwrap().warnings;
+        warnings.iter().any(|warning| warning.message.contains("with an override: 0, with a grant: 1"))
+    };
+    assert_eq!(["quota: 5/hour", "quota: 100/day", "rate: 1/s"].map(warns), [false, true, true]);
+}
+
+#[test]
+fn lost_overrides_and_grants_are_listed_and_closed_windows_are_taken_over() {
+    let rule = Rule::Quota(Quota { amount: 200, window: Window::Hour });
+    let action = AdjustmentAction::Override { rule, text: "200/hour".to_owned(), lasts_ms: None };
+    let backup = adjusted(&with_use(&cluster(), 100, "consumer", 6), action);
+    let survivor = adjusted(&with_use(&backup, 100, "consumer", 15), AdjustmentAction::RemoveOverride);
+    let survivors = [adjusted(&survivor, AdjustmentAction::Grant { amount: 4, id: None })];
+    assert_eq!(lost_changes(&backup, &survivors), ["grant/plan for acme (0 instead of 4)", "override/plan for acme"]);
+
+    let reported = |later_ms| {
+        let mut state = restored_as(2, &backup, &survivors);
+        state.at.wall = START.plus_ms(later_ms);
+        let (source, related) = ((Path::new("backup"), &backup), related(&backup, &survivors));
+        let plan = quotas::plan(QuotaRestore::Continue, source, &related, state.at.wall);
+        assert!(quotas::warnings(&plan, &backup, &related).is_empty());
+        quotas::install(&plan, &mut state);
+        let rows = state.usage_report(&name("plan"), ReportedWindow::All, None, 10, state.at).rows;
+        rows.iter().map(|(_, usage)| (usage.used, usage.granted)).collect::<Vec<_>>()
+    };
+    assert_eq!(reported(10), [(15, 0)], "the open window has lost its grant");
+    assert_eq!(reported(HOUR_MS), [(15, 4)]);
+
+    let by_address = related(&backup, &[with_use(&backup, 100, "ip", 15)]);
+    let plan = quotas::plan(QuotaRestore::Continue, (Path::new("backup"), &backup), &by_address, START);
+    assert!(quotas::warnings(&plan, &backup, &by_address)[0].contains("later use of the quota plan"));
 }
