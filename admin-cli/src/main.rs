@@ -170,7 +170,9 @@ fn misused(error: &clap::Error) -> ExitCode {
         return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(Exit::Usage as u8));
     }
     let text = error.to_string();
-    let message = text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned();
+    // The first paragraph is the message. Missing arguments and possible values follow its first line.
+    let lines: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
+    let message = lines.join(" ").trim_start_matches("error: ").to_owned();
     Printer::new(format).failure(&Failure::usage(message, tip.unwrap_or("see quoratectl --help")));
     ExitCode::from(Exit::Usage as u8)
 }

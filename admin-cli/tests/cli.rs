@@ -328,6 +328,8 @@ async fn every_kind_of_failure_has_its_exit_code() {
         let ran = bench.run(line).await;
         assert_eq!((ran.code, &ran.error()["type"]), (2, &"usage".into()), "{line}");
     }
+    let missing = bench.run("keys rotate k1 -o json").await.error()["message"].to_string();
+    assert!(missing.contains("--overlap"), "{missing}");
     let ran = bench.run("cluster status --context nowhere.toml").await;
     assert_eq!(ran.code, 2);
     assert!(ran.stderr.contains("nowhere.toml cannot be read"), "{}", ran.stderr);

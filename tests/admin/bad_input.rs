@@ -43,7 +43,7 @@ fn mistakes_in_a_resource_file_are_named_by_file_line_and_field() {
     refuse(&deep, &["resources.yaml:2", "policies.p", "64 deep"]);
     refuse(
         "routes:\n  one: { paths: [\"/one\"], upstream: x, priority: urgent }\n",
-        &["resources.yaml:2", "routes.one.priority", "low or normal or high"],
+        &["resources.yaml:2", "routes.one.priority", "low, normal or high"],
     );
     let answer = dev().client(1).send(tests::client::get("/open/x").host("mistaken.test"));
     answer.problem(404, "no-route");

@@ -61,7 +61,7 @@ fn a_configuration_of_another_gateway_becomes_a_resource_file() {
     std::fs::write(&from, "services: [{name: a, url: 'http://127.0.0.1:1', routes: [{name: a, paths: [/a]}]}]")
         .unwrap();
     let ran = quorate(&["import", "kong", &from, "-o", &to]);
-    assert!(ran.code == 0 && ran.stderr.contains("1 upstream, 2 routes"), "{ran}");
+    assert!(ran.code == 0 && ran.stderr.contains("1 upstream, 1 route"), "{ran}");
     assert_eq!(quorate(&["check", &to]).code, 0);
     assert_eq!(quorate(&["import", "nginx", &from]).code, 1);
 }

@@ -86,8 +86,8 @@ fn concurrent_sign_ups_succeed_on_every_node_and_are_safe_to_retry() {
         let revision = |reply: &Value| number(reply.get("result").unwrap_or(reply), "revision");
         assert_eq!(revision(&first), revision(&again));
     }
-    let reused = done(0, "/consumers/update", json!({ "write": write("A"), "name": "c07-staff" }));
-    assert_eq!(reused["consumer"], Value::Null);
+    let (status, reused) = call(0, "/consumers/update", json!({ "write": write("A"), "name": "c07-staff" }));
+    assert_eq!((status, &reused["consumer"]), (403, &Value::Null));
 
     let before = done(0, "/consumers/get?name=c01", Value::Null);
     for (body, status) in [
@@ -223,6 +223,6 @@ fn a_reused_idempotency_key_gives_away_no_key_and_drops_no_write() {
     let keys = [create("ann").1, create("ann").1, create("ann").1];
     assert!(keys.iter().all(|key| key["id"] == keys[0]["id"]) && keys[1]["key"] != keys[2]["key"]);
     assert_eq!(create("bob").0, 409);
-    ctl.json(["keys", "rotate", text(&keys[0], "id")]);
+    ctl.json(["keys", "rotate", text(&keys[0], "id"), "--overlap", "1h"]);
     assert_eq!(create("ann").0, 409, "a late duplicate must not undo the rotation");
 }

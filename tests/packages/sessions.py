@@ -17,7 +17,7 @@ SECONDS_MAX = 300
 PATIENCE = 60
 LOOKS = re.compile(r"cluster status$|/readyz$")
 CHANGING = re.compile(
-    r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b[0-9a-f]{32}\b|\b(revision|term|index|entry|after):? \d+(?![\d-])|\b\d+ (bytes|ms|s)\b|\b\d+m?s\b"
+    r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b[0-9a-f]{32}\b|\b(revision|term|index|entry|after|level):? \d+(?![\d-])|\b\d+ (bytes|ms|s)\b|\b\d+m?s\b"
     r"|(?<= (yes|.no))( ([-+]?\d+(ms)?|-)){4}"
 )
 # On a busy machine the cluster may take longer to answer for a limit than requests wait for it by default.

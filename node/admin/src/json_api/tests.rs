@@ -102,7 +102,7 @@ fn requests_of_safe_methods_fit_in_a_query_string() {
     }
     let usage = methods().find(|method| method.method == proto::Method::ResourcesLimitUsage).unwrap().request;
     let message = reader::from_query(usage, "name=a%26b+c&subject=1&subject=2&overflow=true").unwrap();
-    let json = json!({ "name": "a&b c", "subject": ["1", "2"], "overflow": true });
+    let json = json!({ "name": "a&b c", "subject": ["1", "2"], "overflow": true, "rule_only": false });
     assert_eq!(writer::to_json(usage, &message), Some(json));
     for wrong in ["name=a&name=b", "nam=a", "overflow=1", "name=%ff"] {
         assert!(reader::from_query(usage, wrong).is_err(), "{wrong}");

@@ -229,8 +229,11 @@ impl CombinationRig {
         headers.extend(body.is_some().then_some(("content-type", ours)));
         let origin = if is_http2 { format!("http://{}", headers["host"]) } else { String::new() };
         let separator = if probe.target.contains('?') { '&' } else { '?' };
+        // The headers above differ between requests. If only the service identifies callers, they share a public response.
+        let is_anonymous = fields.contains_key("forward_auth") && fields["authenticate"] == "[none]";
+        let public = if is_anonymous { "&public" } else { "" };
         let mut request =
-            Request::builder().method(probe.method).uri(format!("{origin}/{}{separator}{id}", probe.target));
+            Request::builder().method(probe.method).uri(format!("{origin}/{}{separator}{id}{public}", probe.target));
         for (name, value) in headers.into_iter().filter(|(_, value)| !value.is_empty()) {
             request = request.header(name, value);
         }
@@ -277,7 +280,7 @@ async fn respond(request: Request<Incoming>) -> Response<AnyBody> {
             200
         })
         .header("content-type", header("x-format"))
-        .header("cache-control", "max-age=60")
+        .header("cache-control", if says("public") { "public, max-age=60" } else { "max-age=60" })
         .header("date", NOW_DATE)
         .header("access-control-allow-origin", "*")
         .header("x-server", "db")

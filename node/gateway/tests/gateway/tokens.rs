@@ -256,7 +256,7 @@ fn a_route_with_several_issuers_reports_the_error_of_the_tokens_own() {
     let request =
         access::explain::HypotheticalRequest { credential, certificate: None, method: "GET", url: "/", client: None };
     let reason = access::explain::explain(&registry, machine::Wall(NOW_MS), &request).reason;
-    assert!(reason.contains("expired-token"), "{reason}");
+    assert!(reason.contains("the token has expired"), "{reason}");
 }
 
 /// RFC 9449: the client proves for each request that it has the key to which the token is bound.
