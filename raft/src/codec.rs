@@ -140,6 +140,16 @@ mod tests {
     }
 
     #[test]
+    fn a_transfer_is_attributed_to_the_leader_of_the_term_before() {
+        let from = |transfer| {
+            let vote = form::VoteForm { term: 8, node: 2, committed: false };
+            let form = form::VoteRequestForm { preliminary: false, vote, last: None, transfer };
+            form.into_request(1).leadership_transfer_from
+        };
+        assert_eq!([from(true), from(false)], [Some(crate::types::Vote::new_committed(7, 1)), None]);
+    }
+
+    #[test]
     fn each_kind_of_corruption_has_its_own_error() {
         let record = encode(&vec![1_u64, 2, 3]).unwrap();
         assert_eq!(decode::<Vec<u64>>(&record[..4]), Err(CodecError::Short));

@@ -5,9 +5,9 @@ use crate::{
     codec::{
         self,
         form::{
-            AppendEntriesRequest, AppendForm, AppendedForm, EntryForm, LogPositionForm, PayloadForm, SnapshotHeadForm,
-            StreamAppendResult, TransferForm, TransferLeaderRequest, TransferLeaderResponse, TransferredForm, VoteForm,
-            VoteReplyForm, VoteRequest, VoteRequestForm, VoteResponse,
+            AppendEntriesRequest, AppendForm, AppendResult, AppendedForm, EntryForm, LogPositionForm, PayloadForm,
+            SnapshotHeadForm, TransferForm, TransferLeaderRequest, TransferLeaderResponse, TransferredForm, VoteForm,
+            VoteReplyForm, VoteRequestForm, VoteResponse,
         },
     },
     forward,
@@ -75,11 +75,9 @@ pub fn raft_message(kind: u8, content: &[u8]) {
             let again = AppendEntriesRequest::<TypeConfig>::try_from(form.clone()).ok();
             assert_eq!(again.as_ref().map(AppendForm::from), Some(form), "an append changes on its way");
         }
-        1 => same(content, |form: &AppendedForm| {
-            AppendedForm::from(&StreamAppendResult::<TypeConfig>::from(form.clone()))
-        }),
+        1 => same(content, |form: &AppendedForm| AppendedForm::from(&AppendResult::<TypeConfig>::from(form.clone()))),
         2 => same(content, |form: &VoteRequestForm| {
-            VoteRequestForm::new(&VoteRequest::<TypeConfig>::from(form.clone()), form.preliminary)
+            VoteRequestForm::new(&form.clone().into_request(1), form.preliminary)
         }),
         3 => same(content, |form: &VoteReplyForm| VoteReplyForm::from(&VoteResponse::<TypeConfig>::from(form.clone()))),
         4 => same(content, |form: &TransferForm| {

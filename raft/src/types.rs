@@ -56,7 +56,7 @@ pub(crate) struct Peer {
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
-pub(crate) type Payload = openraft::EntryPayload<EntryBatch, NodeId, Peer>;
+pub(crate) type Payload = openraft::EntryPayload<EntryBatch, Membership>;
 pub(crate) type LogEntry = openraft::Entry<LeaderId, Payload>;
 pub(crate) type Membership = openraft::Membership<NodeId, Peer>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;

@@ -21,9 +21,10 @@ pub struct Release {
 static BUILDING: Mutex<()> = Mutex::new(());
 
 impl Release {
-    /// The newest release that is frozen in `tests/releases`.
+    /// The newest release that is frozen in `tests/releases`, or the commit in `QUORATE_RELEASE`.
     pub fn last() -> Self {
-        Self { version: "0.2.0".to_owned(), commit: "92c6f66".to_owned() }
+        let commit = std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| "92c6f66".to_owned());
+        Self { version: "0.2.0".to_owned(), commit }
     }
 
     /// The release's gateway binary. It is built on first use, which takes minutes.

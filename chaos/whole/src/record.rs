@@ -123,8 +123,6 @@ figures! {
     stops,
     /// Processes that exited, after a failed write or sync or because they were told to.
     ended,
-    /// Tasks that hit a known openraft panic in an exiting process: see `run`.
-    asked_too_late,
     /// States of a node compared with those of others at the same index.
     states,
     /// The last log index.

@@ -222,13 +222,6 @@ impl World<'_> {
         if run::panicked() {
             return Err("something panicked: see above".to_owned());
         }
-        if run::asked_too_late() {
-            let ending = self.seats.iter().any(|seat| seat.may_end.load(Ordering::Relaxed));
-            if !ending {
-                return Err("a task asked a raft that has stopped, and no process was ending".to_owned());
-            }
-            self.cluster.record.note(|known| known.figures.asked_too_late += 1);
-        }
         Ok(())
     }
 

@@ -24,7 +24,7 @@ use futures::{Stream, StreamExt, stream};
 use machine::member::NodeId;
 use openraft::{
     OptionalSend,
-    raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendError, AppendResult},
 };
 use proto::peer::Message;
 use std::{
@@ -121,13 +121,13 @@ impl SentAppend {
         response: &Message,
         peer: NodeId,
         followers: &Followers,
-    ) -> Result<StreamAppendResult<TypeConfig>, StreamFailure> {
+    ) -> Result<AppendResult<TypeConfig>, StreamFailure> {
         let form: AppendedForm = codec::decode(&response.body).map_err(StreamFailure::Garbled)?;
-        let result: StreamAppendResult<TypeConfig> = form.into();
+        let result: AppendResult<TypeConfig> = form.into();
         if !self.fits(&result) {
             return Err(StreamFailure::Unasked);
         }
-        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
             followers.followed(peer, self.asked_at);
         }
         Ok(result)
@@ -135,11 +135,11 @@ impl SentAppend {
 
     /// Whether `result` can be the response to this request. openraft does not check that, and may panic or stop on an
     /// entry that it never sent.
-    fn fits(&self, result: &StreamAppendResult<TypeConfig>) -> bool {
+    fn fits(&self, result: &AppendResult<TypeConfig>) -> bool {
         match result {
             Ok(matched) => *matched == self.last || *matched == self.previous,
-            Err(StreamAppendError::Conflict(at)) => Some(*at) == self.previous,
-            Err(StreamAppendError::HigherVote(_)) => true,
+            Err(AppendError::Conflict { log_id, .. }) => Some(*log_id) == self.previous,
+            Err(AppendError::HigherVote(_)) => true,
         }
     }
 }
@@ -210,7 +210,7 @@ where
         self,
         answers: A,
         error: impl Fn(StreamFailure) -> E + Send + 'a,
-    ) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, E>> + Send + 'a
+    ) -> impl Stream<Item = Result<AppendResult<TypeConfig>, E>> + Send + 'a
     where
         A: Stream<Item = Result<Message, Status>> + Send + Unpin + 'a,
         E: Send + 'a,
@@ -224,7 +224,7 @@ where
         })
     }
 
-    async fn next<A>(&self, answers: &mut A) -> Option<Result<StreamAppendResult<TypeConfig>, StreamFailure>>
+    async fn next<A>(&self, answers: &mut A) -> Option<Result<AppendResult<TypeConfig>, StreamFailure>>
     where
         A: Stream<Item = Result<Message, Status>> + Unpin,
     {
@@ -238,6 +238,8 @@ where
                 }
                 Ok(None) => self.end().map(Err),
                 Ok(Some(Err(status))) => Some(Err(StreamFailure::Failed(status))),
+                // openraft waits for the end of a stream that it has stopped, and a partitioned peer never closes it.
+                Err(_) if self.unanswered() == 0 && lock(&self.shared.requests).is_none() => self.end().map(Err),
                 // Nothing is outstanding, or (next arm) a request may have been sent only just now.
                 Err(_) if self.unanswered() == 0 => continue,
                 Err(_) if silence <= self.receiving() => {

@@ -152,8 +152,8 @@ impl Engine {
     ) -> Result<Self, StartError> {
         let config = config(timing, maintenance)?;
         let (followers, patience) = (network.followers.clone(), timing.read);
-        let raft = Raft::new(node, Arc::new(config), network, log, machine).await.map_err(|fatal| match fatal {
-            Fatal::StorageError(error) => StartError::Damaged(error.to_string()),
+        let raft = Raft::new(node, Arc::new(config), network, log, machine).await.map_err(|error| match error {
+            RaftError::Fatal(Fatal::StorageError(error)) => StartError::Damaged(error.to_string()),
             other => StartError::Disk(other.to_string()),
         })?;
         let (raft_status, leader) = watch_raft_status(&raft);
@@ -184,9 +184,7 @@ impl Engine {
     pub(crate) async fn initialize(&self, node: NodeId, address: String) -> Result<(), WriteError> {
         match self.raft.initialize(BTreeMap::from([(node, Peer { address })])).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(RaftError::APIError(InitializeError::NotInMembers(_)) | RaftError::Fatal(_)) => {
-                Err(WriteError::Stopped)
-            }
+            Err(_) => Err(WriteError::Stopped),
         }
     }
 

@@ -4,7 +4,7 @@
 //! heartbeat itself, so the call stays open for the next one.
 //!
 //! A response confirms leadership, so it must never be attributed to a later request. Therefore only one heartbeat is
-//! in flight, and [`HeartbeatStream::exchange`] consumes the stream: if openraft stops waiting, the stream is dropped
+//! in flight, and [`HeartbeatStream::exchange`] consumes the stream: after a timeout, the stream is dropped
 //! together with the late response.
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
 use crate::types::TypeConfig;
 use futures::{StreamExt, TryFutureExt, stream::BoxStream};
 use machine::member::NodeId;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use proto::peer::{Message, raft_client::RaftClient};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
@@ -43,7 +43,7 @@ impl HeartbeatStream {
         request: &AppendEntriesRequest<TypeConfig>,
         peer: NodeId,
         followers: &Followers,
-    ) -> Result<(StreamAppendResult<TypeConfig>, Option<Self>), StreamFailure> {
+    ) -> Result<(AppendResult<TypeConfig>, Option<Self>), StreamFailure> {
         let (sent, message) = SentAppend::encode(request, Instant::now())?;
         // If the call has ended, the responses say why.
         let _: Result<_, _> = self.requests.try_send(message);

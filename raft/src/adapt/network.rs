@@ -16,7 +16,7 @@ use crate::{
     electorate::Electorate,
     peers::{Link, Peers},
     state_store::{CurrentSnapshot, IncomingSnapshot, StateStore},
-    types::{LeaderId, Peer, TypeConfig, Vote, lock},
+    types::{LeaderId, Membership, Peer, TypeConfig, Vote, lock},
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt, future::BoxFuture, stream::BoxStream};
@@ -26,7 +26,7 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption},
     raft::{
-        AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -172,11 +172,8 @@ impl PeerClient {
     }
 
     /// Applies [`Self::check_answer`] to the result of an append.
-    fn check_result(
-        &self,
-        result: StreamAppendResult<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, RpcFailure> {
-        if let Err(StreamAppendError::HigherVote(vote)) = &result {
+    fn check_result(&self, result: AppendResult<TypeConfig>) -> Result<AppendResult<TypeConfig>, RpcFailure> {
+        if let Err(AppendError::HigherVote(vote)) = &result {
             self.check_answer(vote.into())?;
         }
         Ok(result)
@@ -202,12 +199,12 @@ impl PeerClient {
         }
     }
 
-    /// Sends a heartbeat, on the stream of the previous one unless the peer has been dialed again since. It has no
-    /// timeout, because openraft stops waiting after one heartbeat interval.
+    /// Sends a heartbeat, on the stream of the previous one unless the peer has been dialed again since. openraft
+    /// sends the peer no other heartbeat until this one ends.
     async fn heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, RpcFailure> {
+    ) -> Result<AppendResult<TypeConfig>, RpcFailure> {
         let previous = lock(&self.heartbeats).take();
         let (client, link) = self.link().await?;
         let stream = match previous {
@@ -336,14 +333,17 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
         &'s mut self,
         input: S,
         _: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcFailure>>, RpcFailure>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcFailure>>, RpcFailure>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         if self.is_for_heartbeats {
             let this: &Self = self;
-            let results = input.then(move |request| this.heartbeat(request)).boxed();
-            return Box::pin(async { Ok(results) });
+            let results = input.then(move |request| async move {
+                let result = tokio::time::timeout(this.stall, this.heartbeat(request)).await;
+                result.unwrap_or_else(|_| Err(this.timed_out(RPCTypes::AppendEntries, this.stall)))
+            });
+            return Box::pin(async { Ok(results.boxed()) });
         }
         Box::pin(async move {
             let (appends, requests) = Appends::new(input, self.stall, self.target, self.followers.clone());
@@ -395,7 +395,7 @@ impl NetSnapshot<TypeConfig> for PeerClient {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<LeaderId, NodeId, Peer, IncomingSnapshot>,
+        snapshot: Snapshot<LeaderId, Membership, IncomingSnapshot>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {

@@ -21,7 +21,8 @@ use futures::{
 };
 use openraft::{
     Snapshot,
-    raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest},
+    async_runtime::watch::WatchReceiver,
+    raft::{AppendEntriesRequest, TransferLeaderRequest},
 };
 use proto::peer::{Message, SnapshotPiece, raft_server};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -110,7 +111,7 @@ impl raft_server::Raft for RaftService {
         let form: VoteRequestForm = codec::decode(&request.into_inner().body).map_err(garbled)?;
         self.electorate.check_call(caller, form.vote)?;
         let preliminary = form.preliminary;
-        let request: VoteRequest<_> = form.into();
+        let request = form.into_request(self.raft.metrics().borrow_watched().vote.leader_id().node_id);
         let answer = if preliminary { self.raft.pre_vote(request).await } else { self.raft.vote(request).await };
         Ok(Response::new(message(&VoteReplyForm::from(&answer.map_err(stopped)?))?))
     }

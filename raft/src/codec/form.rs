@@ -6,11 +6,11 @@ use crate::types::{
 };
 use machine::{At, member::NodeId};
 pub(crate) use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{
     EntryPayload,
-    raft::{StreamAppendError, TransferLeaderError},
+    raft::{AppendError, TransferLeaderError},
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -221,22 +221,22 @@ pub(crate) enum AppendedForm {
     HigherVote(VoteForm),
 }
 
-impl From<&StreamAppendResult<TypeConfig>> for AppendedForm {
-    fn from(result: &StreamAppendResult<TypeConfig>) -> Self {
+impl From<&AppendResult<TypeConfig>> for AppendedForm {
+    fn from(result: &AppendResult<TypeConfig>) -> Self {
         match result {
             Ok(matched) => Self::Matched(id_form(matched)),
-            Err(StreamAppendError::Conflict(at)) => Self::Conflict(at.into()),
-            Err(StreamAppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
+            Err(AppendError::Conflict { log_id, hint: _ }) => Self::Conflict(log_id.into()),
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
         }
     }
 }
 
-impl From<AppendedForm> for StreamAppendResult<TypeConfig> {
+impl From<AppendedForm> for AppendResult<TypeConfig> {
     fn from(form: AppendedForm) -> Self {
         match form {
             AppendedForm::Matched(matched) => Ok(matched.map(Into::into)),
-            AppendedForm::Conflict(at) => Err(StreamAppendError::Conflict(at.into())),
-            AppendedForm::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+            AppendedForm::Conflict(at) => Err(AppendError::Conflict { log_id: at.into(), hint: None }),
+            AppendedForm::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
         }
     }
 }
@@ -258,15 +258,17 @@ impl VoteRequestForm {
             preliminary,
             vote: (&request.vote).into(),
             last: id_form(&request.last_log_id),
-            transfer: request.leadership_transfer,
+            transfer: request.leadership_transfer_from.is_some(),
         }
     }
-}
 
-impl From<VoteRequestForm> for VoteRequest<TypeConfig> {
-    fn from(form: VoteRequestForm) -> Self {
-        let mut request = Self::new(form.vote.into(), form.last.map(Into::into));
-        request.leadership_transfer = form.transfer;
+    /// The request as a voter reads it that follows `leader`. The form does not name the leader that asked for a
+    /// transfer, but its term directly precedes the candidate's. So a delayed transfer does not depose the leader of a
+    /// later term.
+    pub(crate) fn into_request(self, leader: NodeId) -> VoteRequest<TypeConfig> {
+        let mut request = VoteRequest::new(self.vote.into(), self.last.map(Into::into));
+        request.leadership_transfer_from =
+            self.transfer.then(|| Vote::new_committed(self.vote.term.saturating_sub(1), leader));
         request
     }
 }

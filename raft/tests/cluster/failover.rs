@@ -116,7 +116,7 @@ async fn a_late_response_to_a_heartbeat_does_not_confirm_the_leader() {
         };
         cluster.links.hold(responses());
         let first = read();
-        // Longer than openraft waits for a heartbeat.
+        // Longer than a heartbeat interval.
         tokio::time::sleep(Duration::from_millis(120)).await;
         cluster.links.hold(responses().chain([Held::CallsOf(leader)]));
         let second = read();

@@ -57,6 +57,16 @@ async fn a_stream_with_all_responses_ends_without_an_error() {
 }
 
 #[tokio::test]
+async fn a_stopped_stream_ends_although_the_peer_keeps_it_open() {
+    let requests = stream::iter([request(4, 4, 2)]);
+    let (appends, messages) = Appends::new(requests, Duration::from_millis(1), 2, Followers::default());
+    assert_eq!(messages.count().await, 1);
+    let results = appends.results(stream::iter([answer(6)]).chain(stream::pending()), |end| end).collect::<Vec<_>>();
+    let results = tokio::time::timeout(Duration::from_secs(30), results).await.unwrap();
+    assert!(matches!(results[..], [Ok(Ok(_))]), "{results:?}");
+}
+
+#[tokio::test]
 async fn a_stream_that_ends_before_the_last_response_is_an_error() {
     let (sent, matched, end) = run(vec![request(4, 4, 2), request(6, 6, 1), request(7, 7, 1)], vec![answer(6)]);
     assert_eq!((sent, matched), (3, vec![6]));
