@@ -43,6 +43,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin/v1/upstreams.proto",
         "admin/v1/traffic.proto",
         "admin/v1/firewall.proto",
+        "admin/v1/requests.proto",
         "admin/v1/console.proto",
         "peer/v1/peer.proto",
     ];

@@ -51,8 +51,8 @@ use pki::{
 };
 use proto::{
     admin::{
-        firewall_server::FirewallServer, logins_server::LoginsServer, traffic_server::TrafficServer,
-        upstreams_server::UpstreamsServer,
+        firewall_server::FirewallServer, logins_server::LoginsServer, requests_server::RequestsServer,
+        traffic_server::TrafficServer, upstreams_server::UpstreamsServer,
     },
     peer::{key_uses_server::KeyUsesServer, stored_answers_server::StoredAnswersServer, targets_server::TargetsServer},
 };
@@ -458,6 +458,7 @@ pub(crate) fn routes(
         .add_service(issuers.server())
         .add_service(TargetsServer::new(targets.clone()))
         .add_service(TrafficServer::new(targets.clone()))
+        .add_service(RequestsServer::new(targets.clone()))
         .add_service(FirewallServer::new(targets.clone()))
         .add_service(UpstreamsServer::new(targets.clone()))
         .add_service(KeyUsesServer::new(targets.key_uses()))

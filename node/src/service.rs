@@ -1,6 +1,7 @@
 //! The services on the cluster port that need this node's gateway or settings. The others are in the crate `admin`.
 
 pub mod cache_invalidation;
+pub(crate) mod failed_requests;
 pub mod key_uses;
 pub mod logins;
 pub(crate) mod traffic;

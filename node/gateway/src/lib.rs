@@ -30,4 +30,9 @@ pub use options::{
     traces::{RequestSpan, RequestTrace, SpanSide, SpanValue, TraceOptions},
 };
 pub use runtime::running::{FirewallStatus, GatewayHandle, Status, start};
-pub use state::{cache::invalidations::OutdatedUrl, overload::memory_default, splits::SplitStatus};
+pub use state::{
+    cache::invalidations::OutdatedUrl,
+    failures::{FailureFilter, FailureReport, LimitRejection, RequestFailure},
+    overload::memory_default,
+    splits::SplitStatus,
+};

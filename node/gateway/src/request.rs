@@ -2,6 +2,7 @@
 
 pub(crate) mod connection;
 pub(crate) mod context;
+mod failure;
 pub(crate) mod filtered_body;
 pub(crate) mod grpc;
 pub(crate) mod interrupted;

@@ -7,6 +7,7 @@ pub(crate) mod challenges;
 pub(crate) mod connections;
 pub(crate) mod date;
 pub(crate) mod draining;
+pub(crate) mod failures;
 pub(crate) mod filters;
 pub(crate) mod forward_auth;
 pub(crate) mod header_rules;

@@ -85,6 +85,8 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::AuditPolicy
         | Method::AuditWhoCould
         | Method::TrafficCount
+        | Method::RequestsShow
+        | Method::RequestsList
         | Method::FirewallRules
         | Method::UpstreamsHealth
         // The browser gets no more rights than the requesting operator.

@@ -8,6 +8,7 @@ use crate::{
 use gateway::{FirewallStatus, GatewayHandle, TargetStatus};
 use machine::{Name, allowance::BucketId, member::Member};
 use pki::{ask::ask_members, enrol::Registrar};
+use prost::Message as _;
 use proto::{
     admin::{
         FirewallRulesReply, FirewallRulesRequest, NodeFirewallRules, NodeTargets, TargetHealth, UpstreamHealthReply,
@@ -28,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct UpstreamHealth {
     pub(super) registrar: Registrar,
-    gateway: Arc<OnceLock<GatewayHandle>>,
+    pub(super) gateway: Arc<OnceLock<GatewayHandle>>,
 }
 
 impl UpstreamHealth {
@@ -147,7 +148,11 @@ impl Firewall for UpstreamHealth {
 #[tonic::async_trait]
 impl Targets for UpstreamHealth {
     async fn look(&self, request: Request<LookRequest>) -> Result<Response<LookReply>, Status> {
-        let LookRequest { limit, subject, metrics, canary, canary_key } = request.into_inner();
+        let LookRequest { limit, subject, metrics, canary, canary_key, failures } = request.into_inner();
+        if let Some(search) = failures {
+            let failures = Some(self.own_failures(&search).encode_to_vec().into());
+            return Ok(Response::new(LookReply { failures, ..LookReply::default() }));
+        }
         if canary != 0 {
             return Ok(Response::new(self.canary().own_report(canary, &canary_key).await));
         }

@@ -13,6 +13,7 @@
 mod amounts;
 mod messages;
 mod metered;
+mod rejected;
 mod waiting;
 
 pub(crate) use amounts::{CallerAmounts, amount_of};
@@ -23,6 +24,7 @@ use crate::{
     admission::{facts::AdmissionFacts, record::AccessRecord},
     client::in_flight::RevocationGuard,
     state::{
+        failures::LimitRejection,
         limit::{
             fields::{self, RateLimitStatus},
             kept::{RouteLimits, now},
@@ -58,6 +60,8 @@ pub(crate) struct LimitState {
     pub(crate) amounts: CallerAmounts,
     /// Index of the enforced limit that rejected the request.
     stopped_by: Option<usize>,
+    /// That limit and the subject, for the record of failed requests.
+    pub(crate) rejection: Option<Box<LimitRejection>>,
     /// The shadow limits that would have rejected the request, one bit for each.
     shadowed: u64,
     /// How long the request waited for an allowance, in microseconds, or 0 if it did not wait.
@@ -146,6 +150,7 @@ pub(crate) async fn limit(
 fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitState) -> Rejection {
     let (worker, limits) = (attempt.worker, attempt.limits);
     let was_asked = !matches!(spent, ChargeResult::Unfit { .. });
+    let retry_us = if let ChargeResult::UsedUp { retry_us, .. } = spent { Some(retry_us) } else { None };
     let (place, rejection) = match spent {
         ChargeResult::Admitted => (0, Rejection::new(ProblemType::LimitUnavailable, "admitted")),
         ChargeResult::Unfit { place, cost } => {
@@ -169,6 +174,7 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
     attempt.settle(false);
     attempt.complete(was_asked.then_some(place), &mut limited.statuses);
     limited.stopped_by = Some(place);
+    limited.rejection = rejected::describe(attempt, place, retry_us);
     rejection
 }
 

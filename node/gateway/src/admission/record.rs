@@ -48,6 +48,8 @@ pub(crate) struct AccessRecord {
     pub(crate) upstream: Option<Arc<str>>,
     /// The response status, or 0 until there is a response.
     pub(crate) status: u16,
+    /// The status with which the upstream ended a gRPC call, or 0.
+    pub(crate) grpc_status: u8,
     pub(crate) problem: Option<ProblemType>,
     /// Why the request was rejected, for operators.
     pub(crate) reason: &'static str,
@@ -106,6 +108,7 @@ impl AccessRecord {
             key_end: None,
             upstream: None,
             status: 0,
+            grpc_status: 0,
             problem: None,
             reason: "",
             limited: LimitState::default(),

@@ -269,6 +269,9 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
     // A rejected gRPC call has HTTP status 200, so the status of the problem is recorded instead.
     let grpc_problem = context.record.problem.filter(|_| context.facts.is_grpc);
     context.record.status = grpc_problem.map_or(response.status(), ProblemType::status).as_u16();
+    if context.facts.is_grpc && grpc_problem.is_none() {
+        grpc::note_status(&mut context, response.headers());
+    }
     response.body_mut().carry(context);
 }
 

@@ -72,6 +72,14 @@ pub(crate) fn closing_trailers(context: &mut RequestContext, error: ContentError
     Some(HeaderMap::from_iter([(STATUS, HeaderValue::from(status(problem))), (MESSAGE, message)]))
 }
 
+/// Records the status with which the upstream ends a call, from the trailers or from a response without a body.
+pub(crate) fn note_status(context: &mut RequestContext, headers: &HeaderMap) {
+    const UNKNOWN: u8 = 2;
+    if let Some(status) = headers.get(STATUS) {
+        context.record.grpc_status = status.to_str().ok().and_then(|text| text.parse().ok()).unwrap_or(UNKNOWN);
+    }
+}
+
 /// The caller's timeout for the whole call, or `None` if `grpc-timeout` is missing or malformed.
 pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(TIMEOUT)?.to_str().ok()?;

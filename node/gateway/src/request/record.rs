@@ -1,7 +1,7 @@
 //! Records each request as one access log line and a few metrics, including rejected requests and those whose client
 //! disconnected. A record contains no secret, no query and no client header.
 
-use super::{context::RequestContext, log_line, traces};
+use super::{context::RequestContext, failure, log_line, traces};
 use crate::{
     forward::meter::{CLIENT_CLOSED, seconds},
     state::meter::StageMeters,
@@ -33,6 +33,9 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
     }
     if let Some(mut lines) = worker.log.lines() {
         log_line::write(&mut lines, context, now_us);
+    }
+    if failure::is_suspect(&context.record) {
+        failure::keep(context, now_us);
     }
     traces::finish(context, now_us);
 }

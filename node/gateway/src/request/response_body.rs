@@ -128,6 +128,9 @@ impl ResponseBody {
             Poll::Ready(Some(Ok(mut frame))) => {
                 if let Some(trailers) = frame.trailers_mut() {
                     clean_trailers(trailers);
+                    if let Some(context) = self.context.as_deref_mut().filter(|context| context.facts.is_grpc) {
+                        grpc::note_status(context, trailers);
+                    }
                     if let Some((context, route)) =
                         self.context.as_ref().and_then(|one| Some((one, one.record.route()?)))
                     {

@@ -19,6 +19,7 @@ use crate::{
         challenges::AcmeChallenges,
         connections::ClientConnections,
         draining::{DrainStage, Draining},
+        failures::{FailureFilter, FailureReport},
         limit::kept::NodeLimits,
         log::LogWriter,
         overload::{self, ClientRequests, Overload},
@@ -39,6 +40,7 @@ use parking_lot::Mutex;
 use resources::compile::Compiled;
 use std::{
     borrow::Borrow,
+    hash::RandomState,
     sync::{
         Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -168,6 +170,7 @@ pub fn start(
         signing_keys: ArcSwapOption::empty(),
         challenges: ArcSwap::from_pointee(challenges),
         rejections: Mutex::default(),
+        client_names: RandomState::new(),
         key_uses: KeyUses::new(clock.boot_us()),
         habits: Mutex::default(),
         in_flight: AtomicUsize::new(0),
@@ -447,6 +450,14 @@ impl GatewayHandle {
         let shared = &self.running().shared;
         self.running().workers.iter().for_each(|worker| worker.key_uses.flush(&shared.key_uses));
         shared.key_uses.report(secrets, shared.clock.boot_us())
+    }
+
+    /// Searches this node's record of requests that were rejected or failed.
+    #[must_use]
+    pub fn failures(&self, filter: FailureFilter<'_>) -> FailureReport {
+        let RunningGateway { shared, workers, .. } = &**self.running();
+        let now = (shared.clock.boot_us(), shared.clock.time().wall);
+        FailureReport::search(workers.iter().map(|worker| &worker.failures), filter, now)
     }
 
     /// The load of each throttled upstream.

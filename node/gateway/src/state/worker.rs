@@ -10,6 +10,7 @@ use super::{
     anomalies::{self, Habits},
     challenges::AcmeChallenges,
     draining::Draining,
+    failures::WorkerFailures,
     limit::kept::{NodeLimits, RouteLimits, WorkerLimits},
     log::LogBuffer,
     meter::{CacheMeter, RouteMeter, StageMeters},
@@ -42,6 +43,7 @@ use parking_lot::Mutex;
 use resources::compile::{Compiled, SharedList};
 use std::{
     collections::HashMap,
+    hash::RandomState,
     net::IpAddr,
     sync::{
         Arc,
@@ -80,6 +82,8 @@ pub(crate) struct Shared {
     pub(crate) challenges: ArcSwap<AcmeChallenges>,
     /// Rejections not yet reported to the cluster.
     pub(crate) rejections: Mutex<RejectionCounts>,
+    /// The key with which the workers' records of failed requests tell clients apart.
+    pub(crate) client_names: RandomState,
     /// When each key secret was last presented.
     pub(crate) key_uses: KeyUses,
     /// The baselines of caller behaviour.
@@ -113,6 +117,8 @@ pub(crate) struct Worker {
     pub(crate) index: usize,
     pub(crate) shared: Arc<Shared>,
     pub(crate) log: Arc<LogBuffer>,
+    /// Recent requests that were rejected or failed.
+    pub(crate) failures: WorkerFailures,
     pub(crate) deadlines: Arc<Deadlines>,
     pub(crate) in_flight: Arc<RequestsInFlight>,
     /// Asks the worker to check its requests in flight: see [`crate::runtime::maintenance`].
@@ -271,6 +277,7 @@ impl Worker {
         let snapshot = Arc::new(Snapshot { view: published.view.clone(), plan, keys: Arc::default() });
         Self {
             index,
+            failures: WorkerFailures::new(shared.settings.workers, shared.client_names.clone(), shared.clock.boot_us()),
             shared,
             log,
             deadlines: Arc::new(Deadlines::new()),

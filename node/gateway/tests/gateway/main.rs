@@ -18,6 +18,7 @@ mod cors;
 mod costs;
 mod custom_errors;
 mod explained;
+mod failures;
 mod filters;
 mod firewalled;
 mod floods;

@@ -1,0 +1,204 @@
+//! `quoratectl requests`: why a recent request failed, and the latest failures. The nodes supply the words.
+
+use crate::client::ANSWER_BYTES_MAX;
+use crate::command_line::RequestsVerb;
+use crate::exit::{Exit, Failure};
+use crate::moment;
+use crate::render::{Block, CommandOutput};
+use crate::session::Session;
+use proto::admin::requests_client::RequestsClient;
+use proto::admin::{FailedRequest, FailuresReply, ListFailuresRequest, NodeFailureRecord, ShowFailureRequest};
+use serde_json::{Value, json};
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+/// Runs a `requests` subcommand.
+pub async fn run(session: &Session, verb: RequestsVerb) -> Result<CommandOutput, Failure> {
+    let client = |channel| RequestsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+    match verb {
+        RequestsVerb::Show { request_id, consumer } => {
+            let request = ShowFailureRequest { request_id, consumer: consumer.unwrap_or_default() };
+            let (reply, notice) = search(session, async |channel| client(channel).show(request.clone()).await).await?;
+            if reply.requests.is_empty() {
+                return Err(not_found(&reply.nodes));
+            }
+            let blocks = reply.requests.iter().map(details).collect();
+            let shared = (reply.requests.len() > 1).then(|| {
+                "several requests have this id, because a trusted proxy passed it on: compare the callers".to_owned()
+            });
+            Ok(output(&reply, blocks, "select with --consumer").with_notices(shared).with_notices(notice))
+        }
+        RequestsVerb::List { route, consumer, limit } => {
+            let (route, consumer) = (route.unwrap_or_default(), consumer.unwrap_or_default());
+            let request = ListFailuresRequest { route, consumer, limit };
+            let (reply, notice) = search(session, async |channel| client(channel).list(request.clone()).await).await?;
+            let columns = vec!["TIME", "REQUEST ID", "NODE", "ROUTE", "CALLER", "STATUS", "REASON"];
+            let table = Block::Table(columns, reply.requests.iter().map(row).collect(), "no recent request has failed");
+            Ok(output(&reply, vec![table], "select with --route or --consumer, or raise --limit").with_notices(notice))
+        }
+    }
+}
+
+/// Makes the call. Without a majority, it accepts a node that cannot prove its membership, and returns a warning.
+async fn search(
+    session: &Session,
+    ask: impl AsyncFn(Channel) -> Result<Response<FailuresReply>, Status>,
+) -> Result<(FailuresReply, Option<String>), Failure> {
+    match ask_upgraded(session, async || session.client.read(&ask).await).await {
+        Err(failure) if failure.is_no_leader() => {
+            let warning = "warning: without a majority no node can prove its membership: this result is from the \
+                           first node that responded";
+            Ok((
+                ask_upgraded(session, async || session.client.read_unproved(&ask).await).await?,
+                Some(warning.to_owned()),
+            ))
+        }
+        reply => Ok((reply?, None)),
+    }
+}
+
+/// Tries each endpoint while the call is denied, which is how a node of an earlier release responds to it.
+async fn ask_upgraded(
+    session: &Session,
+    read: impl AsyncFn() -> Result<FailuresReply, Failure>,
+) -> Result<FailuresReply, Failure> {
+    let mut others = session.client.endpoints().len().saturating_sub(1);
+    loop {
+        match read().await {
+            Err(failure) if failure.kind == "not_permitted" && others == 0 => {
+                return Err(
+                    failure.with_hint("this needs the role viewer, and an endpoint whose release has `requests`")
+                );
+            }
+            Err(failure) if failure.kind == "not_permitted" => session.client.elsewhere(),
+            reply => return reply,
+        }
+        others -= 1;
+    }
+}
+
+fn not_found(nodes: &[NodeFailureRecord]) -> Failure {
+    let mut hint = "the request may have succeeded, got a 4xx from the upstream itself, or not have ended yet. It may \
+                    also be older than its node's record:"
+        .to_owned();
+    nodes.iter().for_each(|node| hint.push_str(&format!("\n  {} {}", node.name, node.summary)));
+    let message = match nodes.iter().filter(|node| !node.problem.is_empty()).count() {
+        0 => "no node has a failed request with this id".to_owned(),
+        missing => {
+            format!(
+                "no failed request with this id was found, but {missing} of {} nodes could not be searched",
+                nodes.len()
+            )
+        }
+    };
+    Failure::new(Exit::Refused, "not_found", message, hint)
+}
+
+/// The output with its notices. `narrow` says how to see the requests that were left out.
+fn output(reply: &FailuresReply, blocks: Vec<Block>, narrow: &str) -> CommandOutput {
+    let node = |node: &NodeFailureRecord| {
+        json!({
+            "node": node.node,
+            "name": node.name,
+            "problem": known(&node.problem),
+            "complete_since": moment::text(node.complete_since_ms),
+            "oldest": moment::text(node.oldest_ms),
+        })
+    };
+    let requests: Vec<Value> = reply.requests.iter().map(data).collect();
+    let nodes: Vec<Value> = reply.nodes.iter().map(node).collect();
+    let missing = reply.nodes.iter().filter(|node| !node.problem.is_empty());
+    CommandOutput::new(json!({ "requests": requests, "omitted": reply.omitted, "nodes": nodes }), blocks)
+        .with_notices(missing.map(|node| format!("warning: {} {}", node.name, node.summary)))
+        .with_notices((reply.omitted > 0).then(|| format!("{} more not shown: {narrow}", reply.omitted)))
+}
+
+fn data(request: &FailedRequest) -> Value {
+    let limit = request.limit.as_ref().map(|limit| {
+        json!({
+            "name": limit.name,
+            "subject": limit.subject,
+            "overflow": limit.overflow,
+            "limit_value": limit.limit_value,
+            "refills": moment::text(limit.refills_ms),
+            "grantable": limit.grantable,
+        })
+    });
+    json!({
+        "request_id": request.request_id,
+        "node": request.node,
+        "node_name": request.node_name,
+        "time": moment::text(request.time_ms),
+        "duration_ms": request.duration_ms,
+        "method": request.method,
+        "path": request.path,
+        "route": known(&request.route),
+        "client": request.client,
+        "consumer": known(&request.consumer),
+        "key_id": known(&request.key_id),
+        "subject": known(&request.subject),
+        "status": request.status,
+        "grpc_status": (request.grpc_status != 0).then_some(request.grpc_status),
+        "stage": request.stage,
+        "problem": known(&request.problem),
+        "reason": request.reason,
+        "cause": request.cause,
+        "remedy": request.remedy,
+        "command": known(&request.command),
+        "upstream": known(&request.upstream),
+        "target": known(&request.target),
+        "limit": limit,
+        "firewall_rules": request.firewall_rules,
+    })
+}
+
+fn known(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+fn details(request: &FailedRequest) -> Block {
+    let limit = request.limit.clone().unwrap_or_default();
+    let rules: Vec<String> = request.firewall_rules.iter().map(u64::to_string).collect();
+    let pairs = [
+        ("Request", format!("{} {}", request.method, request.path)),
+        ("Time", format!("{} ({} ms)", moment::text_or(request.time_ms, "-"), request.duration_ms)),
+        ("Node", request.node_name.clone()),
+        ("Route", known(&request.route).unwrap_or("none").to_owned()),
+        ("Client", request.client.clone()),
+        ("Consumer", request.consumer.clone()),
+        ("Key", request.key_id.clone()),
+        ("Token subject", request.subject.clone()),
+        ("Upstream", request.upstream.clone()),
+        ("Target", request.target.clone()),
+        ("Status", status(request)),
+        ("Stage", request.stage.clone()),
+        ("Reason", request.reason.clone()),
+        ("Limit", limit.name),
+        ("Limit subject", limit.subject.join(",")),
+        ("Firewall rules", rules.join(", ")),
+        ("Cause", request.cause.clone()),
+        ("Remedy", request.remedy.clone()),
+        ("Command", request.command.clone()),
+    ];
+    Block::Pairs(pairs.into_iter().filter(|(_, value)| !value.is_empty()).collect())
+}
+
+fn row(request: &FailedRequest) -> Vec<String> {
+    let caller = known(&request.consumer).or_else(|| known(&request.subject)).unwrap_or(&request.client);
+    vec![
+        moment::text_or(request.time_ms / 1000 * 1000, "-"),
+        request.request_id.clone(),
+        request.node_name.clone(),
+        known(&request.route).unwrap_or("-").to_owned(),
+        caller.to_owned(),
+        status(request),
+        request.reason.clone(),
+    ]
+}
+
+fn status(request: &FailedRequest) -> String {
+    match request.grpc_status {
+        0 => request.status.to_string(),
+        grpc => format!("{}, gRPC {grpc}", request.status),
+    }
+}

@@ -1,0 +1,366 @@
+//! The record of recent rejections and failures, for `quoratectl requests`. `request/failure.rs` decides what goes in.
+//!
+//! Each worker has its own record, so a flood of rejections shares no lock between workers. Entries carry the boot clock
+//! for the same reason: reading the cluster's time takes a lock. Identified callers and anonymous clients have separate
+//! lists, each of which is [`fair`]. Request ids are never keys, because a trusted proxy's clients can choose them.
+
+mod fair;
+
+use access::Stage;
+use connections::client_network::client_network;
+use fair::FairList;
+use machine::{Name, Wall, key::KeyId};
+use parking_lot::Mutex;
+use std::{
+    cmp::Reverse,
+    collections::HashMap,
+    hash::{BuildHasher, RandomState},
+    net::IpAddr,
+    sync::Arc,
+};
+
+/// The slots of a node for identified callers, and as many for anonymous clients. A slot takes at most 2 KiB.
+const NODE_SLOTS_MAX: usize = 4096;
+/// A worker's minimum part of them, so that a node with many cores still has room for many callers on each.
+const WORKER_SLOTS_MIN: usize = 512;
+/// An entry takes one slot, and another for each this many bytes of text.
+const SLOT_TEXT_BYTES: usize = 512;
+/// Older entries are dropped, so that callers that have left do not keep their share.
+const AGE_MAX_US: u64 = 24 * 3600 * 1_000_000;
+
+/// A request that was rejected or failed. It holds nothing that the access log would redact.
+#[derive(Debug)]
+pub struct RequestFailure {
+    /// Not unique if a trusted proxy supplied it.
+    pub request_id: Box<str>,
+    /// When the request began, by the boot clock.
+    pub began_us: u64,
+    /// When it ended, by the boot clock.
+    pub ended_us: u64,
+    /// The request's method.
+    pub method: Box<str>,
+    /// The redacted path, without the query.
+    pub path: Box<str>,
+    /// The route, if one matched.
+    pub route: Option<Name>,
+    /// The client's address.
+    pub client: IpAddr,
+    /// The consumer, if the caller was identified as one.
+    pub consumer: Option<Name>,
+    /// The id of the caller's key.
+    pub key: Option<KeyId>,
+    /// The issuer and subject of the caller's token.
+    pub subject: Option<Box<str>>,
+    /// The status as in the access log.
+    pub status: u16,
+    /// The status with which the upstream ended a gRPC call, or 0.
+    pub grpc_status: u8,
+    /// The last stage that the request entered.
+    pub stage: Stage,
+    /// The problem type of the gateway's own error response, or empty.
+    pub problem: &'static str,
+    /// A code of `docs/reasons.md`.
+    pub reason: &'static str,
+    /// The upstream that the request was meant for, if it got that far.
+    pub upstream: Option<Name>,
+    /// The target that was tried last.
+    pub target: Option<Arc<str>>,
+    /// The limit that rejected the request.
+    pub limit: Option<Box<LimitRejection>>,
+    /// The firewall rules that matched.
+    pub firewall_rules: Box<[u64]>,
+}
+
+/// The limit that rejected a request.
+#[derive(Debug)]
+pub struct LimitRejection {
+    /// The limit's name.
+    pub name: Name,
+    /// The parts of the subject, as operators write them.
+    pub subject: Vec<String>,
+    /// Whether the subject shared the overflow bucket.
+    pub is_overflow: bool,
+    /// The caller's quota or burst.
+    pub amount: u64,
+    /// Whether the limit is a quota, and not a rate.
+    pub is_quota: bool,
+    /// Whether the cluster counts the limit, and not each node.
+    pub is_global: bool,
+    /// When the limit admits the subject again, by the boot clock. `None` unless it is used up.
+    pub refills_us: Option<u64>,
+}
+
+/// Selects failed requests. An empty text matches all.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FailureFilter<'q> {
+    /// The request's id.
+    pub request_id: &'q str,
+    /// The name of the route.
+    pub route: &'q str,
+    /// The name of the consumer.
+    pub consumer: &'q str,
+    /// Maximum requests to return.
+    pub count_max: usize,
+}
+
+/// The result of a search in a node's record. All times are by the boot clock: see [`Self::wall_ms`].
+#[derive(Debug)]
+pub struct FailureReport {
+    /// The matches, in no defined order.
+    pub failures: Vec<Arc<RequestFailure>>,
+    /// The number of matches beyond `count_max`.
+    pub omitted: usize,
+    /// No request that ended after this time was dropped.
+    pub complete_since_us: u64,
+    /// When the oldest request in the record began.
+    pub oldest_us: Option<u64>,
+    now: (u64, Wall),
+}
+
+/// One worker's record. Another thread takes its lock only to search it.
+pub(crate) struct WorkerFailures {
+    /// The key for the names of groups. It is the same on all workers, so that a search can compare them.
+    names: RandomState,
+    lists: Mutex<FailureLists>,
+}
+
+struct FailureLists {
+    /// By consumer or else token subject, then by key or subject.
+    identified: FairList<Arc<RequestFailure>, 2>,
+    /// By /16, /24 and address, or by /32, /48 and /64.
+    anonymous: FairList<Arc<RequestFailure>, 3>,
+    complete_since_us: u64,
+}
+
+/// A match, with the names of its outermost and innermost group.
+type FoundFailure = (Option<u64>, Option<u64>, Arc<RequestFailure>);
+
+impl WorkerFailures {
+    pub(crate) fn new(workers: usize, names: RandomState, now_us: u64) -> Self {
+        let slots = (NODE_SLOTS_MAX / workers.max(1)).max(WORKER_SLOTS_MIN);
+        let (identified, anonymous) = (FairList::new(slots), FairList::new(slots));
+        Self { names, lists: Mutex::new(FailureLists { identified, anonymous, complete_since_us: now_us }) }
+    }
+
+    pub(crate) fn add(&self, failure: RequestFailure) {
+        let (failure, names) = (Arc::new(failure), &self.names);
+        let slots = 1 + failure.text_bytes() / SLOT_TEXT_BYTES;
+        let mut lists = self.lists.lock();
+        lists.expire(failure.ended_us);
+        let FailureLists { identified, anonymous, complete_since_us } = &mut *lists;
+        let dropped = |old: Arc<RequestFailure>| *complete_since_us = old.ended_us.max(*complete_since_us);
+        if failure.is_identified() {
+            let subject = failure.subject.as_deref();
+            let caller = names.hash_one((&failure.consumer, subject.filter(|_| failure.consumer.is_none())));
+            let credential = names.hash_one((caller, failure.key, subject));
+            identified.push([caller, credential], slots, failure, dropped);
+        } else {
+            anonymous.push(networks(failure.client).map(|network| names.hash_one(network)), slots, failure, dropped);
+        }
+    }
+}
+
+/// The networks that contain a client, widest first: the length of each prefix, and its bits.
+fn networks(client: IpAddr) -> [(u8, u128); 3] {
+    match client_network(client) {
+        IpAddr::V4(address) => [16, 24, 32].map(|bits| (96 + bits, u128::from(address.to_bits()) >> (32 - bits))),
+        IpAddr::V6(address) => [32, 48, 64].map(|bits| (bits, address.to_bits() >> (128 - bits))),
+    }
+}
+
+impl FailureLists {
+    fn expire(&mut self, now_us: u64) {
+        let cutoff_us = now_us.saturating_sub(AGE_MAX_US);
+        self.identified.expire(|failure| failure.ended_us < cutoff_us);
+        self.anonymous.expire(|failure| failure.ended_us < cutoff_us);
+        self.complete_since_us = self.complete_since_us.max(cutoff_us);
+    }
+}
+
+impl RequestFailure {
+    const fn is_identified(&self) -> bool {
+        self.consumer.is_some() || self.subject.is_some()
+    }
+
+    /// The bytes of text that a client can influence.
+    fn text_bytes(&self) -> usize {
+        let parts = self.limit.iter().flat_map(|limit| &limit.subject).map(String::as_str);
+        let texts = [&*self.request_id, &*self.method, &*self.path, self.subject.as_deref().unwrap_or_default()];
+        texts.into_iter().chain(parts).map(str::len).sum()
+    }
+}
+
+impl FailureFilter<'_> {
+    fn matches(&self, failure: &RequestFailure) -> bool {
+        let is =
+            |wanted: &str, name: &Option<Name>| wanted.is_empty() || name.as_ref().map(Name::as_str) == Some(wanted);
+        (self.request_id.is_empty() || *failure.request_id == *self.request_id)
+            && is(self.route, &failure.route)
+            && is(self.consumer, &failure.consumer)
+    }
+}
+
+impl FailureReport {
+    /// Searches the records of a node's workers. `now` is a reading of the boot clock and of the cluster's wall clock.
+    pub(crate) fn search<'w>(
+        records: impl Iterator<Item = &'w WorkerFailures>,
+        filter: FailureFilter<'_>,
+        now: (u64, Wall),
+    ) -> Self {
+        let mut report = Self { failures: Vec::new(), omitted: 0, complete_since_us: 0, oldest_us: None, now };
+        let mut found: Vec<FoundFailure> = Vec::new();
+        for record in records {
+            let mut lists = record.lists.lock();
+            lists.expire(now.0);
+            report.complete_since_us = report.complete_since_us.max(lists.complete_since_us);
+            for (groups, failure) in lists.identified.iter().chain(lists.anonymous.iter()) {
+                report.oldest_us = Some(report.oldest_us.unwrap_or(u64::MAX).min(failure.began_us));
+                if filter.matches(failure) {
+                    found.push((groups.first().copied(), groups.last().copied(), Arc::clone(failure)));
+                }
+            }
+        }
+        report.omitted = found.len().saturating_sub(filter.count_max);
+        if filter.request_id.is_empty() {
+            found.sort_by_key(|(.., failure)| Reverse(failure.began_us));
+        } else {
+            found = in_turns(found);
+        }
+        report.failures = found.into_iter().take(filter.count_max).map(|(.., failure)| failure).collect();
+        report
+    }
+
+    /// Converts a time by the boot clock to the cluster's wall clock.
+    #[must_use]
+    pub const fn wall_ms(&self, boot_us: u64) -> u64 {
+        let (now_us, Wall(now_ms)) = self.now;
+        now_ms.saturating_mul(1000).saturating_add(boot_us).saturating_sub(now_us) / 1000
+    }
+}
+
+/// Orders requests that share an id so that clients, and their networks, take turns. Identified callers and earlier
+/// requests go first. A client that repeats another's id then cannot push that request out of the reply.
+fn in_turns(mut found: Vec<FoundFailure>) -> Vec<FoundFailure> {
+    found.sort_by_key(|(.., failure)| failure.began_us);
+    let (mut of_client, mut of_network) = (HashMap::new(), HashMap::new());
+    let turn = |(network, client, failure): &FoundFailure| {
+        let round: usize = *of_client.entry(*client).and_modify(|count| *count += 1).or_default();
+        let place: usize = *of_network.entry((*network, round)).and_modify(|count| *count += 1).or_default();
+        (round, place, !failure.is_identified())
+    };
+    let turns: Vec<_> = found.iter().map(turn).collect();
+    let mut ordered: Vec<_> = turns.into_iter().zip(found).collect();
+    ordered.sort_by_key(|(turn, _)| *turn);
+    ordered.into_iter().map(|(_, one)| one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
+    fn failure(id: &str, consumer: Option<&str>, client: IpAddr, at_us: u64) -> RequestFailure {
+        RequestFailure {
+            request_id: id.into(),
+            began_us: at_us,
+            ended_us: at_us,
+            method: "GET".into(),
+            path: "/".into(),
+            route: None,
+            client,
+            consumer: consumer.map(|name| Name::new(name).unwrap()),
+            key: None,
+            subject: None,
+            status: 403,
+            grpc_status: 0,
+            stage: Stage::Authorize,
+            problem: "",
+            reason: "",
+            upstream: None,
+            target: None,
+            limit: None,
+            firewall_rules: Box::default(),
+        }
+    }
+
+    fn record() -> WorkerFailures {
+        WorkerFailures::new(64, RandomState::new(), 0)
+    }
+
+    fn search(record: &WorkerFailures, request_id: &str, now_us: u64) -> FailureReport {
+        let filter = FailureFilter { request_id, count_max: 5, ..FailureFilter::default() };
+        FailureReport::search([record].into_iter(), filter, (now_us, Wall(0)))
+    }
+
+    fn ip(text: &str) -> IpAddr {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn floods_leave_the_entries_of_other_clients() {
+        let floods: [fn(u32) -> (Option<&'static str>, IpAddr); 6] = [
+            |_| (None, ip("192.0.2.66")),
+            |n| (None, Ipv4Addr::from_bits(0xc000_0300 + n).into()),
+            |n| (None, Ipv6Addr::from_bits(0x2001_0db8_0001_0002 << 64 | u128::from(n)).into()),
+            |n| (None, Ipv6Addr::from_bits((0x2001_0db8_0002_0000 + u128::from(n)) << 64).into()),
+            |n| (None, Ipv6Addr::from_bits((0x2001_0db8_0002 + u128::from(n)) << 80).into()),
+            |n| (Some("noisy"), Ipv4Addr::from_bits(n << 16).into()),
+        ];
+        for (place, flood) in floods.into_iter().enumerate() {
+            let record = record();
+            for (consumer, client) in [(Some("acme"), "192.0.2.66"), (None, "192.0.2.1"), (None, "2001:db8:1:3::1")] {
+                record.add(failure("kept", consumer, ip(client), 1));
+            }
+            for n in 0..2000 {
+                let (consumer, client) = flood(n);
+                record.add(failure("flood", consumer, client, 2 + u64::from(n)));
+            }
+            let (kept, flooded) = (search(&record, "kept", 3000), search(&record, "flood", 3000));
+            // In the fifth flood, the last client is one of more /48s than the list has slots.
+            assert_eq!(kept.failures.len(), if place == 4 { 2 } else { 3 }, "flood {place}");
+            assert!(flooded.omitted < WORKER_SLOTS_MIN && flooded.complete_since_us > 1000, "flood {place}");
+            assert_eq!(kept.oldest_us, Some(1));
+        }
+    }
+
+    #[test]
+    fn anonymous_requests_from_everywhere_displace_no_consumer() {
+        let record = record();
+        (0..WORKER_SLOTS_MIN).for_each(|_| record.add(failure("kept", Some("acme"), ip("192.0.2.1"), 1)));
+        (0..2000).for_each(|n| record.add(failure("flood", None, Ipv4Addr::from_bits(n << 16).into(), 2)));
+        assert_eq!(search(&record, "kept", 3).omitted + 5, WORKER_SLOTS_MIN);
+    }
+
+    #[test]
+    fn repeating_an_id_hides_no_other_request() {
+        let record = record();
+        for n in 0..400 {
+            record.add(failure("id", None, Ipv4Addr::from_bits(0xc633_6400 + n).into(), n.into()));
+            record.add(failure("id", Some("noisy"), ip("198.51.100.1"), n.into()));
+            if n == 200 {
+                record.add(failure("id", Some("acme"), ip("198.51.100.1"), 200));
+                record.add(failure("id", None, ip("192.0.2.1"), 200));
+            }
+        }
+        let found = search(&record, "id", 400).failures;
+        assert!(found.iter().any(|one| one.consumer.as_ref().is_some_and(|name| name.as_str() == "acme")));
+        assert!(found.iter().any(|one| one.client == ip("192.0.2.1")));
+    }
+
+    #[test]
+    fn long_entries_take_more_slots() {
+        let record = record();
+        let long = || RequestFailure { path: "x".repeat(SLOT_TEXT_BYTES).into(), ..failure("a", None, ip("::1"), 1) };
+        (0..1000).for_each(|_| record.add(long()));
+        assert_eq!(search(&record, "", 2).omitted + 5, WORKER_SLOTS_MIN / 2);
+    }
+
+    #[test]
+    fn entries_expire_after_a_day() {
+        let record = record();
+        record.add(failure("a", None, ip("::1"), 7));
+        assert_eq!(search(&record, "a", AGE_MAX_US + 7).failures.len(), 1);
+        let later = search(&record, "a", AGE_MAX_US + 8);
+        assert_eq!((later.failures.len(), later.complete_since_us, later.oldest_us), (0, 8, None));
+    }
+}

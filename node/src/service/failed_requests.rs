@@ -1,0 +1,170 @@
+//! `quoratectl requests`: searches every node's record of rejected and failed requests. The node that receives the query
+//! asks the others, so no majority is needed. Each node puts its own entries into words, because only its release is
+//! sure to know their reasons.
+
+mod advice;
+mod reasons;
+
+use crate::service::upstream_health::UpstreamHealth;
+use access::credential::without_secrets;
+use gateway::{FailureFilter, FailureReport, LimitRejection, RequestFailure};
+use machine::Name;
+use pki::{ask::ask_members, problem::Problem};
+use prost::Message as _;
+use proto::{
+    admin::{
+        FailedRequest, FailuresReply, ListFailuresRequest, NodeFailureRecord, RejectingLimit, ShowFailureRequest,
+        requests_server::Requests,
+    },
+    peer::{FailureSearch, LookRequest, targets_client::TargetsClient},
+};
+use std::{cmp::Reverse, time::Duration};
+use tonic::{Request, Response, Status, transport::Channel};
+
+/// Timeout for each node. A slower node is reported as not responding.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The length of a list unless the caller sets one.
+const LISTED_DEFAULT: u32 = 50;
+/// Maximum requests in a list, which keeps a node's reply below gRPC's 4 MiB.
+const LISTED_MAX: u32 = 500;
+/// Maximum requests with one id that a node returns. Only the clients of a trusted proxy can repeat an id.
+const SAME_ID_MAX: u32 = 20;
+/// The gateway replaces a longer id.
+const ID_BYTES_MAX: usize = 128;
+
+#[tonic::async_trait]
+impl Requests for UpstreamHealth {
+    async fn show(&self, request: Request<ShowFailureRequest>) -> Result<Response<FailuresReply>, Status> {
+        let ShowFailureRequest { request_id, consumer } = request.into_inner();
+        let (request_id, consumer) = (checked_id(&request_id)?, checked_name("consumer", consumer)?);
+        let search = FailureSearch { request_id, route: String::new(), consumer, count_max: SAME_ID_MAX };
+        Ok(Response::new(self.search_all(&search).await))
+    }
+
+    async fn list(&self, request: Request<ListFailuresRequest>) -> Result<Response<FailuresReply>, Status> {
+        let ListFailuresRequest { route, consumer, limit } = request.into_inner();
+        let count_max = match limit {
+            0 => LISTED_DEFAULT,
+            1..=LISTED_MAX => limit,
+            _ => return Err(Problem::invalid(format!("limit: must be at most {LISTED_MAX}")).into()),
+        };
+        let (route, consumer) = (checked_name("route", route)?, checked_name("consumer", consumer)?);
+        let mut reply = self.search_all(&FailureSearch { request_id: String::new(), route, consumer, count_max }).await;
+        let found = reply.requests.len();
+        reply.requests.truncate(count_max as usize);
+        reply.omitted += (found - reply.requests.len()) as u64;
+        Ok(Response::new(reply))
+    }
+}
+
+/// The id as the records have it. The error does not repeat the text, which may be a pasted secret.
+fn checked_id(text: &str) -> Result<String, Problem> {
+    let id = text.trim();
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.=".contains(&byte);
+    if (1..=ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(is_allowed) {
+        return Ok(without_secrets(id).into_owned());
+    }
+    Err(Problem::invalid(format!("request_id: must have 1 to {ID_BYTES_MAX} letters, digits and characters of -_.="))
+        .hint("copy the response's X-Request-Id header, or `request_id` from the body of the error"))
+}
+
+/// Checks the syntax of an optional name. The resource need not exist: a deleted one still has its failures.
+fn checked_name(field: &str, name: String) -> Result<String, Problem> {
+    match Name::new(&name) {
+        Err(error) if !name.is_empty() => Err(Problem::invalid(format!("{field}: invalid name: {error}"))),
+        _ => Ok(name),
+    }
+}
+
+impl UpstreamHealth {
+    async fn search_all(&self, search: &FailureSearch) -> FailuresReply {
+        let mut all = FailuresReply::default();
+        for (member, reply) in ask_members(&self.registrar, PATIENCE, |channel| self.search_one(channel, search)).await
+        {
+            let reply = reply.unwrap_or_else(|| not_searched("no-response", "did not respond"));
+            let (node, name) = (member.id, member.name.to_string());
+            let requests = reply.requests.into_iter();
+            all.requests.extend(requests.map(|request| FailedRequest { node, node_name: name.clone(), ..request }));
+            all.nodes.extend(reply.nodes.into_iter().next().map(|record| NodeFailureRecord { node, name, ..record }));
+            all.omitted = all.omitted.saturating_add(reply.omitted);
+        }
+        all.requests.sort_by_key(|request| Reverse(request.time_ms));
+        all
+    }
+
+    async fn search_one(&self, channel: Option<Channel>, search: &FailureSearch) -> Result<FailuresReply, Status> {
+        let Some(channel) = channel else { return Ok(self.own_failures(search)) };
+        let request = LookRequest { failures: Some(search.clone()), ..LookRequest::default() };
+        match TargetsClient::new(channel).look(request).await?.into_inner().failures {
+            Some(encoded) => FailuresReply::decode(encoded).map_err(|error| Status::internal(error.to_string())),
+            None => Ok(not_searched("earlier-release", "runs an earlier release, which keeps no record")),
+        }
+    }
+
+    /// This node's part of a reply, without its id and name.
+    pub(super) fn own_failures(&self, search: &FailureSearch) -> FailuresReply {
+        let Some(gateway) = self.gateway.get() else {
+            return not_searched("starting", "is starting, and has lost its earlier record");
+        };
+        let FailureSearch { request_id, route, consumer, count_max } = search;
+        let count_max = LISTED_MAX.min(*count_max) as usize;
+        let report = gateway.failures(FailureFilter { request_id, route, consumer, count_max });
+        let complete_since_ms = report.wall_ms(report.complete_since_us);
+        let oldest_ms = report.oldest_us.map_or(0, |oldest_us| report.wall_ms(oldest_us));
+        let mut summary = format!("has every failure since {}", advice::utc(complete_since_ms));
+        if oldest_ms != 0 && oldest_ms < complete_since_ms {
+            summary.push_str(&format!(", and some since {}", advice::utc(oldest_ms)));
+        }
+        FailuresReply {
+            requests: report.failures.iter().map(|failure| described(failure, &report)).collect(),
+            omitted: report.omitted as u64,
+            nodes: vec![NodeFailureRecord { summary, complete_since_ms, oldest_ms, ..NodeFailureRecord::default() }],
+        }
+    }
+}
+
+fn not_searched(problem: &str, summary: &str) -> FailuresReply {
+    let record = NodeFailureRecord { problem: problem.into(), summary: summary.into(), ..NodeFailureRecord::default() };
+    FailuresReply { nodes: vec![record], ..FailuresReply::default() }
+}
+
+fn described(failure: &RequestFailure, report: &FailureReport) -> FailedRequest {
+    let name = |name: &Option<Name>| name.as_ref().map(Name::to_string).unwrap_or_default();
+    let mut request = FailedRequest {
+        request_id: failure.request_id.to_string(),
+        time_ms: report.wall_ms(failure.began_us),
+        duration_ms: failure.ended_us.saturating_sub(failure.began_us) / 1000,
+        method: failure.method.to_string(),
+        path: failure.path.to_string(),
+        route: name(&failure.route),
+        client: failure.client.to_string(),
+        consumer: name(&failure.consumer),
+        key_id: failure.key.map(|key| key.to_string()).unwrap_or_default(),
+        subject: failure.subject.as_deref().unwrap_or_default().to_owned(),
+        status: failure.status.into(),
+        grpc_status: failure.grpc_status.into(),
+        stage: failure.stage.name().to_owned(),
+        problem: failure.problem.to_owned(),
+        reason: failure.reason.to_owned(),
+        upstream: name(&failure.upstream),
+        target: failure.target.as_deref().unwrap_or_default().to_owned(),
+        limit: failure.limit.as_deref().map(|limit| rejecting_limit(limit, report)),
+        firewall_rules: failure.firewall_rules.to_vec(),
+        ..FailedRequest::default()
+    };
+    advice::add(&mut request, failure.limit.as_ref().is_some_and(|limit| limit.is_quota));
+    request
+}
+
+fn rejecting_limit(limit: &LimitRejection, report: &FailureReport) -> RejectingLimit {
+    let refills_ms = limit.refills_us.map_or(0, |refills_us| report.wall_ms(refills_us));
+    RejectingLimit {
+        name: limit.name.to_string(),
+        subject: limit.subject.clone(),
+        overflow: limit.is_overflow,
+        limit_value: limit.amount,
+        // A window ends on a full second, which the conversion between clocks misses by a few milliseconds.
+        refills_ms: if limit.is_quota { refills_ms.saturating_add(500) / 1000 * 1000 } else { refills_ms },
+        grantable: limit.is_quota && limit.is_global,
+    }
+}
