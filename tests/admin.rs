@@ -8,6 +8,7 @@ mod command_line;
 mod compliance;
 mod console;
 mod owners;
+mod requests;
 mod resources;
 mod saved_settings;
 pub mod secrets;

@@ -4,11 +4,13 @@ mod consumers;
 mod keys;
 mod limits;
 mod nodes;
+mod requests;
 
 pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
 pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
 pub use limits::{LimitGrant, LimitOverride, LimitReport, LimitUsage, LimitsVerb};
 pub use nodes::{ClusterVerb, JoinTokenVerb, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb};
+pub use requests::RequestsVerb;
 
 use crate::render::Format;
 use crate::{audit_chain, duration, moment};
@@ -148,6 +150,9 @@ pub enum AdminCommand {
     Validate(Validate),
     /// Show the route, identity, policies and limits for a request, without sending it.
     Explain(Explain),
+    /// Look up recent requests that were rejected or failed.
+    #[command(subcommand)]
+    Requests(RequestsVerb),
     /// Show the audit log, or run an audit check.
     Audit(Audit),
     /// Show a live view of the cluster (press `q` to quit).

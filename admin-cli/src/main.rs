@@ -29,6 +29,7 @@ mod policies;
 mod render;
 mod renewal;
 mod request;
+mod requests;
 mod resource_file;
 mod resources;
 mod revocations;
@@ -136,6 +137,7 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
         AdminCommand::Export => return resource_file::export(session).await,
         AdminCommand::Validate(validate) => resource_file::validate(session, validate).await?,
         AdminCommand::Explain(explain) => explain::run(session, explain).await?,
+        AdminCommand::Requests(verb) => requests::run(session, verb).await?,
         AdminCommand::Console => console::run(session).await?,
         AdminCommand::Audit(Audit { verb: Some(AuditVerb::Policy(policy)), .. }) => {
             return audit_policy::run(session, policy).await;

@@ -116,6 +116,13 @@ fn the_admin_api_is_served_as_json_to_the_same_operators() {
     assert_eq!(number(&status, "leader"), number(&cluster.status(), "leader"));
     done("HTTP/1.1", admin.curl("/v1/cluster/status", &["--http1.1"]));
 
+    let unknown = admin.get("/v1/requests/show?request_id=0123");
+    assert!(
+        list(&unknown, "requests").is_empty() && number(&unknown["nodes"][0], "complete_since_ms") > 0,
+        "{unknown}"
+    );
+    refused(admin.curl("/v1/requests/list?limit=501", &[]), 422, "invalid");
+
     // A write is applied before its response, is idempotent per request ID, and fails if `if_revision` is stale.
     let files =
         serde_json::json!({ "files": [{ "name": "a.yaml", "text": "consumers: { acme: { roles: [reader] } }" }] });

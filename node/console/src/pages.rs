@@ -10,6 +10,7 @@ mod keys;
 mod limits;
 mod overview;
 mod policies;
+mod requests;
 mod resource;
 mod routes;
 mod suspensions;
@@ -111,6 +112,12 @@ pub(crate) const PAGES: &[Page] = &[
         group: "Diagnostics",
         show: |visit| Box::pin(explain::show(visit)),
     },
+    Page {
+        path: "/requests",
+        title: "Failed requests",
+        group: "Diagnostics",
+        show: |visit| Box::pin(requests::show(visit)),
+    },
     Page { path: "/audit", title: "Audit log", group: "Diagnostics", show: |visit| Box::pin(audit::show(visit)) },
     Page { path: "/routes", title: "Routes", group: "Configuration", show: |visit| Box::pin(routes::show(visit)) },
     Page {
@@ -170,6 +177,9 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
     let found = listed.or_else(|| step().map(|step| (step.title, step.of, step.show)));
     let (title, place, content) = match found {
         Some((title, place, show)) => (title, place, show(&visit)),
+        None if !is_form && path.starts_with("/requests/") => {
+            ("Request", "/requests", Box::pin(requests::at(&visit, path)) as PageFuture<'_>)
+        }
         None => {
             let missing =
                 ApiFailure::new(StatusCode::NOT_FOUND, "Page not found", "Choose a page from the navigation.");

@@ -1,6 +1,6 @@
 //! The consumers page: whether each is enabled, its keys, its plan, and what is left of its limits.
 
-use super::{PageContent, Visit, limits, resource};
+use super::{PageContent, Visit, limits, requests, resource};
 use crate::{
     api::{ApiFailure, ReadAt},
     html::{Html, html},
@@ -30,6 +30,6 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         futures::join!(resource::one(visit, "consumer", name), limits::left_for(visit, "consumer", name, Some(&info)));
     Ok(PageContent::titled(
         format!("Consumer {name}"),
-        html!("{}{}{}", section("about", "Access", &about), left, text?),
+        html!("{}{}{}{}", section("about", "Access", &about), left, requests::recent(visit, "", name).await, text?),
     ))
 }
