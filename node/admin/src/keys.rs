@@ -383,7 +383,7 @@ pub(super) fn page(
     ListKeysReply { keys, more: found.next().is_some() }
 }
 
-fn info(key: &Key, now: Wall) -> KeyInfo {
+pub(super) fn info(key: &Key, now: Wall) -> KeyInfo {
     KeyInfo {
         id: key.id.to_string(),
         consumer: key.consumer().to_string(),

@@ -1,4 +1,9 @@
-//! Overrides and grants for one subject of a limit, and the report on all subjects of a quota.
+//! Overrides and grants for one subject of a limit, and the reports on its subjects.
+
+mod of_consumer;
+mod running_out;
+
+pub(super) use running_out::LowSubjectIndexes;
 
 use super::{
     Admin, caller,
@@ -16,17 +21,19 @@ use machine::{
     limit::Window,
     plan::{AmountSource, PLANS_LEVEL},
     resource::Kind,
-    usage::ReportedWindow,
+    usage::{ReportPage, ReportedWindow},
 };
 use pki::problem::Problem;
 use proto::admin::{
-    GrantLimitRequest, LimitReportReply, LimitReportRequest, LimitUsageRequest, OverrideLimitRequest, SubjectUsage,
-    WriteOptions, WriteResult, limits_server::Limits,
+    ConsumerLimitsReply, ConsumerLimitsRequest, GrantLimitRequest, LimitReportReply, LimitReportRequest,
+    LimitUsageRequest, OverrideLimitRequest, RunningOutReply, RunningOutRequest, SubjectUsage, WriteOptions,
+    WriteResult, limits_server::Limits,
 };
 use resources::{
     document::{LimitDocument, amount_text},
     subject,
 };
+use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// Subjects in a page by default, and at most. The largest page takes about 20 ms, and stays below 4 MiB.
@@ -66,6 +73,33 @@ impl Limits for Admin {
         let at = At { wall: now(&view, self.raft()), ..self.raft().time() };
         let reading = tokio::task::spawn_blocking(move || report(&state, at, &request.into_inner()));
         Ok(Response::new(reading.await.map_err(|error| Status::internal(error.to_string()))??))
+    }
+
+    async fn running_out(&self, request: Request<RunningOutRequest>) -> Result<Response<RunningOutReply>, Status> {
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        self.read().await?;
+        let (raft, low) = (self.raft().clone(), Arc::clone(&self.low));
+        let page = move |_: &_| {
+            // Read the state under the lock, so that the indexes never go back in time.
+            let mut low = low.lock();
+            let state = raft.state();
+            low.page(&state, state.at.max(raft.time()), &request, running_out::READS_MAX)
+        };
+        Ok(Response::new(self.jobs.run(&caller, page).await??))
+    }
+
+    async fn of_consumer(
+        &self,
+        request: Request<ConsumerLimitsRequest>,
+    ) -> Result<Response<ConsumerLimitsReply>, Status> {
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        self.read().await?;
+        let (state, latest) = (self.raft().state(), Arc::clone(&self.latest));
+        let at = state.at.max(self.raft().time());
+        let limits = move |_: &_| of_consumer::limits(&state, &latest.compiled(&state.registry), at, &request);
+        Ok(Response::new(self.jobs.run(&caller, limits).await??))
     }
 }
 
@@ -163,7 +197,14 @@ fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitRe
         "all" => ReportedWindow::All,
         text => ReportedWindow::Containing(read_instant(text)?),
     };
-    let page = state.usage_report(&name, wanted, after.as_deref(), most as usize, at);
+    let page = match only_subject(state, &name, request)? {
+        Some(subject) => {
+            let mut page = state.usage_report(&name, wanted, just_before(&subject).as_deref(), 1, at);
+            page.rows.retain(|(of, _)| **of == *subject);
+            ReportPage { next: None, ..page }
+        }
+        None => state.usage_report(&name, wanted, after.as_deref(), most as usize, at),
+    };
     let rows = page.rows.into_iter().map(|(encoded, usage)| SubjectUsage {
         subject: subject::text(&encoded),
         window_start_ms: usage.start.0,
@@ -181,6 +222,25 @@ fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitRe
         next_page_token: page.next.map(|last| format!("{}.{}", began.0, hex::encode(last))).unwrap_or_default(),
         warnings: after.is_none().then(|| dropped_warning(state, window, wanted)).flatten().into_iter().collect(),
     })
+}
+
+/// The encoded subject, if the request asks for only one.
+fn only_subject(state: &State, name: &Name, request: &LimitReportRequest) -> Result<Option<Vec<u8>>, Problem> {
+    if request.subject.is_empty() && !request.overflow {
+        return Ok(None);
+    }
+    let asked = LimitUsageRequest {
+        subject: request.subject.clone(),
+        overflow: request.overflow,
+        ..LimitUsageRequest::default()
+    };
+    Ok(Some(subject_of(name, &find(&state.registry, name)?, &asked, &state.registry)?.bytes))
+}
+
+/// Bytes that sort directly before a subject: subjects are UTF-8, so none lies in between. `None` for the empty subject.
+fn just_before(subject: &[u8]) -> Option<Vec<u8>> {
+    let (last, rest) = subject.split_last()?;
+    Some([rest, &[last.saturating_sub(1), 0xff]].concat())
 }
 
 /// Checks that the cluster can report on a limit. Returns its window, unless it is no longer a quota.

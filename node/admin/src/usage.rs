@@ -36,7 +36,8 @@ impl Admin {
         if request.rule_only {
             return self.amount_of(&id, subject.text, &limit, now(&view, self.raft()));
         }
-        let usage = self.led(self.raft().usage(&id)).await?;
+        // `read` has already waited for every acknowledged write, if this service must.
+        let usage = self.raft().usage_here(&id);
         if usage.limit_value == 0 {
             // The limit was deleted after the lookup above.
             return Err(missing(&name));
