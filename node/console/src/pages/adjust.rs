@@ -1,11 +1,16 @@
 //! Overrides and grants for one subject of a limit: their forms, their preview and their writes. `change.rs` asks for
 //! the confirmation, whose request id makes a repeated submission count once.
 
-use super::{Visit, change::Proposed, limits, resource};
+use super::{
+    Visit,
+    change::Proposed,
+    limits::{self, LimitSubject},
+    resource,
+};
 use crate::{
     api::{ApiFailure, ReadAt, write},
     html::{Html, html},
-    parts::{button, choice, hidden, input, span, still},
+    parts::{button, choice, hidden, input, moment, span, still, url},
 };
 use http::StatusCode;
 use proto::admin::{GrantLimitRequest, LimitUsageReply, OverrideLimitRequest, ResourceInfo, WriteOptions, WriteResult};
@@ -21,6 +26,26 @@ const DURATIONS: [(&str, &str); 5] = [
     ("2592000000", "30 days"),
 ];
 
+/// Renders links to the forms for the subject that `usage` describes. Empty for an operator who may not use them.
+pub(super) fn links(visit: &Visit, subject: &str, usage: &LimitUsageReply) -> Html {
+    let grant = takes_grants(usage).then(|| form_link(visit, &usage.limit, subject, "grant", "Grant…"));
+    html!("{}{}", grant, form_link(visit, &usage.limit, subject, "override", "Override…"))
+}
+
+/// Renders a link to the form `grant` or `override`.
+pub(super) fn form_link(visit: &Visit, limit: &str, subject: &str, form: &str, text: &str) -> Html {
+    if !visit.operator.may_write || subject.is_empty() {
+        return Html::default();
+    }
+    let page = url("/limits", &[("name", limit), ("subject", subject)]);
+    html!("<a class=\"button\" href=\"{}#{}-title\">{}</a>", page, form, text)
+}
+
+/// Only a quota that the cluster counts has a window.
+fn takes_grants(usage: &LimitUsageReply) -> bool {
+    usage.window_end_ms.is_some() && usage.rule != limits::UNLIMITED
+}
+
 /// Renders the forms for the subject that `usage` describes. `subject` is as the operator wrote it.
 pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply) -> Html {
     let form = |what: &str, inputs: Html, text: &str| {
@@ -33,33 +58,41 @@ pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply
             text
         )
     };
+    let example = |field| format!("such as {}, or unlimited", resource::field(limit, field));
     let amount = match resource::field(limit, "quota").as_str() {
         "" => html!(
             "{}{}",
-            input("Rate", "amount", "", &format!("{} or unlimited", resource::field(limit, "rate"))),
+            input("Rate", "amount", "", &example("rate")),
             input("Burst", "burst", "", "one second's worth")
         ),
-        quota => input("Quota", "amount", "", &format!("{quota} or unlimited")),
+        _ => input("Quota", "amount", "", &example("quota")),
     };
-    let mut forms = form("override", html!("{}{}", amount, choice("Lasts", "lasts", "", &DURATIONS)), "Override…");
-    // Only a quota that the cluster counts has a window.
-    if usage.window_end_ms.is_some() {
-        let inputs =
-            html!("{}{}", input("More in this window", "amount", "", "1000"), input("Order id", "id", "", "optional"));
-        forms.push(&form("grant", inputs, "Grant…"));
-    }
+    let grant = usage.window_end_ms.filter(|_| takes_grants(usage)).map(|end| {
+        let inputs = html!(
+            "{}{}",
+            input("More in this window", "amount", "", "such as 1000"),
+            input("Order id", "id", "", "optional: one id counts once")
+        );
+        let about = html!("<p class=\"about\">Adds to the quota until this window ends, at {}.</p>", moment(end));
+        still("grant", "Grant more", &html!("{}{}", about, form("grant", inputs, "Grant…")))
+    });
+    let mut replace = html!(
+        "<p class=\"about\">Replaces the amount of the plan for this subject. What it has used still counts.</p>{}",
+        form("override", html!("{}{}", amount, choice("Lasts", "lasts", "", &DURATIONS)), "Override…")
+    );
     if !usage.override_rule.is_empty() {
         let query = [("do", "remove-override"), ("name", limit.name.as_str()), ("subject", subject)];
-        forms.push(&html!("<p class=\"actions\">{}</p>", button("/change", &query, "Remove the override…")));
+        let remove = button("/change", &query, "Remove the override…");
+        replace.push(&html!("<p class=\"actions\">{}<span>It is {} now.</span></p>", remove, usage.override_rule));
     }
-    still("adjust", "Change this subject's amount", &forms)
+    html!("{}{}", grant, still("override", "Override the amount", &replace))
 }
 
 /// Describes the change that one of the forms asks for.
 pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
     let (name, subject) = (visit.fields.get("name"), visit.fields.get("subject"));
     let limit = resource::get(visit, ReadAt::Cluster, "limit", name).await?;
-    let now = limits::usage(visit, ReadAt::Cluster, &limit, subject).await?;
+    let now = LimitSubject::of(&limit, subject).usage(visit, ReadAt::Cluster).await?;
     let who = &now.subject;
     let before = match now.override_rule.as_str() {
         "" => format!(" amount: {}\n", now.rule),
@@ -67,10 +100,10 @@ pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
     };
     let (title, lines, consequence) = match visit.fields.get("do") {
         "grant" => {
-            let amount = granted(visit)?;
+            let (amount, left) = (granted(visit)?, limits::left(&now));
             (
                 format!("Grant {who} {amount} more of {name}"),
-                format!(" amount: {}\n+granted: {amount}\n", now.rule),
+                format!(" amount: {}\n left: {left}\n+granted: {amount}\n", now.rule),
                 "The grant lasts for the current window, and cannot be undone. An order id counts once for 100 days.",
             )
         }
@@ -103,14 +136,15 @@ pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
 pub(super) async fn make(visit: &Visit, options: Option<WriteOptions>) -> Result<WriteResult, ApiFailure> {
     let fields = &visit.fields;
     let limit = resource::get(visit, ReadAt::Cluster, "limit", fields.get("name")).await?;
-    let (name, subject) = (limit.name.clone(), limits::subject_parts(&limit, fields.get("subject")));
+    let LimitSubject { limit: name, parts: subject, overflow, .. } = LimitSubject::of(&limit, fields.get("subject"));
     let mut client = visit.admin.limits(ReadAt::Cluster);
     if fields.get("do") == "grant" {
         let (amount, id) = (granted(visit)?, fields.get("id").to_owned());
-        let request = GrantLimitRequest { write: options, name, subject, overflow: false, amount, id };
+        let request = GrantLimitRequest { write: options, name, subject, overflow, amount, id };
         return write(client.grant(request)).await;
     }
-    let mut request = OverrideLimitRequest { write: options, name, subject, ..OverrideLimitRequest::default() };
+    let mut request =
+        OverrideLimitRequest { write: options, name, subject, overflow, ..OverrideLimitRequest::default() };
     if fields.get("do") == "override" {
         let is_rate = resource::field(&limit, "quota").is_empty();
         let rule = if is_rate { &mut request.rate } else { &mut request.quota };

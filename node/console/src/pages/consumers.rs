@@ -1,9 +1,9 @@
-//! The consumers page: whether each is enabled, its keys, its plan, and what is left of its limits.
+//! The consumers page: each consumer's state, plan and owner, the limits that apply to it, and its keys.
 
-use super::{PageContent, Visit, limits, resource};
+use super::{PageContent, Visit, keys, limits::CallerLimits, resource};
 use crate::{
     api::{ApiFailure, ReadAt},
-    html::{Html, html},
+    html::html,
     parts::{badge, button, count, facts, link, section},
 };
 
@@ -13,23 +13,32 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         return Ok(resource::list(visit, "consumer").await?.into());
     }
     let info = resource::get(visit, ReadAt::Here, "consumer", name).await?;
+    let (limits, keys) = futures::join!(CallerLimits::read(visit, name, ""), keys::of_consumer(visit, name));
     let (state, what, text) = match info.enabled {
         true => (badge("good", "Enabled"), "disable", "Disable…"),
-        false => (badge("bad", "Disabled: all its keys are rejected"), "enable", "Enable…"),
+        false => (badge("bad", "Disabled: keys rejected"), "enable", "Enable…"),
     };
-    let change = if visit.operator.may_write {
-        button("/change", &[("do", what), ("name", name)], text)
-    } else {
-        Html::default()
-    };
-    let keys = link("/keys", &[("consumer", name)], &count(info.keys, "key"));
-    let plan = html!("{}", resource::field(&info, "plan"));
-    let about = facts(&[("State", state), ("Plan", plan), ("Keys", keys)]);
-    let about = html!("{}<p class=\"actions\">{}</p>", about, change);
-    let (text, left) =
-        futures::join!(resource::one(visit, "consumer", name), limits::left_for(visit, "consumer", name, Some(&info)));
-    Ok(PageContent::titled(
-        format!("Consumer {name}"),
-        html!("{}{}{}", section("about", "Access", &about), left, text?),
-    ))
+    let or_none = |text: &str| html!("{}", if text.is_empty() { "none" } else { text });
+    let about = html!(
+        "{}<p class=\"actions\">{}{}{}</p>",
+        facts(&[
+            ("State", state),
+            ("Plan", or_none(&resource::field(&info, limits.plan_attribute()))),
+            ("Roles", or_none(&resource::field(&info, "roles"))),
+            ("Owner", or_none(&info.owner)),
+            ("Keys", link("/keys", &[("consumer", name)], &count(info.keys, "key"))),
+        ]),
+        button("/requests", &[("consumer", name)], "Failed requests"),
+        button("/history", &[("kind", "consumer"), ("name", name)], "History of changes"),
+        visit.operator.may_write.then(|| button("/change", &[("do", what), ("name", name)], text)),
+    );
+    let content = html!(
+        "{}{}{}{}{}",
+        limits.alerts(visit),
+        section("about", "Access", &about),
+        limits.sections(visit),
+        keys,
+        resource::file(visit, &info)?
+    );
+    Ok(PageContent::titled(format!("Consumer {name}"), content))
 }

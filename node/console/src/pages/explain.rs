@@ -1,7 +1,11 @@
 //! Explains how a request would be handled, or why it would be rejected. Uses the same rules as real traffic, but sends
 //! nothing.
 
-use super::{PageContent, Visit, resource};
+use super::{
+    PageContent, Visit,
+    limits::{self, LimitSubject},
+    resource,
+};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
@@ -80,6 +84,7 @@ async fn answer(visit: &Visit, url: &str) -> Result<Html, ApiFailure> {
     let reply = read(visit.admin.resources(ReadAt::Here).explain(request)).await?;
     let next = match (reply.allowed, reply.stage.as_str()) {
         (false, "authorize") => denied_caller_roles(visit, &reply).await,
+        (false, "limit") => used_up(visit, &reply).await,
         _ => Html::default(),
     };
     Ok(explained(&format!("{method} {url}"), &reply, &next))
@@ -98,8 +103,30 @@ async fn denied_caller_roles(visit: &Visit, reply: &ExplainReply) -> Html {
     html!("<p>{} {} say what they permit, and where.</p>", caller, policies)
 }
 
+/// Says until when the quota that rejects the request is used up, and links to the forms that add to it.
+async fn used_up(visit: &Visit, reply: &ExplainReply) -> Html {
+    let is_short = |used: &&LimitUse| used.mode != "shadow" && used.remaining.is_some_and(|left| left < used.cost);
+    let Some(used) = reply.limits.iter().find(is_short) else { return Html::default() };
+    let subject = LimitSubject::listed(&used.limit, &used.per, &used.scope, &used.subject);
+    subject.usage(visit, ReadAt::Here).await.map(|usage| limits::shortage(visit, &subject, &usage)).unwrap_or_default()
+}
+
+/// The colour and the words of the result. It is green only if no limit may be used up unseen. A rate that each node
+/// counts by itself is an exception, because it refills at once.
+fn outcome(reply: &ExplainReply) -> (&'static str, &'static str) {
+    let is_unchecked = |used: &LimitUse| {
+        let is_local_rate = used.scope == "node" && used.rule.contains("burst");
+        used.mode != "shadow" && used.remaining.is_none() && used.rule != limits::UNLIMITED && !is_local_rate
+    };
+    match (reply.allowed, reply.limits.iter().any(is_unchecked)) {
+        (false, _) => ("bad", "is rejected"),
+        (true, true) => ("warn", "is allowed, unless a limit that could not be checked is used up"),
+        (true, false) => ("good", "is allowed"),
+    }
+}
+
 fn explained(request: &str, reply: &ExplainReply, next: &Html) -> Html {
-    let (kind, verdict) = if reply.allowed { ("good", "is allowed") } else { ("bad", "is rejected") };
+    let (kind, verdict) = outcome(reply);
     let verdict = notice(kind, &format!("{request} {verdict}"), &crate::api::sentence(&reply.reason));
     let named =
         |path: &str, name: &str| if name.is_empty() { Html::default() } else { link(path, &[("name", name)], name) };
@@ -129,9 +156,14 @@ fn explained(request: &str, reply: &ExplainReply, next: &Html) -> Html {
 }
 
 fn limit(used: &LimitUse) -> Vec<Html> {
-    let left = link("/limits", &[("name", &used.limit), ("subject", &used.subject)], &used.limit);
+    let left = LimitSubject::listed(&used.limit, &used.per, &used.scope, &used.subject).link(&used.limit);
     let mode = if used.mode == "shadow" { badge("idle", "Shadow") } else { html!("enforced") };
-    let remaining = used.remaining.map_or_else(|| html!("not checked"), |left| html!("{}", left));
+    let remaining = match used.remaining {
+        _ if used.rule == limits::UNLIMITED => html!("unlimited"),
+        Some(0) => badge(if used.mode == "shadow" { "warn" } else { "bad" }, "Used up"),
+        Some(left) => html!("{}", left),
+        None => html!("not checked"),
+    };
     vec![left, html!("{}", used.rule), code(&used.subject), html!("{}", used.cost), remaining, mode]
 }
 
@@ -149,6 +181,19 @@ fn stage(stage: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_result_is_green_only_if_every_quota_was_checked() {
+        let colour = |allowed, rule: &str, scope: &str, remaining| {
+            let used = LimitUse { rule: rule.to_owned(), scope: scope.to_owned(), remaining, ..LimitUse::default() };
+            outcome(&ExplainReply { allowed, limits: vec![used], ..ExplainReply::default() }).0
+        };
+        assert_eq!(colour(false, "5/day", "cluster", Some(0)), "bad");
+        assert_eq!(colour(true, "5/day", "cluster", Some(1)), "good");
+        assert_eq!(colour(true, "5/day", "cluster", None), "warn");
+        assert_eq!(colour(true, "5/day", "node", None), "warn");
+        assert_eq!(colour(true, "5/s, burst 5", "node", None), "good");
+    }
 
     #[test]
     fn credential_kind_is_detected_from_its_format() {

@@ -1,15 +1,26 @@
-//! The API keys page: each key's consumer and state, and why a request with it is rejected.
+//! The API keys page: each key's consumer, state and last use, and why a request with it is rejected.
 
-use super::{PageContent, Visit, limits};
+use super::{PageContent, Visit, limits::CallerLimits, resource::paging::Paged};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{ago, badge, button, choice, code, empty, facts, input, link, section, still, table, url},
+    parts::{ago, badge, button, choice, code, empty, facts, input, link, section, span, still, table, url},
 };
-use proto::admin::{KeyInfo, ListKeysRequest, ShowKeyRequest};
+use futures::future::join_all;
+use http::StatusCode;
+use proto::admin::{KeyInfo, KeyPageRequest, KeyUsesRequest, ListKeysRequest, NodeKeyUses, ShowKeyRequest};
 
-/// Keys on a page.
-const PAGE: u32 = 100;
+/// Keys on a consumer's page. Every node is asked for the last use of each.
+const OF_CONSUMER_MAX: u32 = 20;
+/// The fields of the list's form.
+const FIELDS: [&str; 4] = ["search", "consumer", "state", "sort"];
+const SORTS: [(&str, &str); 5] = [
+    ("", "Id"),
+    ("consumer", "Consumer"),
+    ("-created", "Newest first"),
+    ("created", "Oldest first"),
+    ("expires", "Earliest expiry"),
+];
 const STATES: [(&str, &str); 5] =
     [("", "any"), ("active", "active"), ("rotating", "rotating"), ("expired", "expired"), ("revoked", "revoked")];
 
@@ -21,48 +32,103 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 }
 
 async fn list(visit: &Visit) -> Result<Html, ApiFailure> {
-    let (consumer, state) = (visit.fields.get("consumer"), visit.fields.get("state"));
-    let request = ListKeysRequest {
-        consumer: consumer.to_owned(),
-        state: state.to_owned(),
-        after: visit.fields.get("after").to_owned(),
-        limit: PAGE,
+    let asked = |field: &str| visit.fields.get(field).to_owned();
+    if asked("search").starts_with("qk_") {
+        // The form and the links would repeat the secret.
+        let hint = "Enter only the part between the two underscores.";
+        return Err(ApiFailure::new(
+            StatusCode::BAD_REQUEST,
+            "Search for the id of a key, not for the whole key",
+            hint,
+        ));
+    }
+    let paged = Paged { visit, path: "/keys", fields: &FIELDS, plural: "keys" };
+    let (sort, descending) = paged.sort();
+    let request = KeyPageRequest {
+        search: asked("search"),
+        consumer: asked("consumer"),
+        state: asked("state"),
+        page_token: asked("page"),
+        page_size: 0,
+        sort,
+        descending,
     };
-    let reply = read(visit.admin.keys(ReadAt::Here).list(request)).await?;
-    let rows: Vec<Vec<Html>> = reply.keys.iter().map(|key| row(visit, key)).collect();
-    let none = empty(
-        "No keys",
-        &html!(
-            "Create one with <code>quoratectl keys create --consumer NAME</code>: its secret is shown once, on your terminal."
-        ),
-    );
-    let next = match reply.keys.last().filter(|_| reply.more) {
-        Some(last) => link("/keys", &[("consumer", consumer), ("state", state), ("after", &last.id)], "Next page"),
-        None => Html::default(),
+    let reply = read(visit.admin.lists(ReadAt::Here).keys(request)).await?;
+    let page = reply.page.unwrap_or_default();
+    if page.total == 0 {
+        return Ok(section("keys", "Keys", &none("NAME")));
+    }
+    let row = |key: &KeyInfo| {
+        let mut row = row(visit, key);
+        row.insert(1, link("/consumers", &[("name", &key.consumer)], &key.consumer));
+        row
     };
-    let columns = ["Key", "State", "Consumer", "Name", "Created", "Expires"];
-    let filter = html!(
-        "<form class=\"filter\" method=\"get\" action=\"/keys\">{}{}<button>Show</button></form>\
-         <form class=\"filter\" method=\"get\" action=\"/keys\">{}<button>Open</button></form>",
-        input("Consumer", "consumer", consumer, "any"),
-        choice("State", "state", state, &STATES),
-        input("Or a key by its id", "id", "", "the part after qk_"),
+    let rows: Vec<Vec<Html>> = reply.keys.iter().map(row).collect();
+    let form = html!(
+        "<form class=\"filter find\" role=\"search\" method=\"get\" action=\"/keys\">{}{}{}{}<button>Search</button></form>",
+        input("Search", "search", &asked("search"), "the start of an id, a name or a consumer"),
+        input("Consumer", "consumer", &asked("consumer"), "any"),
+        choice("State", "state", &asked("state"), &STATES),
+        choice("Sort by", "sort", &asked("sort"), &SORTS),
     );
-    let keys = html!("{}<p>{}</p>", table("Keys by id", &columns, &rows, &none), next);
-    Ok(html!("{}{}", still("filter", "Find keys", &filter), section("keys", "Keys", &keys)))
+    let columns = ["Key", "Consumer", "Name", "State", "Created", "Expires"];
+    Ok(html!("{}{}", form, section("keys", "Keys", &paged.table(&page, &columns, &rows))))
+}
+
+/// Renders a consumer's keys with their last use.
+pub(super) async fn of_consumer(visit: &Visit, consumer: &str) -> Html {
+    let request =
+        ListKeysRequest { consumer: consumer.to_owned(), limit: OF_CONSUMER_MAX, ..ListKeysRequest::default() };
+    let reply = match read(visit.admin.keys(ReadAt::Here).list(request)).await {
+        Ok(reply) => reply,
+        Err(trouble) => return section("keys", "Keys", &trouble.to_html()),
+    };
+    let uses: Vec<_> = reply.keys.iter().map(|key| last_use(visit, &key.id)).collect();
+    let rows = reply.keys.iter().zip(join_all(uses).await).map(|(key, used)| {
+        let mut row = row(visit, key);
+        row.insert(3, used);
+        row
+    });
+    let rows: Vec<Vec<Html>> = rows.collect();
+    let keys = table("Keys", &["Key", "Name", "State", "Last used", "Created", "Expires"], &rows, &none(consumer));
+    let all = link("/keys", &[("consumer", consumer)], "Show all its keys");
+    let more = reply.more.then(|| html!("<p>These are the first {}. {}</p>", rows.len(), all));
+    section("keys", "Keys", &html!("{}{}", keys, more))
+}
+
+fn none(consumer: &str) -> Html {
+    let command = code(&format!("quoratectl keys create --consumer {consumer}"));
+    empty("No keys", &html!("Create one with {}: its secret is shown once, on your terminal.", command))
 }
 
 fn row(visit: &Visit, key: &KeyInfo) -> Vec<Html> {
     let now = visit.here.now_ms;
     let ends = if key.expires_at_ms == 0 { html!("never") } else { ago(key.expires_at_ms, now) };
+    let name = if key.name.is_empty() { "–" } else { &key.name };
     vec![
         link("/keys", &[("id", &key.id)], &key.id),
+        html!("{}", name),
         state(&key.state),
-        link("/consumers", &[("name", &key.consumer)], &key.consumer),
-        html!("{}", key.name),
         ago(key.created_at_ms, now),
         ends,
     ]
+}
+
+async fn last_use(visit: &Visit, id: &str) -> Html {
+    let uses = read(visit.admin.keys(ReadAt::Here).uses(KeyUsesRequest { id: id.to_owned() })).await;
+    last_use_of(&uses.map(|reply| reply.nodes).unwrap_or_default(), visit.here.now_ms)
+}
+
+/// Nodes remember uses only since their start, so a key is never reported as not used at all.
+fn last_use_of(nodes: &[NodeKeyUses], now_ms: u64) -> Html {
+    let (silent, known): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.unreachable);
+    let Some(since) = known.iter().map(|node| node.known_since_ms).max() else { return html!("unknown") };
+    let used = match known.iter().map(|node| node.current_ms.max(node.previous_ms)).max() {
+        Some(last @ 1..) => ago(last.min(now_ms), now_ms),
+        _ => html!("<span class=\"quiet\">not in the last {}</span>", span(now_ms.saturating_sub(since))),
+    };
+    let silent: Vec<&str> = silent.iter().map(|node| node.name.as_str()).collect();
+    html!("{}{}", used, (!silent.is_empty()).then(|| html!(" <small>(unknown on {})</small>", silent.join(", "))))
 }
 
 fn state(state: &str) -> Html {
@@ -84,12 +150,14 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
         (_, true) => "imported",
         _ => "",
     };
+    let (used, limits) = futures::join!(last_use(visit, &key.id), CallerLimits::read(visit, &key.consumer, &key.id));
     let about = facts(&[
         ("State", state(&key.state)),
         ("Consumer", link("/consumers", &[("name", &key.consumer)], &key.consumer)),
         ("Name", html!("{}", key.name)),
         ("Kind", html!("{}", kind)),
         ("Scopes", scopes),
+        ("Last used", used),
         ("Created", ago(key.created_at_ms, now)),
         ("Expires", if key.expires_at_ms == 0 { html!("never") } else { ago(key.expires_at_ms, now) }),
         ("Revoked", ago(key.revoked_at_ms, now)),
@@ -113,14 +181,35 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
         ),
         input("URL or path", "url", "", "/orders/42"),
     );
-    let left = limits::left_for(visit, "key", &key.id, None).await;
     Ok(PageContent::titled(
         format!("Key {}", key.id),
         html!(
-            "{}{}{}",
+            "{}{}{}{}",
+            limits.alerts(visit),
             section("about", "Access", &html!("{}{}", about, actions)),
             still("why", "Why is a request with this key rejected?", &why),
-            left
+            limits.sections(visit)
         ),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_use_is_the_latest_on_any_node_and_names_what_is_unknown() {
+        let node = |known_since_ms, current_ms, previous_ms| NodeKeyUses {
+            known_since_ms,
+            current_ms,
+            previous_ms,
+            ..NodeKeyUses::default()
+        };
+        let silent = NodeKeyUses { name: "n3".to_owned(), unreachable: true, ..NodeKeyUses::default() };
+        let shown = |nodes: &[NodeKeyUses]| last_use_of(nodes, 100_000).into_string();
+        assert!(shown(&[node(1, 20_000, 0), node(1, 0, 70_000)]).contains(">30 s ago<"));
+        let unused = shown(&[node(1, 0, 0), node(60_000, 0, 0), silent.clone()]);
+        assert!(unused.contains("not in the last 40 s") && unused.contains("unknown on n3"), "{unused}");
+        assert_eq!(shown(&[silent]), "unknown");
+    }
 }

@@ -1,21 +1,24 @@
-//! The limits page: the rules, their plans and, for one caller, the amount that applies and the tokens that are left,
-//! held by nodes, reserved by calls, and owed.
+//! The limits page: the rules, their plans and who is running out. For one subject, it shows the amount that applies,
+//! the tokens that are left, and the forms that change them.
+
+mod of_caller;
+mod running_out;
+mod subject;
+
+pub(super) use of_caller::CallerLimits;
+pub(super) use subject::{LimitSubject, left, shortage};
 
 use super::{PageContent, Visit, adjust, resource};
 use crate::{
-    api::{ApiFailure, ReadAt, read},
-    graph::bar,
+    api::{ApiFailure, ReadAt},
     html::{Html, html},
-    parts::{badge, code, facts, input, link, moment, section, span, still, table, table_with_caption},
+    parts::{button, code, facts, hidden, input, link, section, still, table, table_with_caption},
 };
-use futures::future::join_all;
-use proto::admin::{LimitUsageReply, LimitUsageRequest, ResourceInfo};
+use proto::admin::{LimitUsageReply, ResourceInfo};
 use serde_json::Value;
 
-/// Maximum limits shown for one caller.
-const LIMITS_PER_CALLER_MAX: usize = 32;
 /// The rule of a subject that is counted but never rejected.
-const UNLIMITED: &str = "unlimited";
+pub(super) const UNLIMITED: &str = "unlimited";
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let name = visit.fields.get("name");
@@ -23,21 +26,38 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         return Ok(resource::list(visit, "limit").await?.into());
     }
     let info = resource::get(visit, ReadAt::Here, "limit", name).await?;
-    let per = per(&info.json);
-    let subject = visit.fields.get("subject");
-    let mut changes = Html::default();
-    let usage = match (subject, per.is_empty()) {
-        ("", false) => html!("<p>This limit counts by {}. Name one to see what is left.</p>", per.join(" and ")),
-        _ => match usage(visit, ReadAt::Here, &info, subject).await {
-            Ok(reply) => {
-                if visit.operator.may_write {
-                    changes = adjust::forms(&info, subject, &reply);
-                }
-                left(visit, &reply).await
-            }
-            Err(trouble) => trouble.to_html(),
-        },
+    let written = visit.fields.get("subject");
+    if written.is_empty() {
+        let low = running_out::subjects(visit, &info).await;
+        let content = html!("{}{}{}{}", low, subject_form(&info), plans(&info), resource::file(visit, &info)?);
+        return Ok(PageContent::titled(format!("Limit {name}"), content));
+    }
+    let subject = LimitSubject::of(&info, written);
+    let (usage, windows) = futures::join!(subject.usage(visit, ReadAt::Here), subject.closed_windows(visit));
+    let usage = match usage {
+        Ok(usage) => usage,
+        // The text is not shown again: it may be a whole key instead of its id.
+        Err(trouble) => {
+            return Ok(PageContent::titled(
+                format!("Limit {name}"),
+                html!("{}{}", trouble.to_html(), subject_form(&info)),
+            ));
+        }
     };
+    let history = subject::history(&windows, "Closed windows, newest first");
+    let content = html!(
+        "<div id=\"spent\" data-live>{}</div>{}{}{}{}",
+        subject::alert(visit, &subject, &usage),
+        section("left", "Usage", &details(visit, &info, &subject, &usage).await),
+        visit.operator.may_write.then(|| adjust::forms(&info, written, &usage)),
+        (!history.is_empty()).then(|| section("history", "Usage history", &history)),
+        plans(&info)
+    );
+    Ok(PageContent::titled(format!("Limit {name} for {}", usage.subject), content))
+}
+
+fn subject_form(limit: &ResourceInfo) -> Html {
+    let per = per(&limit.json);
     let hint = per.iter().map(|part| match part.as_str() {
         "key" => "the id of a key",
         "consumer" => "a consumer's name",
@@ -45,19 +65,36 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         "route" => "a route's name",
         _ => "a value",
     });
-    let hint = hint.collect::<Vec<_>>().join(", ");
     let form = html!(
-        "<form class=\"filter\" method=\"get\" action=\"/limits\"><input type=\"hidden\" name=\"name\" value=\"{}\">{}<button>Show</button></form>",
-        name,
-        input(&format!("Counted by {}", per.join(", ")), "subject", subject, &hint)
+        "<form class=\"filter\" method=\"get\" action=\"/limits\">{}{}<button>Show</button></form>",
+        hidden("name", &limit.name),
+        input(&format!("Counted by {}", per.join(", ")), "subject", "", &hint.collect::<Vec<_>>().join(", "))
     );
-    // A limit that all callers share needs no form.
-    let form = if per.is_empty() { Html::default() } else { still("whom", "Choose a subject", &form) };
-    let rest = resource::one(visit, "limit", name).await?;
-    Ok(PageContent::titled(
-        format!("Limit {name}"),
-        html!("{}{}{}{}{}", form, section("left", "Remaining tokens", &usage), changes, plans(&info), rest),
-    ))
+    still("whom", "Look up a subject", &form)
+}
+
+/// One subject's amount and use, and the part of it that each node holds.
+async fn details(visit: &Visit, limit: &ResourceInfo, subject: &LimitSubject, usage: &LimitUsageReply) -> Html {
+    let name = visit.node_names().await;
+    let rows = usage.outstanding.iter().map(|node| {
+        vec![html!("{}", name(node.node)), html!("{}", node.amount), html!("{}", node.reserved), html!("{}", node.owed)]
+    });
+    let columns = ["Node", "Holds", "Reserved by calls", "Owed"];
+    let held = table_with_caption("Allowances by node", &columns, &rows.collect::<Vec<_>>(), &Html::default());
+    // A token's subject has a slash, and no page.
+    let named = per(&limit.json).into_iter().zip(&subject.parts).filter(|(_, part)| !part.contains('/'));
+    let mut shown: Vec<(&str, Html)> = named
+        .filter_map(|(per, part)| match per.as_str() {
+            "consumer" => Some(("Consumer", link("/consumers", &[("name", part)], part))),
+            "key" => Some(("Key", link("/keys", &[("id", part)], part))),
+            "route" => Some(("Route", link("/routes", &[("name", part)], part))),
+            _ => None,
+        })
+        .collect();
+    shown.push(("Plan", html!("{}", usage.plan)));
+    shown.extend(subject::amounts(visit, usage));
+    let all = button("/limits", &[("name", &limit.name)], "All subjects of this limit");
+    html!("{}{}{}<p class=\"actions\">{}</p>", subject::gauge(usage), facts(&shown), held, all)
 }
 
 /// The parts of a limit's `per` field.
@@ -93,137 +130,6 @@ fn plan_by(spec: &Value) -> &str {
 fn rule_text(rule: &Value) -> String {
     let amount = rule.get("quota").or_else(|| rule.get("rate")).unwrap_or(rule).as_str().unwrap_or_default();
     rule.get("burst").map_or_else(|| amount.to_owned(), |burst| format!("{amount}, burst {burst}"))
-}
-
-/// Splits a subject at its commas. The last part keeps any further ones, because it may be a header's value.
-pub(super) fn subject_parts(limit: &ResourceInfo, subject: &str) -> Vec<String> {
-    subject.splitn(per(&limit.json).len(), ',').map(|part| part.trim().to_owned()).collect()
-}
-
-/// Reads a subject's amount, and its counts if the cluster has them.
-pub(super) async fn usage(
-    visit: &Visit,
-    at: ReadAt,
-    limit: &ResourceInfo,
-    subject: &str,
-) -> Result<LimitUsageReply, ApiFailure> {
-    let request = LimitUsageRequest {
-        name: limit.name.clone(),
-        subject: subject_parts(limit, subject),
-        overflow: false,
-        rule_only: resource::field(limit, "scope") == "node",
-    };
-    read(visit.admin.resources(at).limit_usage(request)).await
-}
-
-/// Renders one caller's amount and use of each limit that counts by `by` alone. For a `consumer`, it adds the amounts
-/// of the limits that count its keys or routes separately. Empty if there is no such limit.
-pub(super) async fn left_for(visit: &Visit, by: &str, subject: &str, consumer: Option<&ResourceInfo>) -> Html {
-    let Ok(limits) = resource::all(visit, "limit").await else { return Html::default() };
-    let (counting, others): (Vec<&ResourceInfo>, Vec<_>) = limits.iter().partition(|limit| per(&limit.json) == [by]);
-    let asked = counting.iter().take(LIMITS_PER_CALLER_MAX).map(|limit| left_in(visit, limit, subject));
-    let asked: Vec<_> = asked.collect();
-    let mut left: Html = join_all(asked).await.into_iter().collect();
-    if counting.len() > LIMITS_PER_CALLER_MAX {
-        let all = link("/limits", &[], "Show all limits");
-        left.push(&html!("<p>These are {} of {} limits. {}</p>", LIMITS_PER_CALLER_MAX, counting.len(), all));
-    }
-    left.push(&consumer.map(|consumer| amounts_by_plan(&others, consumer)));
-    if left.is_empty() { left } else { section("left", "Limits", &left) }
-}
-
-async fn left_in(visit: &Visit, limit: &ResourceInfo, subject: &str) -> Html {
-    let left = match usage(visit, ReadAt::Here, limit, subject).await {
-        Ok(reply) => html!("{}{}", left_of(&reply), facts(&amount_facts(&reply))),
-        Err(trouble) => trouble.to_html(),
-    };
-    html!("<h3>{}</h3>{}", link("/limits", &[("name", &limit.name), ("subject", subject)], &limit.name), left)
-}
-
-/// Renders what a consumer's plan gives it of limits under which it has several subjects.
-fn amounts_by_plan(limits: &[&ResourceInfo], consumer: &ResourceInfo) -> Html {
-    let attributes: Value = serde_json::from_str(&consumer.json).unwrap_or_default();
-    let row = |limit: &ResourceInfo| {
-        let per = per(&limit.json);
-        if !per.iter().any(|part| part == "consumer" || part == "key") {
-            return None;
-        }
-        let spec: Value = serde_json::from_str(&limit.json).ok()?;
-        let plan = attributes.get(plan_by(&spec)).and_then(Value::as_str);
-        let amount = match plan.and_then(|plan| Some((plan, spec.get("plans")?.get(plan)?))) {
-            Some((plan, rule)) => format!("{} (plan {plan})", rule_text(rule)),
-            None => format!("{} (default)", rule_text(&spec)),
-        };
-        let name = link("/limits", &[("name", &limit.name)], &limit.name);
-        Some(vec![name, html!("{}", per.join(", ")), html!("{}", amount)])
-    };
-    let rows: Vec<Vec<Html>> = limits.iter().copied().filter_map(row).collect();
-    let caption = "Limits with several subjects for one consumer";
-    table_with_caption(caption, &["Limit", "Counted by", "Amount without an override"], &rows, &Html::default())
-}
-
-/// The amount that applies, where it comes from, and the use of a quota.
-fn amount_facts(reply: &LimitUsageReply) -> Vec<(&'static str, Html)> {
-    let source = match reply.source.as_str() {
-        "" => "default".to_owned(),
-        "plan" => format!("plan {}", reply.plan),
-        other => other.to_owned(),
-    };
-    let mut shown = vec![("Amount", html!("{} ({})", reply.rule, source))];
-    shown.extend(reply.override_until_ms.map(|end| ("Override ends", moment(end))));
-    shown.extend((reply.granted > 0).then(|| ("Of which granted", html!("{}", reply.granted))));
-    shown.extend(reply.used.map(|tokens| ("Used", html!("{}", tokens))));
-    shown.extend(reply.reset_ms.map(|ms| ("New window", html!("in {}", span(ms)))));
-    shown
-}
-
-/// The usage bar and its caption. Tokens that nodes hold count as left, because they can still be spent there.
-fn left_of(reply: &LimitUsageReply) -> Html {
-    if reply.rule == UNLIMITED {
-        return Html::default();
-    }
-    if reply.limit_value == 0 {
-        return html!("<p class=\"quiet\">Each node counts this limit by itself, so its use is not shown.</p>");
-    }
-    let held: u64 = reply.outstanding.iter().map(|node| node.amount).sum();
-    let left = reply.available.saturating_add(held);
-    let whole = reply.limit_value.max(left);
-    html!(
-        "{}<p><b>{}</b> of {} left, of which nodes hold {} as allowances.</p>",
-        bar(&[("held", held), ("free", reply.available), ("used", whole - left)], whole),
-        left,
-        reply.limit_value,
-        held
-    )
-}
-
-async fn left(visit: &Visit, reply: &LimitUsageReply) -> Html {
-    let name = visit.node_names().await;
-    let rows: Vec<Vec<Html>> = reply
-        .outstanding
-        .iter()
-        .map(|node| {
-            vec![
-                html!("{}", name(node.node)),
-                html!("{}", node.amount),
-                html!("{}", node.reserved),
-                html!("{}", node.owed),
-            ]
-        })
-        .collect();
-    let is_counted = reply.limit_value > 0;
-    let none = if is_counted { html!("<p class=\"quiet\">No node holds any of it now.</p>") } else { Html::default() };
-    let mode =
-        if reply.mode == "shadow" { badge("idle", "Shadow: counts, but rejects nothing") } else { html!("enforced") };
-    let mut shown = vec![("Subject", code(&reply.subject)), ("Mode", mode), ("Plan", html!("{}", reply.plan))];
-    shown.extend(amount_facts(reply));
-    shown.extend(reply.unconfirmed.map(|tokens| ("Unconfirmed", html!("{}", tokens))));
-    html!(
-        "{}{}{}",
-        left_of(reply),
-        facts(&shown),
-        table_with_caption("Allowances by node", &["Node", "Holds", "Reserved by calls", "Owed"], &rows, &none)
-    )
 }
 
 #[cfg(test)]

@@ -1,17 +1,34 @@
 //! Rendering shared by all resource kinds: the list, and a single resource as resource file text. Anything specific to
 //! one kind is in that kind's page.
 
+pub(super) mod paging;
+
 use super::Visit;
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{badge, button, empty, input, link, section, still, table_with_caption, url},
+    parts::{ago, badge, button, choice, empty, input, link, section, still, url},
 };
-use proto::admin::{GetResourceRequest, ListResourcesRequest, ResourceInfo};
+use paging::Paged;
+use proto::admin::{GetResourceRequest, ResourceInfo, ResourcePageRequest};
 use serde_json::{Value, json};
 
-/// Maximum rows in a list. The others can be found by searching.
-const ROWS_MAX: usize = 200;
+/// The fields of a list's form.
+const FIELDS: [&str; 6] = ["search", "plan", "role", "owner", "state", "sort"];
+/// The orders of every list, followed by those that only consumers have.
+const SORTS: [(&str, &str); 7] = [
+    ("", "Name"),
+    ("-name", "Name, descending"),
+    ("-changed", "Last changed"),
+    ("owner", "Owner"),
+    ("plan", "Plan"),
+    ("-plan", "Plan, descending"),
+    ("state", "Disabled first"),
+];
+const COMMON_SORTS: usize = 4;
+const STATES: [(&str, &str); 3] = [("", "any"), ("enabled", "enabled"), ("disabled", "disabled")];
+/// A list counts the keys of a consumer up to this number.
+const KEYS_COUNTED_MAX: u64 = 1_000;
 /// Longer cells in a list are truncated.
 const CELL_CHARS_MAX: usize = 60;
 
@@ -29,7 +46,7 @@ pub(super) struct ResourceView {
     none: &'static str,
 }
 
-const VIEWS: [ResourceView; 6] = [
+const VIEWS: [ResourceView; 8] = [
     ResourceView {
         kind: "route",
         plural: "routes",
@@ -50,7 +67,7 @@ const VIEWS: [ResourceView; 6] = [
         plural: "consumers",
         path: "/consumers",
         title: "Consumers",
-        columns: &[("Plan", "plan"), ("Roles", "roles")],
+        columns: &[("Roles", "roles")],
         none: "A consumer is an API client: it has keys, and roles that policies read.",
     },
     ResourceView {
@@ -92,6 +109,22 @@ const VIEWS: [ResourceView; 6] = [
         columns: &[("After", "after"), ("Of", "of"), ("Per", "per"), ("For", "for")],
         none: "A rule suspends callers whose requests are rejected too often.",
     },
+    ResourceView {
+        kind: "issuer",
+        plural: "issuers",
+        path: "/issuers",
+        title: "Issuers",
+        columns: &[("Issuer", "issuer"), ("Audiences", "audiences")],
+        none: "An issuer is an identity provider whose tokens routes can accept.",
+    },
+    ResourceView {
+        kind: "certificate",
+        plural: "certificates",
+        path: "/certificates",
+        title: "Certificates",
+        columns: &[],
+        none: "The HTTPS listener presents these certificates, in addition to the node's own files.",
+    },
 ];
 
 pub(super) fn view(kind: &str) -> Result<&'static ResourceView, ApiFailure> {
@@ -101,54 +134,59 @@ pub(super) fn view(kind: &str) -> Result<&'static ResourceView, ApiFailure> {
         .ok_or_else(|| ApiFailure::not_found(&format!("kind of resource {kind:?}")))
 }
 
-/// All resources of a kind.
-pub(super) async fn all(visit: &Visit, kind: &str) -> Result<Vec<ResourceInfo>, ApiFailure> {
-    let request = ListResourcesRequest { kind: kind.to_owned() };
-    Ok(read(visit.admin.resources(ReadAt::Here).list(request)).await?.resources)
-}
-
 /// Reads one resource with the given consistency.
 pub(super) async fn get(visit: &Visit, at: ReadAt, kind: &str, name: &str) -> Result<ResourceInfo, ApiFailure> {
     let request = GetResourceRequest { kind: kind.to_owned(), name: name.to_owned() };
     read(visit.admin.resources(at).get(request)).await
 }
 
-/// Renders the list of one kind, filtered by the search field.
+/// Renders one page of the list of a kind, with the form that searches and sorts it.
 pub(super) async fn list(visit: &Visit, kind: &'static str) -> Result<Html, ApiFailure> {
     let view = view(kind)?;
-    let search = visit.fields.get("search");
-    let all = all(visit, kind).await?;
-    let matching: Vec<&ResourceInfo> = all
-        .iter()
-        .filter(|info| search.is_empty() || info.name.contains(search) || info.json.contains(search))
-        .collect();
-    let rows: Vec<Vec<Html>> = matching.iter().take(ROWS_MAX).map(|info| row(view, info)).collect();
-    let mut columns = vec!["Name"];
-    if kind == "consumer" {
-        columns.extend(["State", "Keys"]);
+    let paged = Paged { visit, path: view.path, fields: &FIELDS, plural: view.plural };
+    let (sort, descending) = paged.sort();
+    let asked = |field: &str| visit.fields.get(field).to_owned();
+    let request = ResourcePageRequest {
+        kind: kind.to_owned(),
+        search: asked("search"),
+        plan: asked("plan"),
+        role: asked("role"),
+        owner: asked("owner"),
+        state: asked("state"),
+        page_token: asked("page"),
+        page_size: 0,
+        sort,
+        descending,
+    };
+    let reply = read(visit.admin.lists(ReadAt::Here).resources(request)).await?;
+    let page = reply.page.unwrap_or_default();
+    if page.total == 0 {
+        let none = empty(&format!("No {} yet", view.plural), &html!("{} {}", view.none, write_more(visit)));
+        return Ok(section("list", view.title, &none));
     }
-    columns.extend(view.columns.iter().map(|(title, _)| *title));
-    let none = match search {
-        "" => empty(&format!("No {} yet", view.plural), &html!("{} {}", view.none, write_more(visit))),
-        _ => empty("Nothing matches", &link(view.path, &[], "Show all")),
+    let cells: Vec<_> = reply.resources.iter().map(|info| row(visit, view, info, &reply.plan_attribute)).collect();
+    let columns: Vec<&'static str> = cells.first().into_iter().flatten().map(|(column, _)| *column).collect();
+    let rows: Vec<Vec<Html>> = cells.into_iter().map(|row| row.into_iter().map(|(_, cell)| cell).collect()).collect();
+    let listed = html!("{}<p>{}</p>", paged.table(&page, &columns, &rows), write_more(visit));
+    Ok(html!("{}{}", list_form(visit, view), section("list", view.title, &listed)))
+}
+
+fn list_form(visit: &Visit, view: &ResourceView) -> Html {
+    let text = |label, field, hint| input(label, field, visit.fields.get(field), hint);
+    let (inputs, sorts) = if view.kind == "consumer" {
+        let state = choice("State", "state", visit.fields.get("state"), &STATES);
+        let search = text("Search", "search", "a word of the name, or an attribute");
+        (html!("{}{}{}{}", search, text("Plan", "plan", "any"), text("Role", "role", "any"), state), SORTS.len())
+    } else {
+        (text("Search", "search", "a name, or any text in it"), COMMON_SORTS)
     };
-    let shown = match (matching.len(), all.len()) {
-        (found, _) if found > ROWS_MAX => format!("{ROWS_MAX} of {found}: search to see fewer"),
-        (found, of) if found < of => format!("{found} of {of}"),
-        (_, of) => format!("{of} in total"),
-    };
-    let search_form = html!(
-        "<form class=\"filter\" method=\"get\" action=\"{}\">{}<button>Search</button></form>",
+    html!(
+        "<form class=\"filter find\" role=\"search\" method=\"get\" action=\"{}\">{}{}{}<button>Search</button></form>",
         view.path,
-        input("Search", "search", search, "a name, or any text in it")
-    );
-    let search_form = if all.len() > 10 || !search.is_empty() { search_form } else { Html::default() };
-    let add = if rows.is_empty() { Html::default() } else { html!("<p>{}</p>", write_more(visit)) };
-    Ok(html!(
-        "{}{}",
-        search_form,
-        section("list", view.title, &html!("{}{}", table_with_caption(&shown, &columns, &rows, &none), add))
-    ))
+        inputs,
+        text("Owner", "owner", "any"),
+        choice("Sort by", "sort", visit.fields.get("sort"), SORTS.get(..sorts).unwrap_or_default())
+    )
 }
 
 fn write_more(visit: &Visit) -> Html {
@@ -159,18 +197,46 @@ fn write_more(visit: &Visit) -> Html {
     }
 }
 
-fn row(view: &ResourceView, info: &ResourceInfo) -> Vec<Html> {
-    let mut row = vec![link(view.path, &[("name", &info.name)], &info.name)];
+/// The cells of a resource's row, each with its column.
+fn row(visit: &Visit, view: &ResourceView, info: &ResourceInfo, plan_attribute: &str) -> Vec<(&'static str, Html)> {
+    let spec: Value = serde_json::from_str(&info.json).unwrap_or_default();
+    let mut name = link(view.path, &[("name", &info.name)], &info.name);
+    if view.kind == "route" && is_open(&spec) {
+        name.push(&html!(" {}", badge("warn", "Open")));
+    }
+    let mut row = vec![("Name", name)];
     if view.kind == "consumer" {
         let state = if info.enabled { badge("good", "Enabled") } else { badge("bad", "Disabled") };
-        row.extend([state, link("/keys", &[("consumer", &info.name)], &info.keys.to_string())]);
+        let keys = format!("{}{}", info.keys, if info.keys >= KEYS_COUNTED_MAX { "+" } else { "" });
+        let keys = link("/keys", &[("consumer", &info.name)], &keys);
+        row.extend([("Plan", html!("{}", cell(spec.get(plan_attribute)))), ("State", state), ("Keys", keys)]);
     }
-    let spec: Value = serde_json::from_str(&info.json).unwrap_or_default();
-    row.extend(view.columns.iter().map(|(_, field)| match *field {
-        "" => html!("<code>{}</code>", cell(Some(&spec))),
-        field => html!("{}", cell(spec.get(field))),
+    if view.kind == "certificate" {
+        let state = info.certificate.clone().unwrap_or_default();
+        let expires = match state.not_after_ms {
+            0 => badge("warn", "No certificate yet"),
+            end if end <= visit.here.now_ms => badge("bad", "Expired"),
+            end => ago(end, visit.here.now_ms),
+        };
+        let problem = if state.problem.is_empty() { html!("–") } else { html!("{}", state.problem) };
+        row.extend([
+            ("Hosts", html!("{}", cell(Some(&json!(state.names))))),
+            ("Expires", expires),
+            ("Problem", problem),
+        ]);
+    }
+    row.extend(view.columns.iter().map(|(column, field)| match *field {
+        "" => (*column, html!("<code>{}</code>", cell(Some(&spec)))),
+        field => (*column, html!("{}", cell(spec.get(field)))),
     }));
+    row.push(("Owner", html!("{}", if info.owner.is_empty() { "–" } else { &info.owner })));
     row
+}
+
+/// Whether a route admits requests without a credential.
+fn is_open(route: &Value) -> bool {
+    let methods = route.get("authenticate").and_then(Value::as_array);
+    methods.is_some_and(|methods| methods.iter().any(|method| method == "none"))
 }
 
 /// A short rendering of a resource's field. Empty if the field is absent.
@@ -202,8 +268,13 @@ fn cell(value: Option<&Value>) -> String {
 
 /// Renders one resource: its text, its revision, and links to the editor and the audit log.
 pub(super) async fn one(visit: &Visit, kind: &'static str, name: &str) -> Result<Html, ApiFailure> {
+    file(visit, &get(visit, ReadAt::Here, kind, name).await?)
+}
+
+/// Like [`one`], for a resource that has been read.
+pub(super) fn file(visit: &Visit, info: &ResourceInfo) -> Result<Html, ApiFailure> {
+    let (kind, name) = (info.kind.as_str(), info.name.as_str());
     let view = view(kind)?;
-    let info = get(visit, ReadAt::Here, kind, name).await?;
     let edit = if visit.operator.may_write {
         button("/edit", &[("kind", kind), ("name", name)], "Edit…")
     } else {
@@ -211,12 +282,13 @@ pub(super) async fn one(visit: &Visit, kind: &'static str, name: &str) -> Result
     };
     let history = url("/audit", &[("since", "all"), ("about", &in_audit(kind, name))]);
     let actions = html!(
-        "<p class=\"actions\">{}<a class=\"button\" href=\"{}\">Who changed it</a> <span class=\"quiet\">revision {}</span></p>",
+        "<p class=\"actions\">{}<a class=\"button\" href=\"{}\">Who changed it</a> <span class=\"quiet\">revision {}{}</span></p>",
         edit,
         history,
-        info.revision
+        info.revision,
+        (!info.owner.is_empty()).then(|| format!(", owner {}", info.owner))
     );
-    Ok(still("text", "As a resource file", &html!("<pre tabindex=\"0\">{}</pre>{}", text(view, &info), actions)))
+    Ok(still("text", "As a resource file", &html!("<pre tabindex=\"0\">{}</pre>{}", text(view, info), actions)))
 }
 
 /// The search text that finds a resource in the audit log. Consumers use the bare name, because that is how the log

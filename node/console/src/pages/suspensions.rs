@@ -4,9 +4,12 @@ use super::{PageContent, Visit, resource};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{ago, button, code, empty, link, section, table},
+    parts::{ago, button, code, empty, input, link, section, table},
 };
 use proto::admin::{ListSuspensionsRequest, Suspension};
+
+/// Suspensions on a page. The cluster has at most 10,000.
+const PAGE_ROWS: usize = 50;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     if !visit.fields.get("name").is_empty() {
@@ -18,11 +21,31 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     }
     let mut client = visit.admin.suspensions(ReadAt::Here);
     let reply = read(client.list(ListSuspensionsRequest {})).await?;
-    let rows: Vec<Vec<Html>> = reply.suspensions.iter().map(|one| row(visit, one)).collect();
+    let (caller, before) = (visit.fields.get("caller"), visit.fields.number("before"));
+    let found =
+        reply.suspensions.iter().filter(|one| one.caller.contains(caller) && before.is_none_or(|id| one.id < id));
+    let found: Vec<&Suspension> = found.collect();
+    let rows: Vec<Vec<Html>> = found.iter().take(PAGE_ROWS).map(|one| row(visit, one)).collect();
+    let older = found.get(PAGE_ROWS - 1).filter(|_| found.len() > PAGE_ROWS).map(|last| {
+        html!(
+            "<p>{}</p>",
+            link("/suspensions", &[("caller", caller), ("before", &last.id.to_string())], "Older suspensions")
+        )
+    });
+    let form = (reply.suspensions.len() > PAGE_ROWS || !caller.is_empty()).then(|| {
+        html!(
+            "<form class=\"filter find\" method=\"get\" action=\"/suspensions\">{}<button>Find</button></form>",
+            input("Suspended caller", "caller", caller, "a part of its name, key id or address")
+        )
+    });
     let columns = ["Caller", "Kind", "Rule", "Since", "Expires", "Lift"];
-    let none = empty("No caller is suspended", &"Callers that a rule below suspends appear here.");
+    let none = match reply.suspensions.is_empty() {
+        true => empty("No caller is suspended", &"Callers that a rule below suspends appear here."),
+        false => empty("Nothing matches", &link("/suspensions", &[], "Show all")),
+    };
     let callers = table("Suspended callers, newest first", &columns, &rows, &none);
-    Ok(html!("{}{}", section("callers", "Callers", &callers), resource::list(visit, "suspension").await?).into())
+    let callers = section("callers", "Callers", &html!("{}{}", callers, older));
+    Ok(html!("{}{}{}", form, callers, resource::list(visit, "suspension").await?).into())
 }
 
 fn row(visit: &Visit, one: &Suspension) -> Vec<Html> {

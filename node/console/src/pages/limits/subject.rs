@@ -1,0 +1,186 @@
+//! One subject of a limit: how the services and the URLs name it, and how its amount, use and history are shown.
+
+use super::{UNLIMITED, per};
+use crate::{
+    api::{ApiFailure, ReadAt, read},
+    graph::bar,
+    html::{Html, html},
+    pages::{Visit, adjust, resource},
+    parts::{ago, badge, link, moment, notice, table_with_caption},
+};
+use proto::admin::{LimitReportRequest, LimitUsageReply, LimitUsageRequest, ResourceInfo, SubjectUsage};
+
+/// The text of the subject that all callers beyond `max_subjects` share.
+const OVERFLOW: &str = "(overflow)";
+/// The digits of the hash that stands for the value of a header or a claim.
+const HASH_DIGITS: usize = 32;
+/// Closed windows shown for one subject.
+const WINDOWS_MAX: usize = 13;
+
+/// A subject of a limit.
+pub(in crate::pages) struct LimitSubject {
+    pub limit: String,
+    /// The subject as an operator writes it. Empty if it cannot be written.
+    pub written: String,
+    /// Its parts in the order of `per`.
+    pub parts: Vec<String>,
+    pub overflow: bool,
+    /// Whether each node counts the limit by itself.
+    is_local: bool,
+}
+
+impl LimitSubject {
+    /// The subject that an operator wrote.
+    pub(in crate::pages) fn of(limit: &ResourceInfo, written: &str) -> Self {
+        Self::new(&limit.name, per(&limit.json).len(), &resource::field(limit, "scope"), written.to_owned())
+    }
+
+    /// A subject in the canonical form that the services return. `per` has commas between its parts.
+    pub(in crate::pages) fn listed(limit: &str, per: &str, scope: &str, canonical: &str) -> Self {
+        let count = per.split(',').count();
+        let parts = per.split(',').zip(canonical.splitn(count, ',')).map(|(per, part)| {
+            let is_hash = per.contains(':') && part.len() == HASH_DIGITS;
+            if is_hash { format!("hash:{part}") } else { part.to_owned() }
+        });
+        // A long subject is known only by its hash, and `<ip>` stands for a part that only a real request has.
+        let is_opaque = canonical.starts_with("sha256:") || canonical.split(',').any(|part| part.starts_with('<'));
+        Self::new(limit, count, scope, if is_opaque { String::new() } else { parts.collect::<Vec<_>>().join(",") })
+    }
+
+    fn new(limit: &str, count: usize, scope: &str, written: String) -> Self {
+        let overflow = written == OVERFLOW;
+        // The last part keeps any further commas, because it may be a header's value.
+        let parts = written.splitn(count, ',').filter(|_| !overflow).map(|part| part.trim().to_owned()).collect();
+        Self { limit: limit.to_owned(), written, parts, overflow, is_local: scope == "node" }
+    }
+
+    /// A link to the subject's page, or else to that of its limit.
+    pub(in crate::pages) fn link(&self, text: &str) -> Html {
+        link("/limits", &[("name", &self.limit), ("subject", &self.written)], text)
+    }
+
+    /// Reads the subject's amount, and its counts if the cluster has them.
+    pub(in crate::pages) async fn usage(&self, visit: &Visit, at: ReadAt) -> Result<LimitUsageReply, ApiFailure> {
+        let (name, subject) = (self.limit.clone(), self.parts.clone());
+        let request = LimitUsageRequest { name, subject, overflow: self.overflow, rule_only: self.is_local };
+        read(visit.admin.resources(at).limit_usage(request)).await
+    }
+
+    /// Reads the subject's closed windows, newest first. Only a quota that the cluster counts has any.
+    pub(super) async fn closed_windows(&self, visit: &Visit) -> Vec<SubjectUsage> {
+        let request = LimitReportRequest {
+            name: self.limit.clone(),
+            window: "all".to_owned(),
+            subject: self.parts.clone(),
+            overflow: self.overflow,
+            ..LimitReportRequest::default()
+        };
+        let rows = read(visit.admin.limits(ReadAt::Here).report(request)).await.map(|reply| reply.rows);
+        rows.unwrap_or_default().into_iter().rev().filter(|row| row.window_end_ms <= visit.here.now_ms).collect()
+    }
+}
+
+/// Tokens that nodes hold count as left, because they can still be spent there.
+pub(in crate::pages) fn left(usage: &LimitUsageReply) -> u64 {
+    let held = usage.outstanding.iter().map(|node| node.amount).fold(usage.available, u64::saturating_add);
+    usage.outstanding.iter().map(|node| node.owed).fold(held, u64::saturating_sub)
+}
+
+/// Renders a notice if the subject has used up a quota.
+pub(super) fn alert(visit: &Visit, subject: &LimitSubject, usage: &LimitUsageReply) -> Html {
+    if left(usage) == 0 { shortage(visit, subject, usage) } else { Html::default() }
+}
+
+/// Renders a notice that says until when a quota rejects requests. Empty for a rate, which refills by itself.
+pub(in crate::pages) fn shortage(visit: &Visit, subject: &LimitSubject, usage: &LimitUsageReply) -> Html {
+    let Some(end) = usage.window_end_ms else { return Html::default() };
+    let (kind, effect) = match usage.mode.as_str() {
+        "shadow" => ("warn", "It is a shadow limit. Otherwise it would reject requests"),
+        _ => ("bad", "It rejects requests with 429"),
+    };
+    let links = adjust::links(visit, &subject.written, usage);
+    let links = (!links.is_empty()).then(|| html!("<p class=\"actions\">{}</p>", links));
+    let text = html!("{} until {} ({}).{}", effect, moment(end), ago(end, visit.here.now_ms), links);
+    let state = if left(usage) == 0 { "used up" } else { "nearly used up" };
+    notice(kind, &format!("The quota {} is {state} for {}", usage.limit, usage.subject), &text)
+}
+
+/// Renders the usage bar and its caption.
+pub(super) fn gauge(usage: &LimitUsageReply) -> Html {
+    if usage.rule == UNLIMITED {
+        return Html::default();
+    }
+    if usage.limit_value == 0 {
+        return html!("<p class=\"about\">Each node counts this limit by itself, so its use is not shown.</p>");
+    }
+    let left = left(usage);
+    let (state, bar) = level(left, usage.limit_value);
+    html!("<p class=\"level\"><span><b>{}</b> of {} left</span>{}</p>{}", left, usage.limit_value, state, bar)
+}
+
+/// The badge of a subject that is running out, and a bar that fills as the amount is used.
+pub(super) fn level(left: u64, whole: u64) -> (Html, Html) {
+    let (fill, state) = match left {
+        0 => ("spent", badge("bad", "Used up")),
+        _ if left <= whole / 5 => ("low", badge("warn", "Running out")),
+        _ => ("held", Html::default()),
+    };
+    (state, bar(&[(fill, whole.saturating_sub(left))], whole))
+}
+
+/// The amount that applies, where it comes from, and the use of a quota.
+pub(super) fn amounts(visit: &Visit, usage: &LimitUsageReply) -> Vec<(&'static str, Html)> {
+    let source = match usage.source.as_str() {
+        "" => "default".to_owned(),
+        "plan" => format!("plan {}", usage.plan),
+        other => other.to_owned(),
+    };
+    let some =
+        |name, tokens: Option<u64>| tokens.filter(|tokens| *tokens > 0).map(|tokens| (name, html!("{}", tokens)));
+    let mut shown = vec![("Amount", html!("{} ({})", usage.rule, source))];
+    shown.extend((usage.mode == "shadow").then(|| ("Mode", badge("idle", "Shadow: rejects nothing"))));
+    shown.extend(usage.override_until_ms.map(|end| ("Override ends", moment(end))));
+    shown.extend(some("Of which granted", Some(usage.granted)));
+    shown.extend(usage.used.map(|tokens| ("Used", html!("{}", tokens))));
+    shown.extend(some("Unconfirmed", usage.unconfirmed));
+    shown.extend(some("Carried over", usage.carried));
+    shown.extend(usage.window_end_ms.map(|end| ("New window", ago(end, visit.here.now_ms))));
+    shown
+}
+
+/// Renders closed windows. Empty if there are none.
+pub(super) fn history(windows: &[SubjectUsage], caption: &str) -> Html {
+    let row = |window: &SubjectUsage| {
+        vec![
+            moment(window.window_start_ms),
+            html!("{}", if window.plan.is_empty() { "–" } else { &window.plan }),
+            html!("{}{}", window.used, (!window.r#final).then_some(" so far")),
+            html!("{}", window.granted),
+            html!("{}", window.unconfirmed),
+        ]
+    };
+    let rows: Vec<Vec<Html>> = windows.iter().take(WINDOWS_MAX).map(row).collect();
+    let caption = match windows.len() {
+        count if count > WINDOWS_MAX => format!("{caption}: {WINDOWS_MAX} of {count}"),
+        _ => caption.to_owned(),
+    };
+    table_with_caption(&caption, &["Window from", "Plan", "Used", "Granted", "Unconfirmed"], &rows, &Html::default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listed_subjects_are_written_as_the_services_read_them() {
+        let listed = |per, canonical: &str| LimitSubject::listed("l", per, "cluster", canonical);
+        let hash = "0f".repeat(16);
+        assert_eq!(
+            listed("consumer,header:x-team", &format!("{hash},{hash}")).parts,
+            [hash.clone(), format!("hash:{hash}")]
+        );
+        let overflow = listed("route,ip", OVERFLOW);
+        assert!(overflow.overflow && overflow.parts.is_empty() && overflow.written == OVERFLOW);
+        assert_eq!(listed("consumer,ip", "acme,<ip>").written, "");
+    }
+}
