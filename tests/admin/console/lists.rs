@@ -54,7 +54,7 @@ fn lists_are_paged_sorted_and_searched() {
     assert_eq!(listed("/consumers?search=paged&sort=state")[0], name(77));
     assert_eq!(listed("/consumers?search=079&plan=paged-gold"), [name(79)]);
     assert_eq!(listed("/keys?search=websh&consumer=paged-003"), [text(&key, "id")]);
-    browser.showing("/routes?search=/wanted", &[">paged</a>", ">Open<", "\"Owner\">paged-team<"]);
+    browser.showing("/routes?search=/wanted", &[">paged</a>", "\"Owner\">paged-team<"]);
     assert!(!browser.showing("/consumers?search=%3Cb%3Epaged", &["Nothing matches"]).contains("<b>paged"));
 
     ctl().run_file("apply", "consumers: { paged-000: { plan: paged-gold } }", &["--owner", "paged-team"]).done();

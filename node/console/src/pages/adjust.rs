@@ -50,7 +50,7 @@ fn takes_grants(usage: &LimitUsageReply) -> bool {
 pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply) -> Html {
     let form = |what: &str, inputs: Html, text: &str| {
         html!(
-            "<form class=\"filter\" method=\"get\" action=\"/change\">{}{}{}{}<button>{}</button></form>",
+            "<form class=\"filter adjust\" method=\"get\" action=\"/change\">{}{}{}{}<button>{}</button></form>",
             hidden("do", what),
             hidden("name", &limit.name),
             hidden("subject", subject),
@@ -85,7 +85,7 @@ pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply
         let remove = button("/change", &query, "Remove the override…");
         replace.push(&html!("<p class=\"actions\">{}<span>It is {} now.</span></p>", remove, usage.override_rule));
     }
-    html!("{}{}", grant, still("override", "Override the amount", &replace))
+    html!("<div id=\"adjust-title\">{}{}</div>", grant, still("override", "Override the amount", &replace))
 }
 
 /// Describes the change that one of the forms asks for.

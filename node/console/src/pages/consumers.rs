@@ -4,7 +4,7 @@ use super::{PageContent, Visit, keys, limits::CallerLimits, resource};
 use crate::{
     api::{ApiFailure, ReadAt},
     html::html,
-    parts::{badge, button, count, facts, link, section},
+    parts::{badge, button, facts, section},
 };
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
@@ -26,7 +26,6 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
             ("Plan", or_none(&resource::field(&info, limits.plan_attribute()))),
             ("Roles", or_none(&resource::field(&info, "roles"))),
             ("Owner", or_none(&info.owner)),
-            ("Keys", link("/keys", &[("consumer", name)], &count(info.keys, "key"))),
         ]),
         button("/requests", &[("consumer", name)], "Failed requests"),
         button("/history", &[("kind", "consumer"), ("name", name)], "History of changes"),

@@ -111,16 +111,16 @@ async fn used_up(visit: &Visit, reply: &ExplainReply) -> Html {
     subject.usage(visit, ReadAt::Here).await.map(|usage| limits::shortage(visit, &subject, &usage)).unwrap_or_default()
 }
 
-/// The colour and the words of the result. It is green only if no limit may be used up unseen. A rate that each node
-/// counts by itself is an exception, because it refills at once.
+/// The colour and the words of the result. It is green only if every quota was checked. A rate, whose rule names its
+/// burst, refills by itself.
 fn outcome(reply: &ExplainReply) -> (&'static str, &'static str) {
     let is_unchecked = |used: &LimitUse| {
-        let is_local_rate = used.scope == "node" && used.rule.contains("burst");
-        used.mode != "shadow" && used.remaining.is_none() && used.rule != limits::UNLIMITED && !is_local_rate
+        let is_quota = used.rule != limits::UNLIMITED && !used.rule.contains("burst");
+        is_quota && used.mode != "shadow" && used.remaining.is_none()
     };
     match (reply.allowed, reply.limits.iter().any(is_unchecked)) {
         (false, _) => ("bad", "is rejected"),
-        (true, true) => ("warn", "is allowed, unless a limit that could not be checked is used up"),
+        (true, true) => ("warn", "is allowed, unless a quota that could not be checked is used up"),
         (true, false) => ("good", "is allowed"),
     }
 }
@@ -192,7 +192,7 @@ mod tests {
         assert_eq!(colour(true, "5/day", "cluster", Some(1)), "good");
         assert_eq!(colour(true, "5/day", "cluster", None), "warn");
         assert_eq!(colour(true, "5/day", "node", None), "warn");
-        assert_eq!(colour(true, "5/s, burst 5", "node", None), "good");
+        assert_eq!(colour(true, "5/s, burst 5", "cluster", None), "good");
     }
 
     #[test]

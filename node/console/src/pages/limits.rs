@@ -29,7 +29,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let written = visit.fields.get("subject");
     if written.is_empty() {
         let low = running_out::subjects(visit, &info).await;
-        let content = html!("{}{}{}{}", low, subject_form(&info), plans(&info), resource::file(visit, &info)?);
+        let content = html!("{}{}{}{}", subject_form(&info), low, plans(&info), resource::file(visit, &info)?);
         return Ok(PageContent::titled(format!("Limit {name}"), content));
     }
     let subject = LimitSubject::of(&info, written);
@@ -44,7 +44,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
             ));
         }
     };
-    let history = subject::history(&windows, "Closed windows, newest first");
+    let history = usage.used.map(|_| subject::history(&windows, "Closed windows, newest first")).unwrap_or_default();
     let content = html!(
         "<div id=\"spent\" data-live>{}</div>{}{}{}{}",
         subject::alert(visit, &subject, &usage),
@@ -115,8 +115,8 @@ fn plans(limit: &ResourceInfo) -> Html {
     let mut rows: Vec<Vec<Html>> = plans.iter().map(|(name, rule)| row(code(name), rule)).collect();
     rows.push(row(html!("Any other, or none"), &spec));
     let by = match plan_by(&spec).strip_prefix("claim:") {
-        Some(claim) => html!("<p>The token's claim {} names the plan.</p>", code(claim)),
-        None => html!("<p>The consumer's attribute {} names the plan.</p>", code(plan_by(&spec))),
+        Some(claim) => html!("<p class=\"about\">The token's claim {} names the plan.</p>", code(claim)),
+        None => html!("<p class=\"about\">The consumer's attribute {} names the plan.</p>", code(plan_by(&spec))),
     };
     let amounts = table("Amounts by plan", &["Plan", "Amount"], &rows, &Html::default());
     section("plans", "Plans", &html!("{}{}", by, amounts))

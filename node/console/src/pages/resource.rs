@@ -7,7 +7,7 @@ use super::Visit;
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{ago, badge, button, choice, empty, input, link, section, still, url},
+    parts::{badge, button, choice, empty, input, link, section, still, url},
 };
 use paging::Paged;
 use proto::admin::{GetResourceRequest, ResourceInfo, ResourcePageRequest};
@@ -18,11 +18,11 @@ const FIELDS: [&str; 6] = ["search", "plan", "role", "owner", "state", "sort"];
 /// The orders of every list, followed by those that only consumers have.
 const SORTS: [(&str, &str); 7] = [
     ("", "Name"),
-    ("-name", "Name, descending"),
+    ("-name", "Name, Z to A"),
     ("-changed", "Last changed"),
     ("owner", "Owner"),
     ("plan", "Plan"),
-    ("-plan", "Plan, descending"),
+    ("-plan", "Plan, Z to A"),
     ("state", "Disabled first"),
 ];
 const COMMON_SORTS: usize = 4;
@@ -114,7 +114,7 @@ const VIEWS: [ResourceView; 8] = [
         plural: "issuers",
         path: "/issuers",
         title: "Issuers",
-        columns: &[("Issuer", "issuer"), ("Audiences", "audiences")],
+        columns: &[],
         none: "An issuer is an identity provider whose tokens routes can accept.",
     },
     ResourceView {
@@ -142,6 +142,15 @@ pub(super) async fn get(visit: &Visit, at: ReadAt, kind: &str, name: &str) -> Re
 
 /// Renders one page of the list of a kind, with the form that searches and sorts it.
 pub(super) async fn list(visit: &Visit, kind: &'static str) -> Result<Html, ApiFailure> {
+    list_with(visit, kind, |_| Vec::new()).await
+}
+
+/// Like [`list`]. `more` gives the cells that follow a resource's name, each with its column.
+pub(super) async fn list_with(
+    visit: &Visit,
+    kind: &'static str,
+    more: impl Fn(&ResourceInfo) -> Vec<(&'static str, Html)> + Send,
+) -> Result<Html, ApiFailure> {
     let view = view(kind)?;
     let paged = Paged { visit, path: view.path, fields: &FIELDS, plural: view.plural };
     let (sort, descending) = paged.sort();
@@ -164,9 +173,25 @@ pub(super) async fn list(visit: &Visit, kind: &'static str) -> Result<Html, ApiF
         let none = empty(&format!("No {} yet", view.plural), &html!("{} {}", view.none, write_more(visit)));
         return Ok(section("list", view.title, &none));
     }
-    let cells: Vec<_> = reply.resources.iter().map(|info| row(visit, view, info, &reply.plan_attribute)).collect();
-    let columns: Vec<&'static str> = cells.first().into_iter().flatten().map(|(column, _)| *column).collect();
-    let rows: Vec<Vec<Html>> = cells.into_iter().map(|row| row.into_iter().map(|(_, cell)| cell).collect()).collect();
+    let specs: Vec<Value> =
+        reply.resources.iter().map(|info| serde_json::from_str(&info.json).unwrap_or_default()).collect();
+    // A column that is empty on the whole page is left out.
+    let is_used = |(_, field): &&(&str, &str)| field.is_empty() || specs.iter().any(|spec| spec.get(field).is_some());
+    let fields: Vec<_> = view.columns.iter().filter(is_used).collect();
+    let row = |(info, spec): (&ResourceInfo, &Value)| {
+        let mut row = vec![("Name", link(view.path, &[("name", &info.name)], &info.name))];
+        row.extend(more(info));
+        row.extend(
+            (kind == "consumer").then(|| consumer_cells(info, spec.get(&reply.plan_attribute))).into_iter().flatten(),
+        );
+        row.extend(fields.iter().map(|(column, field)| match *field {
+            "" => (*column, html!("<code>{}</code>", cell(Some(spec)))),
+            field => (*column, html!("{}", cell(spec.get(field)))),
+        }));
+        row.push(("Owner", html!("{}", if info.owner.is_empty() { "–" } else { &info.owner })));
+        row
+    };
+    let (columns, rows) = paging::split_columns(reply.resources.iter().zip(&specs).map(row).collect());
     let listed = html!("{}<p>{}</p>", paged.table(&page, &columns, &rows), write_more(visit));
     Ok(html!("{}{}", list_form(visit, view), section("list", view.title, &listed)))
 }
@@ -175,7 +200,7 @@ fn list_form(visit: &Visit, view: &ResourceView) -> Html {
     let text = |label, field, hint| input(label, field, visit.fields.get(field), hint);
     let (inputs, sorts) = if view.kind == "consumer" {
         let state = choice("State", "state", visit.fields.get("state"), &STATES);
-        let search = text("Search", "search", "a word of the name, or an attribute");
+        let search = text("Search", "search", "name or attribute");
         (html!("{}{}{}{}", search, text("Plan", "plan", "any"), text("Role", "role", "any"), state), SORTS.len())
     } else {
         (text("Search", "search", "a name, or any text in it"), COMMON_SORTS)
@@ -197,46 +222,10 @@ fn write_more(visit: &Visit) -> Html {
     }
 }
 
-/// The cells of a resource's row, each with its column.
-fn row(visit: &Visit, view: &ResourceView, info: &ResourceInfo, plan_attribute: &str) -> Vec<(&'static str, Html)> {
-    let spec: Value = serde_json::from_str(&info.json).unwrap_or_default();
-    let mut name = link(view.path, &[("name", &info.name)], &info.name);
-    if view.kind == "route" && is_open(&spec) {
-        name.push(&html!(" {}", badge("warn", "Open")));
-    }
-    let mut row = vec![("Name", name)];
-    if view.kind == "consumer" {
-        let state = if info.enabled { badge("good", "Enabled") } else { badge("bad", "Disabled") };
-        let keys = format!("{}{}", info.keys, if info.keys >= KEYS_COUNTED_MAX { "+" } else { "" });
-        let keys = link("/keys", &[("consumer", &info.name)], &keys);
-        row.extend([("Plan", html!("{}", cell(spec.get(plan_attribute)))), ("State", state), ("Keys", keys)]);
-    }
-    if view.kind == "certificate" {
-        let state = info.certificate.clone().unwrap_or_default();
-        let expires = match state.not_after_ms {
-            0 => badge("warn", "No certificate yet"),
-            end if end <= visit.here.now_ms => badge("bad", "Expired"),
-            end => ago(end, visit.here.now_ms),
-        };
-        let problem = if state.problem.is_empty() { html!("–") } else { html!("{}", state.problem) };
-        row.extend([
-            ("Hosts", html!("{}", cell(Some(&json!(state.names))))),
-            ("Expires", expires),
-            ("Problem", problem),
-        ]);
-    }
-    row.extend(view.columns.iter().map(|(column, field)| match *field {
-        "" => (*column, html!("<code>{}</code>", cell(Some(&spec)))),
-        field => (*column, html!("{}", cell(spec.get(field)))),
-    }));
-    row.push(("Owner", html!("{}", if info.owner.is_empty() { "–" } else { &info.owner })));
-    row
-}
-
-/// Whether a route admits requests without a credential.
-fn is_open(route: &Value) -> bool {
-    let methods = route.get("authenticate").and_then(Value::as_array);
-    methods.is_some_and(|methods| methods.iter().any(|method| method == "none"))
+fn consumer_cells(info: &ResourceInfo, plan: Option<&Value>) -> [(&'static str, Html); 3] {
+    let state = if info.enabled { badge("good", "Enabled") } else { badge("bad", "Disabled") };
+    let keys = format!("{}{}", info.keys, if info.keys >= KEYS_COUNTED_MAX { "+" } else { "" });
+    [("Plan", html!("{}", cell(plan))), ("State", state), ("Keys", link("/keys", &[("consumer", &info.name)], &keys))]
 }
 
 /// A short rendering of a resource's field. Empty if the field is absent.

@@ -8,7 +8,7 @@ use crate::{
     parts::{empty, facts, link, section},
 };
 use futures::future::join_all;
-use proto::admin::{ConsumerLimit, ConsumerLimitsReply, ConsumerLimitsRequest, LimitUsageReply, SubjectUsage};
+use proto::admin::{ConsumerLimit, ConsumerLimitsReply, ConsumerLimitsRequest, LimitUsageReply};
 
 /// Subjects whose use is read for one page. Every node is asked about each.
 const SUBJECTS_MAX: usize = 32;
@@ -22,7 +22,7 @@ pub(in crate::pages) struct CallerLimits {
 struct CountedSubject {
     subject: LimitSubject,
     usage: Result<LimitUsageReply, ApiFailure>,
-    windows: Vec<SubjectUsage>,
+    windows: subject::ClosedWindows,
 }
 
 impl CallerLimits {

@@ -23,9 +23,8 @@ async fn page(visit: &Visit, limit: &ResourceInfo) -> Result<Html, ApiFailure> {
     let reply = read(visit.admin.limits(ReadAt::Here).running_out(request)).await?;
     let warnings = reply.warnings.iter().map(|text| notice("warn", "This list may be incomplete", &sentence(text)));
     let warnings: Html = warnings.collect();
-    let cells: Vec<_> = reply.subjects.iter().map(|low| row(visit, limit, low)).collect();
-    let columns: Vec<&'static str> = cells.first().into_iter().flatten().map(|(column, _)| *column).collect();
-    let rows: Vec<Vec<Html>> = cells.into_iter().map(|row| row.into_iter().map(|(_, cell)| cell).collect()).collect();
+    let (columns, rows) =
+        resource::paging::split_columns(reply.subjects.iter().map(|low| row(visit, limit, low)).collect());
     let none = (warnings.is_empty() && token.is_empty())
         .then(|| empty("No subject is running out", &"All have more than a fifth of their amount left."));
     let caption = "Subjects with a fifth of their amount or less left in the whole cluster, worst first";

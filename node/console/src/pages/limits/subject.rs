@@ -17,6 +17,9 @@ const HASH_DIGITS: usize = 32;
 /// Closed windows shown for one subject.
 const WINDOWS_MAX: usize = 13;
 
+/// The closed windows of a subject, or why they could not be read.
+pub(super) type ClosedWindows = Result<Vec<SubjectUsage>, ApiFailure>;
+
 /// A subject of a limit.
 pub(in crate::pages) struct LimitSubject {
     pub limit: String,
@@ -66,8 +69,8 @@ impl LimitSubject {
         read(visit.admin.resources(at).limit_usage(request)).await
     }
 
-    /// Reads the subject's closed windows, newest first. Only a quota that the cluster counts has any.
-    pub(super) async fn closed_windows(&self, visit: &Visit) -> Vec<SubjectUsage> {
+    /// Reads the subject's closed windows, newest first. Fails unless the limit is a quota that the cluster counts.
+    pub(super) async fn closed_windows(&self, visit: &Visit) -> ClosedWindows {
         let request = LimitReportRequest {
             name: self.limit.clone(),
             window: "all".to_owned(),
@@ -75,8 +78,8 @@ impl LimitSubject {
             overflow: self.overflow,
             ..LimitReportRequest::default()
         };
-        let rows = read(visit.admin.limits(ReadAt::Here).report(request)).await.map(|reply| reply.rows);
-        rows.unwrap_or_default().into_iter().rev().filter(|row| row.window_end_ms <= visit.here.now_ms).collect()
+        let rows = read(visit.admin.limits(ReadAt::Here).report(request)).await?.rows;
+        Ok(rows.into_iter().rev().filter(|row| row.window_end_ms <= visit.here.now_ms).collect())
     }
 }
 
@@ -122,7 +125,7 @@ pub(super) fn gauge(usage: &LimitUsageReply) -> Html {
 pub(super) fn level(left: u64, whole: u64) -> (Html, Html) {
     let (fill, state) = match left {
         0 => ("spent", badge("bad", "Used up")),
-        _ if left <= whole / 5 => ("low", badge("warn", "Running out")),
+        _ if left <= whole / 5 => ("low", badge("warn", "Low")),
         _ => ("held", Html::default()),
     };
     (state, bar(&[(fill, whole.saturating_sub(left))], whole))
@@ -149,7 +152,11 @@ pub(super) fn amounts(visit: &Visit, usage: &LimitUsageReply) -> Vec<(&'static s
 }
 
 /// Renders closed windows. Empty if there are none.
-pub(super) fn history(windows: &[SubjectUsage], caption: &str) -> Html {
+pub(super) fn history(windows: &ClosedWindows, caption: &str) -> Html {
+    let windows = match windows {
+        Ok(windows) => windows,
+        Err(trouble) => return html!("<p class=\"about\">{}: not available. {}.</p>", caption, trouble.title),
+    };
     let row = |window: &SubjectUsage| {
         vec![
             moment(window.window_start_ms),

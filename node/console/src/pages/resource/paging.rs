@@ -74,3 +74,9 @@ impl Paged<'_> {
         if links.is_empty() { links } else { html!("<p class=\"actions\">{}</p>", links) }
     }
 }
+
+/// Separates the columns from rows whose cells each name theirs. All rows must have the same columns.
+pub(in crate::pages) fn split_columns(rows: Vec<Vec<(&'static str, Html)>>) -> (Vec<&'static str>, Vec<Vec<Html>>) {
+    let columns = rows.first().into_iter().flatten().map(|(column, _)| *column).collect();
+    (columns, rows.into_iter().map(|row| row.into_iter().map(|(_, cell)| cell).collect()).collect())
+}
