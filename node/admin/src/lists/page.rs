@@ -50,7 +50,7 @@ pub(super) struct SelectedRows {
     pub info: PageInfo,
 }
 
-type Positions<'a> = Box<dyn Iterator<Item = ListPosition> + 'a>;
+type ListPositions<'a> = Box<dyn Iterator<Item = ListPosition> + 'a>;
 
 impl ListQuery {
     pub(super) fn select(&self, indexes: &mut ListIndexes, registry: &Registry) -> SelectedRows {
@@ -122,7 +122,7 @@ impl ListQuery {
         indexes: &'a mut ListIndexes,
         registry: &'a Registry,
         examined: &mut usize,
-    ) -> Positions<'a> {
+    ) -> ListPositions<'a> {
         let (from, is_reversed) = (self.start().map(|(_, row)| row), self.is_reversed());
         // The rows with one term are in the order of their ids, so a filter's index serves that order too.
         if let Some((facet, text)) =
@@ -142,7 +142,7 @@ impl ListQuery {
     }
 
     /// Takes the matching rows until the page is full, or the scan reaches its bound.
-    fn scan(&self, registry: &Registry, positions: Positions<'_>) -> SelectedRows {
+    fn scan(&self, registry: &Registry, positions: ListPositions<'_>) -> SelectedRows {
         let mut budget = if self.lists_documents() { DOCUMENT_SCAN_MAX } else { SCAN_MAX };
         let (mut info, mut found) = (PageInfo::default(), Vec::new());
         let (mut first, mut last, mut has_more) = (None, None, false);
@@ -205,7 +205,7 @@ impl ListQuery {
 }
 
 /// The entries of an index that follow `from`, or that precede it in reverse.
-fn beyond<'a>(index: &'a BTreeSet<ListPosition>, from: Option<&ListPosition>, is_reversed: bool) -> Positions<'a> {
+fn beyond<'a>(index: &'a BTreeSet<ListPosition>, from: Option<&ListPosition>, is_reversed: bool) -> ListPositions<'a> {
     let from = from.cloned().map_or(Bound::Unbounded, Bound::Excluded);
     match is_reversed {
         true => Box::new(index.range((Bound::Unbounded, from)).rev().cloned()),
@@ -219,7 +219,7 @@ fn with_term<'a>(
     text: &str,
     from: Option<&RowId>,
     is_reversed: bool,
-) -> Positions<'a> {
+) -> ListPositions<'a> {
     let wanted = term(text);
     let from = match from {
         Some(row) => (wanted.clone(), row.clone()),
