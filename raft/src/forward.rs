@@ -232,7 +232,7 @@ impl Node {
         found
     }
 
-    fn usage_here(&self, state: &State, id: &BucketId) -> Usage {
+    pub(crate) fn usage_here(&self, state: &State, id: &BucketId) -> Usage {
         let at = state.at.max(self.time());
         let Some(bucket) = state.buckets.peek(&state.registry, at, id) else { return Usage::default() };
         let mut outstanding: BTreeMap<NodeId, u64> = BTreeMap::new();

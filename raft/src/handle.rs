@@ -222,6 +222,12 @@ impl Handle {
         self.node.usage(id).await
     }
 
+    /// Like [`Handle::usage`], according to this node's applied state. It needs no leader.
+    #[must_use]
+    pub fn usage_here(&self, id: &BucketId) -> Usage {
+        self.node.usage_here(&self.node.applied().state, id)
+    }
+
     /// The whole state that this node has applied. It shares its maps, so the call is cheap.
     #[must_use]
     pub fn state(&self) -> machine::State {

@@ -1,5 +1,7 @@
 //! The web console: sign-in, session lifetime, CSRF protection, and an end-to-end test in a real browser.
 
+mod lists;
+
 use crate::shared::{Corner, ctl, dev};
 use std::{path::Path, process::Command};
 use tests::{
@@ -181,7 +183,8 @@ fn plans_are_shown_and_operators_set_overrides_and_grants() {
         })
     };
     let (consumer, subject) = (format!("/consumers?name={name}"), format!("name={name}&subject={name}"));
-    let page = shows(&consumer, &["<dt>Plan</dt><dd>pro<", "60/month (plan pro)", "9/s (plan pro)", "<dt>Used<"]);
+    let page =
+        shows(&consumer, &["<dt>Plan</dt><dd>pro<", "60/month (plan pro)", "9/s, burst 9 (plan pro)", "<dt>Used<"]);
     assert!(!page.contains("777/month"), "{page}");
     let page = shows(&format!("/consumers?search={name}"), &["data-label=\"Plan\">pro<", "&lt;b&gt;x"]);
     assert!(!page.contains("<b>x"), "{page}");

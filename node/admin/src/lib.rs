@@ -19,6 +19,7 @@ mod key_uses;
 mod keys;
 mod latest;
 mod limits;
+mod lists;
 mod live_explain;
 mod majority;
 mod members;
@@ -45,7 +46,7 @@ use machine::{Name, Registry, View, Wall, operator::Role};
 use pki::{enrol::Registrar, problem::Problem};
 use proto::admin::{
     audit_server::AuditServer, ca_server::CaServer, cache_server::CacheServer, cluster_server::ClusterServer,
-    consumers_server::ConsumersServer, keys_server::KeysServer, limits_server::LimitsServer,
+    consumers_server::ConsumersServer, keys_server::KeysServer, limits_server::LimitsServer, lists_server::ListsServer,
     members_server::MembersServer, operators_server::OperatorsServer, resources_server::ResourcesServer,
     revocations_server::RevocationsServer, secrets_server::SecretsServer, snapshots_server::SnapshotsServer,
     suspensions_server::SuspensionsServer,
@@ -116,6 +117,8 @@ struct Admin {
     settings: NodeCapabilities,
     jobs: Jobs,
     latest: Arc<latest::LatestResources>,
+    lists: Arc<parking_lot::Mutex<lists::ListIndexes>>,
+    low: Arc<parking_lot::Mutex<limits::LowSubjectIndexes>>,
     uses: Arc<dyn KeyUseSource>,
 }
 
@@ -171,8 +174,16 @@ fn add(
     (settings, reads): (NodeCapabilities, ReadFrom),
     uses: Arc<dyn KeyUseSource>,
 ) -> Routes {
-    let admin =
-        Admin { reads, settings, registrar: registrar.clone(), jobs: Jobs::default(), latest: Arc::default(), uses };
+    let admin = Admin {
+        reads,
+        settings,
+        registrar: registrar.clone(),
+        jobs: Jobs::default(),
+        latest: Arc::default(),
+        lists: Arc::default(),
+        low: Arc::default(),
+        uses,
+    };
     routes
         .add_service(ClusterServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(MembersServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
@@ -185,6 +196,7 @@ fn add(
         .add_service(RevocationsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SecretsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(LimitsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(ListsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(CacheServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SuspensionsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(AuditServer::new(admin).max_decoding_message_size(FILES_REQUEST_BYTES_MAX))

@@ -222,7 +222,7 @@ impl Resources for Admin {
             "" => None,
             text => Some(text.parse().map_err(|_| Problem::invalid(format!("{text:?} is not an IP address")))?),
         };
-        let sealing = self.registrar.sealing().clone();
+        let (sealing, latest) = (self.registrar.sealing().clone(), Arc::clone(&self.latest));
         let explain = move |_: &_| {
             let certificate = certificate.as_ref();
             // A route with `all` may need two tokens, which are separated by white space.
@@ -232,8 +232,7 @@ impl Resources for Admin {
             let credential = Presented::Several(&credentials);
             let (method, url) = (&request.method, &request.url);
             let imagined = HypotheticalRequest { credential, certificate, method, url, client };
-            let mut compiled =
-                resources::compile::Compiled::new(&view.registry, &resources::compile::Compiled::default());
+            let mut compiled = latest.compiled(&view.registry);
             compiled.load_shared_secrets(&|reference| match reference {
                 resources::document::SecretReference::Sealed(name) => {
                     sealing.value(&view.registry, name).map_err(|error| error.to_string())

@@ -80,6 +80,10 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::ResourcesLimitUsage
         | Method::SecretsList
         | Method::LimitsReport
+        | Method::LimitsRunningOut
+        | Method::LimitsOfConsumer
+        | Method::ListsResources
+        | Method::ListsKeys
         | Method::SuspensionsList
         | Method::AuditRead
         | Method::AuditPolicy
