@@ -7,7 +7,7 @@ use http::StatusCode;
 use prost::Message as _;
 use proto::admin::{
     Place, Problem, WriteOptions, audit_client::AuditClient, cluster_client::ClusterClient, keys_client::KeysClient,
-    limits_client::LimitsClient, requests_client::RequestsClient, resources_client::ResourcesClient,
+    limits_client::LimitsClient, lists_client::ListsClient, requests_client::RequestsClient, resources_client::ResourcesClient,
     suspensions_client::SuspensionsClient, upstreams_client::UpstreamsClient,
 };
 use std::{
@@ -88,7 +88,7 @@ impl Api {
 
     clients! {
         audit: AuditClient, cluster: ClusterClient, keys: KeysClient, limits: LimitsClient, resources: ResourcesClient,
-        requests: RequestsClient, suspensions: SuspensionsClient, upstreams: UpstreamsClient,
+        lists: ListsClient, requests: RequestsClient, suspensions: SuspensionsClient, upstreams: UpstreamsClient,
     }
 }
 
