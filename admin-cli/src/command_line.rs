@@ -1,11 +1,13 @@
 //! The clap definition of the command line: names, arguments and help. Each command is implemented in its noun's file.
 
 mod consumers;
+mod history;
 mod keys;
 mod limits;
 mod nodes;
 
 pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
+pub use history::{HistoryQuery, Rollback};
 pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
 pub use limits::{LimitGrant, LimitOverride, LimitReport, LimitUsage, LimitsVerb};
 pub use nodes::{ClusterVerb, JoinTokenVerb, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb};
@@ -40,7 +42,8 @@ const EXIT_CODES: &str = "\
 Exit codes: 0 success, 1 rejected by the cluster, 2 usage error, 3 no leader or unreachable,
 4 permission denied, 5 conflict (revision mismatch, already exists).
 Destructive commands ask for confirmation only on a terminal.
-Without a terminal, `apply --prune` requires --yes to delete most of the resources.";
+Without a terminal, `apply --prune` requires --yes to delete most of the resources.
+So do `rollback` and `apply --prune --owner` to delete consumers with valid keys.";
 
 /// Options for every command.
 #[derive(Args, Debug)]
@@ -143,7 +146,15 @@ pub enum AdminCommand {
     /// Show what applying resource files would change.
     Diff(Diff),
     /// Print all resources as a resource file that can be applied without causing changes.
-    Export,
+    Export {
+        /// Print the resources as they were at this revision.
+        #[arg(long)]
+        revision: Option<u64>,
+    },
+    /// Show earlier versions of resources: who changed what, and when.
+    History(HistoryQuery),
+    /// Undo the resource changes of one revision, as a new revision.
+    Rollback(Rollback),
     /// Validate resource files against the cluster.
     Validate(Validate),
     /// Show the route, identity, policies and limits for a request, without sending it.
@@ -448,7 +459,8 @@ pub struct Apply {
     #[command(flatten)]
     pub owner: OwnerArgs,
     /// Delete the owner's resources that are not in the files; without --owner, those that have no owner. Deleting more
-    /// than half of them, of their routes or of their keys requires --yes or confirmation on a terminal.
+    /// than half of them, of their routes or of their keys requires --yes or confirmation on a terminal. With --owner, so does
+    /// deleting any valid key.
     #[arg(long)]
     pub prune: bool,
     /// Show the changes without applying them, like `diff`.

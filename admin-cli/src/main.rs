@@ -18,6 +18,7 @@ mod exit;
 mod explain;
 mod file;
 mod firewall;
+mod history;
 mod join_tokens;
 mod keys;
 mod limits;
@@ -133,7 +134,9 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
         AdminCommand::Certificates(verb) => resources::run(session, KindArg::Certificate, verb).await?,
         AdminCommand::Apply(apply) => resource_file::apply(session, apply).await?,
         AdminCommand::Diff(diff) => resource_file::diff(session, diff).await?,
-        AdminCommand::Export => return resource_file::export(session).await,
+        AdminCommand::Export { revision } => return resource_file::export(session, revision).await,
+        AdminCommand::History(query) => history::show(session, query).await?,
+        AdminCommand::Rollback(rollback) => history::rollback(session, rollback).await?,
         AdminCommand::Validate(validate) => resource_file::validate(session, validate).await?,
         AdminCommand::Explain(explain) => explain::run(session, explain).await?,
         AdminCommand::Console => console::run(session).await?,

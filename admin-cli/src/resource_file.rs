@@ -7,12 +7,14 @@ mod folder;
 use crate::command_line::{Apply, Diff, OwnerArgs, ResourceFiles, Validate};
 use crate::exit::{Exit, Failure};
 use crate::file;
+use crate::history::history;
 use crate::render::{Block, CommandOutput, Format, place_text};
 use crate::resources::resources;
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::{
-    self, AccessChange, ApplyReply, ApplyRequest, ExportRequest, Place, ResourceChange, ValidateRequest,
+    self, AccessChange, ApplyReply, ApplyRequest, ExportRequest, ExportRevisionRequest, Place, ResourceChange,
+    ValidateRequest,
 };
 use serde::Serialize;
 use std::path::PathBuf;
@@ -71,6 +73,11 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
             resources(channel).apply(request).await
         })
         .await?;
+    applied(reply)
+}
+
+/// The output for changes that were applied.
+pub fn applied(reply: ApplyReply) -> Result<CommandOutput, Failure> {
     let written = Written::from_answer(reply.result)?;
     let rows: Vec<Vec<String>> = reply
         .changes
@@ -125,8 +132,12 @@ async fn request(
 
 /// Prints all resources. Table and YAML output print the cluster's text with its revision; JSON output converts that
 /// text. JSON has no comments, so it is refused if the text says that resources are left out.
-pub async fn export(session: &Session) -> Result<(), Failure> {
-    let reply = session.client.read(async |channel| resources(channel).export(ExportRequest {}).await).await?;
+pub async fn export(session: &Session, past: Option<u64>) -> Result<(), Failure> {
+    let export = async |channel| match past {
+        Some(revision) => history(channel).export(ExportRevisionRequest { revision }).await,
+        None => resources(channel).export(ExportRequest {}).await,
+    };
+    let reply = session.client.read(export).await?;
     // The text begins with one comment for each resource that the node cannot read.
     let left_out: Vec<&str> = reply.text.lines().map_while(|line| line.strip_prefix("# ")).collect();
     if session.printer.format() != Format::Json {
@@ -134,6 +145,11 @@ pub async fn export(session: &Session) -> Result<(), Failure> {
             session.printer.notice(&format!("warning: {note}: applying this export with --prune deletes it"));
         }
         let revision = reply.revision;
+        if past.is_some() {
+            return session
+                .printer
+                .raw(&format!("# The resources as they were at revision {revision}.\n{}", reply.text));
+        }
         return session.printer.raw(&format!(
             "# The resources at revision {revision}. Applied with --if-revision {revision}, this file is rejected if they have changed \
              since.\n{}",
@@ -202,13 +218,10 @@ async fn ask(session: &Session, request: ApplyRequest) -> Result<ApplyReply, Fai
     session.client.read(async |channel| resources(channel).apply(request.clone()).await).await
 }
 
-fn shown(reply: ApplyReply) -> Result<CommandOutput, Failure> {
+/// The output of a dry run.
+pub fn shown(reply: ApplyReply) -> Result<CommandOutput, Failure> {
     let revision = reply.result.as_ref().map_or(0, |result| result.revision);
-    let mut people: Vec<Block> = reply
-        .changes
-        .iter()
-        .map(|change| Block::Text(format!("{} {} {}\n{}", change.action, change.kind, change.name, change.diff)))
-        .collect();
+    let mut people: Vec<Block> = reply.changes.iter().map(change_block).collect();
     if people.is_empty() {
         people.push(Block::Text("no changes".into()));
     }
@@ -225,6 +238,11 @@ fn shown(reply: ApplyReply) -> Result<CommandOutput, Failure> {
         access_notes: reply.access_notes,
     };
     Ok(CommandOutput::new(data, people).with_notices(notices))
+}
+
+/// One change, with its diff.
+pub fn change_block(change: &ResourceChange) -> Block {
+    Block::Text(format!("{} {} {}\n{}", change.action, change.kind, change.name, change.diff))
 }
 
 /// Formats one line for each route that a consumer gains or loses.

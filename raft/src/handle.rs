@@ -20,7 +20,7 @@ use machine::{
     allowance::BucketId,
     audit::AuditEntry,
     command::Initialize,
-    history::PastRegistry,
+    history::{PastRegistry, ResourceHistory},
     member::{MemberSpec, NodeId},
 };
 use proto::peer::{leader_server::LeaderServer, raft_server::RaftServer};
@@ -356,6 +356,12 @@ impl Handle {
     #[must_use]
     pub fn audit(&self, from: u64, limit: usize) -> AuditPage {
         self.node.audit(from, limit)
+    }
+
+    /// The retained resource changes in this node's applied state. They include those of every view returned earlier.
+    #[must_use]
+    pub fn history(&self) -> ResourceHistory {
+        self.node.applied().state.history.clone()
     }
 
     /// The registry with the resources as they were at `at`, according to this node's applied state.

@@ -65,7 +65,7 @@ impl Audit for Admin {
 /// The error for a time earlier than the recorded history, with a hint on what to do.
 fn unknown_past(begins: Option<Wall>) -> Problem {
     let message = match begins {
-        Some(begins) => format!("the history of resources begins at {}", text(begins)),
+        Some(begins) => format!("the history of resources begins at {}", time_text(begins)),
         None => {
             "there is no history of resources yet: the cluster records it after `quoratectl cluster finalize-upgrade`"
                 .to_owned()
@@ -77,7 +77,7 @@ fn unknown_past(begins: Option<Wall>) -> Problem {
     )
 }
 
-fn text(at: Wall) -> String {
+pub(super) fn time_text(at: Wall) -> String {
     let time = i64::try_from(at.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     time.map_or_else(|| format!("{} ms", at.0), |time| time.to_string())
 }

@@ -9,9 +9,11 @@ mod cache;
 mod certificates;
 mod cluster;
 mod compliance;
+mod consent;
 mod consumers;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod history;
 mod jobs;
 mod join_tokens;
 mod json_api;
@@ -45,10 +47,10 @@ use machine::{Name, Registry, View, Wall, operator::Role};
 use pki::{enrol::Registrar, problem::Problem};
 use proto::admin::{
     audit_server::AuditServer, ca_server::CaServer, cache_server::CacheServer, cluster_server::ClusterServer,
-    consumers_server::ConsumersServer, keys_server::KeysServer, limits_server::LimitsServer,
-    members_server::MembersServer, operators_server::OperatorsServer, resources_server::ResourcesServer,
-    revocations_server::RevocationsServer, secrets_server::SecretsServer, snapshots_server::SnapshotsServer,
-    suspensions_server::SuspensionsServer,
+    consumers_server::ConsumersServer, history_server::HistoryServer, keys_server::KeysServer,
+    limits_server::LimitsServer, members_server::MembersServer, operators_server::OperatorsServer,
+    resources_server::ResourcesServer, revocations_server::RevocationsServer, secrets_server::SecretsServer,
+    snapshots_server::SnapshotsServer, suspensions_server::SuspensionsServer,
 };
 use std::sync::Arc;
 use tonic::{Code, Request, service::Routes};
@@ -182,6 +184,7 @@ fn add(
         .add_service(ConsumersServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(KeysServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(ResourcesServer::new(admin.clone()).max_decoding_message_size(FILES_REQUEST_BYTES_MAX))
+        .add_service(HistoryServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(RevocationsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SecretsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(LimitsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))

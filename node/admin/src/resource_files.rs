@@ -25,7 +25,7 @@ use proto::admin::{
     SetConsumerEnabledRequest, TestPoliciesReply, TestPoliciesRequest, ValidateReply, ValidateRequest, WriteResult,
     resources_server::Resources,
 };
-use resources::{Action, AttachedFile, ChangePlan, DeleteError, OwnerClaim, PlanError, Removal, ResourceKind};
+use resources::{AttachedFile, ChangePlan, DeleteError, Listing, OwnerClaim, PlanError, Removal, ResourceKind};
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -58,14 +58,8 @@ impl Resources for Admin {
         if request.dry_run {
             let view = self.read().await?;
             let plan = self.plan(&caller, &view, &file, &removal, &owners::claim(&request, &view.registry)?).await?;
-            let result = WriteResult { revision: view.registry.revision, ..WriteResult::default() };
-            let impact = match request.compare_access {
-                true => self.access_impact(&caller, view, &plan.changes).await?,
-                false => AccessImpact::default(),
-            };
-            let access = impact.differences.into_iter().map(access_change).collect();
-            let access_notes = impact.notes;
-            return Ok(Response::new(ApplyReply { access, access_notes, resources, ..reply(plan, result) }));
+            let preview = self.preview(&caller, view, plan, request.compare_access).await?;
+            return Ok(Response::new(ApplyReply { resources, ..preview }));
         }
         let write = Write::new(request.write.take())?;
         let (done, plan) = self
@@ -73,19 +67,12 @@ impl Resources for Admin {
                 let (file, caller, removal, request) = (Arc::clone(&file), &caller, &removal, &request);
                 async move {
                     let claim = owners::claim(request, &view.registry)?;
-                    let plan = self.plan(caller, &view, &file, removal, &claim).await?;
-                    if plan.deletions() > request.deletions_agreed && plan.deletes_most(&view.registry, claim.owner()) {
-                        return Err(deletes_most(&plan));
-                    }
+                    let mut plan = self.plan(caller, &view, &file, removal, &claim).await?;
+                    self.check_consent(&view, &mut plan, request, claim.owner())?;
                     Ok((plan.changes.clone(), plan))
                 }
             })
             .await?;
-        let Some(plan) = plan else {
-            let notice = "an earlier attempt of this request was applied, so its changes are not listed here";
-            let result = Some(WriteResult { notices: vec![notice.to_owned()], ..done.result() });
-            return Ok(Response::new(ApplyReply { result, resources, ..ApplyReply::default() }));
-        };
         Ok(Response::new(ApplyReply { resources, ..reply(plan, done.result()) }))
     }
 
@@ -274,7 +261,7 @@ impl Resources for Admin {
 impl Admin {
     /// Rejects targets that no node would connect to, and routes that need firewall rules which this node does not
     /// have.
-    fn check_targets(&self, file: &resources::ResourceFile) -> Result<(), Problem> {
+    pub(super) fn check_targets(&self, file: &resources::ResourceFile) -> Result<(), Problem> {
         let NodeCapabilities { link_local_upstreams, firewall } = self.settings;
         let mut refused = if link_local_upstreams { Vec::new() } else { resources::link_local::targets(file) };
         if !firewall {
@@ -283,9 +270,26 @@ impl Admin {
         if refused.is_empty() { Ok(()) } else { Err(wrong(refused)) }
     }
 
+    /// The response to a dry run.
+    pub(super) async fn preview(
+        &self,
+        caller: &CallingOperator,
+        view: Arc<View>,
+        plan: ChangePlan,
+        compare_access: bool,
+    ) -> Result<ApplyReply, Problem> {
+        let result = WriteResult { revision: view.registry.revision, ..WriteResult::default() };
+        let impact = match compare_access {
+            true => self.access_impact(caller, view, &plan.changes).await?,
+            false => AccessImpact::default(),
+        };
+        let access = impact.differences.into_iter().map(access_change).collect();
+        Ok(ApplyReply { access, access_notes: impact.notes, ..reply(Some(plan), result) })
+    }
+
     /// Plans changes against the current state and applies them. Plans again if the resources changed in between.
     /// Returns no plan if an earlier attempt of the request was applied.
-    async fn apply_planned<T, F>(
+    pub(super) async fn apply_planned<T, F>(
         &self,
         caller: &CallingOperator,
         mut write: Write,
@@ -503,32 +507,6 @@ fn owned(places: Vec<resources::Diagnostic>) -> Problem {
         .hint("choose another name, apply with that --owner, or take the resource over with --take-over")
 }
 
-/// The error for a prune that deletes most of the resources, and more of them than the client agreed to.
-fn deletes_most(plan: &ChangePlan) -> Problem {
-    let gone = plan.listing.iter().filter(|listing| listing.action == Action::Delete);
-    let places = gone.map(|listing| Place {
-        field: format!("{} {}", listing.resource_kind, listing.name),
-        message: match listing.keys {
-            0 => "is deleted".to_owned(),
-            1 => "is deleted, together with its key".to_owned(),
-            keys => format!("is deleted, together with its {keys} keys"),
-        },
-        ..Place::default()
-    });
-    let keys: u64 = plan.listing.iter().map(|listing| listing.keys).sum();
-    let keys = match keys {
-        0 => String::new(),
-        1 => ", and a key, which cannot be restored".to_owned(),
-        keys => format!(", and {keys} keys, which cannot be restored"),
-    };
-    Problem::refused(
-        "deletes_most",
-        format!("nothing was changed: this deletes most of the configuration: {} resources{keys}", plan.deletions()),
-    )
-    .places(places.collect())
-    .hint("if the files are complete, repeat it with --yes; `quoratectl diff --prune` shows everything that changes")
-}
-
 /// Warnings about files, truncated to `PLACES_MAX`.
 pub(super) fn warnings(warnings: Vec<resources::Diagnostic>) -> Vec<Place> {
     let more = warnings.len().saturating_sub(PLACES_MAX);
@@ -536,7 +514,7 @@ pub(super) fn warnings(warnings: Vec<resources::Diagnostic>) -> Vec<Place> {
     warnings.into_iter().take(PLACES_MAX).map(place).chain(rest).collect()
 }
 
-fn place(place: resources::Diagnostic) -> Place {
+pub(super) fn place(place: resources::Diagnostic) -> Place {
     let resources::Diagnostic { file, line, column, field, message } = place;
     Place { file, line, column, field, message }
 }
@@ -573,23 +551,25 @@ fn limit_use(counted: AppliedLimit) -> LimitUse {
     }
 }
 
-fn reply(plan: ChangePlan, result: WriteResult) -> ApplyReply {
+/// The response for a plan. There is no plan if an earlier attempt of the request was applied.
+pub(super) fn reply(plan: Option<ChangePlan>, mut result: WriteResult) -> ApplyReply {
+    let Some(plan) = plan else {
+        let notice = "an earlier attempt of this request was applied, so its changes are not listed here";
+        result.notices.push(notice.to_owned());
+        return ApplyReply { result: Some(result), ..ApplyReply::default() };
+    };
     ApplyReply {
         result: Some(result),
-        changes: plan
-            .listing
-            .into_iter()
-            .map(|change| ResourceChange {
-                kind: change.resource_kind.as_str().to_owned(),
-                name: change.name.to_string(),
-                action: Action::as_str(change.action).to_owned(),
-                diff: change.diff,
-                keys: change.keys,
-            })
-            .collect(),
+        changes: plan.listing.into_iter().map(resource_change).collect(),
         warnings: warnings(plan.warnings),
         ..ApplyReply::default()
     }
+}
+
+pub(super) fn resource_change(listing: Listing) -> ResourceChange {
+    let Listing { resource_kind, name, action, diff, keys } = listing;
+    let (kind, action) = (resource_kind.as_str().to_owned(), action.as_str().to_owned());
+    ResourceChange { kind, name: name.to_string(), action, diff, keys }
 }
 
 fn access_change(difference: AccessDifference) -> AccessChange {

@@ -79,6 +79,11 @@ pub fn one(resource_kind: ResourceKind, name: &Name, resource: &Resource) -> Str
     }
 }
 
+/// The unified diff of two texts from [`one`].
+pub fn diff(old: &str, new: &str) -> String {
+    similar::TextDiff::from_lines(old, new).unified_diff().context_radius(2).to_string()
+}
+
 /// One resource as canonical JSON.
 #[must_use]
 pub fn document_json(registry: &Registry, resource_kind: ResourceKind, name: &str) -> Option<Described> {

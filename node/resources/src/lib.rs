@@ -11,6 +11,7 @@ pub mod document;
 mod export;
 mod field;
 pub mod firewall_rules;
+pub mod history;
 pub mod key_header;
 mod kind;
 pub mod link_local;

@@ -116,6 +116,15 @@ pub fn parse_all<'a>(
 }
 
 impl ResourceFile {
+    /// A file without a text, for resources that were stored before. Its diagnostics have no lines.
+    pub(crate) fn of(
+        name: String,
+        resources: BTreeMap<(ResourceKind, Name), Resource>,
+        owners: BTreeMap<(ResourceKind, Name), Name>,
+    ) -> Self {
+        Self { resources, owners, sources: vec![SourceFile { name, text: Arc::from(""), positions: HashMap::new() }] }
+    }
+
     /// The number of resources.
     #[must_use]
     pub fn len(&self) -> usize {

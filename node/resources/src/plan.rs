@@ -20,7 +20,10 @@ use machine::{
     resource::{Change, Kind},
 };
 use ownership::{PlannedOwners, resources_of};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Compares a file with the cluster's state and validates the result: no dangling references, no ambiguous routes, and
 /// policies that parse.
@@ -54,6 +57,18 @@ pub enum Removal {
 }
 
 impl Removal {
+    /// The consumers that this may remove. Named ones are looked up, because a cluster can have very many.
+    fn consumers<'r>(&self, registry: &'r Registry) -> Vec<(&'r Name, &'r Arc<Consumer>)> {
+        match self {
+            Self::Nothing => Vec::new(),
+            Self::Unnamed => registry.consumers.iter().collect(),
+            Self::These(these) => {
+                let named = these.iter().filter(|(resource_kind, _)| *resource_kind == ResourceKind::Consumer);
+                named.filter_map(|(_, name)| registry.consumers.get_key_value(name)).collect()
+            }
+        }
+    }
+
     fn removes(&self, file: &ResourceFile, resource_kind: ResourceKind, name: &Name) -> bool {
         let resource = match self {
             Self::Nothing => return false,
@@ -118,7 +133,7 @@ pub fn plan_indexed(
                 resource_set.remove(*kind, name);
             }
         }
-        for (name, consumer) in &registry.consumers {
+        for (name, consumer) in removal.consumers(registry) {
             if removal.removes(file, ResourceKind::Consumer, name) {
                 draft.delete_consumer(registry, name, consumer);
             }
@@ -351,9 +366,7 @@ impl PlanBuilder {
         };
         let text =
             |resource: Option<&Resource>| resource.map(|one| export::one(resource_kind, name, one)).unwrap_or_default();
-        let (old, new) = (text(before.as_ref()), text(after));
-        let diff =
-            similar::TextDiff::from_lines(old.as_str(), new.as_str()).unified_diff().context_radius(2).to_string();
+        let diff = export::diff(&text(before.as_ref()), &text(after));
         self.listing.push(Listing { resource_kind, name: name.clone(), action, diff, keys: 0 });
     }
 

@@ -1,4 +1,4 @@
-//! Past versions of resources, used to determine who had access at a given time. Kept from [`HISTORY_LEVEL`] on.
+//! Past versions of resources, for rollbacks and for questions about past access. Kept from [`HISTORY_LEVEL`] on.
 //!
 //! Each change stores the values it replaced. The resources at a past time are the current ones with every later change
 //! undone. The history is bounded: the oldest changes are dropped, and earlier times can no longer be queried.
@@ -9,6 +9,8 @@ use crate::{
     cap::{HISTORY_BYTES_MAX, HISTORY_CHANGE_BYTES_MAX, HISTORY_MAX},
     consumer::Consumer,
     name::Name,
+    owner::Ownable,
+    record::{Record, RecordKey},
     registry::Registry,
     resource::{Document, Kind},
     state::State,
@@ -32,6 +34,10 @@ pub struct ReplacedResources {
     pub consumers: Vec<(Name, Option<Arc<Consumer>>)>,
     /// The rules of limits, which are needed to interpret their documents.
     pub limits: Vec<(Name, Option<Limit>)>,
+    /// The owners of the resources that existed before and changed their owner, or lost it by deletion. Serialized
+    /// separately, so that changes without any keep their original encoding.
+    #[serde(skip)]
+    pub owners: Vec<(Ownable, Option<Name>)>,
 }
 
 /// The retained resource changes.
@@ -57,11 +63,14 @@ impl ReplacedResources {
     /// The values in `before` that `after` replaced.
     fn between(before: &Registry, after: &Registry, at: Wall) -> Self {
         let documents = replaced(&before.documents, &after.documents);
+        let mut owners = replaced(&before.owners, &after.owners);
+        owners.retain(|(resource, _)| before.has_resource(resource));
         Self {
             at,
             documents: documents.into_iter().map(|((kind, name), document)| (kind, name, document)).collect(),
             consumers: replaced(&before.consumers, &after.consumers),
             limits: replaced(&before.limits, &after.limits),
+            owners,
         }
     }
 
@@ -69,7 +78,8 @@ impl ReplacedResources {
     pub(crate) fn bytes(&self) -> usize {
         let documents = self.documents.iter().map(|(_, _, document)| document.as_ref().map_or(0, |it| it.bytes.len()));
         let consumers = self.consumers.iter().map(|(_, consumer)| consumer.as_ref().map_or(0, |it| it.spec().bytes()));
-        let entries = self.documents.len().saturating_add(self.consumers.len()).saturating_add(self.limits.len());
+        let entries = [self.documents.len(), self.consumers.len(), self.limits.len(), self.owners.len()];
+        let entries = entries.into_iter().fold(0, usize::saturating_add);
         documents.chain(consumers).fold(entries.saturating_mul(ENTRY_BYTES), usize::saturating_add)
     }
 }
@@ -154,6 +164,14 @@ impl State {
         }
         Ok(PastRegistry { registry, deleted })
     }
+}
+
+pub(crate) fn record((revision, change): (&u64, &Arc<ReplacedResources>)) -> (RecordKey, Record) {
+    let record = match change.owners.as_slice() {
+        [] => Record::Replaced(Arc::clone(change)),
+        owners => Record::ReplacedWithOwners(Arc::clone(change), owners.to_vec()),
+    };
+    (RecordKey::Replaced(*revision), record)
 }
 
 /// Restores an entry's old value. Returns `false` if the map had no current value for the key.

@@ -170,6 +170,8 @@ pub enum Record {
     Owner(Name),
     /// The roles that a provisioner may give.
     AllowedRoles(BTreeSet<Name>),
+    /// The values that a resource change replaced, with the owners among them, under [`RecordKey::Replaced`].
+    ReplacedWithOwners(Arc<ReplacedResources>, Vec<(crate::owner::Ownable, Option<Name>)>),
 }
 
 /// The scalars of the state.
@@ -242,7 +244,7 @@ impl State {
             .chain(registry.suspensions.iter().map(suspension))
             .chain(registry.notes.iter().map(note))
             .chain(registry.split_returns.iter().map(split_return))
-            .chain(self.history.changes.iter().map(replaced))
+            .chain(self.history.changes.iter().map(crate::history::record))
             .chain(registry.canary.iter().map(|key| (RecordKey::Canary, Record::Key(key.clone()))))
             .chain(self.billing_records())
             .chain(registry.owners.iter().map(crate::owner::record))
@@ -290,7 +292,7 @@ impl State {
         add_differences(&mut changes, &then.suspensions, &now.suspensions, suspension);
         add_differences(&mut changes, &then.notes, &now.notes, note);
         add_differences(&mut changes, &then.split_returns, &now.split_returns, split_return);
-        add_differences(&mut changes, &earlier.history.changes, &self.history.changes, replaced);
+        add_differences(&mut changes, &earlier.history.changes, &self.history.changes, crate::history::record);
         if then.canary != now.canary {
             changes.push((RecordKey::Canary, now.canary.clone().map(Record::Key)));
         }
@@ -391,6 +393,9 @@ impl State {
                 }
                 (RecordKey::Replaced(revision), Record::Replaced(change)) => {
                     state.history.add(revision, Arc::unwrap_or_clone(change))
+                }
+                (RecordKey::Replaced(revision), Record::ReplacedWithOwners(change, owners)) => {
+                    state.history.add(revision, ReplacedResources { owners, ..Arc::unwrap_or_clone(change) })
                 }
                 (RecordKey::Canary, Record::Key(key)) => state.registry.canary.replace(key).is_none(),
                 (key, Record::Billing(it)) => state.add_billing_record(key, it).ok_or(MISFILED)?,
@@ -643,10 +648,6 @@ fn note((name, note): (&Name, &Arc<StoredNote>)) -> (RecordKey, Record) {
 
 fn split_return((route, revision): (&Name, &u64)) -> (RecordKey, Record) {
     (RecordKey::SplitReturn(route.clone()), Record::SplitReturn(*revision))
-}
-
-fn replaced((revision, change): (&u64, &Arc<ReplacedResources>)) -> (RecordKey, Record) {
-    (RecordKey::Replaced(*revision), Record::Replaced(Arc::clone(change)))
 }
 
 fn session((id, session): (&NodeId, &AcquireSession)) -> (RecordKey, Record) {

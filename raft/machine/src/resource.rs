@@ -187,6 +187,20 @@ pub enum Change {
         /// Its new owner; `None` for no owner.
         owner: Option<Name>,
     },
+    /// Changes nothing, and tells the audit log that the edits after it are a rollback. Only from [`OWNERS_LEVEL`] on.
+    MarkRollback {
+        /// The revision that they undo.
+        revision: u64,
+    },
+}
+
+/// How the audit subject of a rollback begins. No resource is written like this.
+const ROLLBACK_OF: &str = "rollback of ";
+
+/// The revision that a change undid, given the subject of its first audit entry. `None` if it is no rollback.
+#[must_use]
+pub fn rolled_back(subject: &str) -> Option<u64> {
+    subject.strip_prefix(ROLLBACK_OF)?.split(crate::audit::SEPARATOR).next()?.parse().ok()
 }
 
 /// The total payload of the edits, in bytes.
@@ -306,6 +320,7 @@ impl Change {
                 suspension::put_rule(registry, now, name, bytes, rule, *lasts_ms)
             }
             Self::SetOwner { resource, owner } => owner::set(registry, resource, owner.as_ref()),
+            Self::MarkRollback { .. } => registry.check_owners_level().map(|()| true),
         }
     }
 
@@ -328,6 +343,7 @@ impl Change {
             | Self::SetOwner { resource: Ownable::Consumer(name), .. } => {
                 registry.consumers.get(name).map(|consumer| consumer.revision)
             }
+            Self::MarkRollback { .. } => None,
         }
     }
 
@@ -340,7 +356,7 @@ impl Change {
             }
             Self::PutPlannedLimit { bytes, .. } => bytes.len().saturating_mul(2),
             Self::PutConsumer { spec, .. } => spec.bytes(),
-            Self::DeleteDocument { .. } | Self::DeleteConsumer { .. } => 0,
+            Self::DeleteDocument { .. } | Self::DeleteConsumer { .. } | Self::MarkRollback { .. } => 0,
             Self::SetOwner { owner, .. } => owner.as_ref().map_or(0, |owner| owner.as_str().len()),
         }
     }
@@ -357,6 +373,7 @@ impl fmt::Display for Change {
             Self::PutSuspension { name, .. } => write!(f, "suspension/{name}"),
             Self::SetOwner { resource, owner: Some(owner) } => write!(f, "{resource} owned by {owner}"),
             Self::SetOwner { resource, owner: None } => write!(f, "{resource} without an owner"),
+            Self::MarkRollback { revision } => write!(f, "{ROLLBACK_OF}{revision}"),
         }
     }
 }

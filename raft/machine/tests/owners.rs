@@ -90,6 +90,24 @@ fn a_consumer_is_created_once_and_updated_in_part() {
 }
 
 #[test]
+fn the_history_keeps_replaced_owners_and_the_audit_log_names_a_rollback() {
+    let replaced_owners = |state: &State| state.history.changes.get_max().unwrap().1.owners.clone();
+    let state = &mut at_level(OWNERS_LEVEL);
+    run(state, "root", create("acme", "customer")).unwrap();
+    assert_eq!(replaced_owners(state), []);
+    let undo = vec![Change::MarkRollback { revision: 12 }, Change::DeleteConsumer { name: name("acme") }];
+    run(state, "root", file(state, undo)).unwrap();
+    assert_eq!(replaced_owners(state), [(Ownable::Consumer(name("acme")), Some(name("api")))]);
+    let subject = &state.audit.get_max().unwrap().1.subject;
+    assert_eq!(subject, "rollback of 12, -consumer/acme");
+    assert_eq!(machine::resource::rolled_back(subject), Some(12));
+
+    let earlier = &mut at_level(OWNERS_LEVEL - 1);
+    let marked = file(earlier, vec![Change::MarkRollback { revision: 12 }, put("acme")]);
+    assert_eq!(run(earlier, "root", marked), Err(ProposalRejection::NeedsFeatureLevel { needed: OWNERS_LEVEL }));
+}
+
+#[test]
 fn sign_ups_do_not_disturb_a_planned_file() {
     let state = &mut at_level(OWNERS_LEVEL);
     let (planned, resources_revision) = (file(state, vec![put("ours")]), state.registry.resources_revision);

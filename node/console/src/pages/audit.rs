@@ -1,10 +1,10 @@
 //! The audit log page, filtered by time, operator and object.
 
-use super::{PageContent, Visit};
+use super::{PageContent, Visit, history};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{ago, choice, code, empty, input, moment, section, still, table},
+    parts::{ago, choice, code, empty, input, link, moment, section, still, table},
 };
 use futures::{Stream, StreamExt};
 use http::StatusCode;
@@ -117,7 +117,10 @@ pub(super) fn entries(entries: &[AuditEntry], now_ms: u64) -> Html {
             html!("<b>{}</b>", entry.actor),
             html!("{}", in_words(&entry.action)),
             code(&entry.subject),
-            html!("{}", entry.to_revision),
+            match entry.action == "resources.apply" || entry.action.starts_with("consumer.") {
+                true => link(&history::path(entry.to_revision), &[], &entry.to_revision.to_string()),
+                false => html!("{}", entry.to_revision),
+            },
         ]
     };
     let rows: Vec<Vec<Html>> = entries.iter().map(row).collect();
@@ -128,6 +131,9 @@ pub(super) fn entries(entries: &[AuditEntry], now_ms: u64) -> Html {
 fn in_words(action: &str) -> &str {
     match action {
         "resources.apply" => "changed resources",
+        "consumer.create" => "created a consumer",
+        "consumer.update" => "changed a consumer",
+        "consumer.delete" => "deleted a consumer",
         "consumer.enable" => "enabled a consumer",
         "consumer.disable" => "disabled a consumer",
         "key.create" => "created a key",

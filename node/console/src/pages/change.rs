@@ -1,7 +1,8 @@
 //! One-click changes to a consumer, a key, a suspension or a subject's amount. The change is previewed first. An object
-//! that has a revision is changed only if it is still at the previewed one.
+//! that has a revision is changed only if it is still at the previewed one. Rollbacks take the same two steps, in
+//! `history.rs`.
 
-use super::{PageContent, Visit, adjust, resource};
+use super::{PageContent, Visit, adjust, history, resource};
 use crate::{
     api::{ApiFailure, ReadAt, read, write, write_options},
     html::{Html, html},
@@ -30,6 +31,9 @@ pub(super) struct Proposed {
 }
 
 pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    if visit.fields.get("do") == "rollback" {
+        return history::review(visit).await;
+    }
     let proposed = propose(visit).await?;
     let random = request_random()?;
     let query: Vec<(&str, &str)> = proposed.query.iter().map(|(field, value)| (*field, value.as_str())).collect();
@@ -102,6 +106,9 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
 
 pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let fields = &visit.fields;
+    if fields.get("do") == "rollback" {
+        return history::roll_back(visit).await;
+    }
     let options = Some(write_options(
         fields.get("request"),
         fields.number("issued").unwrap_or_default(),

@@ -7,11 +7,11 @@ use super::{
     resource,
 };
 use crate::{
-    api::{ApiFailure, ReadAt, read, write, write_options},
+    api::{ApiFailure, ReadAt, read, sentence, write, write_options},
     html::{Html, html},
     parts::{diff, hidden, link, notice, still, table_with_caption},
 };
-use proto::admin::{AccessChange, ApplyReply, ApplyRequest, Place, ResourceFile};
+use proto::admin::{AccessChange, ApplyReply, ApplyRequest, Place, ResourceChange, ResourceFile};
 
 /// The file name that error messages use for the text.
 const FILE: &str = "the text";
@@ -101,8 +101,7 @@ async fn crossed(visit: &Visit) -> Html {
     let Some(seen) = visit.fields.number("seen") else { return Html::default() };
     match resource::get(visit, ReadAt::Cluster, kind, name).await {
         Ok(info) if info.revision != seen => {
-            let who =
-                link("/audit", &[("since", "all"), ("about", &resource::in_audit(kind, name))], "See who changed it");
+            let who = link("/history", &[("kind", kind), ("name", name)], "See who changed it");
             notice(
                 "warn",
                 &format!("The {kind} {name} has changed since you opened it"),
@@ -113,21 +112,30 @@ async fn crossed(visit: &Visit) -> Html {
     }
 }
 
-fn changes(reply: &ApplyReply) -> Html {
+/// The warnings of a plan, if it has any.
+pub(super) fn warnings(reply: &ApplyReply) -> Html {
     let place = |place: &Place| html!("<li><code>{}</code> {}</li>", place.field, place.message);
     let warnings: Html = reply.warnings.iter().map(place).collect();
-    let warnings = match warnings.is_empty() {
+    match warnings.is_empty() {
         true => warnings,
-        false => notice("warn", "Valid, but possibly a mistake", &html!("<ul class=\"places\">{}</ul>", warnings)),
-    };
-    let changes = reply.changes.iter().map(|change| {
-        let what = match change.action.as_str() {
-            "create" => "New",
-            "delete" => "Deleted",
-            _ => "Changed",
-        };
-        html!("<h3>{}: {} {}</h3>{}", what, change.kind, change.name, diff(&change.diff))
-    });
+        false => notice("warn", "Warnings", &html!("<ul class=\"places\">{}</ul>", warnings)),
+    }
+}
+
+/// What happens to a resource, as the heading of its diff.
+pub(super) fn heading(change: &ResourceChange) -> &'static str {
+    match change.action.as_str() {
+        "create" => "New",
+        "delete" => "Deleted",
+        "adopt" => "Owner changed",
+        _ => "Changed",
+    }
+}
+
+/// The warnings and diffs of a plan, and who gains and loses access through it.
+pub(super) fn changes(reply: &ApplyReply) -> Html {
+    let changes = reply.changes.iter();
+    let changes = changes.map(|one| html!("<h3>{}: {} {}</h3>{}", heading(one), one.kind, one.name, diff(&one.diff)));
     let row = |change: &AccessChange| {
         let methods = |methods: &[String]| html!("{}", methods.join(", "));
         vec![
@@ -141,11 +149,13 @@ fn changes(reply: &ApplyReply) -> Html {
     let rows: Vec<Vec<Html>> = reply.access.iter().map(row).collect();
     let columns = ["Consumer", "Route", "Gains", "Loses", "Depends on the request"];
     let none = html!("<p class=\"quiet\">No consumer gains or loses a route.</p>");
+    let notes = reply.access_notes.iter().map(|note| html!("<p class=\"quiet\">{}</p>", sentence(note)));
     html!(
-        "{}{}{}",
-        warnings,
+        "{}{}{}{}",
+        warnings(reply),
         changes.collect::<Html>(),
-        table_with_caption("Who gains and who loses access", &columns, &rows, &none)
+        table_with_caption("Who gains and who loses access", &columns, &rows, &none),
+        notes.collect::<Html>()
     )
 }
 

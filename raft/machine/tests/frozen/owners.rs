@@ -4,6 +4,7 @@ use machine::{
     Command, Name, Record, RecordKey, Wall,
     command::Precondition,
     consumer::{ConsumerEdit, ConsumerPatch},
+    history::ReplacedResources,
     operator::{OperatorCertificate, Role},
     owner::Ownable,
     resource::{Change, Kind},
@@ -42,7 +43,10 @@ pub(super) fn ownables() -> Vec<Ownable> {
 }
 
 pub(super) fn changes() -> Vec<Change> {
-    vec![Change::SetOwner { resource: Ownable::Document(Kind::Route, name("orders")), owner: Some(name("shop")) }]
+    vec![
+        Change::SetOwner { resource: Ownable::Document(Kind::Route, name("orders")), owner: Some(name("shop")) },
+        Change::MarkRollback { revision: 85 },
+    ]
 }
 
 pub(super) fn roles() -> Vec<Role> {
@@ -54,5 +58,11 @@ pub(super) fn record_keys() -> Vec<RecordKey> {
 }
 
 pub(super) fn records() -> Vec<Record> {
-    vec![Record::Owner(name("api")), Record::AllowedRoles([name("customer")].into())]
+    let replaced = ReplacedResources { at: Wall(86), ..ReplacedResources::default() };
+    let owners = ownables().into_iter().zip([Some(name("api")), None]).collect();
+    vec![
+        Record::Owner(name("api")),
+        Record::AllowedRoles([name("customer")].into()),
+        Record::ReplacedWithOwners(replaced.into(), owners),
+    ]
 }

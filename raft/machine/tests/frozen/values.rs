@@ -669,6 +669,7 @@ pub(crate) fn records() -> Vec<Record> {
             ],
             consumers: vec![(name("acme"), None)],
             limits: vec![(name("plan"), None)],
+            owners: Vec::new(),
         })),
         Record::PoolToken(StoredJoinToken { spec: pool_token(), used_by: None, pool_max: None }, 302),
         Record::PoolMember(Arc::new(Member { id: 303, ..member() }), [0x75; 32]),

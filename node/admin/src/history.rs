@@ -1,0 +1,250 @@
+//! The history service: what each revision did to the resources, exports of earlier revisions, and rollbacks. The crate
+//! `resources` reads the history. A rollback is planned and applied by `resource_files.rs`, like a file.
+
+use super::{
+    Admin, CallingOperator,
+    audit::time_text,
+    caller, name, owners,
+    resource_files::{object, place, reply, resource_change},
+    write::Write,
+};
+use machine::{View, audit::AuditEntry, resource::Change};
+use pki::problem::Problem;
+use proto::admin::{
+    ApplyReply, ExportReply, ExportRevisionRequest, GetRevisionRequest, ListHistoryReply, ListHistoryRequest,
+    RevisionInfo, RollbackRequest, history_server::History,
+};
+use resources::{
+    ChangePlan, Diagnostic,
+    history::{HistoryFilter, RevisionChanges, RollbackDraft, RollbackError, Timeline, UnknownRevision},
+};
+use std::sync::Arc;
+use tonic::{Code, Request, Response, Status};
+
+/// Revisions on a page, unless the request names a number.
+const REVISIONS_DEFAULT: usize = 20;
+/// Maximum revisions on a page.
+const REVISIONS_MAX: u32 = 200;
+/// Maximum changes that a list has for one revision.
+const LISTED_CHANGES_MAX: usize = 20;
+/// Maximum changes in the response for one revision.
+const CHANGES_MAX: usize = 1_000;
+/// A response ends once it has compared versions of this size. Bounds its size and the time that its diffs take.
+const COMPARED_BYTES_MAX: usize = 1024 * 1024;
+
+#[tonic::async_trait]
+impl History for Admin {
+    async fn list(&self, request: Request<ListHistoryRequest>) -> Result<Response<ListHistoryReply>, Status> {
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        let filter = filter(&request)?;
+        let limit = match request.limit {
+            0 => REVISIONS_DEFAULT,
+            limit @ 1..=REVISIONS_MAX => usize::try_from(limit).unwrap_or(REVISIONS_DEFAULT),
+            _ => return Err(Problem::invalid(format!("limit: the maximum is {REVISIONS_MAX}")).into()),
+        };
+        let before = if request.before == 0 { u64::MAX } else { request.before };
+        let raft = self.raft().clone();
+        let list = move |timeline: Timeline<'_>| {
+            // One more than the page holds tells whether another page follows.
+            let found = timeline.list(&filter, before, limit + 1, LISTED_CHANGES_MAX);
+            let mut writer = RevisionWriter { raft, is_brief: request.brief, bytes_left: COMPARED_BYTES_MAX };
+            let page = found.iter().take(limit).map_while(|one| (writer.bytes_left > 0).then(|| writer.info(one)));
+            let revisions: Vec<RevisionInfo> = page.collect();
+            let last = revisions.last().filter(|_| revisions.len() < found.len());
+            let next_before = last.map_or(0, |last| last.revision);
+            let (oldest_revision, oldest_at_ms) = timeline.begins().map_or((0, 0), |(revision, at)| (revision, at.0));
+            Ok(ListHistoryReply { revisions, next_before, oldest_revision, oldest_at_ms })
+        };
+        Ok(Response::new(self.with_timeline(&caller, self.read().await?, list).await?))
+    }
+
+    async fn get(&self, request: Request<GetRevisionRequest>) -> Result<Response<RevisionInfo>, Status> {
+        let caller = caller(&request)?;
+        let GetRevisionRequest { revision, skip } = request.into_inner();
+        let raft = self.raft().clone();
+        let get = move |timeline: Timeline<'_>| {
+            let found = timeline.revision(revision, usize::try_from(skip).unwrap_or(usize::MAX), CHANGES_MAX);
+            let found = found.map_err(|why| unknown(&raft, timeline, revision, why))?;
+            Ok(RevisionWriter { raft, is_brief: false, bytes_left: COMPARED_BYTES_MAX }.info(&found))
+        };
+        Ok(Response::new(self.with_timeline(&caller, self.read().await?, get).await?))
+    }
+
+    async fn export(&self, request: Request<ExportRevisionRequest>) -> Result<Response<ExportReply>, Status> {
+        let caller = caller(&request)?;
+        let (revision, raft) = (request.into_inner().revision, self.raft().clone());
+        let export = move |timeline: Timeline<'_>| {
+            let text = timeline.export(revision).map_err(|why| unknown(&raft, timeline, revision, why))?;
+            Ok(ExportReply { text, revision })
+        };
+        Ok(Response::new(self.with_timeline(&caller, self.read().await?, export).await?))
+    }
+
+    async fn rollback(&self, request: Request<RollbackRequest>) -> Result<Response<ApplyReply>, Status> {
+        let caller = caller(&request)?;
+        let mut request = request.into_inner();
+        if request.dry_run {
+            let view = self.read().await?;
+            let plan = self.plan_rollback(&caller, &view, &request).await?;
+            return Ok(Response::new(self.preview(&caller, view, plan, true).await?));
+        }
+        let write = Write::new(request.write.take())?;
+        let (caller, request) = (&caller, &request);
+        let plan = |view: Arc<View>| async move {
+            let plan = self.plan_rollback(caller, &view, request).await?;
+            if plan.deletions() > request.deletions_agreed {
+                self.check_keeps_keys(&view, &plan)?;
+            }
+            // Members of an older release could not read the mark.
+            let is_marked = !plan.changes.is_empty() && view.registry.check_owners_level().is_ok();
+            let mark = is_marked.then_some(Change::MarkRollback { revision: request.revision });
+            Ok((mark.into_iter().chain(plan.changes.iter().cloned()).collect(), plan))
+        };
+        let (done, plan) = self.apply_planned(caller, write, plan).await?;
+        Ok(Response::new(reply(plan, done.result())))
+    }
+}
+
+impl Admin {
+    /// Runs a job on the changes that led to `view`.
+    async fn with_timeline<T: Send + 'static>(
+        &self,
+        caller: &CallingOperator,
+        view: Arc<View>,
+        work: impl FnOnce(Timeline<'_>) -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let history = self.raft().history();
+        self.jobs.run(caller, move |_| work(Timeline { registry: &view.registry, history: &history })).await?
+    }
+
+    async fn plan_rollback(
+        &self,
+        caller: &CallingOperator,
+        view: &Arc<View>,
+        request: &RollbackRequest,
+    ) -> Result<ChangePlan, Problem> {
+        let (revision, acting, raft) = (request.revision, owners::owner(&request.owner)?, self.raft().clone());
+        let draft = move |timeline: Timeline<'_>| {
+            timeline.rollback(revision, acting.as_ref()).map_err(|error| rejected(&raft, timeline, revision, error))
+        };
+        let RollbackDraft { file, removal, mut warnings } = self.with_timeline(caller, Arc::clone(view), draft).await?;
+        self.check_targets(&file)?;
+        let planned = self.plan(caller, view, &Arc::new(file), &removal, &RollbackDraft::CLAIM).await;
+        let mut plan = planned.map_err(|problem| problem.prefix("the rollback is not possible"))?;
+        warnings.append(&mut plan.warnings);
+        Ok(ChangePlan { warnings, ..plan })
+    }
+}
+
+fn filter(request: &ListHistoryRequest) -> Result<HistoryFilter, Problem> {
+    match (request.kind.as_str(), request.name.as_str()) {
+        ("", "") => Ok(HistoryFilter::default()),
+        ("", _) => Err(Problem::invalid("`name` needs `kind`")),
+        (kind, "") => Ok(HistoryFilter { resource_kind: Some(object(kind)?), name: None }),
+        (kind, text) => Ok(HistoryFilter { resource_kind: Some(object(kind)?), name: Some(name(text)?) }),
+    }
+}
+
+/// Describes revisions for one response.
+struct RevisionWriter {
+    raft: raft::Handle,
+    /// Whether the diffs are left out.
+    is_brief: bool,
+    /// What remains of [`COMPARED_BYTES_MAX`].
+    bytes_left: usize,
+}
+
+impl RevisionWriter {
+    fn info(&mut self, found: &RevisionChanges) -> RevisionInfo {
+        let mut changes = Vec::new();
+        for change in &found.changes {
+            if self.is_brief {
+                changes.push(resource_change(change.brief()));
+            } else if self.bytes_left > 0 {
+                self.bytes_left = self.bytes_left.saturating_sub(change.bytes());
+                changes.push(resource_change(change.listing()));
+            }
+        }
+        let entry = audit_entry(&self.raft, found.revision);
+        let is_apply = |entry: &&Arc<AuditEntry>| entry.action == "resources.apply";
+        let undone = entry.as_ref().filter(is_apply).and_then(|entry| machine::resource::rolled_back(&entry.subject));
+        RevisionInfo {
+            revision: found.revision,
+            at_ms: found.at.0,
+            actor: entry.as_ref().map(|entry| entry.actor.to_string()).unwrap_or_default(),
+            action: entry.map(|entry| entry.action.clone()).unwrap_or_default(),
+            rollback_of: undone.unwrap_or(0),
+            changes,
+            changes_count: u64::try_from(found.count).unwrap_or(u64::MAX),
+        }
+    }
+}
+
+/// The first audit entry of a revision, if the log still has one. The log is in order of revisions.
+fn audit_entry(raft: &raft::Handle, revision: u64) -> Option<Arc<AuditEntry>> {
+    let entry = |number| raft.audit(number, 1).entries.pop().map(|(_, entry)| entry);
+    let log = raft.audit(0, 0);
+    let (mut low, mut high) = (log.oldest, log.next);
+    while low < high {
+        let middle = low.midpoint(high);
+        if entry(middle).is_some_and(|entry| entry.to_revision < revision) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    entry(low).filter(|entry| entry.to_revision == revision)
+}
+
+/// The error for a revision that the history does not have. It says what the history has instead.
+fn unknown(raft: &raft::Handle, timeline: Timeline<'_>, revision: u64, why: UnknownRevision) -> Problem {
+    let missing =
+        |message| Problem::new(Code::NotFound, "not_found", message).hint("`quoratectl history` lists the revisions");
+    match (why, timeline.begins()) {
+        (UnknownRevision::Future, _) => {
+            missing(format!("there is no revision {revision}: the newest is {}", timeline.registry.revision))
+        }
+        (UnknownRevision::NoResources, _) => {
+            let what = audit_entry(raft, revision).map(|entry| format!(": it is a {}", entry.action));
+            missing(format!("revision {revision} changed no resource{}", what.unwrap_or_default()))
+        }
+        (UnknownRevision::Dropped, Some((first, at))) => {
+            let (at, newest) = (time_text(at), timeline.registry.revision);
+            let kept = format!("the history has the changes after revision {first} ({at}), up to revision {newest}");
+            Problem::refused("unknown_past", format!("revision {revision} is not kept: {kept}"))
+                .hint("an earlier backup may reach back further: restore it into an empty directory and export there")
+        }
+        (UnknownRevision::Dropped, None) => {
+            Problem::refused("unknown_past", format!("revision {revision} is not kept: there is no history yet"))
+                .hint("the cluster records it after `quoratectl cluster finalize-upgrade`")
+        }
+    }
+}
+
+/// The error for a revision that cannot be undone.
+fn rejected(raft: &raft::Handle, timeline: Timeline<'_>, revision: u64, error: RollbackError) -> Problem {
+    let listed = |kind, places: Vec<Diagnostic>| {
+        let first = places.first().map(|first| format!("{} {}", first.field, first.message)).unwrap_or_default();
+        let more = if places.len() > 1 { format!(" (and {} more)", places.len() - 1) } else { String::new() };
+        Problem::new(Code::Aborted, kind, format!("revision {revision} cannot be rolled back: {first}{more}"))
+            .places(places.into_iter().map(place).collect())
+    };
+    match error {
+        RollbackError::Unknown(why) => unknown(raft, timeline, revision, why),
+        RollbackError::Changed(places) => listed("conflict", places).hint(format!(
+            "roll back the later revisions first, or edit and apply `quoratectl export --revision {}`",
+            revision.saturating_sub(1)
+        )),
+        RollbackError::Owned(places) => listed("owned", places).hint("ask that owner, or leave out --owner"),
+        RollbackError::Unreadable(Diagnostic { field, message, .. }) => {
+            Problem::refused("unreadable", format!("this node cannot read the earlier version of {field}: {message}"))
+                .hint("ask a node of the newer release with --endpoint")
+        }
+        RollbackError::ConsumerState { name, was_disabled } => {
+            let (did, undo) = if was_disabled { ("enabled", "disable") } else { ("disabled", "enable") };
+            let message = format!("revision {revision} {did} the consumer {name}, which a rollback does not undo");
+            Problem::refused("not_undoable", message).hint(format!("use `quoratectl consumers {undo} {name}`"))
+        }
+    }
+}

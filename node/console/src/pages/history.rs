@@ -1,0 +1,210 @@
+//! The history of resources: the list of revisions, the diff of one, and its rollback with a preview.
+
+use super::{
+    PageContent, Visit,
+    change::{done, request_random},
+    edit, resource,
+};
+use crate::{
+    api::{ApiFailure, ReadAt, read, write, write_options},
+    html::{Html, html},
+    parts::{
+        ago, button, choice, count, diff, empty, facts, hidden, input, link, moment, notice, section, still, table,
+    },
+};
+use proto::admin::{GetRevisionRequest, ListHistoryRequest, ResourceChange, RevisionInfo, RollbackRequest};
+
+/// Revisions on a page.
+const PAGE: u32 = 50;
+/// Revisions in the section of a resource's own page.
+const RECENT: u32 = 5;
+/// Maximum resources named in a row; the rest are only counted.
+const NAMED_MAX: usize = 5;
+/// The kinds to choose from: value and label.
+const KINDS: [(&str, &str); 12] = [
+    ("", "all kinds"),
+    ("route", "routes"),
+    ("upstream", "upstreams"),
+    ("policy", "policies"),
+    ("limit", "limits"),
+    ("consumer", "consumers"),
+    ("issuer", "issuers"),
+    ("certificate", "certificates"),
+    ("schema", "schemas"),
+    ("api", "APIs"),
+    ("suspension", "suspension rules"),
+    ("defaults", "defaults"),
+];
+
+/// `/history`: the revisions that changed resources, newest first.
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    let (kind, name) = (visit.fields.get("kind"), visit.fields.get("name"));
+    let form = html!(
+        "<form class=\"filter\" method=\"get\" action=\"/history\">{}{}<button>Search</button></form>",
+        choice("Kind", "kind", kind, &KINDS),
+        input("Name", "name", name, "the exact name"),
+    );
+    let request =
+        ListHistoryRequest { before: visit.fields.number("before").unwrap_or(0), ..listing(kind, name, PAGE) };
+    let content = match read(visit.admin.history(ReadAt::Here).list(request)).await {
+        Ok(reply) => {
+            let end = match (reply.next_before, reply.oldest_revision) {
+                (0, 0) => html!("The cluster keeps a history once its upgrade is finalized."),
+                (0, oldest) => html!("The history begins at revision {}, {}.", oldest, moment(reply.oldest_at_ms)),
+                (before, _) => link(
+                    "/history",
+                    &[("kind", kind), ("name", name), ("before", &before.to_string())],
+                    "Older changes",
+                ),
+            };
+            let none = empty("No change found", &"Changes of keys, secrets and members are in the audit log.");
+            html!("{}<p class=\"quiet\">{}</p>", revisions(visit, &reply.revisions, &none), end)
+        }
+        // Keep the form, so that the operator can correct the search.
+        Err(failure) if failure.status == http::StatusCode::BAD_REQUEST => failure.to_html(),
+        Err(failure) => return Err(failure),
+    };
+    let list = section("revisions", "Changes, newest first", &content);
+    Ok(html!("{}{}", still("filter", "Find changes", &form), list).into())
+}
+
+/// The section "Recent changes" for the page of a resource. A failure is shown in the section, not in place of the page.
+pub(super) async fn recent(visit: &Visit, kind: &str, name: &str) -> Html {
+    let content = match read(visit.admin.history(ReadAt::Here).list(listing(kind, name, RECENT))).await {
+        Ok(reply) => {
+            let none = html!("<p class=\"quiet\">The history has no change of it.</p>");
+            let all = link("/history", &[("kind", kind), ("name", name)], "All changes");
+            html!("{}<p>{}</p>", revisions(visit, &reply.revisions, &none), all)
+        }
+        Err(failure) => failure.to_html(),
+    };
+    section("recent-changes", "Recent changes", &content)
+}
+
+fn listing(kind: &str, name: &str, limit: u32) -> ListHistoryRequest {
+    ListHistoryRequest { kind: kind.to_owned(), name: name.to_owned(), before: 0, limit, brief: true }
+}
+
+fn revisions(visit: &Visit, revisions: &[RevisionInfo], none: &Html) -> Html {
+    let row = |info: &RevisionInfo| {
+        let named = info.changes.iter().take(NAMED_MAX);
+        let named: Vec<String> = named.map(|one| format!("{} {} {}", past_tense(one), one.kind, one.name)).collect();
+        let more = info.changes_count.saturating_sub(u64::try_from(named.len()).unwrap_or(u64::MAX));
+        let more = (more > 0).then(|| format!(" and {more} more"));
+        let undone = (info.rollback_of > 0).then(|| html!("<small>Rollback of {}</small>", to(info.rollback_of)));
+        vec![
+            to(info.revision),
+            html!("{}<small>{}</small>", ago(info.at_ms, visit.here.now_ms), moment(info.at_ms)),
+            html!("<b>{}</b>", actor(info)),
+            html!("{}{}{}", named.join(", "), more, undone),
+        ]
+    };
+    let rows: Vec<Vec<Html>> = revisions.iter().map(row).collect();
+    table("Revisions", &["Revision", "Time", "Actor", "Changes"], &rows, none)
+}
+
+/// `/history/REVISION`: the diff of each resource that the revision changed.
+pub(super) async fn revision(visit: &Visit, revision: &str) -> Result<PageContent, ApiFailure> {
+    let (revision, skip) = (number(revision)?, visit.fields.number("skip").unwrap_or(0));
+    let info = read(visit.admin.history(ReadAt::Here).get(GetRevisionRequest { revision, skip })).await?;
+    let about = facts(&[
+        ("Time", html!("{}, {}", ago(info.at_ms, visit.here.now_ms), moment(info.at_ms))),
+        ("Actor", html!("{}", actor(&info))),
+        ("Changed", html!("{}", count(info.changes_count, "resource"))),
+        ("Rollback of", html!("{}", (info.rollback_of > 0).then(|| to(info.rollback_of)))),
+    ]);
+    let undo = visit.operator.may_write.then(|| {
+        let review = button("/change", &[("do", "rollback"), ("id", &revision.to_string())], "Roll back…");
+        html!("<p class=\"actions\">{} <span class=\"quiet\">You review the effect first.</span></p>", review)
+    });
+    let change = |one: &ResourceChange| {
+        let name = match resource::view(&one.kind) {
+            Ok(view) if one.action != "delete" => link(view.path, &[("name", &one.name)], &one.name),
+            _ => html!("{}", one.name),
+        };
+        html!("<h3>{}: {} {}</h3>{}", edit::heading(one), one.kind, name, diff(&one.diff))
+    };
+    let shown = skip.saturating_add(u64::try_from(info.changes.len()).unwrap_or(u64::MAX));
+    let more = (shown < info.changes_count)
+        .then(|| html!("<p>{}</p>", link(&path(revision), &[("skip", &shown.to_string())], "More changes")));
+    let changes = html!("{}{}", info.changes.iter().map(change).collect::<Html>(), more);
+    Ok(PageContent::titled(
+        format!("Revision {revision}"),
+        html!(
+            "{}{}",
+            still("revision", "Summary", &html!("{}{}", about, undo)),
+            still("changes", "What changed", &changes)
+        ),
+    ))
+}
+
+/// Previews the rollback of the revision in the field `id`.
+pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    let revision = number(visit.fields.get("id"))?;
+    let request = RollbackRequest { revision, dry_run: true, ..RollbackRequest::default() };
+    let reply = read(visit.admin.history(ReadAt::Cluster).rollback(request)).await?;
+    let title = format!("Roll back revision {revision}");
+    if reply.changes.is_empty() {
+        let same = notice("idle", "This changes nothing", &html!("Nothing of {} is left to undo.", to(revision)));
+        return Ok(PageContent::titled(title, html!("{}{}", same, edit::warnings(&reply))));
+    }
+    let deletions = reply.changes.iter().filter(|change| change.action == "delete").count();
+    let form = html!(
+        "<form method=\"post\" action=\"/change\">{}{}{}{}{}{}<p class=\"actions\"><button class=\"danger\">{}</button>{}</p></form>",
+        hidden("do", "rollback"),
+        hidden("id", &revision.to_string()),
+        hidden("deletions", &deletions.to_string()),
+        hidden("revision", &reply.result.as_ref().map_or(0, |result| result.revision).to_string()),
+        hidden("request", &request_random()?),
+        hidden("issued", &visit.here.now_ms.to_string()),
+        title,
+        link(&path(revision), &[], "Cancel"),
+    );
+    let content = still("changes", "What changes", &html!("{}{}", edit::changes(&reply), form));
+    Ok(PageContent::titled(format!("{title}?"), content))
+}
+
+/// Applies a rollback that was previewed.
+pub(super) async fn roll_back(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    let fields = &visit.fields;
+    let revision = number(fields.get("id"))?;
+    let options =
+        write_options(fields.get("request"), fields.number("issued").unwrap_or_default(), fields.number("revision"));
+    let deletions_agreed = fields.number("deletions").unwrap_or(0);
+    let request = RollbackRequest { write: Some(options), revision, deletions_agreed, ..RollbackRequest::default() };
+    let reply = write(visit.admin.history(ReadAt::Cluster).rollback(request)).await.map_err(|trouble| {
+        let hint = "Resources have changed since the preview, so nothing was done. Go back and review it again.";
+        if trouble.is_conflict { ApiFailure { hint: hint.to_owned(), ..trouble } } else { trouble }
+    })?;
+    let result = reply.result.clone().unwrap_or_default();
+    let links = html!("<p>See {}, or {}.</p>", to(result.revision), link("/", &[], "the overview"));
+    let content = html!("{}{}{}", done(visit, &result).await, edit::warnings(&reply), links);
+    Ok(PageContent::titled(format!("Revision {revision} is rolled back"), content))
+}
+
+fn number(revision: &str) -> Result<u64, ApiFailure> {
+    revision.parse().map_err(|_| ApiFailure::new(http::StatusCode::NOT_FOUND, "There is no such revision", ""))
+}
+
+/// The path of a revision's page.
+pub(super) fn path(revision: u64) -> String {
+    format!("/history/{revision}")
+}
+
+/// A link to a revision's page.
+fn to(revision: u64) -> Html {
+    link(&path(revision), &[], &format!("revision {revision}"))
+}
+
+fn actor(info: &RevisionInfo) -> &str {
+    if info.actor.is_empty() { "unknown" } else { &info.actor }
+}
+
+fn past_tense(change: &ResourceChange) -> &'static str {
+    match change.action.as_str() {
+        "create" => "created",
+        "delete" => "deleted",
+        "adopt" => "changed the owner of",
+        _ => "changed",
+    }
+}
