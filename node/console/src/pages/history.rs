@@ -91,16 +91,16 @@ fn revisions(visit: &Visit, revisions: &[RevisionInfo], none: &Html) -> Html {
         let named: Vec<String> = named.map(|one| format!("{} {} {}", past_tense(one), one.kind, one.name)).collect();
         let more = info.changes_count.saturating_sub(u64::try_from(named.len()).unwrap_or(u64::MAX));
         let more = (more > 0).then(|| format!(" and {more} more"));
-        let undone = (info.rollback_of > 0).then(|| html!("<small>Rollback of {}</small>", to(info.rollback_of)));
+        let undone = (info.rollback_of > 0).then(|| html!(" (rollback of {})", to(info.rollback_of)));
         vec![
-            to(info.revision),
             html!("{}<small>{}</small>", ago(info.at_ms, visit.here.now_ms), moment(info.at_ms)),
+            link(&path(info.revision), &[], &info.revision.to_string()),
             html!("<b>{}</b>", actor(info)),
             html!("{}{}{}", named.join(", "), more, undone),
         ]
     };
     let rows: Vec<Vec<Html>> = revisions.iter().map(row).collect();
-    table("Revisions", &["Revision", "Time", "Actor", "Changes"], &rows, none)
+    table("Revisions", &["Time", "Revision", "Actor", "Changes"], &rows, none)
 }
 
 /// `/history/REVISION`: the diff of each resource that the revision changed.
