@@ -33,6 +33,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin/v1/snapshots.proto",
         "admin/v1/keys.proto",
         "admin/v1/resources.proto",
+        "admin/v1/history.proto",
         "admin/v1/consumers.proto",
         "admin/v1/revocations.proto",
         "admin/v1/limits.proto",

@@ -7,6 +7,7 @@ mod bad_input;
 mod command_line;
 mod compliance;
 mod console;
+mod history;
 mod owners;
 mod resources;
 mod saved_settings;

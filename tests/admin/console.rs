@@ -210,6 +210,34 @@ fn plans_are_shown_and_operators_set_overrides_and_grants() {
     shows(&consumer, &["65/month (plan pro)", "7/s, burst 8 (override)"]);
 }
 
+#[test]
+fn a_revision_is_found_previewed_and_rolled_back() {
+    let (name, folder) = ("console-history", tempfile::tempdir().unwrap());
+    let apply =
+        |tier: &str| ctl().apply(&format!("consumers: {{ {name}: {{ tier: {tier} }} }}"))["revision"].to_string();
+    let (first, bad) = (apply("gold"), apply("<b>x"));
+    let browser = Browser::signed_in(&ctl(), 1);
+    let listed = browser.get(&format!("/history?kind=consumer&name={name}")).text();
+    assert!([&first, &bad].iter().all(|revision| listed.contains(&format!("\"/history/{revision}\""))), "{listed}");
+    let page = browser.get(&format!("/history/{bad}")).text();
+    assert!(
+        page.contains("<del>-  tier: gold</del>") && page.contains("Roll back…") && !page.contains("<b>x"),
+        "{page}"
+    );
+    assert_eq!([browser.get("/history/x").status, browser.get("/history/999999").status], [404; 2]);
+
+    let review = |revision| format!("/change?do=rollback&id={revision}");
+    let viewer = Browser::signed_in(&operator("console-history-viewer", "viewer", folder.path()), 1);
+    assert!(!viewer.get(&format!("/history/{bad}")).text().contains("Roll back…"));
+    assert_eq!([viewer.get(&review(&bad)).status, browser.get(&review(&first)).status], [403, 409]);
+    // Other tests change resources between the preview and the confirmation.
+    eventually("the rollback is confirmed", || match browser.confirm(&review(&bad)) {
+        answer if answer.text().contains("is rolled back") => Ok(()),
+        answer => Err(answer.to_string()),
+    });
+    assert_eq!(ctl().json(["consumers", "get", name])["spec"]["tier"], "gold");
+}
+
 /// Resources with an upstream that has one target down, and a consumer that may read orders but not write them.
 fn shop(upstream: &str) -> String {
     format!(

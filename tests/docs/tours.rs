@@ -62,6 +62,11 @@ fn the_guides_to_sign_ups_and_owners_work_as_described() {
     type_tours(&Dev::start(), &[("sign-ups.md", "## Example"), ("owners.md", "## Example")]);
 }
 
+#[test]
+fn the_guide_to_rollbacks_works_as_described() {
+    type_tours(&Dev::start(), &[("history.md", "## Example")]);
+}
+
 /// Runs the tours of the features. Requires a fresh three-node cluster with the Core Rule Set.
 pub fn type_all(dev: &Dev) {
     type_tours(dev, &TOURS);

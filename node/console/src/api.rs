@@ -6,9 +6,9 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use prost::Message as _;
 use proto::admin::{
-    Place, Problem, WriteOptions, audit_client::AuditClient, cluster_client::ClusterClient, keys_client::KeysClient,
-    limits_client::LimitsClient, resources_client::ResourcesClient, suspensions_client::SuspensionsClient,
-    upstreams_client::UpstreamsClient,
+    Place, Problem, WriteOptions, audit_client::AuditClient, cluster_client::ClusterClient,
+    history_client::HistoryClient, keys_client::KeysClient, limits_client::LimitsClient,
+    resources_client::ResourcesClient, suspensions_client::SuspensionsClient, upstreams_client::UpstreamsClient,
 };
 use std::{
     convert::Infallible,
@@ -88,7 +88,7 @@ impl Api {
 
     clients! {
         audit: AuditClient, cluster: ClusterClient, keys: KeysClient, limits: LimitsClient, resources: ResourcesClient,
-        suspensions: SuspensionsClient, upstreams: UpstreamsClient,
+        suspensions: SuspensionsClient, upstreams: UpstreamsClient, history: HistoryClient,
     }
 }
 

@@ -6,6 +6,7 @@ mod change;
 mod consumers;
 mod edit;
 mod explain;
+mod history;
 mod keys;
 mod limits;
 mod overview;
@@ -111,6 +112,7 @@ pub(crate) const PAGES: &[Page] = &[
         group: "Diagnostics",
         show: |visit| Box::pin(explain::show(visit)),
     },
+    Page { path: "/history", title: "History", group: "Diagnostics", show: |visit| Box::pin(history::show(visit)) },
     Page { path: "/audit", title: "Audit log", group: "Diagnostics", show: |visit| Box::pin(audit::show(visit)) },
     Page { path: "/routes", title: "Routes", group: "Configuration", show: |visit| Box::pin(routes::show(visit)) },
     Page {
@@ -168,9 +170,12 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
     let listed = PAGES.iter().find(|page| page.path == path && !is_form).map(|page| (page.title, page.path, page.show));
     let step = || STEPS.iter().find(|step| step.path == path && step.is_form == is_form);
     let found = listed.or_else(|| step().map(|step| (step.title, step.of, step.show)));
-    let (title, place, content) = match found {
-        Some((title, place, show)) => (title, place, show(&visit)),
-        None => {
+    let (title, place, content) = match (found, path.strip_prefix("/history/").filter(|_| !is_form)) {
+        (Some((title, place, show)), _) => (title, place, show(&visit)),
+        (None, Some(revision)) => {
+            ("Revision", "/history", Box::pin(history::revision(&visit, revision)) as PageFuture<'_>)
+        }
+        (None, None) => {
             let missing =
                 ApiFailure::new(StatusCode::NOT_FOUND, "Page not found", "Choose a page from the navigation.");
             ("Not found", "", Box::pin(std::future::ready(Err(missing))) as PageFuture<'_>)

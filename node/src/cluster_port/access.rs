@@ -78,6 +78,9 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::ResourcesExplain
         | Method::ResourcesTestPolicies
         | Method::ResourcesLimitUsage
+        | Method::HistoryList
+        | Method::HistoryGet
+        | Method::HistoryExport
         | Method::SecretsList
         | Method::LimitsReport
         | Method::SuspensionsList
@@ -114,6 +117,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::SuspensionsLift
         | Method::ResourcesResetLimit
         | Method::ResourcesApply
+        | Method::HistoryRollback
         | Method::ResourcesDelete
         | Method::ResourcesSetConsumerEnabled => MethodAccess::Write(Operator),
         Method::ClusterTransferLeader

@@ -28,7 +28,7 @@ options:
     type: bool
     default: false
   force:
-    description: Let I(prune) delete more than half of the resources.
+    description: Let I(prune) delete more than half of the resources, or valid keys of I(owner).
     type: bool
     default: false
   context:

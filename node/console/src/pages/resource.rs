@@ -216,7 +216,9 @@ pub(super) async fn one(visit: &Visit, kind: &'static str, name: &str) -> Result
         history,
         info.revision
     );
-    Ok(still("text", "As a resource file", &html!("<pre tabindex=\"0\">{}</pre>{}", text(view, &info), actions)))
+    let file =
+        still("text", "As a resource file", &html!("<pre tabindex=\"0\">{}</pre>{}", text(view, &info), actions));
+    Ok(html!("{}{}", file, super::history::recent(visit, kind, name).await))
 }
 
 /// The search text that finds a resource in the audit log. Consumers use the bare name, because that is how the log
