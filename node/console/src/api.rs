@@ -6,9 +6,10 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use prost::Message as _;
 use proto::admin::{
-    Place, Problem, WriteOptions, audit_client::AuditClient, cluster_client::ClusterClient, keys_client::KeysClient,
-    limits_client::LimitsClient, lists_client::ListsClient, requests_client::RequestsClient, resources_client::ResourcesClient,
-    suspensions_client::SuspensionsClient, upstreams_client::UpstreamsClient,
+    Place, Problem, WriteOptions, audit_client::AuditClient, cluster_client::ClusterClient,
+    history_client::HistoryClient, keys_client::KeysClient, limits_client::LimitsClient, lists_client::ListsClient,
+    requests_client::RequestsClient, resources_client::ResourcesClient, suspensions_client::SuspensionsClient,
+    upstreams_client::UpstreamsClient,
 };
 use std::{
     convert::Infallible,
@@ -88,6 +89,7 @@ impl Api {
 
     clients! {
         audit: AuditClient, cluster: ClusterClient, keys: KeysClient, limits: LimitsClient, resources: ResourcesClient,
+        history: HistoryClient,
         lists: ListsClient, requests: RequestsClient, suspensions: SuspensionsClient, upstreams: UpstreamsClient,
     }
 }

@@ -13,7 +13,11 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         return Ok(resource::list(visit, "consumer").await?.into());
     }
     let info = resource::get(visit, ReadAt::Here, "consumer", name).await?;
-    let (limits, keys, failures) = futures::join!(CallerLimits::read(visit, name, ""), keys::of_consumer(visit, name), requests::recent(visit, "", name));
+    let (limits, keys, failures) = futures::join!(
+        CallerLimits::read(visit, name, ""),
+        keys::of_consumer(visit, name),
+        requests::recent(visit, "", name)
+    );
     let (state, what, text) = match info.enabled {
         true => (badge("good", "Enabled"), "disable", "Disable…"),
         false => (badge("bad", "Disabled: keys rejected"), "enable", "Enable…"),
