@@ -1,7 +1,12 @@
 //! The web console: sign-in, session lifetime, CSRF protection, and an end-to-end test in a real browser.
 
+mod incident;
+
 use crate::shared::{Corner, ctl, dev};
-use std::{path::Path, process::Command};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 use tests::{
     Answer, Client, Ctl, Dev, DevOptions, Upstream,
     client::{Call, call, get},
@@ -63,6 +68,37 @@ impl Browser {
         let page = self.get(path);
         assert_eq!(page.status, 200, "{page}");
         self.post("/change", &form(&page))
+    }
+}
+
+/// A real browser, driven by the scripts of `tests/browser`. It stays signed in between walks.
+struct Chromium {
+    node: PathBuf,
+    program: PathBuf,
+    scripts: PathBuf,
+    session: tempfile::TempDir,
+}
+
+impl Chromium {
+    /// `None` if the test must be skipped.
+    fn installed() -> Option<Self> {
+        let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("browser");
+        let (node, program) = (programs::installed("node")?, programs::installed("chromium")?);
+        if !scripts.join("node_modules").is_dir() {
+            programs::skip("the browser's driver is not installed: npm ci --prefix tests/browser");
+            return None;
+        }
+        Some(Self { node, program, scripts, session: tempfile::tempdir().unwrap() })
+    }
+
+    /// Runs a script against the console of node 1.
+    fn walk(&self, dev: &Dev, script: &str, arguments: &[&str]) {
+        let mut command = Command::new(&self.node);
+        command.arg(self.scripts.join(script)).args(arguments).env("SESSION", self.session.path().join("session.json"));
+        command.env("CHROMIUM", &self.program).env("QUORATECTL", programs::quoratectl());
+        command.env("QUORATE_CONTEXT", &dev.ready().context).env("NODE", &dev.node(1).cluster);
+        let ran = command.output().expect("Node.js starts");
+        assert!(ran.status.success(), "{script} {arguments:?}: {}", String::from_utf8_lossy(&ran.stderr));
     }
 }
 
@@ -241,23 +277,11 @@ suspensions:
 /// which nodes block a write. For the last question, two of the three nodes are killed.
 #[test]
 fn common_problems_can_be_diagnosed_in_a_browser() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("browser");
-    let (Some(node), Some(chromium)) = (programs::installed("node"), programs::installed("chromium")) else { return };
-    if !folder.join("node_modules").is_dir() {
-        return programs::skip("the browser's driver is not installed: npm ci --prefix tests/browser");
-    }
+    let Some(chromium) = Chromium::installed() else { return };
     let upstream = Upstream::echo();
     let dev = Dev::start_with(DevOptions { config: Some(shop(&upstream.url())), ..DevOptions::default() });
     let made = dev.ctl().json(["keys", "create", "--consumer", "acme", "--name", "web shop"]);
-    let state = tempfile::tempdir().unwrap();
-    let walk = |part: &str| {
-        let mut command = Command::new(&node);
-        command.arg(folder.join("console.mjs")).arg(part).arg(state.path().join("session.json")).arg(text(&made, "id"));
-        command.env("CHROMIUM", &chromium).env("QUORATECTL", programs::quoratectl());
-        command.env("QUORATE_CONTEXT", &dev.ready().context).env("NODE", &dev.node(1).cluster);
-        let ran = command.output().expect("Node.js starts");
-        assert!(ran.status.success(), "{part}: {}", String::from_utf8_lossy(&ran.stderr));
-    };
+    let walk = |part: &str| chromium.walk(&dev, "console.mjs", &[part, text(&made, "id")]);
     // A node knows the health of the targets once it has served the route. Requests are retried, because a limit
     // rejects them before they reach a target if its first allowance takes more than 250 ms.
     for id in 1..=3 {

@@ -1,68 +1,15 @@
-// Walks through the web console as a person who has never seen it: by what stands on the pages. Whatever breaks the content
-// security policy, is written to the browser's console as an error, or is found by axe fails the walk.
+// Walks through the web console as a person who has never seen it: by what stands on the pages. See session.mjs.
 //
-//   QUORATECTL=… QUORATE_CONTEXT=… NODE=HOST:PORT CHROMIUM=… node console.mjs PART STATE KEY
+//   node console.mjs PART KEY
 //
-// PART is `healthy` or `half-down`. STATE is a file that keeps the session between them, KEY the id of a key. With
-// SCREENSHOTS=FOLDER each page is also drawn at three widths, light and dark.
+// PART is `healthy` or `half-down`, and KEY the id of a key.
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
-import { existsSync, readFileSync } from "node:fs";
-import { createRequire } from "node:module";
-import { join } from "node:path";
-import { chromium } from "playwright-core";
+import { address, browser, context, look, open, page, sees, signIn, walk, wrong } from "./session.mjs";
 
-const [part, state, key] = process.argv.slice(2);
-const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
-const wrong = [];
-
-const browser = await chromium.launch({
-  executablePath: process.env.CHROMIUM,
-  args: ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"],
-});
-const context = await browser.newContext({ storageState: existsSync(state) ? state : undefined, viewport: { width: 1280, height: 900 } });
-context.setDefaultTimeout(60_000);
-const page = await context.newPage();
-page.on("console", (message) => message.type() === "error" && wrong.push(`${page.url()}: ${message.text()}`));
-page.on("pageerror", (error) => wrong.push(`${page.url()}: ${error}`));
-await page.addInitScript(() =>
-  document.addEventListener("securitypolicyviolation", (event) => console.error(`policy: ${event.violatedDirective} ${event.blockedURI}`)),
-);
-
-/** What `quoratectl console` prints. Asked for when the browser is there: the code is good for a minute. */
-const address = () => {
-  const { QUORATECTL, NODE } = process.env;
-  return JSON.parse(execFileSync(QUORATECTL, ["--endpoint", NODE, "--timeout", "60s", "-o", "json", "console"])).address;
-};
-
-/** Checks a page by the rules for people who do not see it or use no mouse, and draws it if that is wanted. */
-async function look(name, schemes = ["light"]) {
-  await page.evaluate(axe);
-  for (const scheme of process.env.SCREENSHOTS ? ["light", "dark"] : schemes) {
-    await page.emulateMedia({ colorScheme: scheme, reducedMotion: "reduce" });
-    const { violations } = await page.evaluate(() => globalThis.axe.run());
-    for (const { id, nodes } of violations) {
-      wrong.push(`${name} (${scheme}): ${id}: ${nodes.map((node) => `${node.html} ${node.failureSummary}`).join("\n")}`);
-    }
-    if (process.env.SCREENSHOTS) {
-      for (const width of [1280, 820, 390]) {
-        await page.setViewportSize({ width, height: 900 });
-        await page.screenshot({ path: join(process.env.SCREENSHOTS, `${name}-${scheme}-${width}.png`), fullPage: width !== 1280 });
-      }
-      await page.setViewportSize({ width: 1280, height: 900 });
-    }
-  }
-  await page.emulateMedia({ colorScheme: "light" });
-  const overflow = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
-  assert.ok(overflow <= 0, `${name} is ${overflow} px too wide`);
-}
-
-const open = (title) => page.getByRole("navigation").getByRole("link", { name: title }).click();
-const sees = (text) => page.getByRole("main").getByText(text).first().waitFor();
+const [part, key] = process.argv.slice(2);
 
 async function healthy() {
-  await page.goto(address());
-  await page.getByRole("heading", { name: "Overview" }).waitFor();
+  await signIn();
   assert.ok(!page.url().includes("#"), "the code does not stay in the address");
   await sees("is ejected");
   await look("overview", ["light", "dark"]);
@@ -116,7 +63,7 @@ async function healthy() {
   await page.getByRole("button", { name: `Revoke the key ${key}` }).click();
   await sees("Done on every node");
 
-  for (const title of ["Traffic", "Suspensions", "Consumers", "Limits", "Policies"]) {
+  for (const title of ["Traffic", "Suspensions", "Consumers", "Limits", "Policies", "Issuers", "Certificates"]) {
     await open(title);
     await page.getByRole("heading", { level: 1, name: title }).waitFor();
     await look(title.toLowerCase());
@@ -146,14 +93,4 @@ async function halfDown() {
   await look("half-down-audit");
 }
 
-try {
-  await { healthy, "half-down": halfDown }[part]();
-  await context.storageState({ path: state });
-  assert.deepEqual(wrong, []);
-} catch (error) {
-  console.error(`${page.url()}\n${await page.locator("body").innerText()}`);
-  console.error(wrong.join("\n"));
-  throw error;
-} finally {
-  await browser.close();
-}
+await walk({ healthy, "half-down": halfDown }[part]);

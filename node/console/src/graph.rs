@@ -2,37 +2,134 @@
 //! cannot see the graph.
 
 use crate::{
-    history::INTERVAL,
+    history::{INTERVAL, PERCENTILES, Sample},
     html::{Html, html},
+    parts::span,
+    report::LATENCY_BOUNDS,
 };
+use std::{collections::VecDeque, fmt::Write as _};
 
 const WIDTH: u64 = 600;
-const HEIGHT: u64 = 96;
+const HEIGHT: f32 = 96.0;
+/// A graph spans at least this many intervals, a minute. It grows with the history.
+const SPAN_MIN: u64 = 12;
+/// The last latency bound. Slower requests are drawn at it.
+const SLOWEST: f64 = {
+    let [.., last] = LATENCY_BOUNDS;
+    last
+};
 
-/// A graph of one count over time. `kind` selects its colour. `places` is the number of points in a full graph.
-pub(crate) fn graph(title: &str, kind: &'static str, counts: &[u64], places: usize) -> Html {
-    let now = counts.last().copied().unwrap_or(0);
-    let most = counts.iter().copied().max().unwrap_or(0);
-    let minutes = counts.len() as u64 * INTERVAL.as_secs() / 60;
-    let summary = format!("{title}: {} a second now, {} at most in the last {minutes} min", rate(now), rate(most));
-    // Leave headroom above the peak. The minimum scale keeps an idle node's line at the bottom.
-    let scale = (most + most / 8).max(10);
-    let x = |place: usize| (place + places.saturating_sub(counts.len())) as u64 * WIDTH / (places.max(2) - 1) as u64;
-    let y = |count: u64| HEIGHT - 1 - count * (HEIGHT - 2) / scale;
-    let line: String = counts.iter().enumerate().map(|(place, count)| format!("{},{} ", x(place), y(*count))).collect();
-    let area = format!("{},{HEIGHT} {line}{WIDTH},{HEIGHT}", x(0));
-    html!(
-        "<figure class=\"graph {}\"><figcaption><span>{}</span> <b>{}<small>/s</small></b> <i>peak {}/s</i></figcaption>\
-         <svg viewBox=\"0 0 600 96\" preserveAspectRatio=\"none\" role=\"img\" aria-label=\"{}\">\
-         <path class=\"grid\" d=\"M0 24H600M0 48H600M0 72H600\"/><polygon points=\"{}\"/><polyline points=\"{}\"/></svg></figure>",
-        kind,
-        title,
-        rate(now),
-        rate(most),
-        summary,
-        area,
-        line.trim_end(),
-    )
+/// The time axis that the graphs of a page share.
+pub(crate) struct GraphAxis {
+    /// The sampled intervals, oldest first.
+    ticks: Vec<u64>,
+    /// The intervals that were not sampled on every node.
+    gaps: Vec<u64>,
+    last: u64,
+    /// The intervals between the left and the right edge.
+    span: u64,
+}
+
+impl GraphAxis {
+    /// `ticks` are the sampled intervals, each with whether every node is counted in it. `None` if there are none.
+    pub(crate) fn new(ticks: &VecDeque<(u64, bool)>) -> Option<Self> {
+        let (first, last) = (ticks.front()?.0, ticks.back()?.0);
+        Some(Self {
+            ticks: ticks.iter().map(|(tick, _)| *tick).collect(),
+            gaps: (first..=last).filter(|tick| !ticks.contains(&(*tick, true))).collect(),
+            last,
+            span: (last - first).max(1).next_multiple_of(SPAN_MIN),
+        })
+    }
+
+    pub(crate) const fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
+    fn x(&self, tick: u64) -> u64 {
+        WIDTH - self.last.saturating_sub(tick).min(self.span) * WIDTH / self.span
+    }
+
+    /// The sample of each interval. `None` for one without requests.
+    fn align<'a>(&self, samples: &'a VecDeque<Sample>) -> Vec<(u64, Option<&'a Sample>)> {
+        let at =
+            |tick: &u64| samples.binary_search_by_key(tick, |sample| sample.tick).ok().and_then(|at| samples.get(at));
+        self.ticks.iter().map(|tick| (self.x(*tick), at(tick))).collect()
+    }
+
+    /// The figure around the drawn `lines`. `peak` labels the scale.
+    fn figure(&self, kind: &'static str, caption: &Html, summary: &str, lines: &Html, peak: &str) -> Html {
+        let step = WIDTH.div_ceil(self.span);
+        let gaps: String = self.gaps.iter().map(|tick| format!("M{} 0h-{step}V96h{step}z", self.x(*tick))).collect();
+        let since = span(self.span * INTERVAL.as_secs() * 1_000);
+        html!(
+            "<figure class=\"graph {}\"><figcaption>{} <i>peak {}</i></figcaption>\
+             <svg viewBox=\"0 0 600 96\" preserveAspectRatio=\"none\" role=\"img\" aria-label=\"{}, peak {} in the last {}\">\
+             <path class=\"gap\" d=\"{}\"/><path class=\"grid\" d=\"M0 24H600M0 48H600M0 72H600\"/>{}</svg>\
+             <div class=\"axis\" aria-hidden=\"true\"><span>{} ago</span><span>now</span></div></figure>",
+            kind,
+            caption,
+            peak,
+            summary,
+            peak,
+            since,
+            gaps,
+            lines,
+            since
+        )
+    }
+}
+
+/// A graph of requests a second. `kind` selects its colour.
+pub(crate) fn rate_graph(
+    title: &str,
+    kind: &'static str,
+    axis: &GraphAxis,
+    samples: &VecDeque<Sample>,
+    of: fn(&Sample) -> f32,
+) -> Html {
+    let points: Vec<(u64, f32)> =
+        axis.align(samples).into_iter().map(|(x, sample)| (x, sample.map_or(0.0, of))).collect();
+    let now = rate(points.last().map_or(0.0, |(_, rate)| *rate));
+    let peak = points.iter().map(|(_, rate)| *rate).fold(0.0, f32::max);
+    // The minimum scale keeps a single request low.
+    let line = line(points.iter().map(|(x, rate)| (*x, Some(*rate))), peak.max(1.0));
+    let from = points.first().map_or(0, |(x, _)| *x).to_string();
+    let lines = html!("<path class=\"area\" d=\"{}V96H{}z\"/><path class=\"line\" d=\"{}\"/>", line, from, line);
+    let caption = html!("<span>{}</span> <b>{}<small>/s</small></b>", title, now);
+    axis.figure(kind, &caption, &format!("{title}: {now} a second now"), &lines, &format!("{}/s", rate(peak)))
+}
+
+/// A graph of the latency percentiles. Intervals without requests are left blank.
+pub(crate) fn latency_graph(axis: &GraphAxis, samples: &VecDeque<Sample>) -> Html {
+    let points = axis.align(samples);
+    let peak = points.iter().filter_map(|(_, sample)| *sample).flat_map(|sample| sample.latency).reduce(f32::max);
+    let scale = peak.unwrap_or(0.0).clamp(0.001, SLOWEST as f32);
+    let (mut lines, mut caption, mut summary) =
+        (Html::default(), html!("<span>Latency</span>"), "Latency now:".to_owned());
+    for (place, (name, _)) in PERCENTILES.iter().enumerate() {
+        let of = |sample: Option<&Sample>| sample.and_then(|sample| sample.latency.get(place).copied());
+        let line = line(points.iter().map(|(x, sample)| (*x, of(*sample))), scale);
+        lines.push(&html!("<path class=\"line {}\" d=\"{}\"/>", name, line));
+        let now = latency(points.last().and_then(|(_, sample)| of(*sample)).map(f64::from));
+        caption.push(&html!(" <b class=\"key {}\"><small>{}</small> {}</b>", name, name, now));
+        let _ = write!(summary, " {name} {now}");
+    }
+    axis.figure("latency", &caption, &summary, &lines, &latency(peak.map(f64::from)))
+}
+
+/// An SVG path through the points, broken where a value is missing. `scale` is drawn a little below the top.
+fn line(points: impl Iterator<Item = (u64, Option<f32>)>, scale: f32) -> String {
+    let (mut path, mut is_drawing) = (String::new(), false);
+    for (x, value) in points {
+        if let Some(value) = value {
+            let y = HEIGHT - 1.0 - (value / scale).min(1.0) * (HEIGHT - 10.0);
+            // A segment without length shows a single point as a dot.
+            let _ = if is_drawing { write!(path, "L{x} {y:.1}") } else { write!(path, "M{x} {y:.1}h0") };
+        }
+        is_drawing = value.is_some();
+    }
+    path
 }
 
 /// A partly filled bar, for amounts that are left or used.
@@ -53,14 +150,29 @@ pub(crate) fn bar(parts: &[(&'static str, u64)], whole: u64) -> Html {
     )
 }
 
-/// Formats one interval's count as a rate per second: `0.4`, `12`, `3100`.
-pub(crate) fn rate(count: u64) -> String {
-    let tenths = count * 10 / INTERVAL.as_secs();
-    if tenths >= 100 || tenths.is_multiple_of(10) {
-        (tenths / 10).to_string()
-    } else {
-        format!("{}.{}", tenths / 10, tenths % 10)
+/// Formats requests a second: `0.4`, `12`, `3100`.
+pub(crate) fn rate(rate: f32) -> String {
+    if rate > 0.0 && rate < 0.05 { "<0.1".to_owned() } else { short(f64::from(rate)) }
+}
+
+/// Formats a share between 0 and 1: `0.4%`, `12%`.
+pub(crate) fn percent(share: f32) -> String {
+    format!("{}%", rate(share * 100.0))
+}
+
+/// Formats a latency in seconds: `0.4 ms`, `120 ms`, `2.5 s`.
+pub(crate) fn latency(seconds: Option<f64>) -> String {
+    match seconds {
+        None => "–".to_owned(),
+        Some(seconds) if seconds > SLOWEST => format!(">{SLOWEST} s"),
+        Some(seconds) if seconds >= 1.0 => format!("{} s", short(seconds)),
+        Some(seconds) => format!("{} ms", rate((seconds * 1e3) as f32)),
     }
+}
+
+/// One decimal below 10, and none from there on.
+fn short(number: f64) -> String {
+    if number < 10.0 { format!("{}", (number.abs() * 10.0).round() / 10.0) } else { format!("{number:.0}") }
 }
 
 #[cfg(test)]
@@ -68,19 +180,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_per_second() {
-        assert_eq!([0, 2, 5, 49, 60, 15_500].map(rate), ["0", "0.4", "1", "9.8", "12", "3100"]);
+    fn numbers_are_short_and_never_round_to_nothing() {
+        assert_eq!(
+            [0.0, 0.01, 0.4, 1.0, 9.84, 12.3, 3_100.0].map(rate),
+            ["0", "<0.1", "0.4", "1", "9.8", "12", "3100"]
+        );
+        let latencies = [None, Some(0.000_4), Some(0.12), Some(2.5), Some(f64::INFINITY)];
+        assert_eq!(latencies.map(latency), ["–", "0.4 ms", "120 ms", "2.5 s", ">10 s"]);
     }
 
     #[test]
-    fn points_stay_within_the_graph() {
-        for counts in [vec![], vec![0], vec![0, u64::MAX / 1_000, 3]] {
-            let drawn = graph("Requests", "good", &counts, 3).into_string();
-            let points = drawn.split("polyline points=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap();
-            for (x, y) in points.split_whitespace().map(|point| point.split_once(',').unwrap()) {
-                assert!(x.parse::<u64>().unwrap() <= WIDTH && y.parse::<u64>().unwrap() < HEIGHT, "{points}");
-            }
-        }
+    fn lines_stay_within_the_graph_and_break_where_a_value_is_missing() {
+        let points = [(0, Some(0.0)), (5, Some(f32::INFINITY)), (10, None), (15, Some(1.0))];
+        assert_eq!(line(points.into_iter(), 2.0), "M0 95.0h0L5 9.0M15 52.0h0");
         assert!(bar(&[("used", 7), ("held", 9)], 10).into_string().contains("x=\"420\" width=\"180\""));
+    }
+
+    #[test]
+    fn intervals_that_lack_a_node_or_were_skipped_are_gaps() {
+        let axis = GraphAxis::new(&[(4, true), (5, false), (7, true)].into()).unwrap();
+        assert_eq!((axis.gaps.as_slice(), axis.x(4), axis.x(7)), ([5, 6].as_slice(), 450, 600));
+        let samples = [Sample { tick: 5, requests: 3.0, ..Sample::default() }].into();
+        let drawn = rate_graph("Requests", "all", &axis, &samples, |sample| sample.requests).into_string();
+        assert!(drawn.contains("Requests: 0 a second now, peak 3/s"), "{drawn}");
     }
 }

@@ -1,170 +1,307 @@
-//! This node's request counts for the last minutes, so that a graph can show the time before the page was opened.
+//! The cluster's requests in the last minutes. The console collects them from all nodes as long as it is served, so a
+//! graph shows the time before its page was opened. `harm` decides which routes are failing.
 
-use crate::{Console, RequestCounts};
-use parking_lot::Mutex;
+use crate::{
+    Console, NodeReport,
+    harm::{self, RouteHarm},
+    report::{CountedError, ErrorClass, NodeGauges, ReportCursor, RequestCounts},
+};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, VecDeque},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 /// The time between two samples.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// 15 minutes of samples.
-const SAMPLES_MAX: usize = 180;
-/// Counts by route and reason start at the older of two marks, so they cover between one and two of these intervals.
-const MARK_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const SAMPLES_MAX: u64 = 180;
+/// The samples in a minute.
+const MINUTE: u64 = 60 / INTERVAL.as_secs();
+/// Tables cover the current minute and this many before it.
+const MINUTES: u64 = 5;
+/// Maximum routes with a history of their own. Each takes up to 12 KB.
+const ROUTES_MAX: usize = 5_000;
+/// Further routes that get a history because they fail.
+const FAILING_ROUTES_MAX: usize = 1_000;
+/// The percentiles of latency in graphs and tables.
+pub(crate) const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p95", 0.95), ("p99", 0.99)];
 
-/// Requests in one interval.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The requests of one interval, on all nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Sample {
-    /// Requests that were admitted.
-    pub admitted: u64,
-    /// Requests that the gateway rejected.
-    pub refused: u64,
-    /// Admitted requests that got a 5xx response.
-    pub failed: u64,
+    /// The interval's number.
+    pub tick: u64,
+    /// Requests a second. The next three fields are parts of it: see [`ErrorClass`].
+    pub requests: f32,
+    pub rejected: f32,
+    pub failed: f32,
+    pub abandoned: f32,
+    /// The `PERCENTILES` in seconds. Meaningless without requests.
+    pub latency: [f32; 3],
 }
 
-/// The last samples.
-#[derive(Default)]
-pub(crate) struct History(Mutex<SampleHistory>);
-
-#[derive(Default)]
-struct SampleHistory {
-    samples: VecDeque<Sample>,
-    last: RequestCounts,
-    /// Snapshots of the counters, oldest first.
-    marks: VecDeque<(Instant, RequestCounts)>,
+/// The history of one route, or of all.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TrafficSeries {
+    /// Oldest first. Intervals without requests are left out.
+    pub samples: VecDeque<Sample>,
+    /// The counts of each minute, by its number.
+    minutes: VecDeque<(u64, RequestCounts)>,
+    /// The most frequent status and reason of each class, in the last sample that had that class.
+    causes: BTreeMap<ErrorClass, (String, String)>,
 }
 
-/// Request counts since the older mark.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RecentCounts {
-    pub since: Duration,
-    /// By route.
-    pub routes: BTreeMap<String, Sample>,
-    /// Rejections by problem type and reason.
-    pub refusals: BTreeMap<(String, String), u64>,
+/// The history, shared by the task that collects it and the pages.
+#[derive(Default)]
+pub(crate) struct History(Mutex<ClusterTraffic>);
+
+/// What the nodes have reported.
+#[derive(Default)]
+pub(crate) struct ClusterTraffic {
+    /// The intervals that were sampled, oldest first, each with whether every node is counted in it.
+    pub ticks: VecDeque<(u64, bool)>,
+    pub total: TrafficSeries,
+    /// The empty name stands for requests without a route.
+    pub routes: BTreeMap<String, TrafficSeries>,
+    /// The routes that harm their clients now, worst first.
+    pub harmed: Vec<RouteHarm>,
+    /// The current members, by id.
+    pub nodes: BTreeMap<u64, ReportingNode>,
+}
+
+/// A member, as a source of reports.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReportingNode {
+    pub name: String,
+    /// Why the last sample lacks this node.
+    pub silence: Option<NoReport>,
+    pub gauges: NodeGauges,
+    cursor: ReportCursor,
+}
+
+/// Why a node has sent no report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoReport {
+    /// It did not respond in time.
+    Unreachable,
+    /// Its release makes no reports.
+    OlderRelease,
 }
 
 /// Takes samples until the task is aborted.
 pub(crate) async fn keep(Console(console): Console) {
+    let began = Instant::now();
     let mut every = tokio::time::interval(INTERVAL);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     loop {
         every.tick().await;
-        let of = std::sync::Arc::clone(&console);
-        // Blocking, because it renders every metric of the node.
-        let Ok(counts) = tokio::task::spawn_blocking(move || of.host.counts()).await else { return };
-        console.history.add(counts, Instant::now());
+        let tick = began.elapsed().as_secs() / INTERVAL.as_secs();
+        let cursors = console.history.lock().nodes.iter().map(|(id, node)| (*id, node.cursor)).collect();
+        let reports = console.host.traffic(cursors).await;
+        let console = Arc::clone(&console);
+        // Merging thousands of routes from each node would delay heartbeats on this thread.
+        let merge = move || {
+            let merged = MergedReports::of(&reports);
+            console.history.lock().add(tick, reports, merged);
+        };
+        let _ = tokio::task::spawn_blocking(merge).await;
     }
 }
 
 impl History {
-    fn add(&self, counts: RequestCounts, now: Instant) {
-        let mut kept = self.0.lock();
-        let is_first = kept.marks.is_empty();
-        if !is_first {
-            let sample = by_route(&counts, &kept.last).into_values().fold(Sample::default(), Sample::plus);
-            kept.samples.push_back(sample);
-            if kept.samples.len() > SAMPLES_MAX {
-                kept.samples.pop_front();
+    pub(crate) fn lock(&self) -> MutexGuard<'_, ClusterTraffic> {
+        self.0.lock()
+    }
+}
+
+/// The sums of one interval's reports.
+#[derive(Default)]
+struct MergedReports {
+    total: IntervalSum,
+    routes: BTreeMap<String, IntervalSum>,
+}
+
+#[derive(Default)]
+struct IntervalSum {
+    rates: Sample,
+    counts: RequestCounts,
+}
+
+impl MergedReports {
+    fn of(reports: &[NodeReport]) -> Self {
+        let mut merged = Self::default();
+        for report in reports.iter().filter_map(|node| node.report.as_ref().ok()).filter(|report| report.span_ms > 0) {
+            merged.total.add(&report.total, report.span_ms);
+            for (route, counts) in &report.routes {
+                merged.routes.entry(route.clone()).or_default().add(counts, report.span_ms);
             }
         }
-        if kept.marks.back().is_none_or(|(at, _)| now.duration_since(*at) >= MARK_INTERVAL) {
-            kept.marks.push_back((now, counts.clone()));
-            if kept.marks.len() > 2 {
-                kept.marks.pop_front();
-            }
+        merged
+    }
+}
+
+impl IntervalSum {
+    /// Each node's counts are divided by its own span, so that a node that missed a sample causes no spike.
+    fn add(&mut self, counts: &RequestCounts, span_ms: u64) {
+        let rate = |count: u64| (count as f64 * 1e3 / span_ms as f64) as f32;
+        self.rates.requests += rate(counts.requests());
+        self.rates.rejected += rate(counts.count(ErrorClass::Rejected));
+        self.rates.failed += rate(counts.failed());
+        self.rates.abandoned += rate(counts.count(ErrorClass::Abandoned));
+        self.counts.add(counts);
+    }
+}
+
+impl ClusterTraffic {
+    fn add(&mut self, tick: u64, reports: Vec<NodeReport>, merged: MergedReports) {
+        let is_counted = |node: &NodeReport| node.report.as_ref().is_ok_and(|report| report.span_ms > 0);
+        // A history begins with the first sample that counts something, so that it does not begin with a gap.
+        if !self.ticks.is_empty() || reports.iter().any(is_counted) {
+            self.ticks.push_back((tick, reports.iter().all(is_counted)));
         }
-        kept.last = counts;
-    }
-
-    /// The samples, oldest first.
-    pub(crate) fn samples(&self) -> Vec<Sample> {
-        self.0.lock().samples.iter().copied().collect()
-    }
-
-    pub(crate) fn lately(&self, now: Instant) -> RecentCounts {
-        let kept = self.0.lock();
-        let Some((at, before)) = kept.marks.front() else { return RecentCounts::default() };
-        let refused_before: BTreeMap<_, u64> = before.refusals.iter().map(|(a, b, count)| ((a, b), *count)).collect();
-        let refusals = kept.last.refusals.iter().map(|(problem, reason, count)| {
-            let before = refused_before.get(&(problem, reason)).copied().unwrap_or(0);
-            ((problem.clone(), reason.clone()), count.saturating_sub(before))
+        self.ticks.retain(|(old, _)| old + SAMPLES_MAX > tick);
+        self.note_nodes(reports);
+        self.total.expire(tick);
+        self.total.add(tick, &merged.total);
+        self.routes.retain(|_, series| {
+            series.expire(tick);
+            !series.samples.is_empty()
         });
-        let routes = by_route(&kept.last, before).into_iter().filter(|(_, sample)| *sample != Sample::default());
-        RecentCounts {
-            since: now.duration_since(*at),
-            routes: routes.collect(),
-            refusals: refusals.filter(|(_, count)| *count > 0).collect(),
+        for (route, sum) in merged.routes {
+            let room = if sum.rates.failed > 0.0 { ROUTES_MAX + FAILING_ROUTES_MAX } else { ROUTES_MAX };
+            if self.routes.len() < room || self.routes.contains_key(&route) {
+                self.routes.entry(route).or_default().add(tick, &sum);
+            }
         }
+        self.harmed = harm::rank(&self.routes, tick);
+    }
+
+    fn note_nodes(&mut self, reports: Vec<NodeReport>) {
+        let mut before = std::mem::take(&mut self.nodes);
+        for NodeReport { id, name, report } in reports {
+            let node = match report {
+                Ok(report) => ReportingNode { name, silence: None, gauges: report.gauges, cursor: report.next },
+                Err(why) => {
+                    let cursor = before.remove(&id).unwrap_or_default().cursor;
+                    ReportingNode { name, silence: Some(why), gauges: NodeGauges::default(), cursor }
+                }
+            };
+            self.nodes.insert(id, node);
+        }
+    }
+
+    /// The time that [`TrafficSeries::lately`] covers.
+    pub(crate) fn lately_ms(&self) -> u64 {
+        let (Some((first, _)), Some((last, _))) = (self.ticks.front(), self.ticks.back()) else { return 0 };
+        let from = (last / MINUTE).saturating_sub(MINUTES) * MINUTE;
+        (last + 1 - from.max(*first)) * INTERVAL.as_secs() * 1_000
+    }
+
+    /// The names of the nodes that the last sample lacks for this reason.
+    pub(crate) fn silent(&self, why: NoReport) -> Vec<String> {
+        self.nodes.values().filter(|node| node.silence == Some(why)).map(|node| node.name.clone()).collect()
     }
 }
 
-impl Sample {
-    fn plus(self, other: Self) -> Self {
-        Self {
-            admitted: self.admitted + other.admitted,
-            refused: self.refused + other.refused,
-            failed: self.failed + other.failed,
+impl TrafficSeries {
+    fn add(&mut self, tick: u64, sum: &IntervalSum) {
+        if sum.counts.requests() == 0 && sum.counts.errors.is_empty() {
+            return;
+        }
+        let latency = PERCENTILES.map(|(_, share)| sum.counts.percentile(share).unwrap_or(0.0) as f32);
+        self.samples.push_back(Sample { tick, latency, ..sum.rates });
+        let mut errors: Vec<CountedError<'_>> = sum.counts.each_error().collect();
+        errors.sort_by_key(|error| error.count);
+        self.causes.extend(errors.iter().map(|error| (error.class(), (error.status.into(), error.reason.into()))));
+        match self.minutes.back_mut() {
+            Some((minute, counts)) if *minute == tick / MINUTE => counts.add(&sum.counts),
+            _ => self.minutes.push_back((tick / MINUTE, sum.counts.clone())),
         }
     }
 
-    pub(crate) const fn requests(self) -> u64 {
-        self.admitted + self.refused
-    }
-}
-
-fn by_route(counts: &RequestCounts, before: &RequestCounts) -> BTreeMap<String, Sample> {
-    let counted: BTreeMap<_, u64> = before.requests.iter().map(|(a, b, c, count)| ((a, b, c), *count)).collect();
-    let mut routes: BTreeMap<String, Sample> = BTreeMap::new();
-    for (route, status, admitted, count) in &counts.requests {
-        let count = count.saturating_sub(counted.get(&(route, status, admitted)).copied().unwrap_or(0));
-        let sample = routes.entry(route.clone()).or_default();
-        if *admitted {
-            sample.admitted += count;
-            sample.failed += if status.starts_with('5') { count } else { 0 };
-        } else {
-            sample.refused += count;
+    fn expire(&mut self, tick: u64) {
+        while self.samples.front().is_some_and(|sample| sample.tick + SAMPLES_MAX <= tick) {
+            self.samples.pop_front();
         }
+        self.minutes.retain(|(minute, _)| minute + MINUTES >= tick / MINUTE);
     }
-    routes
+
+    /// The counts of the last five to six minutes.
+    pub(crate) fn lately(&self) -> RequestCounts {
+        let mut sum = RequestCounts::default();
+        self.minutes.iter().for_each(|(_, counts)| sum.add(counts));
+        sum
+    }
+
+    /// The error of this class that is most frequent now, without a count.
+    pub(crate) fn cause(&self, class: ErrorClass) -> Option<CountedError<'_>> {
+        self.causes.get(&class).map(|(status, reason)| CountedError { status, reason, count: 0 })
+    }
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
+    use crate::report::{TrafficReport, tests::counts};
 
-    fn counts(admitted: u64, failed: u64, refused: u64) -> RequestCounts {
-        let row = |status: &str, admitted, count| ("a".to_owned(), status.to_owned(), admitted, count);
-        RequestCounts {
-            requests: vec![row("200", true, admitted), row("502", true, failed), row("403", false, refused)],
-            refusals: vec![("forbidden".to_owned(), "policy".to_owned(), refused)],
+    pub(crate) fn node(id: u64, span_ms: u64, routes: &[(&str, RequestCounts)]) -> NodeReport {
+        let mut report = TrafficReport { span_ms, ..TrafficReport::default() };
+        report.next.uptime_ms = span_ms;
+        for (route, counts) in routes {
+            report.total.add(counts);
+            report.routes.insert((*route).to_owned(), counts.clone());
         }
+        NodeReport { id, name: format!("n{id}"), report: Ok(report) }
+    }
+
+    pub(crate) fn add(traffic: &mut ClusterTraffic, tick: u64, reports: Vec<NodeReport>) {
+        let merged = MergedReports::of(&reports);
+        traffic.add(tick, reports, merged);
     }
 
     #[test]
-    fn samples_are_differences_between_counter_readings() {
-        let (history, now) = (History::default(), Instant::now());
-        history.add(counts(100, 0, 5), now);
-        assert_eq!(history.samples(), []);
-        history.add(counts(110, 2, 8), now + INTERVAL);
-        assert_eq!(history.samples(), [Sample { admitted: 12, refused: 3, failed: 2 }]);
-        let lately = history.lately(now + INTERVAL);
-        assert_eq!(lately.refusals.into_values().collect::<Vec<_>>(), [3]);
-        assert_eq!(lately.routes.len(), 1);
+    fn a_node_that_misses_a_sample_is_named_and_causes_no_spike() {
+        let mut traffic = ClusterTraffic::default();
+        let steady = |id, samples: u64| node(id, samples * 5_000, &[("a", counts(samples * 50, &[]))]);
+        add(&mut traffic, 0, vec![steady(1, 1), steady(2, 1)]);
+        add(&mut traffic, 1, vec![steady(1, 1), NodeReport { report: Err(NoReport::Unreachable), ..steady(2, 1) }]);
+        assert_eq!(traffic.silent(NoReport::Unreachable), ["n2"]);
+        assert_eq!(traffic.nodes[&2].cursor.uptime_ms, 5_000, "the next report continues where the last one ended");
+        add(&mut traffic, 2, vec![steady(1, 1), steady(2, 2)]);
+        let rates: Vec<f32> = traffic.total.samples.iter().map(|sample| sample.requests).collect();
+        assert_eq!(rates, [20.0, 10.0, 20.0]);
+        assert_eq!(traffic.ticks, [(0, true), (1, false), (2, true)]);
+        assert_eq!((traffic.routes["a"].lately().requests(), traffic.lately_ms()), (300, 15_000));
     }
 
     #[test]
-    fn old_counts_and_samples_are_dropped() {
-        let (history, now) = (History::default(), Instant::now());
-        for place in 0..3 {
-            history.add(counts(0, 0, u64::from(place) * 10), now + MARK_INTERVAL * place);
-        }
-        let lately = history.lately(now + MARK_INTERVAL * 2);
-        assert_eq!(lately.refusals.into_values().collect::<Vec<_>>(), [10]);
-        (0..SAMPLES_MAX + 5).for_each(|_| history.add(counts(0, 0, 0), now + MARK_INTERVAL * 2));
-        assert_eq!(history.samples().len(), SAMPLES_MAX);
+    fn the_cause_of_a_failure_is_the_current_one() {
+        let mut traffic = ClusterTraffic::default();
+        add(&mut traffic, 0, vec![node(1, 5_000, &[("a", counts(0, &[("503", "no-target", 900)]))])]);
+        let now = counts(0, &[("500", "", 1), ("503", "no-lease", 2), ("504", "", 1), ("401", "unknown-key", 9)]);
+        add(&mut traffic, 1, vec![node(1, 5_000, &[("a", now)])]);
+        assert_eq!(traffic.routes["a"].cause(ErrorClass::Failed).unwrap().reason, "no-lease");
+    }
+
+    #[test]
+    fn old_samples_idle_routes_and_removed_nodes_are_dropped() {
+        let mut traffic = ClusterTraffic::default();
+        add(&mut traffic, 0, vec![node(2, 5_000, &[("once", counts(1, &[]))])]);
+        (1..=SAMPLES_MAX + 20).for_each(|tick| add(&mut traffic, tick, vec![node(1, 5_000, &[("a", counts(1, &[]))])]));
+        assert_eq!((traffic.routes.len(), traffic.nodes.len()), (1, 1));
+        assert_eq!([traffic.ticks.len(), traffic.routes["a"].samples.len()], [180; 2]);
+        assert_eq!(traffic.total.lately().requests() * 5_000, traffic.lately_ms());
+    }
+
+    #[test]
+    fn a_full_history_still_takes_a_failing_route() {
+        let mut traffic = ClusterTraffic::default();
+        let names: Vec<String> = (0..ROUTES_MAX + 10).map(|n| format!("r{n}")).collect();
+        let mut routes: Vec<_> = names.iter().map(|name| (name.as_str(), counts(1, &[]))).collect();
+        routes.push(("z", counts(0, &[("502", "", 1)])));
+        add(&mut traffic, 0, vec![node(1, 5_000, &routes)]);
+        assert_eq!((traffic.routes.len(), traffic.harmed[0].route.as_str()), (ROUTES_MAX + 1, "z"));
     }
 }

@@ -3,7 +3,7 @@
 use crate::{
     html::{Html, html},
     outlook::WriteOutlook,
-    pages::{PAGES, Visit},
+    pages::{PAGES, Visit, attention},
     parts::notice,
 };
 
@@ -22,7 +22,7 @@ pub(crate) fn inside(visit: &Visit, path: &str, title: &str, outlook: &WriteOutl
         let current = if page.path == path { html!(" aria-current=\"page\"") } else { Html::default() };
         pages.push(&html!("<li><a href=\"{}\"{}>{}</a></li>", page.path, current, page.title));
     }
-    let (kind, state) = outlook.state();
+    let (kind, state) = attention::state(visit, outlook);
     let body = html!(
         "<a class=\"skip\" href=\"#main\">Skip to content</a>\
          <header class=\"top\"><a class=\"brand\" href=\"/\"><img src=\"/icon.svg\" alt=\"\" width=\"22\" height=\"22\">Quorate</a>\

@@ -7,12 +7,14 @@
 //! - `sessions`: sign-in codes and sessions.
 //! - `serve`: the listener. `request`: parses browser requests. `respond`: builds responses and their security headers.
 //! - `api`: calls to the admin services. `recent`: their latest responses, shared by all viewers.
-//! - `history`: the node's request counts for the last minutes. `graph` draws them.
+//! - `report`: a node's recent requests. `history`: those of all nodes for the last minutes. `graph` draws them, and
+//!   `harm` finds the failing routes in them.
 //! - `html`, `parts`, `layout`: markup, from values to the whole page.
 //! - `pages`: one file for each page, and the list of them.
 
 mod api;
 mod graph;
+mod harm;
 mod history;
 mod html;
 mod layout;
@@ -20,20 +22,26 @@ mod outlook;
 mod pages;
 mod parts;
 mod recent;
+mod report;
 mod request;
 mod respond;
 mod serve;
 mod sessions;
 
+use futures::future::BoxFuture;
 use history::History;
 use http::{Request, Response};
 use recent::RecentResponses;
 use sessions::Sessions;
-use std::{convert::Infallible, fmt, sync::Arc, time::Duration, time::Instant};
+use std::{collections::BTreeMap, convert::Infallible, fmt, sync::Arc, time::Duration, time::Instant};
 use tokio::{net::TcpListener, task::JoinHandle};
 use tonic::body::Body;
 use tower::util::BoxCloneSyncService;
 
+pub use history::NoReport;
+pub use report::{
+    CounterReading, LATENCY_BOUNDS, NodeGauges, ReportCursor, RequestCounts, TrafficReport, TrafficReporter,
+};
 pub use serve::ConsoleTls;
 
 /// The admin services behind their gate, for callers inside the process.
@@ -86,13 +94,30 @@ pub struct LocalNode {
     pub disk_low: bool,
 }
 
-/// Requests that the node has counted since it started.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RequestCounts {
-    /// By route, status and whether they were admitted.
-    pub requests: Vec<(String, String, bool, u64)>,
-    /// Rejections by problem type and reason.
-    pub refusals: Vec<(String, String, u64)>,
+/// One member's response to a request for its recent traffic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeReport {
+    /// The node's id.
+    pub id: u64,
+    /// The node's name.
+    pub name: String,
+    /// The report, or why there is none.
+    pub report: Result<TrafficReport, NoReport>,
+}
+
+/// A policy that can apply to a route.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApplicablePolicy {
+    /// The policy's name.
+    pub name: String,
+    /// The revision of its last change.
+    pub revision: u64,
+    /// Whether it has a `permit` for the route.
+    pub permits: bool,
+    /// Whether it has a `forbid` for the route.
+    pub forbids: bool,
+    /// Whether its scope names the route. Otherwise its scope is every route.
+    pub names_route: bool,
 }
 
 /// The interface that the console needs from the node that serves it.
@@ -104,8 +129,12 @@ pub trait ConsoleHost: Send + Sync + 'static {
     /// # Errors
     /// The reason why the operator no longer has access.
     fn operator(&self, proof: &OperatorProof) -> Result<SignedInOperator, String>;
-    /// The request counts since the node started. May block for a few milliseconds.
-    fn counts(&self) -> RequestCounts;
+    /// Asks every member for its requests since its cursor, which is found by the member's id.
+    fn traffic(&self, cursors: BTreeMap<u64, ReportCursor>) -> BoxFuture<'_, Vec<NodeReport>>;
+    /// Whether the route exists in the state that this node has applied.
+    fn has_route(&self, route: &str) -> bool;
+    /// The policies whose scope includes the route. May block.
+    fn policies(&self, route: &str) -> Vec<ApplicablePolicy>;
 }
 
 /// The console of a node. Clones share state.

@@ -1,16 +1,20 @@
 //! The table of pages and forms. A new page needs its own file and one entry here.
 
 mod adjust;
+pub(crate) mod attention;
 mod audit;
+mod certificates;
 mod change;
 mod consumers;
 mod edit;
 mod explain;
+mod issuers;
 mod keys;
 mod limits;
 mod overview;
 mod policies;
 mod resource;
+mod route;
 mod routes;
 mod suspensions;
 mod traffic;
@@ -126,6 +130,13 @@ pub(crate) const PAGES: &[Page] = &[
         title: "Policies",
         group: "Configuration",
         show: |visit| Box::pin(policies::show(visit)),
+    },
+    Page { path: "/issuers", title: "Issuers", group: "Configuration", show: |visit| Box::pin(issuers::show(visit)) },
+    Page {
+        path: "/certificates",
+        title: "Certificates",
+        group: "Configuration",
+        show: |visit| Box::pin(certificates::show(visit)),
     },
 ];
 

@@ -18,10 +18,7 @@ use std::{
 };
 
 /// Bucket bounds for durations: from 10 µs (one stage of a request) to 10 s (a request that timed out).
-static SECONDS: [f64; 19] = [
-    0.000_01, 0.000_025, 0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25,
-    0.5, 1.0, 2.5, 5.0, 10.0,
-];
+static SECONDS: [f64; 19] = console::LATENCY_BOUNDS;
 /// Bucket bounds for counts.
 static COUNTS: [f64; 10] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 512.0, 2048.0];
 /// Sums are stored as integer millionths, so that they can be updated without a lock. A sum of seconds wraps after half
@@ -91,6 +88,15 @@ impl Histograms {
         let mut all = self.0.lock();
         let series = all.entry(key.name().to_owned()).or_default();
         Arc::clone(series.entry(labels).or_insert_with(|| Arc::new(HistogramBuckets::new(key.name()))))
+    }
+
+    pub(super) fn each(&self, name: &str, mut visit: impl FnMut(&str, &[u64])) {
+        let mut counts = Vec::new();
+        for (labels, buckets) in self.0.lock().get(name).into_iter().flatten() {
+            counts.clear();
+            counts.extend(buckets.counts.iter().map(|count| count.load(Relaxed)));
+            visit(labels, &counts);
+        }
     }
 
     /// Writes all histograms in the text format.

@@ -2,13 +2,14 @@
 
 use super::histograms::{Histograms, Recording};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use std::sync::OnceLock;
+use std::{sync::OnceLock, time::Instant};
 
 /// A handle for reading the recorded metrics.
 #[derive(Clone)]
 pub struct Metrics {
     exporter: PrometheusHandle,
     histograms: Histograms,
+    started: Instant,
 }
 
 /// Installs the recorder. Must run before any code keeps a metric handle. A second call returns the same recorder.
@@ -17,7 +18,8 @@ pub fn start() -> Option<Metrics> {
     METRICS
         .get_or_init(|| {
             let exporter = PrometheusBuilder::new().build_recorder();
-            let made = Metrics { exporter: exporter.handle(), histograms: Histograms::default() };
+            let made =
+                Metrics { exporter: exporter.handle(), histograms: Histograms::default(), started: Instant::now() };
             metrics::set_global_recorder(Recording::new(exporter, made.histograms.clone()))
                 .inspect_err(|error| tracing::error!(%error, "metrics are not available"))
                 .ok()
@@ -33,6 +35,21 @@ impl Metrics {
         self.histograms.render(&mut text);
         super::process::render(&mut text);
         super::help::explain(&text)
+    }
+
+    /// Only the counters and gauges, which are a small part of the text.
+    pub(crate) fn render_counters(&self) -> String {
+        self.exporter.render()
+    }
+
+    /// Visits each series of a histogram with its rendered labels and the count of each bucket.
+    pub(crate) fn each_histogram(&self, name: &str, visit: impl FnMut(&str, &[u64])) {
+        self.histograms.each(name, visit);
+    }
+
+    /// The time since the metrics were at zero.
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 }
 

@@ -1,5 +1,7 @@
 //! The request data for `quoratectl top`: selected metrics from every node. The node that receives the query asks the
-//! others.
+//! others. `reports` does the same for the console.
+
+pub(crate) mod reports;
 
 use crate::{
     ops::{
@@ -27,6 +29,11 @@ const BUCKETS_MAX: usize = 100;
 
 /// This node's values for these metrics, summed over all workers.
 pub(crate) async fn own(metrics: Vec<String>) -> Vec<CountedValue> {
+    if let [name, cursor] = metrics.as_slice()
+        && name == reports::REPORT
+    {
+        return reports::respond(cursor).await;
+    }
     crate::ops::render_apart(move || sums(&metrics)).await.unwrap_or_default()
 }
 

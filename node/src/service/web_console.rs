@@ -1,25 +1,30 @@
-//! Connects the web console to this node: local status, operator checks, and request counts. The pages are in the crate
+//! Connects the web console to this node: local status, operator checks, and traffic reports. The pages are in the crate
 //! `console`.
 
 use crate::{
     cluster_port::{ConnectedPeer, Gate},
     config::ListenerSettings,
-    ops::Condition,
+    service::{route_policies::PolicyScopes, traffic::reports::ReportCollector},
 };
-use console::{Console, ConsoleHost, GatedServices, LocalNode, OperatorProof, RequestCounts, SignedInOperator};
-use machine::{Name, operator::Role};
-use pki::problem::Problem;
+use console::{
+    ApplicablePolicy, Console, ConsoleHost, GatedServices, LocalNode, NodeReport, OperatorProof, ReportCursor,
+    SignedInOperator,
+};
+use futures::future::BoxFuture;
+use machine::{Name, operator::Role, resource::Kind};
+use pki::{enrol::Registrar, problem::Problem};
 use proto::admin::{
     ConsoleSignInReply, ConsoleSignInRequest,
     console_server::{self, ConsoleServer},
 };
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use tonic::{Code, Request, Response, Status, service::Routes};
 
 /// This node's implementation of the console's host interface.
 struct Host {
     name: Name,
-    condition: Arc<Condition>,
+    reports: ReportCollector,
+    policies: PolicyScopes,
     raft: raft::Handle,
     gate: Gate,
 }
@@ -29,13 +34,18 @@ struct Host {
 pub(crate) fn start(
     name: &Name,
     listener: &ListenerSettings,
-    condition: &Arc<Condition>,
-    raft: &raft::Handle,
+    registrar: &Registrar,
     gate: &Gate,
     [cluster, local]: [&Routes; 2],
 ) -> Console {
     let services = GatedServices { cluster: gate.guard(cluster.clone()), local: gate.guard(local.clone()) };
-    let host = Host { name: name.clone(), condition: Arc::clone(condition), raft: raft.clone(), gate: gate.clone() };
+    let host = Host {
+        name: name.clone(),
+        reports: ReportCollector::new(registrar.clone()),
+        policies: PolicyScopes::default(),
+        raft: registrar.raft().clone(),
+        gate: gate.clone(),
+    };
     let scheme = if listener.bind.ip().is_loopback() { "http" } else { "https" };
     Console::new(Box::new(host), services, format!("{scheme}://{}", listener.advertise))
 }
@@ -67,31 +77,17 @@ impl ConsoleHost for Host {
         })
     }
 
-    fn counts(&self) -> RequestCounts {
-        counts(&self.condition.metrics())
+    fn traffic(&self, cursors: BTreeMap<u64, ReportCursor>) -> BoxFuture<'_, Vec<NodeReport>> {
+        Box::pin(self.reports.collect(cursors))
     }
-}
 
-/// Extracts the request counts from the text of `/metrics`.
-fn counts(metrics: &str) -> RequestCounts {
-    let mut counts = RequestCounts::default();
-    for (series, value) in metrics.lines().filter_map(|line| line.rsplit_once(' ')) {
-        let Some((name, labels)) = series.split_once('{') else { continue };
-        // Label values are route names, statuses and fixed words, so none contains a quote.
-        let label = |name: &str| {
-            let mut pairs = labels.trim_end_matches('}').split("\",").filter_map(|pair| pair.split_once("=\""));
-            pairs.find(|(of, _)| *of == name).map_or(String::new(), |(_, text)| text.trim_end_matches('"').to_owned())
-        };
-        let count = value.parse().unwrap_or(0);
-        match name {
-            "quorate_requests_total" => {
-                counts.requests.push((label("route"), label("status"), label("decision") == "allowed", count));
-            }
-            "quorate_refusals_total" => counts.refusals.push((label("problem"), label("reason"), count)),
-            _ => {}
-        }
+    fn has_route(&self, route: &str) -> bool {
+        Name::new(route).is_ok_and(|route| self.raft.view().registry.document(Kind::Route, &route).is_some())
     }
-    counts
+
+    fn policies(&self, route: &str) -> Vec<ApplicablePolicy> {
+        Name::new(route).map(|route| self.policies.of_route(&self.raft.view().registry, &route)).unwrap_or_default()
+    }
 }
 
 /// `quoratectl console`: signs browsers in.
@@ -130,23 +126,5 @@ impl console_server::Console for SignIn {
         tracing::info!(operator = %caller.name, "created a sign-in address for the console");
         let life_ms = u64::try_from(life.as_millis()).unwrap_or(u64::MAX);
         Ok(Response::new(ConsoleSignInReply { address, life_ms }))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn request_counts_are_parsed_from_the_metrics() {
-        let text = "# TYPE quorate_requests_total counter\n\
-                    quorate_requests_total{route=\"a\",status=\"200\",decision=\"allowed\"} 12\n\
-                    quorate_requests_total{route=\"\",status=\"404\",decision=\"refused\"} 3\n\
-                    quorate_refusals_total{problem=\"no-route\",reason=\"no-route\"} 3\n\
-                    quorate_ready 1\n";
-        let RequestCounts { requests, refusals } = counts(text);
-        assert_eq!(requests[0], ("a".to_owned(), "200".to_owned(), true, 12));
-        assert_eq!(requests[1], (String::new(), "404".to_owned(), false, 3));
-        assert_eq!(refusals, [("no-route".to_owned(), "no-route".to_owned(), 3)]);
     }
 }

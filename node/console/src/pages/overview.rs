@@ -1,18 +1,16 @@
-//! The overview page: problems that need attention, the nodes and what delays writes, and links for further diagnosis.
+//! The overview page: problems that need attention, the cluster's traffic, the latest changes, and the nodes.
 
-use super::{PageContent, Visit, audit, explain, traffic, upstreams};
+use super::{PageContent, Visit, attention, audit, explain, traffic};
 use crate::{
-    api::{ApiFailure, ReadAt, read},
+    api::ApiFailure,
     html::{Html, html},
     outlook::{LAG_USUAL, WriteOutlook},
-    parts::{ago, badge, count, link, notice, section, span, still, table_with_caption},
+    parts::{badge, link, section, span, still, table_with_caption},
     recent::Dated,
 };
-use proto::admin::{ListSuspensionsRequest, NodeStatus, StatusReply};
+use proto::admin::{NodeStatus, StatusReply};
 use std::time::Duration;
 
-/// Warn this long before the last admin certificate expires.
-const ADMINS_END_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 /// A cluster status at least this old is shown with its age.
 const OLD: Duration = Duration::from_secs(3);
 /// The number of recent changes shown.
@@ -21,97 +19,43 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let recent = &visit.console.recent;
-    let mut suspensions = visit.admin.suspensions(ReadAt::Here);
     let wanted = audit::AuditFilter {
         since_ms: visit.here.now_ms.saturating_sub(DAY_MS),
         is_brief: true,
         ..audit::AuditFilter::default()
     };
-    let (status, targets, suspended, changes) = futures::join!(
+    let (status, targets, changes) = futures::join!(
         recent.status(&visit.admin),
         recent.targets(&visit.admin),
-        read(suspensions.list(ListSuspensionsRequest {})),
         audit::newest(visit, &wanted, CHANGES),
     );
     let outlook = WriteOutlook::new(&visit.here, status.as_ref());
-    let mut concerns = own_concerns(visit);
-    if !matches!(outlook, WriteOutlook::Flows | WriteOutlook::Unknown) {
-        let (kind, title) = outlook.state();
-        let text = html!("{}{}", outlook.explanation(), cut_off(visit));
-        concerns.push(notice(kind, &title, &text));
-    }
-    concerns.extend(status.as_ref().and_then(|status| admins_end(&status.answer, visit.here.now_ms)));
-    concerns.extend(targets.iter().flat_map(|targets| upstreams::concerns(&targets.answer)));
-    let suspended = suspended.map_or(0, |reply| reply.suspensions.len() as u64);
-    if suspended > 0 {
-        let more = link("/suspensions", &[], "See who, and why");
-        concerns.push(notice("warn", &format!("{} suspended", count(suspended, "caller")), &more));
-    }
-    let attention = match concerns.is_empty() {
-        true => notice("good", "Nothing needs attention", &outlook.explanation()),
-        false => concerns.into_iter().collect(),
-    };
+    let (answer, targets) = (status.as_ref().map(|status| &*status.answer), targets.as_ref().map(|all| &*all.answer));
+    let attention = attention::notices(visit, answer, targets, &outlook).await;
     let changes = match changes {
         Ok(changes) if changes.is_empty() => html!("<p class=\"quiet\">Nothing was changed in the last 24 hours.</p>"),
-        Ok(changes) => {
-            html!("{}<p>{}</p>", audit::entries(&changes, visit.here.now_ms), link("/audit", &[], "All changes"))
-        }
+        Ok(changes) => audit::entries(&changes, visit.here.now_ms),
         Err(trouble) => trouble.to_html(),
+    };
+    let changes = html!(
+        "{}<p class=\"links\">{}{}</p>",
+        changes,
+        link("/history", &[], "Compare or roll back"),
+        link("/audit", &[], "All changes")
+    );
+    let graphs = {
+        let counted = visit.console.history.lock();
+        traffic::graphs(&counted, &counted.total)
     };
     Ok(html!(
         "{}{}{}{}{}",
         section("attention", "Attention", &attention),
+        section("traffic", "Traffic", &graphs),
         section("nodes", "Nodes", &nodes(visit, status.as_ref(), &outlook)),
-        still("why", "Why is a request rejected?", &explain::form(visit)),
-        section("traffic", &format!("Traffic of {}, last 15 minutes", visit.here.name), &traffic::graphs(visit)),
         section("changes", "Recent changes", &changes),
+        still("why", "Why is a request rejected?", &explain::form(visit)),
     )
     .into())
-}
-
-/// Notices about problems on this node itself.
-fn own_concerns(visit: &Visit) -> Vec<Html> {
-    let mut concerns = Vec::new();
-    if let Some(reason) = &visit.here.failed {
-        let text = format!("See its log, then restart it. {reason}");
-        concerns.push(notice("bad", &format!("Consensus has stopped on {}", visit.here.name), &text));
-    }
-    if visit.here.disk_low {
-        let text = "Admin writes are rejected until disk space is freed.";
-        concerns.push(notice("bad", &format!("The disk of {} is nearly full", visit.here.name), &text));
-    }
-    concerns
-}
-
-/// Explains how losing the leader affects this node, and how stale its pages are.
-fn cut_off(visit: &Visit) -> Html {
-    if visit.here.authority_ms > 0 {
-        return Html::default();
-    }
-    let heard = match visit.here.leader_heard_ms {
-        Some(ms) => {
-            format!("last had contact with a leader {} ago, and these pages show its state at that time", span(ms))
-        }
-        None => "has had no contact with a leader since it started, and these pages show its state when it stopped"
-            .to_owned(),
-    };
-    html!(
-        "<p>{} {}. It rejects requests, except on routes that may be served without the cluster.</p>",
-        visit.here.name,
-        heard
-    )
-}
-
-fn admins_end(status: &StatusReply, now_ms: u64) -> Option<Html> {
-    let end = status.admins_end_ms;
-    (end > 0 && end < now_ms + ADMINS_END_MS).then(|| {
-        let text = html!(
-            "The last one expires {}. After that no operator can change the cluster. \
-             <code>quoratectl operators create NAME --role admin</code> creates another one.",
-            ago(end, now_ms)
-        );
-        notice("warn", "Admin certificates expire soon", &text)
-    })
 }
 
 fn nodes(visit: &Visit, status: Option<&Dated<StatusReply>>, outlook: &WriteOutlook) -> Html {

@@ -1,11 +1,69 @@
-//! The routes page.
+//! The list of routes, with their state and traffic. `route` shows a single one.
 
-use super::{PageContent, Visit, resource};
-use crate::api::ApiFailure;
+use super::{
+    PageContent, Visit, resource,
+    route::{self, RouteSpec},
+    traffic,
+};
+use crate::{
+    api::{ApiFailure, ReadAt, read},
+    graph::{latency, rate},
+    html::{Html, html},
+    parts::{badge, link, table_with_caption},
+};
+use proto::admin::{ListResourcesRequest, ResourceInfo};
+
+/// The columns that [`cells`] fills.
+pub(super) const COLUMNS: [&str; 2] = ["State", "Traffic"];
+/// Maximum routes on the page of a resource that they use.
+const USING_MAX: usize = 50;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     match visit.fields.get("name") {
         "" => Ok(resource::list(visit, "route").await?.into()),
-        name => Ok(PageContent::titled(format!("Route {name}"), resource::one(visit, "route", name).await?)),
+        name => route::show(visit, name).await,
     }
+}
+
+/// A route's state with the marker of an open route, and its traffic in the last minutes.
+pub(super) fn cells(visit: &Visit, info: &ResourceInfo) -> [Html; 2] {
+    let counted = visit.console.history.lock();
+    let counts = counted.routes.get(&info.name).map(|series| series.lately()).unwrap_or_default();
+    let state = match traffic::harm_badge(&counted, &info.name) {
+        harm if !harm.is_empty() => harm,
+        _ if counts.requests() > 0 => badge("good", "Healthy"),
+        _ => html!("<span class=\"quiet\">No requests</span>"),
+    };
+    let rate = rate(counts.requests() as f32 * 1e3 / counted.lately_ms().max(1) as f32);
+    let traffic =
+        counts.percentile(0.95).map(|p95| html!("{}/s, p95\u{a0}{}", rate, latency(Some(p95)).replace(' ', "\u{a0}")));
+    [html!("{} {}", state, RouteSpec::of(info).open_badge()), traffic.unwrap_or_default()]
+}
+
+/// A table of the routes that use a resource, harmed ones first.
+pub(super) async fn using(visit: &Visit, uses: impl Fn(&RouteSpec) -> bool) -> Html {
+    let mut routes = match all(visit, "route").await {
+        Ok(routes) => routes,
+        Err(trouble) => return trouble.to_html(),
+    };
+    routes.retain(|info| uses(&RouteSpec::of(info)));
+    let harmed = visit.console.history.lock().harmed.clone();
+    routes.sort_by_cached_key(|info| harmed.iter().position(|harm| harm.route == info.name).unwrap_or(usize::MAX));
+    let row = |info: &ResourceInfo| {
+        std::iter::once(link("/routes", &[("name", &info.name)], &info.name)).chain(cells(visit, info)).collect()
+    };
+    let rows: Vec<Vec<Html>> = routes.iter().take(USING_MAX).map(row).collect();
+    let caption = match routes.len() {
+        all if all > USING_MAX => format!("{USING_MAX} of {all}"),
+        all => format!("{all} in total"),
+    };
+    let none = html!("<p class=\"quiet\">No route uses it.</p>");
+    table_with_caption(&caption, &[["Route"].as_slice(), &COLUMNS].concat(), &rows, &none)
+}
+
+/// All resources of a kind, for pages that order or filter them by more than their documents. Not for consumers, of
+/// which there can be too many.
+pub(super) async fn all(visit: &Visit, kind: &str) -> Result<Vec<ResourceInfo>, ApiFailure> {
+    let request = ListResourcesRequest { kind: kind.to_owned() };
+    Ok(read(visit.admin.resources(ReadAt::Here).list(request)).await?.resources)
 }

@@ -1,75 +1,147 @@
-//! The traffic page: this node's requests and rejections, as 15-minute graphs and by route and reason.
+//! The traffic page: the cluster's requests, failures and latency, as graphs and by route and reason. The overview and
+//! a route's page show the same graphs.
 
 use super::{PageContent, Visit};
 use crate::{
+    NoReport,
     api::ApiFailure,
-    graph::graph,
-    history::{RecentCounts, Sample},
+    graph::{GraphAxis, latency, latency_graph, percent, rate_graph},
+    history::{ClusterTraffic, PERCENTILES, TrafficSeries},
     html::{Html, html},
-    parts::{badge, empty, link, section, span, table},
+    outlook::list,
+    parts::{badge, code, count, empty, link, section, span, table, table_with_caption},
+    report::{CountedError, ErrorClass, RequestCounts},
 };
-use std::time::Instant;
+use std::cmp::Reverse;
 
 /// Maximum rows in a table. The rest is available in the metrics.
 const ROWS_MAX: usize = 50;
-/// Points of a full graph.
-const POINTS: usize = 180;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
-    let lately = visit.console.history.lately(Instant::now());
-    let since = span(u64::try_from(lately.since.as_millis()).unwrap_or(u64::MAX));
-    let intro = html!("<p class=\"lead\">What {} has served. Every node counts its own requests.</p>", visit.here.name);
+    let traffic = visit.console.history.lock();
+    let since = span(traffic.lately_ms());
+    let more = html!("<p>{}</p>", link("/requests", &[], "Recent errors, with their remedies"));
     Ok(html!(
-        "{}{}{}{}",
-        intro,
-        section("graphs", "The last 15 minutes", &graphs(visit)),
-        section("refusals", &format!("Why requests were rejected, last {since}"), &refusals(&lately)),
-        section("routes", &format!("By route, last {since}"), &routes(&lately)),
+        "{}{}{}",
+        section("graphs", "All routes", &graphs(&traffic, &traffic.total)),
+        section("routes", &format!("By route, last {since}"), &routes(&traffic)),
+        section(
+            "errors",
+            &format!("Errors by reason, last {since}"),
+            &html!("{}{}", errors(&traffic.total.lately()), more)
+        ),
     )
     .into())
 }
 
-/// Only the graphs, for the overview page.
-pub(super) fn graphs(visit: &Visit) -> Html {
-    let samples = visit.console.history.samples();
-    let each = |of: fn(&Sample) -> u64| samples.iter().map(of).collect::<Vec<_>>();
+/// The graphs of one route or of all, and which nodes they cover.
+pub(super) fn graphs(traffic: &ClusterTraffic, series: &TrafficSeries) -> Html {
+    let Some(axis) = GraphAxis::new(&traffic.ticks) else {
+        return html!("<p class=\"quiet\">This node has just started. Its first sample is ready within 10 s.</p>");
+    };
     html!(
-        "<div class=\"graphs\">{}{}{}</div>",
-        graph("Requests", "all", &each(|sample| sample.requests()), POINTS),
-        graph("Rejected", "refused", &each(|sample| sample.refused), POINTS),
-        graph("Upstream errors", "failed", &each(|sample| sample.failed), POINTS),
+        "<div class=\"graphs\">{}{}{}{}</div>{}",
+        rate_graph("Requests", "all", &axis, &series.samples, |sample| sample.requests),
+        rate_graph("Failed (5xx)", "failed", &axis, &series.samples, |sample| sample.failed),
+        rate_graph("Rejected (4xx)", "refused", &axis, &series.samples, |sample| sample.rejected),
+        latency_graph(&axis, &series.samples),
+        coverage(traffic, &axis),
     )
 }
 
-fn refusals(lately: &RecentCounts) -> Html {
-    let mut refusals: Vec<_> = lately.refusals.iter().collect();
-    refusals.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-    let rows: Vec<Vec<Html>> = refusals
-        .into_iter()
-        .take(ROWS_MAX)
-        .map(|((problem, reason), count)| vec![html!("{}", problem), html!("{}", reason), html!("{}", *count)])
-        .collect();
-    let none = empty("No request was rejected", &"Rejections appear here with their reasons.");
-    let more = if rows.is_empty() {
-        Html::default()
-    } else {
-        html!("<p>{} shows the reason for one caller.</p>", link("/explain", &[], "Explain a request"))
+fn coverage(traffic: &ClusterTraffic, axis: &GraphAxis) -> Html {
+    let counted = traffic.nodes.values().filter(|node| node.silence.is_none()).count();
+    let nodes = count(traffic.nodes.len() as u64, "node");
+    let mut text = match counted == traffic.nodes.len() {
+        true => html!("Counted on {}.", nodes),
+        false => html!("Counted on {} of {}.", counted, nodes),
     };
-    html!("{}{}", table("Rejections by reason", &["Problem", "Reason", "Requests"], &rows, &none), more)
+    for (why, words) in [(NoReport::Unreachable, "unreachable"), (NoReport::OlderRelease, "older release")] {
+        let names = traffic.silent(why);
+        if !names.is_empty() {
+            text.push(&html!(" <b>Not counted: {} ({}).</b>", list(&names), words));
+        }
+    }
+    if axis.has_gaps() {
+        text.push(&" Shaded times lack the requests of at least one node.");
+    }
+    html!("<p class=\"quiet note\">{}</p>", text)
 }
 
-fn routes(lately: &RecentCounts) -> Html {
-    let mut routes: Vec<_> = lately.routes.iter().collect();
-    routes.sort_by_key(|(_, sample)| std::cmp::Reverse(sample.requests()));
-    let rows: Vec<Vec<Html>> = routes
-        .into_iter()
-        .take(ROWS_MAX)
-        .map(|(route, sample)| {
-            let name = if route.is_empty() { html!("no route") } else { link("/routes", &[("name", route)], route) };
-            let failed = if sample.failed > 0 { badge("bad", &sample.failed.to_string()) } else { html!("0") };
-            vec![name, html!("{}", sample.requests()), html!("{}", sample.refused), failed]
-        })
-        .collect();
-    let none = empty("No requests yet", &"The busiest routes appear here.");
-    table("Requests by route", &["Route", "Requests", "Rejected", "Upstream errors"], &rows, &none)
+/// The errors by status and reason, failures first.
+pub(super) fn errors(counts: &RequestCounts) -> Html {
+    let mut errors: Vec<CountedError<'_>> = counts.each_error().collect();
+    errors.sort_by_key(|error| (error.class(), Reverse(error.count)));
+    let requests = counts.requests();
+    let row = |error: &CountedError<'_>| {
+        let kind = if error.class() == ErrorClass::Failed { "bad" } else { "idle" };
+        let reason = if error.reason.is_empty() { Html::default() } else { code(error.reason) };
+        vec![
+            html!("{} {}", badge(kind, error.status), in_words(error)),
+            reason,
+            html!("{}", error.count),
+            html!("{}", percent(error.count as f32 / requests.max(error.count) as f32)),
+        ]
+    };
+    let rows: Vec<Vec<Html>> = errors.iter().take(ROWS_MAX).map(row).collect();
+    let none = html!("<p class=\"quiet\">No request failed or was rejected.</p>");
+    table("Errors by reason", &["Error", "Reason code", "Requests", "Share"], &rows, &none)
+}
+
+/// Describes an error in words. `docs/reasons.md` has all reason codes.
+pub(super) fn in_words(error: &CountedError<'_>) -> &'static str {
+    match (error.class(), error.reason) {
+        (ErrorClass::Abandoned, _) => "The client disconnected before the response",
+        (_, "") => "Returned by the upstream, or by a fixed response",
+        (_, "connect-refused") => "The connection to the upstream failed",
+        (_, "connect-timeout") => "The connection to the upstream timed out",
+        (_, "no-target") => "The upstream has no target",
+        (_, "tls-not-accepted") => "The TLS handshake with the upstream failed",
+        (_, "closed-at-once" | "closed-without-answer") => "The upstream closed the connection without a response",
+        (_, "no-answer-in-time") => "The upstream did not respond in time",
+        (_, "upstream-saturated" | "connections-busy") => "The upstream is at its concurrency limit",
+        (_, "no-lease" | "isolated-max") => "The node has lost contact with the cluster",
+        (_, "no-allowance") => "The cluster did not confirm a limit in time",
+        (_, "no-match") => "No route matches",
+        (_, "not-permitted") => "No policy permits the request",
+        (_, "firewall") => "The firewall denied the request",
+        (_, "used-up") => "A rate limit or quota is used up",
+        (_, reason) if reason.starts_with("suspended-") => "The caller is suspended",
+        (_, reason) if reason.starts_with("answer-") => "The upstream's response is invalid",
+        (ErrorClass::Failed, reason) if reason.starts_with("forward-auth-") => "The authorization service failed",
+        (ErrorClass::Failed, _) => "The gateway could not serve the request",
+        (_, "no-credential") => "The request has no credential",
+        _ if error.status == "401" => "The credential is not accepted",
+        _ => "The gateway rejected the request",
+    }
+}
+
+fn routes(traffic: &ClusterTraffic) -> Html {
+    let lately = traffic.routes.iter().map(|(route, series)| (route, series.lately()));
+    let mut routes: Vec<_> = lately.filter(|(_, counts)| counts.requests() > 0).collect();
+    routes.sort_by_cached_key(|(_, counts)| Reverse((counts.failed(), counts.requests())));
+    let row = |(route, counts): &(&String, RequestCounts)| {
+        let name = if route.is_empty() { html!("No route") } else { link("/routes", &[("name", route)], route) };
+        let mut row = vec![
+            html!("{} {}", name, harm_badge(traffic, route)),
+            html!("{}", counts.requests()),
+            html!("{}", counts.failed()),
+            html!("{}", counts.count(ErrorClass::Rejected)),
+        ];
+        row.extend(PERCENTILES.map(|(_, share)| html!("{}", latency(counts.percentile(share)))));
+        row
+    };
+    let rows: Vec<Vec<Html>> = routes.iter().take(ROWS_MAX).map(row).collect();
+    let caption = match routes.len() {
+        found if found > ROWS_MAX => format!("{ROWS_MAX} of {found}: most failures first, then the busiest"),
+        _ => "Most failures first, then the busiest".to_owned(),
+    };
+    let none = empty("No requests", &"The busiest routes appear here.");
+    table_with_caption(&caption, &["Route", "Requests", "Failed", "Rejected", "p50", "p95", "p99"], &rows, &none)
+}
+
+/// The label of a route that harms its clients now. Empty for other routes.
+pub(super) fn harm_badge(traffic: &ClusterTraffic, route: &str) -> Html {
+    let harm = traffic.harmed.iter().find(|harm| harm.route == route);
+    harm.map(|harm| harm.kind.label()).map(|(kind, word)| badge(kind, word)).unwrap_or_default()
 }

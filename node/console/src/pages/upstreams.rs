@@ -1,14 +1,23 @@
 //! The upstreams page: the health of each target as every node sees it, and why unhealthy targets get no requests.
 
-use super::{PageContent, Visit, resource};
+use super::{
+    PageContent, Visit,
+    attention::{Concern, Urgency},
+    resource, routes,
+};
 use crate::{
     api::ApiFailure,
     html::{Html, html},
     outlook::list,
-    parts::{badge, code, empty, link, notice, section, span, table},
+    parts::{badge, code, empty, link, section, span, table, table_with_caption},
 };
 use proto::admin::UpstreamHealthReply;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum targets in a table. Ejected ones come first.
+const ROWS_MAX: usize = 100;
+/// More nodes with the same reason are counted, not named.
+const NODES_NAMED_MAX: usize = 3;
 
 /// The nodes' reports on one target.
 #[derive(Default)]
@@ -20,35 +29,58 @@ struct TargetReports {
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let name = visit.fields.get("name");
-    let targets = visit.console.recent.targets(&visit.admin).await;
-    let health = match &targets {
-        Some(targets) => health(&targets.answer, name),
-        None => html!("<p class=\"quiet\">The nodes have not responded yet.</p>"),
-    };
-    if !name.is_empty() {
-        let rest = resource::one(visit, "upstream", name).await?;
-        return Ok(PageContent::titled(
-            format!("Upstream {name}"),
-            html!("{}{}", section("health", "Targets", &health), rest),
-        ));
+    if name.is_empty() {
+        let (health, all) = futures::join!(targets(visit, None), resource::list(visit, "upstream"));
+        return Ok(html!("{}{}", section("health", "Targets", &health), all?).into());
     }
-    let all = resource::list(visit, "upstream").await?;
-    Ok(html!("{}{}", section("health", "Targets", &health), all).into())
+    let names = [name];
+    let (health, routes, text) = futures::join!(
+        targets(visit, Some(&names)),
+        routes::using(visit, |route| route.all_upstreams().contains(&name)),
+        resource::one(visit, "upstream", name)
+    );
+    let history = link("/history", &[("kind", "upstream"), ("name", name)], "History of this upstream");
+    let health = section("health", "Targets", &html!("{}<p>{}</p>", health, history));
+    let content = html!("{}{}{}", health, section("routes", "Routes that use it", &routes), text?);
+    Ok(PageContent::titled(format!("Upstream {name}"), content))
 }
 
-/// Notices about unhealthy targets, for the overview page.
-pub(super) fn concerns(reply: &UpstreamHealthReply) -> Vec<Html> {
-    let seen = seen(reply);
-    let sick = seen.iter().filter(|(_, seen)| !seen.away.is_empty()).map(|((upstream, target), seen)| {
-        let kind = if seen.well.is_empty() { "bad" } else { "warn" };
-        let title = format!("{target} of upstream {upstream} is ejected");
-        notice(
-            kind,
-            &title,
-            &html!("{}. {}", reasons(seen), link("/upstreams", &[("name", upstream)], "See its upstream")),
-        )
-    });
-    sick.collect()
+/// The health of the targets of these upstreams, or of all.
+pub(super) async fn targets(visit: &Visit, upstreams: Option<&[&str]>) -> Html {
+    match visit.console.recent.targets(&visit.admin).await {
+        Some(targets) => health(&targets.answer, upstreams),
+        None => html!("<p class=\"quiet\">The nodes have not responded yet.</p>"),
+    }
+}
+
+/// One concern for each upstream that has an ejected target. It is urgent only if a node has no healthy target left.
+pub(super) fn concerns(reply: &UpstreamHealthReply) -> Vec<Concern> {
+    let seen: Vec<_> = seen(reply).into_iter().collect();
+    let concern = |targets: &[((&str, &str), TargetReports)]| {
+        let ejected: Vec<_> = targets.iter().filter(|(_, seen)| !seen.away.is_empty()).collect();
+        let ((upstream, target), first) = ejected.first()?;
+        let has_healthy = |node: &String| targets.iter().any(|(_, seen)| seen.well.contains(node));
+        let stranded: Vec<String> =
+            first.away.iter().map(|(node, ..)| node.clone()).filter(|node| !has_healthy(node)).collect();
+        let see = link("/upstreams", &[("name", upstream)], "See its upstream");
+        let text = html!("{} on {}. {}", code(target), reasons(first), see);
+        if stranded.is_empty() {
+            let title = match ejected.len() {
+                1 => format!("A target of upstream {upstream} is ejected"),
+                several => format!("{several} of {} targets of upstream {upstream} are ejected", targets.len()),
+            };
+            return Some(Concern::new(Urgency::Harmless, "idle", &format!("{title}, and the rest serve"), &text));
+        }
+        let is_everywhere = targets.iter().all(|(_, seen)| seen.well.is_empty());
+        let nodes = if is_everywhere { String::new() } else { format!(" on {}", list(&stranded)) };
+        Some(Concern::new(
+            Urgency::Imminent,
+            "warn",
+            &format!("Upstream {upstream} has no healthy target{nodes}"),
+            &text,
+        ))
+    };
+    seen.chunk_by(|(a, _), (b, _)| a.0 == b.0).filter_map(concern).collect()
 }
 
 fn seen(reply: &UpstreamHealthReply) -> BTreeMap<(&str, &str), TargetReports> {
@@ -65,19 +97,21 @@ fn seen(reply: &UpstreamHealthReply) -> BTreeMap<(&str, &str), TargetReports> {
     targets
 }
 
-fn health(reply: &UpstreamHealthReply, name: &str) -> Html {
-    let rows: Vec<Vec<Html>> = seen(reply)
-        .iter()
-        .filter(|((upstream, _), _)| name.is_empty() || *upstream == name)
-        .map(|((upstream, target), seen)| {
-            let state = match (seen.well.len(), seen.away.len()) {
-                (_, 0) => badge("good", "Healthy"),
-                (0, _) => badge("bad", "Ejected"),
-                (well, away) => badge("warn", &format!("Ejected by {away} of {}", well + away)),
-            };
-            vec![code(target), link("/upstreams", &[("name", upstream)], upstream), state, html!("{}", reasons(seen))]
-        })
-        .collect();
+fn health(reply: &UpstreamHealthReply, upstreams: Option<&[&str]>) -> Html {
+    let mut targets: Vec<_> = seen(reply).into_iter().collect();
+    targets.retain(|((upstream, _), _)| upstreams.is_none_or(|wanted| wanted.contains(upstream)));
+    let serving: BTreeSet<&str> =
+        targets.iter().filter(|(_, seen)| !seen.well.is_empty()).map(|((upstream, _), _)| *upstream).collect();
+    targets.sort_by_key(|((upstream, _), seen)| (serving.contains(upstream), seen.away.is_empty()));
+    let row = |((upstream, target), seen): &((&str, &str), TargetReports)| {
+        let state = match (seen.well.len(), seen.away.len()) {
+            (_, 0) => badge("good", "Healthy"),
+            (0, _) => badge(if serving.contains(upstream) { "warn" } else { "bad" }, "Ejected"),
+            (well, away) => badge("warn", &format!("Ejected by {away} of {}", well + away)),
+        };
+        vec![code(target), link("/upstreams", &[("name", upstream)], upstream), state, html!("{}", reasons(seen))]
+    };
+    let rows: Vec<Vec<Html>> = targets.iter().take(ROWS_MAX).map(row).collect();
     let none = empty(
         "No targets",
         &"An upstream names the servers that requests go to. Nodes track their health once a route uses the upstream.",
@@ -88,10 +122,17 @@ fn health(reply: &UpstreamHealthReply, name: &str) -> Html {
         true => Html::default(),
         false => html!("<p class=\"quiet\">No response from {}.</p>", list(&silent)),
     };
-    html!("{}{}", table("Target health", &["Target", "Upstream", "State", "Reason"], &rows, &none), silent)
+    let columns = ["Target", "Upstream", "State", "Reason"];
+    let table = match targets.len() {
+        all if all > ROWS_MAX => {
+            table_with_caption(&format!("{ROWS_MAX} of {all}, ejected ones first"), &columns, &rows, &none)
+        }
+        _ => table("Target health", &columns, &rows, &none),
+    };
+    html!("{}{}", table, silent)
 }
 
-/// `n1 and n2 cannot connect to it (connect-refused), for 12 s`
+/// `n1 and n2: the connection is refused (connect-refused), for 12 s`
 fn reasons(seen: &TargetReports) -> String {
     let mut by_reason: BTreeMap<&str, (Vec<String>, u64)> = BTreeMap::new();
     for (node, reason, away_ms) in &seen.away {
@@ -100,7 +141,8 @@ fn reasons(seen: &TargetReports) -> String {
         *longest = (*longest).max(*away_ms);
     }
     let each = by_reason.iter().map(|(reason, (nodes, longest))| {
-        format!("{}: {} ({reason}), for {}", list(nodes), in_words(reason), span(*longest))
+        let nodes = if nodes.len() > NODES_NAMED_MAX { format!("{} nodes", nodes.len()) } else { list(nodes) };
+        format!("{nodes}: {} ({reason}), for {}", in_words(reason), span(*longest))
     });
     each.collect::<Vec<_>>().join("; ")
 }
@@ -110,9 +152,35 @@ fn in_words(reason: &str) -> &str {
     match reason {
         "connect-refused" => "the connection is refused",
         "connect-timeout" => "the connection timed out",
-        _ if reason.contains("timeout") => "no response in time",
-        _ if reason.contains("health") || reason.starts_with("status") => "its health check fails",
+        _ if reason.starts_with("check-") => "its health check fails",
+        _ if reason.contains("timeout") || reason == "no-answer-in-time" => "no response in time",
         _ if reason.contains("tls") => "the TLS handshake fails",
         _ => "the request failed",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proto::admin::{NodeTargets, TargetHealth};
+
+    #[test]
+    fn an_ejected_target_is_urgent_only_where_no_other_is_left() {
+        let node = |name: &str, reasons: [&str; 2]| {
+            let target = |(target, reason): (&str, &str)| TargetHealth {
+                upstream: "u".to_owned(),
+                target: target.to_owned(),
+                reason: reason.to_owned(),
+                away_ms: 0,
+            };
+            let targets = ["a", "b"].into_iter().zip(reasons).map(target).collect();
+            NodeTargets { name: name.to_owned(), targets, ..NodeTargets::default() }
+        };
+        let urgency = |second| {
+            let reply = UpstreamHealthReply { nodes: vec![node("n1", ["", "connect-refused"]), node("n2", second)] };
+            concerns(&reply).iter().map(|concern| concern.urgency).collect::<Vec<_>>()
+        };
+        assert_eq!(urgency(["connect-refused", ""]), [Urgency::Harmless]);
+        assert_eq!(urgency(["connect-refused"; 2]), [Urgency::Imminent]);
     }
 }

@@ -16,6 +16,8 @@ pub(crate) struct RouteMeter {
     /// Counters by status and decision, created on first use. There are only a few, so a list is fastest.
     pub(crate) requests: Mutex<Vec<(u16, bool, Counter)>>,
     pub(crate) duration: Histogram,
+    /// Counters by error status and reason, created on first use.
+    errors: Mutex<Vec<(u16, &'static str, Counter)>>,
 }
 
 /// Series that alerts compare with the total are created at zero, because a counter that starts at 1 shows no increase.
@@ -29,7 +31,7 @@ impl RouteMeter {
             histogram!("quorate_request_duration_seconds", "route" => route.to_owned(), "worker" => worker.to_string());
         let requests =
             REQUESTS_FROM_START.map(|(status, admitted)| (status, admitted, Self::requests(route, status, admitted)));
-        Self { route: route.to_owned(), requests: Mutex::new(requests.into()), duration }
+        Self { route: route.to_owned(), requests: Mutex::new(requests.into()), duration, errors: Mutex::default() }
     }
 
     fn requests(route: &str, status: u16, admitted: bool) -> Counter {
@@ -51,6 +53,24 @@ impl RouteMeter {
         let counter = Self::requests(&self.route, status, admitted);
         counter.increment(1);
         requests.push((status, admitted, counter));
+    }
+
+    /// Counts a response with a status of 400 or more.
+    pub(crate) fn count_error(&self, status: u16, reason: &'static str) {
+        let mut errors = self.errors.lock();
+        if let Some((_, _, counter)) = errors.iter().find(|(of, why, _)| *of == status && *why == reason) {
+            counter.increment(1);
+            return;
+        }
+        // An unregistered status keeps its class, so that a 520 counts as a failure.
+        let label = match status_label(status) {
+            label if label != "other" => label,
+            _ if status < 500 => "4xx".to_owned(),
+            _ => "5xx".to_owned(),
+        };
+        let counter = counter!("quorate_route_errors_total", "route" => self.route.clone(), "status" => label, "reason" => reason);
+        counter.increment(1);
+        errors.push((status, reason, counter));
     }
 }
 

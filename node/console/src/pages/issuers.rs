@@ -1,0 +1,73 @@
+//! The issuers page: whose tokens are accepted, how they are verified, and when their keys were last fetched.
+
+use super::{PageContent, Visit, resource, routes};
+use crate::{
+    api::{ApiFailure, ReadAt},
+    html::{Html, html},
+    parts::{ago, badge, code, empty, facts, link, section, table_with_caption},
+};
+use proto::admin::ResourceInfo;
+use serde_json::Value;
+
+/// Maximum rows in the list.
+const ROWS_MAX: usize = 200;
+/// The fields that replace fetched keys, and how each verifies a token.
+const VERIFIERS: [(&str, &str); 4] = [
+    ("introspection", "Introspection"),
+    ("shared_secret", "A shared secret"),
+    ("public_keys", "Keys in the resource file"),
+    ("saml", "SAML certificates"),
+];
+
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    let name = visit.fields.get("name");
+    if !name.is_empty() {
+        return one(visit, name).await;
+    }
+    let all = routes::all(visit, "issuer").await?;
+    let row = |info: &ResourceInfo| {
+        let name = link("/issuers", &[("name", &info.name)], &info.name);
+        std::iter::once(name).chain(about(visit, info).map(|(_, value)| value)).collect()
+    };
+    let rows: Vec<Vec<Html>> = all.iter().take(ROWS_MAX).map(row).collect();
+    let none = empty("No issuers", &"An issuer is an identity provider whose tokens routes can accept.");
+    let (caption, columns) =
+        (format!("{} of {}", rows.len(), all.len()), ["Name", "Issuer", "Audiences", "Verified with"]);
+    Ok(section("list", "Token issuers", &table_with_caption(&caption, &columns, &rows, &none)).into())
+}
+
+async fn one(visit: &Visit, name: &str) -> Result<PageContent, ApiFailure> {
+    let info = resource::get(visit, ReadAt::Here, "issuer", name).await?;
+    let (routes, text) =
+        futures::join!(routes::using(visit, |route| route.uses_issuer(name)), resource::one(visit, "issuer", name));
+    let about = html!(
+        "{}<p>{} shows why a token is rejected.</p>",
+        facts(&about(visit, &info)),
+        link("/explain", &[], "Explain a request")
+    );
+    let content =
+        html!("{}{}{}", section("about", "Tokens", &about), section("routes", "Routes that use it", &routes), text?);
+    Ok(PageContent::titled(format!("Issuer {name}"), content))
+}
+
+fn about(visit: &Visit, info: &ResourceInfo) -> [(&'static str, Html); 3] {
+    let spec: Value = serde_json::from_str(&info.json).unwrap_or_default();
+    let text = |field: &str| spec.get(field).and_then(Value::as_str).unwrap_or_default();
+    let verifier = match VERIFIERS.iter().find(|(field, _)| spec.get(field).is_some()) {
+        Some((_, words)) => html!("{}", words),
+        None if text("jwks_url") == "cluster" => html!("The cluster's own keys"),
+        None => fetched(visit, &info.name),
+    };
+    let audiences = resource::field(info, "audiences");
+    let audiences = html!("{}", if audiences.is_empty() { "Any" } else { &audiences });
+    [("Issuer", code(text("issuer"))), ("Audiences", audiences), ("Verified with", verifier)]
+}
+
+/// When the leader last fetched the issuer's keys.
+fn fetched(visit: &Visit, issuer: &str) -> Html {
+    let counted = visit.console.history.lock();
+    match counted.nodes.values().filter_map(|node| node.gauges.issuers.get(issuer)).max() {
+        Some(at_ms) => html!("Published keys, fetched {}", ago((*at_ms).min(visit.here.now_ms), visit.here.now_ms)),
+        None => html!("Published keys {}", badge("warn", "Not fetched by this leader")),
+    }
+}

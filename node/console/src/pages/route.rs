@@ -1,0 +1,357 @@
+//! One route's page, in the order of an investigation: whether it fails and why, what was changed, where its requests
+//! go, what limits and policies apply, and last its resource file.
+
+use super::{PageContent, Visit, attention, resource, traffic, upstreams};
+use crate::{
+    ApplicablePolicy,
+    api::{ApiFailure, ReadAt, read},
+    graph::latency,
+    history::{PERCENTILES, TrafficSeries},
+    html::{Html, html},
+    parts::{ago, badge, code, count, facts, link, section, span, table, table_with_caption},
+};
+use futures::{StreamExt as _, future::join_all};
+use proto::admin::{ReadAuditRequest, ResourceInfo};
+use serde_json::Value;
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc, time::Duration};
+
+/// Maximum policies on the page. Those that name the route come first.
+const POLICIES_MAX: usize = 20;
+/// Longer policies are cut. Their own page has the whole text.
+const POLICY_CHARS_MAX: usize = 400;
+/// Maximum rows of the latest changes, besides the route and its upstreams.
+const CHANGES_MAX: usize = 3;
+/// Changes within this time are shown with their time and actor.
+const RECENT_MS: u64 = 24 * 60 * 60 * 1_000;
+/// Maximum time spent searching the audit log for them.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A route's document.
+pub(super) struct RouteSpec(Value);
+
+/// The last change of the route or of a resource that it depends on.
+struct LatestChange {
+    kind: &'static str,
+    name: String,
+    revision: u64,
+}
+
+pub(super) async fn show(visit: &Visit, name: &str) -> Result<PageContent, ApiFailure> {
+    let info = resource::get(visit, ReadAt::Here, "route", name).await?;
+    let route = RouteSpec::of(&info);
+    let names = route.all_upstreams();
+    let (upstreams, limits, issuers, targets, policies, text) = futures::join!(
+        each(visit, "upstream", names.clone()),
+        each(visit, "limit", route.texts("limits")),
+        each(visit, "issuer", route.issuers()),
+        upstreams::targets(visit, Some(&names)),
+        applicable_policies(visit, name, &route),
+        resource::one(visit, "route", name),
+    );
+    let changed = |kind: &'static str| {
+        move |info: &ResourceInfo| LatestChange { kind, name: info.name.clone(), revision: info.revision }
+    };
+    let own = std::iter::once(&info).map(changed("route")).chain(upstreams.iter().map(changed("upstream"))).collect();
+    let others = (policies.iter())
+        .map(|policy| LatestChange { kind: "policy", name: policy.name.clone(), revision: policy.revision })
+        .chain(limits.iter().map(changed("limit")))
+        .chain(issuers.iter().map(changed("issuer")))
+        .collect();
+    let (changes, policies) = futures::join!(changes(visit, own, others), policy_table(visit, &route, &policies));
+    let targets = if names.is_empty() { Html::default() } else { section("health", "Targets", &targets) };
+    let content = html!(
+        "{}{}{}{}{}{}{}{}",
+        harm(visit, name),
+        section("about", "Route", &about(&info, &route)),
+        measured(visit, name),
+        section("changes", "Latest changes", &changes),
+        targets,
+        section("limits", "Limits", &limit_table(&limits)),
+        section("policies", "Policies that can apply", &policies),
+        text?,
+    );
+    Ok(PageContent::titled(format!("Route {name}"), content))
+}
+
+impl RouteSpec {
+    pub(super) fn of(info: &ResourceInfo) -> Self {
+        Self(serde_json::from_str(&info.json).unwrap_or_default())
+    }
+
+    /// Whether callers need no credential.
+    pub(super) fn is_open(&self) -> bool {
+        self.texts("authenticate") == ["none"]
+    }
+
+    /// The upstream, or those of the split.
+    pub(super) fn upstreams(&self) -> Vec<&str> {
+        let split = self.0.get("split").and_then(Value::as_object).into_iter().flat_map(|split| split.keys());
+        self.texts("upstream").into_iter().chain(split.map(String::as_str)).collect()
+    }
+
+    /// Also the upstreams of the authorization service and the mirror.
+    pub(super) fn all_upstreams(&self) -> Vec<&str> {
+        let mut all = self.upstreams();
+        for pointer in ["/forward_auth/upstream", "/mirror/upstream"] {
+            let more = self.0.pointer(pointer).and_then(Value::as_str).filter(|name| !all.contains(name));
+            all.extend(more);
+        }
+        all
+    }
+
+    /// Whether the route accepts this issuer's tokens, issues them, or publishes its keys.
+    pub(super) fn uses_issuer(&self, issuer: &str) -> bool {
+        self.texts("authenticate").contains(&"token") || self.issuers().contains(&issuer)
+    }
+
+    /// The issuers that the route names.
+    fn issuers(&self) -> Vec<&str> {
+        let accepted = self.texts("authenticate").into_iter().filter_map(|method| method.strip_prefix("token:"));
+        let own = ["/exchange/issuer", "/key_set"].map(|pointer| self.0.pointer(pointer).and_then(Value::as_str));
+        accepted.chain(own.into_iter().flatten()).collect()
+    }
+
+    /// The strings in a field, at any depth.
+    pub(super) fn texts(&self, field: &str) -> Vec<&str> {
+        fn within(value: &Value) -> Vec<&str> {
+            match value {
+                Value::String(text) => vec![text],
+                Value::Array(items) => items.iter().flat_map(within).collect(),
+                Value::Object(fields) => fields.values().flat_map(within).collect(),
+                _ => Vec::new(),
+            }
+        }
+        self.0.get(field).map(within).unwrap_or_default()
+    }
+
+    fn has_policies(&self) -> bool {
+        let setting = self.0.get("policies");
+        !self.is_open() && setting.is_none_or(|setting| *setting != false && *setting != "off")
+    }
+
+    /// The marker of an open route. Empty for other routes.
+    pub(super) fn open_badge(&self) -> Html {
+        if self.is_open() { badge("warn", "Open to anyone") } else { Html::default() }
+    }
+
+    /// Links to the upstreams, or what the route does instead of forwarding.
+    pub(super) fn destination(&self) -> Html {
+        let own = [
+            ("respond", "a fixed response"),
+            ("redirect", "a redirect"),
+            ("exchange", "a token exchange"),
+            ("key_set", "the cluster's public keys"),
+            ("usage", "the caller's usage"),
+        ];
+        if let Some((_, what)) = own.iter().find(|(field, _)| self.0.get(field).is_some()) {
+            return html!("<span class=\"quiet\">{}</span>", what);
+        }
+        let one = |name: &str| {
+            let weight = self.0.get("split").and_then(|split| split.get(name));
+            let weight = weight.map(|weight| format!(" (weight {weight})"));
+            html!("{}{} ", link("/upstreams", &[("name", name)], name), weight)
+        };
+        self.upstreams().into_iter().map(one).collect()
+    }
+}
+
+/// The resources of these names that exist.
+async fn each(visit: &Visit, kind: &str, names: Vec<&str>) -> Vec<ResourceInfo> {
+    let found = join_all(names.into_iter().map(|name| resource::get(visit, ReadAt::Here, kind, name))).await;
+    found.into_iter().flatten().collect()
+}
+
+fn harm(visit: &Visit, name: &str) -> Html {
+    let harm = visit.console.history.lock().harmed.iter().find(|harm| harm.route == name).cloned();
+    let links =
+        html!("<a href=\"#changes\">What was changed</a>{}", link("/requests", &[("route", name)], "Recent errors"));
+    let notice = harm.map(|harm| attention::harm_notice(visit, &harm, &links));
+    // The element is there even if it is empty, so that the script can fill it.
+    html!("<div id=\"harm\" data-live>{}</div>", notice)
+}
+
+fn about(info: &ResourceInfo, route: &RouteSpec) -> Html {
+    let access = match resource::field(info, "authenticate").as_str() {
+        _ if route.is_open() => route.open_badge(),
+        "" => code("api_key"),
+        methods => code(methods),
+    };
+    facts(&[
+        ("Paths", route.texts("paths").into_iter().map(|path| html!("{} ", code(path))).collect()),
+        ("Hosts", html!("{}", route.texts("hosts").join(", "))),
+        ("Methods", html!("{}", route.texts("methods").join(", "))),
+        ("Conditions", html!("{}", resource::field(info, "match"))),
+        ("Authentication", access),
+        ("Served by", route.destination()),
+        ("Owner", html!("{}", info.owner)),
+    ])
+}
+
+/// The graphs, and the errors by reason.
+fn measured(visit: &Visit, name: &str) -> Html {
+    let (counted, idle) = (visit.console.history.lock(), TrafficSeries::default());
+    let series = counted.routes.get(name).unwrap_or(&idle);
+    let (lately, since) = (series.lately(), span(counted.lately_ms()));
+    let latencies = PERCENTILES.map(|(name, share)| format!("{name} {}", latency(lately.percentile(share))));
+    let summary = match lately.requests() {
+        0 => "No requests.".to_owned(),
+        requests => format!("{}. Latency: {}.", count(requests, "request"), latencies.join(", ")),
+    };
+    let errors = html!(
+        "{}<p class=\"links\"><span>{}</span>{}</p>",
+        traffic::errors(&lately),
+        summary,
+        link("/requests", &[("route", name)], "Recent errors, with their remedies")
+    );
+    html!(
+        "{}{}",
+        section("traffic", "Traffic", &traffic::graphs(&counted, series)),
+        section("errors", &format!("Errors by reason, last {since}"), &errors)
+    )
+}
+
+/// The last change of each of `own`, and the newest of `others`, newest first.
+async fn changes(visit: &Visit, mut own: Vec<LatestChange>, mut others: Vec<LatestChange>) -> Html {
+    others.sort_by_key(|change| Reverse(change.revision));
+    own.extend(others.into_iter().take(CHANGES_MAX));
+    own.sort_by_key(|change| Reverse(change.revision));
+    let actors = actors(visit, &own).await;
+    let row = |change: &LatestChange| {
+        let LatestChange { kind, name, revision } = change;
+        let (at, actor) = match actors.get(revision) {
+            Some((at_ms, actor)) => (ago(*at_ms, visit.here.now_ms), html!("{}", actor)),
+            None => (Html::default(), Html::default()),
+        };
+        vec![
+            html!("<span class=\"quiet\">{}</span> {}", kind, name),
+            link(&format!("/history/{revision}"), &[], &format!("Revision {revision}")),
+            at,
+            actor,
+            link("/history", &[("kind", kind), ("name", name)], &format!("History of {kind} {name}")),
+        ]
+    };
+    let rows: Vec<Vec<Html>> = own.iter().map(row).collect();
+    let caption = "The route and what it depends on, newest first. A revision shows its diff and can be rolled back.";
+    html!(
+        "{}<p>A deleted policy appears only in the {}.</p>",
+        table_with_caption(
+            caption,
+            &["Resource", "Last change", "When", "By", "Earlier changes"],
+            &rows,
+            &Html::default()
+        ),
+        link("/history", &[], "history of all resources")
+    )
+}
+
+/// The time and the actor of each change that the audit log of the last day has, by revision.
+async fn actors(visit: &Visit, changes: &[LatestChange]) -> BTreeMap<u64, (u64, String)> {
+    let mut found = BTreeMap::new();
+    let newest = changes.iter().map(|change| change.revision).max().unwrap_or(0);
+    let request =
+        ReadAuditRequest { since_ms: visit.here.now_ms.saturating_sub(RECENT_MS), ..ReadAuditRequest::default() };
+    let search = async {
+        let Ok(mut entries) = read(visit.admin.audit(ReadAt::Here).read(request)).await else { return };
+        while let Some(Ok(entry)) = entries.next().await
+            && entry.to_revision <= newest
+        {
+            if changes.iter().any(|change| change.revision == entry.to_revision) {
+                // Later entries can have the same revision, because some actions raise none.
+                found.entry(entry.to_revision).or_insert((entry.at_ms, entry.actor));
+            }
+        }
+    };
+    let _ = tokio::time::timeout(SEARCH_TIMEOUT, search).await;
+    found
+}
+
+fn limit_table(limits: &[ResourceInfo]) -> Html {
+    let row = |info: &ResourceInfo| {
+        let field = |name| resource::field(info, name);
+        let mut amount = format!("{}{}", field("rate"), field("quota"));
+        if !field("burst").is_empty() {
+            amount.push_str(&format!(", burst {}", field("burst")));
+        }
+        if !field("plans").is_empty() {
+            amount.push_str(", or by plan");
+        }
+        let mode = if field("mode") == "shadow" { badge("idle", "Shadow") } else { html!("Enforced") };
+        vec![link("/limits", &[("name", &info.name)], &info.name), html!("{}", amount), html!("{}", field("per")), mode]
+    };
+    let rows: Vec<Vec<Html>> = limits.iter().map(row).collect();
+    let none = html!("<p class=\"quiet\">No limit counts this route's requests.</p>");
+    table("Limits", &["Limit", "Amount", "Per", "Mode"], &rows, &none)
+}
+
+async fn applicable_policies(visit: &Visit, name: &str, route: &RouteSpec) -> Vec<ApplicablePolicy> {
+    if !route.has_policies() {
+        return Vec::new();
+    }
+    let (console, name) = (Arc::clone(&visit.console), name.to_owned());
+    let mut policies = tokio::task::spawn_blocking(move || console.host.policies(&name)).await.unwrap_or_default();
+    policies.sort_by_key(|policy| !policy.names_route);
+    policies
+}
+
+async fn policy_table(visit: &Visit, route: &RouteSpec, policies: &[ApplicablePolicy]) -> Html {
+    if route.is_open() {
+        return html!("<p>{} Callers need no credential, so no policy is evaluated.</p>", route.open_badge());
+    }
+    if !route.has_policies() {
+        return html!("<p>Policies are off: every caller with a valid credential is admitted.</p>");
+    }
+    let mut rows = Vec::new();
+    for policy in policies.iter().take(POLICIES_MAX) {
+        let info = resource::get(visit, ReadAt::Here, "policy", &policy.name).await.unwrap_or_default();
+        let mut text: String = serde_json::from_str(&info.json).unwrap_or_default();
+        if let Some((end, _)) = text.char_indices().nth(POLICY_CHARS_MAX) {
+            text.replace_range(end.., "…");
+        }
+        let effect = match (policy.permits, policy.forbids) {
+            (true, true) => "Permit and forbid",
+            (true, false) => "Permit",
+            (false, _) => "Forbid",
+        };
+        rows.push(vec![
+            link("/policies", &[("name", &policy.name)], &policy.name),
+            html!("{}", effect),
+            html!("{}", if policy.names_route { "This route" } else { "Any route" }),
+            code(&text),
+        ]);
+    }
+    let warning = match policies.iter().any(|policy| policy.permits) {
+        true => Html::default(),
+        false => html!(
+            "<p>{} No policy permits a request to this route, so every caller gets 403.</p>",
+            badge("warn", "Closed")
+        ),
+    };
+    let more = (policies.len() > POLICIES_MAX).then(|| format!("{} more can apply. ", policies.len() - POLICIES_MAX));
+    html!(
+        "{}{}<p>{}{} shows which of them decide for one caller.</p>",
+        warning,
+        table("Policies", &["Policy", "Effect", "Scope", "Text"], &rows, &Html::default()),
+        more,
+        link("/explain", &[], "Explain a request")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_routes_dependencies_are_found_in_every_field_that_names_one() {
+        let route = RouteSpec(json!({
+            "split": { "next": 5, "orders": 95 },
+            "mirror": { "upstream": "next" },
+            "forward_auth": { "upstream": "checker" },
+            "authenticate": ["api_key", { "all_of": ["token:corp", "client_certificate"] }],
+        }));
+        assert_eq!(route.all_upstreams(), ["next", "orders", "checker"]);
+        assert!(route.uses_issuer("corp") && !route.uses_issuer("other") && route.has_policies() && !route.is_open());
+        assert!(RouteSpec(json!({ "authenticate": ["none"] })).is_open());
+        assert!(!RouteSpec(json!({ "policies": "off" })).has_policies());
+    }
+}

@@ -1,0 +1,169 @@
+//! The traffic reports for consoles: reads this node's counters, and asks the other nodes for theirs. A report travels
+//! as one value of a request for metrics, because a value for each series would be megabytes with thousands of routes.
+
+use crate::ops::{
+    Metrics, render_apart,
+    samples::{MetricLine, MetricSample, read},
+    start_metrics,
+};
+use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
+use console::{CounterReading, NoReport, NodeReport, ReportCursor, TrafficReport, TrafficReporter};
+use machine::member::Member;
+use parking_lot::Mutex;
+use pki::enrol::Registrar;
+use prost::Message;
+use proto::peer::{CountedValue, LookRequest, targets_client::TargetsClient};
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher as _, RandomState},
+    sync::LazyLock,
+    time::Duration,
+};
+use tonic::transport::Channel;
+
+/// The name under which a report is requested and returned. In a request, the cursor follows it.
+pub(super) const REPORT: &str = "traffic-report";
+/// Releases that support this feature level make reports. Older ones would render all their metrics for nothing.
+const REPORTS_LEVEL: u32 = 14;
+/// Timeout for each node. Shorter than the time between two samples.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// Maximum certificates in a report. Those that expire first are kept.
+const CERTIFICATES_MAX: usize = 100;
+
+/// The metrics belong to the process, and so does their reporter.
+static REPORTER: LazyLock<Mutex<TrafficReporter>> =
+    LazyLock::new(|| Mutex::new(TrafficReporter::new(RandomState::new().hash_one(std::process::id()))));
+
+/// Asks all members for their reports.
+pub(crate) struct ReportCollector {
+    registrar: Registrar,
+    /// The connections that worked last time, by node. A handshake for each report would cost more than the report.
+    channels: Mutex<BTreeMap<u64, Channel>>,
+}
+
+impl ReportCollector {
+    pub(crate) fn new(registrar: Registrar) -> Self {
+        Self { registrar, channels: Mutex::default() }
+    }
+
+    /// Each member's report since its cursor.
+    pub(crate) async fn collect(&self, cursors: BTreeMap<u64, ReportCursor>) -> Vec<NodeReport> {
+        let members: Vec<_> = self.registrar.raft().view().registry.members.values().cloned().collect();
+        let mut channels = std::mem::take(&mut *self.channels.lock());
+        let reports = members.iter().map(|member| {
+            let (channel, after) = (channels.remove(&member.id), cursors.get(&member.id).copied().unwrap_or_default());
+            async move {
+                let report = if member.id != self.registrar.node && member.feature_level_max < REPORTS_LEVEL {
+                    Err(NoReport::OlderRelease)
+                } else {
+                    let asked = tokio::time::timeout(PATIENCE, self.ask(member, channel, after)).await;
+                    asked.unwrap_or(Err(NoReport::Unreachable))
+                };
+                NodeReport { id: member.id, name: member.name.to_string(), report }
+            }
+        });
+        futures::future::join_all(reports).await
+    }
+
+    async fn ask(
+        &self,
+        member: &Member,
+        known: Option<Channel>,
+        after: ReportCursor,
+    ) -> Result<TrafficReport, NoReport> {
+        if member.id == self.registrar.node {
+            return own(after).await.ok_or(NoReport::Unreachable);
+        }
+        let channel = match known {
+            Some(channel) => channel,
+            None => self.registrar.dial(member).await.map_err(|_| NoReport::Unreachable)?,
+        };
+        let request = LookRequest { metrics: vec![REPORT.to_owned(), encode(&after)], ..LookRequest::default() };
+        let reply = TargetsClient::new(channel.clone()).look(request).await.map_err(|_| NoReport::Unreachable)?;
+        self.channels.lock().insert(member.id, channel);
+        let text = reply.into_inner().values.pop().and_then(|mut value| value.labels.remove(REPORT));
+        let text = text.ok_or(NoReport::OlderRelease)?;
+        tokio::task::spawn_blocking(move || decode(&text)).await.ok().flatten().ok_or(NoReport::Unreachable)
+    }
+}
+
+/// Responds to another node's request for a report.
+pub(super) async fn respond(cursor: &str) -> Vec<CountedValue> {
+    let report = own(decode(cursor).unwrap_or_default()).await;
+    let value = |report: TrafficReport| CountedValue {
+        metric: REPORT.to_owned(),
+        labels: [(REPORT.to_owned(), encode(&report))].into(),
+        value: 0.0,
+    };
+    report.map(value).into_iter().collect()
+}
+
+async fn own(after: ReportCursor) -> Option<TrafficReport> {
+    let metrics = start_metrics()?;
+    render_apart(move || REPORTER.lock().report(after, metrics.uptime_ms(), || reading(&metrics))).await
+}
+
+fn reading(metrics: &Metrics) -> CounterReading {
+    let mut reading = counters(&metrics.render_counters());
+    metrics.each_histogram("quorate_request_duration_seconds", |labels, buckets| {
+        // Route names contain no quotes.
+        let route = labels.strip_prefix("route=\"").and_then(|rest| rest.split('"').next());
+        if let Some(route) = route.filter(|_| buckets.iter().any(|count| *count > 0)) {
+            reading.routes.entry(route.to_owned()).or_default().add_latency(buckets);
+        }
+    });
+    reading
+}
+
+/// Extracts the errors and gauges from the text of the metrics.
+fn counters(text: &str) -> CounterReading {
+    let mut reading = CounterReading::default();
+    let mut certificates = Vec::new();
+    for line in read(text) {
+        let MetricLine::Sample(MetricSample { name, labels, value }) = line else { continue };
+        let label = |wanted: &str| labels.iter().find(|(name, _)| name == wanted).map_or("", |(_, value)| value);
+        match name {
+            "quorate_route_errors_total" => {
+                let counts = reading.routes.entry(label("route").to_owned()).or_default();
+                counts.add_errors(label("status"), label("reason"), value as u64);
+            }
+            "quorate_gateway_certificate_expiry_timestamp_seconds" if value.is_finite() => {
+                certificates.push(((value * 1e3) as u64, label("certificate").to_owned()));
+            }
+            "quorate_issuer_keys_fetched_timestamp_seconds" if value > 0.0 => {
+                reading.gauges.issuers.insert(label("issuer").to_owned(), (value * 1e3) as u64);
+            }
+            _ => {}
+        }
+    }
+    certificates.sort();
+    reading.gauges.certificates =
+        certificates.into_iter().take(CERTIFICATES_MAX).map(|(at, name)| (name, at)).collect();
+    reading
+}
+
+fn encode(message: &impl Message) -> String {
+    BASE64.encode(message.encode_to_vec())
+}
+
+fn decode<T: Message + Default>(text: &str) -> Option<T> {
+    T::decode(BASE64.decode(text).ok()?.as_slice()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_and_times_are_read_from_the_metrics() {
+        let reading = counters(
+            "quorate_route_errors_total{route=\"a\",status=\"503\",reason=\"no-target\"} 12\n\
+             quorate_gateway_certificate_expiry_timestamp_seconds{certificate=\"a.example\"} 7\n\
+             quorate_gateway_certificate_expiry_timestamp_seconds{certificate=\"removed.example\"} +Inf\n\
+             quorate_issuer_keys_fetched_timestamp_seconds{issuer=\"corp\"} 0\n",
+        );
+        assert_eq!(reading.routes["a"].errors, [("503 no-target".to_owned(), 12)].into());
+        assert_eq!(reading.gauges.certificates, [("a.example".to_owned(), 7_000)].into());
+        assert!(reading.gauges.issuers.is_empty());
+    }
+}
