@@ -3,7 +3,7 @@
 //
 //   QUORATE=… QUORATECTL=… CHROMIUM=… SCREENSHOTS=FOLDER [TRAFFIC_SECONDS=90] node screenshots.mjs
 //
-// `docs-overview.png` and `docs-half-down.png` are the sources of the images in docs/console.md. It needs `openssl`.
+// It needs `openssl`. The two WebP files in the folder are the images of docs/console.md.
 import { execFile, spawn } from "node:child_process";
 import { generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
@@ -134,9 +134,11 @@ async function drawAll(origin) {
   }
 }
 
-async function drawForDocs(name) {
-  await page.setViewportSize({ width: 1280, height: 1000 });
-  await page.screenshot({ path: join(SCREENSHOTS, `docs-${name}.png`) });
+async function drawForDocs(name, height) {
+  await page.setViewportSize({ width: 1280, height });
+  const devtools = await page.context().newCDPSession(page);
+  const { data } = await devtools.send("Page.captureScreenshot", { format: "webp", quality: 88 });
+  writeFileSync(join(SCREENSHOTS, `${name}.webp`), data, "base64");
 }
 
 mkdirSync(SCREENSHOTS, { recursive: true });
@@ -160,16 +162,16 @@ try {
     await apply({ upstreams: { orders: { targets: [await deadBackend()] } } }, "shop");
     await sleep(TRAFFIC_SECONDS * 300);
     await sees("Route orders fails");
-    await drawForDocs("overview");
+    await drawForDocs("console", 1110);
     const origin = page.url();
     await drawAll(origin);
 
     for (const { pid } of nodes.slice(1)) process.kill(pid, "SIGKILL");
     await page.goto(origin);
     await sees(/Not counted: .* and /);
-    await sleep(15_000);
+    await sleep(25_000);
     await look("half-down");
-    await drawForDocs("half-down");
+    await drawForDocs("console-half-down", 1450);
   });
 } finally {
   calling = false;

@@ -25,9 +25,19 @@ static COUNTS: [f64; 10] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 512.0, 
 /// a million years.
 const SUM_SCALE: f64 = 1e6;
 
+/// The counters and gauges that consoles read every few seconds. They have an exporter of their own, so that a reading
+/// does not render the six counters that even an idle route has.
+const WATCHED: [&str; 3] = [
+    "quorate_route_errors_total",
+    "quorate_gateway_certificate_expiry_timestamp_seconds",
+    "quorate_issuer_keys_fetched_timestamp_seconds",
+];
+
 /// The process's recorder. It delegates everything except histograms to the exporter.
 pub(super) struct Recording {
     exporter: PrometheusRecorder,
+    /// The exporter of `WATCHED`.
+    watched: PrometheusRecorder,
     histograms: Histograms,
 }
 
@@ -46,8 +56,12 @@ struct HistogramBuckets {
 }
 
 impl Recording {
-    pub(super) const fn new(exporter: PrometheusRecorder, histograms: Histograms) -> Self {
-        Self { exporter, histograms }
+    pub(super) const fn new(exporter: PrometheusRecorder, watched: PrometheusRecorder, histograms: Histograms) -> Self {
+        Self { exporter, watched, histograms }
+    }
+
+    fn exporter_of(&self, key: &Key) -> &PrometheusRecorder {
+        if WATCHED.contains(&key.name()) { &self.watched } else { &self.exporter }
     }
 }
 
@@ -65,11 +79,11 @@ impl Recorder for Recording {
     }
 
     fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
-        self.exporter.register_counter(key, metadata)
+        self.exporter_of(key).register_counter(key, metadata)
     }
 
     fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
-        self.exporter.register_gauge(key, metadata)
+        self.exporter_of(key).register_gauge(key, metadata)
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {

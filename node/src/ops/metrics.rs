@@ -8,6 +8,7 @@ use std::{sync::OnceLock, time::Instant};
 #[derive(Clone)]
 pub struct Metrics {
     exporter: PrometheusHandle,
+    watched: PrometheusHandle,
     histograms: Histograms,
     started: Instant,
 }
@@ -17,10 +18,14 @@ pub fn start() -> Option<Metrics> {
     static METRICS: OnceLock<Option<Metrics>> = OnceLock::new();
     METRICS
         .get_or_init(|| {
-            let exporter = PrometheusBuilder::new().build_recorder();
-            let made =
-                Metrics { exporter: exporter.handle(), histograms: Histograms::default(), started: Instant::now() };
-            metrics::set_global_recorder(Recording::new(exporter, made.histograms.clone()))
+            let [exporter, watched] = [(); 2].map(|()| PrometheusBuilder::new().build_recorder());
+            let made = Metrics {
+                exporter: exporter.handle(),
+                watched: watched.handle(),
+                histograms: Histograms::default(),
+                started: Instant::now(),
+            };
+            metrics::set_global_recorder(Recording::new(exporter, watched, made.histograms.clone()))
                 .inspect_err(|error| tracing::error!(%error, "metrics are not available"))
                 .ok()
                 .map(|()| made)
@@ -32,14 +37,15 @@ impl Metrics {
     /// The metrics in Prometheus' text format.
     pub(crate) fn render(&self) -> String {
         let mut text = self.exporter.render();
+        text.push_str(&self.watched.render());
         self.histograms.render(&mut text);
         super::process::render(&mut text);
         super::help::explain(&text)
     }
 
-    /// Only the counters and gauges, which are a small part of the text.
-    pub(crate) fn render_counters(&self) -> String {
-        self.exporter.render()
+    /// Only the counters and gauges that consoles read.
+    pub(crate) fn render_watched(&self) -> String {
+        self.watched.render()
     }
 
     /// Visits each series of a histogram with its rendered labels and the count of each bucket.

@@ -94,9 +94,6 @@ fn shows(browser: &Browser, path: &str, texts: &[&str]) -> String {
 fn the_overview_ranks_failing_routes_of_all_nodes_and_recovers_with_them() {
     let incident = Incident::start();
     let browser = incident.browser();
-    let healthy = ["Cluster: Healthy", "Nothing needs attention"];
-    shows(&browser, "/", &[healthy[0], healthy[1], "Route reports rejects 100%", "upstream catalog is ejected"]);
-
     let revision = incident.break_orders();
     let ranked = ["Cluster: 2 routes failing", "Route orders fails", "Route invoices fails", "Upstream orders has no"];
     let page = shows(&browser, "/", &ranked);
@@ -126,7 +123,11 @@ fn the_overview_ranks_failing_routes_of_all_nodes_and_recovers_with_them() {
     assert_eq!(shows(&browser, "/routes", &["Failing"]).matches("Open to anyone").count(), 1);
 
     incident.point_orders_at(&incident.upstream.url());
-    shows(&browser, "/", &healthy);
+    shows(
+        &browser,
+        "/",
+        &["Cluster: Healthy", "Nothing needs attention", "Route reports rejects 100%", "upstream catalog is ejected"],
+    );
     incident.dev.kill_node(3);
     shows(&browser, "/traffic", &["Counted on 2 of 3 nodes", "Not counted: node-3 (unreachable)", "Shaded times"]);
 }

@@ -54,9 +54,7 @@ pub(crate) fn state(visit: &Visit, outlook: &WriteOutlook) -> (&'static str, Str
     let Some(worst) = harmed.iter().map(|harm| harm.kind).min().filter(|kind| *kind != HarmKind::Rejecting) else {
         return match outlook {
             WriteOutlook::Flows if visit.here.disk_low => ("warn", "Disk nearly full".to_owned()),
-            WriteOutlook::Flows if visit.console.history.lock().ticks.is_empty() => {
-                ("idle", "Measuring traffic".to_owned())
-            }
+            WriteOutlook::Flows => unmeasured(visit).map_or_else(|| outlook.state(), |text| ("idle", text)),
             _ => outlook.state(),
         };
     };
@@ -64,6 +62,16 @@ pub(crate) fn state(visit: &Visit, outlook: &WriteOutlook) -> (&'static str, Str
     let (kind, word) = worst.label();
     let what = if routes == 0 { "Requests".to_owned() } else { count(routes as u64, "route") };
     (kind, format!("{what} {}", word.to_lowercase()))
+}
+
+/// Says whose traffic is unknown. Requests may fail there, so the cluster cannot be called healthy.
+fn unmeasured(visit: &Visit) -> Option<String> {
+    let counted = visit.console.history.lock();
+    let silent = counted.nodes.values().filter(|node| node.silence.is_some()).count();
+    match silent {
+        0 => counted.ticks.is_empty().then(|| "Measuring traffic".to_owned()),
+        _ => Some(format!("Traffic of {} unknown", count(silent as u64, "node"))),
+    }
 }
 
 /// The routes that harm their clients, worst first. Deleting a route ends its harm.

@@ -8,13 +8,15 @@ use crate::{
     parts::{badge, link, section, span, still, table_with_caption},
     recent::Dated,
 };
-use proto::admin::{NodeStatus, StatusReply};
+use proto::admin::{AuditEntry, NodeStatus, StatusReply};
 use std::time::Duration;
 
 /// A cluster status at least this old is shown with its age.
 const OLD: Duration = Duration::from_secs(3);
 /// The number of recent changes shown.
 const CHANGES: usize = 5;
+/// The number of objects shown for one change.
+const OBJECTS: usize = 2;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
@@ -34,7 +36,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let attention = attention::notices(visit, answer, targets, &outlook).await;
     let changes = match changes {
         Ok(changes) if changes.is_empty() => html!("<p class=\"quiet\">Nothing was changed in the last 24 hours.</p>"),
-        Ok(changes) => audit::entries(&changes, visit.here.now_ms),
+        Ok(changes) => audit::entries(&changes.into_iter().map(shortened).collect::<Vec<_>>(), visit.here.now_ms),
         Err(trouble) => trouble.to_html(),
     };
     let changes = html!(
@@ -56,6 +58,13 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         still("why", "Why is a request rejected?", &explain::form(visit)),
     )
     .into())
+}
+
+fn shortened(mut change: AuditEntry) -> AuditEntry {
+    if let Some((end, _)) = change.subject.match_indices(", ").nth(OBJECTS - 1) {
+        change.subject.replace_range(end.., " and more");
+    }
+    change
 }
 
 fn nodes(visit: &Visit, status: Option<&Dated<StatusReply>>, outlook: &WriteOutlook) -> Html {

@@ -104,7 +104,7 @@ async fn own(after: ReportCursor) -> Option<TrafficReport> {
 }
 
 fn reading(metrics: &Metrics) -> CounterReading {
-    let mut reading = counters(&metrics.render_counters());
+    let mut reading = counters(&metrics.render_watched());
     metrics.each_histogram("quorate_request_duration_seconds", |labels, buckets| {
         // Route names contain no quotes.
         let route = labels.strip_prefix("route=\"").and_then(|rest| rest.split('"').next());
