@@ -171,7 +171,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     tasks.add(tokio::spawn(systemd::report(Arc::clone(&condition))));
 
     let publishing = Publishing::new(prepared.trust.clone());
-    let consensus = begin_consensus(&settings, &prepared, timing, &publishing, &condition, bound.cluster).await?;
+    let consensus = begin_consensus(&settings, &prepared, timing, &publishing, bound.cluster).await?;
     let Consensus { raft, registrar, issuers, targets, answers, port, console } = consensus;
     condition.has_raft(raft.clone());
     let isolation = IsolationKeeper::open(prepared.directory.path(), &prepared.identity, raft.clone())?;
@@ -368,7 +368,6 @@ async fn begin_consensus(
     prepared: &BootInputs,
     timing: raft::Timing,
     publishing: &Publishing,
-    condition: &Arc<ops::Condition>,
     listener: TcpListener,
 ) -> Result<Consensus, BootError> {
     let BootInputs { directory, identity, trust, .. } = prepared;
@@ -404,7 +403,7 @@ async fn begin_consensus(
     let console = settings.console.as_ref().map(|listener| {
         let near = Routes::new(UpstreamsServer::new(targets.clone()));
         let near = admin::add_local_services(near, &registrar, allows, Arc::new(targets.key_uses()));
-        web_console::start(&settings.name, listener, condition, &raft, &gate, [&services, &near])
+        web_console::start(&settings.name, listener, &registrar, &gate, [&services, &near])
     });
     let services = services.add_service(web_console::SignIn::server(console.clone(), settings.name.clone()));
     let port = ClusterPort::serve(listener, trust.clone(), gate, services).map_err(|source| BootError::Listen {

@@ -3,6 +3,7 @@
 pub mod cache_invalidation;
 pub mod key_uses;
 pub mod logins;
+mod route_policies;
 pub(crate) mod traffic;
 pub mod upstream_health;
 pub(crate) mod web_console;

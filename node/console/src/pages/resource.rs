@@ -29,7 +29,16 @@ pub(super) struct ResourceView {
     none: &'static str,
 }
 
-const VIEWS: [ResourceView; 6] = [
+const VIEWS: [ResourceView; 8] = [
+    ResourceView { kind: "issuer", plural: "issuers", path: "/issuers", title: "Issuers", columns: &[], none: "" },
+    ResourceView {
+        kind: "certificate",
+        plural: "certificates",
+        path: "/certificates",
+        title: "Certificates",
+        columns: &[],
+        none: "",
+    },
     ResourceView {
         kind: "route",
         plural: "routes",
@@ -122,10 +131,23 @@ pub(super) async fn list(visit: &Visit, kind: &'static str) -> Result<Html, ApiF
         .iter()
         .filter(|info| search.is_empty() || info.name.contains(search) || info.json.contains(search))
         .collect();
-    let rows: Vec<Vec<Html>> = matching.iter().take(ROWS_MAX).map(|info| row(view, info)).collect();
+    let rows: Vec<Vec<Html>> = matching
+        .iter()
+        .take(ROWS_MAX)
+        .map(|info| {
+            let mut row = row(view, info);
+            if kind == "route" {
+                row.splice(1..1, super::routes::cells(visit, info));
+            }
+            row
+        })
+        .collect();
     let mut columns = vec!["Name"];
     if kind == "consumer" {
         columns.extend(["State", "Keys"]);
+    }
+    if kind == "route" {
+        columns.extend(super::routes::COLUMNS);
     }
     columns.extend(view.columns.iter().map(|(title, _)| *title));
     let none = match search {

@@ -27,6 +27,9 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
         route_state.and_then(|state| state.cache_meter.as_ref()).into_iter().for_each(|meter| meter.count(cached));
     }
     meter.count(context.record.status, context.record.is_admitted(), now_us.saturating_sub(context.record.began_us));
+    if context.record.status >= 400 {
+        meter.count_error(context.record.status, context.record.reason);
+    }
     worker.stages.count(context);
     for name in context.record.opt_outs.names().filter(|_| context.record.is_admitted()) {
         metrics::counter!("quorate_opt_out_requests_total", "opt_out" => name).increment(1);
