@@ -140,6 +140,7 @@ async fn open(session: &Session, audit: &Audit, after: u64) -> Result<Streaming<
         actor: audit.actor.clone(),
         follow: audit.follow,
         after,
+        last: 0,
     };
     session.client.read(async |channel| AuditClient::new(channel).read(request.clone()).await).await
 }

@@ -107,6 +107,9 @@ fn who_could_reply(found: RouteAccess) -> WhoCouldReply {
 async fn send(raft: raft::Handle, wanted: ReadAuditRequest, sender: mpsc::Sender<Result<AuditEntry, Status>>) {
     let mut views = raft.watch();
     let mut next = wanted.after.saturating_add(1);
+    if wanted.last > 0 {
+        next = next.max(raft.audit(next, 0).next.saturating_sub(wanted.last));
+    }
     loop {
         views.mark_unchanged();
         loop {

@@ -1,18 +1,22 @@
 //! The table of pages and forms. A new page needs its own file and one entry here.
 
 mod adjust;
+pub(crate) mod attention;
 mod audit;
+mod certificates;
 mod change;
 mod consumers;
 mod edit;
 mod explain;
 mod history;
+mod issuers;
 mod keys;
 mod limits;
 mod overview;
 mod policies;
 mod requests;
 mod resource;
+mod route;
 mod routes;
 mod suspensions;
 mod traffic;
@@ -135,6 +139,13 @@ pub(crate) const PAGES: &[Page] = &[
         title: "Policies",
         group: "Configuration",
         show: |visit| Box::pin(policies::show(visit)),
+    },
+    Page { path: "/issuers", title: "Issuers", group: "Configuration", show: |visit| Box::pin(issuers::show(visit)) },
+    Page {
+        path: "/certificates",
+        title: "Certificates",
+        group: "Configuration",
+        show: |visit| Box::pin(certificates::show(visit)),
     },
 ];
 

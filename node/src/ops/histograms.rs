@@ -18,19 +18,26 @@ use std::{
 };
 
 /// Bucket bounds for durations: from 10 µs (one stage of a request) to 10 s (a request that timed out).
-static SECONDS: [f64; 19] = [
-    0.000_01, 0.000_025, 0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25,
-    0.5, 1.0, 2.5, 5.0, 10.0,
-];
+static SECONDS: [f64; 19] = console::LATENCY_BOUNDS;
 /// Bucket bounds for counts.
 static COUNTS: [f64; 10] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 512.0, 2048.0];
 /// Sums are stored as integer millionths, so that they can be updated without a lock. A sum of seconds wraps after half
 /// a million years.
 const SUM_SCALE: f64 = 1e6;
 
+/// The counters and gauges that consoles read every few seconds. They have an exporter of their own, so that a reading
+/// does not render the six counters that even an idle route has.
+const WATCHED: [&str; 3] = [
+    "quorate_route_errors_total",
+    "quorate_gateway_certificate_expiry_timestamp_seconds",
+    "quorate_issuer_keys_fetched_timestamp_seconds",
+];
+
 /// The process's recorder. It delegates everything except histograms to the exporter.
 pub(super) struct Recording {
     exporter: PrometheusRecorder,
+    /// The exporter of `WATCHED`.
+    watched: PrometheusRecorder,
     histograms: Histograms,
 }
 
@@ -49,8 +56,12 @@ struct HistogramBuckets {
 }
 
 impl Recording {
-    pub(super) const fn new(exporter: PrometheusRecorder, histograms: Histograms) -> Self {
-        Self { exporter, histograms }
+    pub(super) const fn new(exporter: PrometheusRecorder, watched: PrometheusRecorder, histograms: Histograms) -> Self {
+        Self { exporter, watched, histograms }
+    }
+
+    fn exporter_of(&self, key: &Key) -> &PrometheusRecorder {
+        if WATCHED.contains(&key.name()) { &self.watched } else { &self.exporter }
     }
 }
 
@@ -68,11 +79,11 @@ impl Recorder for Recording {
     }
 
     fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
-        self.exporter.register_counter(key, metadata)
+        self.exporter_of(key).register_counter(key, metadata)
     }
 
     fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
-        self.exporter.register_gauge(key, metadata)
+        self.exporter_of(key).register_gauge(key, metadata)
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
@@ -91,6 +102,15 @@ impl Histograms {
         let mut all = self.0.lock();
         let series = all.entry(key.name().to_owned()).or_default();
         Arc::clone(series.entry(labels).or_insert_with(|| Arc::new(HistogramBuckets::new(key.name()))))
+    }
+
+    pub(super) fn each(&self, name: &str, mut visit: impl FnMut(&str, &[u64])) {
+        let mut counts = Vec::new();
+        for (labels, buckets) in self.0.lock().get(name).into_iter().flatten() {
+            counts.clear();
+            counts.extend(buckets.counts.iter().map(|count| count.load(Relaxed)));
+            visit(labels, &counts);
+        }
     }
 
     /// Writes all histograms in the text format.

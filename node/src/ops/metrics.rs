@@ -2,13 +2,15 @@
 
 use super::histograms::{Histograms, Recording};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use std::sync::OnceLock;
+use std::{sync::OnceLock, time::Instant};
 
 /// A handle for reading the recorded metrics.
 #[derive(Clone)]
 pub struct Metrics {
     exporter: PrometheusHandle,
+    watched: PrometheusHandle,
     histograms: Histograms,
+    started: Instant,
 }
 
 /// Installs the recorder. Must run before any code keeps a metric handle. A second call returns the same recorder.
@@ -16,9 +18,14 @@ pub fn start() -> Option<Metrics> {
     static METRICS: OnceLock<Option<Metrics>> = OnceLock::new();
     METRICS
         .get_or_init(|| {
-            let exporter = PrometheusBuilder::new().build_recorder();
-            let made = Metrics { exporter: exporter.handle(), histograms: Histograms::default() };
-            metrics::set_global_recorder(Recording::new(exporter, made.histograms.clone()))
+            let [exporter, watched] = [(); 2].map(|()| PrometheusBuilder::new().build_recorder());
+            let made = Metrics {
+                exporter: exporter.handle(),
+                watched: watched.handle(),
+                histograms: Histograms::default(),
+                started: Instant::now(),
+            };
+            metrics::set_global_recorder(Recording::new(exporter, watched, made.histograms.clone()))
                 .inspect_err(|error| tracing::error!(%error, "metrics are not available"))
                 .ok()
                 .map(|()| made)
@@ -30,9 +37,25 @@ impl Metrics {
     /// The metrics in Prometheus' text format.
     pub(crate) fn render(&self) -> String {
         let mut text = self.exporter.render();
+        text.push_str(&self.watched.render());
         self.histograms.render(&mut text);
         super::process::render(&mut text);
         super::help::explain(&text)
+    }
+
+    /// Only the counters and gauges that consoles read.
+    pub(crate) fn render_watched(&self) -> String {
+        self.watched.render()
+    }
+
+    /// Visits each series of a histogram with its rendered labels and the count of each bucket.
+    pub(crate) fn each_histogram(&self, name: &str, visit: impl FnMut(&str, &[u64])) {
+        self.histograms.each(name, visit);
+    }
+
+    /// The time since the metrics were at zero.
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 }
 

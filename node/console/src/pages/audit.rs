@@ -70,8 +70,16 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 /// The newest matching entries, newest first.
 pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> Result<Vec<AuditEntry>, ApiFailure> {
     let mut client = visit.admin.audit(ReadAt::Here);
-    let request =
-        ReadAuditRequest { since_ms: wanted.since_ms, actor: wanted.actor.clone(), ..ReadAuditRequest::default() };
+    // Without a search, older entries cannot be among the results. A change can have several entries, of which a brief
+    // list shows one.
+    let is_search = !wanted.actor.is_empty() || !wanted.about.is_empty();
+    let last = if is_search { 0 } else { ENTRIES_MAX as u64 };
+    let request = ReadAuditRequest {
+        since_ms: wanted.since_ms,
+        actor: wanted.actor.clone(),
+        last,
+        ..ReadAuditRequest::default()
+    };
     let stream = read(client.read(request)).await?;
     newest_of(stream, wanted, most, SEARCH_TIMEOUT).await
 }

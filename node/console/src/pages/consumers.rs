@@ -42,7 +42,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         limits.sections(visit),
         keys,
         failures,
-        resource::file(visit, &info)?
+        resource::file(visit, &info).await?
     );
     Ok(PageContent::titled(format!("Consumer {name}"), content))
 }

@@ -81,6 +81,11 @@ pub(super) async fn recent(visit: &Visit, kind: &str, name: &str) -> Html {
     section("recent-changes", "Recent changes", &content)
 }
 
+/// The newest change of a resource, if the history has it.
+pub(super) async fn last_change(visit: &Visit, kind: &str, name: &str) -> Option<RevisionInfo> {
+    read(visit.admin.history(ReadAt::Here).list(listing(kind, name, 1))).await.ok()?.revisions.pop()
+}
+
 fn listing(kind: &str, name: &str, limit: u32) -> ListHistoryRequest {
     ListHistoryRequest { kind: kind.to_owned(), name: name.to_owned(), before: 0, limit, brief: true }
 }
@@ -196,7 +201,7 @@ fn to(revision: u64) -> Html {
     link(&path(revision), &[], &format!("revision {revision}"))
 }
 
-fn actor(info: &RevisionInfo) -> &str {
+pub(super) fn actor(info: &RevisionInfo) -> &str {
     if info.actor.is_empty() { "unknown" } else { &info.actor }
 }
 

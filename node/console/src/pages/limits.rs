@@ -29,7 +29,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let written = visit.fields.get("subject");
     if written.is_empty() {
         let low = running_out::subjects(visit, &info).await;
-        let content = html!("{}{}{}{}", subject_form(&info), low, plans(&info), resource::file(visit, &info)?);
+        let content = html!("{}{}{}{}", subject_form(&info), low, plans(&info), resource::file(visit, &info).await?);
         return Ok(PageContent::titled(format!("Limit {name}"), content));
     }
     let subject = LimitSubject::of(&info, written);

@@ -257,7 +257,7 @@ fn cell(value: Option<&Value>) -> String {
 
 /// Renders one resource: its text, its revision, and links to the editor and the audit log.
 pub(super) async fn one(visit: &Visit, kind: &'static str, name: &str) -> Result<Html, ApiFailure> {
-    file(visit, &get(visit, ReadAt::Here, kind, name).await?)
+    file(visit, &get(visit, ReadAt::Here, kind, name).await?).await
 }
 
 /// Like [`one`], for a resource that has been read.
