@@ -1,7 +1,6 @@
 //! The history of resources, and rollbacks: what they restore on every node, and what they never bring back.
 
 use proto::admin::{RollbackRequest, WriteOptions, history_client::HistoryClient};
-use std::time::{SystemTime, UNIX_EPOCH};
 use tests::{
     Cluster, Ctl, Ran, Upstream,
     client::get,
@@ -96,10 +95,9 @@ fn a_bad_apply_is_found_and_undone_on_every_node() {
     assert_eq!(changes(&rollback(&ctl, &bad, &[]).done()), [""; 0]);
 
     // The rollback is rolled back, and a retry of that request at another node gets the same outcome.
-    let issued = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap();
     let write = WriteOptions {
         request_random: vec![7; 16],
-        request_issued_ms: issued,
+        request_issued_ms: tests::admin::now_ms(),
         if_revision: Some(number(&undone, "revision")),
         ..WriteOptions::default()
     };
