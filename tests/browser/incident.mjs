@@ -1,14 +1,15 @@
 // Follows an incident through the web console, as the person on call does. tests/admin/console/incident.rs causes it.
 // See session.mjs.
 //
-//   node incident.mjs bad-deploy REVISION
-//
-// REVISION has pointed the upstream of the route `orders` at a closed port.
+//   node incident.mjs bad-deploy REVISION    rolls back REVISION, which pointed the upstream `orders` at a closed port
+//   node incident.mjs spent-quota ID         grants more to the consumer `globex`, whose request ID got a 429
+//   node incident.mjs recovery               waits until the console reports no failure
 import assert from "node:assert/strict";
-import { browser, context, heading, look, page, sees, signIn, walk } from "./session.mjs";
+import { browser, context, heading, look, open, page, sees, signIn, walk } from "./session.mjs";
 
 const [part, ...parameters] = process.argv.slice(2);
 const region = (name) => page.getByRole("region", { name });
+const press = (name) => page.getByRole("button", { name }).click();
 /** Waits for the badge in the header, which the page updates by itself. */
 const badge = (state) => page.getByRole("link", { name: `Cluster: ${state}` }).waitFor();
 
@@ -20,8 +21,9 @@ async function openWorstRoute() {
   await page.getByRole("link", { name: "Open route orders" }).click();
   await heading("Route orders");
   await sees("The connection to the upstream failed");
-  await region("Targets").getByText("Ejected").waitFor();
+  await region("Targets").getByText("Ejected").first().waitFor();
   await region("Policies that can apply").getByRole("link", { name: "read-only-orders" }).waitFor();
+  await region("Recent failures").getByRole("link", { name: "acme" }).first().waitFor();
   await look("incident-route", ["light", "dark"]);
 }
 
@@ -38,9 +40,14 @@ async function findChange(revision) {
 async function readWithoutScripts() {
   const plain = await browser.newContext({ javaScriptEnabled: false, storageState: await context.storageState() });
   const still = await plain.newPage();
-  await still.goto(page.url());
-  await still.getByText("Route orders fails").waitFor();
-  await still.getByRole("img", { name: /^Latency now: p50 [<\d]/ }).waitFor();
+  const expected = [still.getByText("Route orders fails"), still.getByRole("img", { name: /^Latency now: p50 [<\d]/ })];
+  // This page does not update itself, and a sample has no latency if the nodes were too busy to report.
+  for (let loads = 1; ; loads++) {
+    await still.goto(page.url());
+    if ((await Promise.all(expected.map((part) => part.count()))).every(Boolean)) break;
+    assert.ok(loads < 60, `without scripts: ${await still.locator("body").innerText()}`);
+    await still.waitForTimeout(1000);
+  }
   await plain.close();
 }
 
@@ -48,7 +55,40 @@ async function badDeploy(revision) {
   await signIn();
   await openWorstRoute();
   await readWithoutScripts();
-  await findChange(revision);
+  await (await findChange(revision)).click();
+  await heading(`Revision ${revision}`);
+  await region("What changed").getByText(/^\+.*127\.0\.0\.1:1\b/).waitFor();
+  await look("incident-revision");
+  await page.getByRole("link", { name: "Roll back…" }).click();
+  await region("What changes").getByText(/^-.*127\.0\.0\.1:1\b/).waitFor();
+  await look("incident-rollback");
+  await press(`Roll back revision ${revision}`);
+  await heading(`Revision ${revision} is rolled back`);
+  await look("incident-rolled-back");
 }
 
-await walk(() => ({ "bad-deploy": badDeploy })[part](...parameters));
+async function spentQuota(id) {
+  await signIn();
+  await open("Failed requests");
+  await page.getByLabel("Request id").fill(id);
+  await press("Look up");
+  await heading(`Request ${id}`);
+  await sees("is used up for globex");
+  await look("incident-request");
+  await page.getByRole("link", { name: "Grant more…" }).click();
+  await heading("Limit monthly for globex");
+  await page.getByLabel("More in this window").fill("100");
+  await look("incident-quota");
+  await press("Grant…");
+  await sees("+granted: 100");
+  await press("Grant globex 100 more of monthly");
+  await region("Response of each node").waitFor();
+}
+
+async function recovery() {
+  await signIn();
+  await badge("Healthy");
+  await sees("Nothing needs attention");
+}
+
+await walk(() => ({ "bad-deploy": badDeploy, "spent-quota": spentQuota, recovery })[part](...parameters));

@@ -122,7 +122,8 @@ async function drawAll(origin) {
     const words = [url.pathname.split("/")[1] || "overview", url.pathname.split("/")[2] && "one", ...url.searchParams.keys()];
     return [...words, url.searchParams.get("do")].filter(Boolean).join("-");
   };
-  const queue = [...(await links("nav a")), "/routes?name=orders", "/upstreams?name=orders", "/consumers?name=customer-0002"];
+  const examples = ["/routes?name=orders", "/upstreams?name=orders", "/consumers?name=customer-0002", "/limits?name=monthly"];
+  const queue = [...(await links("nav a")), ...examples];
   const drawn = new Set();
   for (const href of queue) {
     if (drawn.has(kindOf(href))) continue;

@@ -38,6 +38,11 @@ export const address = () => {
 /** Checks a page by the rules for people who do not see it or use no mouse, and draws it if that is wanted. */
 export async function look(name, schemes = ["light"]) {
   await page.evaluate(axe);
+  // The page must not update itself meanwhile: axe would report the elements that were replaced under it.
+  await page.evaluate(() => {
+    globalThis.replaceWith = Element.prototype.replaceWith;
+    Element.prototype.replaceWith = () => {};
+  });
   for (const scheme of schemes) {
     await page.emulateMedia({ colorScheme: scheme, reducedMotion: "reduce" });
     const { violations } = await page.evaluate(() => globalThis.axe.run());
@@ -58,6 +63,7 @@ export async function look(name, schemes = ["light"]) {
     const overflow = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
     if (overflow > 0) wrong.push(`${name} is ${overflow} px too wide at ${width} px`);
   }
+  await page.evaluate(() => void (Element.prototype.replaceWith = globalThis.replaceWith));
 }
 
 export const open = (title) => page.getByRole("navigation").getByRole("link", { name: title }).click();
