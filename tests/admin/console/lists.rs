@@ -109,8 +109,7 @@ fn a_spent_quota_is_shown_on_every_page_and_a_grant_ends_it() {
         !page.contains("spent-enterprise") && !page.contains("5/month") && !page.contains("not in the last"),
         "{page}"
     );
-    assert_eq!(href(&page, "Failed requests").unwrap(), "/requests?consumer=spent-free");
-    assert_eq!(href(&page, "History of changes").unwrap(), "/history?kind=consumer&name=spent-free");
+    assert_eq!(href(&page, "All changes").unwrap(), "/history?kind=consumer&name=spent-free");
     let unused =
         browser.showing("/consumers?name=spent-idle", &["<b>5</b> of 5 left", "not in the last", text(&idle, "id")]);
     assert!(!unused.contains("used up"), "{unused}");
@@ -139,7 +138,9 @@ fn a_spent_quota_is_shown_on_every_page_and_a_grant_ends_it() {
         assert_eq!(granted.status, 200, "{granted}");
     }
     assert_eq!(rows(&browser.showing("/limits?name=spent-monthly", &[])), ["spent-low"]);
-    assert!(!browser.showing("/consumers?name=spent-free", &["<dt>Of which granted</dt><dd>10<"]).contains("used up"));
+    let page = browser.showing("/consumers?name=spent-free", &["<dt>Of which granted</dt><dd>10<"]);
+    let (now, failures) = page.split_once("Recent failures").unwrap();
+    assert!(!now.contains("used up") && failures.contains("used up"), "{page}");
     assert_eq!(call(&free), 200);
 }
 

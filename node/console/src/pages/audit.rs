@@ -46,7 +46,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         since_ms: visit.here.now_ms.saturating_sub(hours.saturating_mul(HOUR_MS)),
         actor: visit.fields.get("actor").to_owned(),
         about: visit.fields.get("about").to_lowercase(),
-        is_brief: false,
+        is_brief: visit.fields.get("about").is_empty(),
     };
     let found = newest(visit, &wanted, ENTRIES_MAX).await;
     let options = SINCE.map(|(name, text, _)| (name, text));
@@ -95,7 +95,7 @@ async fn newest_of(
     let search = async {
         while let Some(entry) = stream.next().await.transpose()? {
             if wanted.is_brief
-                && let Some(first) = found.front_mut().filter(|first| first.to_revision == entry.to_revision)
+                && let Some(first) = found.front_mut().filter(|first| is_same_change(first, &entry))
             {
                 if !first.subject.ends_with(CONTINUED) {
                     first.subject.push_str(CONTINUED);
@@ -116,6 +116,11 @@ async fn newest_of(
         ApiFailure::new(StatusCode::GATEWAY_TIMEOUT, "The search of the audit log took too long", hint)
     })??;
     Ok(found.into())
+}
+
+fn is_same_change(one: &AuditEntry, other: &AuditEntry) -> bool {
+    (one.to_revision, one.at_ms, &one.actor, &one.action)
+        == (other.to_revision, other.at_ms, &other.actor, &other.action)
 }
 
 pub(super) fn entries(entries: &[AuditEntry], now_ms: u64) -> Html {

@@ -24,15 +24,13 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     };
     let or_none = |text: &str| html!("{}", if text.is_empty() { "none" } else { text });
     let about = html!(
-        "{}<p class=\"actions\">{}{}{}</p>",
+        "{}<p class=\"actions\">{}</p>",
         facts(&[
             ("State", state),
             ("Plan", or_none(&resource::field(&info, limits.plan_attribute()))),
             ("Roles", or_none(&resource::field(&info, "roles"))),
             ("Owner", or_none(&info.owner)),
         ]),
-        button("/requests", &[("consumer", name)], "Failed requests"),
-        button("/history", &[("kind", "consumer"), ("name", name)], "History of changes"),
         visit.operator.may_write.then(|| button("/change", &[("do", what), ("name", name)], text)),
     );
     let content = html!(

@@ -113,7 +113,7 @@ pub(super) async fn revision(visit: &Visit, revision: &str) -> Result<PageConten
     let (revision, skip) = (number(revision)?, visit.fields.number("skip").unwrap_or(0));
     let info = read(visit.admin.history(ReadAt::Here).get(GetRevisionRequest { revision, skip })).await?;
     let about = facts(&[
-        ("Time", html!("{}, {}", ago(info.at_ms, visit.here.now_ms), moment(info.at_ms))),
+        ("Time", html!("{}<br>{}", ago(info.at_ms, visit.here.now_ms), moment(info.at_ms))),
         ("Actor", html!("{}", actor(&info))),
         ("Changed", html!("{}", count(info.changes_count, "resource"))),
         ("Rollback of", html!("{}", (info.rollback_of > 0).then(|| to(info.rollback_of)))),

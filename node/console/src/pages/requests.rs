@@ -10,9 +10,9 @@ use percent_encoding::percent_decode_str;
 use proto::admin::{FailedRequest, FailuresReply, ListFailuresRequest, RejectingLimit, ShowFailureRequest};
 
 /// The number of failures on the list's own page.
-const LISTED: u32 = 100;
+const LISTED: u32 = 50;
 /// The number of failures on the page of a route or consumer.
-const RECENT: u32 = 10;
+const RECENT: u32 = 5;
 
 /// `/requests`. The look-up form leads to `/requests?id=ID`.
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {

@@ -262,6 +262,11 @@ pub(super) async fn one(visit: &Visit, kind: &'static str, name: &str) -> Result
 
 /// Like [`one`], for a resource that has been read.
 pub(super) async fn file(visit: &Visit, info: &ResourceInfo) -> Result<Html, ApiFailure> {
+    Ok(html!("{}{}", super::history::recent(visit, &info.kind, &info.name).await, file_alone(visit, info)?))
+}
+
+/// Like [`file`], for a page that shows the resource's changes itself.
+pub(super) fn file_alone(visit: &Visit, info: &ResourceInfo) -> Result<Html, ApiFailure> {
     let (kind, name) = (info.kind.as_str(), info.name.as_str());
     let view = view(kind)?;
     let edit = if visit.operator.may_write {
@@ -277,8 +282,7 @@ pub(super) async fn file(visit: &Visit, info: &ResourceInfo) -> Result<Html, Api
         info.revision,
         (!info.owner.is_empty()).then(|| format!(", owner {}", info.owner))
     );
-    let file = still("text", "As a resource file", &html!("<pre tabindex=\"0\">{}</pre>{}", text(view, info), actions));
-    Ok(html!("{}{}", super::history::recent(visit, kind, name).await, file))
+    Ok(still("text", "As a resource file", &html!("<pre tabindex=\"0\">{}</pre>{}", text(view, info), actions)))
 }
 
 /// The search text that finds a resource in the audit log. Consumers use the bare name, because that is how the log

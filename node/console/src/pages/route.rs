@@ -1,7 +1,7 @@
 //! One route's page, in the order of an investigation: whether it fails and why, what was changed, where its requests
 //! go, what limits and policies apply, and last its resource file.
 
-use super::{PageContent, Visit, attention, history, resource, traffic, upstreams};
+use super::{PageContent, Visit, attention, history, requests, resource, traffic, upstreams};
 use crate::{
     ApplicablePolicy,
     api::{ApiFailure, ReadAt},
@@ -36,13 +36,13 @@ pub(super) async fn show(visit: &Visit, name: &str) -> Result<PageContent, ApiFa
     let info = resource::get(visit, ReadAt::Here, "route", name).await?;
     let route = RouteSpec::of(&info);
     let names = route.all_upstreams();
-    let (upstreams, limits, issuers, targets, policies, text) = futures::join!(
+    let (upstreams, limits, issuers, targets, policies, failures) = futures::join!(
         each(visit, "upstream", names.clone()),
         each(visit, "limit", route.texts("limits")),
         each(visit, "issuer", route.issuers()),
         upstreams::targets(visit, Some(&names)),
         applicable_policies(visit, name, &route),
-        resource::one(visit, "route", name),
+        requests::recent(visit, name, ""),
     );
     let changed = |kind: &'static str| {
         move |info: &ResourceInfo| LatestChange { kind, name: info.name.clone(), revision: info.revision }
@@ -56,15 +56,16 @@ pub(super) async fn show(visit: &Visit, name: &str) -> Result<PageContent, ApiFa
     let (changes, policies) = futures::join!(changes(visit, own, others), policy_table(visit, &route, &policies));
     let targets = if names.is_empty() { Html::default() } else { section("health", "Targets", &targets) };
     let content = html!(
-        "{}{}{}{}{}{}{}{}",
+        "{}{}{}{}{}{}{}{}{}",
         harm(visit, name),
         section("about", "Route", &about(&info, &route)),
         measured(visit, name),
         section("changes", "Latest changes", &changes),
         targets,
+        failures,
         section("limits", "Limits", &limit_table(&limits)),
         section("policies", "Policies that can apply", &policies),
-        text?,
+        resource::file_alone(visit, &info)?,
     );
     Ok(PageContent::titled(format!("Route {name}"), content))
 }
@@ -193,12 +194,7 @@ fn measured(visit: &Visit, name: &str) -> Html {
         0 => "No requests.".to_owned(),
         requests => format!("{}. Latency: {}.", count(requests, "request"), latencies.join(", ")),
     };
-    let errors = html!(
-        "{}<p class=\"links\"><span>{}</span>{}</p>",
-        traffic::errors(&lately),
-        summary,
-        link("/requests", &[("route", name)], "Recent errors, with their remedies")
-    );
+    let errors = html!("{}<p>{}</p>", traffic::errors(&lately), summary);
     html!(
         "{}{}",
         section("traffic", "Traffic", &traffic::graphs(&counted, series)),

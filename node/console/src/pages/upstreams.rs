@@ -39,8 +39,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         routes::using(visit, |route| route.all_upstreams().contains(&name)),
         resource::one(visit, "upstream", name)
     );
-    let history = link("/history", &[("kind", "upstream"), ("name", name)], "History of this upstream");
-    let health = section("health", "Targets", &html!("{}<p>{}</p>", health, history));
+    let health = section("health", "Targets", &health);
     let content = html!("{}{}{}", health, section("routes", "Routes that use it", &routes), text?);
     Ok(PageContent::titled(format!("Upstream {name}"), content))
 }
@@ -142,7 +141,7 @@ fn reasons(seen: &TargetReports) -> String {
     }
     let each = by_reason.iter().map(|(reason, (nodes, longest))| {
         let nodes = if nodes.len() > NODES_NAMED_MAX { format!("{} nodes", nodes.len()) } else { list(nodes) };
-        format!("{nodes}: {} ({reason}), for {}", in_words(reason), span(*longest))
+        format!("{nodes}: {} ({reason}), for {}", in_words(reason), span(*longest).replace(' ', "\u{a0}"))
     });
     each.collect::<Vec<_>>().join("; ")
 }
