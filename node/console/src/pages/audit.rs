@@ -58,7 +58,10 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     );
     let content = match found {
         Ok(found) if found.is_empty() => empty("No change found", &format!("No entry of {text} matches.")),
-        Ok(found) => entries(&found, visit.here.now_ms),
+        Ok(found) => {
+            let bound = "Only the newest entries are listed, and a large change has many. Search for older ones.";
+            html!("{}<p class=\"quiet\">{}</p>", entries(&found, visit.here.now_ms), bound)
+        }
         // Keep the form, so that the operator can narrow the search.
         Err(late) if late.status == StatusCode::GATEWAY_TIMEOUT => late.to_html(),
         Err(failure) => return Err(failure),

@@ -141,7 +141,8 @@ fn failures(visit: &Visit, reply: &FailuresReply) -> Html {
         };
         vec![
             request_link(&request.request_id),
-            ago(request.time_ms, visit.here.now_ms),
+            // A request can fail after the page has read the time.
+            ago(request.time_ms.min(visit.here.now_ms), visit.here.now_ms),
             named("/routes", "name", &request.route),
             caller,
             status(request),
