@@ -105,6 +105,32 @@ fn a_request_id_leads_to_its_cause_from_any_node_even_without_a_majority() {
 }
 
 #[test]
+fn only_server_errors_of_a_grpc_upstream_count_as_errors_of_the_route() {
+    let upstream = Upstream::with(|seen| {
+        let status = seen.target.rsplit("Status").next().unwrap().to_owned();
+        Reply { headers: vec![("grpc-status", status)], ..Reply::default() }
+    });
+    ctl().apply(&format!(
+        "upstreams: {{ grpc-errors: {{ targets: ['{}'], protocol: http2 }} }}\n\
+         routes: {{ grpc-errors: {{ hosts: [grpc-errors.test], paths: ['/{{*rest}}'], upstream: grpc-errors, \
+         authenticate: [none] }} }}",
+        upstream.url()
+    ));
+    // OK, NOT_FOUND, INTERNAL and UNAVAILABLE.
+    for status in [0, 5, 13, 14] {
+        let call = call("POST", &format!("/shop.Orders/Status{status}")).header("content-type", "application/grpc");
+        let answer = dev().client(2).http2().send(call.host("grpc-errors.test")).ok();
+        if status != 0 {
+            show(&ctl(), id(&answer));
+        }
+    }
+    let metrics = dev().ops(2).send(get("/metrics")).ok().text();
+    let errors = metrics.lines().filter(|line| line.starts_with("quorate_route_errors_total{route=\"grpc-errors\""));
+    let expected = r#"quorate_route_errors_total{route="grpc-errors",status="200",reason="grpc-error"} 2"#;
+    assert_eq!(errors.collect::<Vec<_>>(), [expected]);
+}
+
+#[test]
 fn the_console_leads_from_a_request_id_to_the_grant_form() {
     let corner = Corner::make("look-up");
     ctl().apply(

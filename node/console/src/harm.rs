@@ -177,6 +177,11 @@ mod tests {
     }
 
     #[test]
+    fn a_grpc_server_error_is_a_failure_despite_its_http_status() {
+        assert_eq!(states(vec![counts(0, &[("200", "grpc-error", 9)])]), [Some(HarmKind::Failing)]);
+    }
+
+    #[test]
     fn clients_that_give_up_in_numbers_are_noticed() {
         let gone = |count| counts(0, &[("499", "", count)]);
         assert_eq!(states(vec![gone(1), gone(20)]), [None, Some(HarmKind::Stalling)]);

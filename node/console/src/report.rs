@@ -28,7 +28,7 @@ pub struct RequestCounts {
     /// The requests in each bucket of [`LATENCY_BOUNDS`]. Every request is in exactly one.
     #[prost(uint64, repeated, tag = "1")]
     pub latency: Vec<u64>,
-    /// Responses with a status of 400 or more, by `STATUS REASON`. The reason is empty if the gateway found no fault.
+    /// Error responses, by `STATUS REASON`. The reason is empty if the gateway found no fault.
     #[prost(btree_map = "string, uint64", tag = "2")]
     pub errors: BTreeMap<String, u64>,
 }
@@ -238,7 +238,7 @@ pub(crate) struct CountedError<'a> {
 /// What an error means for the health of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ErrorClass {
-    /// A 5xx: the gateway or the upstream is at fault.
+    /// A 5xx, or a gRPC status that means the same: the gateway or the upstream is at fault.
     Failed,
     /// The client disconnected before the response.
     Abandoned,
@@ -251,7 +251,7 @@ pub(crate) enum ErrorClass {
 impl CountedError<'_> {
     pub(crate) fn class(&self) -> ErrorClass {
         match (self.status, self.reason) {
-            (status, _) if status.starts_with('5') => ErrorClass::Failed,
+            (status, reason) if status.starts_with('5') || reason == "grpc-error" => ErrorClass::Failed,
             (CLIENT_CLOSED, _) => ErrorClass::Abandoned,
             (_, "") => ErrorClass::Relayed,
             _ => ErrorClass::Rejected,

@@ -42,7 +42,7 @@ pub(super) fn graphs(traffic: &ClusterTraffic, series: &TrafficSeries) -> Html {
     html!(
         "<div class=\"graphs\">{}{}{}{}</div>{}",
         rate_graph("Requests", "all", &axis, &series.samples, |sample| sample.requests),
-        rate_graph("Failed (5xx)", "failed", &axis, &series.samples, |sample| sample.failed),
+        rate_graph("Failed", "failed", &axis, &series.samples, |sample| sample.failed),
         rate_graph("Rejected (4xx)", "refused", &axis, &series.samples, |sample| sample.rejected),
         latency_graph(&axis, &series.samples),
         coverage(traffic, &axis),
@@ -93,6 +93,7 @@ pub(super) fn in_words(error: &CountedError<'_>) -> &'static str {
     match (error.class(), error.reason) {
         (ErrorClass::Abandoned, _) => "The client disconnected before the response",
         (_, "") => "Returned by the upstream, or by a fixed response",
+        (_, "grpc-error") => "The upstream ended the gRPC call with a server error",
         (_, "connect-refused") => "The connection to the upstream failed",
         (_, "connect-timeout") => "The connection to the upstream timed out",
         (_, "no-target") => "The upstream has no target",

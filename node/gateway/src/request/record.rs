@@ -29,6 +29,8 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
     meter.count(context.record.status, context.record.is_admitted(), now_us.saturating_sub(context.record.began_us));
     if context.record.status >= 400 {
         meter.count_error(context.record.status, context.record.reason);
+    } else if is_grpc_server_error(context.record.grpc_status) {
+        meter.count_error(context.record.status, "grpc-error");
     }
     worker.stages.count(context);
     for name in context.record.opt_outs.names().filter(|_| context.record.is_admitted()) {
@@ -41,6 +43,12 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
         failure::keep(context, now_us);
     }
     traces::finish(context, now_us);
+}
+
+/// Whether a gRPC status corresponds to a 5xx: `UNKNOWN`, `DEADLINE_EXCEEDED`, `UNIMPLEMENTED`, `INTERNAL`, `UNAVAILABLE`
+/// or `DATA_LOSS`.
+const fn is_grpc_server_error(status: u8) -> bool {
+    matches!(status, 2 | 4 | 12..=15)
 }
 
 impl StageMeters {
