@@ -16,8 +16,8 @@ const DEGRADED_SHARE: f32 = 0.01;
 const NOTABLE_RATE: f32 = 1.0;
 /// The share of requests whose clients disconnect if the upstream hangs.
 const ABANDONED_SHARE: f32 = 0.5;
-/// Fewer disconnects a second are single impatient clients.
-const ABANDONED_RATE_MIN: f32 = 0.3;
+/// Fewer disconnects or denials a second are single clients.
+const CLIENTS_RATE_MIN: f32 = 0.3;
 /// The share of rejected requests that suggests a wrong policy or limit.
 const REJECTED_SHARE: f32 = 0.95;
 
@@ -30,6 +30,8 @@ pub(crate) enum HarmKind {
     Degraded,
     /// Most clients disconnect before the response.
     Stalling,
+    /// The route served callers in the last minutes, and now its policies deny all of them.
+    Closed,
     /// Nearly all requests are rejected. This is no outage.
     Rejecting,
 }
@@ -52,6 +54,7 @@ impl HarmKind {
             Self::Failing => ("bad", "Failing"),
             Self::Degraded => ("warn", "Degraded"),
             Self::Stalling => ("warn", "Stalling"),
+            Self::Closed => ("warn", "Closed"),
             Self::Rejecting => ("idle", "Rejecting"),
         }
     }
@@ -96,8 +99,15 @@ fn judge(series: &TrafficSeries, tick: u64) -> Option<(HarmKind, f32, f32)> {
     if failed_share >= DEGRADED_SHARE || failed_rate >= NOTABLE_RATE {
         return Some((HarmKind::Degraded, failed_rate, failed_share));
     }
-    if share(abandoned, served) >= ABANDONED_SHARE && abandoned / NOW_TICKS as f32 >= ABANDONED_RATE_MIN {
+    if share(abandoned, served) >= ABANDONED_SHARE && abandoned / NOW_TICKS as f32 >= CLIENTS_RATE_MIN {
         return Some((HarmKind::Stalling, rate(|one| one.abandoned), share(abandoned, served)));
+    }
+    let denied = sum(|one| one.denied);
+    if denied / NOW_TICKS as f32 >= CLIENTS_RATE_MIN
+        && !within(NOW_TICKS).any(has_successes)
+        && series.samples.iter().any(has_successes)
+    {
+        return Some((HarmKind::Closed, rate(|one| one.denied), share(denied, served + rejected)));
     }
     let (rejected_rate, rejected_share) = (rate(|one| one.rejected), share(rejected, served + rejected));
     (rejected_share >= REJECTED_SHARE && rejected_rate >= NOTABLE_RATE).then_some((
@@ -179,6 +189,20 @@ mod tests {
     #[test]
     fn a_grpc_server_error_is_a_failure_despite_its_http_status() {
         assert_eq!(states(vec![counts(0, &[("200", "grpc-error", 9)])]), [Some(HarmKind::Failing)]);
+    }
+
+    #[test]
+    fn a_response_that_breaks_off_is_a_failure() {
+        assert_eq!(states(vec![counts(0, &[("200", "answer-broke-off", 9)])]), [Some(HarmKind::Failing)]);
+    }
+
+    #[test]
+    fn a_route_is_closed_if_its_policies_deny_the_callers_that_it_served() {
+        let denied = |good| counts(good, &[("403", "not-permitted", 9)]);
+        let last = |samples| states(samples).pop().unwrap();
+        assert_eq!(last(vec![counts(9, &[]), denied(0), denied(0), denied(0)]), Some(HarmKind::Closed));
+        assert_eq!(last(vec![counts(9, &[]), denied(0), denied(0), denied(0), denied(9)]), None);
+        assert_eq!(last(vec![denied(0); 4]), Some(HarmKind::Rejecting));
     }
 
     #[test]

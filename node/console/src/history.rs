@@ -38,6 +38,8 @@ pub(crate) struct Sample {
     pub rejected: f32,
     pub failed: f32,
     pub abandoned: f32,
+    /// The part of `rejected` that the policies denied.
+    pub denied: f32,
     /// The `PERCENTILES` in seconds. Meaningless without requests.
     pub latency: [f32; 3],
 }
@@ -150,6 +152,7 @@ impl IntervalSum {
         self.rates.rejected += rate(counts.count(ErrorClass::Rejected));
         self.rates.failed += rate(counts.failed());
         self.rates.abandoned += rate(counts.count(ErrorClass::Abandoned));
+        self.rates.denied += rate(counts.denied());
         self.counts.add(counts);
     }
 }

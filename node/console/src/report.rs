@@ -200,6 +200,11 @@ impl RequestCounts {
         self.count(ErrorClass::Failed)
     }
 
+    /// Requests that the policies denied. Their callers had a valid credential.
+    pub(crate) fn denied(&self) -> u64 {
+        self.each_error().filter(|error| error.reason == "not-permitted").map(|error| error.count).sum()
+    }
+
     pub(crate) fn count(&self, class: ErrorClass) -> u64 {
         self.each_error().filter(|error| error.class() == class).map(|error| error.count).sum()
     }
@@ -238,7 +243,7 @@ pub(crate) struct CountedError<'a> {
 /// What an error means for the health of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ErrorClass {
-    /// A 5xx, or a gRPC status that means the same: the gateway or the upstream is at fault.
+    /// A 5xx, a gRPC status that means the same, or a body that broke off: the gateway or the upstream is at fault.
     Failed,
     /// The client disconnected before the response.
     Abandoned,
@@ -251,7 +256,7 @@ pub(crate) enum ErrorClass {
 impl CountedError<'_> {
     pub(crate) fn class(&self) -> ErrorClass {
         match (self.status, self.reason) {
-            (status, reason) if status.starts_with('5') || reason == "grpc-error" => ErrorClass::Failed,
+            (status, _) if !status.starts_with('4') => ErrorClass::Failed,
             (CLIENT_CLOSED, _) => ErrorClass::Abandoned,
             (_, "") => ErrorClass::Relayed,
             _ => ErrorClass::Rejected,

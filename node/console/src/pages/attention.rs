@@ -141,6 +141,9 @@ async fn route_concerns(visit: &Visit) -> Vec<Concern> {
                 links.push(&link("/upstreams", &[("name", upstream)], &format!("Upstream {upstream}")));
             }
         }
+        if harm.kind == HarmKind::Closed {
+            links.push(&link("/history", &[], "What was changed"));
+        }
         links.push(&link("/requests", &[("route", &harm.route)], "Recent errors"));
         let urgency = if harm.kind == HarmKind::Rejecting { Urgency::Harmless } else { Urgency::Requests };
         concerns.push(Concern { urgency, notice: harm_notice(visit, harm, &links) });
@@ -160,6 +163,9 @@ pub(super) fn harm_notice(visit: &Visit, harm: &RouteHarm, links: &Html) -> Html
         }
         HarmKind::Stalling => {
             (ErrorClass::Abandoned, format!("{subject} loses {share} of {whose} to disconnects: {rate} a second"))
+        }
+        HarmKind::Closed => {
+            (ErrorClass::Rejected, format!("{subject} now denies all its callers: {rate} requests a second"))
         }
         HarmKind::Rejecting => (ErrorClass::Rejected, format!("{subject} rejects {share} of {whose}: {rate} a second")),
     };

@@ -108,6 +108,7 @@ pub(super) fn in_words(error: &CountedError<'_>) -> &'static str {
         (_, "firewall") => "The firewall denied the request",
         (_, "used-up") => "A rate limit or quota is used up",
         (_, reason) if reason.starts_with("suspended-") => "The caller is suspended",
+        (_, "answer-broke-off" | "answer-stood-still") => "The upstream did not finish its response",
         (_, reason) if reason.starts_with("answer-") => "The upstream's response is invalid",
         (ErrorClass::Failed, reason) if reason.starts_with("forward-auth-") => "The authorization service failed",
         (ErrorClass::Failed, _) => "The gateway could not serve the request",

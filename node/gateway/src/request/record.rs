@@ -27,7 +27,8 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
         route_state.and_then(|state| state.cache_meter.as_ref()).into_iter().for_each(|meter| meter.count(cached));
     }
     meter.count(context.record.status, context.record.is_admitted(), now_us.saturating_sub(context.record.began_us));
-    if context.record.status >= 400 {
+    // An upstream's body can also fail after a good status was sent.
+    if context.record.status >= 400 || context.record.reason.starts_with("answer-") {
         meter.count_error(context.record.status, context.record.reason);
     } else if is_grpc_server_error(context.record.grpc_status) {
         meter.count_error(context.record.status, "grpc-error");
