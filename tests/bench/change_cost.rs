@@ -46,6 +46,8 @@ const BATCH: usize = 5_000;
 const WRITERS: usize = 16;
 /// Connections that use the quotas.
 const CLIENTS: usize = 32;
+/// The most consumers that a cluster holds, less the one in [`BASE`].
+const CUSTOMERS_MAX: usize = 999_999;
 /// Long enough for the checkpoint that follows a large change.
 const SETTLING: Duration = Duration::from_secs(5);
 
@@ -63,7 +65,7 @@ fn main() {
         sign_ups();
     }
     if is_asked("memory") {
-        memory(arguments.iter().find_map(|argument| argument.parse().ok()).unwrap_or(200_000));
+        memory(arguments.iter().find_map(|argument| argument.parse().ok()).unwrap_or(200_000).min(CUSTOMERS_MAX));
     }
 }
 
