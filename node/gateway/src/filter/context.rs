@@ -9,7 +9,7 @@ use crate::{
     request::{context::RequestContext, upload::read_whole},
     state::{filters::ActiveMasks, worker::Shared},
 };
-use access::{Stage, problem::Rejection};
+use access::{Stage, credential, problem::Rejection};
 use bytes::Bytes;
 use http::{Method, Response};
 use resources::compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX, CompiledRoute};
@@ -117,8 +117,9 @@ impl<'c> FilterContext<'c> {
         self.request.record.reported = reason;
     }
 
+    /// Logs the firewall's findings. They name parameters and cookies, and a client may send a key as such a name.
     pub(super) fn log_firewall(&mut self, findings: &serde_json::Value) {
-        self.request.record.firewall = Some(findings.to_string().into());
+        self.request.record.firewall = Some(credential::without_secrets(&findings.to_string()).as_ref().into());
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     }
     word(line, r#","route":"#, route.map(|route| route.name.as_str()));
     // A method is an HTTP token, so it needs no escaping.
-    word(line, r#","method":"#, Some(context.facts.method.as_str()));
+    word(line, r#","method":"#, Some(&credential::without_secrets(context.facts.method.as_str())));
     let path = scrubbed_path(context);
     let cut = (0..=PATH_BYTES_MAX.min(path.len())).rev().find(|end| path.is_char_boundary(*end)).unwrap_or(0);
     text(line, r#","path":"#, path.get(..cut).unwrap_or_default());
@@ -107,13 +107,31 @@ pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     line.extend_from_slice(b"}\n");
 }
 
-/// The path for the log and for traces, without any key secret that a client put into it and without values that the
-/// route's masks match. A request without a route may have been meant for any route.
+/// The path for the log and for traces: without the parameters of its segments, any key secret that a client put into
+/// it, and values that the route's masks match.
 pub(crate) fn scrubbed_path(context: &RequestContext) -> Cow<'_, str> {
-    let mut path = credential::without_secrets(context.facts.path());
-    if context.record.stage == Stage::Route && context.facts.path().contains('%') {
+    match context.facts.path() {
+        path if path.contains(';') => Cow::Owned(redacted(context, &without_parameters(path)).into_owned()),
+        path => redacted(context, path),
+    }
+}
+
+/// Cuts each segment at its first semicolon. Like a query, what follows may hold anything, such as a `jsessionid`.
+#[cold]
+fn without_parameters(path: &str) -> String {
+    let cut = |segment: &str| match segment.split_once(';') {
+        Some((name, parameters)) if !parameters.is_empty() => format!("{name};…"),
+        _ => segment.to_owned(),
+    };
+    path.split('/').map(cut).collect::<Vec<_>>().join("/")
+}
+
+/// Removes key secrets and masked values. A request without a route may have been meant for any route.
+fn redacted<'p>(context: &RequestContext, whole: &'p str) -> Cow<'p, str> {
+    let mut path = credential::without_secrets(whole);
+    if context.record.stage == Stage::Route && whole.contains('%') {
         // The request may have been rejected before its percent-escapes were normalized.
-        let decoded = percent_decode_str(context.facts.path()).decode_utf8_lossy();
+        let decoded = percent_decode_str(whole).decode_utf8_lossy();
         if let Cow::Owned(cut) = credential::without_secrets(&decoded) {
             path = Cow::Owned(cut);
         }

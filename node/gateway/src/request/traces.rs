@@ -120,12 +120,17 @@ fn told(context: &RequestContext, notes: TraceNotes, now_us: u64) -> RequestTrac
             has_failed: failure.is_some(),
         });
     }
-    let state = notes.state.and_then(|state| state.to_str().ok().map(str::to_owned)).unwrap_or_default();
+    let state = notes.state.as_ref().and_then(|state| state.to_str().ok()).unwrap_or_default();
     RequestTrace {
         trace_id: hex_bytes(context.facts.trace_parent.id()).unwrap_or_default(),
-        state: if state.len() > STATE_BYTES_MAX { String::new() } else { state },
+        state: exported_state(state).to_owned(),
         spans,
     }
+}
+
+/// A client's `tracestate`, or nothing if it is too long or contains an API key.
+fn exported_state(state: &str) -> &str {
+    if state.len() <= STATE_BYTES_MAX && credential::without_secrets(state) == state { state } else { "" }
 }
 
 /// Builds the stage for the time that a request waited for its limits, which is measured for all requests.
@@ -219,8 +224,9 @@ fn of_stage(
     all
 }
 
-/// The address and port attributes of a server.
+/// The address and port attributes of a server, without any user and password.
 fn server(authority: &str) -> impl Iterator<Item = (&'static str, SpanValue)> {
+    let authority = authority.rsplit_once('@').map_or(authority, |(_, rest)| rest);
     let (host, port) = match authority.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => (host, port.parse().ok()),
         _ => (authority, None),
@@ -282,6 +288,12 @@ mod tests {
         assert_eq!(parts("[::1]:80"), [text("[::1]"), SpanValue::Number(80)]);
         assert_eq!(parts("[::1]"), [text("[::1]")]);
         assert_eq!(parts("a.test"), [text("a.test")]);
+        assert_eq!(parts("user:password@a.test:80"), [text("a.test"), SpanValue::Number(80)]);
+    }
+
+    #[test]
+    fn a_trace_state_with_a_key_is_not_exported() {
+        assert_eq!(["a=1", "a=1,b=qk_ylm3xq7dkcw2ah5e_secret"].map(exported_state), ["a=1", ""]);
     }
 
     #[test]

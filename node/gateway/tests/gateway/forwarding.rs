@@ -211,6 +211,40 @@ async fn the_access_log_has_one_line_per_request_and_no_secrets() {
 }
 
 #[tokio::test]
+async fn secrets_in_ids_methods_and_path_parameters_are_neither_logged_nor_recorded() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let upstream = Upstream::echo().await;
+    let mut with = settings();
+    with.access_log = AccessLogTarget::File(log.path().into());
+    with.trusted_proxies = vec!["127.0.0.1/32".parse().unwrap()];
+    let text = resources(&upstream.url()).replace("upstream: u }", "upstream: u, allow_in_path: [semicolon] }");
+    let mut cluster = Cluster::start_with(with, &text).await;
+    let key = cluster.create_key("acme", None, &[]).await.text();
+    let secret = key.rsplit('_').next().unwrap();
+
+    let mut sent = get("/a;jsessionid=hidden/b;hidden", &key);
+    sent.headers_mut().insert("x-request-id", format!("id-{}", *key).parse().unwrap());
+    let reply = ask(cluster.address(), sent).await;
+    assert_eq!(reply.status, 200);
+    let id = reply.received("x-request-id").unwrap();
+    assert!(!id.contains(secret) && reply.headers["x-request-id"] == id, "{id}");
+    ask(cluster.address(), get("/../%71;token=hidden%2Fhidden", "")).await;
+    ask(cluster.address(), get("/store/x;token=hidden", "")).await;
+    let method = format!("{}_{}", &key[..key.len() - secret.len() - 1], &secret[..10]);
+    ask(cluster.address(), Request::builder().method(method.as_str()).uri("/a").body(full("")).unwrap()).await;
+    cluster.gateway.drain(PATIENCE).await;
+
+    let logged = std::fs::read_to_string(log.path()).unwrap();
+    let filter = gateway::FailureFilter { count_max: 10, ..gateway::FailureFilter::default() };
+    let recorded = format!("{:?}", cluster.gateway.failures(filter).failures);
+    for text in [&logged, &recorded] {
+        assert!(!text.contains("hidden") && !text.contains(&secret[..10]), "{text}");
+        assert!(text.contains("\"/store/x;…\""), "{text}");
+    }
+    assert!(logged.contains("\"/a;…/b;…\"") && logged.lines().count() == 4, "{logged}");
+}
+
+#[tokio::test]
 async fn http_1_0_is_understood() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;

@@ -1,6 +1,7 @@
 //! Takes the client address and the request id from the headers of trusted proxies.
 
 use super::{FORWARDED_FOR, REQUEST_ID};
+use access::credential::without_secrets;
 use http::{HeaderMap, HeaderValue};
 use smallvec::SmallVec;
 use std::net::IpAddr;
@@ -45,7 +46,8 @@ fn address(text: &str) -> Option<IpAddr> {
         .map(|address: IpAddr| address.to_canonical())
 }
 
-/// The id that a trusted proxy gave the request, if it is valid.
+/// The id that a trusted proxy gave the request, if it is valid. An id that contains an API key is not: ids go to logs,
+/// traces and upstreams.
 pub(crate) fn kept_request_id(headers: &HeaderMap) -> Option<HeaderValue> {
     let value = headers.get(REQUEST_ID)?;
     let is_fine = (1..=REQUEST_ID_BYTES_MAX).contains(&value.len())
@@ -53,7 +55,8 @@ pub(crate) fn kept_request_id(headers: &HeaderMap) -> Option<HeaderValue> {
             .as_bytes()
             .iter()
             .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'='));
-    is_fine.then(|| value.clone())
+    let has_no_key = || value.to_str().is_ok_and(|id| without_secrets(id) == id);
+    (is_fine && has_no_key()).then(|| value.clone())
 }
 
 #[cfg(test)]
@@ -80,7 +83,8 @@ mod tests {
     #[test]
     fn request_ids_are_kept_if_they_are_plain() {
         let kept = |text: &str| kept_request_id(&map(&[("x-request-id", text)])).is_some();
-        assert!(kept("01J-abc_9.z="));
+        assert!(kept("01J-abc_9.z=") && kept("aqk_7"));
+        assert!(!kept("a-qk_ylm3xq7dkcw2ah5e_secret"));
         assert!(!kept("") && !kept("a b") && !kept("a\"b") && !kept(&"a".repeat(129)));
     }
 }
