@@ -7,7 +7,7 @@ use machine::{
     Name, State, Wall,
     allowance::BucketId,
     bucket::Bucket,
-    cap::BUCKETS_MAX,
+    cap::{BUCKETS_MAX, LIMIT_TOKENS_MAX},
     limit::{Quota, Rule},
     plan::{LimitSource, PLANS_LEVEL},
     resource::Kind,
@@ -39,7 +39,11 @@ pub(super) struct RestoredQuota {
     pub(super) name: Name,
     pub(super) rule: String,
     pub(super) amount: u64,
+    /// The most that a plan, an override or a grant allows one subject, and at least `amount`.
+    pub(super) amount_max: u64,
     pub(super) window_end: Wall,
+    /// Whether subjects can have months of their own, which do not end at `window_end`.
+    pub(super) has_billing_days: bool,
     pub(super) start: QuotaRestore,
     /// The file or directory with the newest counts, and their time.
     pub(super) source: PathBuf,
@@ -82,11 +86,17 @@ pub(super) fn plan(
             .filter(|(_, state)| counts_alike(state))
             .max_by_key(|(_, state)| (has_counts(state), state.at.wall, state.at.tick))?;
         let start = if wanted == QuotaRestore::Continue && !has_counts(state) { QuotaRestore::Exhaust } else { wanted };
+        // Operators repeat the plans, overrides and grants that are lost, so those count too.
+        let newer = survivors.iter().filter(|survivor| !survivor.is_stale).map(|survivor| &survivor.state);
+        let states: Vec<&State> = newer.filter(|state| counts_alike(state)).chain([backup.1]).collect();
+        let plans = backup.1.registry.limit_plans.get(name);
         Some(RestoredQuota {
             name: name.clone(),
             rule: document.rule_text(),
             amount: quota.amount,
+            amount_max: amount_max(&states, name, quota.amount, now),
             window_end: quota.window.end(now),
+            has_billing_days: plans.is_some_and(|plans| plans.day_attribute.is_some()),
             start,
             source: source.to_owned(),
             counted_at: state.at.wall,
@@ -95,6 +105,19 @@ pub(super) fn plan(
         })
     };
     backup.1.registry.limits.keys().filter_map(restored).collect()
+}
+
+/// An upper bound of one subject's amount in the current window, by the plans and adjustments of these states.
+fn amount_max(states: &[&State], name: &Name, own: u64, now: Wall) -> u64 {
+    let plans = states.iter().filter_map(|state| state.registry.limit_plans.get(name));
+    let planned = plans.flat_map(|plans| plans.rules.values()).map(Rule::burst).fold(own, u64::max);
+    let adjustments = states.iter().filter_map(|state| state.registry.adjustments.of_limit(name));
+    let adjusted = adjustments.flat_map(|subjects| subjects.values()).map(|adjustment| {
+        // An override can end within the window, and the plan then applies again.
+        let amount = adjustment.override_at(now).map_or(planned, |rule| rule.burst().max(planned));
+        amount.saturating_add(adjustment.granted_at(now))
+    });
+    adjusted.fold(planned, u64::max).min(LIMIT_TOKENS_MAX)
 }
 
 /// Warns about the quotas whose use a survivor knows better than the restored cluster will.

@@ -5,7 +5,7 @@ use super::{
     survivor::Survivor,
 };
 use crate::{command::init::Prepared, command_line::Output, config::NodeConfig};
-use machine::{State, key::Key};
+use machine::{State, cap::LIMIT_TOKENS_MAX, key::Key};
 use pki::outside::time;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -129,31 +129,43 @@ impl RestorePlan {
     }
 }
 
-fn quota_text(quota: &RestoredQuota) -> String {
-    let (end, amount) = (time(quota.window_end.0), quota.amount);
+pub(super) fn quota_text(quota: &RestoredQuota) -> String {
+    let end = match (quota.has_billing_days, quota.start) {
+        (false, _) => time(quota.window_end.0),
+        (true, QuotaRestore::Exhaust) => {
+            format!("{}, or a subject's next billing day from then", time(quota.window_end.0))
+        }
+        (true, _) => format!("{}, or a subject's next billing day", time(quota.window_end.0)),
+    };
+    let bound = |each: &str| match (quota.amount, quota.amount_max) {
+        (own, most) if own == most => format!("at most {own} {each}"),
+        (own, LIMIT_TOKENS_MAX) => format!("at most {own} {each} by default, but unlimited with a plan or override"),
+        (own, most) => format!("at most {own} {each} by default, but up to {most} with a plan, override or grant"),
+    };
     let effect = match quota.start {
         QuotaRestore::Continue => format!(
             "continues from {} (subjects: {}, used: {}, unconfirmed: {}).\n    What a subject used after {} is given \
-             away: at most {amount} each, until {end}.",
+             away: {}, until {end}.",
             quota.source.display(),
             quota.counts.len(),
             total(quota, |count| count.used),
             total(quota, |count| count.unconfirmed),
             time(quota.counted_at.0),
+            bound("each"),
         ),
         QuotaRestore::Exhaust => format!("is used up for ALL subjects, new ones included, until {end}."),
         QuotaRestore::Reset => {
-            format!("starts unused. Earlier use is given away: at most {amount} for each subject, until {end}.")
+            format!("starts unused. Earlier use is given away: {}, until {end}.", bound("for each subject"))
         }
     };
     format!("{} ({}) {effect}", quota.name, quota.rule)
 }
 
-fn quota_json(quota: &RestoredQuota) -> Value {
+pub(super) fn quota_json(quota: &RestoredQuota) -> Value {
     let (start, given_away_max) = match quota.start {
-        QuotaRestore::Continue => ("continued", quota.amount),
+        QuotaRestore::Continue => ("continued", quota.amount_max),
         QuotaRestore::Exhaust => ("exhausted", 0),
-        QuotaRestore::Reset => ("reset", quota.amount),
+        QuotaRestore::Reset => ("reset", quota.amount_max),
     };
     let continues = quota.start == QuotaRestore::Continue;
     json!({

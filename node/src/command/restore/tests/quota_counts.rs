@@ -6,6 +6,7 @@ use machine::{
     allowance::BucketId,
     bucket::Bucket,
     limit::{Quota, Rule, Window},
+    plan::LimitPlans,
     usage::ReportedWindow,
 };
 
@@ -102,4 +103,37 @@ fn lost_overrides_and_grants_are_listed_and_closed_windows_are_taken_over() {
     let by_address = related(&backup, &[with_use(&backup, 100, "ip", 15)]);
     let plan = quotas::plan(QuotaRestore::Continue, (Path::new("backup"), &backup), &by_address, START);
     assert!(quotas::warnings(&plan, &backup, &by_address)[0].contains("later use of the quota plan"));
+}
+
+#[test]
+fn what_is_given_away_includes_plans_overrides_and_grants() {
+    let told = |backup: &State, survivors: &[State]| {
+        let plan = quotas::plan(QuotaRestore::Continue, (Path::new("b"), backup), &related(backup, survivors), START);
+        let text = report::quota_text(&plan[0]);
+        let bound = text.split_once("given away: ").unwrap().1.split_once(", until").unwrap().0.to_owned();
+        (bound, report::quota_json(&plan[0])["given_away_per_subject_max"].as_u64().unwrap())
+    };
+    let hourly = |amount| Rule::Quota(Quota { amount, window: Window::Hour });
+    let overridden = |state: &State, rule| {
+        adjusted(state, AdjustmentAction::Override { rule, text: "other".to_owned(), lasts_ms: None })
+    };
+    let up_to = |most| (format!("at most 5 each by default, but up to {most} with a plan, override or grant"), most);
+    let plain = with_use(&cluster(), 5, "consumer", 1);
+    assert_eq!(told(&plain, &[]), ("at most 5 each".to_owned(), 5));
+    let raised = overridden(&plain, hourly(50));
+    assert_eq!(told(&raised, &[]), up_to(50));
+    assert_eq!(told(&plain, &[adjusted(&raised, AdjustmentAction::Grant { amount: 4, id: None })]), up_to(54));
+    assert!(told(&overridden(&plain, hourly(1).unlimited()), &[]).0.contains("but unlimited"));
+
+    let mut planned = raised;
+    let plans = LimitPlans {
+        rules: [(name("pro"), hourly(1_000_000))].into(),
+        plan_attribute: Some(name("plan")),
+        day_attribute: None,
+        consumer_part: None,
+        thresholds: 0,
+        windows_kept: 1,
+    };
+    planned.registry.limit_plans.insert(name("plan"), Arc::new(plans));
+    assert_eq!(told(&planned, &[]), up_to(1_000_000));
 }
