@@ -8,7 +8,7 @@ mod reasons;
 use crate::service::upstream_health::UpstreamHealth;
 use access::credential::without_secrets;
 use gateway::{FailureFilter, FailureReport, LimitRejection, RequestFailure};
-use machine::Name;
+use machine::{Name, Registry, outcome::ObjectKind, resource::Kind};
 use pki::{ask::ask_members, problem::Problem};
 use prost::Message as _;
 use proto::{
@@ -18,6 +18,7 @@ use proto::{
     },
     peer::{FailureSearch, LookRequest, targets_client::TargetsClient},
 };
+use resources::{document::Resource, resource_set};
 use std::{cmp::Reverse, time::Duration};
 use tonic::{Request, Response, Status, transport::Channel};
 
@@ -38,7 +39,11 @@ impl Requests for UpstreamHealth {
         let ShowFailureRequest { request_id, consumer } = request.into_inner();
         let (request_id, consumer) = (checked_id(&request_id)?, checked_name("consumer", consumer)?);
         let search = FailureSearch { request_id, route: String::new(), consumer, count_max: SAME_ID_MAX };
-        Ok(Response::new(self.search_all(&search).await))
+        let reply = self.search_all(&search).await;
+        if reply.requests.is_empty() {
+            check_exist(&self.registrar.raft().view().registry, &search)?;
+        }
+        Ok(Response::new(reply))
     }
 
     async fn list(&self, request: Request<ListFailuresRequest>) -> Result<Response<FailuresReply>, Status> {
@@ -49,8 +54,12 @@ impl Requests for UpstreamHealth {
             _ => return Err(Problem::invalid(format!("limit: must be at most {LISTED_MAX}")).into()),
         };
         let (route, consumer) = (checked_name("route", route)?, checked_name("consumer", consumer)?);
-        let mut reply = self.search_all(&FailureSearch { request_id: String::new(), route, consumer, count_max }).await;
+        let search = FailureSearch { request_id: String::new(), route, consumer, count_max };
+        let mut reply = self.search_all(&search).await;
         let found = reply.requests.len();
+        if found == 0 {
+            check_exist(&self.registrar.raft().view().registry, &search)?;
+        }
         reply.requests.truncate(count_max as usize);
         reply.omitted += (found - reply.requests.len()) as u64;
         Ok(Response::new(reply))
@@ -73,6 +82,21 @@ fn checked_name(field: &str, name: String) -> Result<String, Problem> {
     match Name::new(&name) {
         Err(error) if !name.is_empty() => Err(Problem::invalid(format!("{field}: invalid name: {error}"))),
         _ => Ok(name),
+    }
+}
+
+/// Checks the names of a search without a match, so that a mistyped one does not look like a lack of failures.
+fn check_exist(registry: &Registry, search: &FailureSearch) -> Result<(), Problem> {
+    let missing = |object, name: &Name| {
+        Err(Problem::not_found(object, name.as_str())
+            .hint("check the name: no failure of a deleted one matches either"))
+    };
+    match (Name::new(&search.route), Name::new(&search.consumer)) {
+        (Ok(route), _) if registry.document(Kind::Route, &route).is_none() => {
+            missing(ObjectKind::Document(Kind::Route), &route)
+        }
+        (_, Ok(consumer)) if !registry.consumers.contains_key(&consumer) => missing(ObjectKind::Consumer, &consumer),
+        _ => Ok(()),
     }
 }
 
@@ -115,8 +139,9 @@ impl UpstreamHealth {
         if oldest_ms != 0 && oldest_ms < complete_since_ms {
             summary.push_str(&format!(", and some since {}", advice::utc(oldest_ms)));
         }
+        let view = self.registrar.raft().view();
         FailuresReply {
-            requests: report.failures.iter().map(|failure| described(failure, &report)).collect(),
+            requests: report.failures.iter().map(|failure| described(failure, &report, &view.registry)).collect(),
             omitted: report.omitted as u64,
             nodes: vec![NodeFailureRecord { summary, complete_since_ms, oldest_ms, ..NodeFailureRecord::default() }],
         }
@@ -128,7 +153,7 @@ fn not_searched(problem: &str, summary: &str) -> FailuresReply {
     FailuresReply { nodes: vec![record], ..FailuresReply::default() }
 }
 
-fn described(failure: &RequestFailure, report: &FailureReport) -> FailedRequest {
+fn described(failure: &RequestFailure, report: &FailureReport, registry: &Registry) -> FailedRequest {
     let name = |name: &Option<Name>| name.as_ref().map(Name::to_string).unwrap_or_default();
     let mut request = FailedRequest {
         request_id: failure.request_id.to_string(),
@@ -152,19 +177,34 @@ fn described(failure: &RequestFailure, report: &FailureReport) -> FailedRequest 
         firewall_rules: failure.firewall_rules.to_vec(),
         ..FailedRequest::default()
     };
-    advice::add(&mut request, failure.limit.as_ref().is_some_and(|limit| limit.is_quota));
+    advice::add(&mut request, failure.limit.as_ref().map(|limit| limit.rule), || origin(failure, registry));
     request
+}
+
+/// The start of the request's URL, by the hosts that its route has now. Empty where a path alone means the same.
+fn origin(failure: &RequestFailure, registry: &Registry) -> String {
+    let stored = |name| resource_set::stored(Kind::Route, name, registry.document(Kind::Route, name)?).ok();
+    let hosts: Vec<String> = match failure.route.as_ref().and_then(stored) {
+        Some(Resource::Route(route)) => route.hosts.iter().map(ToString::to_string).collect(),
+        _ => Vec::new(),
+    };
+    match (failure.scheme, hosts.as_slice()) {
+        ("http", []) => String::new(),
+        (scheme, [host]) if !host.starts_with('*') => format!("{scheme}://{host}"),
+        (scheme, _) => format!("{scheme}://HOST"),
+    }
 }
 
 fn rejecting_limit(limit: &LimitRejection, report: &FailureReport) -> RejectingLimit {
     let refills_ms = limit.refills_us.map_or(0, |refills_us| report.wall_ms(refills_us));
+    let is_quota = limit.rule.window().is_some();
     RejectingLimit {
         name: limit.name.to_string(),
         subject: limit.subject.clone(),
         overflow: limit.is_overflow,
-        limit_value: limit.amount,
+        limit_value: limit.rule.burst(),
         // A window ends on a full second, which the conversion between clocks misses by a few milliseconds.
-        refills_ms: if limit.is_quota { refills_ms.saturating_add(500) / 1000 * 1000 } else { refills_ms },
-        grantable: limit.is_quota && limit.is_global,
+        refills_ms: if is_quota { refills_ms.saturating_add(500) / 1000 * 1000 } else { refills_ms },
+        grantable: is_quota && limit.is_global,
     }
 }

@@ -159,7 +159,7 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
         }
         ChargeResult::UsedUp { place, retry_us } => {
             limits.meter(place, |meter| &meter.refused);
-            (place, Rejection::new(ProblemType::RateLimited, "used-up").retrying_after(fields::seconds(retry_us)))
+            (place, rejected::used_up(attempt, place, retry_us))
         }
         ChargeResult::Dry(parts) => {
             let place = limits.dry(&parts, worker.shared.clock.boot_us());

@@ -29,10 +29,11 @@ pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
     let limit = context.record.limited.rejection.take();
     let RequestContext { facts, record, connection, .. } = &*context;
     connection.worker.failures.add(RequestFailure {
-        request_id: credential::without_secrets(facts.request_id()).into(),
+        request_id: facts.request_id().into(),
         began_us: record.began_us,
         ended_us: now_us,
-        method: cut(facts.method.as_str(), METHOD_BYTES_MAX),
+        method: cut(&credential::without_secrets(facts.method.as_str()), METHOD_BYTES_MAX),
+        scheme: facts.scheme,
         path: cut(&scrubbed_path(context), TEXT_BYTES_MAX),
         route: record.route().map(|route| route.name.clone()),
         client: facts.client,

@@ -9,7 +9,7 @@ mod fair;
 use access::Stage;
 use connections::client_network::client_network;
 use fair::FairList;
-use machine::{Name, Wall, key::KeyId};
+use machine::{Name, Wall, key::KeyId, limit::Rule};
 use parking_lot::Mutex;
 use std::{
     cmp::Reverse,
@@ -39,6 +39,8 @@ pub struct RequestFailure {
     pub ended_us: u64,
     /// The request's method.
     pub method: Box<str>,
+    /// `http` or `https`.
+    pub scheme: &'static str,
     /// The redacted path, without the query.
     pub path: Box<str>,
     /// The route, if one matched.
@@ -80,10 +82,8 @@ pub struct LimitRejection {
     pub subject: Vec<String>,
     /// Whether the subject shared the overflow bucket.
     pub is_overflow: bool,
-    /// The caller's quota or burst.
-    pub amount: u64,
-    /// Whether the limit is a quota, and not a rate.
-    pub is_quota: bool,
+    /// The caller's quota or rate.
+    pub rule: Rule,
     /// Whether the cluster counts the limit, and not each node.
     pub is_global: bool,
     /// When the limit admits the subject again, by the boot clock. `None` unless it is used up.
@@ -265,6 +265,7 @@ mod tests {
             began_us: at_us,
             ended_us: at_us,
             method: "GET".into(),
+            scheme: "http",
             path: "/".into(),
             route: None,
             client,

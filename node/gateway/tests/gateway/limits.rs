@@ -248,6 +248,24 @@ async fn a_request_rejected_before_the_limit_stage_spends_nothing() {
 }
 
 #[tokio::test]
+async fn a_spent_quota_says_until_when() {
+    let limits = "  plan: { quota: 1/day, per: key }
+  here: { quota: 1/month, per: key, scope: node }
+  pace: { rate: 1/hour, per: key, scope: node }";
+    let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [plan] }
+  b: { paths: [/b], upstream: u, policies: off, limits: [here] }
+  c: { paths: [/c], upstream: u, policies: off, limits: [pace] }";
+    let scene = Scene::new(limits, routes).await;
+    for (path, until) in [("/a", Some("2027-01-16")), ("/b", Some("2027-02-01")), ("/c", None)] {
+        assert_eq!(scene.ask(1, path).await, 1);
+        let body = scene.client().await.get(path, &scene.key.text()).await.json();
+        let detail = until.map(|day| format!("the quota is used up until {day}T00:00:00Z"));
+        assert_eq!(body["detail"].as_str(), detail.as_deref(), "{body}");
+        assert_eq!([&body["type"], &body["title"]], ["rate-limited", "A rate limit is exceeded"]);
+    }
+}
+
+#[tokio::test]
 async fn a_request_can_cost_several_tokens() {
     let limits = "  plan: { quota: 10/day, per: key }
   here: { quota: 10/day, per: key, scope: node }";

@@ -1,7 +1,12 @@
 //! Puts a failed request into words: the general ones of [`super::reasons`], or exact ones where the record has more.
 
 use super::reasons;
+use machine::{limit::Rule, plan::AmountSource};
 use proto::admin::{FailedRequest, RejectingLimit};
+use resources::document::amount_text;
+
+/// A recorded path of this length may have been cut, at a character boundary.
+const PATH_CUT_BYTES_MIN: usize = 253;
 
 /// The names of gRPC's status codes, from 0.
 const GRPC_STATUSES: [&str; 17] = [
@@ -24,12 +29,13 @@ const GRPC_STATUSES: [&str; 17] = [
     "UNAUTHENTICATED",
 ];
 
-/// Sets the cause, the remedy and the command. `is_quota` describes the request's limit, if it has one.
-pub(super) fn add(request: &mut FailedRequest, is_quota: bool) {
+/// Sets the cause, the remedy and the command. `rule` is the caller's amount of the request's limit, if it has one.
+/// `origin` looks up the scheme and host of its URL.
+pub(super) fn add(request: &mut FailedRequest, rule: Option<Rule>, origin: impl FnOnce() -> String) {
     let (cause, remedy) = reasons::words(&request.reason, request.status);
     (request.cause, request.remedy) = (cause.to_owned(), remedy.to_owned());
-    match (request.reason.as_str(), &request.limit) {
-        ("used-up", Some(limit)) => (request.cause, request.remedy, request.command) = used_up(limit, is_quota),
+    match (request.reason.as_str(), request.limit.as_ref().zip(rule)) {
+        ("used-up", Some((limit, rule))) => (request.cause, request.remedy, request.command) = used_up(limit, rule),
         ("upstream-error", _) => request.cause = format!("The upstream itself responded with {}.", request.status),
         ("grpc-error", _) => {
             if let Some(name) = GRPC_STATUSES.get(request.grpc_status as usize) {
@@ -39,22 +45,40 @@ pub(super) fn add(request: &mut FailedRequest, is_quota: bool) {
         _ if request.problem.starts_with("upstream-") && !request.upstream.is_empty() => {
             request.command = format!("quoratectl upstreams health {}", quoted(&request.upstream));
         }
+        // `explain` runs neither the firewall nor an authorization service.
+        _ if request.problem == "forbidden" && ["route", "identify", "authorize"].contains(&request.stage.as_str()) => {
+            request.command = explain_command(request, &origin());
+        }
         _ => {}
     }
 }
 
+/// The command that repeats the decision about a request. Words in capitals stand for what the record lacks.
+fn explain_command(request: &FailedRequest, origin: &str) -> String {
+    let FailedRequest { key_id, subject, consumer, client, method, path, .. } = request;
+    let caller = match (key_id.is_empty(), subject.is_empty()) {
+        (false, true) => format!(" --key-id {key_id}"),
+        (false, false) => format!(" --key-id {key_id} --token TOKEN"),
+        (true, false) => " --token TOKEN".to_owned(),
+        (true, true) if !consumer.is_empty() => " --certificate FILE".to_owned(),
+        (true, true) => String::new(),
+    };
+    let is_whole = path.starts_with('/') && path.len() < PATH_CUT_BYTES_MIN && !path.contains('…');
+    let url = format!("{origin}{}", if is_whole { path } else { "/PATH" });
+    // A client chooses the method, which must not become an option.
+    let method = if method.starts_with('-') { "METHOD" } else { method };
+    format!("quoratectl explain{caller} --client {client} {} {}", quoted(method), quoted(&url))
+}
+
 /// The cause, the remedy and the command for a limit that is used up.
-fn used_up(limit: &RejectingLimit, is_quota: bool) -> (String, String, String) {
-    let RejectingLimit { name, limit_value, .. } = limit;
+fn used_up(limit: &RejectingLimit, rule: Rule) -> (String, String, String) {
+    let (name, amount, is_quota) = (&limit.name, amount_text(&rule, AmountSource::Default), rule.window().is_some());
     let who = match limit.subject.join(",") {
         _ if limit.overflow => " for the subjects beyond max_subjects, which share one bucket".to_owned(),
         subject if subject.is_empty() => String::new(),
         subject => format!(" for {subject}"),
     };
-    let cause = match is_quota {
-        true => format!("The quota {name} ({limit_value} in a window) is used up{who}."),
-        false => format!("The rate limit {name} (burst {limit_value}) is used up{who}."),
-    };
+    let cause = format!("The {} {name} ({amount}) is used up{who}.", if is_quota { "quota" } else { "rate limit" });
     let (other, verb, amount) = match (limit.grantable, is_quota) {
         (true, _) => ("grant more for this window", "grant", "--amount N"),
         (false, true) => ("raise the subject's quota", "override", "--quota QUOTA"),
@@ -94,10 +118,43 @@ pub(super) fn utc(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use machine::limit::{Quota, Rate, Window};
+
+    const QUOTA: Rule = Rule::Quota(Quota { amount: 5, window: Window::MonthFrom(9) });
+    const RATE: Rule = Rule::Rate(Rate { tokens: 2, period_us: 1_000_000, burst: 4 });
 
     fn command(subject: &[&str], grantable: bool, is_quota: bool) -> String {
         let subject = subject.iter().map(|part| (*part).to_owned()).collect();
-        used_up(&RejectingLimit { name: "l".to_owned(), subject, grantable, ..RejectingLimit::default() }, is_quota).2
+        let limit = RejectingLimit { name: "l".to_owned(), subject, grantable, ..RejectingLimit::default() };
+        used_up(&limit, if is_quota { QUOTA } else { RATE }).2
+    }
+
+    #[test]
+    fn the_cause_gives_the_amount_as_resource_files_do() {
+        let limit = RejectingLimit { name: "l".to_owned(), ..RejectingLimit::default() };
+        assert_eq!(used_up(&limit, QUOTA).0, "The quota l (5/month) is used up.");
+        assert_eq!(used_up(&limit, RATE).0, "The rate limit l (2/s, burst 4) is used up.");
+    }
+
+    #[test]
+    fn a_forbidden_request_gets_the_command_that_explains_it() {
+        let command = |stage: &str, method: &str, path: &str, origin: &str| {
+            let mut request = FailedRequest {
+                problem: "forbidden".into(),
+                stage: stage.into(),
+                key_id: "k".into(),
+                client: "::1".into(),
+                method: method.into(),
+                path: path.into(),
+                ..FailedRequest::default()
+            };
+            add(&mut request, None, || origin.to_owned());
+            request.command.replace("quoratectl explain --key-id k --client ::1", "…")
+        };
+        assert_eq!(command("authorize", "GET", "/a&b", ""), "… GET '/a&b'");
+        assert_eq!(command("authorize", "GET", "/a", "https://a.test"), "… GET https://a.test/a");
+        assert_eq!(command("authorize", "--help", "/a;…", "https://HOST"), "… METHOD https://HOST/PATH");
+        assert_eq!(command("firewall", "GET", "/a", ""), "");
     }
 
     #[test]

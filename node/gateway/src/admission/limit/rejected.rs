@@ -1,10 +1,30 @@
 //! Describes the limit that rejected a request, while the request's headers and token are still at hand.
 
 use super::Attempt;
-use crate::state::failures::LimitRejection;
+use crate::state::{failures::LimitRejection, limit::fields};
+use access::problem::{ProblemType, Rejection};
+use jiff::Timestamp;
 use machine::limit::Rule;
 use resources::{document::Per, subject};
 use std::slice;
+
+/// The rejection by the enforced limit at `place`, which admits the request in `retry_us`. A quota says when that is.
+pub(super) fn used_up(attempt: &Attempt<'_>, place: usize, retry_us: u64) -> Rejection {
+    let limits = attempt.limits;
+    let rejection = Rejection::new(ProblemType::RateLimited, "used-up").retrying_after(fields::seconds(retry_us));
+    if !limits.enforced.get(place).is_some_and(|limit| matches!(limit.node.compiled.rule, Rule::Quota(_))) {
+        return rejection;
+    }
+    // A window ends on a full second, which the conversion between clocks misses by a few milliseconds.
+    let second = attempt.worker.shared.clock.time().wall.plus_ms(retry_us / 1000 + 500).0 / 1000;
+    let Some(until) = i64::try_from(second).ok().and_then(|second| Timestamp::from_second(second).ok()) else {
+        return rejection;
+    };
+    // A cheaper request may still be admitted.
+    let has_costs = limits.cost > 1 || limits.told.is_some();
+    let state = if has_costs { "has too little left for this request" } else { "is used up" };
+    rejection.telling(format!("the quota {state} until {until}"))
+}
 
 /// Describes the enforced limit at `place`. `retry_us` is set if it is used up.
 pub(super) fn describe(attempt: &Attempt<'_>, place: usize, retry_us: Option<u64>) -> Option<Box<LimitRejection>> {
@@ -28,8 +48,7 @@ pub(super) fn describe(attempt: &Attempt<'_>, place: usize, retry_us: Option<u64
         name: compiled.name.clone(),
         subject,
         is_overflow,
-        amount: attempt.amounts.at(place, compiled).rule.burst(),
-        is_quota: matches!(compiled.rule, Rule::Quota(_)),
+        rule: attempt.amounts.at(place, compiled).rule,
         is_global,
         refills_us: retry_us.map(|retry_us| attempt.worker.shared.clock.boot_us().saturating_add(retry_us)),
     }))
