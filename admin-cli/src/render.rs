@@ -208,7 +208,9 @@ pub fn failure_text(failure: &Failure, format: Format) -> String {
     }
     let for_people = || {
         let mut text = format!("error: {}\n", failure.message);
-        for place in &failure.places {
+        // The message of an invalid file quotes its first error.
+        let is_quoted = failure.places.first().is_some_and(|first| failure.message.contains(&place_text(first)));
+        for place in failure.places.iter().skip(usize::from(is_quoted)) {
             text.push_str(&format!("  {}\n", place_text(place)));
         }
         if !failure.hint.is_empty() {

@@ -186,7 +186,8 @@ pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOu
     };
     let request = ValidateRequest { files };
     let reply = session.client.read(async |channel| resources(channel).validate(request.clone()).await).await?;
-    let text = format!("{checked}: {} resources, no errors.", reply.resources);
+    let noun = if reply.resources == 1 { "resource" } else { "resources" };
+    let text = format!("{checked}: {} {noun}, no errors.", reply.resources);
     let data = Data { resources: reply.resources, warnings: reply.warnings.clone() };
     Ok(CommandOutput::new(data, vec![Block::Text(text)]).with_notices(warnings(&reply.warnings)))
 }

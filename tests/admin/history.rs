@@ -148,20 +148,48 @@ fn a_rollback_revives_no_credential() {
         if echoed.contains("second-value") { Ok(()) } else { Err(echoed) }
     });
     assert_eq!(text(&rollback(&ctl, &signed_up, &[]).refused(1), "type"), "deletes_keys");
+    let preview = rollback(&ctl, &signed_up, &["--dry-run"]).done();
+    assert_eq!(text(&preview["access"][0], "consumer"), "customer");
+    assert!(!list(&preview["access"][0], "loses").is_empty(), "{preview}");
     let removed = revision(&rollback(&ctl, &signed_up, &["--yes"]).done());
     let restored = rollback(&ctl, &removed, &[]).done();
-    assert!(restored["warnings"].to_string().contains("without its keys"), "{restored}");
+    assert!(restored["warnings"].to_string().contains("with no keys"), "{restored}");
     let customer = ctl.json(["consumers", "get", "customer"]);
     assert_eq!((text(&customer, "owner"), number(&customer, "keys")), ("api", 0));
     assert_eq!(status(&cluster, 1, text(&deleted, "key")), 401);
     let disabled = revision(&ctl.json(["consumers", "disable", "customer"]));
     assert_eq!(text(&rollback(&ctl, &disabled, &[]).refused(1), "type"), "not_undoable");
+    let gone = revision(&ctl.json(["consumers", "delete", "customer"]));
+    let error = rollback(&ctl, &gone, &[]).refused(1);
+    assert!(text(&error["places"][0], "message").contains("consumers disable customer"), "{error}");
     assert!(!ctl.json(["history"]).to_string().contains("-value"));
 
     // A resource that a later revision began to use is not deleted.
     let spare = revision(&ctl.apply("upstreams: { spare: { targets: ['http://127.0.0.1:1'] } }"));
     ctl.apply("routes: { spare: { paths: [/spare], upstream: spare } }");
     assert_eq!(text(&rollback(&ctl, &spare, &[]).refused(1)["places"][0], "field"), "routes.spare.upstream");
+}
+
+#[test]
+fn a_changed_window_and_its_rollback_warn_about_the_counts() {
+    let (cluster, upstream) = (Cluster::start(1), Upstream::echo());
+    let (ctl, monthly) = (cluster.ctl(), shop(&upstream.url(), 5) + OPEN);
+    ctl.apply(&monthly);
+    let key = ctl.json(["keys", "create", "--consumer", "acme"]);
+    assert_eq!(status(&cluster, 1, text(&key, "key")), 200);
+    let typo = monthly.replace("/month", "/min");
+    let (diff, applied) = (ctl.run_file("diff", &typo, &[]).done(), ctl.apply(&typo));
+    let undo = |more: &[&str]| rollback(&ctl, &revision(&applied), more).done();
+    for reply in [&diff, &applied, &undo(&["--dry-run"]), &undo(&[])] {
+        let [warning] = list(reply, "warnings") else { panic!("{reply}") };
+        assert!(text(warning, "message").contains("`quoratectl limits report plan --window all`"), "{warning}");
+    }
+    // The commands that the warning names.
+    eventually("the report has the earlier use", || {
+        let report = ctl.run(["limits", "report", "plan", "--window", "all", "--csv"]);
+        if report.stdout.contains("acme,") { Ok(()) } else { Err(report.to_string()) }
+    });
+    ctl.json(["limits", "override", "plan", "--subject", "acme", "--quota", "4/month", "--for", "7d"]);
 }
 
 #[test]

@@ -100,3 +100,46 @@ fn owners_and_allowed_roles_survive_a_restart_and_a_restore() {
     new.run();
     check(&Ctl::new(new.data_dir().join("operator/context.toml")));
 }
+
+#[test]
+fn an_outdated_export_warns_about_the_sign_ups_that_it_undoes() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    let [.., last] = ["s1", "s2", "s3"].map(|name| ctl.json(["consumers", "create", name]));
+    let (export, exported_at) = (ctl.run(["export"]).stdout, number(&last, "revision").to_string());
+    assert!(list(&ctl.apply(&export), "warnings").is_empty());
+    ctl.json(["consumers", "delete", "s3"]);
+    ctl.run_file("apply", &export, &["--if-revision", &exported_at]).refused(5);
+    ctl.json(["consumers", "update", "s2", "--set", "plan=pro"]);
+    let (diff, applied) = (ctl.run_file("diff", &export, &[]).done(), ctl.apply(&export));
+    for reply in [&diff, &applied] {
+        let [warning] = list(reply, "warnings") else { panic!("{reply}") };
+        let expected = "changes 1 consumer (s2) and creates 1 consumer (s3) of the owner api";
+        assert!(text(warning, "message").starts_with(expected), "{warning}");
+    }
+    let undone = ctl.json(["rollback", &number(&applied, "revision").to_string()]);
+    assert!(list(&undone, "warnings").is_empty(), "{undone}");
+}
+
+#[test]
+fn errors_say_what_a_prune_deletes_and_print_each_mistake_once() {
+    let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let ctl = cluster.ctl();
+    ctl.json(["consumers", "create", "customer"]);
+    ctl.apply("consumers: { a: {}, b: {}, c: {} }");
+    ctl.json(["keys", "create", "--consumer", "c"]);
+    for (file, deleted) in [
+        ("consumers: { a: {}, b: {} }", "the only key without an owner, and keys cannot be restored"),
+        ("consumers: { c: {} }", "2 of the 3 resources without an owner"),
+        ("{}", "all 3 resources without an owner, and a key, which cannot be restored"),
+    ] {
+        let error = ctl.run_file("apply", file, &["--prune"]).refused(1);
+        assert_eq!(text(&error, "message"), format!("nothing was changed: this deletes {deleted}"));
+    }
+    let path = folder.path().join("wrong.yaml");
+    for (file, mistakes) in [("rotes: {}", 1), ("rotes: {}\nlimts: {}", 2)] {
+        std::fs::write(&path, file).unwrap();
+        let ran = ctl.run(["apply", "-f", path.to_str().unwrap()]);
+        assert_eq!((ran.code, ran.stderr.matches("wrong.yaml:").count()), (1, mistakes), "{ran}");
+    }
+}

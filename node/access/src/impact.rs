@@ -99,7 +99,7 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
         }
         let old_side = old_route.and_then(|route| RouteVersion::new(before, route));
         let new_side = new_route.and_then(|route| RouteVersion::new(after, route));
-        for (was, is) in compared {
+        for (consumer, (was, is)) in compared {
             pairs += 1;
             if pairs > PAIRS_MAX {
                 impact
@@ -107,7 +107,7 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
                     .push(format!("only routes before {name} were compared, by name: more would take too long"));
                 return impact;
             }
-            let difference = compare(name, (old_side.as_ref(), was), (new_side.as_ref(), is), &policies);
+            let difference = compare(name, consumer, (old_side.as_ref(), *was), (new_side.as_ref(), *is), &policies);
             if difference.is_empty() {
                 continue;
             }
@@ -123,20 +123,26 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
     impact
 }
 
-type Pair<'c> = (&'c Arc<Consumer>, &'c Arc<Consumer>);
+/// Consumers by name, before and after. `None` on the side where one does not exist.
+type Pairs<'c> = BTreeMap<&'c Name, (Option<&'c Consumer>, Option<&'c Consumer>)>;
 
-/// The consumers that exist in both states and differ, and the step by which the others are sampled.
-fn changed_consumers<'r>(before: &'r Registry, after: &'r Registry, notes: &mut Vec<String>) -> (Vec<Pair<'r>>, usize) {
-    let (mut changed, mut count) = (Vec::new(), before.consumers.len());
+/// The consumers that are created, changed or deleted, and the step by which the others are sampled.
+fn changed_consumers<'r>(before: &'r Registry, after: &'r Registry, notes: &mut Vec<String>) -> (Pairs<'r>, usize) {
+    let (mut changed, mut count) = (Pairs::new(), before.consumers.len());
     for difference in before.consumers.diff(&after.consumers) {
         match difference {
-            DiffItem::Update { old: (_, was), new: (_, is) }
-                if was.spec() != is.spec() || was.enabled != is.enabled =>
-            {
-                changed.push((was, is));
+            DiffItem::Update { old: (name, was), new: (_, is) } => {
+                if was.spec() != is.spec() || was.enabled != is.enabled {
+                    changed.insert(name, (Some(&**was), Some(&**is)));
+                }
             }
-            DiffItem::Remove(..) => count -= 1,
-            DiffItem::Add(..) | DiffItem::Update { .. } => {}
+            DiffItem::Remove(name, was) => {
+                count -= 1;
+                changed.insert(name, (Some(&**was), None));
+            }
+            DiffItem::Add(name, is) => {
+                changed.insert(name, (None, Some(&**is)));
+            }
         }
     }
     let step = count.div_ceil(CONSUMERS_MAX).max(1);
@@ -148,13 +154,11 @@ fn changed_consumers<'r>(before: &'r Registry, after: &'r Registry, notes: &mut 
     (changed, step)
 }
 
-/// Every `step`-th consumer, if it exists in both states, and those that changed, by name.
-fn sample<'r>(before: &'r Registry, after: &'r Registry, step: usize, changed: &[Pair<'r>]) -> Vec<Pair<'r>> {
-    let sampled =
-        before.consumers.iter().step_by(step).filter_map(|(name, was)| Some((was, after.consumers.get(name)?)));
-    let by_name: BTreeMap<&Name, Pair<'r>> =
-        sampled.chain(changed.iter().copied()).map(|pair| (&pair.0.name, pair)).collect();
-    by_name.into_values().collect()
+/// Every `step`-th consumer, and those that changed.
+fn sample<'r>(before: &'r Registry, after: &'r Registry, step: usize, changed: &Pairs<'r>) -> Pairs<'r> {
+    let sampled = before.consumers.iter().step_by(step);
+    let sampled = sampled.map(|(name, was)| (name, (Some(&**was), after.consumers.get(name).map(|is| &**is))));
+    sampled.chain(changed.iter().map(|(name, pair)| (*name, *pair))).collect()
 }
 
 type Routes<'c> = BTreeMap<&'c Name, (Option<&'c Arc<CompiledRoute>>, Option<&'c Arc<CompiledRoute>>)>;
@@ -206,12 +210,13 @@ fn differ(
 
 fn compare(
     route: &Name,
-    (old, was): (Option<&RouteVersion>, &Consumer),
-    (new, is): (Option<&RouteVersion>, &Consumer),
+    consumer: &Name,
+    (old, was): (Option<&RouteVersion>, Option<&Consumer>),
+    (new, is): (Option<&RouteVersion>, Option<&Consumer>),
     changed: &BTreeSet<&str>,
 ) -> AccessDifference {
     let mut difference = AccessDifference {
-        consumer: is.name.clone(),
+        consumer: consumer.clone(),
         route: route.clone(),
         gains: Vec::new(),
         loses: Vec::new(),
@@ -220,14 +225,13 @@ fn compare(
     };
     let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(RouteVersion::methods).collect();
     // A condition that reads the request can also read these.
-    let has_same_inputs = was.roles == is.roles
+    let has_same_inputs = was.map(|was| (&was.roles, &was.attributes)) == is.map(|is| (&is.roles, &is.attributes))
         && forward_auth::service(old) == forward_auth::service(new)
-        && was.attributes == is.attributes
         && old.map(|side| &side.document.attributes) == new.map(|side| &side.document.attributes);
     let has_other_conditions =
         old.zip(new).is_some_and(|(old, new)| old.document.conditions != new.document.conditions);
     for method in methods {
-        let decide = |side: Option<&RouteVersion>, consumer: &Consumer| {
+        let decide = |side: Option<&RouteVersion>, consumer: Option<&Consumer>| {
             side.map_or((Outlook::Denied, Vec::new()), |side| side.decide(consumer, method))
         };
         let ((then, old_policies), (now, new_policies)) = (decide(old, was), decide(new, is));
@@ -284,12 +288,16 @@ impl RouteVersion {
         }
     }
 
-    fn decide(&self, consumer: &Consumer, method: &str) -> (Outlook, Vec<String>) {
+    /// Without the consumer, its caller can use only open routes.
+    fn decide(&self, consumer: Option<&Consumer>, method: &str) -> (Outlook, Vec<String>) {
         let takes = self.document.methods.is_empty() || self.document.methods.iter().any(|one| one.as_str() == method);
-        if !takes || !self.identifies(consumer) {
-            return (Outlook::Denied, Vec::new());
+        match consumer {
+            Some(consumer) if takes && self.identifies(consumer) => {
+                self.judge(&authorize::principal_of(consumer), method)
+            }
+            None if takes && self.route.authenticate.is_open() => (Outlook::Allowed, Vec::new()),
+            _ => (Outlook::Denied, Vec::new()),
         }
-        self.judge(&authorize::principal_of(consumer), method)
     }
 
     /// Evaluates the policies for an identified caller.
@@ -388,6 +396,22 @@ policies:
         ] {
             assert_eq!(told(change), expected, "{change}");
         }
+    }
+
+    #[test]
+    fn a_deleted_consumer_loses_its_routes_and_a_created_one_gains_them() {
+        let open = "routes: { open: { paths: [/open], upstream: u, authenticate: [none], policies: off } }";
+        let without = changed(&changed(&Registry::default(), BEFORE), open);
+        let with = changed(&without, "consumers: { carl: { roles: [reader] }, idle: {} }");
+        let told =
+            |before, after| {
+                let differences = access_impact(before, after, || false).differences.into_iter();
+                Vec::from_iter(differences.map(|one| {
+                    format!("{} {} +{} -{}", one.consumer, one.route, one.gains.join(","), one.loses.join(","))
+                }))
+            };
+        assert_eq!(told(&with, &without), ["carl billing + -GET", "carl orders + -GET"]);
+        assert_eq!(told(&without, &with), ["carl billing +GET -", "carl orders +GET -"]);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use super::{Admin, cluster::now};
 use machine::{Name, View, key::KeyState};
 use pki::problem::Problem;
 use proto::admin::{ApplyRequest, Place};
-use resources::{Action, ChangePlan, Diagnostic, Listing};
+use resources::{Action, ChangePlan, Diagnostic, Listing, MassDeletion};
 
 impl Admin {
     /// Rejects the plan of an `apply` for `owner` if it needs more consent than the request gives.
@@ -19,8 +19,13 @@ impl Admin {
         if plan.deletions() <= request.deletions_agreed {
             return Ok(());
         }
-        if plan.deletes_most(&view.registry, owner) {
-            return Err(deletes_most(plan));
+        if let Some(most) = plan.deletes_most(&view.registry, owner) {
+            let whose = match owner {
+                Some(owner) => format!(" of the owner {owner}"),
+                None if view.registry.owners.is_empty() => String::new(),
+                None => " without an owner".to_owned(),
+            };
+            return Err(deletes_most(plan, most, &whose));
         }
         if !request.prune {
             return Ok(());
@@ -57,21 +62,29 @@ impl Admin {
     }
 }
 
-/// The error for a prune that deletes most of the resources, and more of them than the client agreed to.
-fn deletes_most(plan: &ChangePlan) -> Problem {
+/// The error for a prune that deletes most of the resources, routes or keys, and more resources than the client agreed
+/// to. `whose` says among which they were counted.
+fn deletes_most(plan: &ChangePlan, MassDeletion { noun, deleted, total }: MassDeletion, whose: &str) -> Problem {
     let gone = plan.listing.iter().filter(|listing| listing.action == Action::Delete);
-    let keys: u64 = plan.listing.iter().map(|listing| listing.keys).sum();
-    let keys = match keys {
+    let what = match (deleted, total) {
+        (1, 1) => format!("the only {noun}{whose}"),
+        _ if deleted == total => format!("all {total} {noun}s{whose}"),
+        _ if deleted < total => format!("{deleted} of the {total} {noun}s{whose}"),
+        // A request that names its deletions can reach beyond the owner.
+        (1, _) => format!("1 {noun}"),
+        _ => format!("{deleted} {noun}s"),
+    };
+    let keys = match plan.listing.iter().map(|listing| listing.keys).sum::<u64>() {
         0 => String::new(),
+        _ if noun == MassDeletion::KEY => ", and keys cannot be restored".to_owned(),
         1 => ", and a key, which cannot be restored".to_owned(),
         keys => format!(", and {keys} keys, which cannot be restored"),
     };
-    Problem::refused(
-        "deletes_most",
-        format!("nothing was changed: this deletes most of the configuration: {} resources{keys}", plan.deletions()),
-    )
-    .places(gone.map(deletion).collect())
-    .hint("if the files are complete, repeat it with --yes; `quoratectl diff --prune` shows everything that changes")
+    let hint =
+        "if the files are complete, repeat it with --yes; `quoratectl diff --prune` shows everything that changes";
+    Problem::refused("deletes_most", format!("nothing was changed: this deletes {what}{keys}"))
+        .places(gone.map(deletion).collect())
+        .hint(hint)
 }
 
 fn deletion(listing: &Listing) -> Place {

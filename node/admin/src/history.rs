@@ -241,6 +241,11 @@ fn rejected(raft: &raft::Handle, timeline: Timeline<'_>, revision: u64, error: R
             Problem::refused("unreadable", format!("this node cannot read the earlier version of {field}: {message}"))
                 .hint("ask a node of the newer release with --endpoint")
         }
+        RollbackError::DeletedDisabled(places) => {
+            let what = if places.len() == 1 { "a disabled consumer" } else { "disabled consumers" };
+            let message = format!("revision {revision} only deleted {what}, which a rollback does not undo");
+            Problem::refused("not_undoable", message).places(places.into_iter().map(place).collect())
+        }
         RollbackError::ConsumerState { name, was_disabled } => {
             let (did, undo) = if was_disabled { ("enabled", "disable") } else { ("disabled", "enable") };
             let message = format!("revision {revision} {did} the consumer {name}, which a rollback does not undo");

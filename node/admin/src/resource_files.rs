@@ -57,7 +57,8 @@ impl Resources for Admin {
         };
         if request.dry_run {
             let view = self.read().await?;
-            let plan = self.plan(&caller, &view, &file, &removal, &owners::claim(&request, &view.registry)?).await?;
+            let claim = owners::claim(&request, &view.registry)?;
+            let plan = self.plan_apply(&caller, &view, &file, &removal, &claim).await?;
             let preview = self.preview(&caller, view, plan, request.compare_access).await?;
             return Ok(Response::new(ApplyReply { resources, ..preview }));
         }
@@ -67,7 +68,7 @@ impl Resources for Admin {
                 let (file, caller, removal, request) = (Arc::clone(&file), &caller, &removal, &request);
                 async move {
                     let claim = owners::claim(request, &view.registry)?;
-                    let mut plan = self.plan(caller, &view, &file, removal, &claim).await?;
+                    let mut plan = self.plan_apply(caller, &view, &file, removal, &claim).await?;
                     self.check_consent(&view, &mut plan, request, claim.owner())?;
                     Ok((plan.changes.clone(), plan))
                 }
@@ -394,6 +395,23 @@ impl Admin {
         let file = self.parse(caller, files).await?;
         let plan = self.plan(caller, view, &file, &Removal::Nothing, &OwnerClaim::Keep).await?;
         Ok((plan.changes, warnings(plan.warnings)))
+    }
+
+    /// Plans the files of an `apply` or a `diff`. Unlike a rollback or an edit of one resource, they can be outdated.
+    async fn plan_apply(
+        &self,
+        caller: &CallingOperator,
+        view: &Arc<View>,
+        file: &Arc<resources::ResourceFile>,
+        removal: &Removal,
+        claim: &OwnerClaim,
+    ) -> Result<ChangePlan, Problem> {
+        let mut plan = self.plan(caller, view, file, removal, claim).await?;
+        if !matches!(claim, OwnerClaim::Keep) {
+            let warning = plan.sign_up_warning(&view.registry, file);
+            plan.warnings.splice(..0, warning);
+        }
+        Ok(plan)
     }
 
     pub(super) async fn plan(

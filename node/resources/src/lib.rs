@@ -32,7 +32,7 @@ pub use field::{field_reference, json_schema};
 pub use kind::consumer::{attribute_warning, is_consumer_field};
 pub use owner::{OwnerClaim, owner_of};
 pub use parse::{AttachedFile, ResourceFile, parse, parse_all};
-pub use plan::{PlanError, Removal, delete, plan, plan_indexed, plan_removing, secrets_in_use};
+pub use plan::{MassDeletion, PlanError, Removal, delete, plan, plan_indexed, plan_removing, secrets_in_use};
 pub use tree::TEXT_BYTES_MAX;
 
 use document::{Defaults, Resource};

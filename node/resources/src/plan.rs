@@ -2,6 +2,7 @@
 //! whole before anything is proposed. The plan carries the cluster's revision, so it is applied only to the state that
 //! it was validated against.
 
+pub(crate) mod counts;
 mod ownership;
 mod taken_requests;
 
@@ -17,6 +18,7 @@ use super::{
 use machine::{
     Name, Registry,
     consumer::{Consumer, ConsumerSpec},
+    owner::{API, Ownable},
     resource::{Change, Kind},
 };
 use ownership::{PlannedOwners, resources_of};
@@ -24,6 +26,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+
+/// Maximum consumers that a warning names; the rest are only counted.
+const NAMED_MAX: usize = 3;
 
 /// Compares a file with the cluster's state and validates the result: no dangling references, no ambiguous routes, and
 /// policies that parse.
@@ -185,10 +190,10 @@ pub fn plan_indexed(
             || one.other.as_ref().is_some_and(|other| file.resources.contains_key(other))
     };
     warnings.extend(suspicions.into_iter().filter(of_this_file).map(place));
-    warnings.extend(draft.recounted.iter().map(|(name, field)| {
-        let message = format!("a change of {field} resets the limit: its buckets start full");
-        file.place(ResourceKind::Document(Kind::Limit), name, field, None, message)
-    }));
+    // First, because a response has room for a limited number of warnings.
+    let limit = ResourceKind::Document(Kind::Limit);
+    let recounted = std::mem::take(&mut draft.recounted).into_iter();
+    warnings.splice(..0, recounted.map(|(name, field, message)| file.place(limit, &name, field, None, message)));
     warnings.extend(deleted_adjustments(registry, file));
     warnings.extend(inert_attributes(file, &resource_set));
     if owners.are_in_use() {
@@ -295,8 +300,8 @@ struct PlanBuilder {
     changes: Vec<Change>,
     listing: Vec<Listing>,
     oversized: Vec<(Kind, Name)>,
-    /// Limits whose buckets are reset, each with the changed field that causes it.
-    recounted: Vec<(Name, &'static str)>,
+    /// Limits whose counts can restart, each with the changed field that causes it and the warning.
+    recounted: Vec<(Name, &'static str, String)>,
 }
 
 impl PlanBuilder {
@@ -321,10 +326,8 @@ impl PlanBuilder {
             return;
         }
         if let (Some(Resource::Limit(before)), Resource::Limit(after)) = (before, resource) {
-            let field = if before.scope == after.scope { "per" } else { "scope" };
-            if before.scope != after.scope || before.per != after.per {
-                self.recounted.push((name.clone(), field));
-            }
+            let warning = counts::warning(name, before, after);
+            self.recounted.extend(warning.map(|(field, message)| (name.clone(), field, message)));
         }
         let json = resource.json();
         if json.len() > kind.bytes_max() {
@@ -387,6 +390,22 @@ fn count(count: usize) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX)
 }
 
+/// A plan deletes more than half of something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MassDeletion {
+    /// What is counted, in the singular.
+    pub noun: &'static str,
+    /// How many the plan deletes.
+    pub deleted: u64,
+    /// How many the owner has.
+    pub total: u64,
+}
+
+impl MassDeletion {
+    /// The noun for keys.
+    pub const KEY: &'static str = "key";
+}
+
 impl ChangePlan {
     /// The number of resources that the plan deletes.
     #[must_use]
@@ -394,20 +413,57 @@ impl ChangePlan {
         count(self.deleted().count())
     }
 
-    /// Whether the plan deletes more than half of the resources, of the routes, or of the keys that `owner` has. Any of
+    /// What the plan deletes more than half of: the resources, the routes, or the keys that `owner` has. Any of
     /// these is an outage, and suggests a template that rendered empty or files meant for another cluster.
     #[must_use]
-    pub fn deletes_most(&self, registry: &Registry, owner: Option<&Name>) -> bool {
+    pub fn deletes_most(&self, registry: &Registry, owner: Option<&Name>) -> Option<MassDeletion> {
         let route = ResourceKind::Document(Kind::Route);
         let routes = count(self.deleted().filter(|listing| listing.resource_kind == route).count());
         let keys: u64 = self.deleted().map(|listing| listing.keys).sum();
         let own = |kind| resources_of(registry, owner).filter(move |(resource_kind, _)| *resource_kind == kind);
         let own_keys = || own(ResourceKind::Consumer).map(|(_, name)| registry.keys_of(name).count()).sum();
-        let is_most =
-            |deleted: u64, there: &dyn Fn() -> usize| deleted > 0 && deleted.saturating_mul(2) > count(there());
-        is_most(self.deletions(), &|| resources_of(registry, owner).count())
-            || is_most(routes, &|| own(route).count())
-            || is_most(keys, &own_keys)
+        let most = |noun, deleted: u64, there: &dyn Fn() -> usize| {
+            let total = (deleted > 0).then(|| count(there()))?;
+            (deleted.saturating_mul(2) > total).then_some(MassDeletion { noun, deleted, total })
+        };
+        most("resource", self.deletions(), &|| resources_of(registry, owner).count())
+            .or_else(|| most("route", routes, &|| own(route).count()))
+            .or_else(|| most(MassDeletion::KEY, keys, &own_keys))
+    }
+
+    /// Warns if the plan changes or creates consumers of the owner `api`. They change without any file, so a file that
+    /// has them is often an outdated export.
+    #[must_use]
+    pub fn sign_up_warning(&self, registry: &Registry, file: &ResourceFile) -> Option<Diagnostic> {
+        let given_to_api = self.changes.iter().filter_map(|change| match change {
+            Change::SetOwner { resource: Ownable::Consumer(name), owner: Some(owner) } if owner.as_str() == API => {
+                Some(name)
+            }
+            _ => None,
+        });
+        let given_to_api: BTreeSet<&Name> = given_to_api.collect();
+        let written = self.listing.iter().filter(|one| {
+            one.resource_kind == ResourceKind::Consumer
+                && one.action != Action::Delete
+                && (registry.is_api_consumer(&one.name) || given_to_api.contains(&one.name))
+        });
+        let (created, changed): (Vec<&Listing>, Vec<&Listing>) = written.partition(|one| one.action == Action::Create);
+        let part = |(verb, all): (&str, Vec<&Listing>)| {
+            let names: Vec<&str> = all.iter().take(NAMED_MAX).map(|one| one.name.as_str()).collect();
+            let more = if all.len() > NAMED_MAX { ", …" } else { "" };
+            let noun = if all.len() == 1 { "consumer" } else { "consumers" };
+            (!all.is_empty()).then(|| format!("{verb} {} {noun} ({}{more})", all.len(), names.join(", ")))
+        };
+        let parts: Vec<String> = [("changes", changed), ("creates", created)].into_iter().filter_map(part).collect();
+        if parts.is_empty() {
+            return None;
+        }
+        let message = format!(
+            "{} of the owner {API}: an outdated export undoes `consumers update` and `consumers delete`. Apply an \
+             export with --if-revision; `quoratectl rollback` undoes an apply",
+            parts.join(" and ")
+        );
+        Some(Diagnostic { file: file.name(), line: 0, column: 0, field: String::new(), message })
     }
 
     fn deleted(&self) -> impl Iterator<Item = &Listing> {

@@ -8,6 +8,7 @@ use crate::{
     Diagnostic, OwnerClaim, Removal, ResourceFile, ResourceKind,
     document::{CertificateDocument, Resource},
     parse::path_of,
+    plan::counts,
     resource_set::ResourceSet,
 };
 use machine::{Name, owner::API};
@@ -42,6 +43,8 @@ pub enum RollbackError {
         /// Whether it was disabled before the revision.
         was_disabled: bool,
     },
+    /// The revision did nothing but delete these disabled consumers.
+    DeletedDisabled(Vec<Diagnostic>),
 }
 
 impl RollbackDraft {
@@ -62,18 +65,20 @@ impl Timeline<'_> {
         let changes = self.revision(revision, 0, usize::MAX).map_err(RollbackError::Unknown)?.changes;
         let pending = self.still_in_force(revision, &changes, acting)?;
         let (mut resources, mut owners, mut created) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-        let mut warnings = self.owner_warnings(revision, &pending);
-        for change @ VersionChange { id, before, after } in pending {
+        let (disabled, pending): (Vec<_>, Vec<_>) =
+            // A file creates consumers enabled, which would admit their certificates and tokens again.
+            pending.into_iter().partition(|change| change.before.is_disabled() && change.after.value.is_none());
+        let mut warnings: Vec<Diagnostic> = disabled.iter().map(|change| stays_deleted(revision, &change.id)).collect();
+        if disabled.len() == changes.len() {
+            return Err(RollbackError::DeletedDisabled(warnings));
+        }
+        warnings.extend(self.owner_warnings(revision, &pending));
+        for change @ VersionChange { id, before, .. } in pending {
             let Some(resource) = before.resource(id) else {
                 created.insert(id.clone());
                 continue;
             };
             let resource = resource.map_err(|reason| RollbackError::Unreadable(place(revision, id, reason)))?;
-            // A file creates consumers enabled, which would admit this one's certificates and tokens again.
-            if before.is_disabled() && after.value.is_none() {
-                warnings.push(place(revision, id, "is not created again, because it was disabled when it was deleted"));
-                continue;
-            }
             warnings.extend(lost(change, &resource).map(|message| place(revision, id, message)));
             warnings.extend(restored_certificates(change).map(|message| place(revision, id, message)));
             owners.extend(before.owner.clone().map(|owner| (id.clone(), owner)));
@@ -172,20 +177,34 @@ impl ResourceVersion {
     }
 }
 
-/// What the change destroyed, and its earlier version `restored` does not bring back.
-fn lost(VersionChange { id, after, .. }: &VersionChange, restored: &Resource) -> Option<&'static str> {
-    match (restored, after.resource(id)) {
-        (Resource::Consumer(_), None) => Some("is created again without its keys, overrides and grants"),
-        (Resource::Limit(_), None) => Some("is created again with full buckets, and without its overrides and grants"),
-        (Resource::Limit(before), Some(Ok(Resource::Limit(after)))) if !before.rule.is_like(&after.rule) => {
-            Some("its earlier overrides and grants were deleted when its kind or window changed")
-        }
-        (Resource::Suspension(_), None) => Some("is created again without the suspensions that it had imposed"),
-        (Resource::Certificate(CertificateDocument::Ordered(_)), None) => {
-            Some("is ordered again, because its private key was deleted")
-        }
-        _ => None,
+/// What a deletion destroyed, and the earlier version `restored` does not bring back. The planner warns about updates.
+fn lost(VersionChange { id: (_, name), after, .. }: &VersionChange, restored: &Resource) -> Option<String> {
+    if after.value.is_some() {
+        return None;
     }
+    Some(match restored {
+        Resource::Consumer(_) => format!(
+            "is created again with no keys, overrides or grants: `quoratectl keys create --consumer {name}` issues a key"
+        ),
+        Resource::Limit(limit) => {
+            format!("is created again with full buckets and no overrides or grants{}", counts::remedy(name, &[limit]))
+        }
+        Resource::Suspension(_) => "is created again without the suspensions that it had imposed".to_owned(),
+        Resource::Certificate(CertificateDocument::Ordered(_)) => {
+            "is ordered again, because its private key was deleted".to_owned()
+        }
+        _ => return None,
+    })
+}
+
+/// Says why a consumer that was deleted while disabled is not restored, and how to restore it by hand.
+fn stays_deleted(revision: u64, id: &ResourceId) -> Diagnostic {
+    let (earlier, name) = (revision.saturating_sub(1), &id.1);
+    let message = format!(
+        "is not created again, because it was disabled and would return enabled: apply its entry from \
+         `quoratectl export --revision {earlier}`, then run `quoratectl consumers disable {name}`"
+    );
+    place(revision, id, message)
 }
 
 /// The client certificates that identify a consumer again. They may have been removed to lock their holder out.

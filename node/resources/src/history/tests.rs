@@ -196,10 +196,19 @@ fn a_disabled_consumer_stays_disabled_or_deleted() {
     cluster.roll_back(upgraded).unwrap();
     assert!(cluster.export().contains("plan: free") && !cluster.0.registry.consumers[&name("acme")].enabled);
 
+    cluster.apply(&file([0, 1, 0]), None, &Removal::Nothing);
     let deleted = cluster.apply("{}", None, &Removal::Unnamed);
     let warnings = cluster.roll_back(deleted).unwrap();
     assert!(warnings[0].contains("is not created again"), "{warnings:?}");
     assert!(!cluster.0.registry.consumers.contains_key(&name("acme")));
+
+    // A revision that did nothing else cannot be rolled back at all.
+    cluster.apply(&consumer("free"), None, &Removal::Nothing);
+    cluster.run(Command::SetConsumerEnabled { name: name("acme"), enabled: false, precondition: Precondition::Any });
+    let deleted = cluster.change(vec![Change::DeleteConsumer { name: name("acme") }]);
+    let Err(RollbackError::DeletedDisabled(places)) = cluster.roll_back(deleted) else { panic!("rolled back") };
+    assert!(places[0].message.contains(&format!("export --revision {}`", deleted - 1)), "{places:?}");
+    assert!(cluster.timeline().export(deleted - 1).unwrap().contains("acme"));
 }
 
 #[test]

@@ -111,3 +111,26 @@ fn a_plain_whole_number_needs_no_quotes_as_an_attribute() {
         assert!(error[0].message.contains("put it in quotes"), "{number}: {error:?}");
     }
 }
+
+#[test]
+fn a_change_that_can_restart_the_counts_of_a_limit_gets_a_warning() {
+    let file = |fields: &str| format!("limits: {{ w: {{ {fields} }} }}");
+    let (monthly, rate) = ("quota: 5/month, per: consumer", "rate: 5/s, per: consumer");
+    for (one, other, is_warned, has_report) in [
+        (monthly, "quota: 5/min, per: consumer", true, true),
+        (monthly, rate, true, true),
+        (monthly, "quota: 5/month, per: key", true, true),
+        (monthly, "quota: 5/month, per: consumer, scope: node", true, true),
+        ("quota: 5/day, per: key, scope: node", "quota: 5/hour, per: key, scope: node", true, false),
+        (rate, "rate: 5/s, per: key", true, false),
+        (monthly, "quota: 9/month, per: consumer", false, false),
+        (rate, "rate: 5/min, per: consumer", false, false),
+    ] {
+        for (before, after) in [(one, other), (other, one)] {
+            let plan = planned(&with(&file(before), "shop"), &file(after), Some("shop"), &Removal::Nothing).unwrap();
+            let all = messages(&plan).join("\n");
+            let found = (all.contains("change"), all.contains("limits report w --window all"), all.contains("grants"));
+            assert_eq!(found, (is_warned, has_report, false), "{before} to {after}: {all}");
+        }
+    }
+}
