@@ -299,7 +299,8 @@ mod tests {
 
     #[test]
     fn floods_leave_the_entries_of_other_clients() {
-        let floods: [fn(u32) -> (Option<&'static str>, IpAddr); 6] = [
+        type FloodClient = fn(u32) -> (Option<&'static str>, IpAddr);
+        let floods: [FloodClient; 6] = [
             |_| (None, ip("192.0.2.66")),
             |n| (None, Ipv4Addr::from_bits(0xc000_0300 + n).into()),
             |n| (None, Ipv6Addr::from_bits(0x2001_0db8_0001_0002 << 64 | u128::from(n)).into()),
