@@ -23,6 +23,7 @@ use machine::{
     resource::Document,
 };
 use std::{
+    cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -213,6 +214,8 @@ impl Timeline<'_> {
 impl HistoryFilter {
     /// The selected resources that a change touched: documents first, then consumers.
     fn select(&self, change: &ReplacedResources) -> Vec<ResourceId> {
+        let narrowed = self.resource_kind.zip(self.name.as_ref()).map(|(kind, name)| only(change, kind, name));
+        let change = narrowed.as_ref().unwrap_or(change);
         let documents = change.documents.iter().map(|(kind, name, _)| (ResourceKind::Document(*kind), name));
         let consumers = change.consumers.iter().map(|(name, _)| (ResourceKind::Consumer, name));
         let all = documents.chain(consumers).chain(change.owners.iter().map(|(resource, _)| parts(resource)));
@@ -309,8 +312,28 @@ fn values(change: &ReplacedResources) -> impl Iterator<Item = (ResourceId, Optio
     documents.chain(consumers)
 }
 
+/// The part of a change that concerns one resource. The lists of a change are sorted, so its size hardly matters.
+fn only(change: &ReplacedResources, kind: ResourceKind, name: &Name) -> ReplacedResources {
+    fn found<T: Clone>(list: &[T], order: impl FnMut(&T) -> Ordering) -> Vec<T> {
+        list.binary_search_by(order).ok().and_then(|place| list.get(place)).cloned().into_iter().collect()
+    }
+    let wanted = ownable(kind, name);
+    let mut part =
+        ReplacedResources { owners: found(&change.owners, |(one, _)| one.cmp(&wanted)), ..Default::default() };
+    match kind {
+        ResourceKind::Consumer => part.consumers = found(&change.consumers, |(one, _)| one.cmp(name)),
+        ResourceKind::Document(kind) => {
+            part.documents = found(&change.documents, |(of, one, _)| (*of, one).cmp(&(kind, name)));
+        }
+    }
+    part
+}
+
 /// Takes `versions` back to before a change.
 fn undo(versions: &mut BTreeMap<ResourceId, ResourceVersion>, change: &ReplacedResources) {
+    let single = versions.keys().next().filter(|_| versions.len() == 1);
+    let narrowed = single.map(|(kind, name)| only(change, *kind, name));
+    let change = narrowed.as_ref().unwrap_or(change);
     for (id, value) in values(change) {
         if let Some(version) = versions.get_mut(&id) {
             // A change lists no owner for a resource that it created.

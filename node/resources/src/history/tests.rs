@@ -103,6 +103,16 @@ proptest! {
         for (revision, export) in &exports {
             prop_assert_eq!(&cluster.timeline().export(*revision).unwrap(), export);
         }
+        let diffs = |filter: &HistoryFilter, wanted: &str| -> Vec<(u64, String)> {
+            let list = cluster.timeline().list(filter, u64::MAX, 99, 99);
+            let changes = list.iter().flat_map(|one| one.changes.iter().map(|change| (one.revision, change.listing())));
+            changes.filter(|(_, change)| change.name.as_str() == wanted).map(|(at, change)| (at, change.diff)).collect()
+        };
+        let [upstream, limit] = [Kind::Upstream, Kind::Limit].map(ResourceKind::Document);
+        for (kind, wanted) in [(ResourceKind::Consumer, "acme"), (upstream, "shop"), (limit, "plan")] {
+            let one = HistoryFilter { resource_kind: Some(kind), name: Some(name(wanted)) };
+            prop_assert_eq!(diffs(&one, wanted), diffs(&HistoryFilter::default(), wanted));
+        }
         for (revision, before) in exports.keys().rev().zip(exports.values().rev().skip(1)) {
             let (undone, newest) = (cluster.export(), cluster.0.registry.revision + 1);
             cluster.roll_back(*revision).unwrap();
