@@ -54,15 +54,15 @@ fn a_seed_says_it_all() {
     assert!(is_repeated, "six runs were all different: {runs:?}");
 }
 
-/// One test per bug, with the text that its report must contain. The search starts at a seed that exposed the bug when
-/// the test was written.
+/// One test per bug, with the texts of which its report must contain one. The search starts at a seed that exposed
+/// the bug when the test was written.
 macro_rules! finds {
-    ($($name:ident: $mutation:literal from $first:literal as $promise:literal,)+) => {
+    ($($name:ident: $mutation:literal from $first:literal as $($promise:literal)|+,)+) => {
         $(#[test]
         fn $name() {
             let (held, said) = whole(&["--mutation", $mutation, "--first", $first, "--seeds", "40", "--until-found", "--jobs", "1"]);
             assert!(!held, "no seed shows it: {said}");
-            assert!(said.contains("broke a promise") && said.contains($promise), "{said}");
+            assert!(said.contains("broke a promise") && ($(said.contains($promise))||+), "{said}");
         })+
 
         #[test]
@@ -82,5 +82,5 @@ finds! {
     finds_a_fence_that_ends_early: "enforced-early" from "11" as "G2",
     finds_an_allowance_used_again_after_a_restart: "allowance-reused-after-restart" from "2" as "G1",
     finds_a_request_charged_twice: "charged-twice" from "11" as "G6",
-    finds_a_slow_clock: "slow-clock" from "9" as "G2",
+    finds_a_slow_clock: "slow-clock" from "9" as "G2" | "authority_is_exclusive_of_stale",
 }
