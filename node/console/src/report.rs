@@ -195,7 +195,7 @@ impl RequestCounts {
         self.latency.iter().sum()
     }
 
-    /// Requests that got a 5xx, from the gateway or the upstream.
+    /// Requests of [`ErrorClass::Failed`].
     pub(crate) fn failed(&self) -> u64 {
         self.count(ErrorClass::Failed)
     }

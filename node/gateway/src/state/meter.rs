@@ -55,7 +55,7 @@ impl RouteMeter {
         requests.push((status, admitted, counter));
     }
 
-    /// Counts a response with a status of 400 or more.
+    /// Counts a response with a status of 400 or more, or one that failed after its status was sent.
     pub(crate) fn count_error(&self, status: u16, reason: &'static str) {
         let mut errors = self.errors.lock();
         if let Some((_, _, counter)) = errors.iter().find(|(of, why, _)| *of == status && *why == reason) {
