@@ -1,8 +1,8 @@
 //! Measures the cost of global limits with three nodes in one process, over loopback without TLS, on real files. It
-//! reports the latency of a bucket's first request and of a warm request, and the log entries and bytes that hot
-//! buckets cause.
+//! reports the latency of a bucket's first request and of a warm request, and how many requests are admitted as a
+//! flood of new callers grows.
 //!
-//! `cargo run --release -p raft --example limit_cost -- [keys] [buckets] [seconds]`; the files are in `TMPDIR`.
+//! `cargo run --release -p raft --example limit_cost -- [keys] [callers a second] [seconds]`; the files are in `TMPDIR`.
 
 #![allow(
     clippy::cast_precision_loss,
@@ -119,48 +119,32 @@ async fn cold(node: &Handle, kind: &'static str, keys: u64, at_once: u64) -> Vec
     took
 }
 
-/// Sends `each_s` requests per second to each bucket on each node. Returns the number of requests, and how many of them
-/// found no tokens.
-async fn hot(nodes: &[Handle], buckets: u64, each_s: u64, time: Duration) -> (u64, u64) {
-    let tasks: Vec<_> = nodes
-        .iter()
-        .map(|node| {
-            let allowances = node.allowances();
-            tokio::spawn(async move {
-                let parts: Vec<_> = (0..buckets).map(|number| slot(&allowances, &id("hot", number))).collect();
-                let (mut made, mut dry) = (0, 0);
-                let began = Instant::now();
-                while began.elapsed() < time {
-                    let due = (began.elapsed().as_secs_f64() * (buckets * each_s) as f64) as u64;
-                    while made < due {
-                        let parts = &parts[(made % buckets) as usize];
-                        if admit(parts, Real.boot_us()) == TokenResult::Dry {
-                            dry += 1;
-                            // A request that waits does not hold up the others.
-                            let (allowances, parts) = (Arc::clone(&allowances), parts.clone());
-                            tokio::spawn(async move { allowances.wait(&parts, WAIT).await });
-                        }
-                        made += 1;
-                    }
-                    tokio::time::sleep(Duration::from_millis(1)).await;
-                }
-                (made, dry)
-            })
-        })
-        .collect();
-    let mut sum = (0, 0);
-    for task in tasks {
-        let (made, dry) = task.await.unwrap();
-        sum = (sum.0 + made, sum.1 + dry);
+/// Sends `per_second` requests over all nodes, each from a new caller, without waiting for responses. Returns how many
+/// were admitted.
+async fn flood(nodes: &[Handle], per_second: u64, time: Duration) -> u64 {
+    let (admitted, kind) = (Arc::new(AtomicU64::new(0)), format!("flood-{per_second}"));
+    let (mut made, began) = (0, Instant::now());
+    while began.elapsed() < time {
+        while made < (began.elapsed().as_secs_f64() * per_second as f64) as u64 && began.elapsed() < time {
+            let (allowances, admitted) = (nodes[made as usize % nodes.len()].allowances(), Arc::clone(&admitted));
+            if let Some(slot) = allowances.slot(&id(&kind, made), RULE.burst()) {
+                tokio::spawn(async move {
+                    let is_admitted = matches!(spend(&allowances, &[(slot, 1)]).await, TokenResult::Admitted { .. });
+                    admitted.fetch_add(is_admitted.into(), Ordering::Relaxed);
+                });
+            }
+            made += 1;
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    sum
+    admitted.load(Ordering::Relaxed)
 }
 
 #[tokio::main]
 async fn main() {
     let mut arguments = std::env::args().skip(1);
     let mut number = |or: u64| arguments.next().and_then(|text| text.parse().ok()).unwrap_or(or);
-    let (keys, buckets, seconds) = (number(20_000), number(10_000), number(5));
+    let (keys, flood_rate, seconds) = (number(20_000), number(10_000), number(5));
     let cluster = Cluster::of(3).await;
     let nodes: Vec<_> = (1..=3).map(|id| cluster.node(id)).collect();
     let name = Name::new("per-key").unwrap();
@@ -200,15 +184,12 @@ async fn main() {
         written.print();
     }
 
-    let mut each_s = 1;
-    while each_s <= 8 {
-        // Warm up until the demand is known.
-        hot(&nodes, buckets, each_s, Duration::from_secs(3)).await;
+    for per_second in [1, 2, 4, 8].map(|times| times * flood_rate) {
         let written = Written::since_now(&nodes, &cluster.seats[&1].dir);
-        let (made, dry) = hot(&nodes, buckets, each_s, Duration::from_secs(seconds)).await;
-        print!("{buckets} hot buckets, {each_s}/s each on each node: {made} requests, {dry} found nothing");
+        let admitted = flood(&nodes, per_second, Duration::from_secs(seconds)).await;
+        print!("{per_second} new callers/s: {} admitted/s", admitted / seconds);
         written.print();
-        each_s *= 2;
+        tokio::time::sleep(2 * WAIT).await;
     }
     println!("terms: {}", nodes[0].local().term);
     for node in nodes {

@@ -49,10 +49,6 @@ const ENTRY_BYTES: usize = 1024 * 1024;
 /// Maximum size of a proposal, which then gets an entry to itself. Larger than anything the state's own caps allow.
 pub(crate) const PROPOSAL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Minimum interval between two entries with acquires. Where commits are faster than this, the unsynchronized requests
-/// of many nodes would otherwise get one entry each.
-const ACQUIRES_PAUSE: Duration = Duration::from_micros(2_500);
-
 /// How often a new leader checks whether it knows the cluster's time yet.
 const TIME_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -204,7 +200,9 @@ pub(crate) async fn run(
         let began = Instant::now();
         if let Some(written) = append(&engine, &leads, &raft_status, terms, gathered, asking).await {
             if acquires {
-                (serves, serves_from) = (false, began + ACQUIRES_PAUSE);
+                // Where commits are fast, the unsynchronized requests of many nodes would otherwise get one entry each.
+                let pause_us = ::session::pacing::entry_pause_us(raft_status.borrow().peers.len());
+                (serves, serves_from) = (false, began + Duration::from_micros(pause_us));
             }
             on_the_way.push_back(written);
         }

@@ -12,6 +12,7 @@ mod bugs;
 mod charged;
 mod consensus;
 mod costs;
+pub mod crowd;
 mod endings;
 pub mod figures;
 mod leader;

@@ -196,6 +196,7 @@ impl Node {
         ledger.enable_holds();
         if initial.tallies_from == 0 {
             ledger.enable_tallies(&limits, 0);
+            ledger.enable_sticky_shares();
         }
         Self {
             id,
@@ -588,6 +589,7 @@ impl Node {
         }
         if state.tallies {
             self.ledger.enable_tallies(&state.limits, now_us);
+            self.ledger.enable_sticky_shares();
         }
         if context.mutation == Some(Mutation::LateCloseWhileSpendable) {
             for (id, slot) in &self.slots {

@@ -170,7 +170,8 @@ impl Replica {
     }
 
     pub(super) fn serve_soundly(&mut self, acquires: &[Acquire]) -> Served {
-        let sharing = Sharing { members: self.sharers(), tallies: self.applied >= self.tallies_from };
+        let is_upgraded = self.applied >= self.tallies_from;
+        let sharing = Sharing { members: self.sharers(), tallies: is_upgraded, is_sticky: is_upgraded };
         self.buckets.serve(&self.limits, self.at, TERMS, sharing, acquires)
     }
 

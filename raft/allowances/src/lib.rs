@@ -20,7 +20,7 @@ use imbl::OrdMap;
 use machine::{
     At, HOLDS_LEVEL, Name, SHARES_LEVEL, State,
     allowance::{Acquire, AcquireReply, BucketId, Recall, Refill},
-    bucket::{Bucket, Incarnation, Limit, TALLY_LEVEL},
+    bucket::{Bucket, Incarnation, Limit, STICKY_LEVEL, TALLY_LEVEL},
     member::NodeId,
     plan::TokenPlan,
 };
@@ -345,6 +345,9 @@ impl Allowances {
         }
         if state.registry.feature_level >= TALLY_LEVEL {
             lock(&self.inner).ledger.enable_tallies(&state.registry.limits, self.clock.boot_us());
+        }
+        if state.registry.feature_level >= STICKY_LEVEL {
+            lock(&self.inner).ledger.enable_sticky_shares();
         }
         if state.registry.feature_level >= SHARES_LEVEL {
             let number = state.buckets.tenancies.get(&node).map_or(0, |tenancy| tenancy.number);

@@ -5,7 +5,7 @@ use crate::{
     HOLDS_LEVEL, SHARES_LEVEL, adjustment,
     allowance::{self, Acquire, BucketId, Served, Sharing},
     authority,
-    bucket::{QuotaReport, Spent, TALLY_LEVEL, Terms},
+    bucket::{QuotaReport, STICKY_LEVEL, Spent, TALLY_LEVEL, Terms},
     canary,
     cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, EVICTED_PER_INSERT_MAX, SWEEP_PER_ENTRY_MAX},
     cluster,
@@ -240,7 +240,9 @@ impl State {
         if acquires.is_empty() {
             return Served::default();
         }
-        let sharing = Sharing { members: self.sharers(), tallies: self.registry.feature_level >= TALLY_LEVEL };
+        let level = self.registry.feature_level;
+        let sharing =
+            Sharing { members: self.sharers(), tallies: level >= TALLY_LEVEL, is_sticky: level >= STICKY_LEVEL };
         let (at, registry) = (self.at, &self.registry);
         // Voiding a request records a session, which only members may have.
         let is_void = |(_, spent): &(BucketId, Spent)| {

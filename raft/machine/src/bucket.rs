@@ -14,6 +14,7 @@ mod hold;
 mod meter;
 mod quota_report;
 mod shares;
+mod sticky;
 mod tally;
 
 pub use allowances::AllowanceList;
@@ -21,6 +22,7 @@ pub use billing::BucketBilling;
 pub use meter::Meter;
 pub use quota_report::QuotaReport;
 pub use shares::{Share, Shares, WHOLE_RATE};
+pub use sticky::{STICKY_LEVEL, TOKEN_FRACTIONS};
 pub(crate) use tally::QuotaShareWanted;
 pub use tally::{QuotaTally, QuotaUse, StandingAllowance, TALLY_LEVEL};
 
@@ -402,9 +404,14 @@ impl Bucket {
     /// Step 4, instead of an allowance of `least` tokens: grants a share that lasts as long as the node's tenancy.
     /// Returns whether it was granted. It must fit beside the `promised` tokens that others get in the same entry.
     pub fn grant_share(&mut self, at: At, terms: Terms, wanted: &ShareWanted) -> bool {
+        self.grant_share_of_at_least(at, terms, wanted, 0)
+    }
+
+    /// Like [`Bucket::grant_share`], with a minimum for the capacity of a rate's share.
+    fn grant_share_of_at_least(&mut self, at: At, terms: Terms, wanted: &ShareWanted, tokens: u64) -> bool {
         let one_of = wanted.members.max(1);
         let (part, one_of, ends) = match self.rule() {
-            Rule::Rate(rate) => (rate.burst / u64::from(one_of), one_of, Tick(u64::MAX)),
+            Rule::Rate(rate) => ((rate.burst / u64::from(one_of)).max(tokens), one_of, Tick(u64::MAX)),
             Rule::Quota(quota) => {
                 let ttl_us = self.share_ttl_us(at);
                 // A share that expires as soon as an allowance would is not worth granting.

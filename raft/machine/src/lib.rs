@@ -66,7 +66,7 @@ pub use view::View;
 
 /// The highest feature level (version of [`State::apply`]) that this release supports. A cluster uses it once every
 /// member supports it and an operator has raised the cluster's level.
-pub const FEATURE_LEVEL_MAX: u32 = 14;
+pub const FEATURE_LEVEL_MAX: u32 = 15;
 
 /// The feature level that adds standing shares of limits.
 pub const SHARES_LEVEL: u32 = 2;

@@ -38,8 +38,13 @@ impl Plan {
         let acquire =
             Acquire { node: 1, incarnation, request: self.requests, reports: vec![(self.id.clone(), report)], wants };
         let terms = Terms { ttl_us: 2_000_000, margin_us: 1_000 };
-        let served =
-            self.buckets.serve(&self.limits, self.at, terms, Sharing { members: 3, tallies: true }, &[acquire]);
+        let served = self.buckets.serve(
+            &self.limits,
+            self.at,
+            terms,
+            Sharing { members: 3, tallies: true, is_sticky: true },
+            &[acquire],
+        );
         assert!(self.bucket().check(self.buckets.next_allowance, self.at), "{:?}", self.bucket());
         served
     }

@@ -32,7 +32,7 @@ mod slot;
 pub use reservation::{Reservation, Reservations, reserve};
 pub use slot::{HeldAllowance, HeldShare, Slot, TakenTokens, TokenResult, admit, admit_arrived};
 
-use crate::lease::Lease;
+use crate::{lease::Lease, pacing::RequestBudget};
 use account::Account;
 use machine::{
     Name, Registry, Wall,
@@ -43,6 +43,7 @@ use machine::{
 };
 use quotas::CheckRequests;
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering},
 };
@@ -96,6 +97,9 @@ pub struct Ledger {
     due: BTreeSet<(u64, u64)>,
     /// Waiting client requests, by combination of (account number, cost per request).
     waiting: BTreeMap<Vec<(u64, u64)>, WaitingDemand>,
+    /// The number of client requests that have waited.
+    arrivals: u64,
+    budget: RequestBudget,
     requests: u64,
     under_way: Option<PendingAcquire>,
     /// Requests that timed out. Anything that a late reply grants is returned at once.
@@ -110,6 +114,8 @@ pub struct Ledger {
     early_recalls: Vec<(BucketId, AllowanceId)>,
     /// Whether the cluster can keep tokens for calls in flight past an allowance's expiry.
     may_hold: bool,
+    /// Whether the cluster takes back fractions of a token.
+    returns_fractions: bool,
     /// The limits that are quotas; `None` until the cluster keeps tallies.
     quotas: Option<BTreeSet<Name>>,
     check_requests: Arc<CheckRequests>,
@@ -122,7 +128,10 @@ pub struct Ledger {
 #[derive(Clone, Copy, Debug, Default)]
 struct WaitingDemand {
     requests: u64,
-    /// The last request that asked for this combination; 0 if none has. The least recently asked goes first.
+    /// The number of the newest client request; 0 once it was asked for. The newest goes first, because under overload
+    /// the oldest would give up before its tokens arrive.
+    arrival: u64,
+    /// The last request that asked for this combination; 0 if none has. The least recently asked goes next.
     asked: u64,
     /// When to check again after there was nothing to request.
     not_before_us: u64,
@@ -138,6 +147,12 @@ struct PendingAcquire {
     asked: Vec<u64>,
 }
 
+impl PendingAcquire {
+    const fn items(&self) -> usize {
+        self.acquire.wants.len().saturating_add(self.acquire.reports.len())
+    }
+}
+
 /// The request being assembled.
 #[derive(Default)]
 struct AcquireBuilder {
@@ -146,6 +161,12 @@ struct AcquireBuilder {
     asked: Vec<u64>,
     /// The approximate encoded size so far.
     bytes: usize,
+}
+
+impl AcquireBuilder {
+    const fn items(&self) -> usize {
+        self.wants.len().saturating_add(self.reports.len())
+    }
 }
 
 /// The approximate bytes that a bucket's id and a few numbers take in a request.
@@ -166,6 +187,8 @@ impl Ledger {
             next_number: 0,
             due: BTreeSet::new(),
             waiting: BTreeMap::new(),
+            arrivals: 0,
+            budget: RequestBudget::new(pace.patience_us),
             requests: 0,
             under_way: None,
             given_up: Vec::new(),
@@ -175,6 +198,7 @@ impl Ledger {
             generations: BTreeMap::new(),
             early_recalls: Vec::new(),
             may_hold: false,
+            returns_fractions: false,
             quotas: None,
             check_requests: Arc::default(),
             accepted: 0,
@@ -194,6 +218,13 @@ impl Ledger {
         Self { incarnation, ..self }
     }
 
+    /// Lets requests grow to the cluster's caps however slow the replies are, for simulations that show why that is
+    /// wrong.
+    #[must_use]
+    pub fn without_budget(self) -> Self {
+        Self { budget: RequestBudget::unlimited(), ..self }
+    }
+
     /// Returns the slot of a bucket, creating it on first use. `burst` is the capacity under the limit's own rule.
     pub fn slot(&mut self, id: &BucketId, burst: u64, now_us: u64) -> Arc<Slot> {
         let burst = self.own_burst(id).unwrap_or(burst);
@@ -206,7 +237,7 @@ impl Ledger {
         let slot = Arc::new(Slot::new(number, id.clone(), burst, Arc::clone(&self.lease)));
         self.numbers.insert(id.clone(), number);
         let mut account = Account::new(Arc::clone(&slot), now_us);
-        account.may_hold = self.may_hold;
+        (account.may_hold, account.returns_fractions) = (self.may_hold, self.returns_fractions);
         let is_quota = self.quotas.as_ref().is_some_and(|quotas| quotas.contains(&id.limit));
         self.check_requests.attach(&mut account, is_quota, now_us);
         self.accounts.insert(number, account);
@@ -245,7 +276,8 @@ impl Ledger {
             }
         }
         let waiting = self.waiting.entry(combination(parts)).or_default();
-        waiting.requests = waiting.requests.saturating_add(1);
+        self.arrivals = self.arrivals.saturating_add(1);
+        (waiting.requests, waiting.arrival) = (waiting.requests.saturating_add(1), self.arrivals);
     }
 
     /// Unregisters a waiting request that was admitted, was rejected or gave up.
@@ -309,6 +341,14 @@ impl Ledger {
                     self.check_requests.add(account.slot.number);
                 }
             }
+        }
+    }
+
+    /// Call it once the cluster supports [`machine::bucket::STICKY_LEVEL`]. Closes of shares then return fractions of a
+    /// token, so a dry share can be exchanged without loss.
+    pub fn enable_sticky_shares(&mut self) {
+        if !std::mem::replace(&mut self.returns_fractions, true) {
+            self.accounts.values_mut().for_each(|account| account.returns_fractions = true);
         }
     }
 
@@ -383,13 +423,13 @@ impl Ledger {
     /// Returns the request to send to the leader now, if any. The lifetime of its allowances counts from `now_us`, even
     /// if the request is later resent.
     ///
-    /// A request stays within the cluster's caps for one request. Whatever does not fit goes in the next one, oldest
-    /// first, so that every bucket gets its turn.
+    /// A request stays within the node's budget and the cluster's caps. Whatever does not fit goes in a later one.
     pub fn collect(&mut self, now_us: u64) -> Option<Acquire> {
         if let Some(under_way) = &self.under_way {
             if now_us.saturating_sub(under_way.sent_us) < self.pace.patience_us {
                 return None;
             }
+            self.budget.measure(under_way.items(), self.pace.patience_us, now_us);
             self.give_up();
         }
         self.schedule_requested_checks(now_us);
@@ -412,14 +452,21 @@ impl Ledger {
             }
         }
         let request = self.requests.saturating_add(1);
-        let mut turns: Vec<(u64, &Vec<(u64, u64)>)> =
-            self.waiting.iter().map(|(combination, waiting)| (waiting.asked, combination)).collect();
-        if turns.len() > WAITING_WANTS_MAX {
-            turns.sort_unstable();
+        let wants_max = self.budget.waiting_wants().min(WAITING_WANTS_MAX);
+        let mut turns: Vec<_> = self
+            .waiting
+            .iter()
+            .map(|(parts, waiting)| ((Reverse(waiting.arrival), waiting.asked), waiting.requests, parts))
+            .collect();
+        self.budget.leaves_waiting = turns.len() > wants_max;
+        if self.budget.leaves_waiting {
+            // Half of the wants go to the longest queues, which get the most out of one want.
+            turns.select_nth_unstable_by_key(wants_max / 2, |(turn, requests, _)| (Reverse(*requests), *turn));
+            turns.get_mut(wants_max / 2..).unwrap_or_default().sort_unstable();
         }
         let (mut asked, mut not_asked) = (Vec::new(), Vec::new());
-        for (_, combination) in turns {
-            if draft.wants.len() >= WAITING_WANTS_MAX || draft.bytes >= WAITING_BYTES_MAX {
+        for (_, _, combination) in turns {
+            if draft.wants.len() >= wants_max || draft.bytes >= WAITING_BYTES_MAX {
                 break;
             }
             match self.want(combination, now_us) {
@@ -441,7 +488,7 @@ impl Ledger {
         let mut numbers = Vec::new();
         for combination in asked {
             let Some(waiting) = self.waiting.get_mut(&combination) else { continue };
-            waiting.asked = request;
+            (waiting.arrival, waiting.asked) = (0, request);
             for (number, cost) in combination {
                 if let Some(account) = self.accounts.get_mut(&number) {
                     account.asked = account.asked.saturating_add(cost.saturating_mul(waiting.requests));
@@ -485,13 +532,21 @@ impl Ledger {
             }
         }
         let waiting = self.waiting.get(combination)?.requests;
-        (!parts.is_empty()).then_some(Want { parts, waiting, ahead: 0 })
+        // While some combinations must wait for their turn, a queue's length is the best estimate of what follows it.
+        let ahead = if self.budget.leaves_waiting { waiting.saturating_sub(1).saturating_mul(3) } else { 0 };
+        (!parts.is_empty()).then_some(Want { parts, waiting, ahead })
     }
 
     fn check_due_accounts(&mut self, now_us: u64, draft: &mut AcquireBuilder) {
         let due: Vec<u64> =
             self.due.range(..=(now_us, u64::MAX)).map(|(_, number)| *number).take(REPORTS_PER_ACQUIRE_MAX).collect();
+        let full_at = self.budget.full_at(draft.items());
+        self.budget.leaves_due = false;
         for number in due {
+            if draft.items() >= full_at {
+                self.budget.leaves_due = true;
+                break;
+            }
             self.check(number, now_us, false, REPORTS_PER_ACQUIRE_MAX, draft);
         }
     }

@@ -5,6 +5,7 @@
 //! - [`lease`]: a node's right to admit requests.
 //! - [`ledger`]: a node's allowances, spent with an atomic decrement.
 //! - [`local_use`]: what a node admits of a limit while it cannot reach the cluster.
+//! - [`pacing`]: how often the leader serves requests for tokens, and how large they are.
 //!
 //! There is deliberately no I/O, task, system clock or randomness here, so a simulation can drive thousands of runs a
 //! minute through the same code that a node runs. Local times are microseconds of a node's CLOCK_BOOTTIME.
@@ -14,6 +15,7 @@ pub mod lease;
 pub mod lease_table;
 pub mod ledger;
 pub mod local_use;
+pub mod pacing;
 
 /// The assumed clock rate error between machines, in percent. Leases and cluster time allow for it.
 pub const DRIFT_PERCENT: u64 = 1;

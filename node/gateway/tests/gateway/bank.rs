@@ -19,7 +19,7 @@ use tokio::{task::JoinHandle, time::sleep};
 
 const TERMS: Terms = Terms { ttl_us: 20_000_000, margin_us: 1_000_000 };
 /// Quota accounts as at the newest feature level, without standing shares.
-const SHARING: Sharing = Sharing { members: 0, tallies: true };
+const SHARING: Sharing = Sharing { members: 0, tallies: true, is_sticky: true };
 
 /// The cluster's buckets and limit definitions.
 #[derive(Clone, Default)]

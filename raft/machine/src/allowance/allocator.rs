@@ -68,6 +68,8 @@ pub(super) struct Allotment {
     pub(super) short: Option<u64>,
     /// The node reported that it holds no share of this bucket, so it may be granted one.
     pub(super) is_light: bool,
+    /// The tokens left in a share that the same request closed.
+    pub(super) returned: Option<u64>,
     /// The `target` and `call` of the node's [`QuotaReport::WantsShare`].
     pub(super) quota_share: Option<(u64, u64)>,
 }
@@ -97,6 +99,14 @@ struct SpendReport {
     entry: usize,
     acquire: usize,
     spent: Spent,
+}
+
+impl SpendReport {
+    /// The allotment of the same request and bucket, if the request also wants tokens.
+    fn allotment<'a>(&self, allotments: &'a mut [Allotment]) -> Option<&'a mut Allotment> {
+        let place = allotments.binary_search_by_key(&(self.entry, self.acquire), |it| (it.entry, it.acquire));
+        allotments.get_mut(place.ok()?)
+    }
 }
 
 /// One reference to a bucket in a request.
@@ -209,6 +219,7 @@ impl<'a> Allocator<'a> {
                         served: 0,
                         short: None,
                         is_light: false,
+                        returned: None,
                         quota_share: None,
                     });
                 }
@@ -277,7 +288,7 @@ impl<'a> Allocator<'a> {
     }
 
     /// Step 3: records the spend reports. `tenants` says what each request may do with its node's shares.
-    pub(super) fn book(&mut self, tenants: &[Tenant], at: At, terms: Terms) {
+    pub(super) fn book(&mut self, tenants: &[Tenant], at: At, terms: Terms, has_fractions: bool) {
         for report in &self.reports {
             let Some(asked) = self.acquires.get(report.acquire) else { continue };
             let Some(entry) = self.entries.get_mut(report.entry) else { continue };
@@ -288,18 +299,23 @@ impl<'a> Allocator<'a> {
                 Some(QuotaReport::WantsShare { target, call }) => Some((target, call)),
                 _ => None,
             };
-            if (disowns || quota_share.is_some()) && tenant.may_disown {
-                let sought = (report.entry, report.acquire);
-                let place = self.allotments.binary_search_by_key(&sought, |it| (it.entry, it.acquire));
-                if let Some(allotment) = place.ok().and_then(|place| self.allotments.get_mut(place)) {
-                    (allotment.is_light, allotment.quota_share) = (true, quota_share);
-                }
+            if (disowns || quota_share.is_some())
+                && tenant.may_disown
+                && let Some(allotment) = report.allotment(&mut self.allotments)
+            {
+                (allotment.is_light, allotment.quota_share) = (true, quota_share);
             }
             if let Some(report) = of_quota {
                 entry.book_quota(asked, report, at);
                 continue;
             }
             let Some(bucket) = &mut entry.bucket else { continue };
+            let (close, fraction) = if has_fractions { report.spent.split_fraction() } else { (report.spent, 0) };
+            if let Some(share) = bucket.shares().iter().find(|share| share.id == report.spent.allowance)
+                && let Some(allotment) = report.allotment(&mut self.allotments)
+            {
+                allotment.returned = Some(u64::from(share.burst).saturating_sub(close.spent));
+            }
             let bucket = Arc::make_mut(bucket);
             entry.is_changed |= match disowns {
                 true => tenant.may_disown && bucket.disown_share(asked.node),
@@ -308,7 +324,7 @@ impl<'a> Allocator<'a> {
                 }
                 false => {
                     bucket.book(asked.node, asked.incarnation, report.spent)
-                        || (tenant.holds && bucket.close_share(asked.node, report.spent))
+                        || (tenant.holds && bucket.close_share_exactly(asked.node, close, fraction))
                 }
             };
         }
@@ -336,6 +352,17 @@ impl<'a> Allocator<'a> {
             recalls.extend(bucket.share_holders().take(room).map(recall));
         }
         recalls
+    }
+
+    /// Recalls the large shares of subjects that are no longer sticky. The buckets keep granting shares.
+    pub(super) fn oversized_shares(&self, members: u32) -> impl Iterator<Item = Recall> {
+        let light = self.allotments.iter().filter(|allotment| allotment.is_light && allotment.granted > 0);
+        let recalls = light.filter_map(move |allotment| {
+            let (entry, node) = (self.entries.get(allotment.entry)?, self.acquires.get(allotment.acquire)?.node);
+            let shares = entry.bucket.as_ref()?.oversized_shares(node, members);
+            Some(shares.map(|(node, share)| Recall { node, bucket: entry.id.clone(), share }))
+        });
+        recalls.flatten()
     }
 
     /// The current remainder for each report on a standing share of a quota, with the index of its request.

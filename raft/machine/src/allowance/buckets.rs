@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     bucket::{Allowance, AllowanceId, Bucket, Incarnation, QuotaReport, QuotaShareWanted, Share, ShareWanted, Terms},
-    cap::{ACQUIRES_PER_ENTRY_MAX, BUCKETS_MAX, REPORTS_PER_ACQUIRE_MAX, SHARES_MAX},
+    cap::{ACQUIRES_PER_ENTRY_MAX, BUCKETS_MAX, RECALLS_PER_ENTRY_MAX, REPORTS_PER_ACQUIRE_MAX, SHARES_MAX},
     limit::Rule,
     member::NodeId,
     plan::LimitSource,
@@ -61,6 +61,8 @@ pub struct Sharing {
     pub members: u32,
     /// Whether quotas keep tallies: see [`crate::bucket::TALLY_LEVEL`].
     pub tallies: bool,
+    /// Whether shares are sized by the nodes in use: see [`crate::bucket::STICKY_LEVEL`].
+    pub is_sticky: bool,
 }
 
 impl Buckets {
@@ -71,7 +73,7 @@ impl Buckets {
         limits: &impl LimitSource,
         at: At,
         terms: Terms,
-        Sharing { members, tallies }: Sharing,
+        sharing @ Sharing { members, tallies, is_sticky }: Sharing,
         acquires: &[Acquire],
     ) -> Served {
         let tenants: Vec<Tenant> = match members {
@@ -81,7 +83,7 @@ impl Buckets {
         let mut allocator = Allocator::load(&self.buckets, (limits, at.wall), acquires, BUCKETS_MAX, tallies);
         allocator.refill_and_expire(at, &self.tenancies);
         let terms = terms.clamped();
-        allocator.book(&tenants, at, terms);
+        allocator.book(&tenants, at, terms, is_sticky);
         if tallies {
             allocator.acquires.iter().for_each(|acquire| self.skip_void_requests(acquire));
         }
@@ -91,8 +93,12 @@ impl Buckets {
             allotment.quota_share.take_if(|_| fresh.get(allotment.acquire) != Some(&true));
         }
         AllocationBatch::new(&mut allocator, at, terms, self.next_allowance).divide();
-        let recalls = if members == 0 { Vec::new() } else { allocator.recall(at) };
-        self.record_grants(&mut allocator, &tenants, at, terms, members);
+        let mut recalls = if members == 0 { Vec::new() } else { allocator.recall(at) };
+        self.record_grants(&mut allocator, &tenants, at, terms, sharing);
+        if is_sticky {
+            recalls
+                .extend(allocator.oversized_shares(members).take(RECALLS_PER_ENTRY_MAX.saturating_sub(recalls.len())));
+        }
         let answers = answers(&allocator, &tenants, acquires.len(), at);
         let served = allocator.acquires;
         allocator.store(&mut self.buckets, &mut self.shares, &mut self.usage, at.wall);
@@ -112,7 +118,14 @@ impl Buckets {
     }
 
     /// Turns allotments into allowances and shares. Allowances come first, because a share also takes leftover tokens.
-    fn record_grants(&mut self, allocator: &mut Allocator<'_>, tenants: &[Tenant], at: At, terms: Terms, members: u32) {
+    fn record_grants(
+        &mut self,
+        allocator: &mut Allocator<'_>,
+        tenants: &[Tenant],
+        at: At,
+        terms: Terms,
+        Sharing { members, is_sticky, .. }: Sharing,
+    ) {
         let allotments = std::mem::take(&mut allocator.allotments);
         let granted = || allotments.iter().filter(|allotment| allotment.granted > 0 || allotment.quota_share.is_some());
         for allotment in granted().filter(|allotment| !allotment.is_light) {
@@ -130,6 +143,9 @@ impl Buckets {
                 if let Some(((target, call), acquire)) =
                     allotment.quota_share.zip(allocator.acquires.get(allotment.acquire))
                 {
+                    let bucket = allocator.entries.get(allotment.entry).and_then(|entry| entry.bucket.as_deref());
+                    let members = if is_sticky { Bucket::quota_sharers(bucket, share.node, members) } else { members };
+                    let share = ShareWanted { members, ..share };
                     self.record_quota_share(
                         allocator,
                         allotment,
@@ -140,7 +156,12 @@ impl Buckets {
                     continue;
                 }
                 let bucket = allocator.entries.get_mut(allotment.entry).filter(|_| room > 0);
-                if bucket.and_then(|entry| entry.open(at)).is_some_and(|it| it.grant_share(at, terms, &share)) {
+                let has_run_dry = allotment.returned.is_some_and(|returned| returned < allotment.granted);
+                let grant = |bucket: &mut Bucket| match is_sticky {
+                    true => bucket.grant_sticky_share(at, terms, &share, has_run_dry),
+                    false => bucket.grant_share(at, terms, &share),
+                };
+                if bucket.and_then(|entry| entry.open(at)).is_some_and(grant) {
                     self.next_allowance = self.next_allowance.saturating_add(1);
                     room = room.saturating_sub(1);
                 } else {

@@ -2,7 +2,7 @@
 //! meter does not know whether nodes have spent what they were granted. The gateway also uses it, for limits with
 //! `scope: node`.
 
-use super::shares::WHOLE_RATE;
+use super::{TOKEN_FRACTIONS, shares::WHOLE_RATE};
 use crate::{
     cap::LIMIT_TOKENS_MAX,
     limit::{Quota, Rate, Rule},
@@ -178,6 +178,14 @@ impl Meter {
                 *level = level.saturating_add(parts(tokens, rule)).min(room(rule, outstanding));
             }
             Self::Quota { used, .. } => *used = used.saturating_sub(tokens),
+        }
+    }
+
+    /// Like [`Meter::give_back`], for a fraction of a rate's token.
+    pub(super) fn give_back_fraction(&mut self, fraction: u64, outstanding: u64) {
+        if let Self::Rate { rule, level, .. } = self {
+            *level =
+                level.saturating_add(parts(fraction, rule) / u128::from(TOKEN_FRACTIONS)).min(room(rule, outstanding));
         }
     }
 

@@ -29,6 +29,10 @@ const OWED_US: u64 = 3_600_000_000;
 /// idle ones are closed in batches.
 const SHARE_CHECKS_PER_IDLE: u64 = 8;
 
+/// A dry share is exchanged only if it has lasted this long for each request that it can hold. A busier subject gets
+/// allowances in advance instead, so that its requests do not wait.
+const EXCHANGE_US_PER_REQUEST: u64 = 250_000;
+
 /// The lowest request cost in each bucket. A denial does not say which cost was denied, but it was at least this one.
 pub(super) fn least_costs(wants: &[Want]) -> BTreeMap<&BucketId, u64> {
     let mut costs = BTreeMap::new();
@@ -65,6 +69,8 @@ pub(super) struct Account {
     /// Whether the cluster supports [`Spent::hold`]. If not, reserved tokens count as spent when an allowance is
     /// closed.
     pub(super) may_hold: bool,
+    /// Whether the cluster supports [`Spent::less_fraction`].
+    pub(super) returns_fractions: bool,
     /// Tokens spent from allowances that are no longer in the slot.
     spent_before: u64,
     /// The time of the last demand measurement, and the total spent by then.
@@ -79,6 +85,8 @@ pub(super) struct Account {
     used_spent: u64,
     /// The cluster granted less than was requested, so the bucket is contended.
     is_tight: bool,
+    /// The last reply granted or left at least a third of the burst.
+    is_stocked: bool,
     /// Tokens held after the last reply that would outlast an election.
     topped_up: u64,
     /// The standing share's `used` counter when it was last seen to change, and the time of that.
@@ -127,6 +135,7 @@ impl Account {
             closes: Vec::new(),
             in_flight: Vec::new(),
             may_hold: false,
+            returns_fractions: false,
             spent_before: 0,
             checked_us: now_us,
             checked_spent: 0,
@@ -135,6 +144,7 @@ impl Account {
             spent_us: now_us,
             used_spent: 0,
             is_tight: false,
+            is_stocked: false,
             topped_up: 0,
             share_used: 0,
             share_used_us: 0,
@@ -207,8 +217,9 @@ impl Account {
     pub(super) fn close_share(&mut self, now_us: u64) {
         self.close_quota_share();
         if let Some(share) = self.slot.share.swap(None) {
-            let left = share.close(now_us);
-            self.closes.push((share.id, share.burst.saturating_sub(left)));
+            let (left, fraction) = share.close(now_us);
+            let fraction = if self.returns_fractions { fraction } else { 0 };
+            self.closes.push((share.id, Spent::less_fraction(share.burst.saturating_sub(left), fraction)));
         }
     }
 
@@ -221,6 +232,8 @@ impl Account {
 
     /// Closes the standing share if it can never cover a waiting request's cost: its capacity is too small, or it is a
     /// quota's share with too few tokens left. The node can then request another.
+    ///
+    /// A light subject's dry share is closed too, because its successor arrives full and may be larger.
     pub(super) fn close_share_if_too_small(&mut self, cost: u64, now_us: u64) {
         let fits = cost <= self.slot.burst.load(Ordering::Relaxed);
         if fits && self.slot.standing.load().iter().all(|it| it.left() < cost || it.deadline_us <= now_us) {
@@ -229,8 +242,16 @@ impl Account {
         let share = self.slot.share.load_full();
         // Keep a share with reservations, or tokens that calls return would be lost. Allowances serve meanwhile.
         let is_used_up = |share: &LocalShare| share.level(now_us) < cost && !share.is_reserved();
-        let is_too_small =
-            |share: &LocalShare| cost > share.burst || (share.deadline_us < u64::MAX && is_used_up(share));
+        let is_light = |share: &LocalShare| {
+            let lasted_us = (share.burst / cost.max(1)).saturating_mul(EXCHANGE_US_PER_REQUEST);
+            self.returns_fractions
+                && self.demand == 0
+                && self.is_stocked
+                && now_us.saturating_sub(share.received_us) >= lasted_us
+        };
+        let is_too_small = |share: &LocalShare| {
+            cost > share.burst || (is_used_up(share) && (share.deadline_us < u64::MAX || is_light(share)))
+        };
         if share.is_some_and(|share| is_too_small(&share)) {
             self.close_share(now_us);
         }
@@ -467,6 +488,8 @@ impl Account {
     pub(super) fn was_answered(&mut self, now_us: u64, pace: RefreshSettings) {
         if self.asked > 0 {
             self.is_tight = self.received < self.asked;
+            let stock = self.received.saturating_add(self.slot.left.load(Ordering::Relaxed));
+            self.is_stocked = stock.saturating_mul(3) > self.slot.burst.load(Ordering::Relaxed);
             self.topped_up = self.slot.remaining(now_us.saturating_add(pace.election_us));
         }
         self.asked = 0;

@@ -37,6 +37,7 @@ impl Ledger {
             return false;
         };
         self.accepted = request;
+        self.budget.measure(under_way.items(), now_us.saturating_sub(under_way.sent_us), now_us);
         for (id, spent) in &under_way.acquire.reports {
             if let Some(account) = self.account_mut(id) {
                 account.was_reported(spent);

@@ -5,7 +5,7 @@
 
 use machine::{
     allowance::{Refill, ShareGrant},
-    bucket::AllowanceId,
+    bucket::{AllowanceId, TOKEN_FRACTIONS},
 };
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -189,9 +189,13 @@ impl LocalShare {
     }
 
     fn level_of(&self, used: u64, now_us: u64) -> u64 {
+        self.units_left(used, now_us) / self.token.max(1)
+    }
+
+    fn units_left(&self, used: u64, now_us: u64) -> u64 {
         let refilled = self.refilled(now_us);
         let missing = used.max(self.floor(refilled)).saturating_sub(refilled);
-        (self.burst * self.token).saturating_sub(missing) / self.token.max(1)
+        (self.burst * self.token).saturating_sub(missing)
     }
 
     /// The raw `used` counter, which changes with every token taken.
@@ -199,12 +203,14 @@ impl LocalShare {
         self.used.load(Ordering::Acquire)
     }
 
-    /// Permanently stops spending, and only then returns the remaining tokens.
+    /// Permanently stops spending, and only then returns the remaining tokens: whole ones, and a fraction.
     ///
     /// INVARIANT: tokens reported as remaining can no longer be spent (checked by `closing_a_share_under_concurrent_spending_conserves_tokens`).
-    pub(super) fn close(&self, now_us: u64) -> u64 {
+    pub(super) fn close(&self, now_us: u64) -> (u64, u64) {
         let used = self.used.swap(CLOSED, Ordering::AcqRel);
-        if used == CLOSED { 0 } else { self.level_of(used, now_us) }
+        let (units, token) = (if used == CLOSED { 0 } else { self.units_left(used, now_us) }, self.token.max(1));
+        let fraction = u128::from(units % token) * u128::from(TOKEN_FRACTIONS) / u128::from(token);
+        (units / token, u64::try_from(fraction).unwrap_or(0))
     }
 }
 

@@ -247,7 +247,7 @@ fn grant_all(asked: &Acquire, first: u64) -> AcquireReply {
 #[test]
 fn acquires_are_bounded_and_every_bucket_gets_a_turn() {
     const COUNT: usize = 20_000;
-    let mut ledger = Ledger::new(1, 77, PACE);
+    let mut ledger = Ledger::new(1, 77, PACE).without_budget();
     let slots: Vec<_> = (0..COUNT).map(|number| vec![(ledger.slot(&id_of(number), 1_000, 0), 1)]).collect();
     slots.iter().for_each(|parts| ledger.wait(parts));
     let mut asked = BTreeSet::new();
@@ -290,7 +290,7 @@ fn reports_that_do_not_fit_an_acquire_are_sent_later() {
 #[test]
 fn closing_takes_as_many_requests_as_it_needs() {
     const COUNT: usize = 40_000;
-    let mut ledger = Ledger::new(1, 77, PACE);
+    let mut ledger = Ledger::new(1, 77, PACE).without_budget();
     let slots: Vec<_> = (0..COUNT).map(|number| vec![(ledger.slot(&id_of(number), 1, 0), 1)]).collect();
     slots.iter().for_each(|parts| ledger.wait(parts));
     let mut granted = 0;

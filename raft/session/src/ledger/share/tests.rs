@@ -54,6 +54,13 @@ fn ledger() -> Ledger {
     ledger
 }
 
+#[test]
+fn a_close_rounds_the_refilled_fraction_down() {
+    let close_after = |us: u64| LocalShare::new(&share("l", 1, 2), 0, 0).close(us);
+    // The refill is 1 % slow, so a second brings 0.99 tokens: 1,013.76 parts of 1,024.
+    assert_eq!([0, SECOND_US, 60 * SECOND_US].map(close_after), [(2, 0), (2, 1_013), (10, 0)]);
+}
+
 fn one(ledger: &mut Ledger, limit: &str) -> Vec<(Arc<Slot>, u64)> {
     vec![(ledger.slot(&id(limit), 30, 0), 1)]
 }
@@ -235,7 +242,7 @@ fn closing_a_share_under_concurrent_spending_conserves_tokens() {
         let (spent, left) = std::thread::scope(|scope| {
             let worker = || (0..400).filter(|_| share.take(1, 1).is_some()).count() as u64;
             let workers = [scope.spawn(worker), scope.spawn(worker)];
-            let closer = scope.spawn(|| share.close(1));
+            let closer = scope.spawn(|| share.close(1).0);
             (workers.map(|worker| worker.join().unwrap()).iter().sum::<u64>(), closer.join().unwrap())
         });
         assert_eq!(spent + left, 1_000);

@@ -1,0 +1,120 @@
+//! Bounds the load that limits put on the leader: how often it writes an entry, and how much a node asks for at once.
+//! Neither affects safety, because a late or missing request only leaves tokens in the bucket.
+
+/// The pause between two entries for each member, because every member receives and applies every entry.
+const PAUSE_PER_MEMBER_US: u64 = 500;
+/// The shortest and the longest pause: 400 and 40 entries a second. A recall needs up to three entries within 100 ms.
+const PAUSE_US: (u64, u64) = (2_500, 25_000);
+
+/// The smallest budget, and the budget of a new process.
+const ITEMS_MIN: usize = 32;
+const ITEMS_FIRST: usize = 2_048;
+/// The fastest round trip is that of the last one to two such periods.
+const FASTEST_PERIOD_US: u64 = 10_000_000;
+
+/// The minimum interval between two log entries with requests for tokens.
+#[must_use]
+pub fn entry_pause_us(members: usize) -> u64 {
+    (members as u64).saturating_mul(PAUSE_PER_MEMBER_US).clamp(PAUSE_US.0, PAUSE_US.1)
+}
+
+/// How many wants and reports (*items*) a node puts into one request. The budget shrinks when replies are slow.
+///
+/// Without it, a slow reply makes the next request larger, and that makes the next reply slower still. In the end every
+/// grant has expired before it arrives.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RequestBudget {
+    items: usize,
+    /// How long a grant lasts.
+    lifetime_us: u64,
+    /// The fastest round trips of the previous and the current period.
+    fastest_us: [u64; 2],
+    period: u64,
+    /// Whether the last request left out waiting requests, and whether it left out accounts that were due.
+    pub(crate) leaves_waiting: bool,
+    pub(crate) leaves_due: bool,
+}
+
+impl RequestBudget {
+    pub(crate) const fn new(lifetime_us: u64) -> Self {
+        let fastest_us = [u64::MAX; 2];
+        Self { items: ITEMS_FIRST, lifetime_us, fastest_us, period: 0, leaves_waiting: false, leaves_due: false }
+    }
+
+    /// A budget that never restricts a request.
+    pub(crate) const fn unlimited() -> Self {
+        Self { items: usize::MAX, ..Self::new(u64::MAX) }
+    }
+
+    /// The most wants for waiting requests. Each comes with about one report. While renewals and reports are behind
+    /// they get most of the budget, because one renewal serves many requests.
+    pub(crate) const fn waiting_wants(&self) -> usize {
+        self.items / if self.leaves_due { 4 } else { 2 }
+    }
+
+    /// The size at which a request is full, if waiting requests take `waiting` items of it.
+    pub(crate) fn full_at(&self, waiting: usize) -> usize {
+        self.items.max(waiting.saturating_add(self.items / 4))
+    }
+
+    /// Records that a request of `items` was answered or abandoned after `took_us`.
+    pub(crate) fn measure(&mut self, items: usize, took_us: u64, now_us: u64) {
+        let (period, [_, current_us]) = (now_us / FASTEST_PERIOD_US, self.fastest_us);
+        self.fastest_us =
+            if period == self.period { [self.fastest_us[0], current_us.min(took_us)] } else { [current_us, took_us] };
+        self.period = period;
+        let target_us = self.target_us();
+        if took_us > target_us {
+            // A small request says nothing about the size at which requests become slow.
+            if items > ITEMS_MIN {
+                let fitting = (items as u64).saturating_mul(target_us / 8 * 5) / took_us;
+                self.items = usize::try_from(fitting).unwrap_or(usize::MAX).clamp(ITEMS_MIN, self.items);
+            }
+        } else if self.leaves_waiting || self.leaves_due {
+            self.items = self.items.saturating_add(if took_us < target_us / 3 { self.items } else { self.items / 8 });
+        }
+    }
+
+    /// The longest acceptable round trip. It allows for a slow disk or network, which smaller requests would not help.
+    ///
+    /// The allowance is less than what a cut of the budget saves. Otherwise the target would rise in every period.
+    fn target_us(&self) -> u64 {
+        let [previous_us, current_us] = self.fastest_us;
+        (previous_us.min(current_us) / 4).saturating_mul(5).clamp(self.lifetime_us / 20, self.lifetime_us / 4)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The budget and the round trip after a minute of full requests, each of which takes `fixed_us` and 100 µs an item.
+    fn settled(mut budget: RequestBudget, now_us: &mut u64, fixed_us: u64) -> (RequestBudget, u64) {
+        let (until_us, mut took_us) = (*now_us + 60_000_000, 0);
+        budget.leaves_due = true;
+        while *now_us < until_us {
+            took_us = fixed_us + 100 * budget.items as u64;
+            *now_us += took_us;
+            budget.measure(budget.items, took_us, *now_us);
+        }
+        (budget, took_us)
+    }
+
+    #[test]
+    fn the_budget_follows_the_leader_and_allows_for_a_slow_disk() {
+        let mut now_us = 0;
+        let (budget, took_us) = settled(RequestBudget::new(2_000_000), &mut now_us, 2_000);
+        assert!((60_000..120_000).contains(&took_us), "{took_us}");
+        let (budget, took_us) = settled(budget, &mut now_us, 150_000);
+        assert!(budget.items > 500 && took_us < 600_000, "{budget:?} in {took_us}");
+        let (_, took_us) = settled(budget, &mut now_us, 2_000);
+        assert!(took_us < 120_000, "{took_us}");
+    }
+
+    #[test]
+    fn a_small_request_that_meets_an_election_keeps_the_budget() {
+        let mut budget = RequestBudget::new(2_000_000);
+        budget.measure(4, 900_000, 1);
+        assert_eq!(budget.items, ITEMS_FIRST);
+    }
+}
