@@ -82,10 +82,13 @@ pub struct CrowdFigures {
     pub excess: u64,
 }
 
+/// The one bucket of a request, and its cost.
+type RequestParts = [(Arc<Slot>, u64); 1];
+
 struct CrowdNode {
     ledger: Ledger,
     /// The waiting requests of each caller, by their deadlines.
-    queues: BTreeMap<u64, ([(Arc<Slot>, u64); 1], VecDeque<u64>)>,
+    queues: BTreeMap<u64, (RequestParts, VecDeque<u64>)>,
     waiting: usize,
     wake_us: u64,
 }

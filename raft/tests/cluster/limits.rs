@@ -145,6 +145,21 @@ async fn nodes_together_admit_exactly_the_quota_and_then_reject_locally() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_caller_on_one_node_gets_a_share_of_a_burst_smaller_than_the_cluster() {
+    let cluster = Cluster::of(5).await;
+    put(&cluster, "pace", Rule::Rate(Rate { tokens: 1, period_us: 3_600_000_000, burst: 4 })).await;
+    let (home, other) = (Worker::of(&cluster, 4, "pace", 4), Worker::of(&cluster, 2, "pace", 4));
+    for capacity in [1, 2] {
+        let is_admitted = async || matches!(home.request().await, TokenResult::Admitted { .. }).then_some(());
+        until("an admission", is_admitted).await;
+        assert_eq!(home.parts[0].0.held_share(Real.boot_us()).map(|share| share.burst), Some(capacity));
+        // A share that runs dry sooner belongs to a busy caller, and is not exchanged.
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+    assert_eq!(other.use_up().await, 2, "the token in the share is recalled");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_under_two_limits_is_charged_to_both_or_neither() {
     let cluster = Cluster::of(3).await;
     put(&cluster, "narrow", quota(50)).await;
