@@ -1,9 +1,11 @@
 //! Building blocks that know nothing of requests: socket writers, buffers and their budget, and random numbers.
 
 pub(crate) mod batch;
+pub(crate) mod client_socket;
 pub(crate) mod coalesced_writer;
 pub(crate) mod gathered_writer;
 pub(crate) mod held;
 pub(crate) mod memory;
+pub(crate) mod pipe;
 pub(crate) mod random;
 pub(crate) mod secret;

@@ -16,7 +16,10 @@ pub use crate::tls::{CertificateError, Certificates, ClientAuthorities, Expiry, 
 pub use proxy_protocol::skip_proxy_header;
 
 use crate::{
-    io::coalesced_writer::CoalescedWriter,
+    io::{
+        client_socket::{ClientListener, ClientSocket},
+        coalesced_writer::CoalescedWriter,
+    },
     options::GatewayStartError,
     request::connection::{self, Protocol},
     state::{challenges, worker::Worker},
@@ -24,6 +27,7 @@ use crate::{
 };
 use admission::{AdmittedConnection, ConnectionAdmission};
 use arc_swap::ArcSwap;
+use bytes::BytesMut;
 use connections::{ConnectionPermit, ConnectionPhase, FIRST_BYTES_TIMEOUT};
 use futures::future::BoxFuture;
 use metrics::counter;
@@ -32,11 +36,7 @@ use rustls::{ServerConfig, server::Acceptor};
 use socket2::SockFilter;
 use socket2::{Domain, Socket, Type};
 use std::{fmt, io, net::SocketAddr, sync::Arc, time::Duration};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
-    time::timeout,
-};
+use tokio::{io::AsyncWriteExt, time::timeout};
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, server::TlsStream};
 
 /// Connections that wait to be accepted.
@@ -107,6 +107,8 @@ fn socket(address: SocketAddr, shares: bool) -> io::Result<std::net::TcpListener
         socket.set_reuse_port(true)?;
     }
     socket.set_nonblocking(true)?;
+    // For the accepted sockets. Responses are written whole: waiting for more to send would only delay them.
+    socket.set_tcp_nodelay(true)?;
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
@@ -115,7 +117,7 @@ fn socket(address: SocketAddr, shares: bool) -> io::Result<std::net::TcpListener
 pub(crate) async fn accept(worker: Arc<Worker>, listener: Listener) {
     let _accepting = ActiveListener(Arc::clone(&worker));
     let Listener { socket, tls } = listener;
-    let listener = match TcpListener::from_std(socket) {
+    let listener = match ClientListener::new(socket) {
         Ok(listener) => listener,
         Err(error) => {
             tracing::error!(%error, "cannot accept connections on a listener");
@@ -132,26 +134,22 @@ pub(crate) async fn accept(worker: Arc<Worker>, listener: Listener) {
 /// Accepts the connections that the kernel has established or is establishing for this listener, then closes it.
 /// Clients consider them open and may already have sent a request, and closing at once would reset them. Other
 /// listeners on the same port do not take them over.
-async fn close(admission: &Arc<ConnectionAdmission>, listener: TcpListener) {
+async fn close(admission: &Arc<ConnectionAdmission>, listener: ClientListener) {
     if admission.worker.shared.draining.last_call().is_zero() {
         return;
     }
     // From here on the kernel ignores new connection attempts. A client that retries after a second is refused, and
     // knows that the node has received nothing from it.
     #[cfg(target_os = "linux")]
-    if let Err(error) = socket2::SockRef::from(&listener).attach_filter(&NO_NEW_CONNECTIONS) {
+    if let Err(error) = listener.socket().attach_filter(&NO_NEW_CONNECTIONS) {
         tracing::warn!(
             %error,
             "cannot block new connections before closing a listener: connecting clients may be reset"
         );
     }
     let _ = timeout(ACCEPT_QUEUE_DRAIN_TIMEOUT, admission.admit_all(&listener)).await;
-    let Ok(listener) = listener.into_std() else { return };
-    while let Ok((stream, peer)) = listener.accept() {
-        let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
-        if let Ok(stream) = stream {
-            admission.admit(stream, peer);
-        }
+    while let Ok((stream, peer)) = listener.accept_queued() {
+        admission.admit(stream, peer);
     }
 }
 
@@ -164,35 +162,35 @@ impl Drop for ActiveListener {
     }
 }
 
-async fn plain(place: AdmittedConnection, stream: TcpStream, peer: SocketAddr) {
-    // Boxed so that the setup state is freed before the connection is served.
-    if let Some(served) = Box::pin(identified(&place, stream, peer)).await {
-        served.await;
-    }
+async fn plain(place: AdmittedConnection, mut stream: ClientSocket, peer: SocketAddr) {
+    let served = {
+        let mut prefix = wire::read_arrived(&mut stream);
+        let protocol = match protocol_of(&prefix) {
+            Some(protocol) => protocol,
+            None => {
+                let patience = place.worker().shared.settings.caps.header_read_timeout;
+                // Boxed so that the setup state is freed before the connection is served.
+                let sniffing = Box::pin(patiently(&place, patience, "head", sniff(&mut stream, &mut prefix)));
+                let Some(Some(protocol)) = sniffing.await else { return };
+                protocol
+            }
+        };
+        place.state.set(ConnectionPhase::Started);
+        serving::serve(&place, peer, None, protocol, CoalescedWriter(stream), prefix)
+    };
+    served.await;
 }
 
 async fn encrypted(
     place: AdmittedConnection,
     counted: ConnectionPermit,
-    stream: TcpStream,
+    stream: ClientSocket,
     peer: SocketAddr,
     tls: Arc<WorkerTls>,
 ) {
     if let Some(served) = Box::pin(secured(&place, counted, stream, peer, tls)).await {
         served.await;
     }
-}
-
-/// Detects the protocol of a plaintext connection. Returns the future that serves it.
-async fn identified(
-    place: &AdmittedConnection,
-    mut stream: TcpStream,
-    peer: SocketAddr,
-) -> Option<BoxFuture<'static, ()>> {
-    let patience = place.worker().shared.settings.caps.header_read_timeout;
-    let (protocol, prefix) = patiently(place, patience, "head", sniff(&mut stream)).await??;
-    place.state.set(ConnectionPhase::Started);
-    Some(serving::serve(place, peer, None, protocol, CoalescedWriter(stream), &prefix))
 }
 
 /// Waits for a step of connection setup, with the timeout `patience`. Gives up earlier if the node's shutdown grace
@@ -211,33 +209,36 @@ async fn patiently<T>(
 }
 
 /// Reads until the client's protocol is known. `None` if the client disconnects.
-async fn sniff(stream: &mut TcpStream) -> Option<(Protocol, Vec<u8>)> {
-    let mut prefix = Vec::with_capacity(PREFACE.len());
+async fn sniff(stream: &mut ClientSocket, prefix: &mut BytesMut) -> Option<Protocol> {
     loop {
-        let mut limited = (&mut *stream).take((PREFACE.len() - prefix.len()) as u64);
-        if limited.read_buf(&mut prefix).await.ok()? == 0 {
+        if !std::future::poll_fn(|cx| wire::poll_append(stream, prefix, cx)).await.is_ok_and(|bytes| bytes > 0) {
             return None;
         }
-        if !PREFACE.starts_with(&prefix) {
-            return Some((Protocol::Http1, prefix));
-        }
-        if prefix.len() == PREFACE.len() {
-            return Some((Protocol::Http2, prefix));
+        if let Some(protocol) = protocol_of(prefix) {
+            return Some(protocol);
         }
     }
+}
+
+/// The protocol of a plaintext connection that begins with `prefix`. `None` if that is too short to tell.
+fn protocol_of(prefix: &[u8]) -> Option<Protocol> {
+    if prefix.starts_with(PREFACE) {
+        return Some(Protocol::Http2);
+    }
+    (!PREFACE.starts_with(prefix)).then_some(Protocol::Http1)
 }
 
 /// Performs the TLS handshake. Returns the future that serves the connection.
 async fn secured(
     place: &AdmittedConnection,
     _counted: ConnectionPermit,
-    stream: TcpStream,
+    mut stream: ClientSocket,
     peer: SocketAddr,
     tls: Arc<WorkerTls>,
 ) -> Option<BoxFuture<'static, ()>> {
     let shared = &place.worker().shared;
     let patience = shared.settings.caps.handshake_timeout;
-    patiently(place, patience.min(FIRST_BYTES_TIMEOUT), "handshake", stream.readable()).await?.ok()?;
+    patiently(place, patience.min(FIRST_BYTES_TIMEOUT), "handshake", stream.stream().ok()?.readable()).await?.ok()?;
     place.state.set(ConnectionPhase::Started);
     let challenges = shared.challenges.load().tls();
     let handshake = accept_tls(Arc::clone(&tls.config), challenges, CoalescedWriter(stream));
@@ -258,7 +259,7 @@ async fn secured(
     let protocol = if session.alpn_protocol() == Some(b"h2") { Protocol::Http2 } else { Protocol::Http1 };
     let shown = tls.shown(session.server_name(), identity);
     // Boxed, because the stream is large and moved several times.
-    Some(serving::serve(place, peer, Some(shown), protocol, Box::new(stream), &[]))
+    Some(serving::serve(place, peer, Some(shown), protocol, Box::new(stream), BytesMut::new()))
 }
 
 /// Performs the handshake. `challenges` is the configuration for CAs that validate a domain, while ACME challenges are
@@ -266,10 +267,24 @@ async fn secured(
 async fn accept_tls(
     config: Arc<ServerConfig>,
     challenges: Option<Arc<ServerConfig>>,
-    stream: CoalescedWriter<TcpStream>,
-) -> io::Result<TlsStream<CoalescedWriter<TcpStream>>> {
+    stream: CoalescedWriter<ClientSocket>,
+) -> io::Result<TlsStream<CoalescedWriter<ClientSocket>>> {
     let Some(challenges) = challenges else { return TlsAcceptor::from(config).accept(stream).await };
     let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     let offered = begun.client_hello().alpn().map(|mut offered| offered.any(|one| one == challenges::PROTOCOL));
     begun.into_stream(if offered == Some(true) { challenges } else { config }).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_accepted_socket_sends_without_delay() {
+        let (address, mut listeners) = open("127.0.0.1:0".parse().unwrap(), 1).unwrap();
+        let listener = ClientListener::new(listeners.remove(0)).unwrap();
+        let _client = std::net::TcpStream::connect(address).unwrap();
+        let (mut socket, _) = listener.accept().await.unwrap();
+        assert!(socket.stream().unwrap().nodelay().unwrap());
+    }
 }

@@ -20,6 +20,7 @@ use super::{
     body::UploadBody,
     pool::{Permit, SendFailure},
 };
+use crate::io::pipe::Pipe;
 use bytes::Bytes;
 use http::{Method, Response};
 use http_body::{Frame, SizeHint};
@@ -28,6 +29,7 @@ use inbox::Inbox;
 use overtaken::OvertakenStream;
 use request_writer::{RequestWriter, SendError};
 use std::{
+    os::fd::AsFd,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -166,6 +168,20 @@ impl Http1Connection {
                 Ok(false) | Err(_) => return Poll::Ready(Some(Err(BrokenResponse))),
             }
         }
+    }
+
+    /// Moves the next bytes of a body with a length into a pipe, if the connection has no TLS. Returns how many.
+    pub(super) fn splice_into(&mut self, pipe: &mut Pipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
+        let (UpstreamStream::Plain(stream), Some(left)) = (&self.stream, self.body.bytes_left()) else { return 0 };
+        // Polling also spends the task's budget, so that a fast stream lets other requests run.
+        if !self.inbox.come.is_empty() || !matches!(stream.0.poll_read_ready(cx), Poll::Ready(Ok(()))) {
+            return 0;
+        }
+        // INVARIANT: the socket stays marked as readable, so `is_closed` finds any bytes after the body:
+        // `bytes_after_a_long_body_reach_no_client`.
+        let bytes = pipe.fill(stream.0.as_fd(), usize::try_from(left).map_or(bytes_max, |left| left.min(bytes_max)));
+        self.body.skip(bytes as u64);
+        bytes
     }
 
     /// Whether the response has been read to its end.

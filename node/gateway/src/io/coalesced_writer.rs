@@ -3,41 +3,17 @@
 //! Longer messages are not copied.
 
 use smallvec::SmallVec;
-use socket2::SockRef;
 use std::{
     io::{self, IoSlice},
     pin::Pin,
     task::{Context, Poll},
-    time::Duration,
 };
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
-};
-use tokio_rustls::server::TlsStream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Maximum size of a message, head and body together, that is copied.
 const COPIED_BYTES_MAX: usize = 4096;
 
 pub(crate) struct CoalescedWriter<S>(pub(crate) S);
-
-/// A connection that can be closed so that the peer cannot mistake the close for the end of a message.
-pub(crate) trait Abort {
-    /// Makes the peer see an error when the connection is closed.
-    fn abort_on_close(&self);
-}
-
-impl Abort for CoalescedWriter<TcpStream> {
-    fn abort_on_close(&self) {
-        // With a linger time of zero, closing sends a reset.
-        let _ = SockRef::from(&self.0).set_linger(Some(Duration::ZERO));
-    }
-}
-
-impl<S> Abort for Box<TlsStream<S>> {
-    /// Does nothing: the connection ends without the TLS `close_notify` alert.
-    fn abort_on_close(&self) {}
-}
 
 impl<S: AsyncRead + Unpin> AsyncRead for CoalescedWriter<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {

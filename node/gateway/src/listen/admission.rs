@@ -5,12 +5,15 @@ use super::{
     encrypted, patiently, plain,
     proxy_protocol::{self, ProxyProtocolError},
 };
-use crate::{state::worker::Worker, tls::WorkerTls};
+use crate::{
+    io::client_socket::{ClientListener, ClientSocket},
+    state::worker::Worker,
+    tls::WorkerTls,
+};
 use arc_swap::ArcSwap;
 use connections::{ClientKey, ConnectionMeter, ConnectionPermit, ConnectionState, refused};
 use metrics::{Counter, Gauge, gauge};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
-use tokio::net::{TcpListener, TcpStream};
 
 /// The pause after an accept error, such as running out of file descriptors, which will not clear at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -55,7 +58,7 @@ impl ConnectionAdmission {
         }
     }
 
-    pub(super) async fn admit_all(self: &Arc<Self>, listener: &TcpListener) {
+    pub(super) async fn admit_all(self: &Arc<Self>, listener: &ClientListener) {
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => self.admit(stream, peer),
@@ -70,7 +73,7 @@ impl ConnectionAdmission {
     }
 
     /// Serves a connection if there is capacity, evicting others if necessary.
-    pub(super) fn admit(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr) {
+    pub(super) fn admit(self: &Arc<Self>, stream: ClientSocket, peer: SocketAddr) {
         let shared = &self.worker.shared;
         if shared.overload.is_short_of_memory() {
             // Free the memory of idle connections first.
@@ -79,8 +82,6 @@ impl ConnectionAdmission {
         }
         let client = self.client(peer);
         let Some(place) = self.place(client) else { return };
-        // Responses are written whole: waiting for more to send would only delay them.
-        let _ = stream.set_nodelay(true);
         if shared.settings.proxy_protocol && client.is_none() {
             drop(tokio::spawn(Arc::clone(self).admit_proxied(place, stream, peer)));
         } else {
@@ -89,8 +90,8 @@ impl ConnectionAdmission {
     }
 
     /// Reads a proxy's PROXY header, then serves the connection as if the client had opened it directly.
-    async fn admit_proxied(self: Arc<Self>, place: AdmittedConnection, mut stream: TcpStream, proxy: SocketAddr) {
-        let reading = proxy_protocol::read(&mut stream);
+    async fn admit_proxied(self: Arc<Self>, place: AdmittedConnection, mut stream: ClientSocket, proxy: SocketAddr) {
+        let Ok(reading) = stream.stream().map(proxy_protocol::read) else { return };
         let read = patiently(&place, proxy_protocol::TIMEOUT, "proxy-header", reading).await;
         match read {
             None => {}
@@ -127,7 +128,7 @@ impl ConnectionAdmission {
         Some(AdmittedConnection { state, _permit: permit, shown })
     }
 
-    fn serve(&self, place: AdmittedConnection, client: Option<ClientKey>, stream: TcpStream, peer: SocketAddr) {
+    fn serve(&self, place: AdmittedConnection, client: Option<ClientKey>, stream: ClientSocket, peer: SocketAddr) {
         match &self.tls {
             None => drop(tokio::spawn(plain(place, stream, peer))),
             Some((tls, meter)) => {

@@ -2,30 +2,31 @@
 //! pass. A short response is sent in one write.
 //!
 //! `client` reads requests and watches the client while one is handled, `exchange` runs one request, and `answer`
-//! frames the response. Between requests a connection holds neither buffers nor futures.
+//! frames the response. `splice` is a shortcut for long bodies. Between requests a connection holds neither buffers
+//! nor futures.
 
 mod answer;
 mod client;
 mod exchange;
 mod send_buffer;
+mod splice;
 
 use super::{
     serving::{KnownConnection, attend},
     wire::Wire,
 };
 use crate::{
-    io::{coalesced_writer::Abort, memory},
+    io::{client_socket::ClientTransport, memory},
     request::connection::Protocol,
 };
 use client::{ClientGone, Http1Client};
 use exchange::{ExchangeOutcome, exchange};
 use std::pin::pin;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Serves a connection to its end.
 pub(super) fn serve<S>(known: KnownConnection, wire: Wire<S>) -> impl Future<Output = ()> + Send
 where
-    S: AsyncRead + AsyncWrite + Abort + Unpin + Send + 'static,
+    S: ClientTransport + Send + 'static,
 {
     let mut client = Http1Client::new(wire, &known.0);
     async move {
@@ -41,7 +42,7 @@ where
 }
 
 /// Serves requests until the client or the gateway ends the connection.
-async fn answer_all<S: AsyncRead + AsyncWrite + Unpin + Send>(client: &mut Http1Client<S>) {
+async fn answer_all<S: ClientTransport + Send>(client: &mut Http1Client<S>) {
     loop {
         // Boxed so that an idle connection holds none of this future. The request moves into the box, so it is not
         // stored twice.
@@ -66,9 +67,11 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin + Send>(client: &mut Http1
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{io::coalesced_writer::CoalescedWriter, request::connection::Connection};
+    use crate::{
+        io::{client_socket::ClientSocket, coalesced_writer::CoalescedWriter},
+        request::connection::Connection,
+    };
     use connections::ConnectionState;
-    use tokio::net::TcpStream;
     use tokio_rustls::server::TlsStream;
 
     fn size_of_future<A, B, F>(_: impl Fn(A, B) -> F) -> usize {
@@ -79,8 +82,8 @@ mod tests {
     /// needs is held while waiting for the next one.
     #[test]
     fn an_idle_connection_is_small() {
-        let plain = size_of_future(serve::<CoalescedWriter<TcpStream>>);
-        let encrypted = size_of_future(serve::<Box<TlsStream<CoalescedWriter<TcpStream>>>>);
+        let plain = size_of_future(serve::<CoalescedWriter<ClientSocket>>);
+        let encrypted = size_of_future(serve::<Box<TlsStream<CoalescedWriter<ClientSocket>>>>);
         let known = size_of::<Connection>() + size_of::<ConnectionState>();
         assert!(plain <= 900 && encrypted <= 900 && known <= 448, "{plain}, {encrypted} and {known} bytes");
     }

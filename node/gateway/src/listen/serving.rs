@@ -7,10 +7,11 @@ use super::{
     wire::Wire,
 };
 use crate::{
-    io::coalesced_writer::Abort,
+    io::client_socket::ClientTransport,
     request::connection::{Connection, Protocol, end_stalled},
     tls::PresentedCertificate,
 };
+use bytes::BytesMut;
 use futures::future::BoxFuture;
 use std::{
     net::SocketAddr,
@@ -20,7 +21,6 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
     task::coop::unconstrained,
     time::{Instant, sleep},
 };
@@ -36,10 +36,10 @@ pub(super) fn serve<S>(
     tls: Option<PresentedCertificate>,
     protocol: Protocol,
     stream: S,
-    prefix: &[u8],
+    prefix: BytesMut,
 ) -> BoxFuture<'static, ()>
 where
-    S: AsyncRead + AsyncWrite + Abort + Unpin + Send + 'static,
+    S: ClientTransport + Send + 'static,
 {
     let worker = Arc::clone(place.worker());
     let connection = Arc::new(Connection::new(Arc::clone(&worker), Arc::clone(&place.state), peer, tls, protocol));

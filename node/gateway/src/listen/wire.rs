@@ -1,7 +1,13 @@
 //! A client's byte stream. Reads and writes are counted so that the connection can detect stalls. `http1` and `http2`
 //! interpret the bytes.
 
-use crate::{io::coalesced_writer::Abort, request::connection::Connection};
+use crate::{
+    io::{
+        client_socket::{ClientSocket, ClientTransport},
+        pipe::Pipe,
+    },
+    request::connection::Connection,
+};
 use bytes::{Buf, BytesMut};
 use std::{
     io::{self, IoSlice},
@@ -23,19 +29,35 @@ pub(super) struct Wire<S> {
     pub(super) come: BytesMut,
 }
 
+/// The bytes that a new connection has already received.
+pub(super) fn read_arrived(socket: &mut ClientSocket) -> BytesMut {
+    let mut room = [0; PIECE_BYTES];
+    let bytes = socket.read_arrived(&mut room);
+    room.get(..bytes).unwrap_or_default().into()
+}
+
+/// Waits for data, appends it to `come` and returns its length. Allocates only as much as has arrived.
+#[inline]
+pub(super) fn poll_append<S: AsyncRead + Unpin>(
+    stream: &mut S,
+    come: &mut BytesMut,
+    cx: &mut Context<'_>,
+) -> Poll<io::Result<usize>> {
+    let mut room = [MaybeUninit::uninit(); PIECE_BYTES];
+    let mut room = ReadBuf::uninit(&mut room);
+    let read = ready!(Pin::new(stream).poll_read(cx, &mut room));
+    if come.capacity() == 0 {
+        *come = room.filled().into();
+    } else {
+        come.extend_from_slice(room.filled());
+    }
+    Poll::Ready(read.map(|()| room.filled().len()))
+}
+
 impl<S> Wire<S> {
     /// `prefix` has been read already.
-    pub(crate) fn new(stream: S, prefix: &[u8], connection: Arc<Connection>) -> Self {
-        Self { stream, connection, come: prefix.into() }
-    }
-
-    /// Makes closing abort the connection, so that the client notices a truncated response that it could not otherwise
-    /// detect.
-    pub(super) fn abort_on_close(&self)
-    where
-        S: Abort,
-    {
-        self.stream.abort_on_close();
+    pub(crate) fn new(stream: S, prefix: BytesMut, connection: Arc<Connection>) -> Self {
+        Self { stream, connection, come: prefix }
     }
 
     fn has_read(&self, result: io::Result<usize>) -> io::Result<bool> {
@@ -54,20 +76,37 @@ impl<S> Wire<S> {
     }
 }
 
+impl<S: ClientTransport> Wire<S> {
+    /// Makes closing abort the connection, so that the client notices a truncated response that it could not otherwise
+    /// detect.
+    pub(super) fn abort_on_close(&self) {
+        self.stream.abort_on_close();
+    }
+
+    pub(super) fn socket(&mut self) -> &mut ClientSocket {
+        self.stream.socket()
+    }
+
+    /// Whether the connection has no TLS.
+    pub(super) fn is_plain(&self) -> bool {
+        self.stream.plain().is_some()
+    }
+
+    /// Sends as much from a pipe as the client takes at once: nothing over TLS.
+    pub(super) fn drain(&self, pipe: &mut Pipe) {
+        if self.stream.plain().is_some_and(|socket| pipe.drain(socket) > 0) {
+            self.connection.moved(false);
+        }
+    }
+}
+
 impl<S: AsyncRead + Unpin> Wire<S> {
     /// Waits for more data. Returns false at EOF.
     ///
     /// No buffer is allocated until data arrives, since most connections are idle most of the time.
     pub(super) fn poll_more(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
-        let mut room = [MaybeUninit::uninit(); PIECE_BYTES];
-        let mut room = ReadBuf::uninit(&mut room);
-        let read = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut room));
-        if self.come.capacity() == 0 {
-            self.come = room.filled().into();
-        } else {
-            self.come.extend_from_slice(room.filled());
-        }
-        Poll::Ready(self.has_read(read.map(|()| room.filled().len())))
+        let read = ready!(poll_append(&mut self.stream, &mut self.come, cx));
+        Poll::Ready(self.has_read(read))
     }
 
     /// Like `poll_more`, but for a body: reads directly into the buffer. Reserves `room` bytes if little capacity is

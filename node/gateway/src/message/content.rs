@@ -106,6 +106,11 @@ impl ResponseContent {
         Self(ContentSource::Stream(Box::new(body)))
     }
 
+    /// The upstream's body, if the content comes directly from it.
+    pub(crate) const fn unbuffered(&mut self) -> Option<&mut UpstreamBody> {
+        if let ContentSource::Upstream(body) = &mut self.0 { Some(body) } else { None }
+    }
+
     /// Returns the first `bytes_max` bytes, and whether they are the whole body. Consumes nothing, even if it fails.
     pub(crate) async fn peek(&mut self, bytes_max: u64, held: HeldBytes) -> Result<(Bytes, bool), ContentError> {
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);

@@ -2,7 +2,7 @@
 
 use crate::{
     admission::cost::Metering,
-    forward::upstream_body::ContentError,
+    forward::{UpstreamBody, upstream_body::ContentError},
     message::{BodyTransform, ResponseContent, encode::BodyEncoder},
 };
 use bytes::Bytes;
@@ -63,6 +63,11 @@ impl FilteredBody {
     #[inline]
     pub(crate) fn size_hint(&self) -> SizeHint {
         if self.encoder.is_some() || self.is_changed() { SizeHint::default() } else { self.content.size_hint() }
+    }
+
+    /// The upstream's body, if the client gets it without a buffer, a transform or compression.
+    pub(crate) fn untouched(&mut self) -> Option<&mut UpstreamBody> {
+        self.content.unbuffered().filter(|_| self.chain.is_none() && self.encoder.is_none())
     }
 
     fn is_changed(&self) -> bool {
@@ -133,5 +138,30 @@ impl FilteredBody {
                 return Poll::Ready((!out.is_empty()).then(|| Ok(Frame::data(out))));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct ReadingTransform;
+
+    impl BodyTransform for ReadingTransform {
+        fn push(&mut self, data: Bytes, _: bool) -> Result<Bytes, ContentError> {
+            Ok(data)
+        }
+
+        fn changes_bytes(&self) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn a_transform_that_only_reads_cannot_be_bypassed() {
+        let mut body = FilteredBody::new(ResponseContent::upstream(UpstreamBody::default()), ResponseOrigin::Upstream);
+        assert!(body.untouched().is_some());
+        body.pipe(ReadingTransform);
+        assert!(body.untouched().is_none());
     }
 }

@@ -4,7 +4,7 @@
 use crate::{
     client::{in_flight, stream::Stream},
     forward::{body::BodyError, headers::clean_trailers, upstream_body::ContentError},
-    io::memory::PooledBuffer,
+    io::{memory::PooledBuffer, pipe::Pipe},
     message::ResponseContent,
     request::{
         context::RequestContext,
@@ -49,6 +49,21 @@ impl ResponseBody {
             stream.allow_quiet_body(!context.record.finished);
         }
         self.context = Some(context);
+    }
+
+    /// Moves the next bytes into a pipe, if they have arrived and nothing reads or changes them. Returns how many. After
+    /// 0, poll for a frame instead.
+    pub(crate) fn splice_into(&mut self, pipe: &mut Pipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
+        let (Some(context), Some(upstream)) = (&mut self.context, self.content.untouched()) else { return 0 };
+        if context.is_cancelled() || context.record.body_metering().is_some() {
+            return 0;
+        }
+        let bytes = upstream.splice_into(pipe, bytes_max, cx);
+        context.record.bytes_out = context.record.bytes_out.saturating_add(bytes as u64);
+        if bytes > 0 && upstream.is_end_stream() {
+            self.finish();
+        }
+        bytes
     }
 
     fn finish(&mut self) {

@@ -19,6 +19,10 @@ const ANTHROPIC: &str = "event: message_start\ndata: {\"message\":{\"usage\":{\"
 /// An upstream that picks its response by the last path segment.
 async fn upstream() -> Upstream {
     Upstream::start(|request: Request<_>| async move {
+        if request.uri().path().ends_with("/long") {
+            let text = format!(r#"{{"text":"{}","usage":{{"total_tokens":42}}}}"#, "x".repeat(300_000));
+            return Response::builder().header("content-type", "application/json").body(full(text)).unwrap();
+        }
         let (status, media, text) = match request.uri().path().rsplit('/').next().unwrap() {
             "openai" => (200, "text/event-stream", OPENAI),
             "anthropic" => (200, "text/event-stream; charset=utf-8", ANTHROPIC),
@@ -124,6 +128,12 @@ async fn unused_reserved_tokens_are_refunded() {
     let reply = scene.post("/json", "{}").await;
     assert_eq!(reply.problem(), "429 rate-limited", "800 are left, and it might cost 900");
     assert_eq!(scene.costs(3).await, ["{\"tokens\":100}", "{\"tokens\":100}", "{}"]);
+}
+
+#[tokio::test]
+async fn a_cost_is_read_from_the_end_of_a_long_body_with_a_length() {
+    let scene = Scene::of_routes(&[("chat", "cost: { reserve: 900, settle: usage.total_tokens }")]).await;
+    assert_eq!(scene.charged(Request::post("/chat/long"), "{}").await, (200, 42));
 }
 
 #[tokio::test]

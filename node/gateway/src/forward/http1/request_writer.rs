@@ -15,8 +15,8 @@ use tokio::io::AsyncWrite;
 
 /// Body data is copied into the write buffer up to this total size, where one `send` is cheaper than a `writev`.
 const COPIED_BYTES_MAX: usize = 4096;
-/// Buffer capacity that a connection keeps for request heads.
-const KEPT_BYTES_MAX: usize = 2048;
+/// Buffer capacity that a connection keeps for the next request: what a head and a copied body can grow to.
+const KEPT_BYTES_MAX: usize = 2 * COPIED_BYTES_MAX;
 /// The typical size of one request header.
 const FIELD_BYTES: usize = 40;
 

@@ -216,6 +216,11 @@ impl PooledConnection {
         }
     }
 
+    /// The connection, if it speaks HTTP/1.
+    pub(in crate::forward) fn http1(&mut self) -> Option<&mut Http1Connection> {
+        if let ConnectionVersion::Http1(connection) = &mut self.version { Some(connection) } else { None }
+    }
+
     /// Whether the response has been read to its end.
     pub(in crate::forward) fn is_over(&self) -> bool {
         match &self.version {

@@ -137,7 +137,14 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
         })
     }
 
+    /// Whether nothing remains to be taken from the body.
+    pub(super) const fn is_buffered(&self) -> bool {
+        self.body.is_none() && !self.is_broken
+    }
+
     /// Writes whatever is available. Ready when the whole response has been written.
+    ///
+    /// If the body has a length, `shortcut` may pass on some of the bytes that are left. It returns how many.
     ///
     /// # Errors
     /// If writing to the client fails, or the response broke off.
@@ -146,8 +153,17 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
         out: &mut SendBuffer,
         wire: &mut W,
         cx: &mut Context<'_>,
+        mut shortcut: impl FnMut(&mut B, u64, &mut SendBuffer, &mut W, &mut Context<'_>) -> Result<u64, ClientGone>,
     ) -> Poll<Result<(), ClientGone>> {
         loop {
+            while let (Some(body), BodyFrame::Length(left)) = (&mut self.body, &mut self.frame)
+                && let passed @ 1.. = shortcut(body, *left, out, wire, cx)?
+            {
+                *left = left.saturating_sub(passed);
+                if body.is_end_stream() {
+                    (self.is_broken, self.body) = (*left > 0, None);
+                }
+            }
             let pause = self.take(out, cx);
             let flushed = out.poll_flush(wire, cx);
             if matches!(pause, Pause::Broken) {
@@ -309,7 +325,8 @@ mod tests {
         let rules = ResponseRules::new(&request.head, request.keeps_alive, request.takes_trailers);
         let (mut out, mut wire) = (SendBuffer::default(), Vec::new());
         let mut answer = ResponseWriter::begin(sample.response(), &rules, out.copied(), |_, _| {});
-        std::future::poll_fn(|cx| answer.poll_send(&mut out, &mut wire, cx)).await.map_err(|_| "broken").unwrap();
+        let sending = std::future::poll_fn(|cx| answer.poll_send(&mut out, &mut wire, cx, |_, _, _, _, _| Ok(0)));
+        sending.await.map_err(|_| "broken").unwrap();
         (wire, answer.is_last)
     }
 

@@ -6,6 +6,8 @@ use crate::{
         body_channel::{self, BodySender},
         client_body::ClientBody,
     },
+    forward::deadline::Watch,
+    io::client_socket::ClientTransport,
     listen::{serving::GRACEFUL_CLOSE_TIMEOUT, wire::Wire},
     request::connection::Connection,
 };
@@ -17,10 +19,7 @@ use std::{
     time::Duration,
 };
 use strict_http::http1::{BodyPiece, BodyReader, Bounds, MalformedRequest, ReadRequest, RequestReader};
-use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},
-    time::timeout,
-};
+use tokio::{io::AsyncWriteExt as _, time::timeout};
 
 /// Bytes that a client may keep sending after its request was rejected, before it is cut off (RFC 9112, section 9.6).
 /// Closing a socket with unread bytes resets it, and the reset can destroy the response before the client has read it.
@@ -50,6 +49,8 @@ pub(super) struct Http1Client<S> {
 pub(super) enum RemainingUpload {
     /// Nothing. Next comes another request, or the end of the connection.
     Nothing,
+    /// Nothing, and the client is not watched before this deadline: see [`Http1Client::defer_watch`].
+    Unwatched(Watch),
     Body(RestOfBody),
     /// Data that will never be read. The connection closes after the response.
     Unread,
@@ -66,7 +67,7 @@ pub(super) struct RestOfBody {
 /// The client has gone.
 pub(super) struct ClientGone;
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
+impl<S: ClientTransport> Http1Client<S> {
     pub(super) fn new(wire: Wire<S>, connection: &Arc<Connection>) -> Self {
         let caps = &connection.worker.shared.settings.caps;
         let bounds = Bounds { head_bytes_max: caps.header_bytes_max, fields_max: caps.header_count_max };
@@ -128,6 +129,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
         (ClientBody::Http1(body), RemainingUpload::Body(rest))
     }
 
+    /// For a connection's last request. If the socket has not had to wait yet, a disconnect is detected only from the
+    /// next scan of the deadlines on, within 50 ms. Most such requests end earlier, and never register their socket.
+    pub(super) fn defer_watch(&mut self, rest: &mut RemainingUpload) {
+        if matches!(rest, RemainingUpload::Nothing) && !self.wire.socket().is_registered() {
+            *rest = RemainingUpload::Unwatched(self.connection.worker.deadlines.watch(Duration::ZERO));
+        }
+    }
+
     /// Runs `poll` to completion. Meanwhile passes the request body on, and detects a client disconnect.
     ///
     /// # Errors
@@ -162,6 +171,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
     fn poll_rest(&mut self, rest: &mut RemainingUpload, cx: &mut Context<'_>) -> Poll<Result<(), ClientGone>> {
         match rest {
             RemainingUpload::Unread => Poll::Pending,
+            RemainingUpload::Unwatched(watch) => {
+                ready!(watch.poll(cx));
+                *rest = RemainingUpload::Nothing;
+                Poll::Ready(Ok(()))
+            }
             // A pipelined request is handled later. Nothing more is read until then.
             RemainingUpload::Nothing if !self.wire.come.is_empty() => Poll::Pending,
             RemainingUpload::Nothing => match ready!(self.wire.poll_more(cx)) {
@@ -252,6 +266,10 @@ impl RemainingUpload {
         if let Self::Body(body) = self {
             body.expects_continue = false;
         }
+    }
+
+    pub(super) const fn is_arriving(&self) -> bool {
+        matches!(self, Self::Body(_))
     }
 
     pub(super) const fn is_unread(&self) -> bool {

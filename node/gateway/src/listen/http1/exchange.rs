@@ -3,17 +3,17 @@
 use super::{
     answer::{ResponseRules, ResponseWriter},
     client::{ClientGone, Http1Client, RemainingUpload},
+    splice::Splicer,
 };
 use crate::{
     client::client_body::ClientBody,
-    io::batch,
+    io::{batch, client_socket::ClientTransport},
     request::{context::RequestContext, tunnel::Tunnel},
 };
 use bytes::Bytes;
 use http::request::Parts;
 use std::{pin::pin, sync::Arc};
 use strict_http::http1::{MalformedRequest, ReadRequest};
-use tokio::io::{AsyncRead, AsyncWrite};
 
 /// What comes after an exchange.
 pub(super) enum ExchangeOutcome {
@@ -29,7 +29,7 @@ pub(super) enum ExchangeOutcome {
 ///
 /// # Errors
 /// If the client has gone or the response broke off. The connection is then unusable.
-pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
+pub(super) async fn exchange<S: ClientTransport>(
     client: &mut Http1Client<S>,
     request: Result<ReadRequest, Box<MalformedRequest>>,
 ) -> Result<ExchangeOutcome, ClientGone> {
@@ -59,7 +59,15 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     // The request may have ended by now. The connection must not look idle before its response is sent.
     connection.write_waits(true);
     batch::join().await;
-    client.meanwhile(&mut rest, |client, cx| answer.poll_send(&mut client.out, &mut client.wire, cx)).await??;
+    if answer.is_last && answer.is_buffered() && !rest.is_arriving() && upgraded.is_none() {
+        // The shutdown follows the write, so the response and the FIN share a segment.
+        client.wire.socket().hold_back(true);
+    }
+    let mut splicer = Splicer::new();
+    let sending = client.meanwhile(&mut rest, |Http1Client { out, wire, .. }, cx| {
+        answer.poll_send(out, wire, cx, |body, left, out, wire, cx| splicer.pass(body, left, out, wire, cx))
+    });
+    sending.await??;
     client.close_would_hide_truncation = false;
 
     if let Some((context, agreed)) = upgraded {
@@ -73,14 +81,17 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
 /// Splits a request into its head, its body, the rules for its response, and the part still to be received. A malformed
 /// request is handled too, so that it is rejected, logged and counted like any other.
 #[inline]
-fn begin<S: AsyncRead + AsyncWrite + Unpin>(
+fn begin<S: ClientTransport>(
     client: &mut Http1Client<S>,
     request: Result<ReadRequest, Box<MalformedRequest>>,
 ) -> (Parts, ClientBody, ResponseRules, RemainingUpload) {
     match request {
         Ok(ReadRequest { head, body, keeps_alive, expects_continue, takes_trailers }) => {
             let rules = ResponseRules::new(&head, keeps_alive, takes_trailers);
-            let (body, rest) = client.body(body, expects_continue);
+            let (body, mut rest) = client.body(body, expects_continue);
+            if !keeps_alive {
+                client.defer_watch(&mut rest);
+            }
             (head.into_parts().0, body, rules, rest)
         }
         Err(malformed) => {

@@ -49,6 +49,11 @@ impl SendBuffer {
         }
     }
 
+    /// Adds a piece of a body that has no framing, whether or not there is room.
+    pub(super) fn append(&mut self, data: Bytes) {
+        self.shared = if self.shared.is_empty() { data } else { [&*self.shared, &data].concat().into() };
+    }
+
     /// Writes all buffered bytes.
     pub(super) fn poll_flush<W: AsyncWrite + Unpin>(
         &mut self,

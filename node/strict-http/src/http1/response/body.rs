@@ -113,6 +113,13 @@ impl ResponseBodyReader {
         Ok(Some(ResponsePiece::Data(data)))
     }
 
+    /// Counts bytes that were taken from the connection without [`Self::read`]: at most [`Self::bytes_left`].
+    pub fn skip(&mut self, bytes: u64) {
+        if let ResponseBodyState::Length(left) = self.0 {
+            *self = Self::length(left.saturating_sub(bytes));
+        }
+    }
+
     /// Called when the connection has closed. Returns whether the body is complete.
     pub fn close(&mut self) -> bool {
         if self.lasts_until_close() {
