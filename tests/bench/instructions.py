@@ -3,8 +3,9 @@
 
     tests/bench/instructions.py --quoratectl target/release/quoratectl --row key baseline/quorate target/release/quorate
 
-One node runs under callgrind, in front of nginx. One client sends requests in turn on one connection. Unlike a time,
-the count hardly depends on the machine's load. Needs valgrind, nginx and openssl.
+One node runs under callgrind, in front of nginx. One client sends requests in turn. Unlike a time, the count hardly
+depends on the machine's load. It leaves out the kernel, and so most of what a long body or a new connection costs.
+Needs valgrind, nginx and openssl.
 """
 
 import argparse
@@ -23,7 +24,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 KEY = "instructions-benchmark-key-0123456789abcdef"
@@ -40,11 +41,24 @@ class Row:
     route: str
     full_stack: bool = False
     limit: str = "rate: 1000000/s, per: key"
+    headers: dict[str, str] = field(default_factory=dict)
+    body: bytes | None = None
+    response_bytes: int = 1024
+    requests: int = REQUESTS
 
 
+OPEN = "authenticate: [none], policies: off"
+COOKIES = "; ".join(f"cookie{number}={'c' * 84}" for number in range(12))
+# With Host, Accept-Encoding and the key, these are 20.
+MANY_HEADERS = {"Cookie": COOKIES} | {f"X-Extra-{number}": "e" * 44 for number in range(16)}
 PLANS = "rate: 1/s, per: consumer, plans: { free: { rate: 5/s }, pro: { rate: 1000000/s }, top: unlimited }"
 ROWS = {
-    "plain": Row("authenticate: [none], policies: off"),
+    "plain": Row(OPEN),
+    "connections": Row(OPEN, headers={"Connection": "close"}),
+    "post": Row(OPEN, body=b"x" * 2048),
+    "headers": Row(OPEN, headers=MANY_HEADERS),
+    "64k": Row(OPEN, response_bytes=64 << 10),
+    "1m": Row(OPEN, response_bytes=1 << 20, requests=200),
     "key": Row("policies: off"),
     "full": Row("limits: [calls]", full_stack=True),
     "limit": Row("policies: off, limits: [calls]", limit="rate: 1000000/s, per: consumer"),
@@ -62,7 +76,7 @@ def main() -> None:
     for name in options.row or ROWS:
         counts = [count(build.resolve(), options.quoratectl.resolve(), ROWS[name]) for build in options.builds]
         cells = (f"{each:>9,} ({each / counts[0] - 1:+.1%})" for each in counts[1:])
-        print(f"{name:<6}{counts[0]:>9,}", *cells, flush=True)
+        print(f"{name:<12}{counts[0]:>9,}", *cells, flush=True)
 
 
 def hide_auxiliary_vector() -> None:
@@ -89,7 +103,7 @@ def count(quorate: Path, quoratectl: Path, row: Row) -> int:
     with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as processes:
         folder = Path(temporary)
         upstream, gateway, cluster = free_ports(3)
-        processes.enter_context(running(nginx(folder, upstream)))
+        processes.enter_context(running(nginx(folder, upstream, row.response_bytes)))
         settings = write_settings(folder, row, gateway, cluster)
         run(quorate, "init", "--config", settings, "--context-dir", folder / "context")
         callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--separate-threads=yes", "--fair-sched=yes"]
@@ -98,19 +112,22 @@ def count(quorate: Path, quoratectl: Path, row: Row) -> int:
         configure(folder, quoratectl, row, upstream)
 
         client = connect(folder, row, gateway)
-        eventually(lambda: request(client))
+        eventually(lambda: request(client, row))
         totals = []
         for _ in range(ROUNDS + 1):
-            for _ in range(REQUESTS):
-                request(client)
+            for _ in range(row.requests):
+                request(client, row)
             run("callgrind_control", "--dump", str(node.pid))
             totals.append(take_worker_total(folder))
         # The first round includes the start of the node.
-        return min(totals[1:]) // REQUESTS
+        return min(totals[1:]) // row.requests
 
 
-def nginx(folder: Path, port: int) -> list[str | Path]:
-    server = f"server {{ listen 127.0.0.1:{port}; keepalive_requests 1000000; return 200 {'x' * 1024}; }}"
+def nginx(folder: Path, port: int, response_bytes: int) -> list[str | Path]:
+    (folder / "body").write_text("x" * response_bytes)
+    # A directive cannot hold a long body.
+    respond = f"return 200 {'x' * response_bytes};" if response_bytes <= 1024 else "root .; try_files /body =404;"
+    server = f"server {{ listen 127.0.0.1:{port}; keepalive_requests 1000000; sendfile on; {respond} }}"
     text = f"daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; {server} }}"
     (folder / "nginx.conf").write_text(text)
     return ["nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr"]
@@ -155,8 +172,9 @@ def connect(folder: Path, row: Row, port: int) -> http.client.HTTPConnection:
     return http.client.HTTPSConnection("127.0.0.1", port, timeout=60, context=trust)
 
 
-def request(client: http.client.HTTPConnection) -> None:
-    client.request("GET", "/", headers={"X-Api-Key": KEY})
+def request(client: http.client.HTTPConnection, row: Row) -> None:
+    """Sends one request. The client connects again if the last response closed its connection."""
+    client.request("POST" if row.body else "GET", "/", row.body, {"X-Api-Key": KEY} | row.headers)
     response = client.getresponse()
     body = response.read()
     if response.status != 200:

@@ -2,7 +2,7 @@
 //! leader) is killed or paused.
 
 use crate::{
-    load::{Load, Pace, Protocol, Target},
+    load::{Load, Pace, Protocol, Shape, Target},
     options::Options,
     peer::{Peer, Rule},
     site::Site,
@@ -71,7 +71,7 @@ pub fn run(options: &Options) {
 
 /// Returns the admitted requests, those neither admitted nor limited, and the longest latency in milliseconds.
 fn once(peer: &dyn Peer, fault: Fault, core: &str) -> Option<Result<(u64, u64, f64), String>> {
-    let site = Site::start();
+    let site = Site::start(Shape::Small);
     let mut gateways = match peer.together(&RULE, &site, core)? {
         Ok(gateways) => gateways,
         Err(text) => return Some(Err(text)),
@@ -82,6 +82,7 @@ fn once(peer: &dyn Peer, fault: Fault, core: &str) -> Option<Result<(u64, u64, f
     let target = Target {
         addresses: gateways.gateways(),
         protocol: Protocol::Plain,
+        shape: Shape::Small,
         keys: site.keys[..1].to_vec(),
         authority: site.certificate.clone(),
     };

@@ -1,4 +1,4 @@
-//! The load generator: one thread with many keep-alive connections. A closed loop sends as fast as responses arrive. An
+//! The load generator: one thread with many connections. A closed loop sends as fast as responses arrive. An
 //! open loop sends at a constant rate regardless of responses, and measures latency from when a request was due.
 //! `http1` and `http2` implement the protocols, and `clock` schedules the requests.
 
@@ -48,6 +48,41 @@ impl Protocol {
     }
 }
 
+/// The size and form of the messages. All but `Small` need HTTP/1.1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    /// A GET with three headers on a keep-alive connection, and a response of 1 KiB.
+    Small,
+    /// Each request has a connection of its own, which it asks the gateway to close.
+    NewConnection,
+    /// A POST with a body of [`POST_BYTES`].
+    Post,
+    /// A GET with 20 headers of about 2 KiB in all, half of it cookies.
+    ManyHeaders,
+    /// A response body of this many bytes.
+    Download(usize),
+}
+
+/// The body of a POST.
+pub const POST_BYTES: usize = 2048;
+
+impl Shape {
+    /// The size of the upstream's response body.
+    pub fn response_bytes(self) -> usize {
+        if let Self::Download(bytes) = self { bytes } else { 1024 }
+    }
+
+    /// The number of HTTP/1.1 connections, each with one request at a time.
+    fn connections(self) -> usize {
+        match self {
+            Self::Small | Self::Post | Self::ManyHeaders => 64,
+            Self::Download(..=65_536) => 32,
+            Self::NewConnection => 16,
+            Self::Download(_) => 8,
+        }
+    }
+}
+
 /// When requests are sent.
 #[derive(Clone, Copy, Debug)]
 pub enum Pace {
@@ -57,8 +92,6 @@ pub enum Pace {
     Open(u32),
 }
 
-/// The number of HTTP/1.1 connections, each with one request at a time.
-const CONNECTIONS: usize = 64;
 /// The number of HTTP/2 connections.
 const CONNECTIONS_HTTP2: usize = 16;
 /// Concurrent requests per HTTP/2 connection.
@@ -73,6 +106,8 @@ pub struct Target {
     pub addresses: Vec<SocketAddr>,
     /// The protocol.
     pub protocol: Protocol,
+    /// The size and form of the messages.
+    pub shape: Shape,
     /// Sent round-robin as `X-Api-Key`. If empty, requests carry no key.
     pub keys: Vec<String>,
     /// The CA that the gateway's certificate must chain to.
@@ -143,7 +178,7 @@ impl Load {
         let counts = Arc::new(Counts::default());
         let (stop, stopped) = oneshot::channel();
         let (target, theirs) = (target.clone(), Arc::clone(&counts));
-        let wanted = if target.protocol.is_http2() { CONNECTIONS_HTTP2 } else { CONNECTIONS };
+        let wanted = if target.protocol.is_http2() { CONNECTIONS_HTTP2 } else { target.shape.connections() };
         let (ended, has_ended) = mpsc::channel::<()>();
         let thread = std::thread::Builder::new()
             .name("load".to_owned())
@@ -211,7 +246,7 @@ fn run(
     });
     let requests = Rc::new(match target.protocol {
         Protocol::Http2 | Protocol::Grpc => http2::requests(&target.keys),
-        Protocol::Plain | Protocol::Tls => http1::requests(&target.keys),
+        Protocol::Plain | Protocol::Tls => http1::requests(&target.keys, target.shape),
     });
     let tls = connector(target);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -225,7 +260,9 @@ fn run(
                 if ended.is_err() {
                     shared.counts.failed.fetch_add(1, Ordering::Relaxed);
                 }
-                tokio::time::sleep(PAUSE).await;
+                if ended.is_err() || target.shape != Shape::NewConnection {
+                    tokio::time::sleep(PAUSE).await;
+                }
             }
         });
     }

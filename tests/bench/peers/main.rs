@@ -85,7 +85,7 @@ fn check(arguments: &[String]) {
     if !filters.is_empty() && !filters.iter().any(|filter| "configurations".contains(filter.as_str())) {
         return;
     }
-    let site = site::Site::start();
+    let site = site::Site::start(load::Shape::Small);
     let mut failures = Vec::new();
     for peer in peer::all() {
         if peer.version().is_none() {

@@ -65,7 +65,7 @@ struct Contender {
 
 /// Measures all peers that support a row.
 pub fn row(row: &Row, options: &Options) -> Vec<Measured> {
-    let site = Site::start();
+    let site = Site::start(row.shape);
     match row.pace {
         Pace::Closed => side_by_side(row, options, &site, &options.peers, 0..options.rounds),
         Pace::Open(_) => one_at_a_time(row, options, &site),
@@ -113,6 +113,7 @@ fn side_by_side(
             let target = Target {
                 addresses: vec![running.address],
                 protocol: row.protocol,
+                shape: row.shape,
                 keys: site.keys[..row.callers].to_vec(),
                 authority: site.certificate.clone(),
             };
@@ -184,7 +185,7 @@ fn try_out(row: &Row, running: &Running, target: &Target, site: &Site) -> Result
     let began = Instant::now();
     loop {
         match client.try_send(call()) {
-            Ok(answer) if answer.status == 200 && answer.body.len() == 1024 => break,
+            Ok(answer) if answer.status == 200 && answer.body.len() == row.shape.response_bytes() => break,
             other if began.elapsed() > Duration::from_secs(20) => return Err(format!("a good request got {other:?}")),
             _ => sleep(Duration::from_millis(50)),
         }

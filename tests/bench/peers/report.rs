@@ -45,8 +45,9 @@ fn cost_table(measured: &[Measured]) {
     let bars: Vec<&&Measured> =
         BARS.iter().filter_map(|bar| valid.iter().find(|measured| measured.peer == *bar)).collect();
     let heads: String = bars.iter().map(|bar| format!(" × {} |", bar.peer)).collect();
+    let heads = format!("{heads} × the cheapest of these in a round: median (range) |");
     println!("| | how | CPU µs/request: least | median |{heads} requests/s | core | of which | MiB | foreign |");
-    println!("| --- | --- | ---: | ---: |{} ---: | ---: | --- | ---: | ---: |", " ---: |".repeat(bars.len()));
+    println!("| --- | --- | ---: | ---: |{} ---: | ---: | ---: | --- | ---: | ---: |", " ---: |".repeat(bars.len()));
     for one in &valid {
         let ratios: String = bars.iter().map(|bar| format!(" {:.2} |", least(one) / least(bar))).collect();
         let cheapest = one.rounds.iter().min_by(|a, b| a.cost().total_cmp(&b.cost())).expect("a round");
@@ -56,11 +57,12 @@ fn cost_table(measured: &[Measured]) {
             .map(|(name, seconds)| format!("{name} {:.1}", seconds * 1e6 / cheapest.count.done as f64))
             .collect();
         println!(
-            "| {} | {} | {:.2} | {:.2} |{ratios} {:.0} | {:.0} % | {} | {} | {:.0} % |",
+            "| {} | {} | {:.2} | {:.2} |{ratios} {} | {:.0} | {:.0} % | {} | {} | {:.0} % |",
             one.peer,
             one.how,
             least(one),
             median(&one.rounds, Round::cost),
+            ratios_within_rounds(one, &bars),
             fastest(one),
             median(&one.rounds, Round::busy) * 100.0,
             if parts.len() > 1 { parts.join(", ") } else { String::new() },
@@ -71,6 +73,16 @@ fn cost_table(measured: &[Measured]) {
     for none in none {
         println!("\nWithout a gateway clients and upstream do {:.0} requests/s.", fastest(none));
     }
+}
+
+/// The ratios to the cheapest of `bars` in the same round, as their median and range. Empty without bars.
+fn ratios_within_rounds(one: &Measured, bars: &[&&Measured]) -> String {
+    let cheapest = |round: usize| bars.iter().map(|bar| bar.rounds[round].cost()).reduce(f64::min);
+    let rounds = one.rounds.iter().enumerate();
+    let mut ratios: Vec<f64> = rounds.filter_map(|(number, round)| Some(round.cost() / cheapest(number)?)).collect();
+    ratios.sort_by(f64::total_cmp);
+    let Some((lowest, highest)) = ratios.first().zip(ratios.last()) else { return String::new() };
+    format!("{:.2} ({lowest:.2} to {highest:.2})", ratios[ratios.len() / 2])
 }
 
 fn latency_table(measured: &[Measured]) {

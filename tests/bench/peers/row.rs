@@ -1,6 +1,6 @@
 //! The rows of the comparison, each a scenario for a gateway. Each peer's own file defines which it supports, and how.
 
-use crate::load::{Pace, Protocol};
+use crate::load::{Pace, Protocol, Shape};
 
 /// The work that a gateway does for each request, besides proxying.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +36,8 @@ pub struct Row {
     pub stack: Stack,
     /// The client protocol.
     pub protocol: Protocol,
+    /// The size and form of the messages.
+    pub shape: Shape,
     /// How many clients send requests in turn, each with its own key; 0 for requests without a key.
     pub callers: usize,
     /// The request pacing.
@@ -51,11 +53,17 @@ pub const CLIENTS: usize = 10_000;
 const BUSY: usize = 100;
 
 /// All rows.
-pub const ROWS: [Row; 13] = [
+pub const ROWS: [Row; 19] = [
     row("plain", "Plain proxying, HTTP/1.1", Stack::Plain, Protocol::Plain, 0),
+    shaped("connections", "A new connection for each request", Shape::NewConnection),
+    shaped("post", "POST of 2 KiB", Shape::Post),
+    shaped("headers", "20 request headers", Shape::ManyHeaders),
+    shaped("64k", "Responses of 64 KiB", Shape::Download(64 << 10)),
+    shaped("1m", "Responses of 1 MiB", Shape::Download(1 << 20)),
     row("tls", "TLS 1.3, HTTP/1.1", Stack::Tls, Protocol::Tls, 0),
     row("h2", "TLS 1.3, HTTP/2", Stack::Tls, Protocol::Http2, 0),
     row("h2-upstream", "HTTP/1.1, and HTTP/2 to the upstream", Stack::Http2Upstream, Protocol::Plain, 0),
+    row("h2-both", "TLS 1.3, HTTP/2 on both sides", Stack::Grpc, Protocol::Http2, 0),
     row("grpc", "Unary calls of gRPC over TLS 1.3", Stack::Grpc, Protocol::Grpc, 0),
     row("keys", "API key, 10,000 callers", Stack::Keys, Protocol::Plain, CLIENTS),
     row("local", "Limit of each gateway by itself, 10,000 callers", Stack::LocalLimit, Protocol::Plain, CLIENTS),
@@ -77,7 +85,12 @@ pub const ROWS: [Row; 13] = [
 ];
 
 const fn row(name: &'static str, title: &'static str, stack: Stack, protocol: Protocol, callers: usize) -> Row {
-    Row { name, title, stack, protocol, callers, pace: Pace::Closed }
+    Row { name, title, stack, protocol, shape: Shape::Small, callers, pace: Pace::Closed }
+}
+
+/// Plain proxying of other messages than small GETs.
+const fn shaped(name: &'static str, title: &'static str, shape: Shape) -> Row {
+    Row { shape, ..row(name, title, Stack::Plain, Protocol::Plain, 0) }
 }
 
 impl Stack {

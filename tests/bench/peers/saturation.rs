@@ -3,7 +3,7 @@
 //! The backend handles a few requests concurrently, each in 10 ms, and queues the rest in arrival order. Like most
 //! backends, it does not notice when a client has gone.
 
-use crate::{options::Options, peer::Peer, row::Stack, site::Site};
+use crate::{load::Shape, options::Options, peer::Peer, row::Stack, site::Site};
 use std::{
     cell::{Cell, RefCell},
     net::SocketAddr,
@@ -84,7 +84,7 @@ fn line(peer: &str, how: &str, best: u32, outcome: &Outcome) -> String {
 }
 
 async fn once(peer: &dyn Peer, stack: Stack, best: u32, core: &str) -> Option<Result<(String, Rc<Outcome>), String>> {
-    let mut site = Site::start();
+    let mut site = Site::start(Shape::Small);
     site.upstream = backend().await;
     let solution = peer.solve(stack, &site)?;
     let how = solution.how();

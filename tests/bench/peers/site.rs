@@ -2,6 +2,7 @@
 //! configurations.
 
 use crate::{
+    load::Shape,
     row::{CLIENTS, Stack},
     upstream,
 };
@@ -38,13 +39,13 @@ pub struct Site {
 
 impl Site {
     /// Creates the site and starts the upstreams.
-    pub fn start() -> Self {
+    pub fn start(shape: Shape) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
         let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
         let both = format!("{certificate}{key}");
         Self {
-            upstream: upstream::start(),
+            upstream: upstream::start(shape.response_bytes()),
             upstream_http2: upstream::start_http2(),
             keys: (0..CLIENTS as u64).map(client_key).collect(),
             certificate: write(directory.path(), "certificate.pem", &certificate),

@@ -1,5 +1,7 @@
-//! The upstream: a single thread that responds with 1 KiB to every request. Requests must have no body.
+//! The upstream: a single thread that gives every request the same response. Over HTTP/1.1, a POST must have a body of
+//! [`POST_BYTES`], and other requests none.
 
+use crate::load::POST_BYTES;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt, Collected, Full, combinators::BoxBody};
@@ -11,22 +13,26 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
+/// The response body over HTTP/2.
 const BODY_BYTES: usize = 1024;
 
 /// Starts the HTTP/1.1 upstream, which runs until the program exits.
-pub fn start() -> SocketAddr {
+pub fn start(body_bytes: usize) -> SocketAddr {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address");
     listener.set_nonblocking(true).expect("a socket");
-    std::thread::Builder::new().name("upstream".to_owned()).spawn(move || serve(listener)).expect("a thread");
+    std::thread::Builder::new()
+        .name("upstream".to_owned())
+        .spawn(move || serve(listener, body_bytes))
+        .expect("a thread");
     address
 }
 
-fn serve(listener: std::net::TcpListener) {
+fn serve(listener: std::net::TcpListener, body_bytes: usize) {
     let answer: &'static [u8] = Box::leak(
         format!(
-            "HTTP/1.1 200 OK\r\nServer: upstream\r\nContent-Type: text/plain\r\nContent-Length: {BODY_BYTES}\r\n\r\n{}",
-            "x".repeat(BODY_BYTES)
+            "HTTP/1.1 200 OK\r\nServer: upstream\r\nContent-Type: text/plain\r\nContent-Length: {body_bytes}\r\n\r\n{}",
+            "x".repeat(body_bytes)
         )
         .into_bytes()
         .into_boxed_slice(),
@@ -79,21 +85,16 @@ async fn answer(request: Request<Incoming>) -> Result<Response<BoxBody<Bytes, In
 async fn answer_all(mut stream: TcpStream, answer: &'static [u8]) {
     let _ = stream.set_nodelay(true);
     let mut buffer = vec![0; 16 * 1024];
-    // How many bytes of the head's terminating CRLF CRLF have been matched so far.
-    let mut matched = 0;
-    while let Ok(count @ 1..) = stream.read(&mut buffer).await {
-        for byte in &buffer[..count] {
-            matched = match (byte, matched) {
-                (b'\r', 0 | 2) | (b'\n', 1) => matched + 1,
-                (b'\n', 3) => {
-                    if stream.write_all(answer).await.is_err() {
-                        return;
-                    }
-                    0
-                }
-                (b'\r', _) => 1,
-                _ => 0,
-            };
+    let mut filled = 0;
+    while let Ok(count @ 1..) = stream.read(&mut buffer[filled..]).await {
+        filled += count;
+        // No gateway pipelines, so the buffer holds at most one request.
+        let body_bytes = if buffer[0] == b'P' { POST_BYTES } else { 0 };
+        if buffer[..filled.saturating_sub(body_bytes)].ends_with(b"\r\n\r\n") {
+            filled = 0;
+            if stream.write_all(answer).await.is_err() {
+                return;
+            }
         }
     }
 }

@@ -1,21 +1,43 @@
 //! A minimal HTTP/1.1 client: one request at a time, and responses with a `Content-Length` or chunked encoding.
 
-use super::Shared;
-use std::io::{Error, ErrorKind, Result};
+use super::{POST_BYTES, Shape, Shared};
+use std::{
+    fmt::Write,
+    io::{Error, ErrorKind, Result},
+};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Larger than any upstream response, including the headers that gateways add.
+/// Larger than any response head, and any chunked response.
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
+/// The read size for the rest of a long body.
+const DOWNLOAD_PIECE_BYTES: usize = 256 * 1024;
 
 /// The encoded requests: one per key, or a single one if there are no keys.
-pub fn requests(keys: &[String]) -> Vec<Vec<u8>> {
+pub fn requests(keys: &[String], shape: Shape) -> Vec<Vec<u8>> {
+    let (method, fields, body) = match shape {
+        Shape::Small | Shape::Download(_) => ("GET", String::new(), String::new()),
+        Shape::NewConnection => ("GET", "Connection: close\r\n".to_owned(), String::new()),
+        Shape::Post => ("POST", format!("Content-Length: {POST_BYTES}\r\n"), "x".repeat(POST_BYTES)),
+        Shape::ManyHeaders => ("GET", many_fields(), String::new()),
+    };
     let request = |key: &str| {
-        format!("GET / HTTP/1.1\r\nHost: localhost\r\nUser-Agent: bench\r\nAccept: */*\r\n{key}\r\n").into_bytes()
+        format!("{method} / HTTP/1.1\r\nHost: localhost\r\nUser-Agent: bench\r\nAccept: */*\r\n{fields}{key}\r\n{body}")
+            .into_bytes()
     };
     if keys.is_empty() {
         return vec![request("")];
     }
     keys.iter().map(|key| request(&format!("X-Api-Key: {key}\r\n"))).collect()
+}
+
+/// The 17 headers that make a request's three up to 20.
+fn many_fields() -> String {
+    let cookies: Vec<String> = (0..12).map(|number| format!("cookie{number}={}", "c".repeat(84))).collect();
+    let mut fields = format!("Cookie: {}\r\n", cookies.join("; "));
+    for number in 0..16 {
+        write!(fields, "X-Extra-{number}: {}\r\n", "e".repeat(44)).expect("a String");
+    }
+    fields
 }
 
 /// Sends requests until the connection fails or is closed.
@@ -31,29 +53,48 @@ pub async fn speak(
         let due = shared.turn(lane).await;
         stream.write_all(&requests[shared.next(requests.len())]).await?;
         stream.flush().await?;
-        let (mut filled, mut head) = (0, None);
-        let head = loop {
-            if filled == buffer.len() {
-                return Err(Error::new(ErrorKind::InvalidData, "too long an answer"));
-            }
-            let count = stream.read(&mut buffer[filled..]).await?;
-            if count == 0 {
-                return Err(ErrorKind::UnexpectedEof.into());
-            }
-            let seen = filled.saturating_sub(3);
-            filled += count;
-            if head.is_none() {
-                head = end_of_head(&buffer[..filled], seen).map(|end| Head::read(&buffer[..end]));
-            }
-            match &head {
-                Some(head) if head.is_complete(&buffer[..filled]) => break head,
-                _ => {}
-            }
-        };
+        let head = read_response(&mut stream, &mut buffer).await?;
         shared.answered(head.status, due);
         if head.closes {
+            // The side that closes first keeps the port pair in TIME_WAIT, and the client would run out of ports.
+            let _ = stream.read(&mut buffer).await;
             return Ok(());
         }
+    }
+}
+
+/// Reads one response, and discards its body.
+async fn read_response(stream: &mut (impl AsyncRead + Unpin), buffer: &mut Vec<u8>) -> Result<Head> {
+    let mut filled = 0_usize;
+    let head = loop {
+        let seen = filled.saturating_sub(3);
+        filled += read_some(stream, &mut buffer[filled..]).await?;
+        if let Some(end) = end_of_head(&buffer[..filled], seen) {
+            break Head::read(&buffer[..end]);
+        }
+    };
+    let Some(length) = head.length else {
+        while !buffer[head.bytes..filled].ends_with(b"0\r\n\r\n") {
+            filled += read_some(stream, &mut buffer[filled..]).await?;
+        }
+        return Ok(head);
+    };
+    if length > buffer.len() {
+        buffer.resize(DOWNLOAD_PIECE_BYTES, 0);
+    }
+    while filled < head.bytes + length {
+        filled += read_some(stream, buffer).await?;
+    }
+    Ok(head)
+}
+
+async fn read_some(stream: &mut (impl AsyncRead + Unpin), room: &mut [u8]) -> Result<usize> {
+    if room.is_empty() {
+        return Err(Error::new(ErrorKind::InvalidData, "too long an answer"));
+    }
+    match stream.read(room).await? {
+        0 => Err(ErrorKind::UnexpectedEof.into()),
+        count => Ok(count),
     }
 }
 
@@ -83,13 +124,6 @@ impl Head {
             }
         }
         head
-    }
-
-    fn is_complete(&self, answer: &[u8]) -> bool {
-        match self.length {
-            Some(length) => answer.len() >= self.bytes + length,
-            None => answer[self.bytes..].ends_with(b"0\r\n\r\n"),
-        }
     }
 }
 

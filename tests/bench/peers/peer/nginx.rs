@@ -123,6 +123,7 @@ http {{
     location / {{
       {location}
       proxy_pass http://up; proxy_http_version 1.1; proxy_set_header Connection \"\";
+      proxy_buffers 16 64k; proxy_max_temp_file_size 0;
     }}
   }}
 }}
