@@ -10,6 +10,7 @@ mod body;
 mod chunked;
 mod fault;
 mod head;
+mod names;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod oracle;
 mod request;

@@ -13,7 +13,7 @@ const TARGET_BYTES_MAX: usize = u16::MAX as usize - 1;
 /// Maximum digits of a length. This keeps it below 2^60, so that no sum overflows.
 const LENGTH_DIGITS_MAX: usize = 18;
 /// Initial header capacity: more than most requests have.
-const FIELDS_USUAL: usize = 16;
+const FIELDS_USUAL: usize = 32;
 
 /// The parser state of a head. Offsets count from its first byte.
 #[derive(Debug)]
@@ -84,7 +84,7 @@ impl Head {
         };
         loop {
             let has_request_line = !self.request_line.target.is_empty();
-            let Some(end) = control_byte(seen, self.at) else {
+            let Some(end) = control_byte(seen, skip_text(seen, self.at)) else {
                 self.at = seen.len();
                 return partial(has_request_line);
             };
@@ -255,6 +255,18 @@ pub(super) fn trim(mut value: &[u8]) -> &[u8] {
         value = rest;
     }
     value
+}
+
+/// Skips blocks without a control byte or tab, which the compiler checks with vector instructions. Cookies and tokens
+/// make header lines long.
+#[inline]
+fn skip_text(bytes: &[u8], mut from: usize) -> usize {
+    while let Some(block) = bytes.get(from..).and_then(<[u8]>::first_chunk::<32>)
+        && block.iter().fold(0, |found, byte| found | u8::from(*byte < b' ') | u8::from(*byte == 0x7f)) == 0
+    {
+        from += block.len();
+    }
+    from
 }
 
 /// The index of the first control byte at or after `from`. Control bytes are those below space except tab, and DEL.

@@ -4,9 +4,10 @@ use super::{
     Bounds, Fault,
     body::{BodyReader, take},
     head::{FieldLine, Head, HeadProgress, RequestLine, trim},
+    names::NameCache,
 };
 use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, Version, header};
+use http::{HeaderMap, HeaderValue, Method, Request, Uri, Version, header};
 
 /// Extra capacity in the header map, for the headers that the gateway usually adds.
 const FIELDS_SPARE: usize = 2;
@@ -58,7 +59,8 @@ impl RequestReader {
             HeadProgress::Partial => return Ok(None),
             HeadProgress::Whole { bytes, body } => {
                 let head = std::mem::replace(&mut self.head, Head::new());
-                match read_request(&head.request_line, &head.fields, &take(come, bytes), body) {
+                let taken = take(come, bytes);
+                match NameCache::with(|names| read_request(&head.request_line, &head.fields, &taken, body, names)) {
                     Some(request) => return Ok(Some(request)),
                     // Should not happen, since a head that passes validation can be converted:
                     // `every_request_that_passes_is_read`.
@@ -90,7 +92,13 @@ fn read_line(line: &RequestLine, head: &Bytes) -> Option<Request<()>> {
     Some(request)
 }
 
-fn read_request(line: &RequestLine, fields: &[FieldLine], head: &Bytes, body: BodyReader) -> Option<ReadRequest> {
+fn read_request(
+    line: &RequestLine,
+    fields: &[FieldLine],
+    head: &Bytes,
+    body: BodyReader,
+    names: &mut NameCache,
+) -> Option<ReadRequest> {
     let mut request = ReadRequest {
         head: read_line(line, head)?,
         body,
@@ -101,7 +109,7 @@ fn read_request(line: &RequestLine, fields: &[FieldLine], head: &Bytes, body: Bo
     let mut says_close = false;
     let mut headers = HeaderMap::with_capacity(fields.len() + FIELDS_SPARE);
     for field in fields {
-        let name = HeaderName::from_bytes(head.get(field.name())?).ok()?;
+        let name = names.parse(head.get(field.name())?)?;
         let value = trim(head.get(field.value())?);
         match name {
             header::CONNECTION => {

@@ -119,6 +119,18 @@ fn ambiguous_or_malformed_heads_are_rejected() {
 }
 
 #[test]
+fn a_control_byte_is_found_anywhere_in_a_long_value() {
+    for place in 0..100 {
+        let head =
+            |odd: char| format!("GET / HTTP/1.1\r\na: {}{odd}{}\r\n\r\n", "v".repeat(place), "v".repeat(99 - place));
+        for control in ['\0', '\x1f', '\x7f'] {
+            assert_eq!(fault(&head(control)), Some(Fault::ControlByte), "{place}");
+        }
+        assert_eq!([fault(&head('\t')), fault(&head('é')), fault(&head('\n'))], [None, None, Some(Fault::LineEnd)]);
+    }
+}
+
+#[test]
 fn a_target_over_65534_bytes_is_rejected() {
     let bounds = Bounds { head_bytes_max: 200_000, fields_max: 8 };
     let of = |length: usize| {
