@@ -7,6 +7,9 @@
 
 use parking_lot::Mutex;
 pub mod client_network;
+mod id_map;
+
+pub use id_map::{IdHasher, IdMap};
 
 use client_network::client_network;
 use metrics::{Counter, counter};
@@ -215,7 +218,7 @@ pub struct ConnectionLimiter {
 #[derive(Default)]
 struct Shard {
     /// Keyed by id. Ids increase over time.
-    connections: HashMap<u64, TrackedConnection>,
+    connections: IdMap<TrackedConnection>,
     /// The connection count of each client that has any.
     clients: HashMap<ClientKey, usize>,
 }

@@ -219,5 +219,30 @@ pub(crate) enum Protocol {
 
 /// Formats an address as a header value.
 pub(crate) fn headers_of(address: IpAddr) -> HeaderValue {
-    HeaderValue::from_str(&address.to_string()).unwrap_or(HeaderValue::from_static("unknown"))
+    let value = match address {
+        // `to_string` takes a thousand instructions, which matters if each request has its own connection.
+        IpAddr::V4(address) => {
+            let mut text = smallvec::SmallVec::<[u8; 16]>::new();
+            for octet in address.octets() {
+                text.extend(itoa::Buffer::new().format(octet).bytes());
+                text.push(b'.');
+            }
+            text.pop();
+            HeaderValue::from_bytes(&text)
+        }
+        IpAddr::V6(address) => HeaderValue::from_str(&address.to_string()),
+    };
+    value.unwrap_or(HeaderValue::from_static("unknown"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_written_in_its_usual_form() {
+        for text in ["0.0.0.0", "192.0.2.10", "255.255.255.255", "2001:db8::1"] {
+            assert_eq!(headers_of(text.parse().unwrap()), text);
+        }
+    }
 }

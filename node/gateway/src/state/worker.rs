@@ -36,13 +36,12 @@ use ::firewall::FirewallRules;
 use access::{CallerTokens, DecisionCache, KeyCache, LimitSelection, TokenCache};
 use allowances::inject_bug;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use connections::ConnectionState;
+use connections::{ConnectionState, IdMap};
 use http::HeaderValue;
 use machine::{Registry, View, member::NodeId};
 use parking_lot::Mutex;
 use resources::compile::{Compiled, SharedList};
 use std::{
-    collections::HashMap,
     hash::RandomState,
     net::IpAddr,
     sync::{
@@ -124,7 +123,7 @@ pub(crate) struct Worker {
     /// Asks the worker to check its requests in flight: see [`crate::runtime::maintenance`].
     pub(crate) checks: mpsc::Sender<RevocationCheck>,
     pub(crate) stages: StageMeters,
-    pub(crate) connections: Mutex<HashMap<u64, Arc<ConnectionState>>>,
+    pub(crate) connections: Mutex<IdMap<Arc<ConnectionState>>>,
     /// Bytes of request bodies that wait for a connection to their upstream.
     pub(crate) buffered_bytes: Arc<AtomicUsize>,
     /// A scratch buffer for encoding the subject of a limit.

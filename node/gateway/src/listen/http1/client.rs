@@ -12,6 +12,7 @@ use crate::{
     request::connection::Connection,
 };
 use bytes::Bytes;
+use futures::FutureExt as _;
 use http_body::Frame;
 use std::{
     sync::Arc,
@@ -253,7 +254,10 @@ impl<S: ClientTransport> Http1Client<S> {
     /// Closes the connection. If the client may still be sending, drains its data for up to 2 s so that it can read the
     /// response.
     pub(super) async fn close_gracefully(&mut self) {
-        let _ = timeout(GRACEFUL_CLOSE_TIMEOUT, self.wire.shutdown()).await;
+        // Only TLS may have to wait, and a timer costs more than the attempt.
+        if self.wire.shutdown().now_or_never().is_none() {
+            let _ = timeout(GRACEFUL_CLOSE_TIMEOUT, self.wire.shutdown()).await;
+        }
         if self.is_unread {
             let _ = timeout(LINGER, self.wire.discard(DISCARDED_BYTES_MAX)).await;
         }
