@@ -174,7 +174,16 @@ def connect(folder: Path, row: Row, port: int) -> http.client.HTTPConnection:
 
 def request(client: http.client.HTTPConnection, row: Row) -> None:
     """Sends one request. The client connects again if the last response closed its connection."""
-    client.request("POST" if row.body else "GET", "/", row.body, {"X-Api-Key": KEY} | row.headers)
+    headers = {"X-Api-Key": KEY} | row.headers
+    if row.body:
+        # The client writes the head and the body separately, and the count would depend on when the body arrives.
+        if client.sock is None:
+            client.connect()
+        client.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, True)
+        client.request("POST", "/", row.body, headers)
+        client.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, False)
+    else:
+        client.request("GET", "/", headers=headers)
     response = client.getresponse()
     body = response.read()
     if response.status != 200:

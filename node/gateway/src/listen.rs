@@ -164,7 +164,7 @@ impl Drop for ActiveListener {
 
 async fn plain(place: AdmittedConnection, mut stream: ClientSocket, peer: SocketAddr) {
     let served = {
-        let mut prefix = wire::read_arrived(&mut stream);
+        let mut prefix = wire::read_arrived(&stream);
         let protocol = match protocol_of(&prefix) {
             Some(protocol) => protocol,
             None => {

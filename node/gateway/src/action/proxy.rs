@@ -74,7 +74,7 @@ pub(crate) async fn forward(
     // A gRPC call may expect a response to its first message, so its body is not buffered.
     if let Some(upload) = context.upload.as_ref().filter(|_| !(context.facts.is_grpc && may_share)) {
         let waiting = buffer::buffer_body(body, &watch, pool, context.facts.counted_client(), response_timeout);
-        if let Err(refused) = Box::pin(waiting).await {
+        if let Err(refused) = waiting.await {
             let broken = || upload.rejection().unwrap_or(Rejection::new(ProblemType::BadRequest, "body-broke-off"));
             return Err(refused.unwrap_or_else(broken));
         }

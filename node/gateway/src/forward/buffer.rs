@@ -113,17 +113,17 @@ impl BodyBuffer {
 ///
 /// # Errors
 /// `None` means that the body itself failed: the cause is in its [`super::Upload`].
-pub(crate) async fn buffer_body(
+pub(crate) fn buffer_body(
     body: &mut UploadBody,
     watch: &Watch,
     pool: &UpstreamPool,
     client: Option<IpAddr>,
     patience: Duration,
-) -> Result<(), Option<Rejection>> {
-    let began = Instant::now();
+) -> impl Future<Output = Result<(), Option<Rejection>>> {
+    // Set at the first wait. Most bodies arrive with their head, and need neither the clock nor the deadline.
+    let mut began = None;
     let mut seen = 0;
-    watch.rearm(PAUSE);
-    std::future::poll_fn(|cx: &mut Context<'_>| {
+    std::future::poll_fn(move |cx: &mut Context<'_>| {
         loop {
             let is_long = match body.poll_buffer(cx) {
                 Poll::Ready(Ok(true)) => return Poll::Ready(Ok(())),
@@ -134,6 +134,10 @@ pub(crate) async fn buffer_body(
             if is_long && pool.has_room_for_upload(client) {
                 return Poll::Ready(Ok(()));
             }
+            let began = *began.get_or_insert_with(|| {
+                watch.rearm(PAUSE);
+                Instant::now()
+            });
             if watch.poll(cx).is_pending() {
                 return Poll::Pending;
             }
@@ -149,5 +153,4 @@ pub(crate) async fn buffer_body(
             watch.rearm(PAUSE);
         }
     })
-    .await
 }

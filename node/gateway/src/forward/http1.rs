@@ -48,6 +48,8 @@ pub(crate) struct Http1Connection {
     keeps_alive: bool,
     /// Whether a response has arrived on this connection.
     is_used: bool,
+    /// Whether part of the current body was spliced. The next response is then likely to be spliced too.
+    is_spliced: bool,
     /// See [`Self::idle_max_us`].
     idle_max_us: Option<u64>,
 }
@@ -64,6 +66,7 @@ impl Http1Connection {
             body: ResponseBodyReader::default(),
             keeps_alive: false,
             is_used: false,
+            is_spliced: false,
             idle_max_us: None,
         }
     }
@@ -181,6 +184,7 @@ impl Http1Connection {
         // `bytes_after_a_long_body_reach_no_client`.
         let bytes = pipe.fill(stream.0.as_fd(), usize::try_from(left).map_or(bytes_max, |left| left.min(bytes_max)));
         self.body.skip(bytes as u64);
+        self.is_spliced |= bytes > 0;
         bytes
     }
 
@@ -205,6 +209,7 @@ impl Http1Connection {
         let is_reusable = self.keeps_alive && self.body.is_over() && self.inbox.come.is_empty();
         // An idle connection does not keep the buffer of a long body.
         self.inbox = Inbox::default();
+        self.inbox.wants_head_only = std::mem::take(&mut self.is_spliced);
         is_reusable.then_some((self, permit))
     }
 

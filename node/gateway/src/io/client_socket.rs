@@ -7,9 +7,10 @@ use super::coalesced_writer::CoalescedWriter;
 use socket2::{SockAddr, SockRef, Socket};
 use std::{
     ffi::c_int,
-    io::{self, ErrorKind, IoSlice, Read},
+    io::{self, ErrorKind, IoSlice},
+    mem::MaybeUninit,
     net::{self, Shutdown, SocketAddr},
-    os::fd::{AsFd, BorrowedFd, OwnedFd},
+    os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -101,10 +102,10 @@ impl ClientListener {
 }
 
 impl ClientSocket {
-    /// Reads what has already arrived, without registering the socket. Returns 0 if that is nothing, or the socket is
-    /// registered. The next read reports the end of the connection.
-    pub(crate) fn read_arrived(&mut self, room: &mut [u8]) -> usize {
-        self.unregistered.as_mut().and_then(|stream| stream.read(room).ok()).unwrap_or(0)
+    /// Reads what has already arrived, without registering the socket. Returns nothing if the socket is registered or
+    /// the connection has ended, which the next read reports.
+    pub(crate) fn read_arrived<'r>(&self, room: &'r mut [MaybeUninit<u8>]) -> &'r [u8] {
+        self.unregistered.as_ref().and_then(|stream| uapi::recv(stream.as_raw_fd(), room, 0).ok()).unwrap_or_default()
     }
 
     pub(crate) const fn is_registered(&self) -> bool {

@@ -30,10 +30,8 @@ pub(super) struct Wire<S> {
 }
 
 /// The bytes that a new connection has already received.
-pub(super) fn read_arrived(socket: &mut ClientSocket) -> BytesMut {
-    let mut room = [0; PIECE_BYTES];
-    let bytes = socket.read_arrived(&mut room);
-    room.get(..bytes).unwrap_or_default().into()
+pub(super) fn read_arrived(socket: &ClientSocket) -> BytesMut {
+    socket.read_arrived(&mut [MaybeUninit::uninit(); PIECE_BYTES]).into()
 }
 
 /// Waits for data, appends it to `come` and returns its length. Allocates only as much as has arrived.

@@ -101,7 +101,7 @@ async fn send_until_closed(mut stream: TcpStream) {
 async fn pipelined_responses_arrive_whole_and_are_counted() {
     let upstream = sized_upstream().await;
     let gateway = Logged::start(&resources(&upstream.url())).await;
-    let sizes = [3 * MIB + 1, 5, 16_000, 32_700, 32_768, 65_536, 81_920, MIB];
+    let sizes = [3 * MIB + 1, 5, 16_000, 32_700, 32_768, 65_536, 81_920, 3_000, MIB, 18_000];
     let requests = sizes.map(|bytes| format!("GET /open/{bytes} HTTP/1.1\r\nhost: a\r\n\r\n")).concat();
     let mut client = gateway.send(requests.as_bytes()).await;
     for bytes in sizes {

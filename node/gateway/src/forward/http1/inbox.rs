@@ -13,6 +13,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 /// The normal read size. A read that fills it suggests that more follows.
 const SHORT_BYTES: usize = 16 * 1024;
+/// The first read size for a response whose body will probably be spliced: enough for most heads.
+const HEAD_BYTES: usize = 2 * 1024;
 /// The read size for long bodies.
 const LONG_BYTES: usize = 64 * 1024;
 
@@ -21,6 +23,8 @@ pub(super) struct Inbox {
     pub(super) come: Bytes,
     /// The heap buffer, while a long body is arriving.
     long: Option<BytesMut>,
+    /// Whether the next read should leave most of a body in the socket.
+    pub(super) wants_head_only: bool,
 }
 
 impl Inbox {
@@ -42,9 +46,11 @@ impl Inbox {
             }
             None => {
                 let mut room = [const { MaybeUninit::uninit() }; SHORT_BYTES];
-                let mut room = ReadBuf::uninit(&mut room);
+                let bytes_max = if self.wants_head_only { HEAD_BYTES } else { SHORT_BYTES };
+                let mut room = ReadBuf::uninit(room.get_mut(..bytes_max).unwrap_or_default());
                 ready!(Pin::new(stream).poll_read(cx, &mut room))?;
-                if room.remaining() == 0 {
+                self.wants_head_only = false;
+                if room.filled().len() == SHORT_BYTES {
                     self.long = Some(BytesMut::new());
                 }
                 Bytes::copy_from_slice(room.filled())

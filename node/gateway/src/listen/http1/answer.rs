@@ -1,6 +1,6 @@
 //! Writes a response to an HTTP/1 client: the head, and the body in a framing that the client understands.
 
-use super::{client::ClientGone, send_buffer::SendBuffer};
+use super::{client::ClientGone, send_buffer::SendBuffer, splice::SPLICED_BYTES_MIN};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body::{Body, Frame};
@@ -56,7 +56,7 @@ enum Pause {
     /// The body has ended.
     Over,
     Broken,
-    /// The send buffer is full.
+    /// The send buffer is full, or the shortcut should get its turn.
     Full,
     Waiting,
 }
@@ -195,6 +195,9 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
                 self.body = None;
             }
             self.is_broken = !is_sound;
+            if self.body.is_some() && matches!(self.frame, BodyFrame::Length(SPLICED_BYTES_MIN..)) {
+                return Pause::Full;
+            }
         }
         if self.is_broken { Pause::Broken } else { Pause::Over }
     }

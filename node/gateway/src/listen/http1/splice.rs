@@ -15,7 +15,7 @@ use crate::{
 use std::task::{Context, Poll};
 
 /// A shorter rest of a body is copied, which costs less.
-const SPLICED_BYTES_MIN: u64 = 16 * 1024;
+pub(super) const SPLICED_BYTES_MIN: u64 = 16 * 1024;
 /// The first piece, and the next after one that the client did not take whole. What it does not take stays in memory,
 /// so only clients that keep up get longer pieces.
 const PIECE_BYTES_MIN: usize = 64 * 1024;
