@@ -20,7 +20,7 @@ use super::{
     body::UploadBody,
     pool::{Permit, SendFailure},
 };
-use crate::io::pipe::Pipe;
+use crate::io::pipe::SplicePipe;
 use bytes::Bytes;
 use http::{Method, Response};
 use http_body::{Frame, SizeHint};
@@ -174,7 +174,7 @@ impl Http1Connection {
     }
 
     /// Moves the next bytes of a body with a length into a pipe, if the connection has no TLS. Returns how many.
-    pub(super) fn splice_into(&mut self, pipe: &mut Pipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
+    pub(super) fn splice_into(&mut self, pipe: &mut SplicePipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
         let (UpstreamStream::Plain(stream), Some(left)) = (&self.stream, self.body.bytes_left()) else { return 0 };
         // Polling also spends the task's budget, so that a fast stream lets other requests run.
         if !self.inbox.come.is_empty() || !matches!(stream.0.poll_read_ready(cx), Poll::Ready(Ok(()))) {

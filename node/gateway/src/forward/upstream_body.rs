@@ -2,7 +2,7 @@
 //! dropped earlier.
 
 use super::{deadline::Watch, http1::UpgradedConnection, pool::PooledConnection};
-use crate::io::pipe::Pipe;
+use crate::io::pipe::SplicePipe;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use std::{
@@ -50,7 +50,7 @@ impl UpstreamBody {
     }
 
     /// Moves the next bytes into a pipe, and returns how many. After 0, poll for a frame instead.
-    pub(crate) fn splice_into(&mut self, pipe: &mut Pipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
+    pub(crate) fn splice_into(&mut self, pipe: &mut SplicePipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
         let Some(coming) = self.coming.as_mut().filter(|coming| !coming.is_broken) else { return 0 };
         let bytes = coming.pooled.http1().map_or(0, |connection| connection.splice_into(pipe, bytes_max, cx));
         if bytes > 0 {

@@ -19,13 +19,13 @@ thread_local! {
 }
 
 /// The thread's pipe. It is closed if it is dropped without [`Self::finish`].
-pub(crate) struct Pipe {
+pub(crate) struct SplicePipe {
     ends: (PipeReader, PipeWriter),
     /// The bytes in the pipe.
     bytes: usize,
 }
 
-impl Pipe {
+impl SplicePipe {
     /// An empty pipe. `None` if the system provides none.
     pub(crate) fn take() -> Option<Self> {
         Some(Self { ends: SPARE.take().or_else(|| system::open().ok())?, bytes: 0 })
@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn no_more_than_the_maximum_is_moved() {
         let (from, (to, mut client)) = (holding(b"bodynext"), UnixStream::pair().unwrap());
-        let mut pipe = Pipe::take().unwrap();
+        let mut pipe = SplicePipe::take().unwrap();
         assert_eq!((pipe.fill(from.as_fd(), 4), pipe.drain(to.as_fd())), (4, 4));
         assert_eq!(pipe.finish().unwrap(), "");
         drop(to);
@@ -115,14 +115,14 @@ mod tests {
     fn a_reused_pipe_is_empty() {
         let (closed, _) = UnixStream::pair().unwrap();
         for is_finished in [true, false] {
-            let mut pipe = Pipe::take().unwrap();
+            let mut pipe = SplicePipe::take().unwrap();
             assert_eq!((pipe.fill(holding(b"secret").as_fd(), 100), pipe.drain(closed.as_fd())), (6, 0));
             if is_finished {
                 assert_eq!(pipe.finish().unwrap(), "secret");
             } else {
                 drop(pipe);
             }
-            let mut next = Pipe::take().unwrap();
+            let mut next = SplicePipe::take().unwrap();
             assert_eq!(next.fill(holding(b"public").as_fd(), 100), 6);
             assert_eq!(next.finish().unwrap(), "public");
         }

@@ -4,7 +4,7 @@
 use crate::{
     io::{
         client_socket::{ClientSocket, ClientTransport},
-        pipe::Pipe,
+        pipe::SplicePipe,
     },
     request::connection::Connection,
 };
@@ -91,7 +91,7 @@ impl<S: ClientTransport> Wire<S> {
     }
 
     /// Sends as much from a pipe as the client takes at once: nothing over TLS.
-    pub(super) fn drain(&self, pipe: &mut Pipe) {
+    pub(super) fn drain(&self, pipe: &mut SplicePipe) {
         if self.stream.plain().is_some_and(|socket| pipe.drain(socket) > 0) {
             self.connection.moved(false);
         }

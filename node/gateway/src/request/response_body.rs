@@ -4,7 +4,7 @@
 use crate::{
     client::{in_flight, stream::Stream},
     forward::{body::BodyError, headers::clean_trailers, upstream_body::ContentError},
-    io::{memory::PooledBuffer, pipe::Pipe},
+    io::{memory::PooledBuffer, pipe::SplicePipe},
     message::ResponseContent,
     request::{
         context::RequestContext,
@@ -53,7 +53,7 @@ impl ResponseBody {
 
     /// Moves the next bytes into a pipe, if they have arrived and nothing reads or changes them. Returns how many. After
     /// 0, poll for a frame instead.
-    pub(crate) fn splice_into(&mut self, pipe: &mut Pipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
+    pub(crate) fn splice_into(&mut self, pipe: &mut SplicePipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
         let (Some(context), Some(upstream)) = (&mut self.context, self.content.untouched()) else { return 0 };
         if context.is_cancelled() || context.record.body_metering().is_some() {
             return 0;

@@ -7,7 +7,7 @@ use super::{client::ClientGone, send_buffer::SendBuffer};
 use crate::{
     io::{
         client_socket::ClientTransport,
-        pipe::{PIPE_BYTES, Pipe},
+        pipe::{PIPE_BYTES, SplicePipe},
     },
     listen::wire::Wire,
     request::response_body::ResponseBody,
@@ -50,7 +50,7 @@ impl Splicer {
         if is_client_slow || bytes_left < SPLICED_BYTES_MIN || self.lacks_pipe || !wire.is_plain() {
             return Ok(0);
         }
-        let Some(mut pipe) = Pipe::take() else {
+        let Some(mut pipe) = SplicePipe::take() else {
             self.lacks_pipe = true;
             return Ok(0);
         };
