@@ -20,6 +20,7 @@ use super::{
     body::UploadBody,
     pool::{Permit, SendFailure},
 };
+use crate::io::pipe::SplicePipe;
 use bytes::Bytes;
 use http::{Method, Response};
 use http_body::{Frame, SizeHint};
@@ -28,6 +29,7 @@ use inbox::Inbox;
 use overtaken::OvertakenStream;
 use request_writer::{RequestWriter, SendError};
 use std::{
+    os::fd::AsFd,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -46,6 +48,8 @@ pub(crate) struct Http1Connection {
     keeps_alive: bool,
     /// Whether a response has arrived on this connection.
     is_used: bool,
+    /// Whether part of the current body was spliced. The next response is then likely to be spliced too.
+    is_spliced: bool,
     /// See [`Self::idle_max_us`].
     idle_max_us: Option<u64>,
 }
@@ -62,6 +66,7 @@ impl Http1Connection {
             body: ResponseBodyReader::default(),
             keeps_alive: false,
             is_used: false,
+            is_spliced: false,
             idle_max_us: None,
         }
     }
@@ -168,6 +173,21 @@ impl Http1Connection {
         }
     }
 
+    /// Moves the next bytes of a body with a length into a pipe, if the connection has no TLS. Returns how many.
+    pub(super) fn splice_into(&mut self, pipe: &mut SplicePipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
+        let (UpstreamStream::Plain(stream), Some(left)) = (&self.stream, self.body.bytes_left()) else { return 0 };
+        // Polling also spends the task's budget, so that a fast stream lets other requests run.
+        if !self.inbox.come.is_empty() || !matches!(stream.0.poll_read_ready(cx), Poll::Ready(Ok(()))) {
+            return 0;
+        }
+        // INVARIANT: the socket stays marked as readable, so `is_closed` finds any bytes after the body:
+        // `bytes_after_a_long_body_reach_no_client`.
+        let bytes = pipe.fill(stream.0.as_fd(), usize::try_from(left).map_or(bytes_max, |left| left.min(bytes_max)));
+        self.body.skip(bytes as u64);
+        self.is_spliced |= bytes > 0;
+        bytes
+    }
+
     /// Whether the response has been read to its end.
     pub(super) const fn is_over(&self) -> bool {
         self.body.is_over()
@@ -189,6 +209,7 @@ impl Http1Connection {
         let is_reusable = self.keeps_alive && self.body.is_over() && self.inbox.come.is_empty();
         // An idle connection does not keep the buffer of a long body.
         self.inbox = Inbox::default();
+        self.inbox.wants_head_only = std::mem::take(&mut self.is_spliced);
         is_reusable.then_some((self, permit))
     }
 
