@@ -1,4 +1,4 @@
-//! Buffers the writes of an HTTP/2 connection and sends them when the connection has nothing more to write. hyper
+//! Buffers the writes of an HTTP/2 connection and sends them when the connection has nothing more to write. `h2`
 //! flushes after each body frame, so eight streams that respond at the same time would otherwise cause eight writes.
 
 use crate::io::memory::PooledBuffer;
@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Maximum bytes buffered: one TLS record. A write of more than half this size is sent without copying.
 const GATHERED_BYTES_MAX: usize = 16 * 1024;
 
-/// The transport of an HTTP/2 connection. hyper holds one handle to it, [`Gathering`] the other.
+/// The transport of an HTTP/2 connection. `h2` holds one handle to it, [`Gathering`] the other.
 pub(crate) struct GatheredWriter<S>(Arc<Mutex<GatherBuffer<S>>>);
 
 struct GatherBuffer<S> {
@@ -23,6 +23,11 @@ struct GatherBuffer<S> {
     /// How many of the buffered bytes have been sent.
     sent: usize,
     is_flushed: bool,
+    /// How many writes the connection has made.
+    writes: u64,
+    /// Whether a read has found nothing during this poll of the connection. `h2` reads again for each stream that it
+    /// accepts, and the waker is registered already.
+    is_drained: bool,
 }
 
 /// Drives an HTTP/2 connection and sends its buffered writes after each poll.
@@ -33,7 +38,19 @@ pub(crate) struct Gathering<'c, F, S> {
 
 impl<S> GatheredWriter<S> {
     pub(crate) fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(GatherBuffer { stream, bytes: PooledBuffer::default(), sent: 0, is_flushed: true })))
+        let bytes = PooledBuffer::default();
+        let buffer = GatherBuffer { stream, bytes, sent: 0, is_flushed: true, writes: 0, is_drained: false };
+        Self(Arc::new(Mutex::new(buffer)))
+    }
+
+    /// How many writes the connection has made. While the number stays the same, no further byte reaches the peer.
+    pub(crate) fn writes(&self) -> u64 {
+        self.0.lock().writes
+    }
+
+    /// Reads a value from the stream.
+    pub(crate) fn inspect<T>(&self, read: impl FnOnce(&S) -> T) -> T {
+        read(&self.0.lock().stream)
     }
 
     /// Another handle to the same stream.
@@ -53,7 +70,9 @@ impl<F: Future, S: AsyncWrite + Unpin> Future for Gathering<'_, F, S> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Self { connection, writer } = self.get_mut();
         let polled = connection.as_mut().poll(cx);
-        match writer.0.lock().poll_send(cx) {
+        let mut gathered = writer.0.lock();
+        gathered.is_drained = false;
+        match gathered.poll_send(cx) {
             // The peer has disconnected.
             Poll::Ready(Err(_)) => Poll::Ready(()),
             // A finished connection has shut down its stream, so nothing is left to send.
@@ -66,6 +85,7 @@ impl<S: AsyncWrite + Unpin> GatherBuffer<S> {
     /// Buffers these slices, or sends them immediately if they are long.
     fn poll_gather(&mut self, cx: &mut Context<'_>, pieces: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let length = pieces.iter().map(|piece| piece.len()).fold(0, usize::saturating_add);
+        self.writes = self.writes.wrapping_add(1);
         let is_long = length > GATHERED_BYTES_MAX / 2;
         if is_long || self.bytes.len() + length > GATHERED_BYTES_MAX {
             ready!(self.poll_send(cx))?;
@@ -100,7 +120,13 @@ impl<S: AsyncWrite + Unpin> GatherBuffer<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for GatheredWriter<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0.lock().stream).poll_read(cx, buf)
+        let mut gathered = self.0.lock();
+        if gathered.is_drained {
+            return Poll::Pending;
+        }
+        let polled = Pin::new(&mut gathered.stream).poll_read(cx, buf);
+        gathered.is_drained = polled.is_pending();
+        polled
     }
 }
 
@@ -163,14 +189,14 @@ mod tests {
         }
     }
 
-    /// Writes these chunks as hyper does, with a flush after each.
+    /// Writes these chunks as `h2` does, with a flush after each.
     fn written(pieces: &[Vec<u8>], room: usize) -> Vec<Vec<u8>> {
         let writer = GatheredWriter::new(Taker { room, taken: Vec::new() });
-        let mut hypers = writer.share();
+        let mut handle = writer.share();
         let mut connection = std::pin::pin!(async {
             for piece in pieces {
-                hypers.write_all(piece).await.unwrap();
-                hypers.flush().await.unwrap();
+                handle.write_all(piece).await.unwrap();
+                handle.flush().await.unwrap();
             }
             std::future::pending::<()>().await;
         });

@@ -1,38 +1,40 @@
-//! Serves HTTP/2 to a client using hyper, with limits on the work that a client can cause. The cost of its frames is
-//! counted before hyper sees them (`strict_http::http2`).
+//! Serves an HTTP/2 connection to a client, with limits on the work that a client can cause. The cost of its frames is
+//! counted before the `h2` crate sees them (`strict_http::http2`). `streams` serves each request.
+
+mod keep_alive;
 
 use super::{
     PREFACE,
     serving::{KnownConnection, attend},
+    streams,
     wire::Wire,
 };
 use crate::{
-    client::{client_body::ClientBody, stream::Stream},
-    io::{gathered_writer::GatheredWriter, memory},
-    listen::streams::Streams,
+    io::gathered_writer::GatheredWriter,
     options::ClientCaps,
-    request::{
-        connection::{Connection, Protocol},
-        context::RequestContext,
-    },
+    request::connection::{Connection, Protocol},
 };
-use hyper::{body::Incoming, server::conn::http2, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use futures::FutureExt;
+use h2::{Reason, server::Builder};
+use keep_alive::PingTimes;
 use metrics::counter;
 use std::{
-    convert::Infallible,
     io::{self, IoSlice},
     pin::{Pin, pin},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll, ready},
     time::Duration,
 };
 use strict_http::http2::{Frames, TrailerMarker};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::Instant,
+};
 
-/// An idle HTTP/2 connection exchanges no bytes, so pings are needed to detect a dead peer.
-const PING_INTERVAL: Duration = Duration::from_secs(30);
-const PING_TIMEOUT: Duration = Duration::from_secs(20);
+const PINGS: PingTimes = PingTimes { interval: Duration::from_secs(30), timeout: Duration::from_secs(20) };
 /// Maximum streams that the client reset before the gateway accepted them; one more closes the connection
 /// (CVE-2023-44487). Resets of accepted streams are charged to the budget in `http2`.
 const RESETS_PENDING_MAX: usize = 20;
@@ -52,44 +54,57 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let connection = &known.0;
-    let service = service_fn(|request: http::Request<Incoming>| {
-        let connection = Arc::clone(connection);
-        let stream = Arc::<Stream>::default();
-        *connection.newest.lock() = Some(Arc::clone(&stream));
-        let (mut parts, body) = request.into_parts();
-        // Boxed: the future is large, and is moved by hyper, the stream and the runtime.
-        Box::into_pin(memory::boxed(|| async move {
-            // Read the view in the stream's own task. A revocation check can run before that task starts, and would
-            // miss a request that already had the old view.
-            let context = RequestContext::begin(connection, Some(stream), &mut parts);
-            Ok::<_, Infallible>(crate::pipeline::handle(context, &mut parts, ClientBody::Http2(body)).await)
-        }))
+    let stream = GatheredWriter::new(CountedFrames {
+        wire,
+        frames: Frames::new(PREFACE.len()),
+        trailers: TrailerMarker::new(PREFACE.len()),
+        changed: Vec::new(),
+        heard_at: Instant::now(),
+        connection: Arc::clone(connection),
     });
-    let frames = Frames::new(PREFACE.len());
-    let (trailers, changed) = (TrailerMarker::new(PREFACE.len()), Vec::new());
-    let stream =
-        GatheredWriter::new(CountedFrames { wire, frames, trailers, changed, connection: Arc::clone(connection) });
-    let builder = builder(&connection.worker.shared.settings.caps, Arc::clone(connection));
-    let served = pin!(builder.serve_connection(TokioIo::new(stream.share()), service));
-    let gathering = pin!(stream.drive(served));
-    attend(connection, Protocol::Http2, gathering, |gathering| {
-        gathering.get_mut().connection.as_mut().graceful_shutdown();
+    let must_leave = AtomicBool::new(false);
+    let served = pin!(accept_streams(connection, stream.share(), &must_leave));
+    // `attend` polls the connection after it has asked for a shutdown.
+    attend(connection, Protocol::Http2, pin!(stream.drive(served)), |_| must_leave.store(true, Relaxed)).await;
+}
+
+/// Starts a task for each request, until the connection ends. Sends GOAWAY once `must_leave` is set.
+async fn accept_streams<S>(
+    connection: &Arc<Connection>,
+    stream: GatheredWriter<CountedFrames<S>>,
+    must_leave: &AtomicBool,
+) where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    // Boxed, because the handshake holds as much state as the connection.
+    let handshake = Box::pin(builder(&connection.worker.shared.settings.caps).handshake(stream.share()));
+    let Ok(mut server) = handshake.await else { return };
+    let heard_at = || stream.inspect(|counted| counted.heard_at);
+    let mut dead = pin!(keep_alive::until_dead(server.ping_pong(), PINGS, heard_at).fuse());
+    std::future::poll_fn(|cx| {
+        if must_leave.load(Relaxed) {
+            server.graceful_shutdown();
+        }
+        if dead.as_mut().poll(cx).is_ready() {
+            server.abrupt_shutdown(Reason::NO_ERROR);
+        }
+        while let Some(Ok((request, respond))) = ready!(server.poll_accept(cx)) {
+            streams::spawn(Arc::clone(connection), request, respond);
+        }
+        Poll::Ready(())
     })
     .await;
 }
 
-fn builder(caps: &ClientCaps, connection: Arc<Connection>) -> http2::Builder<Streams> {
-    let mut builder = http2::Builder::new(Streams(connection));
+fn builder(caps: &ClientCaps) -> Builder {
+    let mut builder = Builder::new();
     builder
-        .timer(TokioTimer::new())
-        .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT)
         .max_concurrent_streams(caps.streams_max)
         .max_pending_accept_reset_streams(RESETS_PENDING_MAX)
-        .max_local_error_reset_streams(RESETS_OWN_MAX)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .max_local_error_reset_streams(Some(RESETS_OWN_MAX))
+        .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_send_buf_size(SEND_BYTES_MAX)
+        .max_send_buffer_size(SEND_BYTES_MAX)
         .header_table_size(HEADER_TABLE_BYTES)
         // WebSockets (RFC 8441).
         .enable_connect_protocol()
@@ -103,8 +118,10 @@ struct CountedFrames<S> {
     wire: Wire<S>,
     frames: Frames,
     trailers: TrailerMarker,
-    /// Frames that `trailers` has rewritten and hyper has yet to read.
+    /// Frames that `trailers` has rewritten and `h2` has yet to read.
     changed: Vec<u8>,
+    /// When bytes last arrived.
+    heard_at: Instant,
     connection: Arc<Connection>,
 }
 
@@ -118,10 +135,11 @@ impl<S> CountedFrames<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for CountedFrames<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { wire, frames, trailers, changed, connection } = &mut *self;
+        let Self { wire, frames, trailers, changed, heard_at, connection } = &mut *self;
         let before = buf.filled().len();
         while changed.is_empty() {
             ready!(Pin::new(&mut *wire).poll_read(cx, buf))?;
+            *heard_at = Instant::now();
             let come = buf.filled().get(before..).unwrap_or_default();
             if frames.count(come, || connection.worker.shared.clock.boot_us()).is_err() {
                 counter!("quorate_http2_floods_total").increment(1);

@@ -2,7 +2,7 @@
 //! (`stream` does so for HTTP/2 streams). `serving` drives the connection.
 
 use crate::{
-    client::{stream::Stream, uploads::ConnectionUploads},
+    client::uploads::ConnectionUploads,
     forward::PinnedConnections,
     request::{context::RequestContext, tunnel::NegotiatedUpgrade},
     state::{draining::DrainStage, worker::Worker},
@@ -41,8 +41,6 @@ pub(crate) struct Connection {
     pub(crate) uploads: Arc<ConnectionUploads>,
     /// Upstream connections pinned to this connection.
     pub(crate) pinned: Arc<PinnedConnections>,
-    /// The newest HTTP/2 stream, until its task is spawned.
-    pub(crate) newest: Mutex<Option<Arc<Stream>>>,
     /// A request that was upgraded to a WebSocket, until its task takes it.
     pub(crate) upgraded: Mutex<Option<(Box<RequestContext>, NegotiatedUpgrade)>>,
     /// HTTP/1 only: the connection must close once nothing is in flight.
@@ -86,7 +84,6 @@ impl Connection {
             write_waits: AtomicBool::new(false),
 
             pinned: Arc::default(),
-            newest: Mutex::new(None),
             upgraded: Mutex::default(),
             is_leaving: AtomicBool::new(false),
             state,

@@ -7,15 +7,15 @@
 
 mod stream;
 
-pub(crate) use stream::StreamUpgrade;
+pub(crate) use stream::{StreamUpgrade, carry_stream};
 
 use crate::{
     admission::limit::MessageLimits, client::in_flight, forward::UpgradedConnection, request::context::RequestContext,
     state::worker::Worker,
 };
 use bytes::{Buf, Bytes};
+use h2::ext::Protocol;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header, request::Parts};
-use hyper::ext::Protocol;
 use std::{
     io,
     pin::Pin,

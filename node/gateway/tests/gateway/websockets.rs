@@ -409,6 +409,31 @@ async fn websockets_share_a_connection_of_http_2_with_requests() {
 }
 
 #[tokio::test]
+async fn a_websocket_over_http_2_carries_more_than_its_windows() {
+    const BYTES: usize = 6 * 1024 * 1024;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let cluster = Cluster::start(&resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
+    tokio::spawn(async move {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let head = read_head(&mut stream).await;
+        let accept = accept(head.lines().find_map(|line| line.strip_prefix("sec-websocket-key: ")).unwrap());
+        let agreed = format!("HTTP/1.1 101 Yes\r\nupgrade: websocket\r\nsec-websocket-accept: {accept}\r\n\r\n");
+        stream.write_all(agreed.as_bytes()).await.unwrap();
+        let (reader, mut writer) = stream.split();
+        tokio::io::copy(&mut reader.take(BYTES as u64), &mut writer).await.unwrap();
+    });
+    let mut client = Client::http2(TcpStream::connect(cluster.address()).await.unwrap()).await;
+    assert_eq!(client.get("/nowhere", "").await.status, 401);
+    let (mut reader, mut writer) = tokio::io::split(open_stream(&mut client, "/open/chat", "").await.unwrap());
+    let mut sent = [&[0x82, 127][..], &(BYTES as u64 - 10).to_be_bytes()].concat();
+    sent.extend((10..BYTES).map(|place| (place % 251) as u8));
+    let mut echoed = Vec::new();
+    let both = futures::future::try_join(writer.write_all(&sent), reader.read_to_end(&mut echoed));
+    soon("the echo", both).await.unwrap();
+    assert!(echoed == sent, "{} bytes", echoed.len());
+}
+
+#[tokio::test]
 async fn a_draining_node_sends_a_close_frame_to_websockets_over_http_2() {
     let (url, _heads) = echo().await;
     let cluster = Cluster::start(&resources(&url)).await;

@@ -3,25 +3,36 @@
 //! response against a key of its own.
 
 use super::{GRACEFUL_CLOSE_TIMEOUT, NegotiatedUpgrade, Tunnel, write_upgrade};
-use crate::{io::random::Random, request::context::RequestContext};
+use crate::{
+    io::{
+        http2_stream::{Http2Receiver, Http2Sender},
+        random::Random,
+    },
+    request::context::RequestContext,
+};
 use access::problem::{ProblemType, Rejection};
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
 use futures::FutureExt;
+use h2::ext::Protocol;
 use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
-use hyper::{ext::Protocol, upgrade::OnUpgrade};
-use hyper_util::rt::TokioIo;
-use std::{pin::pin, sync::Arc, time::Duration};
-use tokio::{io::AsyncWriteExt, time::timeout};
+use std::{
+    io,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf},
+    time::timeout,
+};
 
-/// Timeout for handing over the client's stream, which only needs its task to run.
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The suffix that an upstream appends to the key before hashing it (RFC 6455, section 1.3).
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// The stream of a client that wants a WebSocket.
+/// A client's request for a WebSocket on its stream.
 pub(crate) struct StreamUpgrade {
-    client: OnUpgrade,
     /// The `Sec-WebSocket-Accept` value expected from the upstream.
     accept: String,
 }
@@ -33,12 +44,11 @@ impl StreamUpgrade {
         if parts.method != Method::CONNECT || parts.extensions.get::<Protocol>()?.as_str() != "websocket" {
             return None;
         }
-        let client = parts.extensions.remove::<OnUpgrade>()?;
         let key = STANDARD.encode([random.next().to_ne_bytes(), random.next().to_ne_bytes()].concat());
         parts.method = Method::GET;
         write_upgrade(&mut parts.headers);
         parts.headers.insert(header::SEC_WEBSOCKET_KEY, HeaderValue::from_str(&key).ok()?);
-        Some(Box::new(Self { client, accept: accept_of(&key) }))
+        Some(Box::new(Self { accept: accept_of(&key) }))
     }
 
     /// Checks the upstream's upgrade response, and converts it into the response to the `CONNECT`.
@@ -52,24 +62,70 @@ impl StreamUpgrade {
         *response.status_mut() = StatusCode::OK;
         Ok(())
     }
+}
 
-    /// Runs the WebSocket to its end in its own task, so that other streams of the connection continue.
-    pub(crate) fn carry(self: Box<Self>, context: Box<RequestContext>, agreed: NegotiatedUpgrade) {
-        tokio::spawn(async move {
-            let worker = Arc::clone(&context.connection.worker);
-            let Ok(Ok(client)) = timeout(UPGRADE_TIMEOUT, self.client).await else { return };
-            let mut tunnel = Tunnel::new(context, agreed);
-            let mut client = TokioIo::new(client);
-            let mut closing = pin!(worker.shared.draining.closing().fuse());
-            std::future::poll_fn(|cx| {
-                // The tunnel itself checks whether the node is draining. This poll only registers the waker.
-                let _ = closing.as_mut().poll(cx);
-                tunnel.poll(&mut client, cx)
-            })
-            .await;
-            drop(tunnel);
-            let _ = timeout(GRACEFUL_CLOSE_TIMEOUT, client.shutdown()).await;
-        });
+/// Runs a WebSocket to its end, on the stream of its `CONNECT`.
+pub(crate) async fn carry_stream(
+    context: Box<RequestContext>,
+    agreed: NegotiatedUpgrade,
+    receiver: Http2Receiver,
+    sender: Http2Sender,
+) {
+    let worker = Arc::clone(&context.connection.worker);
+    let mut tunnel = Tunnel::new(context, agreed);
+    let mut client = TunnelStream { receiver, unread: Bytes::new(), sender, is_shut_down: false };
+    let mut closing = pin!(worker.shared.draining.closing().fuse());
+    std::future::poll_fn(|cx| {
+        // The tunnel itself checks whether the node is draining. This poll only registers the waker.
+        let _ = closing.as_mut().poll(cx);
+        tunnel.poll(&mut client, cx)
+    })
+    .await;
+    drop(tunnel);
+    let _ = timeout(GRACEFUL_CLOSE_TIMEOUT, client.shutdown()).await;
+}
+
+/// The two directions of an HTTP/2 stream as one byte stream.
+struct TunnelStream {
+    receiver: Http2Receiver,
+    /// The rest of the last piece received.
+    unread: Bytes,
+    sender: Http2Sender,
+    is_shut_down: bool,
+}
+
+impl AsyncRead for TunnelStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        while self.unread.is_empty() {
+            // A reset ends the tunnel as the end of the stream does.
+            let Some(Ok(frame)) = ready!(self.receiver.poll_frame(cx)) else { return Poll::Ready(Ok(())) };
+            self.unread = frame.into_data().unwrap_or_default();
+        }
+        let count = self.unread.len().min(buf.remaining());
+        buf.put_slice(&self.unread.split_to(count));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for TunnelStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.as_mut().poll_flush(cx))?;
+        self.sender.push(Bytes::copy_from_slice(bytes), false);
+        // The bytes are accepted even if they have to wait for the window.
+        let _ = self.poll_flush(cx)?;
+        Poll::Ready(Ok(bytes.len()))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.sender.poll_queued(cx).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.as_mut().poll_flush(cx))?;
+        if !std::mem::replace(&mut self.is_shut_down, true) {
+            self.sender.push(Bytes::new(), true);
+        }
+        self.poll_flush(cx)
     }
 }
 
