@@ -9,7 +9,7 @@ mod upload;
 use super::{UpstreamHead, body::UploadBody, http1::BrokenResponse, pool::SendFailure};
 use crate::io::{
     gathered_writer::GatheredWriter,
-    http2_stream::{Http2Receiver, Http2Sender, remove_connection_headers},
+    http2_stream::{Http2Receiver, Http2Sender, prepare_headers},
 };
 use bytes::Bytes;
 use h2::{
@@ -60,7 +60,7 @@ struct SharedConnection {
 }
 
 /// What the users of a connection share. The connection closes when this is dropped and its streams have ended. Its
-/// task updates the other fields after each poll.
+/// task updates `streams`, `is_closed` and `writes` after each poll.
 struct Http2Link {
     /// Never sends a request itself: a handle that has taken the last free stream rejects the next request.
     requests: SendRequest<Bytes>,
@@ -70,6 +70,8 @@ struct Http2Link {
     is_closed: AtomicBool,
     /// See [`GatheredWriter::writes`].
     writes: AtomicU64,
+    /// Whether a request has begun.
+    is_used: AtomicBool,
 }
 
 /// A handle to a shared connection, not yet paired with a pool permit.
@@ -81,6 +83,8 @@ pub(crate) struct StreamSender {
     stage: ExchangeStage,
     /// Whether the upstream has announced that the connection takes no more requests.
     is_going_away: bool,
+    /// The first piece of the response body, if [`Self::take_whole`] found that more follows.
+    first: Option<Bytes>,
 }
 
 enum ExchangeStage {
@@ -153,7 +157,7 @@ impl Handshakes {
 
 impl StreamSender {
     pub(crate) fn new(shared: SharedSender) -> Self {
-        Self { link: shared.0, stage: ExchangeStage::Idle, is_going_away: false }
+        Self { link: shared.0, stage: ExchangeStage::Idle, is_going_away: false, first: None }
     }
 
     pub(super) const fn is_going_away(&self) -> bool {
@@ -167,7 +171,9 @@ impl StreamSender {
     /// Queues the request head. [`Self::poll_answer`] sends the body.
     pub(crate) fn begin(&mut self, head: &UpstreamHead<'_>, body: UploadBody, target: Option<&CompiledTarget>) {
         let is_complete = body.is_end_stream();
-        let request = request_of(head, body.size_hint().exact(), target);
+        let is_first = !self.link.is_used.load(Relaxed);
+        self.link.is_used.store(true, Relaxed);
+        let request = request_of(head, body.size_hint().exact(), target, is_first);
         let mut requests = self.link.requests.clone();
         self.stage = match requests.send_request(request, is_complete) {
             Ok((response, stream)) => {
@@ -227,7 +233,22 @@ impl StreamSender {
             .map_or(SendFailure::Broken, SendFailure::NotSent)
     }
 
+    /// Takes the response body, if it has a length and arrived with the head in one piece, without trailers.
+    pub(super) fn take_whole(&mut self) -> Option<Bytes> {
+        let ExchangeStage::Reading { body, .. } = &mut self.stage else { return None };
+        // Trailers cannot be next, and an error is reported again by the next poll.
+        if body.bytes_left()? > 0
+            && let Poll::Ready(Some(Ok(frame))) = body.poll_frame(&mut Context::from_waker(Waker::noop()))
+        {
+            self.first = frame.into_data().ok();
+        }
+        body.is_over().then(|| self.first.take().unwrap_or_default())
+    }
+
     pub(crate) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BrokenResponse>>> {
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Some(Ok(Frame::data(first))));
+        }
         match &mut self.stage {
             ExchangeStage::Reading { body, .. } => body.poll_frame(cx).map_err(|_| BrokenResponse),
             _ => Poll::Ready(None),
@@ -242,10 +263,9 @@ impl StreamSender {
     }
 
     pub(crate) fn size_hint(&self) -> SizeHint {
-        match &self.stage {
-            ExchangeStage::Reading { body, .. } => body.size_hint(),
-            _ => SizeHint::default(),
-        }
+        let ExchangeStage::Reading { body, .. } = &self.stage else { return SizeHint::default() };
+        let first = self.first.as_ref().map_or(0, |first| first.len() as u64);
+        body.bytes_left().map_or_else(SizeHint::default, |left| SizeHint::with_exact(left.saturating_add(first)))
     }
 }
 
@@ -279,7 +299,7 @@ where
         .await
         .map_err(|_| "closed-at-once")?;
     let (streams, is_closed, writes) = (AtomicUsize::new(STREAMS_MAX), AtomicBool::new(false), AtomicU64::new(0));
-    let link = Arc::new(Http2Link { requests, streams, is_closed, writes });
+    let link = Arc::new(Http2Link { requests, streams, is_closed, writes, is_used: AtomicBool::new(false) });
     let (tell, told) = oneshot::channel();
     tokio::spawn(drive(Box::new(connection), stream, Arc::downgrade(&link), tell));
     // A server that is slow to accept the connection has not failed: requests wait for it under their own timeout.
@@ -328,10 +348,15 @@ fn has_failed(requests: &mut SendRequest<Bytes>) -> bool {
 
 /// A request head in HTTP/2 form: the host moves into the URI, and hop-by-hop headers are removed (RFC 9113, 8.2.2 and
 /// 8.3.1). `length` is that of the body, if it is known.
-fn request_of(head: &UpstreamHead<'_>, length: Option<u64>, target: Option<&CompiledTarget>) -> Request<()> {
+fn request_of(
+    head: &UpstreamHead<'_>,
+    length: Option<u64>,
+    target: Option<&CompiledTarget>,
+    is_first: bool,
+) -> Request<()> {
     let mut headers = head.headers.clone();
     let host = headers.remove(header::HOST);
-    let present = remove_connection_headers(&mut headers);
+    let present = prepare_headers(&mut headers, is_first);
     let expects_body = !matches!(*head.method, Method::GET | Method::HEAD | Method::DELETE);
     if let Some(length) = length.filter(|length| !present.content_length && (*length > 0 || expects_body)) {
         headers.insert(header::CONTENT_LENGTH, length.into());
@@ -364,7 +389,7 @@ mod tests {
         let request = Request::get("/a?b=c").header("host", "api.example.com").header("te", "trailers");
         let request = request.header("connection", "te").header("transfer-encoding", "chunked");
         let (mut parts, ()) = request.body(()).unwrap().into_parts();
-        let request = request_of(&(&mut parts).into(), None, Some(&target()));
+        let request = request_of(&(&mut parts).into(), None, Some(&target()), false);
         assert_eq!(request.uri(), "http://api.example.com/a?b=c");
         assert_eq!(format!("{:?}", request.headers()), r#"{"te": "trailers"}"#);
     }
@@ -373,7 +398,7 @@ mod tests {
     fn a_known_length_is_declared_unless_the_method_expects_no_body() {
         let declared = |method: Method, length| {
             let (mut parts, ()) = Request::builder().method(method).body(()).unwrap().into_parts();
-            let request = request_of(&(&mut parts).into(), length, Some(&target()));
+            let request = request_of(&(&mut parts).into(), length, Some(&target()), false);
             request.headers().get("content-length").map(|value| value.to_str().unwrap().to_owned())
         };
         assert_eq!(declared(Method::GET, Some(0)), None);

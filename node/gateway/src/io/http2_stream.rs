@@ -56,15 +56,22 @@ pub(crate) struct PresentHeaders {
     pub(crate) content_length: bool,
 }
 
-/// Removes the headers that HTTP/2 forbids (RFC 9113, 8.2.2). One pass costs less than a lookup for each name.
-pub(crate) fn remove_connection_headers(headers: &mut HeaderMap) -> PresentHeaders {
+/// Prepares a head for HTTP/2 in one pass, which costs less than a lookup for each name. Removes the headers that HTTP/2
+/// forbids (RFC 9113, 8.2.2), and keeps values that change all the time out of the compression table.
+///
+/// `h2` compares a value with every earlier one of the same name in that table, which a minute of dates would fill. The
+/// first head of a connection (`is_first`) does enter them, so that later heads can refer to the names.
+pub(crate) fn prepare_headers(headers: &mut HeaderMap, is_first: bool) -> PresentHeaders {
     let mut present = PresentHeaders::default();
     let mut forbidden = SmallVec::<[HeaderName; 2]>::new();
-    for name in headers.keys() {
+    for (name, value) in headers.iter_mut() {
         match name.as_str() {
-            "date" => present.date = true,
+            "date" | "grpc-timeout" | "traceparent" | "x-request-id" => {
+                present.date |= name == header::DATE;
+                value.set_sensitive(!is_first);
+            }
             "content-length" => present.content_length = true,
-            "te" if headers.get_all(header::TE).iter().all(|value| value == "trailers") => {}
+            "te" if value == "trailers" => {}
             "connection" | "keep-alive" | "proxy-connection" | "te" | "transfer-encoding" | "upgrade" => {
                 forbidden.push(name.clone());
             }
@@ -201,7 +208,7 @@ mod tests {
         let cleaned = |fields: &[(&str, &str)]| {
             let mut headers: HeaderMap =
                 fields.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
-            let present = remove_connection_headers(&mut headers);
+            let present = prepare_headers(&mut headers, true);
             (format!("{headers:?}"), present.date, present.content_length)
         };
         for name in ["connection", "keep-alive", "proxy-connection", "te", "transfer-encoding", "upgrade"] {
@@ -209,5 +216,17 @@ mod tests {
         }
         assert_eq!(cleaned(&[("te", "trailers")]), (r#"{"te": "trailers"}"#.into(), false, false));
         assert_eq!(cleaned(&[("content-length", "1")]), (r#"{"content-length": "1"}"#.into(), false, true));
+    }
+
+    #[test]
+    fn changing_values_are_indexed_only_in_the_first_head() {
+        for is_first in [true, false] {
+            let names = ["date", "grpc-timeout", "traceparent", "x-request-id", "accept"];
+            let mut headers = HeaderMap::from_iter(names.map(|name| (name.parse().unwrap(), "x".parse().unwrap())));
+            prepare_headers(&mut headers, is_first);
+            for (name, value) in &headers {
+                assert_eq!(http::HeaderValue::is_sensitive(value), !is_first && name != "accept", "{name}");
+            }
+        }
     }
 }

@@ -81,6 +81,7 @@ async fn accept_streams<S>(
     let Ok(mut server) = handshake.await else { return };
     let heard_at = || stream.inspect(|counted| counted.heard_at);
     let mut dead = pin!(keep_alive::until_dead(server.ping_pong(), PINGS, heard_at).fuse());
+    let mut is_first = true;
     std::future::poll_fn(|cx| {
         if must_leave.load(Relaxed) {
             server.graceful_shutdown();
@@ -89,7 +90,7 @@ async fn accept_streams<S>(
             server.abrupt_shutdown(Reason::NO_ERROR);
         }
         while let Some(Ok((request, respond))) = ready!(server.poll_accept(cx)) {
-            streams::spawn(Arc::clone(connection), request, respond);
+            streams::spawn(Arc::clone(connection), request, respond, std::mem::take(&mut is_first));
         }
         Poll::Ready(())
     })

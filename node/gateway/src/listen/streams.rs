@@ -5,7 +5,7 @@ use crate::{
     client::{client_body::ClientBody, stream::Stream},
     forward::deadline::Watch,
     io::{
-        http2_stream::{Http2Receiver, Http2Sender, SentBody, remove_connection_headers},
+        http2_stream::{Http2Receiver, Http2Sender, SentBody, prepare_headers},
         memory,
     },
     listen::watch,
@@ -32,11 +32,16 @@ use tokio::time::Instant;
 /// The client gets one more idle timeout to take a response piece for each this many bytes in it.
 const PIECE_BYTES: u64 = 64 * 1024;
 
-/// Starts the task that serves a request.
-pub(super) fn spawn(connection: Arc<Connection>, request: Request<RecvStream>, respond: SendResponse<Bytes>) {
+/// Starts the task that serves a request. `is_first` says whether it is the first of its connection.
+pub(super) fn spawn(
+    connection: Arc<Connection>,
+    request: Request<RecvStream>,
+    respond: SendResponse<Bytes>,
+    is_first: bool,
+) {
     let (mut parts, body) = request.into_parts();
     let body = Http2Receiver::new(body, &parts.headers);
-    let mut served = ServedStream { connection, respond, stream: Arc::default(), stalls: None };
+    let mut served = ServedStream { connection, respond, stream: Arc::default(), is_first, stalls: None };
     if parts.method == Method::CONNECT {
         tokio::spawn(Box::pin(served.connect(parts, body)));
         return;
@@ -57,6 +62,7 @@ struct ServedStream {
     connection: Arc<Connection>,
     respond: SendResponse<Bytes>,
     stream: Arc<Stream>,
+    is_first: bool,
     /// `None` until the stream first waits in a way that its client may be the cause of.
     stalls: Option<(Watch, StreamSample)>,
 }
@@ -99,10 +105,11 @@ impl ServedStream {
     /// Completes a response head and sends it. `length` is declared unless the head has one.
     fn begin_response(&mut self, mut head: Response<()>, length: Option<u64>, is_over: bool) -> Option<Http2Sender> {
         let headers = head.headers_mut();
-        let present = remove_connection_headers(headers);
+        let present = prepare_headers(headers, self.is_first);
         if !present.date {
             let worker = &self.connection.worker;
-            if let Some(date) = worker.date.value(&*worker.shared.clock, worker.shared.clock.boot_us()) {
+            if let Some(mut date) = worker.date.value(&*worker.shared.clock, worker.shared.clock.boot_us()) {
+                date.set_sensitive(!self.is_first);
                 headers.insert(header::DATE, date);
             }
         }
