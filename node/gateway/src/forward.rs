@@ -18,7 +18,6 @@ pub(crate) mod pinned;
 pub(crate) mod pool;
 pub(crate) mod proxy_protocol;
 pub(crate) mod retry;
-mod shared_upload;
 pub(crate) mod throttle;
 pub(crate) mod upstream_body;
 

@@ -5,6 +5,7 @@ pub(crate) mod client_socket;
 pub(crate) mod coalesced_writer;
 pub(crate) mod gathered_writer;
 pub(crate) mod held;
+pub(crate) mod http2_stream;
 pub(crate) mod memory;
 pub(crate) mod pipe;
 pub(crate) mod random;

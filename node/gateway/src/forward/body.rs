@@ -74,7 +74,7 @@ impl Upload {
 
 /// The body of a request, on its way to the upstream.
 ///
-/// Boxed: most requests have none, and hyper moves them two dozen times.
+/// Boxed: most requests have none, and a body is moved many times.
 pub(crate) struct UploadBody(Option<Box<StreamingUpload>>);
 
 struct StreamingUpload {
@@ -184,11 +184,6 @@ impl UploadBody {
     pub(crate) fn poll_cancelled(&self, cx: &mut Context<'_>) -> Poll<()> {
         let guard = self.0.as_ref().and_then(|moving| moving.guard.as_ref());
         guard.map_or(Poll::Pending, |guard| guard.poll_for_upload(cx))
-    }
-
-    /// Whether the gateway has given up the client's HTTP/2 stream.
-    pub(super) fn is_abandoned(&self) -> bool {
-        self.0.as_ref().and_then(|moving| moving.client.1.as_deref()).is_some_and(Stream::is_abandoned)
     }
 
     /// Keeps a copy of what is passed on from now, for [`Self::rewind`], as long as it fits in a buffer.

@@ -250,12 +250,7 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
         headers::add_key_expiry_header(response.headers_mut(), end);
     }
     if let Some(agreed) = context.agreed.take() {
-        if let Some(upgrade) = context.upgrade.take() {
-            context.record.status = response.status().as_u16();
-            upgrade.carry(context, agreed);
-            return;
-        }
-        context.record.status = StatusCode::SWITCHING_PROTOCOLS.as_u16();
+        context.record.status = response.status().as_u16();
         let connection = Arc::clone(&context.connection);
         *connection.upgraded.lock() = Some((context, agreed));
         return;
@@ -275,8 +270,8 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
     response.body_mut().carry(context);
 }
 
-/// Keeps only the length of the body of a response to `HEAD`. hyper's HTTP/2 server would send the body, which clients
-/// treat as a protocol error.
+/// Keeps only the length of the body of a response to `HEAD`. HTTP/2 clients treat the body itself as a protocol
+/// error.
 #[cold]
 fn withhold_body(response: &mut Response<ResponseBody>) {
     if response.body().is_end_stream() {

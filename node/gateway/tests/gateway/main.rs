@@ -27,6 +27,7 @@ mod forwarding;
 mod harness;
 mod header_rules;
 mod http1;
+mod http2_streams;
 mod http2_upstreams;
 mod intermediary;
 mod introspection;

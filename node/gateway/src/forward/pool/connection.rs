@@ -194,7 +194,7 @@ impl PooledConnection {
     pub(in crate::forward) fn take_whole(&mut self) -> Option<Bytes> {
         match &mut self.version {
             ConnectionVersion::Http1(connection) => connection.take_whole(),
-            ConnectionVersion::Http2(stream) => stream.is_over().then(Bytes::new),
+            ConnectionVersion::Http2(stream) => stream.take_whole(),
         }
     }
 
