@@ -9,4 +9,5 @@ mod heartbeat;
 pub(crate) mod log;
 pub(crate) mod machine;
 pub(crate) mod network;
+pub(crate) mod quiet;
 pub(crate) mod server;

@@ -180,15 +180,25 @@ impl Node {
             return None;
         }
         // Then get the read index, confirmed by a quorum round that starts after the report arrived.
-        let patience = self.timing.silence / 2;
-        let confirmed = async {
-            inject_bug!(GrantsWithoutAMajority, return Some(self.applied().index()));
-            self.engine.read_index().await.ok()
-        };
-        let read_index = tokio::time::timeout(patience, confirmed).await.ok()??;
+        let read_index = self.shared_read_index(leader_state).await?;
         // Grant nothing once this leadership has ended: the next leader only assumes grants made up to its own start.
         let lasts = self.leader_state().is_some_and(|now| now.leader_term == leader_state.leader_term);
         lasts.then(|| LeaseGrant { ttl_us: leader_state.lease_us(), read_index })
+    }
+
+    /// The read index of a quorum round that begins after this call, and serves all renewals that wait for it.
+    async fn shared_read_index(&self, leader_state: &LeaderState) -> Option<u64> {
+        inject_bug!(GrantsWithoutAMajority, return Some(self.applied().index()));
+        let prepare = || {
+            let (engine, patience) = (self.engine.clone(), self.timing.silence / 2);
+            // A node sends no report while it waits for a reply. A new entry therefore ends the wait for further
+            // renewals, which would delay its fence.
+            let mut status = engine.watch();
+            status.mark_unchanged();
+            let hurry = async move { drop(status.changed().await) };
+            (hurry, async move { tokio::time::timeout(patience, engine.read_index()).await.ok()?.ok() })
+        };
+        leader_state.rounds.join(self.timing.round_gap(), prepare).await
     }
 
     /// Whether this node's disk is nearly full, or so many voters' disks are that the remaining voters are not a
@@ -261,7 +271,7 @@ impl Node {
         if !leader_state.with_table(|table, now_us| table.reachable(to, now_us)) {
             return Err(format!("node {to} is not reachable"));
         }
-        let behind = standing.last_index.saturating_sub(standing.matched.get(&to).copied().unwrap_or(0));
+        let behind = standing.last_index.saturating_sub(self.engine.matched(to));
         if behind > CAUGHT_UP_LAG_MAX {
             return Err(format!("node {to} is {behind} log entries behind"));
         }
@@ -319,7 +329,7 @@ impl Node {
             .copied()
             .filter(|node| *node != self.id && stays(node) && self.fit(leader_state, *node).is_ok())
             .filter(|node| !self.is_off(leader_state, *node))
-            .max_by_key(|node| standing.matched.get(node).copied().unwrap_or(0))
+            .max_by_key(|node| self.engine.matched(*node))
     }
 }
 

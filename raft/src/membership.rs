@@ -130,8 +130,8 @@ fn cluster(node: &Node, leader_state: &LeaderState) -> ClusterView {
         heard.is_some_and(|heard| heard.said.endorsed_at >= since)
     };
     let behind = standing.peers.keys().map(|id| {
-        let matched = if *id == node.id { Some(standing.last_index) } else { standing.matched.get(id).copied() };
-        (*id, standing.last_index.saturating_sub(matched.unwrap_or(0)))
+        let matched = if *id == node.id { standing.last_index } else { node.engine.matched(*id) };
+        (*id, standing.last_index.saturating_sub(matched))
     });
     ClusterView {
         me: node.id,

@@ -667,7 +667,7 @@ async fn addresses(
         }
         {
             let standing = standing.borrow_and_update();
-            if standing.peers != joined {
+            if *standing.peers != joined {
                 joined.clone_from(&standing.peers);
                 peers.set_membership(joined.clone());
             }

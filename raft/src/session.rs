@@ -3,12 +3,15 @@
 //!
 //! [`report`] is the node's side. [`server`] and [`leader_state`] are the leader's side: the member table, the lease
 //! table and the clocks, which all last for one leadership. [`table`] and the clocks are plain values. [`refresher`]
-//! decides which allowances the node requests.
+//! decides which allowances the node requests. [`schedule`], [`rounds`] and [`progress`] keep an idle member cheap.
 
 pub(crate) mod clock;
 pub(crate) mod leader_state;
+pub(crate) mod progress;
 pub(crate) mod refresher;
 pub(crate) mod renewals;
 pub(crate) mod report;
+pub(crate) mod rounds;
+pub(crate) mod schedule;
 pub(crate) mod server;
 pub(crate) mod table;

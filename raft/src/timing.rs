@@ -84,6 +84,11 @@ impl Timing {
         Ok(())
     }
 
+    /// Minimum interval between the quorum rounds that renew leases, while the log stands still.
+    pub(crate) fn round_gap(&self) -> Duration {
+        self.report / 40
+    }
+
     pub(crate) fn lease_us(&self) -> u64 {
         micros(self.lease)
     }

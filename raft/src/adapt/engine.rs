@@ -2,7 +2,7 @@
 //! membership changes.
 
 use crate::{
-    adapt::{followers::Followers, log::RaftLog, machine::Machine, network::Network},
+    adapt::{followers::Followers, log::RaftLog, machine::Machine, network::Network, quiet::QuietLearners},
     codec::form::LogIdForm,
     start::StartError,
     status::RaftRole,
@@ -49,7 +49,7 @@ impl LeaderTerm {
     }
 }
 
-/// This node's Raft status.
+/// This node's Raft status. It must not change with each peer's acknowledgement, which would wake all its watchers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RaftStatus {
     pub(crate) role: RaftRole,
@@ -64,23 +64,29 @@ pub(crate) struct RaftStatus {
     /// All voters. During joint consensus, the union of both sets.
     pub(crate) voters: BTreeSet<NodeId>,
     /// Every node in Raft's membership, with its address.
-    pub(crate) peers: BTreeMap<NodeId, String>,
+    pub(crate) peers: Arc<BTreeMap<NodeId, String>>,
+    /// The entry that set the membership.
+    membership: Option<LogId>,
     /// Whether the membership is in joint consensus: one set of voters is replacing another.
     pub(crate) joint: bool,
     /// Whether the membership is committed.
     pub(crate) settled: bool,
-    /// On a leader: the highest index at which each peer's log is known to match the leader's.
-    pub(crate) matched: BTreeMap<NodeId, u64>,
     /// Why Raft has stopped on this node, if it has.
     pub(crate) failed: Option<String>,
 }
 
 impl RaftStatus {
-    fn of(metrics: &RaftMetrics<TypeConfig>) -> Self {
+    /// The status in these metrics. It shares the peers of `previous` while the membership is the same.
+    fn of(metrics: &RaftMetrics<TypeConfig>, previous: Option<&Self>) -> Self {
         let leads = metrics.state == ServerState::Leader && metrics.vote.is_committed();
         let leader = metrics.vote.leader_id();
         let membership = metrics.membership_config.membership();
         let index = |id: &Option<LogId>| id.as_ref().map_or(0, |id| id.index());
+        let set_by = *metrics.membership_config.log_id();
+        let peers = match previous.filter(|previous| previous.membership == set_by) {
+            Some(previous) => Arc::clone(&previous.peers),
+            None => Arc::new(membership.nodes().map(|(id, peer)| (*id, peer.address.clone())).collect()),
+        };
         Self {
             role: match metrics.state {
                 ServerState::Leader => RaftRole::Leader,
@@ -95,15 +101,10 @@ impl RaftStatus {
             committed: index(&metrics.local_committed),
             snapshot: index(&metrics.snapshot),
             voters: membership.voter_ids().collect(),
-            peers: membership.nodes().map(|(id, peer)| (*id, peer.address.clone())).collect(),
+            peers,
+            membership: set_by,
             joint: membership.get_joint_config().len() > 1,
             settled: metrics.membership_config.log_id() == metrics.committed_membership_config.log_id(),
-            matched: metrics
-                .replication
-                .iter()
-                .flatten()
-                .filter_map(|(node, matched)| Some((*node, matched.as_ref()?.index())))
-                .collect(),
             failed: metrics.running_state.as_ref().err().map(ToString::to_string),
         }
     }
@@ -156,7 +157,7 @@ impl Engine {
             RaftError::Fatal(Fatal::StorageError(error)) => StartError::Damaged(error.to_string()),
             other => StartError::Disk(other.to_string()),
         })?;
-        let (raft_status, leader) = watch_raft_status(&raft);
+        let (raft_status, leader) = watch_raft_status(&raft, followers.quiet.clone());
         Ok(Self { node, raft, followers, patience, raft_status, leader })
     }
 
@@ -178,6 +179,18 @@ impl Engine {
     /// This node's current Raft status.
     pub(crate) fn raft_status(&self) -> Arc<RaftStatus> {
         Arc::clone(&self.raft_status.borrow())
+    }
+
+    /// On a leader: the highest index at which a peer's log is known to match the leader's; 0 if none is known.
+    pub(crate) fn matched(&self, peer: NodeId) -> u64 {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.replication.as_ref().and_then(|matched| *matched.get(&peer)?).map_or(0, |matched| matched.index())
+    }
+
+    /// The learners whose heartbeats are held back.
+    pub(crate) const fn quiet(&self) -> &QuietLearners {
+        &self.followers.quiet
     }
 
     /// Makes this node the only voter of a new cluster. Does nothing if Raft is already initialized.
@@ -293,16 +306,28 @@ fn changed<T>(result: Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfi
     result.map(|_| ()).map_err(|error| ChangeError(error.to_string()))
 }
 
-/// Derives watches of the status and of the leader from openraft's metrics.
-fn watch_raft_status(raft: &Raft) -> (watch::Receiver<Arc<RaftStatus>>, watch::Receiver<Option<NodeId>>) {
+/// Derives watches of the status and of the leader from openraft's metrics, and tells `quiet` the learners.
+fn watch_raft_status(
+    raft: &Raft,
+    quiet: QuietLearners,
+) -> (watch::Receiver<Arc<RaftStatus>>, watch::Receiver<Option<NodeId>>) {
     let mut metrics = raft.metrics();
-    let first = RaftStatus::of(&metrics.borrow_watched());
+    let first = RaftStatus::of(&metrics.borrow_watched(), None);
     let (leaders, leader) = watch::channel(first.leader);
     let (status_sender, raft_status) = watch::channel(Arc::new(first));
     // This task ends when Raft stops and drops the metrics sender.
     tokio::spawn(async move {
         while metrics.changed().await.is_ok() {
-            let next = RaftStatus::of(&metrics.borrow_and_update());
+            let previous = Arc::clone(&status_sender.borrow());
+            let next = {
+                let metrics = metrics.borrow_and_update();
+                let next = RaftStatus::of(&metrics, Some(&previous));
+                let roles = |status: &RaftStatus| (status.leader_term, status.membership, status.settled);
+                if roles(&next) != roles(&previous) {
+                    quiet.set_learners(next.leader_term.map(|leader_term| leader_term.term), &learners(&metrics));
+                }
+                next
+            };
             leaders.send_if_modified(|leader| std::mem::replace(leader, next.leader) != next.leader);
             status_sender.send_if_modified(|raft_status| {
                 let news = **raft_status != next;
@@ -312,6 +337,7 @@ fn watch_raft_status(raft: &Raft) -> (watch::Receiver<Arc<RaftStatus>>, watch::R
                 news
             });
         }
+        quiet.set_learners(None, &BTreeSet::new());
         status_sender.send_modify(|raft_status| {
             let mut last = (**raft_status).clone();
             last.failed.get_or_insert_with(|| "raft has stopped".to_owned());
@@ -321,6 +347,14 @@ fn watch_raft_status(raft: &Raft) -> (watch::Receiver<Arc<RaftStatus>>, watch::R
         });
     });
     (raft_status, leader)
+}
+
+/// The members that hold no elections. A demoted voter may hold one until its demotion is committed.
+fn learners(metrics: &RaftMetrics<TypeConfig>) -> BTreeSet<NodeId> {
+    let (latest, committed) =
+        (metrics.membership_config.membership(), metrics.committed_membership_config.membership());
+    let voters: BTreeSet<NodeId> = latest.voter_ids().chain(committed.voter_ids()).collect();
+    latest.nodes().map(|(id, _)| *id).filter(|id| !voters.contains(id)).collect()
 }
 
 fn config(timing: &Timing, maintenance: &Maintenance) -> Result<Config, StartError> {

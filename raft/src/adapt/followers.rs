@@ -5,6 +5,7 @@
 //! entries counts as acknowledged together with the one before it. A response that was sent before another leader was
 //! elected, and is read late (the process was paused, or the network was slow), can therefore confirm a deposed leader.
 
+use super::quiet::QuietLearners;
 use machine::member::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,14 +13,18 @@ use std::{
 };
 use tokio::{sync::watch, time::Instant};
 
-/// For each peer, the creation time of the newest request that it has accepted. Clones share their state.
+/// What a leader knows of its followers. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Followers(Arc<watch::Sender<BTreeMap<NodeId, Instant>>>);
+pub(crate) struct Followers {
+    /// For each peer, the creation time of the newest request that it has accepted.
+    accepted: Arc<watch::Sender<BTreeMap<NodeId, Instant>>>,
+    pub(super) quiet: QuietLearners,
+}
 
 impl Followers {
     /// Records that a peer accepted a request created at `asked_at`.
     pub(crate) fn followed(&self, peer: NodeId, asked_at: Instant) {
-        self.0.send_if_modified(|followers| {
+        self.accepted.send_if_modified(|followers| {
             let last = followers.entry(peer).or_insert(asked_at);
             let is_later = asked_at >= *last;
             *last = asked_at.max(*last);
@@ -37,7 +42,7 @@ impl Followers {
             voters.iter().all(|set| set.iter().filter(|voter| confirms(followers, voter)).count() * 2 > set.len())
         };
         // Cannot fail: `self` holds the sender.
-        let _ = self.0.subscribe().wait_for(|followers| is_led(followers)).await;
+        let _ = self.accepted.subscribe().wait_for(|followers| is_led(followers)).await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! openraft's calls to a peer, over the peer protocol. Appends are pipelined on one stream ([`super::append`]). The
 //! stream is abandoned if entries are in flight and the peer is silent for an election timeout, so a hung peer is
-//! dialed again. Heartbeats have a stream of their own ([`super::heartbeat`]).
+//! dialed again. Heartbeats have a stream of their own ([`super::heartbeat`]), and most learners get none
+//! ([`super::quiet`]).
 
 use super::{
     append::{Appends, StreamFailure},
@@ -40,7 +41,10 @@ use std::{
     time::Duration,
 };
 use storage::fs::File;
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, transport::Channel};
 
@@ -340,11 +344,16 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
         if self.is_for_heartbeats {
             let this: &Self = self;
             let results = input.then(move |request| async move {
+                if !this.followers.quiet.due(this.target).await {
+                    return Err(Unreachable::from_string("the leadership of this heartbeat has ended").into());
+                }
                 let result = tokio::time::timeout(this.stall, this.heartbeat(request)).await;
                 result.unwrap_or_else(|_| Err(this.timed_out(RPCTypes::AppendEntries, this.stall)))
             });
             return Box::pin(async { Ok(results.boxed()) });
         }
+        // The previous stream may have lost a commit index, which only a heartbeat repeats.
+        self.followers.quiet.release(self.target, Instant::now() + self.stall);
         Box::pin(async move {
             let (appends, requests) = Appends::new(input, self.stall, self.target, self.followers.clone());
             let (mut client, link) = match self.link().await {

@@ -5,7 +5,10 @@
 use crate::{
     adapt::engine::{LeaderTerm, RaftStatus},
     applied::AppliedState,
-    session::table::{LastReport, MemberReport, MemberTable},
+    session::{
+        rounds::QuorumRounds,
+        table::{LastReport, MemberReport, MemberTable},
+    },
     status::FenceState,
     timing::Timing,
     types::lock,
@@ -55,6 +58,7 @@ pub(crate) struct LeaderState {
     pub(crate) leader_term: LeaderTerm,
     /// An index in the leader's own term. Everything committed by earlier leaders is at or before it.
     pub(crate) began_at: u64,
+    pub(crate) rounds: QuorumRounds,
     clock: Arc<dyn Clock>,
     inner: Mutex<LeaderTables>,
     news: watch::Sender<()>,
@@ -106,6 +110,7 @@ impl LeaderState {
         Self {
             leader_term,
             began_at,
+            rounds: QuorumRounds::default(),
             clock,
             inner: Mutex::new(inner),
             news: watch::Sender::new(()),

@@ -14,6 +14,7 @@ use crate::{
         leader_state::{LeaderState, SessionId, recalled},
         refresher::PendingRequest,
         renewals::Renewals,
+        schedule::ReportSchedule,
         table::MemberReport,
     },
     status,
@@ -106,13 +107,17 @@ async fn here(node: &Arc<Node>) {
     let mut leaders = node.watch_leader();
     let mut stopping = node.watch_stopping();
     let mut renewals: Option<(LeaderTerm, SessionId, Renewals)> = None;
+    let mut schedule = ReportSchedule::new(node.timing.report, Instant::now());
     loop {
         if *leaders.borrow_and_update() != Some(node.id) {
             return;
         }
         let held: Option<Arc<LeaderState>> = leader_state.borrow_and_update().clone();
         enforced.mark_unchanged();
+        let mut next = Instant::now() + node.timing.report;
         if let Some(held) = held {
+            schedule.sent(Instant::now());
+            let mut has_renewed = false;
             // Read the clock before building the report: the lease counts from here.
             let sent_us = node.clock.boot_us();
             let (session, mut renewed) = match renewals.take() {
@@ -125,9 +130,13 @@ async fn here(node: &Arc<Node>) {
                 && let Some(grant) = node.lead_grant(&held, session, node.id, node.incarnation).await
             {
                 node.granted(sent_us, grant);
+                has_renewed = true;
             }
             renewals = Some((held.leader_term, session, renewed));
-            node.hear(held.time(&node.raft_status().voters), node.clock.boot_us(), held.began_at);
+            let at = held.time(&node.raft_status().voters);
+            schedule.answered(Instant::now(), at.tick.0, has_renewed);
+            next = schedule.next();
+            node.hear(at, node.clock.boot_us(), held.began_at);
             node.set_session_status(status::SessionStatus::Open);
         }
         if *stopping.borrow_and_update() {
@@ -138,7 +147,7 @@ async fn here(node: &Arc<Node>) {
             _ = leader_state.changed() => {}
             changed = leaders.changed() => if changed.is_err() { return },
             _ = stopping.changed() => {}
-            () = tokio::time::sleep(node.timing.report) => {}
+            () = tokio::time::sleep_until(next) => {}
         }
     }
 }
@@ -210,6 +219,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
 
     // Read the clock before sending the report: the lease in its reply counts from here.
     let mut sent_us = node.clock.boot_us();
+    let mut schedule = ReportSchedule::new(node.timing.report, Instant::now());
     let mut sequence = 1;
     if send.try_send(message(node, sequence, true)).is_err() {
         return SessionEnd::Moved;
@@ -231,9 +241,8 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
     // Resend a request that a previous leader left without a reply.
     requests.mark_changed();
     let mut deadline = Instant::now() + node.timing.silence;
-    let mut next = Instant::now() + node.timing.report;
     loop {
-        if answered && (news || Instant::now() >= next) {
+        if answered && (news || Instant::now() >= schedule.next()) {
             enforced.mark_unchanged();
             certificate.mark_unchanged();
             sent_us = node.clock.boot_us();
@@ -243,7 +252,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
             }
             (answered, news, moved) = (false, false, false);
             deadline = Instant::now() + node.timing.silence;
-            next = Instant::now() + node.timing.report;
+            schedule.sent(Instant::now());
         }
         tokio::select! {
             said = advice.message() => match said {
@@ -264,6 +273,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
                     let committed = *began_at.get_or_insert(committed);
                     node.hear(At { tick: Tick(tick_us), wall: Wall(wall_ms) }, sent_us, committed);
                     node.set_session_status(status::SessionStatus::Open);
+                    schedule.answered(Instant::now(), tick_us, ttl_us > 0);
                     answered = true;
                 }
                 Ok(Some(_)) => {}
@@ -299,7 +309,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
                 }
                 return SessionEnd::Moved;
             }
-            () = tokio::time::sleep_until(if answered { next } else { deadline }) => {
+            () = tokio::time::sleep_until(if answered { schedule.next() } else { deadline }) => {
                 if !answered {
                     node.peers.complain(&link);
                     return SessionEnd::Broken("the leader did not respond".to_owned());

@@ -11,6 +11,7 @@ use crate::{
     node::Node,
     session::{
         leader_state::{LeaderState, SessionId, recalled},
+        progress::ReportedProgress,
         renewals::Renewals,
         table::MemberReport,
     },
@@ -34,7 +35,7 @@ use std::{
     sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::sync::broadcast;
+use tokio::{sync::broadcast, time::Instant};
 use tonic::{Request, Response, Status, Streaming};
 
 /// Upper limit on the timeouts that a caller may request.
@@ -164,6 +165,7 @@ impl leader_server::Leader for LeaderService {
             recalls: leader_state.recalls(),
             leader_state,
             renewals: Renewals::default(),
+            progress: ReportedProgress::default(),
             reports: request.into_inner(),
             advice: None,
             answer: None,
@@ -237,6 +239,7 @@ struct MemberSession {
     proved: AuthenticatedNode,
     id: SessionId,
     renewals: Renewals,
+    progress: ReportedProgress,
     reports: Streaming<Report>,
     /// The pending reply to the last report.
     advice: Option<PendingReply>,
@@ -315,6 +318,12 @@ impl MemberSession {
             leaving: report.leaving,
         };
         let renews = !said.leaving && self.renewals.is_due(node.timing.report);
+        if self.progress.keeps_up(said.enforced, node.raft_status().committed) {
+            // Heartbeats resume if the next report is missing.
+            node.engine.quiet().hold(member, Instant::now() + node.timing.report * 2);
+        } else {
+            node.engine.quiet().release(member, Instant::now());
+        }
         self.leader_state.report(self.id, member, said, spec);
         let (node, leader_state, id) = (Arc::clone(node), Arc::clone(&self.leader_state), self.id);
         Ok(Box::pin(async move {
