@@ -134,11 +134,13 @@ pub(super) async fn work(seat: Arc<Seat>, handle: Handle) {
     }
     loop {
         let idle_us = seat.between(20_000, 500_000);
-        tokio::time::sleep(Duration::from_micros(idle_us)).await;
+        // A learner cannot write.
+        let only_reads = seat.id > seat.cluster.eligible;
+        tokio::time::sleep(Duration::from_micros(idle_us) * if only_reads { seat.cluster.crowd } else { 1 }).await;
         if seat.cluster.phase() != Phase::Work {
             return;
         }
-        if seat.chance(300) {
+        if only_reads || seat.chance(300) {
             read(&seat, &handle).await;
         } else if let Some(pending) = next(&seat, &handle) {
             write(&seat, &handle, pending).await;
@@ -292,7 +294,7 @@ impl Drop for UnderWay<'_> {
 
 async fn write(seat: &Arc<Seat>, handle: &Handle, pending: Pending) {
     let Some(actor) = operator() else { return };
-    let fence = if seat.chance(800) { Fence::Within(Duration::from_secs(8)) } else { Fence::None };
+    let fence = if seat.chance(800) { Fence::Within(seat.cluster.shape.timing().lease * 4) } else { Fence::None };
     let (id, command) = (pending.request, pending.command.clone());
     let mut under_way = UnderWay { seat, pending: Some(pending), began_us: now_us() };
     let written = handle.propose(id, actor, command, fence).await;
@@ -313,6 +315,7 @@ async fn write(seat: &Arc<Seat>, handle: &Handle, pending: Pending) {
                     record.note(|known| {
                         let (index, at_us) = (written.index, now_us());
                         known.acknowledged.push(Acknowledged { index, at_us, fenced });
+                        known.measurements.fences_us.extend(fenced.then(|| at_us - under_way.began_us));
                     });
                     let fence = written.fence.iter().map(|(node, state)| (*node, fence_of(*state))).collect();
                     AdminOutcome::Done { revision, fence }

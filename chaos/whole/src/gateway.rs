@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-/// The allowance wait, as in the product.
+/// The shortest allowance wait. Shaped runs, which count failed requests, wait through a short fault like the product.
 const WAIT: Duration = Duration::from_millis(250);
 
 /// A route, and the limits of its requests.
@@ -97,10 +97,10 @@ impl Gateway {
                 Phase::Demand => 20_000,
                 _ => self.seat.between(500, cluster.idle_us),
             };
-            tokio::time::sleep(Duration::from_micros(idle_us)).await;
+            tokio::time::sleep(Duration::from_micros(idle_us) * cluster.crowd).await;
             match cluster.phase() {
                 Phase::Work | Phase::Demand => self.request().await,
-                Phase::Making | Phase::Recover | Phase::Quiet => {}
+                Phase::Making | Phase::Idle | Phase::Recover | Phase::Quiet => {}
             }
         }
     }
@@ -124,7 +124,7 @@ impl Gateway {
 
     /// Occasionally stalls the worker for up to 2.5 s. Called between steps.
     async fn stall(&self) {
-        if self.seat.chance(4) {
+        if self.seat.cluster.shape.is_hostile() && self.seat.chance(4) {
             let away_us = self.seat.between(1_000, 2_500_000);
             tokio::time::sleep(Duration::from_micros(away_us)).await;
         }
@@ -178,7 +178,10 @@ impl Gateway {
             verdict = TokenResult::Admitted { at_us: seat.clock.boot_us() };
         }
         if verdict == TokenResult::Dry {
-            verdict = handle.allowances().wait(&parts, WAIT).await;
+            let (allowances, began_us) = (handle.allowances(), now_us());
+            let patience = allowances.outage().patience_left(&handle.lease());
+            verdict = allowances.wait(&parts, if cluster.shape.is_set() { patience.max(WAIT) } else { WAIT }).await;
+            cluster.record.note(|known| known.measurements.waits_us.push(now_us() - began_us));
         }
         match verdict {
             TokenResult::Admitted { at_us } => {

@@ -10,7 +10,7 @@ use super::{
 };
 use chaos::history::{Observed, What};
 use machine::{Actor, Command, Outcome, Wall, command::Initialize, member::MemberSpec, settings::Settings};
-use raft::{Fence, Folders, Handle, Maintenance, ProposeError, RaftRole, Start, Timing};
+use raft::{Fence, Folders, Handle, Maintenance, ProposeError, RaftRole, Start};
 use std::{
     path::Path,
     sync::{Arc, atomic::Ordering},
@@ -46,15 +46,15 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
     record.note(|known| known.figures.starts += 1);
     let listener = TcpListener::bind(("0.0.0.0", network::PORT)).await?;
     let gateway = Arc::new(Gateway::new(Arc::clone(&seat)));
-    let timing = Timing::default();
+    let timing = seat.cluster.shape.timing();
     let folder = |name: &str| Path::new("/").join(name);
     let start = Start {
         node: seat.id,
-        spec: spec(seat.id, level_of(&seat, incarnation)),
+        spec: spec(&seat, level_of(&seat, incarnation)),
         folders: Folders { log: folder("log"), checkpoint: folder("checkpoint"), snapshots: folder("snapshots") },
         expect_data: false,
         peers: (1..=3).map(|node| (node, network::address(node))).collect(),
-        dial: network::dial(seat.id, timing.dial),
+        dial: network::dial(&seat, timing.dial),
         timing,
         maintenance: UPKEEP,
         clock: Arc::clone(&seat.clock) as _,
@@ -71,7 +71,7 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
             return Ok(());
         }
     };
-    tokio::spawn(network::serve(listener, handle.services(), Arc::clone(&seat.cluster)));
+    tokio::spawn(network::serve(listener, handle.services(), Arc::clone(&seat)));
     gateway.begin(&handle);
     for _ in 0..WORKERS {
         tokio::spawn(Arc::clone(&gateway).work());
@@ -145,7 +145,7 @@ async fn admit(seat: &Arc<Seat>, handle: &Handle, newcomer: &Arc<Seat>, learner:
     {
         return;
     }
-    let spec = spec(newcomer.id, level_of(newcomer, 1));
+    let spec = spec(newcomer, level_of(newcomer, 1));
     let command = Command::AdmitMember { token: token_hash, spec, public_key: Vec::new(), learner };
     match ask(seat, handle, command).await {
         Some(Outcome::Admitted { id, .. }) if id == newcomer.id => {
@@ -172,14 +172,16 @@ fn level_of(seat: &Seat, incarnation: u64) -> u32 {
     if seat.cluster.upgrades && is_founder && incarnation == 1 { 1 } else { machine::FEATURE_LEVEL_MAX }
 }
 
-fn spec(id: u64, feature_level_max: u32) -> MemberSpec {
+fn spec(seat: &Seat, feature_level_max: u32) -> MemberSpec {
+    let (id, shape) = (seat.id, seat.cluster.shape);
+    let region = shape.region(usize::try_from(id - 1).unwrap_or(0));
     MemberSpec {
         name: admin::name(&format!("n{id}")),
         address: network::address(id),
         gateway_address: String::new(),
         gateway_tls_address: String::new(),
         ops_address: String::new(),
-        zone: None,
+        zone: shape.regions.map(|_| format!("region{region}")),
         version: "0.1.0".into(),
         feature_level_max,
     }
@@ -194,7 +196,7 @@ async fn make(seat: Arc<Seat>, handle: Handle) {
         settings: Settings { voters: seat.cluster.voters, ..Settings::default() },
         authority_sha256: [1; 32],
         authority_pem: "authority".into(),
-        member: spec(1, level),
+        member: spec(&seat, level),
         public_key: Vec::new(),
         operator: admin::name("root"),
         operator_certificate_sha256: [2; 32],
@@ -211,7 +213,7 @@ async fn make(seat: Arc<Seat>, handle: Handle) {
     }
     let newcomers = lock(&seat.cluster.founders).clone();
     for newcomer in newcomers {
-        admit(&seat, &handle, &newcomer, false).await;
+        admit(&seat, &handle, &newcomer, newcomer.id > seat.cluster.eligible).await;
     }
     admin::found(&seat, &handle).await;
     // Wait until all intended voters are voters.
@@ -221,7 +223,7 @@ async fn make(seat: Arc<Seat>, handle: Handle) {
         let votes = seen.members.iter().filter(|member| member.voter).count();
         let wanted = seen.members.len().min(usize::from(seat.cluster.voters));
         if seen.settled && votes == wanted && seen.members.iter().all(|member| member.reachable) {
-            seat.cluster.phase.send_replace(Phase::Work);
+            seat.cluster.phase.send_replace(Phase::Idle);
             return;
         }
     }
@@ -267,7 +269,7 @@ async fn observe(seat: Arc<Seat>, handle: Handle, incarnation: u64) {
             authority: local.authority_ms > 0,
             digests: vec![(view.index, format!("{digest:016x}"))],
         }));
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(LOOK * seat.cluster.crowd.min(4)).await;
     }
 }
 
@@ -278,7 +280,7 @@ async fn recover(seat: Arc<Seat>, handle: Handle) {
         return;
     }
     loop {
-        let fence = Fence::Within(Duration::from_secs(10));
+        let fence = Fence::Within(seat.cluster.shape.timing().lease * 5);
         let Some(actor) = admin::operator() else { return };
         let request = admin::request(&seat.cluster, &handle);
         let written = handle.propose(request, actor, Command::Nothing, fence).await;

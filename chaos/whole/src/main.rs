@@ -1,9 +1,10 @@
-//! Simulation of whole nodes: openraft, gRPC and the sessions of three to six nodes, on simulated networks, clocks and
+//! Simulation of whole nodes: openraft, gRPC and the sessions of 3 to 100 nodes, on simulated networks, clocks and
 //! disks. Each seed runs in its own process. Everything in `raft`, `storage` and below is real, with the product's
 //! timing profile. TCP, time, disks, threads (everything runs on one), TLS and the gateway are not real. The `gateway`
 //! module imitates the gateway's workers, with the same order of steps as the product.
 //!
 //!     cargo run --profile test -p whole -- --seeds 200
+//!     cargo run --release -p whole -- --seeds 5 --nodes 100 --voters 5 --regions 3
 //!
 //! This is a program and not a library, because it irreversibly replaces the operating system's randomness and time
 //! with seeded ones for the whole process. After a run, the exact checks in `check` and the invariants of `chaos` are
@@ -18,12 +19,14 @@ mod disk;
 mod gateway;
 mod life;
 mod log;
+mod measure;
 mod mutation;
 mod network;
 mod plan;
 mod record;
 mod run;
 mod seat;
+mod shape;
 mod world;
 
 use anyhow::{Context as _, bail};
@@ -31,6 +34,7 @@ use clap::Parser;
 use mutation::Mutation;
 use rand::SeedableRng as _;
 use record::Figures;
+use shape::Shape;
 use std::{
     process::{Command, ExitCode, Stdio},
     sync::atomic::{AtomicU64, Ordering},
@@ -57,6 +61,8 @@ struct CommandLine {
     /// Stop after the first seed that fails.
     #[arg(long)]
     until_found: bool,
+    #[command(flatten)]
+    shape: Shape,
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -74,20 +80,28 @@ fn main() -> anyhow::Result<ExitCode> {
         }
         None => None,
     };
+    if let (Some(voters), Some(nodes)) = (line.shape.voters, line.shape.nodes)
+        && u64::from(voters) > nodes
+    {
+        bail!("{voters} voters need at least as many nodes: raise --nodes");
+    }
     match line.seed {
-        Some(seed) => Ok(one(seed, mutation)),
+        Some(seed) => Ok(one(seed, mutation, line.shape)),
         None => many(&line, mutation),
     }
 }
 
 /// Runs one seed, and prints its violations followed by a line of statistics.
-fn one(seed: u64, mutation: Option<Mutation>) -> ExitCode {
+fn one(seed: u64, mutation: Option<Mutation>, shape: Shape) -> ExitCode {
     // Must come before anything uses randomness: hash map keys, election timeouts, the order of tasks.
     mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
     if let Some(targets) = std::env::var("RUST_LOG").ok().filter(|targets| !targets.is_empty()) {
         log::begin(&targets);
     }
-    let outcome = run::run(seed, mutation);
+    let outcome = run::run(seed, mutation, shape);
+    for line in &outcome.measurements {
+        println!("{line}");
+    }
     for violation in &outcome.violations {
         println!("seed {seed}: {violation}");
     }
@@ -95,7 +109,7 @@ fn one(seed: u64, mutation: Option<Mutation>) -> ExitCode {
     if outcome.violations.is_empty() {
         ExitCode::SUCCESS
     } else {
-        println!("  {}", run::repeat_line(seed, mutation));
+        println!("  {}", run::repeat_line(seed, mutation, shape));
         ExitCode::FAILURE
     }
 }
@@ -121,7 +135,7 @@ fn many(line: &CommandLine, mutation: Option<Mutation>) -> anyhow::Result<ExitCo
                     return Ok(runs);
                 }
                 let mut command = Command::new(&program);
-                command.args(["--seed", &seed.to_string()]).stdin(Stdio::null());
+                command.args(["--seed", &seed.to_string()]).args(line.shape.arguments()).stdin(Stdio::null());
                 if let Some(mutation) = mutation {
                     command.args(["--mutation", mutation.as_str()]);
                 }
@@ -130,7 +144,7 @@ fn many(line: &CommandLine, mutation: Option<Mutation>) -> anyhow::Result<ExitCo
                 if !ran.status.success() {
                     print!("{said}{}", String::from_utf8_lossy(&ran.stderr));
                     if !said.contains("--seed") {
-                        println!("seed {seed}: {}\n  {}", ran.status, run::repeat_line(seed, mutation));
+                        println!("seed {seed}: {}\n  {}", ran.status, run::repeat_line(seed, mutation, line.shape));
                     }
                     if line.until_found {
                         next.store(end, Ordering::Relaxed);

@@ -1,14 +1,17 @@
 //! The nodes' transport: the product's own gRPC over simulated TCP. TLS is omitted because it would add a source of
 //! randomness, so a node's claimed identity is trusted.
 
-use super::seat::{Cluster, lock};
+use super::seat::{Cluster, Seat, lock};
 use futures::{FutureExt as _, Stream, stream};
 use hyper_util::rt::TokioIo;
 use raft::{Dial, DialError, Endorsed, PeerIdentity, Services};
 use std::{
     io,
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -35,8 +38,10 @@ pub fn address(node: u64) -> String {
 }
 
 /// The dialer that a node uses to connect to its peers.
-pub fn dial(from: u64, patience: Duration) -> Dial {
+pub fn dial(seat: &Seat, patience: Duration) -> Dial {
+    let (from, sent) = (seat.id, Arc::clone(&seat.sent));
     Arc::new(move |_, address| {
+        let sent = Arc::clone(&sent);
         async move {
             let endpoint = Endpoint::from_shared(format!("http://{address}"))
                 .and_then(|endpoint| endpoint.user_agent(from.to_string()))
@@ -48,8 +53,10 @@ pub fn dial(from: u64, patience: Duration) -> Dial {
                 .initial_stream_window_size(STREAM_WINDOW)
                 .initial_connection_window_size(CONNECTION_WINDOW);
             let connector = tower::service_fn(move |_| {
-                let address = address.clone();
-                async move { TcpStream::connect(address.as_str()).await.map(TokioIo::new) }
+                let (address, sent) = (address.clone(), Arc::clone(&sent));
+                async move {
+                    TcpStream::connect(address.as_str()).await.map(|stream| TokioIo::new(CountedStream(stream, sent)))
+                }
             });
             endpoint.connect_with_connector(connector).await.map_err(|error| DialError(error.to_string()))
         }
@@ -58,11 +65,8 @@ pub fn dial(from: u64, patience: Duration) -> Dial {
 }
 
 /// Serves a node's cluster port for as long as the process lives.
-pub async fn serve(
-    listener: TcpListener,
-    services: Services,
-    cluster: Arc<Cluster>,
-) -> Result<(), tonic::transport::Error> {
+pub async fn serve(listener: TcpListener, services: Services, seat: Arc<Seat>) -> Result<(), tonic::transport::Error> {
+    let cluster = Arc::clone(&seat.cluster);
     Server::builder()
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -72,7 +76,7 @@ pub async fn serve(
         .layer(MapResponseLayer::new(dated))
         .add_service(services.raft)
         .add_service(services.leader)
-        .serve_with_incoming(incoming(listener))
+        .serve_with_incoming(incoming(listener, &seat.sent))
         .await
 }
 
@@ -99,31 +103,33 @@ fn proved(cluster: &Cluster, mut request: Request<()>) -> Result<Request<()>, St
     Ok(request)
 }
 
-fn incoming(listener: TcpListener) -> impl Stream<Item = io::Result<Accepted>> {
-    stream::unfold(listener, async |listener| {
-        let accepted = listener.accept().await.map(|(stream, _)| Accepted(stream));
-        Some((accepted, listener))
+fn incoming(listener: TcpListener, sent: &Arc<AtomicU64>) -> impl Stream<Item = io::Result<CountedStream>> + use<> {
+    stream::unfold((listener, Arc::clone(sent)), async |(listener, sent)| {
+        let accepted = listener.accept().await.map(|(stream, _)| CountedStream(stream, Arc::clone(&sent)));
+        Some((accepted, (listener, sent)))
     })
 }
 
-/// A connection that was accepted.
-struct Accepted(TcpStream);
+/// A connection that counts its writes.
+struct CountedStream(TcpStream, Arc<AtomicU64>);
 
-impl Connected for Accepted {
+impl Connected for CountedStream {
     type ConnectInfo = ();
 
     fn connect_info(&self) {}
 }
 
-impl AsyncRead for Accepted {
+impl AsyncRead for CountedStream {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(context, into)
     }
 }
 
-impl AsyncWrite for Accepted {
+impl AsyncWrite for CountedStream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        let written = Pin::new(&mut self.0).poll_write(context, bytes);
+        self.1.fetch_add(u64::from(written.is_ready()), Ordering::Relaxed);
+        written
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

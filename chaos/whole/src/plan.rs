@@ -1,7 +1,8 @@
 //! The plan derived from a seed: the number of nodes, network and disk behaviour, and the fault schedule.
 
-use super::{Mutation, record::Figures};
-use machine::member::MemberStanding;
+use super::{Mutation, record::Figures, shape::Shape};
+use machine::{cap::MEMBERS_MAX, member::MemberStanding};
+use raft::Timing;
 use sim::random::Random;
 use storage::fs::Loss;
 
@@ -20,10 +21,18 @@ const SLOW_DISK_US: u64 = 50_000;
 /// The rate error for [`Mutation::SlowClock`]: half speed.
 const FAR_TOO_SLOW_PPM: i64 = -500_000;
 
+/// The most nodes that a seed chooses by itself. A larger cluster gets the same total load.
+const NODES_USUAL: u64 = 6;
+
 /// The plan of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
+    pub(super) shape: Shape,
     pub(super) founders: u64,
+    /// The nodes with higher ids join as learners.
+    pub(super) eligible: u64,
+    /// Each node's clients are this many times slower than in a cluster of the usual size.
+    pub(super) crowd: u32,
     /// The number of nodes that may join later.
     pub(super) spares: u64,
     pub(super) voters: u8,
@@ -52,10 +61,12 @@ pub(super) enum Action {
     CutOneWay(Vec<(usize, usize)>),
     /// Restores these links.
     Join(Vec<(usize, usize)>),
-    /// Sets the maximum latency of these links, in milliseconds.
+    /// Sets the maximum latency of these links in milliseconds, on top of the distance between regions.
     Latency(Vec<(usize, usize)>, u64),
     /// Kills the process.
     Kill(usize),
+    /// Kills the leader's process.
+    KillLeader,
     /// Makes the disk die after this many more operations.
     DiskDies(usize, u64),
     /// Cuts the power.
@@ -91,7 +102,7 @@ impl Action {
             Self::Cut(_) => |figures| &mut figures.cuts,
             Self::CutOneWay(_) => |figures| &mut figures.one_way_cuts,
             Self::Latency(_, most_ms) if *most_ms >= SLOW_MS => |figures| &mut figures.slow_links,
-            Self::Kill(_) => |figures| &mut figures.kills,
+            Self::Kill(_) | Self::KillLeader => |figures| &mut figures.kills,
             Self::Power(..) => |figures| &mut figures.power_cuts,
             Self::DiskDies(..) => |figures| &mut figures.dying_disks,
             Self::SyncFails(..) => |figures| &mut figures.failing_syncs,
@@ -115,18 +126,23 @@ impl Action {
 
 impl Plan {
     /// Derives the plan from a seed.
-    pub(super) fn of(seed: u64, mutation: Option<Mutation>) -> Self {
+    pub(super) fn of(seed: u64, mutation: Option<Mutation>, shape: Shape) -> Self {
         let mut random = Random::new(seed);
         let founders = *random.pick(&[3, 3, 4, 5]).unwrap_or(&3);
-        let spares = random.between(0, 1);
+        let founders = shape.nodes.unwrap_or(founders);
+        let spares = random.between(0, 1).min(MEMBERS_MAX as u64 - founders);
+        let voters = shape.voters.unwrap_or(if founders == 5 { 5 } else { 3 });
         let ppm_max = random.between(0, PPM_MAX);
         let clocks = (0..founders + spares).map(|_| (signed(&mut random, ppm_max), signed(&mut random, 200))).collect();
         let latency_ms = *random.pick(&[2, 5, 20, 60]).unwrap_or(&5);
         let mut plan = Self {
+            shape,
             founders,
+            eligible: if shape.nodes.is_some() { u64::from(voters) + 2 } else { NODES_USUAL },
+            crowd: u32::try_from(founders.div_ceil(NODES_USUAL)).unwrap_or(1),
             spares,
-            voters: if founders == 5 { 5 } else { 3 },
-            upgrades: seed % 4 == 2,
+            voters,
+            upgrades: seed % 4 == 2 && shape.is_hostile(),
             latency_ms,
             disk_us: *random.pick(&[500, 2_000, 2_000, 20_000]).unwrap_or(&2_000),
             publish_us: *random.pick(&[100, 5_000, 30_000]).unwrap_or(&5_000),
@@ -137,11 +153,23 @@ impl Plan {
             work_ms: random.between(WORK_MS_MIN, WORK_MS_MAX),
             actions: Vec::new(),
         };
-        plan.schedule(&mut random, ppm_max, mutation);
+        // The schedule is made for the default lease, and then stretched so that faults also outlast a longer one.
+        let stretch = shape.timing().lease.as_secs() / Timing::default().lease.as_secs();
+        plan.work_ms = shape.seconds.map_or(plan.work_ms, |seconds| seconds * 1_000 / stretch);
+        if shape.is_hostile() {
+            plan.schedule(&mut random, ppm_max, mutation);
+        } else {
+            (plan.latency_ms, plan.disk_us, plan.publish_us, plan.idle_us) = (1, 1_000, 100, 40_000);
+        }
+        if shape.failover {
+            plan.at(plan.work_ms / 3, Action::KillLeader);
+        }
         plan.adversary(&mut random, mutation);
         if plan.upgrades {
             plan.upgrade();
         }
+        plan.work_ms *= stretch;
+        plan.actions.iter_mut().for_each(|(at_ms, _)| *at_ms *= stretch);
         plan.actions.sort_by_key(|(at_ms, _)| *at_ms);
         plan
     }
@@ -184,7 +212,10 @@ impl Plan {
         let mut at_ms = random.between(0, pause_ms);
         let mut spare = nodes;
         while at_ms < self.work_ms {
-            let node = usize::try_from(random.between(0, self.founders + self.spares - 1)).unwrap_or(0);
+            // Most faults hit the nodes that may vote, however many learners there are.
+            let all = self.founders + self.spares;
+            let among = if all > self.eligible && random.chance(700) { self.eligible } else { all };
+            let node = usize::try_from(random.between(0, among - 1)).unwrap_or(0);
             let for_ms = *random.pick(&[200, 700, 2_500, 5_000]).unwrap_or(&700);
             let until_ms = at_ms + random.between(for_ms / 2, for_ms);
             match random.between(0, 99) {
@@ -273,14 +304,19 @@ impl Plan {
         self.at(until_ms, Action::Join(pairs));
     }
 
-    /// Picks links at random: all links of a node, those between two halves, or a single one.
+    /// Picks links at random: all links of a node, those between two halves (its region and the others, if there are
+    /// regions), or a single one.
     fn links(&self, random: &mut Random, node: usize) -> Vec<(usize, usize)> {
         let nodes = usize::try_from(self.founders + self.spares).unwrap_or(3);
         let others = (0..nodes).filter(|other| *other != node);
         match random.between(0, 9) {
             0..6 => others.map(|other| (node, other)).collect(),
             6..8 => {
-                let half: Vec<bool> = (0..nodes).map(|_| random.chance(500)).collect();
+                let is_with_node = |other| match self.shape.regions {
+                    Some(_) => self.shape.region(other) == self.shape.region(node),
+                    None => random.chance(500),
+                };
+                let half: Vec<bool> = (0..nodes).map(is_with_node).collect();
                 let side = |node: usize| half.get(node).copied().unwrap_or(false);
                 let pairs = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b)));
                 pairs.filter(|(a, b)| a != b && side(*a) && !side(*b)).collect()

@@ -1,6 +1,6 @@
 //! The record of a run: a history, plus the true times that only a simulation knows, for the exact checks.
 
-use super::{clock::now_us, seat::lock};
+use super::{clock::now_us, measure::Measurements, seat::lock};
 use chaos::history::{Event, What};
 use machine::{View, limit::Rule};
 use std::{
@@ -162,6 +162,8 @@ pub struct Known {
     leaders: BTreeSet<(u64, u64)>,
     /// The counters.
     pub figures: Figures,
+    /// What is measured for sizing.
+    pub measurements: Measurements,
     /// Violations detected during the run.
     pub violations: Vec<String>,
     hash: u64,

@@ -1,7 +1,7 @@
 //! State that outlives a process: a node's seat (its machine, with disk and clocks), and the harness's view of the
 //! cluster.
 
-use super::{Mutation, clock::NodeClock, disk::Disk, record::Record};
+use super::{Mutation, clock::NodeClock, disk::Disk, record::Record, shape::Shape};
 use chaos::history::Operation;
 use machine::{Command, RequestId, key::KeyId, member::MemberStanding};
 use sim::random::Random;
@@ -24,6 +24,8 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(super) enum Phase {
     /// The cluster is being created.
     Making,
+    /// Nothing happens yet, and messages are counted.
+    Idle,
     /// Work and faults.
     Work,
     /// The faults are over, and every node must show that it serves.
@@ -76,6 +78,7 @@ pub(super) struct Pending {
 pub(super) struct Cluster {
     pub(super) seed: u64,
     pub(super) mutation: Option<Mutation>,
+    pub(super) shape: Shape,
     pub(super) record: Record,
     pub(super) phase: watch::Sender<Phase>,
     pub(super) keys: Mutex<Vec<Key>>,
@@ -87,6 +90,10 @@ pub(super) struct Cluster {
     pub(super) seats: Mutex<Vec<Arc<Seat>>>,
     /// The intended number of voters.
     pub(super) voters: u8,
+    /// See [`super::plan::Plan::eligible`].
+    pub(super) eligible: u64,
+    /// See [`super::plan::Plan::crowd`].
+    pub(super) crowd: u32,
     /// See [`super::plan::Plan::upgrades`].
     pub(super) upgrades: bool,
     /// The maximum delay until the workers have a new View.
@@ -128,6 +135,8 @@ pub(super) struct Seat {
     /// The last applied index that it reported.
     pub(super) applied: AtomicU64,
     pub(super) leads: AtomicBool,
+    /// The number of its writes to the network. Each carries one message, or several that were ready together.
+    pub(super) sent: Arc<AtomicU64>,
     pub(super) orders: Mutex<VecDeque<Order>>,
     pub(super) ordered: Notify,
     pub(super) random: Mutex<Random>,

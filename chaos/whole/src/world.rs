@@ -5,10 +5,12 @@ use super::{
     clock::NodeClock,
     disk::Disk,
     life,
+    measure::WorkTotals,
     plan::{Action, Plan},
-    record::Known,
+    record::{Figures, Known},
     run,
     seat::{Cluster, Order, Phase, Seat, lock},
+    shape::Shape,
 };
 use chaos::history::{FullRate, Run, Text, What};
 use sim::random::Random;
@@ -24,8 +26,17 @@ use storage::fs::Loss;
 use tokio::sync::{Notify, watch};
 use turmoil::Sim;
 
-/// A step of the simulation.
-const TICK: Duration = Duration::from_millis(1);
+/// A step of the simulation, at whose end messages arrive.
+const TICK_MS: u64 = 1;
+
+/// The step in clusters of more than [`FINE_NODES_MAX`] nodes, because turmoil visits every link once for each node in
+/// each step.
+const COARSE_TICK_MS: u64 = 5;
+const FINE_NODES_MAX: u64 = 16;
+
+/// How long the messages of the idle cluster are counted, and how long it settles before.
+const IDLE_MS: u64 = 2_000;
+const SETTLE_MS: u64 = 1_000;
 
 /// Timeout for creating the cluster, and for recovery after the last fault.
 const PATIENCE_MS: u64 = 60_000;
@@ -49,17 +60,19 @@ pub(super) struct World<'a> {
     down: BTreeMap<usize, Option<u64>>,
     random: Random,
     now_ms: u64,
+    tick_ms: u64,
 }
 
 impl World<'_> {
     /// Creates the initial world.
-    pub(super) fn new(seed: u64, mutation: Option<Mutation>) -> Self {
-        let plan = Plan::of(seed, mutation);
+    pub(super) fn new(seed: u64, mutation: Option<Mutation>, shape: Shape) -> Self {
+        let plan = Plan::of(seed, mutation, shape);
+        let tick_ms = if plan.founders > FINE_NODES_MAX { COARSE_TICK_MS } else { TICK_MS };
         let mut builder = turmoil::Builder::new();
         builder
             .rng_seed(seed)
             .epoch(std::time::UNIX_EPOCH)
-            .tick_duration(TICK)
+            .tick_duration(Duration::from_millis(tick_ms))
             .simulation_duration(Duration::from_secs(3_600))
             .min_message_latency(Duration::ZERO)
             .max_message_latency(Duration::from_millis(plan.latency_ms))
@@ -71,6 +84,7 @@ impl World<'_> {
         let cluster = Arc::new(Cluster {
             seed,
             mutation,
+            shape,
             record: Default::default(),
             phase: watch::Sender::new(Phase::Making),
             keys: Mutex::default(),
@@ -79,6 +93,8 @@ impl World<'_> {
             founders: Mutex::default(),
             seats: Mutex::default(),
             voters: plan.voters,
+            eligible: plan.eligible,
+            crowd: plan.crowd,
             upgrades: plan.upgrades,
             publish_us: plan.publish_us,
             idle_us: plan.idle_us,
@@ -98,6 +114,7 @@ impl World<'_> {
                 served: AtomicBool::new(false),
                 applied: AtomicU64::new(0),
                 leads: AtomicBool::new(false),
+                sent: Arc::default(),
                 orders: Mutex::default(),
                 ordered: Notify::new(),
                 random: Mutex::new(Random::new(random.next())),
@@ -109,22 +126,24 @@ impl World<'_> {
         let founders = usize::try_from(plan.founders).unwrap_or(3);
         *lock(&cluster.founders) = seats.iter().take(founders).skip(1).map(Arc::clone).collect();
         *lock(&cluster.seats) = seats.clone();
-        Self { plan, sim, cluster, seats, down: BTreeMap::new(), random, now_ms: 0 }
+        Self { plan, sim, cluster, seats, down: BTreeMap::new(), random, now_ms: 0, tick_ms }
     }
 
     /// Runs the simulation to its end.
     pub(super) fn run(mut self) -> Known {
-        let record = &self.cluster.record;
+        let (record, timing) = (&self.cluster.record, self.plan.shape.timing());
+        let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         record.event(What::Run(Run {
             seed: self.cluster.seed,
             nodes: (1..=self.plan.founders).collect(),
-            lease_us: 2_000_000,
-            election_us: 600_000,
+            lease_us: micros(timing.lease),
+            election_us: micros(timing.election_max),
         }));
         for seat in &self.seats {
             let (seat, name) = (Arc::clone(seat), seat.name());
             self.sim.host(name, move || life::live(Arc::clone(&seat)));
         }
+        self.carry_out(Action::Latency(self.all_links(), self.plan.latency_ms));
         if let Err(what) = self.play()
             && !self.cluster.record.note(|known| known.is_broken())
         {
@@ -140,15 +159,23 @@ impl World<'_> {
     }
 
     fn play(&mut self) -> Result<(), String> {
-        let made = self.until("the cluster to be made", |world| world.cluster.phase() == Phase::Work)?;
+        let made = self.until("the cluster to be made", |world| world.cluster.phase() == Phase::Idle)?;
+        if self.plan.shape.is_set() {
+            self.measure_idle()?;
+        }
+        self.phase(Phase::Work);
         tracing::debug!(made_ms = made, "the work begins");
         let began_ms = self.now_ms;
+        let before = (self.cluster.record.note(|known| known.figures.entries), self.sent().iter().sum());
         let mut actions = std::mem::take(&mut self.plan.actions).into_iter().peekable();
         while self.now_ms < began_ms + self.plan.work_ms {
             while let Some((_, action)) = actions.next_if(|(at_ms, _)| began_ms + at_ms <= self.now_ms) {
                 self.act(action);
             }
             self.step()?;
+        }
+        if self.plan.shape.is_set() {
+            self.measure_work(before);
         }
         self.heal();
         self.phase(Phase::Recover);
@@ -173,6 +200,43 @@ impl World<'_> {
                 verdict => return verdict,
             }
         }
+    }
+
+    /// The number of messages that each node has sent.
+    fn sent(&self) -> Vec<u64> {
+        self.seats.iter().map(|seat| seat.sent.load(Ordering::Relaxed)).collect()
+    }
+
+    fn measure_idle(&mut self) -> Result<(), String> {
+        self.wait(SETTLE_MS)?;
+        let before = self.sent();
+        self.wait(IDLE_MS)?;
+        let rates =
+            self.sent().into_iter().zip(before).map(|(sent, before)| ((sent - before) * 1_000).div_ceil(IDLE_MS));
+        let rates: Vec<_> = self.seats.iter().zip(rates).collect();
+        let most = |counts: &dyn Fn(&Seat) -> bool| {
+            rates.iter().filter(|(seat, _)| counts(seat)).map(|(_, rate)| *rate).max().unwrap_or(0)
+        };
+        let idle = (most(&|seat| seat.leads.load(Ordering::Relaxed)), most(&|seat| seat.id > self.plan.eligible));
+        self.cluster.record.note(|known| known.measurements.idle = Some(idle));
+        Ok(())
+    }
+
+    /// Records the totals of the work phase, given the numbers of log entries and messages before it.
+    fn measure_work(&self, (entries, messages): (u64, u64)) {
+        let messages = self.sent().iter().sum::<u64>() - messages;
+        self.cluster.record.note(|known| {
+            let Figures { admitted, refused, isolated, unavailable, .. } = known.figures;
+            known.measurements.work = Some(WorkTotals {
+                ms: self.plan.work_ms,
+                entries: known.figures.entries - entries,
+                messages,
+                requests: admitted + refused + isolated + unavailable,
+                waited: known.measurements.waits_us.len(),
+                isolated,
+                unavailable,
+            });
+        });
     }
 
     /// Checks that a limit's rate is admitted again under saturating demand.
@@ -212,7 +276,7 @@ impl World<'_> {
     /// Advances one tick, and periodically checks the nodes.
     fn step(&mut self) -> Result<(), String> {
         self.sim.step().map_err(|error| format!("the simulation has ended: {error}"))?;
-        self.now_ms += 1;
+        self.now_ms += self.tick_ms;
         if self.now_ms.is_multiple_of(LOOK_MS) {
             self.look_after();
             if self.cluster.record.note(|known| known.is_broken()) {
@@ -236,7 +300,7 @@ impl World<'_> {
     fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<u64, String> {
         let began_ms = self.now_ms;
         while !holds(self) {
-            if self.now_ms > began_ms + PATIENCE_MS {
+            if self.now_ms > began_ms + PATIENCE_MS * u64::from(self.plan.crowd.min(3)) {
                 return Err(format!("timed out waiting for {what}: {}", self.state()));
             }
             self.step()?;
@@ -326,10 +390,21 @@ impl World<'_> {
                 true => sim.release(a, b),
                 false => sim.repair(a, b),
             }),
-            Action::Latency(pairs, most_ms) => self.links(&pairs, |sim, a, b, _| {
-                sim.set_link_max_message_latency(a, b, Duration::from_millis(most_ms));
-            }),
+            Action::Latency(pairs, most_ms) => {
+                for (a, b) in &pairs {
+                    let least_ms = self.plan.shape.distance_ms(*a, *b);
+                    self.links(&[(*a, *b)], |sim, a, b, _| {
+                        sim.set_link_latency(a.as_str(), b.as_str(), Duration::from_millis(least_ms));
+                        sim.set_link_max_message_latency(a, b, Duration::from_millis(least_ms + most_ms));
+                    });
+                }
+                !pairs.is_empty()
+            }
             Action::Kill(at) => self.end(at, Disk::killed),
+            Action::KillLeader => {
+                let leader = self.seats.iter().position(|seat| seat.leads.load(Ordering::Relaxed));
+                leader.is_some_and(|at| self.end(at, Disk::killed))
+            }
             Action::Power(at, loss) => self.cut_power(at, loss),
             Action::DiskDies(at, steps) => self.to_running(at, |seat| seat.disk.dies_after(steps)),
             Action::SyncFails(at, steps) => self.to_running(at, |seat| seat.disk.sync_fails(steps)),
@@ -399,9 +474,13 @@ impl World<'_> {
         !pairs.is_empty()
     }
 
+    fn all_links(&self) -> Vec<(usize, usize)> {
+        (0..self.seats.len()).flat_map(|b| (0..b).map(move |a| (a, b))).collect()
+    }
+
     /// Heals every fault.
     fn heal(&mut self) {
-        let all: Vec<_> = (0..self.seats.len()).flat_map(|b| (0..b).map(move |a| (a, b))).collect();
+        let all = self.all_links();
         let most_ms = self.plan.latency_ms;
         self.act(Action::Latency(all.clone(), most_ms));
         self.act(Action::Join(all));

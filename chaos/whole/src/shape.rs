@@ -1,0 +1,88 @@
+//! The size and geography of a simulated cluster, as the command line sets them. Whatever it leaves open, the seed
+//! decides.
+
+use clap::{Args, ValueEnum, builder::TypedValueParser as _, value_parser};
+use machine::cap::MEMBERS_MAX;
+use raft::{Profile, Timing};
+
+/// The one-way latency between two regions.
+pub(super) const BETWEEN_REGIONS_MS: u64 = 40;
+
+/// The options that shape a cluster. A run with any of them also prints measurements.
+#[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Shape {
+    /// Number of nodes. Beyond the voters and two that may become voters, they join as learners.
+    #[arg(long, value_parser = value_parser!(u64).range(3..=MEMBERS_MAX as u64))]
+    pub(super) nodes: Option<u64>,
+    /// Number of voters.
+    #[arg(long, requires = "nodes", value_parser = clap::builder::PossibleValuesParser::new(["3", "5", "7"])
+        .try_map(|voters| voters.parse::<u8>()))]
+    pub(super) voters: Option<u8>,
+    /// Spread the nodes over this many regions, with a round trip of 80 ms between any two.
+    #[arg(long, value_parser = value_parser!(u64).range(2..=7))]
+    pub(super) regions: Option<u64>,
+    /// The nodes' timing profile [default: wan with regions, otherwise lan].
+    #[arg(long)]
+    timing: Option<TimingName>,
+    /// Duration of the work and faults, in simulated seconds.
+    #[arg(long, value_parser = value_parser!(u64).range(1..=600))]
+    pub(super) seconds: Option<u64>,
+    /// Inject no faults, and use fast disks and links.
+    #[arg(long)]
+    pub(super) calm: bool,
+    /// Inject no faults but one: kill the leader after a third of the work.
+    #[arg(long, conflicts_with = "calm")]
+    pub(super) failover: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum TimingName {
+    Lan,
+    Wan,
+}
+
+impl Shape {
+    /// Whether any option is set.
+    pub(super) fn is_set(&self) -> bool {
+        *self != Self::default()
+    }
+
+    /// Whether the seed chooses faults, and slow disks, links and workers.
+    pub(super) const fn is_hostile(&self) -> bool {
+        !self.calm && !self.failover
+    }
+
+    pub(super) const fn timing(&self) -> Timing {
+        Timing::of(match (self.timing, self.regions) {
+            (Some(TimingName::Wan), _) | (None, Some(_)) => Profile::Wan,
+            (Some(TimingName::Lan), _) | (None, None) => Profile::Lan,
+        })
+    }
+
+    /// The region of a node, which is indexed from 0.
+    pub(super) fn region(&self, node: usize) -> u64 {
+        node as u64 % self.regions.unwrap_or(1)
+    }
+
+    /// The minimum latency between two nodes, in milliseconds.
+    pub(super) fn distance_ms(&self, a: usize, b: usize) -> u64 {
+        if self.region(a) == self.region(b) { 0 } else { BETWEEN_REGIONS_MS }
+    }
+
+    /// The options as they are typed.
+    pub(super) fn arguments(&self) -> Vec<String> {
+        let timing = self.timing.and_then(|timing| timing.to_possible_value());
+        let numbers = [
+            ("nodes", self.nodes),
+            ("voters", self.voters.map(u64::from)),
+            ("regions", self.regions),
+            ("seconds", self.seconds),
+        ];
+        let numbers = numbers.into_iter().filter_map(|(name, number)| Some(format!("--{name}={}", number?)));
+        numbers
+            .chain(timing.map(|timing| format!("--timing={}", timing.get_name())))
+            .chain(self.calm.then(|| "--calm".to_owned()))
+            .chain(self.failover.then(|| "--failover".to_owned()))
+            .collect()
+    }
+}
