@@ -34,9 +34,8 @@ const TICK_MS: u64 = 1;
 const COARSE_TICK_MS: u64 = 5;
 const FINE_NODES_MAX: u64 = 16;
 
-/// How long the messages of the idle cluster are counted, and how long it settles before.
+/// How long the messages of the idle cluster are counted.
 const IDLE_MS: u64 = 2_000;
-const SETTLE_MS: u64 = 1_000;
 
 /// Timeout for creating the cluster, and for recovery after the last fault.
 const PATIENCE_MS: u64 = 60_000;
@@ -208,7 +207,8 @@ impl World<'_> {
     }
 
     fn measure_idle(&mut self) -> Result<(), String> {
-        self.wait(SETTLE_MS)?;
+        // A learner that has just joined still gets heartbeats.
+        self.wait(self.plan.shape.timing().lease.as_secs() * 1_000 / 2)?;
         let before = self.sent();
         self.wait(IDLE_MS)?;
         let rates =

@@ -39,6 +39,31 @@ fn the_seeds_that_found_defects_are_green() {
     assert!(held, "{said}");
 }
 
+/// The number that follows `text` in the simulator's output.
+fn number_after(said: &str, text: &str) -> u64 {
+    let Some((_, rest)) = said.split_once(text) else { panic!("no {text:?} in {said}") };
+    rest.split(|char: char| !char.is_ascii_digit()).next().unwrap().parse().unwrap()
+}
+
+/// Five reports a second, their replies, and a few keepalive pings. Heartbeats would at least double that.
+#[test]
+fn an_idle_learner_only_reports_and_follows_the_next_leader() {
+    let (held, said) = whole(&["--seed", "1", "--nodes", "6", "--seconds", "4", "--failover"]);
+    assert!(held, "{said}");
+    assert!((5..=7).contains(&number_after(&said, "a learner at most ")), "{said}");
+    assert!(number_after(&said, "leaders=") >= 2, "{said}");
+    assert!(said.contains("requests that failed: 0 without a lease, 0 without tokens"), "{said}");
+}
+
+#[test]
+fn three_regions_survive_their_leader() {
+    let (held, said) = whole(&["--seed", "1", "--nodes", "3", "--regions", "3", "--seconds", "6", "--failover"]);
+    assert!(held, "{said}");
+    assert!(number_after(&said, "leaders=") >= 2, "{said}");
+    assert!(number_after(&said, "median ") >= 160, "a fence takes two round trips between regions: {said}");
+    assert!(said.contains("requests that failed: 0 without a lease, 0 without tokens"), "{said}");
+}
+
 #[test]
 fn a_seed_says_it_all() {
     // On a busy machine, two simultaneous events can swap order: see docs/testing.md.
@@ -77,9 +102,9 @@ macro_rules! finds {
 finds! {
     finds_a_sync_left_out: "sync-left-out" from "1" as "does not start",
     finds_an_old_disk: "old-disk" from "1" as "different states at index",
-    finds_a_lease_that_is_ignored: "lease-ignored" from "11" as "G2",
-    finds_a_view_taken_before_the_lease: "view-before-lease" from "9" as "G2",
-    finds_a_fence_that_ends_early: "enforced-early" from "11" as "G2",
+    finds_a_lease_that_is_ignored: "lease-ignored" from "14" as "G2",
+    finds_a_view_taken_before_the_lease: "view-before-lease" from "14" as "G2",
+    finds_a_fence_that_ends_early: "enforced-early" from "14" as "G2",
     finds_an_allowance_used_again_after_a_restart: "allowance-reused-after-restart" from "2" as "G1",
     finds_a_request_charged_twice: "charged-twice" from "11" as "G6",
     finds_a_slow_clock: "slow-clock" from "9" as "G2" | "authority_is_exclusive_of_stale",
