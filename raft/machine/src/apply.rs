@@ -54,7 +54,7 @@ impl Effect {
 pub(crate) fn apply(state: &mut State, index: u64, at: At, proposal: &Proposal) -> Applied {
     state.at = state.at.max(at);
     if let Some(remembered) = state.requests.get(&proposal.request) {
-        return Applied { outcome: remembered.outcome.clone(), index: remembered.index };
+        return Applied { outcome: remembered.outcome, index: remembered.index };
     }
     let outcome = match admit(state, proposal) {
         Ok(()) => {

@@ -300,6 +300,7 @@ impl Bucket {
                 *granted = granted.checked_shr(shift).unwrap_or(0);
                 *granted > 0
             });
+            free_if_empty(&mut self.served);
         }
     }
 
@@ -498,6 +499,13 @@ impl Bucket {
             None if !self.allowances.is_empty() => self.until_window_end_us(at).clamp(1_000, ASK_LATE_US),
             None => self.until_window_end_us(at).max(1_000),
         }
+    }
+}
+
+/// Frees the memory of a list that has become empty. A quota's bucket stays stored long after its last allowance.
+fn free_if_empty<T>(list: &mut Vec<T>) {
+    if list.is_empty() {
+        *list = Vec::new();
     }
 }
 

@@ -20,6 +20,9 @@ use std::{
     sync::Arc,
 };
 
+/// How many consumers on each side of a new one are compared with it, to share their roles and attributes.
+const NEIGHBOURS: usize = 4;
+
 /// A caller, as stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consumer {
@@ -117,6 +120,29 @@ impl Consumer {
     }
 }
 
+impl Registry {
+    /// Adds or replaces a consumer. Returns whether its name was new.
+    ///
+    /// Most consumers have the same roles and attributes as many others, and a copy for each would take as much memory
+    /// as the consumer itself. Comparing a few neighbours finds the common ones without a table that needs cleaning up.
+    pub(crate) fn add_consumer(&mut self, name: Name, mut consumer: Arc<Consumer>) -> bool {
+        if let Some(own) = Arc::get_mut(&mut consumer) {
+            let before = self.consumers.range::<_, Name>(..&name).rev().take(NEIGHBOURS);
+            let after = self.consumers.range::<_, Name>(&name..).take(NEIGHBOURS);
+            let near: Vec<&Consumer> = before.chain(after).map(|(_, other)| &**other).collect();
+            own.roles.share(near.iter().map(|other| &other.roles));
+            own.attributes.share(near.iter().map(|other| &other.attributes));
+        }
+        let name = if name == consumer.name { consumer.name.clone() } else { name };
+        self.consumers.insert(name, consumer).is_none()
+    }
+
+    /// A name equal to `name`, which takes no further memory if such a consumer exists.
+    pub(crate) fn shared_consumer_name(&self, name: &Name) -> Name {
+        self.consumers.get_key_value(name).map_or(name, |(shared, _)| shared).clone()
+    }
+}
+
 impl ConsumerSpec {
     fn check(&self) -> Result<(), ProposalRejection> {
         ProposalRejection::check_at_most(Field::Labels, self.roles.len(), LABELS_MAX)?;
@@ -189,7 +215,7 @@ pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> 
     let ConsumerSpec { roles, attributes, certificates } = spec.clone();
     let (roles, attributes, revision) = (roles.into(), attributes.into(), registry.revision);
     let consumer = Consumer { name: name.clone(), roles, attributes, certificates, enabled, revision };
-    registry.consumers.insert(name, Arc::new(consumer));
+    registry.add_consumer(name, Arc::new(consumer));
     Ok(true)
 }
 

@@ -278,7 +278,7 @@ fn audit_chain(state: &State) -> Result<(), BrokenInvariant> {
 fn requests(state: &State) -> Result<(), BrokenInvariant> {
     cap("not too many requests are remembered", state.requests.len(), REQUESTS_MAX)?;
     let latest = state.at.wall.plus_ms(REQUEST_AHEAD_MAX_MS);
-    let is_ahead = state.requests.get_max().is_some_and(|(request, _)| request.issued > latest);
+    let is_ahead = state.requests.has_any_after(latest);
     rule("no remembered request is far ahead of the cluster", !is_ahead, &"")
 }
 

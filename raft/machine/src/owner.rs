@@ -50,6 +50,18 @@ impl Registry {
         self.owner_of_consumer(name).is_some_and(|owner| owner.as_str() == API)
     }
 
+    /// Sets an owner and returns the previous one. Every customer that signs up has an entry, so the entry shares the
+    /// consumer's name, and the owner's name with a neighbour.
+    pub(crate) fn add_owner(&mut self, resource: &Ownable, owner: &Name) -> Option<Name> {
+        let resource = match resource {
+            Ownable::Consumer(name) => Ownable::Consumer(self.shared_consumer_name(name)),
+            Ownable::Document(..) => resource.clone(),
+        };
+        let near = [self.owners.get_prev(&resource), self.owners.get_next(&resource)];
+        let owner = near.into_iter().flatten().map(|(_, other)| other).find(|other| *other == owner).unwrap_or(owner);
+        self.owners.insert(resource, owner.clone())
+    }
+
     pub(crate) fn has_resource(&self, resource: &Ownable) -> bool {
         match resource {
             Ownable::Consumer(name) => self.consumers.contains_key(name),
@@ -84,7 +96,7 @@ pub(crate) fn set(
         });
     }
     let before = match owner {
-        Some(owner) => registry.owners.insert(resource.clone(), owner.clone()),
+        Some(owner) => registry.add_owner(resource, owner),
         None => registry.owners.remove(resource),
     };
     Ok(before.as_ref() != owner)

@@ -229,7 +229,7 @@ impl State {
             .chain(registry.join_tokens.iter().map(join_token))
             .chain(registry.authorities.iter().map(authority))
             .chain(self.audit.iter().map(audit))
-            .chain(self.requests.iter().map(request))
+            .chain(self.requests.iter().map(|(id, result)| (RecordKey::Request(id), Record::Request(result))))
             .chain(registry.limits.iter().map(limit))
             .chain(self.buckets.buckets.iter().map(bucket))
             .chain(self.buckets.sessions.iter().map(session))
@@ -274,7 +274,9 @@ impl State {
         add_differences(&mut changes, &then.join_tokens, &now.join_tokens, join_token);
         add_differences(&mut changes, &then.authorities, &now.authorities, authority);
         add_differences(&mut changes, &earlier.audit, &self.audit, audit);
-        add_differences(&mut changes, &earlier.requests, &self.requests, request);
+        self.requests.changes_since(&earlier.requests, |id, result| {
+            changes.push((RecordKey::Request(id), result.map(Record::Request)));
+        });
         add_differences(&mut changes, &then.limits, &now.limits, limit);
         add_differences(&mut changes, &earlier.buckets.buckets, &self.buckets.buckets, bucket);
         add_differences(&mut changes, &earlier.buckets.sessions, &self.buckets.sessions, session);
@@ -316,7 +318,7 @@ impl State {
                     state.set_cluster_record(cluster);
                     !std::mem::replace(&mut has_cluster, true)
                 }
-                (RecordKey::Key(id), Record::Key(key)) if id == key.id => keys.add(key),
+                (RecordKey::Key(id), Record::Key(key)) if id == key.id => keys.add(key, &state.registry),
                 (RecordKey::Operator(name), Record::Operator(operator)) => state.add_operator(name, operator),
                 (RecordKey::Operator(name), Record::RenewedOperator(operator, replaced)) => {
                     let operator = Operator { replaced, ..Arc::unwrap_or_clone(operator) };
@@ -326,9 +328,7 @@ impl State {
                     let operator = Operator { replaced, logs_in: true, ..Arc::unwrap_or_clone(operator) };
                     state.add_operator(name, Arc::new(operator))
                 }
-                (RecordKey::Consumer(name), Record::Consumer(it)) => {
-                    state.registry.consumers.insert(name, it).is_none()
-                }
+                (RecordKey::Consumer(name), Record::Consumer(it)) => state.registry.add_consumer(name, it),
                 (RecordKey::Document(kind, name), Record::Document(it)) => {
                     state.registry.documents.insert((kind, name), it).is_none()
                 }
@@ -352,7 +352,7 @@ impl State {
                     let entry = AuditEntry { previous: Some(previous), ..Arc::unwrap_or_clone(it) };
                     state.audit.insert(number, Arc::new(entry)).is_none()
                 }
-                (RecordKey::Request(id), Record::Request(it)) => state.requests.insert(id, it).is_none(),
+                (RecordKey::Request(id), Record::Request(it)) => state.requests.insert(id, it),
                 (RecordKey::Limit(name), Record::Limit(it)) => state.registry.limits.insert(name, it).is_none(),
                 (RecordKey::Bucket(id), Record::Bucket(it)) => state.add_bucket(id, it),
                 (RecordKey::Bucket(id), Record::SharedBucket(it, shares)) => {
@@ -399,7 +399,7 @@ impl State {
                 }
                 (RecordKey::Canary, Record::Key(key)) => state.registry.canary.replace(key).is_none(),
                 (key, Record::Billing(it)) => state.add_billing_record(key, it).ok_or(MISFILED)?,
-                (RecordKey::Owner(of), Record::Owner(it)) => state.registry.owners.insert(of, it).is_none(),
+                (RecordKey::Owner(of), Record::Owner(it)) => state.registry.add_owner(&of, &it).is_none(),
                 (RecordKey::AllowedRoles(of), Record::AllowedRoles(it)) => {
                     state.registry.allowed_roles.insert(of, it).is_none()
                 }
@@ -479,16 +479,30 @@ struct Keys {
     keys: TreeBuilder<Key>,
     /// The distinct owners, for sharing among keys. On disk each key has its own copy.
     owners: BTreeSet<Arc<KeyOwner>>,
+    /// The distinct sets of scopes, for sharing among owners.
+    scopes: BTreeSet<Arc<BTreeSet<Name>>>,
 }
 
 impl Keys {
     /// Adds a key. Returns whether its id was new.
-    fn add(&mut self, mut key: Key) -> bool {
+    fn add(&mut self, mut key: Key, registry: &Registry) -> bool {
         match self.owners.get(key.owner()) {
             Some(owner) => key.share(owner),
-            None => drop(self.owners.insert(Arc::clone(key.owner()))),
+            None => {
+                let owner = self.add_owner(&key, registry);
+                key.share(&owner);
+            }
         }
         self.keys.push(key).is_none()
+    }
+
+    /// Adds the owner of a key, with the name that its consumer already holds.
+    fn add_owner(&mut self, key: &Key, registry: &Registry) -> Arc<KeyOwner> {
+        self.scopes.extend(key.scopes().cloned());
+        let scopes = key.scopes().and_then(|scopes| self.scopes.get(scopes)).cloned();
+        let owner = Arc::new(KeyOwner { consumer: registry.shared_consumer_name(key.consumer()), scopes });
+        self.owners.insert(Arc::clone(&owner));
+        owner
     }
 
     /// Moves the keys into the registry and builds their indexes.
@@ -591,10 +605,6 @@ fn audit((number, entry): (&u64, &Arc<AuditEntry>)) -> (RecordKey, Record) {
         Some(previous) => Record::ChainedAudit(Arc::clone(entry), previous),
     };
     (RecordKey::Audit(*number), record)
-}
-
-fn request((id, remembered): (&RequestId, &Remembered)) -> (RecordKey, Record) {
-    (RecordKey::Request(*id), Record::Request(remembered.clone()))
 }
 
 fn limit((name, limit): (&Name, &Limit)) -> (RecordKey, Record) {

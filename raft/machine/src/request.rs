@@ -1,5 +1,9 @@
 //! Request ids, which ensure that a request retried after an unknown outcome is applied only once.
 
+mod table;
+
+pub use table::RememberedRequests;
+
 use crate::{
     cap::{EVICTED_PER_INSERT_MAX, REQUEST_AGE_MAX_MS, REQUEST_AHEAD_MAX_MS, REQUESTS_MAX, REQUESTS_RESERVED},
     command::{Actor, Command, Proposal},
@@ -69,11 +73,11 @@ impl State {
     /// Forgets at most `most` requests, oldest first, and only those whose id would now be rejected as too old.
     pub(crate) fn forget_requests(&mut self, most: usize) {
         for _ in 0..most {
-            let Some(oldest) = self.requests.get_min().map(|(request, _)| *request) else { return };
+            let Some(oldest) = self.requests.oldest() else { return };
             if oldest.issued.plus_ms(REQUEST_AGE_MAX_MS) >= self.at.wall {
                 return;
             }
-            self.requests.remove(&oldest);
+            self.requests.remove(oldest);
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::{
     history::ResourceHistory,
     outcome::Applied,
     registry::Registry,
-    request::{Remembered, RequestId},
+    request::RememberedRequests,
     stage::StagedParts,
     time::At,
 };
@@ -26,7 +26,7 @@ pub struct State {
     /// The number of the next audit entry.
     pub next_audit: u64,
     /// Requests of the last day, oldest first.
-    pub requests: OrdMap<RequestId, Remembered>,
+    pub requests: RememberedRequests,
     /// Edits waiting to be applied together.
     pub staged: StagedParts,
     /// Each limit's remaining tokens, and the tokens that nodes hold.

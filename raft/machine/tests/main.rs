@@ -15,3 +15,4 @@ mod quota;
 mod removal;
 mod restore;
 mod scripts;
+mod sharing;

@@ -1,6 +1,6 @@
 //! The allowances of one bucket. A sorted list saves memory: each bucket has few, and there are millions of buckets.
 
-use super::{Allowance, AllowanceId};
+use super::{Allowance, AllowanceId, free_if_empty};
 use serde::{Deserialize, Serialize};
 
 /// Allowances, sorted by id.
@@ -67,11 +67,13 @@ impl AllowanceList {
     pub(super) fn remove(&mut self, id: AllowanceId) {
         if let Ok(place) = self.place(id) {
             self.0.remove(place);
+            free_if_empty(&mut self.0);
         }
     }
 
     pub(super) fn retain(&mut self, keeps: impl Fn(&Allowance) -> bool) {
         self.0.retain(|(_, allowance)| keeps(allowance));
+        free_if_empty(&mut self.0);
     }
 
     /// Drops the oldest expired allowances until at most `most` expired ones remain.
@@ -92,5 +94,24 @@ impl AllowanceList {
 
     fn place(&self, id: AllowanceId) -> Result<usize, usize> {
         self.0.binary_search_by_key(&id, |(number, _)| *number)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::time::Tick;
+
+    #[test]
+    fn a_list_holds_no_memory_after_its_last_allowance() {
+        let (expires, expired) = (Tick(1), false);
+        let one = Allowance { node: 1, incarnation: 1, request: 1, granted: 1, spent: 0, ttl_us: 1, expires, expired };
+        let mut list = AllowanceList::default();
+        list.insert(1, one.clone());
+        list.remove(1);
+        assert_eq!(list.0.capacity(), 0);
+        list.insert(2, one);
+        list.retain(|_| false);
+        assert_eq!(list.0.capacity(), 0);
     }
 }

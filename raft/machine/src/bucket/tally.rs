@@ -10,7 +10,7 @@
 //! INVARIANT: `used <= admitted <= used + held + unconfirmed + forgiven`, apart from overruns that no node has reported
 //! yet (checked after every entry by the simulation).
 
-use super::{Allowance, AllowanceId, Bucket, Incarnation, Limit, Terms};
+use super::{Allowance, AllowanceId, Bucket, Incarnation, Limit, Terms, free_if_empty};
 use crate::{
     allowance::{Acquire, Tenancies},
     cap::{LIMIT_TOKENS_MAX, QUOTA_SHARE_PART},
@@ -200,6 +200,7 @@ impl Bucket {
     pub(super) fn unmark_closed(&mut self) {
         if let Some(tally) = &mut self.tally {
             tally.standing.retain(|mark| self.allowances.contains_key(&mark.id));
+            free_if_empty(&mut tally.standing);
         }
     }
 

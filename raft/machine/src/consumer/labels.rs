@@ -1,5 +1,6 @@
 //! The roles and attributes of a stored consumer, as sorted slices. A tree allocates room for eleven entries at once:
-//! 700 bytes for a consumer with one role and one attribute, which is more than all the rest of it.
+//! 700 bytes for a consumer with one role and one attribute, which is more than all the rest of it. Consumers with
+//! equal roles or attributes can share one slice.
 //!
 //! INVARIANT: both types are encoded like the trees that they are converted from. The frozen records check this.
 
@@ -8,17 +9,18 @@ use serde::{Deserialize, Serialize, Serializer};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, iter, slice,
+    sync::Arc,
 };
 
 /// An immutable set of roles.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "BTreeSet<Name>")]
-pub struct ConsumerRoles(Box<[Name]>);
+pub struct ConsumerRoles(Arc<[Name]>);
 
 /// An immutable map of attributes.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "BTreeMap<Name, String>")]
-pub struct ConsumerAttributes(Box<[(Name, String)]>);
+pub struct ConsumerAttributes(Arc<[(Name, String)]>);
 
 type AttributeIter<'a> = iter::Map<slice::Iter<'a, (Name, String)>, fn(&'a (Name, String)) -> (&'a Name, &'a String)>;
 
@@ -44,13 +46,19 @@ impl ConsumerRoles {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Uses the memory of an equal set among `others`, if there is one.
+    pub(super) fn share<'a>(&mut self, mut others: impl Iterator<Item = &'a Self>) {
+        if let Some(equal) = others.find(|other| other.0 == self.0) {
+            self.clone_from(equal);
+        }
+    }
 }
 
 impl ConsumerAttributes {
     /// The value of an attribute.
     pub fn get(&self, name: &(impl AsRef<str> + ?Sized)) -> Option<&String> {
-        let place = self.0.binary_search_by(|(own, _)| own.as_str().cmp(name.as_ref())).ok()?;
-        self.0.get(place).map(|(_, value)| value)
+        self.entry(name.as_ref()).map(|(_, value)| value)
     }
 
     /// The names and values, by name.
@@ -79,22 +87,33 @@ impl ConsumerAttributes {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Uses the memory of an equal map among `others`. If there is none, it uses that of their equal names.
+    pub(super) fn share<'a>(&mut self, others: impl Iterator<Item = &'a Self> + Clone) {
+        if let Some(equal) = others.clone().find(|other| other.0 == self.0) {
+            return self.clone_from(equal);
+        }
+        for (name, _) in Arc::get_mut(&mut self.0).into_iter().flatten() {
+            if let Some((equal, _)) = others.clone().find_map(|other| other.entry(name.as_str())) {
+                name.clone_from(equal);
+            }
+        }
+    }
+
+    fn entry(&self, name: &str) -> Option<&(Name, String)> {
+        self.0.get(self.0.binary_search_by(|(own, _)| own.as_str().cmp(name)).ok()?)
+    }
 }
 
 impl From<BTreeSet<Name>> for ConsumerRoles {
     fn from(roles: BTreeSet<Name>) -> Self {
-        // Collecting would allocate room for four, and the allocator may keep all of it when the vector shrinks.
-        let mut exact = Vec::with_capacity(roles.len());
-        exact.extend(roles);
-        Self(exact.into())
+        Self(roles.into_iter().collect())
     }
 }
 
 impl From<BTreeMap<Name, String>> for ConsumerAttributes {
     fn from(attributes: BTreeMap<Name, String>) -> Self {
-        let mut exact = Vec::with_capacity(attributes.len());
-        exact.extend(attributes);
-        Self(exact.into())
+        Self(attributes.into_iter().collect())
     }
 }
 

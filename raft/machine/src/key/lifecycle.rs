@@ -14,6 +14,9 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
+/// How many keys are compared with a consumer's first key, to share their scopes.
+const SCOPES_COMPARED: usize = 8;
+
 /// The fields of a key to create.
 pub(crate) struct NewKey<'a> {
     pub(crate) id: KeyId,
@@ -63,7 +66,7 @@ fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<(), Propo
     if new.origin == KeyOrigin::Password {
         check_user(registry, new.label.unwrap_or_default())?;
     }
-    let owner = shared_owner(registry, &consumer, new.scopes);
+    let owner = shared_owner(registry, new.id, &consumer, new.scopes);
     let fields = KeyFields {
         id: new.id,
         consumer,
@@ -82,13 +85,18 @@ fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<(), Propo
 
 /// A consumer's keys usually have the same scopes, so they share one copy. Separate copies would be more than half of
 /// the keys' memory. Only the consumer's first key is compared, which covers the common case at a fixed cost.
-fn shared_owner(registry: &Registry, consumer: &Name, scopes: &BTreeSet<Name>) -> Arc<KeyOwner> {
+/// Failing that, the scopes are shared with one of the keys that follow `id`, which belong to arbitrary consumers.
+fn shared_owner(registry: &Registry, id: KeyId, consumer: &Name, scopes: &BTreeSet<Name>) -> Arc<KeyOwner> {
     match registry.keys_of(consumer).next().map(Key::owner) {
         Some(shared) if shared.scopes.as_deref().map_or_else(|| scopes.is_empty(), |these| these == scopes) => {
             Arc::clone(shared)
         }
         Some(_) | None => {
-            let scopes = (!scopes.is_empty()).then(|| Arc::new(scopes.clone()));
+            let scopes = (!scopes.is_empty()).then(|| {
+                let near = registry.keys.from(&id).chain(&registry.keys).take(SCOPES_COMPARED);
+                let equal = near.filter_map(Key::scopes).find(|other| ***other == *scopes);
+                equal.map_or_else(|| Arc::new(scopes.clone()), Arc::clone)
+            });
             Arc::new(KeyOwner { consumer: consumer.clone(), scopes })
         }
     }
