@@ -182,15 +182,15 @@ impl StateStore {
         // in full.
         let written = match slot.last.take() {
             Some((before, _)) => {
-                let changes = applied
-                    .state
-                    .changes_since(&before)
-                    .into_iter()
-                    .map(|(key, record)| {
-                        Ok((codec::encode_plain(&key)?, record.map(|record| value(&record)).transpose()?))
-                    })
-                    .collect::<Result<Vec<_>, StateStoreError>>()?;
-                let written = changes.len();
+                let records = applied.state.changes_since(&before);
+                // The older state holds its own copy of every node that has changed. Writing can take seconds.
+                drop(before);
+                let written = records.len();
+                // Collecting would keep the larger allocation of `records`.
+                let mut changes = Vec::with_capacity(written);
+                for (key, record) in records {
+                    changes.push((codec::encode_plain(&key)?, record.map(|record| value(&record)).transpose()?));
+                }
                 slot.store.commit(changes, marker)?;
                 written
             }

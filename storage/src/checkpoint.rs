@@ -15,7 +15,6 @@
 //! **Not here**: what keys and values mean, when to commit, snapshots. Calls block, so keep them off the threads that
 //! serve requests.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -112,21 +111,26 @@ impl Checkpoint {
     /// A commit of up to 20,000 writes and 16 MiB is one atomic batch, so a crash during it leaves the previous
     /// checkpoint. A larger commit is written in slices, and a crash during it loses the checkpoint. After an error the
     /// checkpoint is gone, but nothing else is lost: continue without it, and replace it.
-    pub fn commit(&mut self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>, marker: Bytes) -> Result<(), Error> {
+    pub fn commit(&mut self, mut changes: Vec<(Vec<u8>, Option<Vec<u8>>)>, marker: Bytes) -> Result<(), Error> {
         let (Some(tree), Some(total)) = (&self.tree, self.total) else {
             return Err(Error::refused("there is no complete checkpoint to change: replace it first"));
         };
         // Keeps the last change to each key, and sorts the lookups into the order of sled's pages.
-        let changes: BTreeMap<_, _> = changes.into_iter().collect();
+        changes.reverse();
+        changes.sort_by(|(one, _), (other, _)| one.cmp(other));
+        changes.dedup_by(|(one, _), (other, _)| one == other);
         let written = (|| {
             let mut total = total;
             let mut writes = Writes::default();
-            for (key, value) in &changes {
-                if writes.full() {
+            // A commit that cannot be atomic uses small batches, which take less memory.
+            let mut is_sliced = Writes::cannot_hold(changes.len());
+            for (key, value) in changes {
+                if writes.full() || is_sliced && writes.enough() {
+                    is_sliced = true;
                     tree.begin(&mut writes);
                     tree.apply(&mut writes)?;
                 }
-                tree.change(&mut writes, &mut total, key, value.as_deref())?;
+                tree.change(&mut writes, &mut total, &key, value.as_deref())?;
             }
             tree.finish(writes, &total, &marker)?;
             Ok(total)

@@ -93,7 +93,7 @@ impl Default for LogSettings {
     fn default() -> LogSettings {
         LogSettings {
             segment_bytes: 64 << 20,
-            cache_bytes: 64 << 20,
+            cache_bytes: 8 << 20,
             queue_bytes: 64 << 20,
             idle_mark: Duration::from_millis(100),
             reserve_bytes: 24 << 20,

@@ -82,6 +82,18 @@ fn the_last_change_of_a_key_counts() {
 }
 
 #[test]
+fn a_commit_that_exceeds_one_batch_is_written_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut state = filled(dir.path(), 100);
+    let mut checkpoint = Checkpoint::open(dir.path()).unwrap();
+    assert!(loaded(&mut checkpoint).is_some());
+    let added = (50..20_100u32).map(|n| (n.to_be_bytes().to_vec(), vec![n as u8; 3]));
+    state.extend(added.clone());
+    checkpoint.commit(added.rev().map(|(key, value)| (key, Some(value))).collect(), marker(2)).unwrap();
+    assert_eq!(loaded(&mut checkpoint), Some((marker(2), state)));
+}
+
+#[test]
 fn a_deleted_folder_loads_as_no_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("checkpoint");

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -15,12 +17,14 @@ use crate::Error;
 use crate::fs::before_sync;
 
 /// Size of sled's page cache. The state itself is in memory anyway, so this only serves the startup scan and a commit's
-/// lookups.
-const CACHE_BYTES: u64 = 64 << 20;
+/// lookups. sled counts the pages' size on disk; in memory they take about twice as much.
+const CACHE_BYTES: u64 = 16 << 20;
 /// Maximum writes in one batch. sled cannot free a page's old versions (about 4 KiB per write) before the batch ends,
 /// so 20,000 writes temporarily take 80 MiB, and a million would take gigabytes.
 const BATCH_WRITES: usize = 20_000;
 const BATCH_BYTES: usize = 16 << 20;
+/// Rounds of garbage collection that even the smallest batch may use. A round frees up to 500 page versions.
+const GARBAGE_ROUNDS_MIN: usize = 64;
 /// How long to wait for sled's file lock. Its threads may hold the lock a little longer than its handle lives.
 const LOCK_WAIT: Duration = Duration::from_secs(10);
 
@@ -54,6 +58,11 @@ impl Writes {
     /// Whether the batch has reached its maximum size.
     pub(super) fn full(&self) -> bool {
         self.count >= BATCH_WRITES || self.bytes >= BATCH_BYTES
+    }
+
+    /// Whether this many changes are sure not to fit in one batch, unless they remove records that do not exist.
+    pub(super) const fn cannot_hold(changes: usize) -> bool {
+        changes > BATCH_WRITES
     }
 
     /// Whether the batch is large enough to write when atomicity is not needed.
@@ -198,9 +207,14 @@ pub(super) fn add(writes: &mut Writes, total: &mut Total, key: &[u8], value: &[u
 
 /// Frees the page versions that these writes have replaced. By itself, sled frees only a few with each later call, far
 /// fewer than a batch creates. Without this, writing a million records left 5 GiB allocated (with it, 0.2 GiB).
+///
+/// Garbage is freed in the order in which it arose, so a marker behind it tells when all is gone. The rounds are bounded,
+/// because nothing is freed while another thread is inside sled.
 fn collect_garbage(writes: usize) {
-    // A round frees up to eight bags of 62; each write leaves about two versions behind.
-    for _ in 0..=writes * 2 / (8 * 62) * 2 {
+    let is_done = Arc::new(AtomicBool::new(false));
+    let marker = Arc::clone(&is_done);
+    crossbeam_epoch::pin().defer(move || marker.store(true, Ordering::Relaxed));
+    for _ in (0..writes + GARBAGE_ROUNDS_MIN).take_while(|_| !is_done.load(Ordering::Relaxed)) {
         crossbeam_epoch::pin().flush();
     }
 }
