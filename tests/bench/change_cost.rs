@@ -1,7 +1,7 @@
 //! What one more consumer or route costs a node, beside few and beside many, and the memory of customers. This is a
 //! manual benchmark, not a test:
 //!
-//!     cargo bench -p tests --bench change_cost -- [consumers] [routes] [sign-ups] [memory] [CUSTOMERS]
+//!     cargo bench -p tests --bench change_cost -- [consumers] [routes] [sign-ups] [memory] [sign-up-memory] [CUSTOMERS]
 //!
 //! The cost is the CPU time of the whole process of a single node, less what it uses when idle for as long. A request
 //! follows each `apply`, so that a worker takes the new view. `diff` also computes who gains access.
@@ -26,7 +26,7 @@ use std::{
 use tests::{
     Cluster, admin,
     client::get,
-    process::{cpu_seconds, resident_bytes},
+    process::{cpu_seconds, peak_resident_bytes, resident_bytes},
     runtime::runtime,
 };
 use tonic::transport::Channel;
@@ -44,12 +44,25 @@ const CHANGES: usize = 200;
 const BATCH: usize = 5_000;
 /// Clients that sign up customers at once.
 const WRITERS: usize = 16;
-/// Connections that use the quotas.
-const CLIENTS: usize = 32;
+/// Clients that sign up customers at once while memory is measured.
+const SIGNING_UP: usize = 64;
+/// Connections that use the quotas. With more, fewer log entries serve them all.
+const CLIENTS: usize = 250;
 /// The most consumers that a cluster holds, less the one in [`BASE`].
 const CUSTOMERS_MAX: usize = 999_999;
 /// Long enough for the checkpoint that follows a large change.
 const SETTLING: Duration = Duration::from_secs(5);
+/// How long a node may take to load its customers.
+const RESTART_MAX: Duration = Duration::from_secs(600);
+
+/// How customers get into the cluster.
+#[derive(Clone, Copy, Debug)]
+enum Arrival {
+    /// By `apply` and `keys import`, in batches.
+    Import,
+    /// One by one, with a call for the consumer and one for its key.
+    SignUp,
+}
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
@@ -64,8 +77,12 @@ fn main() {
     if is_asked("sign-ups") {
         sign_ups();
     }
+    let customers = arguments.iter().find_map(|argument| argument.parse().ok()).unwrap_or(200_000).min(CUSTOMERS_MAX);
     if is_asked("memory") {
-        memory(arguments.iter().find_map(|argument| argument.parse().ok()).unwrap_or(200_000).min(CUSTOMERS_MAX));
+        memory(customers, Arrival::Import);
+    }
+    if is_asked("sign-up-memory") {
+        memory(customers, Arrival::SignUp);
     }
 }
 
@@ -117,16 +134,8 @@ fn sign_ups() {
     println!("\n| sign-ups a second | keys a second | ratio |\n| ---: | ---: | ---: |");
     for round in 0..3 {
         let name = |number: usize| customer(100_000 + round * WRITERS * CHANGES + number);
-        let write = || Some(admin::write_options());
-        let consumers = rate(|number| {
-            let (roles, attributes) = (vec!["customer".to_owned()], [("plan".to_owned(), "free".to_owned())].into());
-            let request = CreateConsumerRequest { write: write(), name: name(number), roles, attributes };
-            runtime().block_on(ConsumersClient::new(node.channel.clone()).create(request)).expect("a consumer");
-        });
-        let keys = rate(|number| {
-            let request = CreateKeyRequest { write: write(), consumer: name(number), ..CreateKeyRequest::default() };
-            runtime().block_on(KeysClient::new(node.channel.clone()).create(request)).expect("a key");
-        });
+        let consumers = rate(|number| node.create_consumer(name(number)));
+        let keys = rate(|number| drop(node.create_key(name(number))));
         println!("| {consumers:.0} | {keys:.0} | {:.2} |", consumers / keys);
     }
 }
@@ -143,27 +152,35 @@ fn rate(call: impl Fn(usize) + Sync) -> f64 {
 }
 
 /// Prints the resident memory for customers that each have a role, an attribute, a key and a used quota.
-fn memory(customers: usize) {
+fn memory(customers: usize, arrival: Arrival) {
     let mut node = MeasuredNode::start();
-    let empty = resident_bytes(node.pid());
+    let (began, empty) = (Instant::now(), resident_bytes(node.pid()));
     let row = |what: &str, node: &MeasuredNode| {
         std::thread::sleep(SETTLING);
-        let now = resident_bytes(node.pid());
-        println!("| {what} | {} | {} |", now >> 20, now.saturating_sub(empty) / customers as u64);
+        let (now, peak) = (resident_bytes(node.pid()), peak_resident_bytes(node.pid()));
+        let (each, seconds) = (now.saturating_sub(empty) / customers as u64, began.elapsed().as_secs());
+        println!("| {what} | {} | {each} | {} | {seconds} |", now >> 20, peak >> 20);
     };
-    println!("\n| {customers} customers | MiB | bytes each |\n| --- | ---: | ---: |\n| none | {} | |", empty >> 20);
-    node.fill("consumers", 0..customers, consumer);
-    row("consumers", &node);
-    node.import_keys(customers);
-    row("and keys", &node);
+    println!("\n| {customers} customers ({arrival:?}) | MiB | bytes each | peak, MiB | after, s |");
+    println!("| --- | ---: | ---: | ---: | ---: |\n| none | {} | | | |", empty >> 20);
+    let keys: Vec<String> = match arrival {
+        Arrival::Import => {
+            node.fill("consumers", 0..customers, consumer);
+            row("consumers", &node);
+            node.import_keys(customers);
+            (0..customers).map(key).collect()
+        }
+        Arrival::SignUp => node.sign_up(customers),
+    };
+    row("consumers and keys", &node);
     std::thread::scope(|scope| {
         for first in 0..CLIENTS {
-            let client = node.cluster.node(1).client();
+            let (client, keys) = (node.cluster.node(1).client(), &keys);
             scope.spawn(move || {
                 let mut connection = client.connect().expect("a connection");
-                for number in (first..customers).step_by(CLIENTS) {
+                for key in keys.iter().skip(first).step_by(CLIENTS) {
                     // A busy machine may fail to confirm a limit in time.
-                    let mut statuses = (0..20).map(|_| connection.send(get("/counted").key(&key(number))).status);
+                    let mut statuses = (0..20).map(|_| connection.send(get("/counted").key(key)).status);
                     assert_eq!(statuses.find(|status| *status != 503), Some(200));
                 }
             });
@@ -173,7 +190,11 @@ fn memory(customers: usize) {
     let process = node.cluster.node_mut(1);
     process.stop();
     process.run();
-    process.wait_ready();
+    let (ops, began) = (process.ops(), Instant::now());
+    while !ops.try_send(get("/readyz")).is_ok_and(|response| response.status == 200) {
+        assert!(began.elapsed() < RESTART_MAX, "the node is not ready");
+        std::thread::sleep(Duration::from_millis(500));
+    }
     row("after a restart", &node);
 }
 
@@ -215,6 +236,31 @@ impl MeasuredNode {
             let lines: String = (first..numbers.end.min(first + BATCH)).map(line).collect();
             self.apply(format!("{section}:\n{lines}"), false);
         }
+    }
+
+    fn create_consumer(&self, name: String) {
+        let (roles, attributes) = (vec!["customer".to_owned()], [("plan".to_owned(), "free".to_owned())].into());
+        let request = CreateConsumerRequest { write: Some(admin::write_options()), name, roles, attributes };
+        runtime().block_on(ConsumersClient::new(self.channel.clone()).create(request)).expect("a consumer");
+    }
+
+    fn create_key(&self, consumer: String) -> String {
+        let request = CreateKeyRequest { write: Some(admin::write_options()), consumer, ..CreateKeyRequest::default() };
+        runtime().block_on(KeysClient::new(self.channel.clone()).create(request)).expect("a key").into_inner().key
+    }
+
+    /// Signs customers up one by one, and returns their keys.
+    fn sign_up(&self, customers: usize) -> Vec<String> {
+        let one = |number: usize| {
+            self.create_consumer(customer(number));
+            self.create_key(customer(number))
+        };
+        std::thread::scope(|scope| {
+            let start =
+                |first: usize| scope.spawn(move || Vec::from_iter((first..customers).step_by(SIGNING_UP).map(one)));
+            let clients: Vec<_> = (0..SIGNING_UP).map(start).collect();
+            clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
+        })
     }
 
     fn import_keys(&self, customers: usize) {

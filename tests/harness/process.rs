@@ -174,6 +174,11 @@ pub fn resident_bytes(process: u32) -> u64 {
     memory_bytes(process, "VmRSS:")
 }
 
+/// The most resident memory that the process has had, in bytes.
+pub fn peak_resident_bytes(process: u32) -> u64 {
+    memory_bytes(process, "VmHWM:")
+}
+
 /// Anonymous resident memory in bytes. This excludes the binary, whose size depends on the build.
 pub fn own_bytes(process: u32) -> u64 {
     memory_bytes(process, "RssAnon:")
