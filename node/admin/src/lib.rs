@@ -34,6 +34,7 @@ mod resource_files;
 mod revocations;
 mod secrets;
 mod snapshots;
+mod stale_indexes;
 mod suspensions;
 mod usage;
 mod whatif;
@@ -121,6 +122,7 @@ struct Admin {
     latest: Arc<latest::LatestResources>,
     lists: Arc<parking_lot::Mutex<lists::ListIndexes>>,
     low: Arc<parking_lot::Mutex<limits::LowSubjectIndexes>>,
+    _stale_indexes: Arc<tokio_util::task::AbortOnDropHandle<()>>,
     uses: Arc<dyn KeyUseSource>,
 }
 
@@ -147,7 +149,7 @@ pub struct NodeCapabilities {
     pub firewall: bool,
 }
 
-/// Adds the admin services of a node.
+/// Adds the admin services of a node. Call it within a Tokio runtime.
 #[must_use]
 pub fn add_services(
     routes: Routes,
@@ -176,14 +178,17 @@ fn add(
     (settings, reads): (NodeCapabilities, ReadFrom),
     uses: Arc<dyn KeyUseSource>,
 ) -> Routes {
+    let (lists, low) = (Arc::default(), Arc::default());
+    let stale_indexes = stale_indexes::start(registrar.raft().clone(), Arc::clone(&lists), Arc::clone(&low));
     let admin = Admin {
         reads,
         settings,
         registrar: registrar.clone(),
         jobs: Jobs::default(),
         latest: Arc::default(),
-        lists: Arc::default(),
-        low: Arc::default(),
+        lists,
+        low,
+        _stale_indexes: Arc::new(stale_indexes),
         uses,
     };
     routes

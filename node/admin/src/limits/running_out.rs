@@ -103,6 +103,12 @@ impl LowSubjectIndexes {
         self.0.push(index);
         Ok(reply)
     }
+
+    /// Drops the indexes that differ from `state` in more than `behind_max` records.
+    pub(crate) fn drop_stale(&mut self, state: &State, behind_max: usize) {
+        let now = compared_part(state);
+        self.0.retain(|index| now.changes_since(&index.seen).len() <= behind_max);
+    }
 }
 
 impl LowSubjectIndex {

@@ -46,6 +46,11 @@ impl ListIndexes {
         index.source = source;
         &index.entries
     }
+
+    /// Drops the indexes that differ from `registry` in more than `behind_max` records.
+    pub(crate) fn drop_stale(&mut self, registry: &Registry, behind_max: usize) {
+        self.0.retain(|(listed, _), index| source(registry, *listed).changes_since(&index.source).len() <= behind_max);
+    }
 }
 
 /// A state with only the maps that a list reads, so that an index compares and retains nothing else.

@@ -247,3 +247,17 @@ fn malformed_requests_are_rejected() {
         assert!(resource_query(ResourceKind::Document(Kind::Route), &named("plan"), &request).is_err(), "{request:?}");
     }
 }
+
+#[test]
+fn an_index_that_is_far_behind_is_dropped_and_built_again() {
+    let mut listings = Listings::of(1_000);
+    let is_built_after = |listings: &mut Listings, added: std::ops::Range<u64>| {
+        added.for_each(|number| put(&mut listings.registry, number));
+        // A consumer has two records, one of them for its owner.
+        listings.indexes.drop_stale(&listings.registry, 20);
+        listings.page("consumers sort=plan", "").1.examined >= 1_000
+    };
+    assert!(is_built_after(&mut listings, 0..0));
+    assert!(!is_built_after(&mut listings, 1_000..1_010));
+    assert!(is_built_after(&mut listings, 1_010..1_021));
+}

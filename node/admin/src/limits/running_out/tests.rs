@@ -185,3 +185,17 @@ fn subjects_that_run_out_without_a_request_are_found() {
     cluster.pass(24 * HOUR_MS);
     assert_eq!(cluster.low(), "", "a new window");
 }
+
+#[test]
+fn an_index_that_is_far_behind_is_dropped_and_frees_its_buckets() {
+    let mut cluster = QuotaCluster::with(20);
+    assert_eq!(cluster.low(), "");
+    let old = Arc::downgrade(cluster.state.buckets.buckets.get(&bucket_id("c000000")).unwrap());
+    (0..5).for_each(|number| cluster.spend(&format!("c{number:06}"), 2));
+    cluster.indexes.drop_stale(&cluster.state, 5);
+    assert_eq!(old.strong_count(), 1);
+    cluster.spend("c000005", 90);
+    cluster.indexes.drop_stale(&cluster.state, 5);
+    assert_eq!(old.strong_count(), 0);
+    assert_eq!(cluster.low(), "c000005:10");
+}
