@@ -12,6 +12,9 @@ use tokio::time::Instant;
 /// Interval of the maintenance loop.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The gauges of limits read every bucket in use, while requests for new ones wait. With 200,000, that is every 10 s.
+const LIMIT_GAUGES_PAUSE_PER_SLOT: Duration = Duration::from_micros(50);
+
 /// Interval between checks of free disk space.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -30,6 +33,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
     let mut stopping = node.watch_stopping();
     let mut gathered = UnsavedChanges { checkpoint_bytes: 0, checkpoint_at: Instant::now(), snapshot_bytes: 0 };
     let (mut disk_at, mut clock_at) = (Instant::now(), Instant::now());
+    let mut limit_gauges_at = Instant::now();
     let mut quotas = QuotaGauges::default();
     node.disk.check();
     while !*stopping.borrow_and_update() {
@@ -46,6 +50,9 @@ pub(crate) async fn keep(node: Arc<Node>) {
             snapshot_if_due(&node, &mut gathered).await;
         }
         gauge(&node);
+        if limit_gauges_at <= Instant::now() {
+            limit_gauges_at = Instant::now() + gauge_limits(&node);
+        }
         quotas.step(&node.applied().state, node.time());
         if clock_at.elapsed() >= CLOCK_CHECK_INTERVAL {
             node.step_down_if_clock_off().await;
@@ -136,10 +143,16 @@ fn gauge(node: &Node) {
     } else {
         offset_ms / 1000.0
     });
+    metrics::gauge!("quorate_disk_low").set(if local.disk_low { 1.0 } else { 0.0 });
+}
+
+/// Sets the gauges of the node's limits, and returns how long to wait before the next time.
+#[expect(clippy::cast_precision_loss, reason = "gauges are floats")]
+fn gauge_limits(node: &Node) -> Duration {
     let holds = node.allowances().holds();
     metrics::gauge!("quorate_limit_slots").set(holds.slots as f64);
     metrics::gauge!("quorate_limit_waiting").set(holds.waiting as f64);
     metrics::gauge!("quorate_limit_stranded_tokens").set(holds.tokens as f64);
     metrics::gauge!("quorate_limit_shares").set(holds.shares as f64);
-    metrics::gauge!("quorate_disk_low").set(if local.disk_low { 1.0 } else { 0.0 });
+    LIMIT_GAUGES_PAUSE_PER_SLOT.saturating_mul(u32::try_from(holds.slots).unwrap_or(u32::MAX))
 }

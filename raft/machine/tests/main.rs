@@ -15,4 +15,5 @@ mod quota;
 mod removal;
 mod restore;
 mod scripts;
+mod sharing;
 mod sticky;

@@ -91,7 +91,8 @@ pub struct Ledger {
     incarnation: Incarnation,
     pace: RefreshSettings,
     numbers: BTreeMap<BucketId, u64>,
-    accounts: BTreeMap<u64, Account>,
+    /// Boxed, because numbers only grow, which leaves the map's nodes half empty.
+    accounts: BTreeMap<u64, Box<Account>>,
     next_number: u64,
     /// The schedule of checks, as (due time, account number). Each account appears once.
     due: BTreeSet<(u64, u64)>,
@@ -240,7 +241,7 @@ impl Ledger {
         (account.may_hold, account.returns_fractions) = (self.may_hold, self.returns_fractions);
         let is_quota = self.quotas.as_ref().is_some_and(|quotas| quotas.contains(&id.limit));
         self.check_requests.attach(&mut account, is_quota, now_us);
-        self.accounts.insert(number, account);
+        self.accounts.insert(number, Box::new(account));
         self.schedule_check(number, now_us);
         slot
     }
@@ -640,7 +641,7 @@ impl Ledger {
     }
 
     fn account_mut(&mut self, id: &BucketId) -> Option<&mut Account> {
-        self.accounts.get_mut(self.numbers.get(id)?)
+        self.accounts.get_mut(self.numbers.get(id)?).map(Box::as_mut)
     }
 
     /// Builds the final requests of a stopping node, which return all its tokens. One request may not fit everything,

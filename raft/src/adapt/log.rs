@@ -40,8 +40,8 @@ use tokio::{
 /// Maximum entries in the cache of decoded entries: enough for followers that keep up.
 const RECENT_ENTRIES_MAX: usize = 1024;
 
-/// Maximum size of that cache, measured in encoded bytes.
-const RECENT_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Maximum size of that cache, measured in encoded bytes. A decoded file of consumers takes 20 times as much.
+const RECENT_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// How often a stopping node checks whether other tasks still hold the log.
 const RELEASE_POLL: Duration = Duration::from_millis(5);

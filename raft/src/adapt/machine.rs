@@ -85,7 +85,7 @@ impl Machine {
         if self.state.registry.revision != revision || next_end.is_some_and(|end| end <= self.state.at.wall) {
             self.news = id.index;
         }
-        inject_bug!(ForgetsRequests, self.state.requests = imbl::OrdMap::new());
+        inject_bug!(ForgetsRequests, self.state.requests = Default::default());
         inject_bug!(AppliesInItsOwnWay, self.state.at.wall.0 += u64::from(std::process::id() % 7));
         let outcomes = applied.into_iter().map(|applied| (applied.outcome, applied.index)).collect();
         EntryResult { outcomes, answers, recalls }
