@@ -12,7 +12,8 @@ const CRATES: [&str; 5] = ["gateway", "access", "tokens", "strict-http", "connec
 const HEADERS: [&str; 7] = ["x-", "content-", "proxy-a", "keep-alive", "cdn-loop", "access-control-", "sec-websocket-"];
 
 /// Other literals that look like codes.
-const NOT_REASONS: [&str; 5] = ["access-log", "left-out", "the-request-id", "too-large", "utf-8"];
+const NOT_REASONS: [&str; 7] =
+    ["access-log", "grpc-timeout", "left-out", "proxy-connection", "the-request-id", "too-large", "utf-8"];
 
 #[test]
 fn every_reason_in_the_source_is_documented() {

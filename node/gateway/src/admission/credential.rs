@@ -21,7 +21,7 @@ pub(crate) async fn resolve(
     record: &mut AccessRecord,
     pending: PendingCredential,
 ) -> Result<(), Rejection> {
-    let mut settled = begin(&worker.shared, facts.counted_client(), pending)?;
+    let mut settled = begin(&worker.shared, &record.snapshot.view, facts.counted_client(), pending)?;
     record.enter(worker, TracedStage::Authenticate);
     let resolved = match timeout(WAIT_MAX, settled.wait_for(Option::is_some)).await {
         Ok(Ok(outcome)) => outcome.clone().unwrap_or(Ok(())),

@@ -17,7 +17,7 @@ use access::{
     PendingCredential, ResolvedCredentials, TokenQuestion,
     problem::{ProblemType, Rejection},
 };
-use machine::Name;
+use machine::{Name, View};
 use metrics::counter;
 use parking_lot::Mutex;
 use resources::compile::{ClaimSource, IntrospectionServer};
@@ -91,6 +91,7 @@ pub(crate) type ResolverResult = watch::Receiver<Option<Result<(), Rejection>>>;
 /// A check's entry in its queue, which is removed on drop.
 struct ResolverPermit {
     shared: Arc<Shared>,
+    view: Arc<View>,
     pending: Arc<PendingCredential>,
     client: Option<IpAddr>,
     turn: ClientTurn,
@@ -149,15 +150,17 @@ impl CredentialResolver {
     }
 }
 
-/// Starts a check, or joins an identical one that is already pending.
+/// Starts a check, or joins an identical one that is already pending. `view` is the one that found it necessary.
 pub(crate) fn begin(
     shared: &Arc<Shared>,
+    view: &Arc<View>,
     client: Option<IpAddr>,
     pending: PendingCredential,
 ) -> Result<ResolverResult, Rejection> {
     let (settled, new) = shared.resolver.queue(&pending).enter(*pending.digest(), client)?;
     let Some(NewCheck { settle, turn }) = new else { return Ok(settled) };
-    let place = ResolverPermit { shared: Arc::clone(shared), pending: Arc::new(pending), client, turn };
+    let (shared, view) = (Arc::clone(shared), Arc::clone(view));
+    let place = ResolverPermit { shared, view, pending: Arc::new(pending), client, turn };
     tokio::spawn(async move {
         let outcome = place.find_out().await;
         // Store the result, remove the pending entry, then wake the waiters, so that none of them restarts the check.
@@ -211,12 +214,12 @@ impl ResolverPermit {
         }
     }
 
-    /// Waits until the keys of an issuer change. The request has already reported its unknown key.
+    /// Waits until the keys of an issuer differ from those that the request was decided by. It has already reported its
+    /// unknown key, so new keys may have arrived before this task runs.
     async fn wait_for_keys(&self) {
         let keys = || self.shared.published.load().view.registry.key_sets.clone();
-        let before = keys();
         let changed = async {
-            while keys().ptr_eq(&before) {
+            while keys().ptr_eq(&self.view.registry.key_sets) {
                 sleep(KEYS_POLL).await;
             }
         };

@@ -39,7 +39,8 @@ async fn recheck(shared: Arc<Shared>, known: Arc<KnownToken>) {
     tokio::task::consume_budget().await;
     let due = shared.resolver.known.due(&known, &shared.published.load().compiled, shared.clock.time().wall);
     let Some(pending) = due else { return };
-    let is_done = match begin(&shared, None, pending) {
+    let view = Arc::clone(&shared.published.load().view);
+    let is_done = match begin(&shared, &view, None, pending) {
         Ok(mut result) => result.wait_for(Option::is_some).await.is_ok_and(|result| matches!(*result, Some(Ok(())))),
         Err(_) => false,
     };
