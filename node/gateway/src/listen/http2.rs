@@ -14,7 +14,7 @@ use crate::{
     options::ClientCaps,
     request::connection::{Connection, Protocol},
 };
-use futures::FutureExt;
+use futures::{FutureExt, future::FusedFuture};
 use h2::{Reason, server::Builder};
 use keep_alive::PingTimes;
 use metrics::counter;
@@ -30,7 +30,7 @@ use std::{
 };
 use strict_http::http2::{Frames, TrailerMarker};
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
     time::Instant,
 };
 
@@ -47,6 +47,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 1024 * 1024;
 const SEND_BYTES_MAX: usize = 128 * 1024;
 /// The size of the header compression table.
 const HEADER_TABLE_BYTES: u32 = 4096;
+/// Bytes that a client may send after a draining node has ended the connection.
+const DISCARDED_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Serves a connection to its end.
 pub(super) async fn serve<S>(known: KnownConnection, wire: Wire<S>)
@@ -82,19 +84,27 @@ async fn accept_streams<S>(
     let heard_at = || stream.inspect(|counted| counted.heard_at);
     let mut dead = pin!(keep_alive::until_dead(server.ping_pong(), PINGS, heard_at).fuse());
     let mut is_first = true;
-    std::future::poll_fn(|cx| {
+    let accepting = std::future::poll_fn(|cx| {
         if must_leave.load(Relaxed) {
             server.graceful_shutdown();
         }
         if dead.as_mut().poll(cx).is_ready() {
             server.abrupt_shutdown(Reason::NO_ERROR);
         }
-        while let Some(Ok((request, respond))) = ready!(server.poll_accept(cx)) {
-            streams::spawn(Arc::clone(connection), request, respond, std::mem::take(&mut is_first));
+        loop {
+            match ready!(server.poll_accept(cx)) {
+                Some(Ok((request, respond))) => {
+                    streams::spawn(Arc::clone(connection), request, respond, std::mem::take(&mut is_first));
+                }
+                ended => return Poll::Ready(ended.is_none() && !dead.is_terminated()),
+            }
         }
-        Poll::Ready(())
-    })
-    .await;
+    });
+    // The end of a response may still be in the kernel, which discards it if a frame reaches a closed socket. A client
+    // closes when it has read everything. `attend` and the drain's timeout bound the wait.
+    if accepting.await && connection.worker.shared.draining.is_closing() {
+        let _ = tokio::io::copy(&mut stream.share().take(DISCARDED_BYTES_MAX), &mut tokio::io::sink()).await;
+    }
 }
 
 fn builder(caps: &ClientCaps) -> Builder {

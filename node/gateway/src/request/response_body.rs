@@ -92,6 +92,14 @@ impl ResponseBody {
 impl Drop for ResponseBody {
     #[inline]
     fn drop(&mut self) {
+        // An HTTP/2 upstream may end its stream after the last byte. A client that has the declared length need not wait.
+        if let Some(record) = self.context.as_mut().map(|context| &mut context.record)
+            && record.call.is_none()
+            && record.reason.is_empty()
+            && record.bytes_out > 0
+        {
+            record.finished |= self.content.size_hint().exact() == Some(0);
+        }
         if let Some(context) = self.context.take_if(|context| context.record.call.is_some()) {
             crate::request::interrupted::interrupted(context, self.content.as_mut());
         }

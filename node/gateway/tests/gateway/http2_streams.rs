@@ -234,3 +234,63 @@ async fn a_connect_that_opens_no_tunnel_never_succeeds() {
         assert_eq!(soon("the reset", response).await.unwrap_err().reason(), Some(reason));
     }
 }
+
+#[tokio::test]
+async fn a_client_that_leaves_after_the_declared_length_has_its_whole_response() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = folder.path().join("access.log");
+    let options = gateway::GatewayOptions { access_log: gateway::AccessLogTarget::File(log.clone()), ..settings() };
+    let mut ends = BothEnds::start_with(options, &h2::client::Builder::new()).await;
+    for length in [5, 6] {
+        let request = Request::get("http://api.test/open/x").body(()).unwrap();
+        let (response, mut upload) = ends.client.clone().send_request(request, true).unwrap();
+        let head = Response::builder().header("content-length", length).body(()).unwrap();
+        let mut download = ends.accept().await.1.send_response(head, false).unwrap();
+        download.send_data("hello".into(), false).unwrap();
+        let mut body = soon("a response", response).await.unwrap().into_body();
+        assert_eq!(soon("its body", body.data()).await.unwrap().unwrap(), "hello");
+        upload.send_reset(Reason::CANCEL);
+        soon("the reset", poll_fn(|cx| download.poll_reset(cx))).await.unwrap();
+    }
+    ends.cluster.gateway.drain(PATIENCE).await;
+    let lines = std::fs::read_to_string(log).unwrap();
+    assert_eq!(lines.lines().map(|line| line.contains("incomplete")).collect::<Vec<_>>(), [false, true], "{lines}");
+}
+
+/// A frame that reaches a closed socket makes the kernel discard what it has not yet sent.
+#[tokio::test]
+async fn a_draining_node_reads_on_until_its_client_closes() {
+    let upstream = Upstream::echo().await;
+    let cluster = Cluster::start(&resources(&upstream.url())).await;
+    let mut socket = TcpStream::connect(cluster.address()).await.unwrap();
+    let (near, far) = tokio::io::duplex(4096);
+    let gateway = cluster.gateway.clone();
+    let client = tokio::spawn(async move {
+        let mut client = Client::http2(near).await;
+        assert_eq!(client.get("/open/x", "").await.status, 200);
+        gateway.drain(PATIENCE).await;
+    });
+    {
+        let ((mut from_gateway, mut to_gateway), (mut from_client, mut to_client)) =
+            (socket.split(), tokio::io::split(far));
+        let requests = async {
+            tokio::io::copy(&mut from_client, &mut to_gateway).await.unwrap();
+            std::future::pending().await
+        };
+        let responses = async {
+            let _ = tokio::io::copy(&mut from_gateway, &mut to_client).await;
+            tokio::io::copy(&mut from_gateway, &mut tokio::io::sink()).await.unwrap();
+        };
+        soon("the end of the connection", async {
+            tokio::select! { () = requests => {}, () = responses => {} }
+        })
+        .await;
+    }
+    for _ in 0..5 {
+        let window_update = [0, 0, 4, 8, 0, 0, 0, 0, 0, 0, 0, 0, 1];
+        socket.write_all(&window_update).await.expect("the connection is not reset");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    drop(socket);
+    soon("the end of the drain", client).await.unwrap();
+}
