@@ -130,7 +130,12 @@ impl Node {
         // `perhaps`: an attempt may have been accepted. `done`: the write is committed, but its fence is not settled.
         let (mut perhaps, mut done) = (false, None);
         while Instant::now() < deadline {
-            if !perhaps && done.is_none() && !self.may_propose(&proposal) {
+            if !self.may_propose(&proposal) {
+                if perhaps || done.is_some() {
+                    // The write itself may have taken this node's vote. Only a voter can ask for its outcome, so the
+                    // caller must get the time to try one.
+                    break;
+                }
                 return Err(ProposeError::Learner);
             }
             if is_leaders_own(&proposal) && self.raft_status().leader.is_some_and(|leader| leader != self.id) {

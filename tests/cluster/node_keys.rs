@@ -85,7 +85,8 @@ fn a_voter_gets_the_ca_key_from_a_former_voter() {
     let file = authority_files(cluster.node(1)).pop().unwrap();
     let key = fs::read(&file).unwrap();
     cluster.ctl().json_soon(&["cluster", "transfer-leader", "n2"]);
-    cluster.ctl().json_soon(&["members", "demote", "n1"]);
+    // Through the last voter, so that the context learns of the change. No other node can vouch for it afterwards.
+    cluster.ctl_at(2).json_soon(&["members", "demote", "n1"]);
     eventually("the former voter gives up the key", || {
         if file.exists() { Err("the key file still exists") } else { Ok(()) }
     });

@@ -1,6 +1,6 @@
 //! Adding, changing and removing members.
 
-use crate::harness::{Cluster, done, operator, request, until};
+use crate::harness::{Cluster, done, link::Held, operator, request, until};
 use machine::{
     Command,
     command::Precondition,
@@ -8,6 +8,7 @@ use machine::{
     settings::Settings,
 };
 use raft::{Fence, ProposeError, SessionStatus};
+use std::sync::atomic::Ordering;
 
 async fn set_standing(cluster: &Cluster, through: NodeId, id: NodeId, standing: MemberStanding) {
     let command = Command::SetStanding { id, standing };
@@ -55,6 +56,33 @@ async fn a_removed_leader_hands_over_leaves_and_is_forgotten() {
     })
     .await;
     cluster.write(fourth).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_misses_the_reply_to_its_own_demotion_leaves_the_retry_to_a_voter() {
+    let cluster = Cluster::of(3).await;
+    let leader = cluster.leader().await;
+    let id = (1..=3).find(|id| *id != leader).unwrap();
+    let (write, command) = (request(), Command::SetStanding { id, standing: MemberStanding::Learner });
+    let calls = || cluster.links.calls.load(Ordering::Relaxed);
+    cluster.node(id).read().await.unwrap();
+    cluster.links.hold([Held::AnswersOf(leader)]);
+    let losing_the_reply = async {
+        until("the demotion", async || cluster.node(id).remembers(&write).then_some(())).await;
+        cluster.links.isolate(id, true);
+        cluster.links.hold([]);
+        until("the broken link", async || (cluster.node(id).local().session != SessionStatus::Open).then_some(()))
+            .await;
+        cluster.links.isolate(id, false);
+        calls()
+    };
+    let node = cluster.node(id);
+    let proposing = node.propose(write, operator(), command.clone(), Fence::None);
+    let (proposed, before) = tokio::join!(proposing, losing_the_reply);
+    // On a stalled machine, a new leader may reply after all.
+    assert!(matches!(proposed, Err(ProposeError::Unknown) | Ok(_)), "{proposed:?}");
+    assert!(calls() - before < 50, "the node repeated a proposal that the leader rejects");
+    done(cluster.node(leader).propose(write, operator(), command, Fence::None).await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
