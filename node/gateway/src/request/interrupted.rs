@@ -12,11 +12,11 @@ use std::{
 /// Maximum time for which a response is read after its client has left. The providers' SDKs wait as long.
 const READ_ON_MAX: Duration = Duration::from_secs(600);
 
-/// Ends a request whose response was not sent completely. If the client has left a call to a language model, the rest
+/// Ends a request whose response was not read to its end. If the client has left a call to a language model, the rest
 /// of the response is read first: the usage comes last, so a client could take the text and leave before it.
 #[cold]
 pub(crate) fn interrupted(mut context: Box<RequestContext>, content: &mut ResponseContent) {
-    let is_answered = !context.record.finished && context.record.problem.is_none();
+    let is_answered = context.record.problem.is_none();
     let call = context.record.call.as_mut().filter(|call| is_answered && call.follows_answer());
     let Some(model) = call.and_then(|call| call.model.as_mut()) else { return };
     model.is_interrupted = true;

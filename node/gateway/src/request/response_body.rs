@@ -92,15 +92,12 @@ impl ResponseBody {
 impl Drop for ResponseBody {
     #[inline]
     fn drop(&mut self) {
+        let Some(mut context) = self.context.take_if(|context| !context.record.finished) else { return };
+        let record = &mut context.record;
         // An HTTP/2 upstream may end its stream after the last byte. A client that has the declared length need not wait.
-        if let Some(record) = self.context.as_mut().map(|context| &mut context.record)
-            && record.call.is_none()
-            && record.reason.is_empty()
-            && record.bytes_out > 0
-        {
-            record.finished |= self.content.size_hint().exact() == Some(0);
-        }
-        if let Some(context) = self.context.take_if(|context| context.record.call.is_some()) {
+        record.finished =
+            record.reason.is_empty() && record.bytes_out > 0 && self.content.size_hint().exact() == Some(0);
+        if record.call.is_some() {
             crate::request::interrupted::interrupted(context, self.content.as_mut());
         }
     }

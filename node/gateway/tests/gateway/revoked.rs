@@ -257,7 +257,9 @@ async fn revocation_cancels_a_response_that_the_client_does_not_read() {
         Response::new(BodyExt::boxed(StreamBody::new(endless)))
     })
     .await;
-    let mut cluster = Cluster::start(&resources(&upstream.url())).await;
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let options = GatewayOptions { access_log: gateway::AccessLogTarget::File(log.path().into()), ..settings() };
+    let mut cluster = Cluster::start_with(options, &resources(&upstream.url())).await;
     let key = cluster.create_key("acme", None, &[]).await;
     let plain = Client::connect(cluster.address()).await;
     let multiplexed = Client::http2(TcpStream::connect(cluster.address()).await.unwrap()).await;
@@ -268,6 +270,9 @@ async fn revocation_cancels_a_response_that_the_client_does_not_read() {
     assert_eq!(cluster.gateway.status().in_flight, 2);
     cluster.revoke_key(key.id()).await;
     assert_eq!(cluster.gateway.status().in_flight, 0);
+    let read = || std::fs::read_to_string(log.path()).unwrap();
+    until("the access log", || read().matches('\n').count() == 2).await;
+    assert_eq!(read().matches("credential-ended").count(), 2, "{}", read());
 }
 
 #[tokio::test]
