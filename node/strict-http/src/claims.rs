@@ -161,8 +161,9 @@ pub fn is_of_proxies(name: &HeaderName) -> bool {
 
 #[inline]
 fn sender(name: &[u8]) -> Option<AllowedSender> {
-    let group = GROUPS.get(group_of(name))?;
-    if group.lengths >> length_bit(name.len()) & 1 == 0 {
+    let (group, second) = initials(name);
+    let group = GROUPS.get(group)?;
+    if (group.lengths >> length_bit(name.len())) & (group.seconds >> second) & 1 == 0 {
         return None;
     }
     let claims = CLAIMS.get(group.from..group.to).unwrap_or_default();
@@ -181,18 +182,24 @@ fn is_meant(name: &[u8], claim: &[u8]) -> bool {
 struct ClaimGroup {
     /// A bit for each length that a name of the group can have.
     lengths: u64,
+    /// A bit for each letter that can follow the initial.
+    seconds: u64,
     from: usize,
     to: usize,
 }
 
 static GROUPS: [ClaimGroup; 64] = groups();
 
-/// The group of a name: by its first letter, or by the first letter after `x-`.
-const fn group_of(name: &[u8]) -> usize {
+/// The group of a name, and the number of its next letter. The group is given by the first letter, or by the first one
+/// after `x-`.
+///
+/// INVARIANT: both are letters in every claim, so an underscore cannot change them:
+/// `every_listed_header_is_recognized_in_every_spelling`.
+const fn initials(name: &[u8]) -> (usize, u8) {
     match name {
-        [b'x', b'-' | b'_', letter, ..] => 32 + (*letter & 31) as usize,
-        [letter, ..] => (*letter & 31) as usize,
-        [] => 0,
+        [b'x', b'-' | b'_', letter, second, ..] => (32 + (*letter & 31) as usize, *second & 31),
+        [letter, second, ..] => ((*letter & 31) as usize, *second & 31),
+        _ => (0, 0),
     }
 }
 
@@ -210,16 +217,18 @@ pub fn same(name: &[u8], plain: &[u8]) -> bool {
 
 #[expect(clippy::indexing_slicing, reason = "evaluated when it is compiled")]
 const fn groups() -> [ClaimGroup; 64] {
-    let mut groups = [ClaimGroup { lengths: 0, from: 0, to: 0 }; 64];
+    let mut groups = [ClaimGroup { lengths: 0, seconds: 0, from: 0, to: 0 }; 64];
     let mut at = 0;
     while at < CLAIMS.len() {
         let claim = CLAIMS[at].0.as_bytes();
-        let group = &mut groups[group_of(claim)];
+        let (group, second) = initials(claim);
+        let group = &mut groups[group];
         if group.lengths == 0 {
             group.from = at;
         }
         assert!(group.lengths == 0 || group.to == at, "claims that begin alike stand together");
         group.to = at + 1;
+        group.seconds |= 1 << second;
         group.lengths |= match claim {
             [prefix @ .., b'*'] => u64::MAX << length_bit(prefix.len()),
             _ => 1 << length_bit(claim.len()),

@@ -157,6 +157,10 @@ pub(crate) async fn forward(
         if is_pinned {
             pooled.pin_to(&context.connection.pinned, context.connection.is_trusted);
         }
+        let is_call = is_grpc_call(context, &pooled, head);
+        if context.facts.is_grpc {
+            body.limit_each_message(is_call);
+        }
         begin_request(context, pool, &mut pooled, head, body, has_host);
         if !pooled.is_shared() {
             batch::join().await;
@@ -164,7 +168,6 @@ pub(crate) async fn forward(
         match wait_for_answer(&mut pooled, &watch, context.upload.as_deref(), response_timeout).await {
             Ok(response) => {
                 record_answer(context, pool, &pooled, &mut place, &response, now_us);
-                let is_call = is_grpc_call(context, &pooled, head);
                 let idle_timeout = if is_call { upstream.call_idle_timeout } else { upstream.idle_timeout };
                 let body = UpstreamBody::new(pooled, watch, idle_timeout, context.record.answered_us);
                 return Ok(UpstreamResponse::new(response, body));
@@ -220,9 +223,6 @@ fn begin_request(
     context.record.upstream = target.map(|target| target.text.clone());
     if let Some(target) = target.filter(|_| !upstream.keeps_host || !has_host) {
         head.headers.insert(header::HOST, target.authority.clone());
-    }
-    if context.facts.is_grpc {
-        body.limit_each_message(is_grpc_call(context, pooled, head));
     }
     context.trace_attempt(&upstream.name, head.headers);
     pooled.begin(head, std::mem::replace(body, UploadBody::empty()), target);

@@ -13,7 +13,7 @@ const TARGET_BYTES_MAX: usize = u16::MAX as usize - 1;
 /// Maximum digits of a length. This keeps it below 2^60, so that no sum overflows.
 const LENGTH_DIGITS_MAX: usize = 18;
 /// Initial header capacity: more than most requests have.
-const FIELDS_USUAL: usize = 16;
+const FIELDS_USUAL: usize = 32;
 
 /// The parser state of a head. Offsets count from its first byte.
 #[derive(Debug)]
