@@ -4,6 +4,7 @@
 //! and it stays with that worker to its end.
 
 pub(crate) mod admission;
+pub(crate) mod deferral;
 pub(crate) mod http1;
 mod http2;
 pub(crate) mod proxy_protocol;

@@ -51,6 +51,8 @@ pub struct GatewayOptions {
     pub tls: Option<(SocketAddr, Certificates)>,
     /// Worker threads, each with its own runtime, listeners and upstream connections.
     pub workers: usize,
+    /// How long the listeners will stay open after a drain begins.
+    pub drain_delay: Duration,
     /// The proxies whose `X-Forwarded-*` and `X-Request-Id` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
     /// Whether trusted proxies begin each connection with a PROXY protocol header.

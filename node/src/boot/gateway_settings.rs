@@ -50,6 +50,7 @@ pub(super) fn gateway_settings(
         plain: of.plain.as_ref().map(|listener| listener.bind),
         tls: of.tls.as_ref().zip(certificates).map(|(tls, certificates)| (tls.listener.bind, certificates)),
         workers: of.workers,
+        drain_delay: settings.drain_delay,
         trusted_proxies: of.trusted_proxies.clone(),
         proxy_protocol: of.proxy_protocol,
         https_redirect: of.https_redirect,

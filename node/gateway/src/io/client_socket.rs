@@ -1,7 +1,8 @@
 //! The TCP socket of a client, tuned for connections that carry one request.
 //!
-//! A socket is registered with the runtime only when it first has to wait. On a busy worker, the request has arrived
-//! by the time the connection is accepted, and the response fits into the send buffer. Such a connection never waits.
+//! A socket is registered with the runtime only when it first has to wait. Usually the request has arrived by the time
+//! the connection is accepted (`listen::deferral`), and the response fits into the send buffer. Such a connection never
+//! waits.
 
 use super::coalesced_writer::CoalescedWriter;
 use socket2::{SockAddr, SockRef, Socket};

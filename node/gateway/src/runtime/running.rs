@@ -12,7 +12,7 @@ use crate::{
         health::{NodeTargets, TargetStatus},
     },
     io::held::HeldBodies,
-    listen::{self, Listener, ListenerAddresses},
+    listen::{self, Listener, ListenerAddresses, deferral::AcceptDeferral},
     options::{GatewayClock, GatewayOptions, GatewayStartError},
     state::{
         cache::{NodeCache, invalidations::OutdatedUrl},
@@ -69,6 +69,7 @@ pub struct GatewayHandle(
 struct RunningGateway {
     shared: Arc<Shared>,
     addresses: ListenerAddresses,
+    deferral: AcceptDeferral,
     certificates: Option<Arc<ListenerCertificates>>,
     workers: Vec<Arc<Worker>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -137,6 +138,8 @@ pub fn start(
             of_worker.push(Listener { socket, tls: tls.clone() });
         }
     }
+    let sockets = listeners.iter().flatten().map(|listener| &listener.socket);
+    let deferral = AcceptDeferral::begin(sockets, settings.drain_delay);
     if let Some(rules) = &settings.firewall {
         filter::export_rules_metric(rules, None);
     }
@@ -195,6 +198,7 @@ pub fn start(
     let mut running = RunningGateway {
         shared: Arc::clone(&shared),
         addresses,
+        deferral,
         certificates,
         workers: Vec::new(),
         threads: Mutex::default(),
@@ -389,6 +393,7 @@ impl GatewayHandle {
     pub fn leave(&self, delay: Duration) -> BoxFuture<'static, ()> {
         let running = Arc::clone(self.running());
         Box::pin(async move {
+            running.deferral.end();
             running.shared.draining.reach(DrainStage::Leaving);
             tokio::time::sleep(delay / 2).await;
             running.shared.draining.reach(DrainStage::Parting);
@@ -403,6 +408,7 @@ impl GatewayHandle {
         let running = Arc::clone(self.running());
         Box::pin(async move {
             let shared = &running.shared;
+            running.deferral.end();
             let announced = shared.draining.stage() > DrainStage::Serving;
             shared.draining.close(if announced { LAST_CALL.min(at_most / 2) } else { Duration::ZERO });
             running.each_connection(ConnectionState::wake);

@@ -205,6 +205,29 @@ async fn draining_lets_requests_finish() {
 }
 
 #[tokio::test]
+async fn a_connection_that_is_silent_until_the_listener_has_closed_is_still_served() {
+    let upstream = Upstream::echo().await;
+    // The request must arrive within two seconds of the drain's start, so a stalled machine may need several attempts.
+    for _ in 0..3 {
+        let cluster = Cluster::start(&resources(&upstream.url())).await;
+        let address = cluster.address();
+        cluster.gateway.leave(Duration::ZERO).await;
+        let mut silent = TcpStream::connect(address).await.unwrap();
+        let draining = tokio::spawn(cluster.gateway.drain(PATIENCE));
+        // Binding succeeds once the listeners are closed. Connecting would wait for a repeated SYN.
+        until("the listener's end", || std::net::TcpListener::bind(address).is_ok()).await;
+        let _ = silent.write_all(b"GET /open/x HTTP/1.1\r\nhost: a\r\n\r\n").await;
+        let mut response = String::new();
+        let _ = soon("the response", silent.read_to_string(&mut response)).await;
+        soon("the end", draining).await.unwrap();
+        if response.starts_with("HTTP/1.1 200") {
+            return;
+        }
+    }
+    panic!("no request was served");
+}
+
+#[tokio::test]
 async fn draining_cancels_requests_after_its_timeout() {
     let upstream = Upstream::start(|_| std::future::pending::<Response<AnyBody>>()).await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;

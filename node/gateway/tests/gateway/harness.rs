@@ -86,6 +86,7 @@ pub fn settings() -> GatewayOptions {
         plain: Some("127.0.0.1:0".parse().unwrap()),
         tls: None,
         workers: 2,
+        drain_delay: Duration::from_secs(5),
         trusted_proxies: Vec::new(),
         proxy_protocol: false,
         https_redirect: None,

@@ -173,6 +173,8 @@ impl Solution for Nodes {
             node.under = super::words(&["taskset", "--cpu-list", core]);
             let mut set = |name, value: &str| node.environment.push((name, value.to_owned()));
             set("QUORATE_GATEWAY_WORKERS", "1");
+            // The default. With the harness's short delay, listeners would not defer new connections.
+            set("QUORATE_DRAIN_DELAY", "5s");
             if !self.access_log {
                 set("QUORATE_ACCESS_LOG", "off");
             }

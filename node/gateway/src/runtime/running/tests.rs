@@ -154,6 +154,7 @@ fn options() -> GatewayOptions {
         plain: None,
         tls: None,
         workers: 1,
+        drain_delay: Duration::ZERO,
         trusted_proxies: Vec::new(),
         proxy_protocol: false,
         https_redirect: None,
