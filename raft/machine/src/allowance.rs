@@ -13,6 +13,7 @@ mod buckets;
 mod quotas;
 mod tenancy;
 
+pub(crate) use buckets::insert_shared;
 pub use buckets::{AcquireSession, Buckets, Served, Sharing};
 pub(crate) use quotas::forgive_unconfirmed;
 pub use tenancy::{Tenancies, Tenancy};

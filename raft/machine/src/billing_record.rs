@@ -7,8 +7,8 @@ use crate::{
     bucket::{Bucket, BucketBilling, QuotaTally, Shares},
     cap::SUBJECT_BYTES_MAX,
     name::Name,
-    plan::{LimitPlans, WINDOWS_KEPT_MAX},
-    record::{Record, RecordKey, add_differences},
+    plan::{LimitPlans, LimitSource, WINDOWS_KEPT_MAX},
+    record::{ChangeSink, Record, RecordKey, add_differences},
     resource::Kind,
     state::State,
     usage::{HISTORIES_MAX, NOTICES_MAX, UsageCounters, UsageHistory, UsageNotice},
@@ -68,18 +68,18 @@ impl State {
     }
 
     /// Adds the changes of those records since `earlier`, in the order of their keys.
-    pub(crate) fn billing_changes(&self, earlier: &Self, changes: &mut Vec<(RecordKey, Option<Record>)>) {
+    pub(crate) fn billing_changes(&self, earlier: &Self, each: ChangeSink<'_>) {
         let (now, then) = (&self.registry, &earlier.registry);
-        add_differences(changes, &then.limit_plans, &now.limit_plans, plans);
+        add_differences(each, &then.limit_plans, &now.limit_plans, plans);
         for id in now.adjustments.changed_since(&then.adjustments) {
             let record = now.adjustments.get(&id.limit, &id.subject).map(|it| adjustment(id.clone(), it).1);
-            changes.push((RecordKey::Billing(BillingKey::Adjustment(id)), record));
+            each(RecordKey::Billing(BillingKey::Adjustment(id)), record);
         }
         let (now, then) = (&self.buckets.usage, &earlier.buckets.usage);
-        add_differences(changes, &then.histories, &now.histories, history);
-        add_differences(changes, &then.notices, &now.notices, notice);
+        add_differences(each, &then.histories, &now.histories, history);
+        add_differences(each, &then.notices, &now.notices, notice);
         if now.counters != then.counters {
-            changes.push((RecordKey::Billing(BillingKey::Counters), counters(&now.counters)));
+            each(RecordKey::Billing(BillingKey::Counters), counters(&now.counters));
         }
     }
 
@@ -94,7 +94,7 @@ impl State {
                 self.registry.adjustments.put(&id, it)
             }
             (RecordKey::Billing(BillingKey::History(id)), BillingRecord::History(it)) => {
-                usage.histories.insert(id, it).is_none()
+                usage.histories.insert(self.registry.shared_id(&id), it).is_none()
             }
             (RecordKey::Billing(BillingKey::Notice(number)), BillingRecord::Notice(it)) => {
                 usage.notices.insert(number, it).is_none()
@@ -108,7 +108,7 @@ impl State {
                 if let Some(tally) = tally {
                     bucket = bucket.with_tally(*tally);
                 }
-                self.add_bucket(id, Arc::new(bucket))
+                self.add_bucket(&id, Arc::new(bucket))
             }
             _ => return None,
         })

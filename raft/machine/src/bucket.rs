@@ -13,6 +13,7 @@ mod billing;
 mod hold;
 mod meter;
 mod quota_report;
+mod recent_grants;
 mod shares;
 mod sticky;
 mod tally;
@@ -33,7 +34,9 @@ use crate::{
     member::NodeId,
     time::{At, Tick, Wall},
 };
+use recent_grants::RecentGrants;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// The id of an allowance. Never reused within a cluster.
 pub type AllowanceId = u64;
@@ -49,18 +52,18 @@ pub struct Bucket {
     generation: u64,
     allowances: AllowanceList,
     /// Tokens recently granted to each node, halved as time passes. When tokens are scarce, the least-served node goes
-    /// first. A sorted list to save memory: nodes are few and buckets are many.
-    served: Vec<(NodeId, u64)>,
+    /// first.
+    served: RecentGrants,
     served_at: Tick,
     /// Serialized separately, so that a bucket without shares keeps its original encoding.
     #[serde(skip)]
     shares: Shares,
-    /// Serialized separately, like the shares. Boxed, because rates have none.
+    /// Serialized separately, like the shares. Rates have none, and most quotas share the empty one.
     #[serde(skip)]
-    tally: Option<Box<QuotaTally>>,
+    tally: Option<Arc<QuotaTally>>,
     /// Serialized separately too. `None` stands for the default value.
     #[serde(skip)]
-    billing: Option<Box<BucketBilling>>,
+    billing: Option<Arc<BucketBilling>>,
 }
 
 /// Tokens that a node may spend locally until the allowance expires.
@@ -157,7 +160,7 @@ impl Bucket {
             meter: if at.wall < limit.spent_until { Meter::spent(limit.rule, at) } else { Meter::full(limit.rule, at) },
             generation: limit.generation,
             allowances: AllowanceList::default(),
-            served: Vec::new(),
+            served: RecentGrants::default(),
             served_at: at.tick,
             shares: Shares::default(),
             tally: None,
@@ -232,7 +235,7 @@ impl Bucket {
     /// Tokens recently granted to a node.
     #[must_use]
     pub fn served(&self, node: NodeId) -> u64 {
-        let found = self.served.iter().find(|(of, _)| *of == node);
+        let found = self.served.as_slice().iter().find(|(of, _)| *of == node);
         found.map_or(0, |(_, granted)| *granted)
     }
 
@@ -268,7 +271,7 @@ impl Bucket {
             && outstanding <= u128::from(LIMIT_TOKENS_MAX)
             && self.shares.check(next)
             && self.meter.check(outstanding + in_shares, sum(|_| true) + in_shares, at)
-            && self.served.is_sorted_by(|(one, _), (next, _)| one < next)
+            && self.served.as_slice().is_sorted_by(|(one, _), (next, _)| one < next)
             && self.served_at <= at.tick
     }
 
@@ -297,12 +300,7 @@ impl Bucket {
         let halvings = at.tick.0.saturating_sub(self.served_at.0) / SERVED_HALF_LIFE_US;
         if halvings > 0 {
             self.served_at = Tick(self.served_at.0.saturating_add(halvings.saturating_mul(SERVED_HALF_LIFE_US)));
-            let shift = u32::try_from(halvings).unwrap_or(u32::MAX);
-            self.served.retain_mut(|(_, granted)| {
-                *granted = granted.checked_shr(shift).unwrap_or(0);
-                *granted > 0
-            });
-            free_if_empty(&mut self.served);
+            self.served.halve(halvings);
         }
     }
 
@@ -388,17 +386,7 @@ impl Bucket {
         let granted = allowance.granted.min(self.available());
         let allowance = Allowance { granted, ..allowance };
         self.meter.take(granted);
-        match self.served.binary_search_by_key(&allowance.node, |(node, _)| *node) {
-            Ok(place) => {
-                if let Some((_, served)) = self.served.get_mut(place) {
-                    *served = served.saturating_add(granted);
-                }
-            }
-            Err(place) => {
-                self.served.reserve_exact(1);
-                self.served.insert(place, (allowance.node, granted));
-            }
-        }
+        self.served.add(allowance.node, granted);
         self.allowances.insert(id, allowance);
     }
 
@@ -509,13 +497,6 @@ impl Bucket {
     }
 }
 
-/// Frees the memory of a list that has become empty. A quota's bucket stays stored long after its last allowance.
-fn free_if_empty<T>(list: &mut Vec<T>) {
-    if list.is_empty() {
-        *list = Vec::new();
-    }
-}
-
 impl Limit {
     /// For a quota, a copy whose absent buckets count as used up until the current window ends. A rate is unchanged.
     pub(crate) fn spent(self, now: Wall) -> Self {
@@ -543,5 +524,16 @@ impl Terms {
     /// When the cluster expires an allowance that its holder may spend for `ttl_us`, counted from before `at`.
     pub(crate) const fn end(self, at: At, ttl_us: u64) -> Tick {
         Tick(at.tick.0.saturating_add(ttl_us).saturating_add(self.margin_us))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node holds millions. With its reference counts, a bucket fills one of the allocator's blocks of 160 bytes.
+    #[test]
+    fn a_bucket_takes_at_most_144_bytes() {
+        assert!(size_of::<Bucket>() <= 144, "{}", size_of::<Bucket>());
     }
 }

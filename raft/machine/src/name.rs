@@ -36,6 +36,11 @@ impl Name {
         Self(Arc::from("0"))
     }
 
+    /// The bytes of the name, in the same allocation.
+    pub(crate) fn shared_bytes(&self) -> Arc<[u8]> {
+        Arc::clone(&self.0).into()
+    }
+
     /// The text of the name.
     #[must_use]
     pub fn as_str(&self) -> &str {

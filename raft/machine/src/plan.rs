@@ -119,6 +119,19 @@ pub trait LimitSource {
     fn subject_limit(&self, id: &BucketId, now: Wall, token: Option<TokenPlan>) -> Option<SubjectLimit> {
         Some(self.tailor(*self.rules().get(&id.limit)?, id, now, token))
     }
+
+    /// The name of the consumer that is spelled like this subject, if there is one.
+    fn consumer_name(&self, _subject: &[u8]) -> Option<&Name> {
+        None
+    }
+
+    /// An equal id under which to store a new bucket. There may be millions, so it shares the limit's name. A quota's
+    /// bucket stays for a whole window, so it also shares its consumer's name.
+    fn shared_id(&self, id: &BucketId) -> BucketId {
+        let Some((name, limit)) = self.rules().get_key_value(&id.limit) else { return id.clone() };
+        let consumer = limit.rule.window().and_then(|_| self.consumer_name(&id.subject));
+        BucketId { limit: name.clone(), subject: consumer.map_or_else(|| Arc::clone(&id.subject), Name::shared_bytes) }
+    }
 }
 
 impl LimitSource for OrdMap<Name, Limit> {
@@ -134,6 +147,10 @@ impl LimitSource for Registry {
 
     fn keeps_usage(&self) -> bool {
         self.feature_level >= PLANS_LEVEL
+    }
+
+    fn consumer_name(&self, subject: &[u8]) -> Option<&Name> {
+        self.consumers.get_key_value(std::str::from_utf8(subject).ok()?).map(|(name, _)| name)
     }
 
     fn tailor(&self, limit: Limit, id: &BucketId, now: Wall, token: Option<TokenPlan>) -> SubjectLimit {

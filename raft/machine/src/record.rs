@@ -2,7 +2,7 @@
 //! million keys is written record by record, and a checkpoint writes only the records that changed.
 
 use crate::{
-    allowance::{AcquireSession, BucketId, Tenancy},
+    allowance::{AcquireSession, BucketId, Tenancy, insert_shared},
     audit::AuditEntry,
     authority::Authority,
     billing_record::{BillingKey, BillingRecord},
@@ -214,6 +214,9 @@ pub struct InvalidRecords {
     pub what: &'static str,
 }
 
+/// Receives changed records: the new record, or `None` if it was removed.
+pub type ChangeSink<'a> = &'a mut dyn FnMut(RecordKey, Option<Record>);
+
 const MISFILED: InvalidRecords = InvalidRecords { what: "a record is not what its key says" };
 
 impl State {
@@ -256,52 +259,55 @@ impl State {
     #[must_use]
     pub fn changes_since(&self, earlier: &Self) -> Vec<(RecordKey, Option<Record>)> {
         let mut changes = Vec::new();
+        self.for_each_change(earlier, &mut |key, record| changes.push((key, record)));
+        changes
+    }
+
+    /// Like [`State::changes_since`], without keeping all changes in memory.
+    pub fn for_each_change(&self, earlier: &Self, each: ChangeSink<'_>) {
         let cluster = self.cluster_record();
         if cluster != earlier.cluster_record() {
-            changes.push((RecordKey::Cluster, Some(Record::Cluster(cluster))));
+            each(RecordKey::Cluster, Some(Record::Cluster(cluster)));
         }
         let (now, then) = (&self.registry, &earlier.registry);
-        add_differences(&mut changes, &then.consumers, &now.consumers, consumer);
-        tree::differences(&then.keys, &now.keys, |difference| {
-            changes.push(match difference {
-                Difference::Put(key) => (RecordKey::Key(key.id), Some(Record::Key(key.clone()))),
-                Difference::Gone(key) => (RecordKey::Key(key.id), None),
-            });
+        add_differences(each, &then.consumers, &now.consumers, consumer);
+        tree::differences(&then.keys, &now.keys, |difference| match difference {
+            Difference::Put(key) => each(RecordKey::Key(key.id), Some(Record::Key(key.clone()))),
+            Difference::Gone(key) => each(RecordKey::Key(key.id), None),
         });
-        add_differences(&mut changes, &then.documents, &now.documents, document);
-        add_differences(&mut changes, &then.operators, &now.operators, operator);
-        add_differences(&mut changes, &then.members, &now.members, member);
-        add_differences(&mut changes, &then.join_tokens, &now.join_tokens, join_token);
-        add_differences(&mut changes, &then.authorities, &now.authorities, authority);
-        add_differences(&mut changes, &earlier.audit, &self.audit, audit);
+        add_differences(each, &then.documents, &now.documents, document);
+        add_differences(each, &then.operators, &now.operators, operator);
+        add_differences(each, &then.members, &now.members, member);
+        add_differences(each, &then.join_tokens, &now.join_tokens, join_token);
+        add_differences(each, &then.authorities, &now.authorities, authority);
+        add_differences(each, &earlier.audit, &self.audit, audit);
         self.requests.changes_since(&earlier.requests, |id, result| {
-            changes.push((RecordKey::Request(id), result.map(Record::Request)));
+            each(RecordKey::Request(id), result.map(Record::Request));
         });
-        add_differences(&mut changes, &then.limits, &now.limits, limit);
-        add_differences(&mut changes, &earlier.buckets.buckets, &self.buckets.buckets, bucket);
-        add_differences(&mut changes, &earlier.buckets.sessions, &self.buckets.sessions, session);
+        add_differences(each, &then.limits, &now.limits, limit);
+        add_differences(each, &earlier.buckets.buckets, &self.buckets.buckets, bucket);
+        add_differences(each, &earlier.buckets.sessions, &self.buckets.sessions, session);
         let ledger = self.ledger_record();
         if ledger != earlier.ledger_record() {
-            changes.push((RecordKey::Ledger, Some(Record::Ledger(ledger))));
+            each(RecordKey::Ledger, Some(Record::Ledger(ledger)));
         }
-        add_differences(&mut changes, &earlier.staged, &self.staged, staged);
-        add_differences(&mut changes, &then.key_sets, &now.key_sets, key_set);
-        add_differences(&mut changes, &then.revocations, &now.revocations, revocation);
-        add_differences(&mut changes, &earlier.buckets.tenancies, &self.buckets.tenancies, tenancy);
-        add_differences(&mut changes, &then.secrets, &now.secrets, secret);
-        add_differences(&mut changes, &then.purges, &now.purges, purges);
-        add_differences(&mut changes, &then.suspension_rules, &now.suspension_rules, suspension_rule);
-        add_differences(&mut changes, &then.suspensions, &now.suspensions, suspension);
-        add_differences(&mut changes, &then.notes, &now.notes, note);
-        add_differences(&mut changes, &then.split_returns, &now.split_returns, split_return);
-        add_differences(&mut changes, &earlier.history.changes, &self.history.changes, crate::history::record);
+        add_differences(each, &earlier.staged, &self.staged, staged);
+        add_differences(each, &then.key_sets, &now.key_sets, key_set);
+        add_differences(each, &then.revocations, &now.revocations, revocation);
+        add_differences(each, &earlier.buckets.tenancies, &self.buckets.tenancies, tenancy);
+        add_differences(each, &then.secrets, &now.secrets, secret);
+        add_differences(each, &then.purges, &now.purges, purges);
+        add_differences(each, &then.suspension_rules, &now.suspension_rules, suspension_rule);
+        add_differences(each, &then.suspensions, &now.suspensions, suspension);
+        add_differences(each, &then.notes, &now.notes, note);
+        add_differences(each, &then.split_returns, &now.split_returns, split_return);
+        add_differences(each, &earlier.history.changes, &self.history.changes, crate::history::record);
         if then.canary != now.canary {
-            changes.push((RecordKey::Canary, now.canary.clone().map(Record::Key)));
+            each(RecordKey::Canary, now.canary.clone().map(Record::Key));
         }
-        self.billing_changes(earlier, &mut changes);
-        add_differences(&mut changes, &then.owners, &now.owners, crate::owner::record);
-        add_differences(&mut changes, &then.allowed_roles, &now.allowed_roles, crate::provisioner::record);
-        changes
+        self.billing_changes(earlier, each);
+        add_differences(each, &then.owners, &now.owners, crate::owner::record);
+        add_differences(each, &then.allowed_roles, &now.allowed_roles, crate::provisioner::record);
     }
 
     /// Builds a state from records in any order.
@@ -354,14 +360,14 @@ impl State {
                 }
                 (RecordKey::Request(id), Record::Request(it)) => state.requests.insert(id, it),
                 (RecordKey::Limit(name), Record::Limit(it)) => state.registry.limits.insert(name, it).is_none(),
-                (RecordKey::Bucket(id), Record::Bucket(it)) => state.add_bucket(id, it),
+                (RecordKey::Bucket(id), Record::Bucket(it)) => state.add_bucket(&id, it),
                 (RecordKey::Bucket(id), Record::SharedBucket(it, shares)) => {
                     state.buckets.shares = state.buckets.shares.saturating_add(shares.len());
-                    state.add_bucket(id, Arc::new(Arc::unwrap_or_clone(it).with_shares(shares)))
+                    state.add_bucket(&id, Arc::new(Arc::unwrap_or_clone(it).with_shares(shares)))
                 }
                 (RecordKey::Bucket(id), Record::TalliedBucket(it, shares, tally)) => {
                     state.buckets.shares = state.buckets.shares.saturating_add(shares.len());
-                    state.add_bucket(id, Arc::new(Arc::unwrap_or_clone(it).with_shares(shares).with_tally(*tally)))
+                    state.add_bucket(&id, Arc::new(Arc::unwrap_or_clone(it).with_shares(shares).with_tally(*tally)))
                 }
                 (RecordKey::Tenancy(id), Record::Tenancy(it)) => state.buckets.tenancies.insert(id, it).is_none(),
                 (RecordKey::NodeSession(id), Record::NodeSession(it)) => {
@@ -430,12 +436,9 @@ impl State {
         self.registry.operators.insert(name, operator).is_none()
     }
 
-    /// Adds a bucket, sharing the limit's name with its other buckets. Returns whether its id was new.
-    pub(crate) fn add_bucket(&mut self, mut id: BucketId, bucket: Arc<Bucket>) -> bool {
-        if let Some((name, _)) = self.registry.limits.get_key_value(&id.limit) {
-            id.limit = name.clone();
-        }
-        self.buckets.buckets.insert(id, bucket).is_none()
+    /// Adds a bucket. Returns whether its id was new.
+    pub(crate) fn add_bucket(&mut self, id: &BucketId, bucket: Arc<Bucket>) -> bool {
+        insert_shared(&mut self.buckets.buckets, &self.registry, id, bucket)
     }
 
     fn cluster_record(&self) -> ClusterRecord {
@@ -548,18 +551,18 @@ impl Keys {
 }
 
 pub(crate) fn add_differences<K: Ord + Clone, V: PartialEq + Clone>(
-    changes: &mut Vec<(RecordKey, Option<Record>)>,
+    each: ChangeSink<'_>,
     earlier: &OrdMap<K, V>,
     now: &OrdMap<K, V>,
     entry: impl Fn((&K, &V)) -> (RecordKey, Record),
 ) {
-    changes.extend(earlier.diff(now).map(|difference| match difference {
+    earlier.diff(now).for_each(|difference| match difference {
         DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => {
             let (key, record) = entry((key, value));
-            (key, Some(record))
+            each(key, Some(record));
         }
-        DiffItem::Remove(key, value) => (entry((key, value)).0, None),
-    }));
+        DiffItem::Remove(key, value) => each(entry((key, value)).0, None),
+    });
 }
 
 fn consumer((name, consumer): (&Name, &Arc<Consumer>)) -> (RecordKey, Record) {

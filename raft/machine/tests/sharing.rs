@@ -3,13 +3,18 @@
 
 use crate::restore::{apply, at_level, name};
 use machine::{
-    Actor, Command, FEATURE_LEVEL_MAX, Name, Outcome, Record, RecordKey, State,
+    Actor, Command, Entry, FEATURE_LEVEL_MAX, Name, Outcome, Record, RecordKey, State,
+    allowance::{Acquire, BucketId, Part, Want},
+    bucket::Terms,
     consumer::ConsumerEdit,
     key::{KeyId, SecretHash},
+    limit::{Quota, Rule, Window},
     owner::Ownable,
+    plan::{ConsumerPart, LimitPlans},
+    resource::Change,
 };
 use serde::{Serialize, de::DeserializeOwned};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ptr, sync::Arc};
 
 const CUSTOMERS: u8 = 200;
 
@@ -74,5 +79,39 @@ fn a_customers_name_is_stored_once() {
         let of_owners = registry.owners.keys().map(|(Ownable::Consumer(name) | Ownable::Document(_, name))| name);
         let names = of_consumers.chain(of_owners).chain(registry.keys.iter().map(|key| key.consumer()));
         assert_eq!(copies(names.map(Name::as_str)), usize::from(CUSTOMERS));
+    }
+}
+
+#[test]
+fn used_quotas_share_names_empty_tallies_and_plans() {
+    let mut state = signed_up(|_| "free".to_owned());
+    let rule = Rule::Quota(Quota { amount: 100, window: Window::Month });
+    let plans = Arc::new(LimitPlans {
+        rules: [(name("free"), rule)].into(),
+        plan_attribute: Some(name("plan")),
+        day_attribute: None,
+        consumer_part: Some(ConsumerPart::Name(0)),
+        thresholds: 0,
+        windows_kept: 1,
+    });
+    let changes = vec![Change::PutPlannedLimit { name: name("monthly"), bytes: b"{}".as_slice().into(), rule, plans }];
+    let command = Command::ApplyResources { validated_against: state.registry.resources_revision, changes };
+    assert!(matches!(apply(&mut state, Actor::Operator(name("root")), command), Outcome::Done { .. }));
+    let want = |customer: &Name| {
+        let bucket = BucketId { limit: name("monthly"), subject: customer.as_str().as_bytes().into() };
+        Want { parts: vec![Part { bucket, cost: 1 }], waiting: 1, ahead: 0 }
+    };
+    let wants = state.registry.consumers.keys().map(want).collect();
+    let acquires = vec![Acquire { node: 1, incarnation: 1, request: 1, reports: Vec::new(), wants }];
+    let terms = Terms { ttl_us: 2_000_000, margin_us: 1_000 };
+    state.apply_entry(2, &Entry { at: state.at, terms, proposals: Vec::new(), acquires });
+
+    for State { registry, buckets, .. } in before_and_after_a_restart(state) {
+        let names = registry.consumers.keys().map(|name| name.as_str().as_ptr());
+        assert!(buckets.buckets.keys().map(|id| id.subject.as_ptr()).eq(names));
+        let limits = copies(buckets.buckets.keys().map(|id| id.limit.as_str()));
+        let tallies = BTreeSet::from_iter(buckets.buckets.values().map(|it| ptr::from_ref(it.tally().unwrap())));
+        let plans = BTreeSet::from_iter(buckets.buckets.values().map(|it| ptr::from_ref(it.billing().unwrap())));
+        assert_eq!([limits, tallies.len(), plans.len()], [1; 3]);
     }
 }

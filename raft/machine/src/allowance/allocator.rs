@@ -3,7 +3,7 @@
 //! Requests refer to buckets by name. This module resolves names to indexes into the lists of [`Allocator`], so that no
 //! later step compares names: with 10,000 buckets and three nodes in one log entry, that took most of the time.
 
-use super::{Acquire, BucketId, Grant, Recall, Tenancies, tenancy::Tenant};
+use super::{Acquire, BucketId, Grant, Recall, Tenancies, insert_shared, tenancy::Tenant};
 use crate::{
     bucket::{AllowanceId, Bucket, Limit, QuotaReport, Spent, Terms},
     cap::{
@@ -40,8 +40,8 @@ pub(super) struct Allocator<'a> {
 /// A bucket, stored or absent.
 pub(super) struct BucketEntry<'a> {
     pub(super) id: &'a BucketId,
-    /// The bucket's limit, if it exists, with the `Name` allocation that all its buckets share.
-    limit: Option<(Name, SubjectLimit)>,
+    /// The bucket's limit, if it exists.
+    limit: Option<SubjectLimit>,
     /// The plan of the newest token that the entry's requests name.
     token_plan: Option<TokenPlan>,
     /// The window that this entry has closed.
@@ -259,8 +259,7 @@ impl<'a> Allocator<'a> {
             entry.tallies = self.tallies && limit.as_ref().is_some_and(|(_, it)| matches!(it.rule, Rule::Quota(_)));
             entry.bucket = buckets.get(entry.id).map(Arc::clone);
             let token = TokenPlan::newest(entry.bucket.as_ref().and_then(|it| it.token_plan()), entry.token_plan);
-            entry.limit =
-                limit.as_ref().map(|(name, limit)| (name.clone(), limits.tailor(*limit, entry.id, now, token)));
+            entry.limit = limit.as_ref().map(|(_, limit)| limits.tailor(*limit, entry.id, now, token));
             entry.was_there = entry.bucket.is_some();
             if entry.is_wanted && !entry.was_there && entry.limit.is_some() {
                 entry.is_over_bucket_cap = room == 0;
@@ -273,7 +272,7 @@ impl<'a> Allocator<'a> {
     /// whose limit was deleted is left to the sweep.
     pub(super) fn refill_and_expire(&mut self, at: At, tenancies: &Tenancies) {
         for entry in &mut self.entries {
-            let (Some((_, limit)), Some(bucket)) = (&entry.limit, &mut entry.bucket) else { continue };
+            let (Some(limit), Some(bucket)) = (&entry.limit, &mut entry.bucket) else { continue };
             let mut now = Bucket::clone(bucket);
             entry.closed = now.advance(limit, at, tenancies, entry.tallies).zip(bucket.rule().window());
             let is_same = now.allowances() == bucket.allowances()
@@ -385,14 +384,13 @@ impl<'a> Allocator<'a> {
         buckets: &mut OrdMap<BucketId, Arc<Bucket>>,
         shares: &mut usize,
         usage: &mut UsageBook,
-        now: Wall,
+        (limits, now): (&impl LimitSource, Wall),
     ) {
         for entry in self.entries.into_iter().filter(|entry| entry.is_changed) {
             let Some(mut bucket) = entry.bucket else { continue };
-            if let Some((name, limit)) = &entry.limit {
+            if let Some(limit) = &entry.limit {
                 if let Some((closed, window)) = entry.closed {
-                    let id = BucketId { limit: name.clone(), subject: Arc::clone(&entry.id.subject) };
-                    usage.add(&id, closed, window, limit.windows_kept);
+                    usage.add(&limits.shared_id(entry.id), closed, window, limit.windows_kept);
                 }
                 if limit.thresholds != 0 {
                     usage.notify(entry.id, Arc::make_mut(&mut bucket), limit, now);
@@ -407,9 +405,7 @@ impl<'a> Allocator<'a> {
             } else if let Some(there) = buckets.get_mut(entry.id) {
                 *there = bucket;
             } else {
-                // Share the name's allocation, because a limit may have millions of buckets.
-                let limit = entry.limit.map_or_else(|| entry.id.limit.clone(), |(name, _)| name);
-                buckets.insert(BucketId { limit, subject: Arc::clone(&entry.id.subject) }, bucket);
+                insert_shared(buckets, limits, entry.id, bucket);
             }
         }
     }
@@ -432,14 +428,14 @@ impl BucketEntry<'_> {
 
     /// The bucket's capacity; `None` if its limit does not exist.
     fn burst(&self) -> Option<u64> {
-        self.limit.as_ref().map(|(_, subject)| subject.limit.rule.burst())
+        self.limit.as_ref().map(|subject| subject.limit.rule.burst())
     }
 
     /// Tokens that can be granted.
     pub(super) fn grantable(&self, at: At, terms: Terms) -> u64 {
         match (&self.limit, &self.bucket) {
             (Some(_), Some(bucket)) => bucket.grantable(at, terms),
-            (Some((_, limit)), None) if !self.is_over_bucket_cap => Bucket::full(&limit.limit, at).grantable(at, terms),
+            (Some(limit), None) if !self.is_over_bucket_cap => Bucket::full(&limit.limit, at).grantable(at, terms),
             (Some(_) | None, None) | (None, Some(_)) => 0,
         }
     }
@@ -449,14 +445,14 @@ impl BucketEntry<'_> {
     pub(super) fn due_us(&self, tokens: u64, at: At) -> u64 {
         match (&self.limit, &self.bucket) {
             (Some(_), Some(bucket)) => bucket.due_us(tokens, at),
-            (Some((_, limit)), None) if !self.is_over_bucket_cap => Bucket::full(&limit.limit, at).due_us(tokens, at),
+            (Some(limit), None) if !self.is_over_bucket_cap => Bucket::full(&limit.limit, at).due_us(tokens, at),
             (Some(_) | None, None) | (None, Some(_)) => NO_ROOM_DUE_US,
         }
     }
 
     /// The bucket to grant from, created if absent and marked as changed. `None` if its limit does not exist.
     pub(super) fn open(&mut self, at: At) -> Option<&mut Bucket> {
-        let (_, limit) = self.limit.as_ref()?;
+        let limit = self.limit.as_ref()?;
         self.is_changed = true;
         let absent = if self.tallies { Bucket::tallied } else { Bucket::full };
         Some(Arc::make_mut(self.bucket.get_or_insert_with(|| {

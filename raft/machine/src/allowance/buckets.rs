@@ -19,6 +19,9 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// How many buckets on each side of a new one are compared with it, to share what they keep for plans.
+const NEIGHBOURS: usize = 4;
+
 /// The buckets of all limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Buckets {
@@ -101,7 +104,7 @@ impl Buckets {
         }
         let answers = answers(&allocator, &tenants, acquires.len(), at);
         let served = allocator.acquires;
-        allocator.store(&mut self.buckets, &mut self.shares, &mut self.usage, at.wall);
+        allocator.store(&mut self.buckets, &mut self.shares, &mut self.usage, (limits, at.wall));
         served.iter().for_each(|acquire| self.usage.book_late(acquire, REPORTS_PER_ACQUIRE_MAX, at.wall));
         Served { answers, recalls }
     }
@@ -327,6 +330,21 @@ impl Buckets {
         }
         *self = Self { next_allowance: self.next_allowance, usage, ..Self::default() };
     }
+}
+
+/// Stores a bucket, which shares memory with the registry and with its neighbours. Returns whether its id was new.
+pub(crate) fn insert_shared(
+    buckets: &mut OrdMap<BucketId, Arc<Bucket>>,
+    limits: &impl LimitSource,
+    id: &BucketId,
+    mut bucket: Arc<Bucket>,
+) -> bool {
+    if let Some(own) = Arc::get_mut(&mut bucket).filter(|own| own.billing().is_some()) {
+        let before = buckets.range::<_, BucketId>(..id).rev().take(NEIGHBOURS);
+        let after = buckets.range::<_, BucketId>(id..).take(NEIGHBOURS);
+        own.share_billing(before.chain(after).map(|(_, other)| &**other));
+    }
+    buckets.insert(limits.shared_id(id), bucket).is_none()
 }
 
 /// Builds the reply to each request. Remaining tokens and retry times are known only after all requests are served.

@@ -1,11 +1,11 @@
 //! The allowances of one bucket. A sorted list saves memory: each bucket has few, and there are millions of buckets.
 
-use super::{Allowance, AllowanceId, free_if_empty};
+use super::{Allowance, AllowanceId};
 use serde::{Deserialize, Serialize};
 
-/// Allowances, sorted by id.
+/// Allowances, sorted by id. Spare capacity would take more memory than the rest of the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AllowanceList(Vec<(AllowanceId, Allowance)>);
+pub struct AllowanceList(Box<[(AllowanceId, Allowance)]>);
 
 impl AllowanceList {
     /// The number of allowances.
@@ -52,35 +52,34 @@ impl AllowanceList {
     }
 
     pub(super) fn insert(&mut self, id: AllowanceId, allowance: Allowance) {
-        // Most buckets have one allowance at a time. Spare capacity would take more memory than the rest of the bucket.
-        self.0.reserve_exact(1);
         match self.place(id) {
             Ok(place) => {
                 if let Some(there) = self.0.get_mut(place) {
                     there.1 = allowance;
                 }
             }
-            Err(place) => self.0.insert(place, (id, allowance)),
+            Err(place) => self.edit(|list| {
+                list.reserve_exact(1);
+                list.insert(place, (id, allowance));
+            }),
         }
     }
 
     pub(super) fn remove(&mut self, id: AllowanceId) {
         if let Ok(place) = self.place(id) {
-            self.0.remove(place);
-            free_if_empty(&mut self.0);
+            self.edit(|list| list.remove(place));
         }
     }
 
-    pub(super) fn retain(&mut self, keeps: impl Fn(&Allowance) -> bool) {
-        self.0.retain(|(_, allowance)| keeps(allowance));
-        free_if_empty(&mut self.0);
+    pub(super) fn retain(&mut self, mut keeps: impl FnMut(&Allowance) -> bool) {
+        self.edit(|list| list.retain(|(_, allowance)| keeps(allowance)));
     }
 
     /// Drops the oldest expired allowances until at most `most` expired ones remain.
     pub(super) fn forget_expired(&mut self, most: usize) {
         let expired = self.values().filter(|allowance| allowance.expired).count();
         let mut too_many = expired.saturating_sub(most);
-        self.0.retain(|(_, allowance)| {
+        self.retain(|allowance| {
             let forget = allowance.expired && too_many > 0;
             too_many -= usize::from(forget);
             !forget
@@ -92,26 +91,14 @@ impl AllowanceList {
         self.0.is_sorted_by(|(one, _), (other, _)| one < other) && self.0.last().is_none_or(|(last, _)| *last < next)
     }
 
+    /// Allocates only if the length changes.
+    fn edit<T>(&mut self, change: impl FnOnce(&mut Vec<(AllowanceId, Allowance)>) -> T) {
+        let mut list = std::mem::take(&mut self.0).into_vec();
+        change(&mut list);
+        self.0 = list.into();
+    }
+
     fn place(&self, id: AllowanceId) -> Result<usize, usize> {
         self.0.binary_search_by_key(&id, |(number, _)| *number)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::time::Tick;
-
-    #[test]
-    fn a_list_holds_no_memory_after_its_last_allowance() {
-        let (expires, expired) = (Tick(1), false);
-        let one = Allowance { node: 1, incarnation: 1, request: 1, granted: 1, spent: 0, ttl_us: 1, expires, expired };
-        let mut list = AllowanceList::default();
-        list.insert(1, one.clone());
-        list.remove(1);
-        assert_eq!(list.0.capacity(), 0);
-        list.insert(2, one);
-        list.retain(|_| false);
-        assert_eq!(list.0.capacity(), 0);
     }
 }

@@ -16,6 +16,7 @@ use crate::{
     usage::{LateAllowance, WindowUsage},
 };
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// What a bucket keeps for plans and reports. All but `token_plan` belong to a quota's current window.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +58,13 @@ impl Bucket {
     pub fn with_billing(mut self, billing: BucketBilling) -> Self {
         self.edit_billing(|own| *own = billing);
         self
+    }
+
+    /// Uses the memory of an equal value among `others`. The subjects of one plan usually have equal ones.
+    pub(crate) fn share_billing<'a>(&mut self, mut others: impl Iterator<Item = &'a Self>) {
+        if let Some(equal) = others.find(|other| other.billing == self.billing) {
+            self.billing.clone_from(&equal.billing);
+        }
     }
 
     /// The plan in the newest token with which the subject has asked for tokens.
@@ -232,7 +240,9 @@ impl Bucket {
 
     /// Step 3, for an allowance that a reset has forgiven. Its tokens are available already, so only the report changes.
     pub(super) fn book_forgiven(&mut self, process: (NodeId, Incarnation), report: Spent) -> bool {
-        let Some(own) = &mut self.billing else { return false };
+        let Some(own) = self.billing.as_mut().filter(|own| !own.late.is_empty()).map(Arc::make_mut) else {
+            return false;
+        };
         let Some(allowance) = own.late.iter_mut().find(|it| it.is_meant(process, &report)) else { return false };
         let (spent, settled) = allowance.book(report);
         own.cleared = own.cleared.saturating_add(spent);
@@ -279,7 +289,7 @@ impl Bucket {
         let mut own = self.billing().cloned().unwrap_or_default();
         edit(&mut own);
         if self.billing() != Some(&own) {
-            self.billing = (own != BucketBilling::default()).then(|| Box::new(own));
+            self.billing = (own != BucketBilling::default()).then(|| Arc::new(own));
         }
     }
 }

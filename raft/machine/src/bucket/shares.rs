@@ -7,7 +7,7 @@
 
 use super::AllowanceId;
 use crate::{cap::SHARES_PAUSE_US, member::NodeId, time::Tick};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// The part of a bucket that one node spends and refills locally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,8 +33,16 @@ pub struct Share {
 }
 
 /// The shares of one bucket, at most one for each node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "ShareList")]
+pub struct Shares(
+    /// `None` stands for the default value, which all quotas with a tally and many rates have.
+    Option<Box<ShareList>>,
+);
+
+/// The content of [`Shares`], and its encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shares {
+struct ShareList {
     /// No share is granted until this time, because not all waiting requests could be served.
     paused_until: Tick,
     /// Kept without spare capacity, because there may be millions of these lists.
@@ -46,43 +54,55 @@ pub const WHOLE_RATE: u64 = 1 << 24;
 
 impl FromIterator<Share> for Shares {
     fn from_iter<T: IntoIterator<Item = Share>>(shares: T) -> Self {
-        Self { paused_until: Tick(0), list: shares.into_iter().collect() }
+        ShareList { paused_until: Tick(0), list: shares.into_iter().collect() }.into()
+    }
+}
+
+impl From<ShareList> for Shares {
+    fn from(content: ShareList) -> Self {
+        Self((content != ShareList::default()).then(|| Box::new(content)))
+    }
+}
+
+impl Serialize for Shares {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.as_deref().unwrap_or(&ShareList::default()).serialize(serializer)
     }
 }
 
 impl Shares {
     /// The number of shares.
     #[must_use]
-    pub const fn len(&self) -> usize {
-        self.list.len()
+    pub fn len(&self) -> usize {
+        self.as_slice().len()
     }
 
     /// Whether there are none.
     #[must_use]
-    pub const fn is_empty(&self) -> bool {
-        self.list.is_empty()
+    pub fn is_empty(&self) -> bool {
+        self.as_slice().is_empty()
     }
 
     /// All shares, in grant order.
     pub fn iter(&self) -> std::slice::Iter<'_, Share> {
-        self.list.iter()
+        self.as_slice().iter()
     }
 
     /// Whether there is nothing to serialize.
     #[must_use]
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
+    pub const fn is_default(&self) -> bool {
+        self.0.is_none()
     }
 
     /// The time until which no share is granted.
     #[must_use]
-    pub const fn paused_until(&self) -> Tick {
-        self.paused_until
+    pub fn paused_until(&self) -> Tick {
+        self.0.as_ref().map_or(Tick(0), |content| content.paused_until)
     }
 
     /// The total capacity of the shares, in tokens.
     pub(super) fn burst(&self) -> u64 {
-        self.list.iter().map(|share| u64::from(share.burst)).sum()
+        self.iter().map(|share| u64::from(share.burst)).sum()
     }
 
     /// The fraction of the rate left to the bucket, out of [`WHOLE_RATE`]. Rounded down.
@@ -91,56 +111,65 @@ impl Shares {
             0 => 0,
             one_of => WHOLE_RATE.div_ceil(one_of.into()),
         };
-        WHOLE_RATE.saturating_sub(self.list.iter().map(part).sum())
+        WHOLE_RATE.saturating_sub(self.iter().map(part).sum())
     }
 
     /// Whether another share with `1 / one_of` of the rate fits. Existing shares may have been granted when there were
     /// more or fewer members, so the fractions do not always add up to the whole.
     pub(super) fn has_rate_for(&self, one_of: u32) -> bool {
         // Allow for rounding: each fraction is rounded up by less than one unit.
-        let rounded = self.list.len() as u64 + 1;
+        let rounded = self.len() as u64 + 1;
         one_of == 0 || self.rate_left().saturating_add(rounded) >= WHOLE_RATE.div_ceil(one_of.into())
     }
 
     /// Pauses new shares. A running pause is not extended while shares exist, because its start records when they were
     /// recalled.
     pub(super) fn pause(&mut self, now: Tick, has_shares: bool) {
-        if !has_shares || self.paused_until <= now {
-            self.paused_until = Tick(now.0.saturating_add(SHARES_PAUSE_US));
+        if !has_shares || self.paused_until() <= now {
+            self.edit(|content| content.paused_until = Tick(now.0.saturating_add(SHARES_PAUSE_US)));
         }
     }
 
     /// How long ago the pause began, in microseconds.
     pub(super) fn paused_for_us(&self, now: Tick) -> u64 {
-        now.0.saturating_add(SHARES_PAUSE_US).saturating_sub(self.paused_until.0)
+        now.0.saturating_add(SHARES_PAUSE_US).saturating_sub(self.paused_until().0)
     }
 
     pub(super) fn add(&mut self, share: Share) {
-        self.list.reserve_exact(1);
-        self.list.push(share);
+        self.edit(|content| {
+            content.list.reserve_exact(1);
+            content.list.push(share);
+        });
     }
 
     pub(super) fn retain(&mut self, keeps: impl Fn(&Share) -> bool) {
-        if self.list.iter().all(&keeps) {
-            return;
+        if !self.iter().all(&keeps) {
+            self.edit(|content| content.list.retain(keeps));
         }
-        self.list.retain(keeps);
-        self.list.shrink_to_fit();
     }
 
     /// Removes a share, if it exists and belongs to this node.
     pub(super) fn remove(&mut self, node: NodeId, id: AllowanceId) -> Option<Share> {
-        let place = self.list.iter().position(|share| share.id == id && share.node == node)?;
-        let share = self.list.remove(place);
-        self.list.shrink_to_fit();
-        Some(share)
+        let place = self.iter().position(|share| share.id == id && share.node == node)?;
+        Some(self.edit(|content| content.list.remove(place)))
+    }
+
+    fn as_slice(&self) -> &[Share] {
+        self.0.as_ref().map_or(&[], |content| &content.list)
+    }
+
+    fn edit<T>(&mut self, change: impl FnOnce(&mut ShareList) -> T) -> T {
+        let content = self.0.get_or_insert_default();
+        let result = change(content);
+        content.list.shrink_to_fit();
+        self.0.take_if(|content| **content == ShareList::default());
+        result
     }
 
     /// Whether the shares are in a reachable state. `next` is the next share id.
     pub(super) fn check(&self, next: AllowanceId) -> bool {
         let each = |share: &Share| share.id < next && share.level <= share.burst && share.burst > 0;
-        let is_once =
-            |(place, share): (usize, &Share)| !self.list.iter().skip(place + 1).any(|it| it.node == share.node);
-        self.list.iter().all(each) && self.list.iter().enumerate().all(is_once)
+        let is_once = |(place, share): (usize, &Share)| !self.iter().skip(place + 1).any(|it| it.node == share.node);
+        self.iter().all(each) && self.iter().enumerate().all(is_once)
     }
 }

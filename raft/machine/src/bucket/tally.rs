@@ -10,7 +10,7 @@
 //! INVARIANT: `used <= admitted <= used + held + unconfirmed + forgiven`, apart from overruns that no node has reported
 //! yet (checked after every entry by the simulation).
 
-use super::{Allowance, AllowanceId, Bucket, Incarnation, Limit, Terms, free_if_empty};
+use super::{Allowance, AllowanceId, Bucket, Incarnation, Limit, Terms};
 use crate::{
     allowance::{Acquire, Tenancies},
     cap::{LIMIT_TOKENS_MAX, QUOTA_SHARE_PART},
@@ -19,6 +19,7 @@ use crate::{
     time::{At, Wall},
 };
 use serde::{Deserialize, Serialize};
+use std::sync::{Arc, LazyLock};
 
 /// The feature level from which quotas keep a [`QuotaTally`] and nodes send [`super::QuotaReport`]s.
 pub const TALLY_LEVEL: u32 = 11;
@@ -29,6 +30,9 @@ const RECEIPTS_MAX: usize = 256;
 const RECEIPT_MS: u64 = 3_600_000;
 /// An excess is dropped after this many windows without a request. This bounds the work of starting a window.
 const IDLE_WINDOWS_MAX: usize = 60;
+
+/// The tally of most quotas between their uses. All such buckets share it.
+static EMPTY_TALLY: LazyLock<Arc<QuotaTally>> = LazyLock::new(Arc::default);
 
 /// What a quota's bucket knows beyond its meter and its allowances.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,7 +106,8 @@ impl Bucket {
     /// Attaches the tally that was read with the bucket's record.
     #[must_use]
     pub fn with_tally(self, tally: QuotaTally) -> Self {
-        Self { tally: Some(Box::new(tally)), ..self }
+        let tally = if tally == **EMPTY_TALLY { Arc::clone(&EMPTY_TALLY) } else { Arc::new(tally) };
+        Self { tally: Some(tally), ..self }
     }
 
     /// Like [`Bucket::full`], with a tally. A quota that a restore marked as used up is unconfirmed.
@@ -117,7 +122,7 @@ impl Bucket {
     /// Gives a quota its tally, unless it has one.
     pub(crate) fn begin_tally(&mut self) {
         if self.is_quota() {
-            self.tally.get_or_insert_default();
+            self.tally.get_or_insert_with(|| Arc::clone(&EMPTY_TALLY));
         }
     }
 
@@ -173,34 +178,41 @@ impl Bucket {
 
     /// Keeps tokens unconfirmed whose allowance or share is no longer recorded.
     pub(super) fn write_off(&mut self, tokens: u64) {
-        if let (true, Some(tally)) = (self.is_quota(), &mut self.tally) {
-            tally.written_off = tally.written_off.saturating_add(tokens);
+        if tokens > 0 && self.is_quota() {
+            edit_tally(&mut self.tally, |tally| tally.written_off = tally.written_off.saturating_add(tokens));
         }
     }
 
     /// Step 2, for standing allowances: one whose tenancy has ended expires now.
     pub(super) fn end_standing(&mut self, at: At, tenancies: &Tenancies) {
-        let is_quota = self.is_quota();
-        let Some(tally) = &mut self.tally else { return };
-        tally.standing.retain(|mark| {
-            let Some(allowance) = self.allowances.get_mut(mark.id) else { return false };
+        let Some(tally) = &self.tally else { return };
+        for mark in &tally.standing {
+            let Some(allowance) = self.allowances.get_mut(mark.id) else { continue };
             if tenancies.get(&allowance.node).is_none_or(|tenancy| tenancy.number != mark.tenancy) {
                 allowance.expires = allowance.expires.min(at.tick);
             }
-            allowance.expires > at.tick
-        });
-        if !is_quota {
+        }
+        self.keep_marks(|allowance| allowance.expires > at.tick);
+        if !self.is_quota() {
             // The limit has become a rate. Only the shares that are still out matter.
-            let standing = std::mem::take(&mut tally.standing);
-            self.tally = (!standing.is_empty()).then(|| Box::new(QuotaTally { standing, ..QuotaTally::default() }));
+            let standing = self.tally().map(|tally| tally.standing.clone()).unwrap_or_default();
+            self.tally = (!standing.is_empty()).then(|| Arc::new(QuotaTally { standing, ..QuotaTally::default() }));
         }
     }
 
     /// Drops the marks of allowances that were closed.
     pub(super) fn unmark_closed(&mut self) {
-        if let Some(tally) = &mut self.tally {
-            tally.standing.retain(|mark| self.allowances.contains_key(&mark.id));
-            free_if_empty(&mut tally.standing);
+        self.keep_marks(|_| true);
+    }
+
+    /// Keeps the marks of the allowances that exist and pass the test.
+    fn keep_marks(&mut self, keeps: impl Fn(&Allowance) -> bool) {
+        let is_kept = |mark: &StandingAllowance| self.allowances.get(mark.id).is_some_and(&keeps);
+        if self.tally.as_ref().is_some_and(|tally| !tally.standing.iter().all(is_kept)) {
+            edit_tally(&mut self.tally, |tally| {
+                tally.standing.retain(is_kept);
+                tally.standing.shrink_to_fit();
+            });
         }
     }
 
@@ -211,11 +223,11 @@ impl Bucket {
         self.shares.retain(|share| share.ends > at.tick);
         self.allowances.retain(|allowance| !allowance.expired);
         self.meter.begin_window(at, self.held().saturating_add(carried));
-        if let Some(tally) = &mut self.tally {
+        edit_tally(&mut self.tally, |tally| {
             (tally.written_off, tally.forgiven, tally.charged, tally.carried) = (0, 0, 0, carried);
             tally.first_id = self.allowances.iter().last().map_or(0, |(id, _)| id.saturating_add(1));
             tally.receipts.retain(|receipt| receipt.at.plus_ms(RECEIPT_MS) > at.wall);
-        }
+        });
     }
 
     /// Keeps the spending of an earlier window's share out of `used`. It may have happened in either window, so it is
@@ -224,23 +236,19 @@ impl Bucket {
         let is_of_earlier_window = self.tally().is_some_and(|tally| id < tally.first_id);
         if self.is_from_before_reset(id) {
             self.clear(tokens, if is_of_earlier_window { 0 } else { tokens });
-        } else if let (true, Some(tally)) = (is_of_earlier_window, &mut self.tally) {
-            tally.carried = tally.carried.saturating_add(tokens);
+        } else if is_of_earlier_window {
+            edit_tally(&mut self.tally, |tally| tally.carried = tally.carried.saturating_add(tokens));
         }
     }
 
     /// Forgets what earlier windows and charges have deducted from this one. The caller corrects the meter.
     pub(super) fn forget_debts(&mut self) {
-        if let Some(tally) = &mut self.tally {
-            (tally.charged, tally.carried) = (0, 0);
-        }
+        edit_tally(&mut self.tally, |tally| (tally.charged, tally.carried) = (0, 0));
     }
 
     /// Records that a late report has put forgiven tokens beyond doubt.
     pub(super) fn settle_forgiven(&mut self, tokens: u64) {
-        if let Some(tally) = &mut self.tally {
-            tally.forgiven = tally.forgiven.saturating_sub(tokens);
-        }
+        edit_tally(&mut self.tally, |tally| tally.forgiven = tally.forgiven.saturating_sub(tokens));
     }
 
     /// Whether an allowance was granted in the current window.
@@ -282,6 +290,7 @@ impl Bucket {
         if tally.receipts.iter().any(|receipt| receipt.process == process && receipt.number >= number) {
             return;
         }
+        let tally = Arc::make_mut(tally);
         tally.receipts.retain(|receipt| receipt.process != process);
         if tally.receipts.len() >= RECEIPTS_MAX {
             tally.receipts.remove(0);
@@ -311,8 +320,10 @@ impl Bucket {
     /// close cannot return the tokens a second time.
     pub(crate) fn forgive(&mut self) -> u64 {
         let tokens = self.quota_use().unconfirmed;
-        let Some(tally) = &mut self.tally else { return 0 };
-        (tally.written_off, tally.forgiven) = (0, tally.forgiven.saturating_add(tokens));
+        if self.tally.is_none() {
+            return 0;
+        }
+        edit_tally(&mut self.tally, |it| (it.written_off, it.forgiven) = (0, it.forgiven.saturating_add(tokens)));
         self.allowances.retain(|allowance| !allowance.expired);
         self.meter.give_back(tokens, self.held());
         tokens
@@ -335,6 +346,7 @@ impl Bucket {
         let Some(tally) = self.tally.as_mut().filter(|_| is_open && is_needed && granted >= share.least.max(1)) else {
             return false;
         };
+        let tally = Arc::make_mut(tally);
         tally.standing.reserve_exact(1);
         tally.standing.push(StandingAllowance { id: share.id, tenancy: share.tenancy, generation: self.generation });
         let Acquire { node, incarnation, request, .. } = *acquire;
@@ -355,6 +367,16 @@ impl Bucket {
                 && self.standing().filter(|(_, it)| !it.expired).count() == tally.standing.len()
                 && (!self.is_quota() || counted.into_iter().fold(0, u64::saturating_add) <= self.meter.gone())
         })
+    }
+}
+
+/// Changes a tally, if there is one. A tally that has become empty is replaced by the shared one.
+fn edit_tally(tally: &mut Option<Arc<QuotaTally>>, change: impl FnOnce(&mut QuotaTally)) {
+    if let Some(tally) = tally {
+        change(Arc::make_mut(tally));
+        if *tally == *EMPTY_TALLY {
+            *tally = Arc::clone(&EMPTY_TALLY);
+        }
     }
 }
 
