@@ -31,6 +31,7 @@ use std::sync::{
 };
 use storage::{
     Checkpoint, KeyValue,
+    checkpoint::RecordChanges,
     fs::File,
     snapshot::{Incoming, Reader, Snapshots, Stored},
 };
@@ -69,6 +70,9 @@ pub(crate) enum StateStoreError {
     /// The snapshot file cannot be opened any more.
     #[error("the snapshot file: {0}")]
     Gone(String),
+    /// The system has no room for another thread.
+    #[error("a thread cannot be started: {0}")]
+    NoThread(std::io::Error),
 }
 
 impl From<StateStoreError> for std::io::Error {
@@ -180,22 +184,16 @@ impl StateStore {
         let marker = codec::encode(&applied.place())?;
         // `take` clears `last`: after an error there is nothing on disk to build on, so the next checkpoint is written
         // in full.
-        let written = match slot.last.take() {
+        let written = on_own_thread(|| match slot.last.take() {
             Some((before, _)) => {
-                let records = applied.state.changes_since(&before);
+                let (changes, written) = encoded_changes(&applied.state, &before)?;
                 // The older state holds its own copy of every node that has changed. Writing can take seconds.
                 drop(before);
-                let written = records.len();
-                // Collecting would keep the larger allocation of `records`.
-                let mut changes = Vec::with_capacity(written);
-                for (key, record) in records {
-                    changes.push((codec::encode_plain(&key)?, record.map(|record| value(&record)).transpose()?));
-                }
                 slot.store.commit(changes, marker)?;
-                written
+                Ok(written)
             }
-            None => replace(&mut slot.store, applied, marker)?,
-        };
+            None => replace(&mut slot.store, applied, marker),
+        })?;
         slot.last = Some((applied.state.clone(), applied.last));
         Ok(written)
     }
@@ -308,6 +306,29 @@ impl StateStore {
         let place: LogPositionForm = codec::decode(reader.head())?;
         Ok((AppliedState::new(state_of(reader, &codec::decode)?, place.last, place.membership.clone()), place))
     }
+}
+
+/// Runs `work` on a thread that ends with it. mimalloc reserves the memory that a thread has freed for that thread. On
+/// the blocking pool, each of its threads would therefore keep as much as the largest checkpoint needed.
+fn on_own_thread<T: Send>(work: impl FnOnce() -> Result<T, StateStoreError> + Send) -> Result<T, StateStoreError> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("checkpoint".to_owned());
+        let working = thread.spawn_scoped(scope, work).map_err(StateStoreError::NoThread)?;
+        working.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+/// The changes since `earlier`, and their number.
+fn encoded_changes(state: &State, earlier: &State) -> Result<(RecordChanges, usize), StateStoreError> {
+    let (mut changes, mut count, mut failed) = (RecordChanges::default(), 0, None);
+    state.for_each_change(earlier, &mut |key, record| {
+        count += 1;
+        match (codec::encode_plain(&key), record.as_ref().map(codec::encode).transpose()) {
+            (Ok(key), Ok(value)) => changes.push(&key, value.as_deref()),
+            (Err(error), _) | (_, Err(error)) => failed = Some(error),
+        }
+    });
+    failed.map_or(Ok((changes, count)), |error| Err(error.into()))
 }
 
 /// Logs a failed checkpoint. The snapshot file holds the same state, and the next checkpoint is written in full.

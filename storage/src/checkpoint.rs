@@ -24,8 +24,11 @@ use crate::{Error, KeyValue};
 use records::{Records, Total};
 use tree::{SledTree, Writes, add};
 
+mod changes;
 mod records;
 mod tree;
+
+pub use changes::RecordChanges;
 
 /// A checkpoint being loaded. It is only known to be complete once all its records have been read.
 #[derive(Debug)]
@@ -111,14 +114,13 @@ impl Checkpoint {
     /// A commit of up to 20,000 writes and 16 MiB is one atomic batch, so a crash during it leaves the previous
     /// checkpoint. A larger commit is written in slices, and a crash during it loses the checkpoint. After an error the
     /// checkpoint is gone, but nothing else is lost: continue without it, and replace it.
-    pub fn commit(&mut self, mut changes: Vec<(Vec<u8>, Option<Vec<u8>>)>, marker: Bytes) -> Result<(), Error> {
+    pub fn commit(&mut self, changes: impl Into<RecordChanges>, marker: Bytes) -> Result<(), Error> {
         let (Some(tree), Some(total)) = (&self.tree, self.total) else {
             return Err(Error::refused("there is no complete checkpoint to change: replace it first"));
         };
-        // Keeps the last change to each key, and sorts the lookups into the order of sled's pages.
-        changes.reverse();
-        changes.sort_by(|(one, _), (other, _)| one.cmp(other));
-        changes.dedup_by(|(one, _), (other, _)| one == other);
+        let mut changes = changes.into();
+        // The lookups then follow the order of sled's pages.
+        let changes = changes.sorted();
         let written = (|| {
             let mut total = total;
             let mut writes = Writes::default();
@@ -130,7 +132,7 @@ impl Checkpoint {
                     tree.begin(&mut writes);
                     tree.apply(&mut writes)?;
                 }
-                tree.change(&mut writes, &mut total, &key, value.as_deref())?;
+                tree.change(&mut writes, &mut total, key, value)?;
             }
             tree.finish(writes, &total, &marker)?;
             Ok(total)

@@ -89,7 +89,7 @@ fn a_commit_that_exceeds_one_batch_is_written_whole() {
     assert!(loaded(&mut checkpoint).is_some());
     let added = (50..20_100u32).map(|n| (n.to_be_bytes().to_vec(), vec![n as u8; 3]));
     state.extend(added.clone());
-    checkpoint.commit(added.rev().map(|(key, value)| (key, Some(value))).collect(), marker(2)).unwrap();
+    checkpoint.commit(added.rev().map(|(key, value)| (key, Some(value))).collect::<Vec<_>>(), marker(2)).unwrap();
     assert_eq!(loaded(&mut checkpoint), Some((marker(2), state)));
 }
 
