@@ -20,7 +20,7 @@ mod tally;
 
 pub use allowances::AllowanceList;
 pub use billing::BucketBilling;
-pub use meter::Meter;
+pub use meter::{Meter, MeterLevel};
 pub use quota_report::QuotaReport;
 pub use shares::{Share, Shares, WHOLE_RATE};
 pub use sticky::{STICKY_LEVEL, TOKEN_FRACTIONS};
@@ -531,9 +531,9 @@ impl Terms {
 mod tests {
     use super::*;
 
-    /// A node holds millions. With its reference counts, a bucket fills one of the allocator's blocks of 160 bytes.
+    /// A node holds millions. An `Arc` adds 16 bytes and mimalloc adds the alignment; its next size is 192.
     #[test]
-    fn a_bucket_takes_at_most_144_bytes() {
-        assert!(size_of::<Bucket>() <= 144, "{}", size_of::<Bucket>());
+    fn a_bucket_fits_into_a_block_of_160_bytes() {
+        assert!(size_of::<Bucket>() + 16 + align_of::<Bucket>() <= 160, "{}", size_of::<Bucket>());
     }
 }

@@ -19,7 +19,7 @@ pub enum Meter {
         rule: Rate,
         /// The grantable tokens, in units of `1 / period_us` of a token (see [`Rate::period_us`]), so that refills are
         /// exact.
-        level: u128,
+        level: MeterLevel,
         /// The time up to which the bucket has been refilled.
         updated: Tick,
     },
@@ -35,11 +35,22 @@ pub enum Meter {
     },
 }
 
+/// A `u128` that is aligned like a `u64`, which makes every bucket 32 bytes smaller in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[repr(C, packed(8))]
+pub struct MeterLevel(u128);
+
+impl MeterLevel {
+    const fn get(self) -> u128 {
+        self.0
+    }
+}
+
 impl Meter {
     /// A full meter.
     pub fn full(rule: Rule, at: At) -> Self {
         match rule {
-            Rule::Rate(rule) => Self::Rate { rule, level: parts(rule.burst, &rule), updated: at.tick },
+            Rule::Rate(rule) => Self::Rate { rule, level: MeterLevel(parts(rule.burst, &rule)), updated: at.tick },
             Rule::Quota(rule) => Self::Quota { rule, used: 0, window_end: rule.window.end(at.wall) },
         }
     }
@@ -47,7 +58,7 @@ impl Meter {
     /// An exhausted meter.
     pub fn spent(rule: Rule, at: At) -> Self {
         match rule {
-            Rule::Rate(rule) => Self::Rate { rule, level: 0, updated: at.tick },
+            Rule::Rate(rule) => Self::Rate { rule, level: MeterLevel(0), updated: at.tick },
             Rule::Quota(rule) => Self::Quota { rule, used: rule.amount, window_end: rule.window.end(at.wall) },
         }
     }
@@ -70,7 +81,7 @@ impl Meter {
     /// Whole tokens available.
     pub fn available(&self) -> u64 {
         match self {
-            Self::Rate { rule, level, .. } => u64::try_from(level / part(rule)).unwrap_or(u64::MAX),
+            Self::Rate { rule, level, .. } => u64::try_from(level.get() / part(rule)).unwrap_or(u64::MAX),
             Self::Quota { rule, used, .. } => rule.amount.saturating_sub(*used),
         }
     }
@@ -78,7 +89,7 @@ impl Meter {
     /// Whether at least `tokens` are available. Unlike [`Self::available`], this needs no division.
     pub fn has(&self, tokens: u64) -> bool {
         match self {
-            Self::Rate { rule, level, .. } => parts(tokens, rule) <= *level,
+            Self::Rate { rule, level, .. } => parts(tokens, rule) <= level.get(),
             Self::Quota { .. } => tokens <= self.available(),
         }
     }
@@ -86,7 +97,7 @@ impl Meter {
     /// Whether the whole burst or amount is available.
     pub fn is_full(&self) -> bool {
         match self {
-            Self::Rate { rule, level, .. } => *level == parts(rule.burst, rule),
+            Self::Rate { rule, level, .. } => level.get() == parts(rule.burst, rule),
             Self::Quota { used, .. } => *used == 0,
         }
     }
@@ -97,7 +108,7 @@ impl Meter {
         let fits = match self {
             Self::Rate { rule, level, updated } => {
                 let room = u128::from(rule.burst).saturating_sub(outstanding);
-                *updated <= at.tick && *level <= room.saturating_mul(part(rule))
+                *updated <= at.tick && level.get() <= room.saturating_mul(part(rule))
             }
             Self::Quota { rule, used, window_end } => {
                 let is_counted = returnable <= u128::from(*used) && *used <= LIMIT_TOKENS_MAX;
@@ -115,13 +126,13 @@ impl Meter {
         *updated = until.max(*updated);
         let refill = u128::from(elapsed_us) * u128::from(rule.tokens);
         let refill = if rate == WHOLE_RATE { refill } else { refill * u128::from(rate) / u128::from(WHOLE_RATE) };
-        *level = level.saturating_add(refill).min(room(rule, held));
+        level.0 = level.get().saturating_add(refill).min(room(rule, held));
     }
 
     /// Caps the level at the burst minus the `held` tokens.
     pub(super) fn make_room(&mut self, held: u64) {
         if let Self::Rate { rule, level, .. } = self {
-            *level = room(rule, held).min(*level);
+            level.0 = room(rule, held).min(level.get());
         }
     }
 
@@ -133,14 +144,16 @@ impl Meter {
         let (next, is_other_window) = match (&*self, rule) {
             (Self::Rate { rule: old, level, updated }, Rule::Rate(rule)) => {
                 // Rescale to the new period, keeping any fraction of a token.
-                let level = level.saturating_mul(part(&rule)) / part(old);
-                let level = level.min(room(&rule, outstanding));
+                let level = level.get().saturating_mul(part(&rule)) / part(old);
+                let level = MeterLevel(level.min(room(&rule, outstanding)));
                 (Self::Rate { rule, level, updated: changed.max(*updated) }, false)
             }
             (Self::Quota { rule: old, used, window_end }, Rule::Quota(rule)) if old.window == rule.window => {
                 (Self::Quota { rule, used: *used, window_end: *window_end }, false)
             }
-            (_, Rule::Rate(rule)) => (Self::Rate { rule, level: room(&rule, gone), updated: changed }, true),
+            (_, Rule::Rate(rule)) => {
+                (Self::Rate { rule, level: MeterLevel(room(&rule, gone)), updated: changed }, true)
+            }
             (_, Rule::Quota(rule)) => (Self::Quota { rule, used: gone, window_end: rule.window.end(at.wall) }, true),
         };
         *self = next;
@@ -165,7 +178,7 @@ impl Meter {
     /// Removes tokens. A rate's level stops at 0.
     pub fn take(&mut self, tokens: u64) {
         match self {
-            Self::Rate { rule, level, .. } => *level = level.saturating_sub(parts(tokens, rule)),
+            Self::Rate { rule, level, .. } => level.0 = level.get().saturating_sub(parts(tokens, rule)),
             Self::Quota { used, .. } => *used = used.saturating_add(tokens),
         }
     }
@@ -175,7 +188,7 @@ impl Meter {
     pub fn give_back(&mut self, tokens: u64, outstanding: u64) {
         match self {
             Self::Rate { rule, level, .. } => {
-                *level = level.saturating_add(parts(tokens, rule)).min(room(rule, outstanding));
+                level.0 = level.get().saturating_add(parts(tokens, rule)).min(room(rule, outstanding));
             }
             Self::Quota { used, .. } => *used = used.saturating_sub(tokens),
         }
@@ -184,8 +197,10 @@ impl Meter {
     /// Like [`Meter::give_back`], for a fraction of a rate's token.
     pub(super) fn give_back_fraction(&mut self, fraction: u64, outstanding: u64) {
         if let Self::Rate { rule, level, .. } = self {
-            *level =
-                level.saturating_add(parts(fraction, rule) / u128::from(TOKEN_FRACTIONS)).min(room(rule, outstanding));
+            level.0 = level
+                .get()
+                .saturating_add(parts(fraction, rule) / u128::from(TOKEN_FRACTIONS))
+                .min(room(rule, outstanding));
         }
     }
 
@@ -201,7 +216,7 @@ impl Meter {
     /// window.
     pub fn missing_us(&self, tokens: u64) -> Option<u64> {
         let Self::Rate { rule, level, .. } = self else { return None };
-        let missing = parts(tokens, rule).saturating_sub(*level);
+        let missing = parts(tokens, rule).saturating_sub(level.get());
         Some(u64::try_from(missing.div_ceil(u128::from(rule.tokens.max(1)))).unwrap_or(u64::MAX))
     }
 }
