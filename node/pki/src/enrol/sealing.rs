@@ -158,12 +158,15 @@ pub async fn keep(registrar: Registrar, arrived: Arc<Notify>) {
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         let (came, is_missing) = registrar.fetch_sealing_keys(&view).await;
+        // The wait can last for months, and a kept View holds an old version of every consumer and key.
+        let secrets = view.registry.secrets.clone();
+        drop(view);
         if came > 0 {
             arrived.notify_one();
         }
         if is_missing {
             tokio::time::sleep(AFTER_FAILURE).await;
-        } else if views.wait_for(|later| !later.registry.secrets.ptr_eq(&view.registry.secrets)).await.is_err() {
+        } else if views.wait_for(|later| !later.registry.secrets.ptr_eq(&secrets)).await.is_err() {
             return;
         }
     }
