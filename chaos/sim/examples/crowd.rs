@@ -1,6 +1,6 @@
 //! Prints what limits cost with many nodes, and what an overloaded leader still serves.
 //!
-//! `cargo run --profile test -p sim --example crowd -- [light | new | slow]`
+//! `cargo run --profile test -p sim --example crowd -- [light | new | disk | slow]`
 
 #![allow(clippy::cast_precision_loss, clippy::print_stdout, reason = "a measurement, run by hand")]
 
@@ -34,6 +34,10 @@ fn main() {
     }
     for nodes in [3, 10, 30, 100].into_iter().filter(|_| is_chosen("new")) {
         print(&format!("new callers on {nodes} nodes"), Crowd { item_us: 1, ..Crowd::new_callers(nodes, 5_000) });
+    }
+    for (item_us, rate) in [(10, 2_000), (250, 1_500), (250, 3_000)].into_iter().filter(|_| is_chosen("disk")) {
+        let crowd = Crowd { item_us, disk_us: (0, 200_000), ..Crowd::new_callers(3, rate) };
+        print(&format!("new callers, an erratic disk, {item_us} µs an item"), crowd);
     }
     let busy =
         [500, 1_000, 1_500, 2_000, 3_000].map(|callers| (format!("{callers} busy callers"), Crowd::busy(callers)));

@@ -53,6 +53,8 @@ pub struct Crowd {
     pub per_second: u64,
     /// The leader's time for one want or report, in microseconds.
     pub item_us: u64,
+    /// During the measurement, a slow disk delays each commit by a random time in this range.
+    pub disk_us: (u64, u64),
     /// The length of the measurement. The same traffic runs for half as long before it.
     pub seconds: u64,
     /// Whether there are standing shares.
@@ -192,6 +194,7 @@ impl Crowd {
             rate: Rate { tokens: 60, period_us: 60 * SECOND_US, burst: 10 },
             per_second: 25,
             item_us: 10,
+            disk_us: (0, 0),
             seconds: 120,
             has_shares: true,
             is_sticky: true,
@@ -260,7 +263,9 @@ impl Crowd {
                     (referee.figures.entries + 1, referee.figures.items + items);
                 let served = buckets.serve(&limits, at(now_us), TERMS, sharing, &acquires);
                 swept = buckets.sweep(&limits, at(now_us), swept.as_ref(), SWEEP_PER_ENTRY_MAX);
-                in_flight = Some((now_us + COMMIT_US + items * self.item_us, acquires, served));
+                let is_slow = self.disk_us.1 > 0 && now_us >= begins_us;
+                let commit_us = COMMIT_US + if is_slow { random.between(self.disk_us.0, self.disk_us.1) } else { 0 };
+                in_flight = Some((now_us + commit_us + items * self.item_us, acquires, served));
                 serves_us = now_us + entry_pause_us(nodes.len());
             }
             queued.extend(nodes.iter_mut().filter_map(|(id, node)| Some((*id, node.collect(now_us)?))));

@@ -49,6 +49,14 @@ fn an_overloaded_leader_keeps_serving_new_callers() {
 }
 
 #[test]
+fn a_slow_or_erratic_disk_is_not_taken_for_an_overload() {
+    for disk_us in [(0, 200_000), (150_000, 150_000), (0, 400_000)] {
+        let it = run(Crowd { disk_us, item_us: 10, ..Crowd::new_callers(3, 2_000) });
+        assert!(it.admitted * 100 > it.requests * 90, "{disk_us:?}: {it:?}");
+    }
+}
+
+#[test]
 fn an_overloaded_leader_keeps_serving_busy_callers() {
     let [best, twice] = [1_500, 3_000].map(|callers| run(Crowd { seconds: 8, ..Crowd::busy(callers) }));
     assert!(best.admitted * 100 > best.requests * 90, "{best:?}");

@@ -9,8 +9,8 @@ const PAUSE_US: (u64, u64) = (2_500, 25_000);
 /// The smallest budget, and the budget of a new process.
 const ITEMS_MIN: usize = 32;
 const ITEMS_FIRST: usize = 2_048;
-/// The fastest round trip is that of the last one to two such periods.
-const FASTEST_PERIOD_US: u64 = 10_000_000;
+/// How long a node remembers a slow reply, and a delay that smaller requests did not shorten.
+const MEMORY_US: u64 = 10_000_000;
 
 /// The minimum interval between two log entries with requests for tokens.
 #[must_use]
@@ -21,24 +21,39 @@ pub fn entry_pause_us(members: usize) -> u64 {
 /// How many wants and reports (*items*) a node puts into one request. The budget shrinks when replies are slow.
 ///
 /// Without it, a slow reply makes the next request larger, and that makes the next reply slower still. In the end every
-/// grant has expired before it arrives.
+/// grant has expired before it arrives. But if a disk or the network is the cause, smaller requests only serve fewer
+/// callers. So cuts that do not help are undone.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestBudget {
     items: usize,
     /// How long a grant lasts.
     lifetime_us: u64,
-    /// The fastest round trips of the previous and the current period.
-    fastest_us: [u64; 2],
-    period: u64,
+    /// The slow request that began the latest cuts, and their number. `None` once the budget has recovered.
+    cuts: Option<(RoundTrip, u32)>,
+    /// The latest request that was slow in spite of cuts.
+    unavoidable: Option<RoundTrip>,
     /// Whether the last request left out waiting requests, and whether it left out accounts that were due.
     pub(crate) leaves_waiting: bool,
     pub(crate) leaves_due: bool,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct RoundTrip {
+    items: usize,
+    took_us: u64,
+    ended_us: u64,
+}
+
 impl RequestBudget {
     pub(crate) const fn new(lifetime_us: u64) -> Self {
-        let fastest_us = [u64::MAX; 2];
-        Self { items: ITEMS_FIRST, lifetime_us, fastest_us, period: 0, leaves_waiting: false, leaves_due: false }
+        Self {
+            items: ITEMS_FIRST,
+            lifetime_us,
+            cuts: None,
+            unavoidable: None,
+            leaves_waiting: false,
+            leaves_due: false,
+        }
     }
 
     /// A budget that never restricts a request.
@@ -59,28 +74,48 @@ impl RequestBudget {
 
     /// Records that a request of `items` was answered or abandoned after `took_us`.
     pub(crate) fn measure(&mut self, items: usize, took_us: u64, now_us: u64) {
-        let (period, [_, current_us]) = (now_us / FASTEST_PERIOD_US, self.fastest_us);
-        self.fastest_us =
-            if period == self.period { [self.fastest_us[0], current_us.min(took_us)] } else { [current_us, took_us] };
-        self.period = period;
+        let is_recent = |trip: &RoundTrip| now_us.saturating_sub(trip.ended_us) < MEMORY_US;
+        self.unavoidable = self.unavoidable.filter(is_recent);
+        self.cuts = self.cuts.filter(|(first, _)| is_recent(first) && self.items < first.items);
         let target_us = self.target_us();
         if took_us > target_us {
-            // A small request says nothing about the size at which requests become slow.
-            if items > ITEMS_MIN {
-                let fitting = (items as u64).saturating_mul(target_us / 8 * 5) / took_us;
-                self.items = usize::try_from(fitting).unwrap_or(usize::MAX).clamp(ITEMS_MIN, self.items);
-            }
+            self.shrink_or_undo(RoundTrip { items, took_us, ended_us: now_us }, target_us);
         } else if self.leaves_waiting || self.leaves_due {
             self.items = self.items.saturating_add(if took_us < target_us / 3 { self.items } else { self.items / 8 });
         }
     }
 
-    /// The longest acceptable round trip. It allows for a slow disk or network, which smaller requests would not help.
-    ///
-    /// The allowance is less than what a cut of the budget saves. Otherwise the target would rise in every period.
+    fn shrink_or_undo(&mut self, slow: RoundTrip, target_us: u64) {
+        let is_small = slow.items <= 2 * ITEMS_MIN;
+        let is_as_slow =
+            |first: &RoundTrip| (is_small || slow.items <= first.items / 4) && slow.took_us >= first.took_us / 2;
+        let kept_items = match self.cuts {
+            // The request after the first cut proves nothing: it may queue behind the large requests of other nodes.
+            Some((first, 2..)) if is_as_slow(&first) => Some(first.items),
+            Some((_, 2..)) if is_small => Some(self.items),
+            None if self.items == ITEMS_MIN => Some(self.items),
+            _ => None,
+        };
+        if let Some(items) = kept_items {
+            (self.items, self.cuts, self.unavoidable) = (items, None, Some(slow));
+            return;
+        }
+        // A smaller request says nothing about the size at which requests become slow.
+        if slow.items > ITEMS_MIN {
+            let fitting = (slow.items as u64).saturating_mul(target_us / 8 * 5) / slow.took_us;
+            self.items = usize::try_from(fitting).unwrap_or(usize::MAX).clamp(ITEMS_MIN, self.items);
+            self.cuts.get_or_insert((slow, 0));
+        }
+        if let Some((_, count)) = &mut self.cuts {
+            *count = count.saturating_add(1);
+        }
+    }
+
+    /// The longest acceptable round trip. Where a delay is unavoidable, the leader works for most of a round trip only
+    /// if that is several times as long.
     fn target_us(&self) -> u64 {
-        let [previous_us, current_us] = self.fastest_us;
-        (previous_us.min(current_us) / 4).saturating_mul(5).clamp(self.lifetime_us / 20, self.lifetime_us / 4)
+        let unavoidable_us = self.unavoidable.map_or(0, |trip| trip.took_us);
+        unavoidable_us.saturating_mul(4).clamp(self.lifetime_us / 20, self.lifetime_us / 2)
     }
 }
 
@@ -106,9 +141,15 @@ mod tests {
         let (budget, took_us) = settled(RequestBudget::new(2_000_000), &mut now_us, 2_000);
         assert!((60_000..120_000).contains(&took_us), "{took_us}");
         let (budget, took_us) = settled(budget, &mut now_us, 150_000);
-        assert!(budget.items > 500 && took_us < 600_000, "{budget:?} in {took_us}");
+        assert!(budget.items > 500 && took_us < 1_200_000, "{budget:?} in {took_us}");
         let (_, took_us) = settled(budget, &mut now_us, 2_000);
         assert!(took_us < 120_000, "{took_us}");
+    }
+
+    #[test]
+    fn the_smallest_budget_grows_although_every_reply_is_slow() {
+        let budget = RequestBudget { items: ITEMS_MIN, ..RequestBudget::new(2_000_000) };
+        assert!(settled(budget, &mut 0, 150_000).0.items > 500);
     }
 
     #[test]
