@@ -19,9 +19,10 @@ use http::{Request, Uri, header};
 use http_body_util::Full;
 use jiff::Timestamp;
 use machine::{
-    Command, NOTES_LEVEL, Name, Registry, View, Wall,
+    Command, NOTES_LEVEL, Name, Registry, Wall,
     command::Precondition,
     key::{Key, KeyId, KeyOrigin},
+    tree::Tree,
 };
 use metrics::counter;
 use pki::{enrol::Registrar, sha256};
@@ -104,18 +105,15 @@ impl LeaderJob for KeyNotices {
     /// Sends notices as they fall due.
     async fn lead(mut self) {
         let mut pause = TICK;
-        // The view that was last scanned, and when the next notice is due.
-        let mut checked: Option<(Arc<View>, u64)> = None;
+        // The keys that were last scanned, and when the next notice is due. A whole view would keep old consumers alive.
+        let mut checked: Option<(Tree<Key>, u64)> = None;
         loop {
             sleep(pause).await;
             pause = TICK;
             let raft = self.registrar.raft();
             let view = raft.view();
             let now_ms = raft.time().wall.0;
-            if checked
-                .as_ref()
-                .is_some_and(|(then, next_ms)| now_ms < *next_ms && then.registry.keys.ptr_eq(&view.registry.keys))
-            {
+            if checked.as_ref().is_some_and(|(then, next_ms)| now_ms < *next_ms && then.ptr_eq(&view.registry.keys)) {
                 continue;
             }
             let (began, before_ms) = (Instant::now(), self.before_ms);
@@ -125,7 +123,7 @@ impl LeaderJob for KeyNotices {
             let Ok(due) = scanning.await else { continue };
             pause = TICK.max(began.elapsed() * SCAN_PART);
             let Some(last) = due.keys.last().copied() else {
-                checked = Some((view, due.next_ms));
+                checked = Some((view.registry.keys.clone(), due.next_ms));
                 continue;
             };
             // A message that was delivered but not recorded would be sent again by the next leader.

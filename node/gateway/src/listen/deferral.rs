@@ -46,7 +46,8 @@ fn defer(_: &TcpListener, _: c_int) -> bool {
     false
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
     use std::{io::Write, net::TcpStream};
