@@ -172,6 +172,11 @@ impl Http2Sender {
         }
     }
 
+    /// Whether a piece waits for room in the window.
+    pub(crate) const fn holds_piece(&self) -> bool {
+        self.waiting.is_some()
+    }
+
     /// Takes the next piece. [`Self::poll_queued`] must have been ready since the last one.
     pub(crate) fn push(&mut self, piece: Bytes, is_last: bool) {
         debug_assert!(self.waiting.is_none());

@@ -125,6 +125,11 @@ impl ServedStream {
         match sender.poll_body(body, cx) {
             Poll::Ready(SentBody::Complete | SentBody::Unwanted) => {}
             Poll::Ready(SentBody::Broken) => sender.reset(Reason::INTERNAL_ERROR),
+            // The body is not polled while the window is full. If the request outlived its revocation, its connection
+            // would be closed, together with the streams of other callers.
+            Poll::Pending if sender.holds_piece() && body.poll_cancelled(cx).is_ready() => {
+                sender.reset(Reason::INTERNAL_ERROR);
+            }
             Poll::Pending => return self.poll_stalled(cx),
         }
         Poll::Ready(())

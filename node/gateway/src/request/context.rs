@@ -147,7 +147,7 @@ impl Drop for RequestContext {
         let now_us = self.connection.worker.shared.clock.boot_us();
         self.record.settle(&self.connection.worker, now_us);
         if !self.record.finished && self.record.reason.is_empty() {
-            // A response that its client does not read is not polled, so its connection is closed instead.
+            // A response that its client does not read is not polled, so it is dropped instead.
             if self.is_cancelled() {
                 self.record.reason = crate::client::in_flight::CANCELLED;
             } else if self.connection.is_abandoned() || self.stream.as_deref().is_some_and(Stream::is_abandoned) {

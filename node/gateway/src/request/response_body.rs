@@ -66,6 +66,11 @@ impl ResponseBody {
         bytes
     }
 
+    /// Ready when the request is cancelled because its credential is no longer valid.
+    pub(crate) fn poll_cancelled(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.context.as_ref().map_or(Poll::Pending, |context| context.poll_cancelled(cx))
+    }
+
     fn finish(&mut self) {
         if let Some(mut context) = self.context.take() {
             context.record.finished = true;
@@ -175,9 +180,7 @@ impl ResponseBody {
                 self.finish();
                 Poll::Ready(None)
             }
-            Poll::Pending if self.context.as_ref().is_some_and(|context| context.poll_cancelled(cx).is_ready()) => {
-                self.cancel()
-            }
+            Poll::Pending if self.poll_cancelled(cx).is_ready() => self.cancel(),
             Poll::Pending => Poll::Pending,
         }
     }

@@ -295,6 +295,28 @@ async fn revocation_cancels_only_the_affected_http2_stream() {
     assert_eq!(next(&mut again).await, None);
 }
 
+/// A load balancer may carry the requests of several customers on one connection.
+#[tokio::test]
+async fn revoking_a_stalled_http2_stream_spares_its_connection() {
+    let mut feeding = Feeding::start().await;
+    let mut cluster = feeding.cluster().await;
+    let (gone, kept) = (cluster.create_key("acme", None, &[]).await, cluster.create_key("acme", None, &[]).await);
+    let stream = TcpStream::connect(cluster.address()).await.unwrap();
+    let handshake = h2::client::Builder::new().initial_window_size(0).handshake::<_, Bytes>(stream);
+    let (client, connection) = handshake.await.unwrap();
+    tokio::spawn(connection);
+    let mut begin = async |key: &Credential| {
+        let request = Request::get("http://api.test/x").header("x-api-key", key.text().as_str());
+        let (response, _) = client.clone().send_request(request.body(()).unwrap(), true).unwrap();
+        (soon("a response", response).await.unwrap().into_body(), feeding.feeds.recv().await.unwrap())
+    };
+    let ((mut stalled, _feed), _other) = (begin(&gone).await, begin(&kept).await);
+    cluster.revoke_key(gone.id()).await;
+    assert_eq!(cluster.gateway.status().in_flight, 1);
+    assert!(soon("the reset", stalled.data()).await.unwrap().unwrap_err().is_reset());
+    drop(begin(&kept).await);
+}
+
 /// New requests start continuously while keys are revoked. None of them may stay in flight.
 #[tokio::test]
 async fn requests_that_start_during_a_revocation_are_cancelled() {
