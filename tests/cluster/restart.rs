@@ -94,6 +94,8 @@ fn all_nodes_restart_in_any_order() {
     // The cluster also recovers from a graceful shutdown.
     for place in 1..=3 {
         assert_eq!(cluster.node_mut(place).stop(), Some(0));
+        let log = std::fs::read_to_string(cluster.node(place).config().with_file_name("run.err")).unwrap();
+        assert!(!log.contains("raft stopped"), "a clean stop is no error: {log}");
     }
     for place in [2, 1, 3] {
         cluster.node_mut(place).run();
