@@ -39,8 +39,8 @@ use std::{
 
 const RULE: Rule = Rule::Rate(Rate { tokens: 100_000, period_us: 1_000_000, burst: 100_000 });
 
-/// How long the gateway waits for tokens.
-const WAIT: Duration = Duration::from_millis(250);
+/// How long the gateway waits for tokens by default, less the usual age of its lease.
+const WAIT: Duration = Duration::from_millis(3_300);
 
 fn id(kind: &str, number: u64) -> BucketId {
     let subject = format!("{kind}-{number:012}").into_bytes().into();
@@ -189,7 +189,7 @@ async fn main() {
         let admitted = flood(&nodes, per_second, Duration::from_secs(seconds)).await;
         print!("{per_second} new callers/s: {} admitted/s", admitted / seconds);
         written.print();
-        tokio::time::sleep(2 * WAIT).await;
+        tokio::time::sleep(WAIT).await;
     }
     println!("terms: {}", nodes[0].local().term);
     for node in nodes {
