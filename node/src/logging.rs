@@ -19,10 +19,6 @@ use tracing_subscriber::{
 /// The crates that the log exporter itself uses. If their events were exported, each batch would cause another.
 const EXPORTERS: [&str; 6] = ["h2", "hyper", "hyper_util", "rustls", "tonic", "tower"];
 
-/// The modules in which openraft logs an error for each call after it has stopped. Peers keep calling a node while it
-/// shuts down, and the node itself reports a failure of Raft.
-const STOPPED_RAFT: [&str; 2] = ["openraft::raft::raft_inner", "openraft::raft::stream_append"];
-
 /// The folders that group a crate's modules. Released directives name the modules without them.
 const FOLDERS: [(&str, &[&str]); 2] = [
     ("quorate", &["command", "job", "ops", "service"]),
@@ -38,7 +34,7 @@ pub fn start(log: &LogOutputSettings, exported: Option<LogLayer>) {
         // openraft warns several times a second about each unreachable peer, which buries the node's own messages. To
         // see its output, name it in the level: `info,openraft=info`.
         filter = filter.with_target("openraft", level.min(LevelFilter::ERROR));
-        filter = filter.with_targets(STOPPED_RAFT.map(|target| (target, LevelFilter::OFF)));
+        filter = filter.with_targets(raft::STOPPED_LOG_TARGETS.map(|target| (target, LevelFilter::OFF)));
     }
     let layer = fmt::layer().with_writer(|| EventWriter(io::stderr())).with_ansi(false);
     let layer = match log.format {

@@ -11,3 +11,7 @@ pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod quiet;
 pub(crate) mod server;
+
+/// The log targets under which openraft reports an error for each call after it has stopped. Peers keep calling a node
+/// while it shuts down, and the node itself reports a failure of Raft.
+pub const STOPPED_LOG_TARGETS: [&str; 2] = ["openraft::raft::raft_inner", "openraft::raft::stream_append"];

@@ -63,7 +63,7 @@ mod tenancies;
 mod timing;
 mod types;
 
-pub use adapt::server::RaftService;
+pub use adapt::{STOPPED_LOG_TARGETS, server::RaftService};
 pub use codec::first_layout::FirstLayoutInitialize;
 pub use digest::Digest;
 pub use environment::{DiskPause, Environment, SimulatedEnvironment};
