@@ -18,7 +18,7 @@ pub use token::{ASSERTION_SCHEME, KnownToken, TokenCache};
 
 use crate::{
     decide::{AccessRequest, Rules},
-    pending::PendingCredential,
+    pending::{PendingCredential, ResolvedCredentials},
     problem::{ProblemType, Rejection},
 };
 use http::{HeaderMap, HeaderName};
@@ -27,7 +27,11 @@ use machine::{
     consumer::Consumer,
     key::{Key, KeyId, KeyOrigin, Secret},
 };
-use resources::{compile::CompiledRoute, document::Method, key_header::KeyHeader};
+use resources::{
+    compile::{Compiled, CompiledRoute},
+    document::Method,
+    key_header::KeyHeader,
+};
 use std::{fmt, sync::Arc};
 use tokens::TokenError;
 
@@ -396,6 +400,28 @@ impl CredentialRef {
             Self::Token { known, .. } => Some(known),
             _ => None,
         })
+    }
+
+    /// Checks a credential that was accepted earlier: against a newer view, the latest introspection and the time.
+    /// Returns its current state, or `None` if it is no longer valid. `changed` has the resources if an issuer may have
+    /// changed since.
+    #[must_use]
+    pub fn confirmed(
+        &self,
+        view: &View,
+        changed: Option<&Compiled>,
+        resolved: &ResolvedCredentials,
+        now: Wall,
+    ) -> Option<Self> {
+        let is_trusted = changed.is_none_or(|compiled| self.tokens().all(|known| known.is_trusted(compiled)));
+        self.renewed(view, now).filter(|renewed| is_trusted && !renewed.has_ended(view, resolved, now))
+    }
+
+    /// The part of [`Self::confirmed`] that can change without a new view: whether the credential has expired, or its
+    /// issuer has withdrawn it.
+    #[must_use]
+    pub fn has_ended(&self, view: &View, resolved: &ResolvedCredentials, now: Wall) -> bool {
+        self.not_after(view).is_some_and(|end| now >= end) || self.tokens().any(|known| resolved.is_withdrawn(known))
     }
 
     /// Checks the credential against a newer view. Returns its state in that view, or `None` if it is no longer valid.

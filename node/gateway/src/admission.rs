@@ -1,7 +1,8 @@
 //! Decides whether a request may pass: load shedding, suspensions, authorization and limits.
 //!
 //! Admission takes a worker, the [`facts`] of a request and its [`record`], and never a client connection. A request is
-//! admitted by [`authorize::authorize`] and then [`charge`].
+//! admitted by [`authorize::authorize`] and then [`charge`]. If it waits after the first, [`standing`] decides whether
+//! it may go on.
 
 pub(crate) mod authorize;
 pub(crate) mod cost;
@@ -11,6 +12,7 @@ pub(crate) mod isolation;
 pub(crate) mod limit;
 pub(crate) mod record;
 pub(crate) mod shed;
+pub(crate) mod standing;
 pub(crate) mod suspension;
 pub(crate) mod trace_notes;
 
@@ -44,7 +46,7 @@ pub(crate) async fn charge(
                 record.limited.amounts =
                     CallerAmounts::of(worker, access.limits, registry, access.identity.as_ref(), &traits);
             }
-            limit::limit(worker, facts, record, access.limits, &traits, access.guard.as_ref()).await?
+            limit::limit(worker, facts, record, access, &traits).await?
         }
     };
     record.admit(worker);

@@ -27,16 +27,10 @@ use crate::{
     message::ResponseContent,
     request::{context::RequestContext, grpc, response_body::ResponseBody, upload::upload},
 };
-use access::{
-    PendingCredential,
-    problem::{ProblemType, Rejection},
-};
+use access::{PendingCredential, problem::Rejection};
 use http::{Response, StatusCode, request::Parts};
 use screen::Screened;
 use std::{pin::pin, sync::Arc};
-
-/// Maximum credential checks that one request waits for. A route can accept tokens from several issuers.
-const CHECKS_MAX: u8 = 4;
 
 /// Takes one request through all its stages. The context records the outcome when it is dropped, after the response has
 /// been sent or the client has disconnected.
@@ -136,7 +130,7 @@ async fn pass(
 }
 
 /// Waits for the `pending` check of a credential or, without one, reads the credential from the body. Then reads the
-/// clock, the lease and the view again. A request waits for [`CHECKS_MAX`] checks and for one body at most.
+/// clock, the lease and the view again. A request waits for one body at most.
 async fn wait_for_credential(
     context: &mut RequestContext,
     pending: Option<Box<PendingCredential>>,
@@ -145,10 +139,9 @@ async fn wait_for_credential(
     incoming: &mut Option<ClientBody>,
 ) -> Result<(), Rejection> {
     match pending {
-        Some(_) if *checks >= CHECKS_MAX => return Err(Rejection::new(ProblemType::Overloaded, "credential-rounds")),
         Some(pending) => {
-            *checks += 1;
-            credential::resolve(&context.connection.worker, &context.facts, &mut context.record, *pending).await?;
+            credential::resolve(&context.connection.worker, &context.facts, &mut context.record, *pending, checks)
+                .await?;
         }
         None => token_exchange::read(context, parts, incoming).await?,
     }
@@ -178,7 +171,7 @@ async fn fetch(
     let (wants_websocket, mut fetch) = (outgoing.wants_websocket, None);
     if let Some(question) = routed.cache_question(pool, parts).filter(|_| body.is_empty() && !wants_websocket) {
         // Boxed so that the future stays small on routes without a cache.
-        match Box::pin(caching::find(context, question, routed.access.guard.as_ref())).await? {
+        match Box::pin(caching::find(context, question, routed.waiting_request())).await? {
             CacheDecision::Fetch(found) => fetch = Some(found),
             CacheDecision::Answer(mut stored) => {
                 routed.map_urls(context, stored.headers_mut());

@@ -20,8 +20,8 @@ mod refresh;
 
 use crate::{
     action::header_rules::ForwardedKey,
-    admission::trace_notes::TracedStage,
-    client::in_flight::{RevocationGuard, unless_cancelled},
+    admission::{standing::WaitingRequest, trace_notes::TracedStage},
+    client::in_flight::unless_cancelled,
     forward::UpstreamPool,
     io::held::HeldBytes,
     message::ResponseContent,
@@ -132,14 +132,14 @@ pub(crate) struct CacheFillContext {
 pub(crate) async fn find(
     context: &mut RequestContext,
     question: CacheLookup<'_>,
-    guard: Option<&RevocationGuard>,
+    waiting: Option<WaitingRequest<'_>>,
 ) -> Result<CacheDecision, Rejection> {
     let worker = Arc::clone(&context.connection.worker);
     let cache = &worker.shared.cache;
     let is_masked = context.record.masks.bodies != 0;
     let (own, shared) = audience::keys(&cache.keys, &question, is_masked);
     let CacheLookup { route, pool, target, forwarded_key, method, uri, headers, .. } = question;
-    let Some(rules) = &route.cache else {
+    let (Some(rules), Some(waiting)) = (&route.cache, waiting) else {
         return Err(Rejection::new(ProblemType::RouteUnavailable, "the route has no cache"));
     };
     let wishes = RequestDirectives::of(headers);
@@ -229,7 +229,9 @@ pub(crate) async fn find(
             FlightRole::Wait(progress) => {
                 waits += 1;
                 context.enter(TracedStage::Cache);
-                match unless_cancelled(guard, pin!(flights::ended(progress))).await? {
+                let result = unless_cancelled(waiting.access.guard.as_ref(), pin!(flights::ended(progress))).await?;
+                context.confirm(waiting).await?;
+                match result {
                     FlightResult::Failed(problem, reason) => {
                         let replaced =
                             stale.and_then(|stale| serve_stale_on_error(context, &stale, own_conditions, now_ms));

@@ -3,7 +3,7 @@
 
 use crate::{
     action::mirror::MirroredRequest,
-    admission::{limit::LimitsPassed, trace_notes::TracedStage},
+    admission::{limit::LimitsPassed, standing::WaitingRequest, trace_notes::TracedStage},
     forward::{
         NO_ANSWER_IN_TIME, UpstreamHead, UpstreamResponse,
         body::UploadBody,
@@ -44,6 +44,8 @@ pub(crate) struct UpstreamRequest<'r> {
     pub(crate) is_timeout_shortened: bool,
     /// The copy to send to a mirror upstream.
     pub(crate) mirrored: Option<Box<MirroredRequest>>,
+    /// Set if the request must be decided again after a wait for the upstream's addresses or for its turn.
+    pub(crate) waiting: Option<WaitingRequest<'r>>,
 }
 
 /// Sends a request and waits for the response head.
@@ -90,7 +92,10 @@ pub(crate) async fn forward(
         }
         None => None,
     };
-    if place.is_some() {
+    if place.is_some() || found.is_some() {
+        if let Some(waiting) = request.waiting {
+            context.confirm(waiting).await?;
+        }
         // Time spent in the queue or on connecting does not count against the response timeout.
         watch.rearm(response_timeout);
     }

@@ -6,7 +6,10 @@ use crate::{
         header_rules::ForwardedKey,
         public_url::PublicUrl,
     },
-    admission::authorize::{AuthorizedRequest, UNREADABLE},
+    admission::{
+        authorize::{AuthorizedRequest, UNREADABLE},
+        standing::WaitingRequest,
+    },
     client::{client_body::ClientBody, in_flight::unless_cancelled},
     filter::FilterContext,
     forward::{self, UploadBody, UpstreamPool},
@@ -45,6 +48,8 @@ pub(crate) struct RoutedRequest<'s> {
     pub(crate) forwarded_key: Option<Box<ForwardedKey>>,
     /// The headers that `forward_auth` copies from its service's response.
     pub(crate) copied: Option<Box<HeaderMap>>,
+    /// The client's headers, if the request can wait after a stage has changed them.
+    arrived: Option<Box<HeaderMap>>,
 }
 
 impl<'s> RoutedRequest<'s> {
@@ -77,6 +82,7 @@ impl<'s> RoutedRequest<'s> {
             public_url: None,
             forwarded_key: None,
             copied: None,
+            arrived: None,
         };
         if !matches!(route.upstream, Ok(None)) {
             let choice = || match route.split_by() {
@@ -87,6 +93,10 @@ impl<'s> RoutedRequest<'s> {
             };
             let pool = state.pool(&snapshot.view.registry, choice).ok_or(UNREADABLE)?;
             routed.pool = Some(pool);
+            let may_queue = pool.targets().throttle().is_some() || pool.upstream().targets.is_empty();
+            if may_queue || state.filters.inspects() || route.cache.is_some() {
+                routed.arrived = Some(Box::new(parts.headers.clone()));
+            }
             if route.forwards_key() {
                 routed.forwarded_key = ForwardedKey::of(&routed.access, pool.upstream(), &parts.headers);
             }
@@ -98,6 +108,12 @@ impl<'s> RoutedRequest<'s> {
 
     pub(crate) fn caller(&self) -> Option<&Caller> {
         self.access.identity.as_ref().map(|identity| &identity.caller)
+    }
+
+    /// What is needed to decide the request again after a wait for a filter, the cache or its turn at the upstream.
+    /// `None` if its route has none of these.
+    pub(crate) fn waiting_request(&self) -> Option<WaitingRequest<'_>> {
+        Some(WaitingRequest { access: &self.access, headers: self.arrived.as_deref()? })
     }
 
     /// Rejects a body whose declared length is over the limit.
@@ -161,9 +177,13 @@ impl<'s> RoutedRequest<'s> {
     ) -> Result<(), Rejection> {
         context.record.withhold_admission(Stage::Validate);
         let is_grpc = self.is_grpc(context);
-        let cx = FilterContext::new(context, self.access.route);
-        let filtering = pin!(self.access.state.filters.request(cx, (&self.authority, is_grpc), parts, body));
-        unless_cancelled(self.access.guard.as_ref(), filtering).await?
+        {
+            let cx = FilterContext::new(context, self.access.route);
+            let filtering = pin!(self.access.state.filters.request(cx, (&self.authority, is_grpc), parts, body));
+            unless_cancelled(self.access.guard.as_ref(), filtering).await??;
+        }
+        // A client can hold back the end of its body until its access is gone.
+        context.confirm(self.waiting_request().ok_or(UNREADABLE)?).await
     }
 
     /// The cache lookup for this request, or `None` if it cannot be served from the cache. `parts` is the head for the

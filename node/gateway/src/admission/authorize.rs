@@ -10,13 +10,15 @@ use crate::{
     },
 };
 use access::{
-    Access, CredentialLocation, Identity, PendingCredential, Rules, Stage,
+    Access, AccessRequest, CredentialLocation, Identity, PendingCredential, Rules, Stage,
     problem::{ProblemType, Rejection},
     target::RequestTarget,
 };
 use http::HeaderMap;
-use machine::suspension::Suspended;
+use machine::{Wall, suspension::Suspended};
+use parking_lot::Mutex;
 use resources::{compile::CompiledRoute, document::Destination, subject::SubjectInputs};
+use tokens::dpop::Replays;
 
 /// The rejection for a route that this release cannot serve.
 pub(crate) const UNREADABLE: Rejection =
@@ -65,40 +67,12 @@ pub(crate) fn authorize<'s>(
     target: &RequestTarget<'_>,
     headers: &HeaderMap,
 ) -> Result<AuthorizedRequest<'s>, Unauthorized> {
-    let request = facts.access_request(target, headers);
-    let has_lease = record.has_lease || isolation::waives_lease(worker, record, &request)?;
-    let rules = Rules {
-        view: &snapshot.view,
-        compiled: &snapshot.plan.compiled,
-        cache: Some(&snapshot.plan.decisions),
-        keys: Some(&snapshot.keys),
-        tokens: Some(&worker.tokens),
-        resolved: Some(&worker.shared.resolver.known),
-        proofs: Some(&worker.shared.proofs),
-        is_exchange: facts.exchange.is_some(),
-        has_lease,
-    };
-    let (route, identity, credential) = match access::decide(rules, request, || worker.shared.clock.time().wall) {
-        Ok(Access { route, identity, credential, .. }) => (route, identity, credential),
-        Err(mut denied) => {
-            let pending = denied.pending.take();
-            let rejection = record.denied(worker, *denied);
-            return Err(match pending {
-                Some(pending) => Unauthorized::Unresolved(pending),
-                None if brings_credential(facts, record, &rejection) => Unauthorized::Unread,
-                None => Unauthorized::Rejected(suspension::check_caller(worker, record).err().unwrap_or(rejection)),
-            });
-        }
-    };
-    record.stage = Stage::Authorize;
-    record.route = Some(route.index);
+    let (request, shared) = (facts.access_request(target, headers), &worker.shared);
+    let Access { route, identity, credential, .. } =
+        permit(worker, facts, record, snapshot, request, &shared.proofs, || shared.clock.time().wall)?;
     record.masks = ActiveMasks::of(&snapshot.view, route, identity.as_ref(), &request);
-    if let Some(identity) = &identity {
-        record.identified(worker, identity);
-        suspension::check_caller(worker, record)?;
-        if snapshot.plan.compiled.watches_callers {
-            note_caller(worker, facts, record);
-        }
+    if identity.is_some() && snapshot.plan.compiled.watches_callers {
+        note_caller(worker, facts, record);
     }
     // From here on, every revocation check on this worker finds the request. There is no await between reading the view
     // and this point.
@@ -115,6 +89,54 @@ pub(crate) fn authorize<'s>(
         return Err(UNREADABLE.into());
     };
     Ok(AuthorizedRequest { route, state, limits, identity, credential, guard })
+}
+
+/// Whether the lease, the credential, the policies and the suspensions of `record`'s view permit a request. This decides
+/// it on arrival, and [again](super::standing) after each wait.
+///
+/// # Errors
+/// If the request is rejected or cannot be decided yet.
+#[inline(always)]
+pub(super) fn permit<'s>(
+    worker: &'s Worker,
+    facts: &AdmissionFacts,
+    record: &mut AccessRecord,
+    snapshot: &'s Snapshot,
+    request: AccessRequest<'_>,
+    proofs: &'s Mutex<Replays>,
+    now: impl Fn() -> Wall,
+) -> Result<Access<'s>, Unauthorized> {
+    let has_lease = record.has_lease || isolation::waives_lease(worker, record, &request)?;
+    let rules = Rules {
+        view: &snapshot.view,
+        compiled: &snapshot.plan.compiled,
+        cache: Some(&snapshot.plan.decisions),
+        keys: Some(&snapshot.keys),
+        tokens: Some(&worker.tokens),
+        resolved: Some(&worker.shared.resolver.known),
+        proofs: Some(proofs),
+        is_exchange: facts.exchange.is_some(),
+        has_lease,
+    };
+    let access = match access::decide(rules, request, now) {
+        Ok(access) => access,
+        Err(mut denied) => {
+            let pending = denied.pending.take();
+            let rejection = record.denied(worker, *denied);
+            return Err(match pending {
+                Some(pending) => Unauthorized::Unresolved(pending),
+                None if brings_credential(facts, record, &rejection) => Unauthorized::Unread,
+                None => Unauthorized::Rejected(suspension::check_caller(worker, record).err().unwrap_or(rejection)),
+            });
+        }
+    };
+    record.stage = Stage::Authorize;
+    record.route = Some(access.route.index);
+    if let Some(identity) = &access.identity {
+        record.identified(worker, identity);
+        suspension::check_caller(worker, record)?;
+    }
+    Ok(access)
 }
 
 impl AuthorizedRequest<'_> {

@@ -8,10 +8,16 @@ use crate::{
         worker::Worker,
     },
 };
-use access::{PendingCredential, problem::Rejection};
+use access::{
+    PendingCredential,
+    problem::{ProblemType, Rejection},
+};
 use tokio::time::timeout;
 
-/// Waits until the pending check of a request's credential has completed.
+/// Maximum credential checks that one decision waits for. A route can accept tokens from several issuers.
+const CHECKS_MAX: u8 = 4;
+
+/// Waits until the pending check of a request's credential has completed. `checks` counts these waits.
 ///
 /// # Errors
 /// If the check cannot be done now. That says nothing about the validity of the credential.
@@ -20,7 +26,12 @@ pub(crate) async fn resolve(
     facts: &AdmissionFacts,
     record: &mut AccessRecord,
     pending: PendingCredential,
+    checks: &mut u8,
 ) -> Result<(), Rejection> {
+    if *checks >= CHECKS_MAX {
+        return Err(Rejection::new(ProblemType::Overloaded, "credential-rounds"));
+    }
+    *checks += 1;
     let mut settled = begin(&worker.shared, &record.snapshot.view, facts.counted_client(), pending)?;
     record.enter(worker, TracedStage::Authenticate);
     let resolved = match timeout(WAIT_MAX, settled.wait_for(Option::is_some)).await {

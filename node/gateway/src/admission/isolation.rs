@@ -3,16 +3,15 @@
 
 use crate::{
     admission::{facts::AdmissionFacts, record::AccessRecord},
-    state::worker::{CurrentView, Shared, Worker},
+    state::worker::{Shared, Worker},
 };
 use access::{
-    AccessRequest, Rules,
+    AccessRequest,
     problem::{ProblemType, Rejection},
     target::{self, RequestTarget},
 };
-use http::{HeaderMap, HeaderValue, Uri, header::HOST};
+use http::{HeaderMap, HeaderValue, Uri, header::HOST, uri::Authority};
 use machine::View;
-use parking_lot::Mutex;
 use resources::compile::CompiledRoute;
 use std::time::Duration;
 use strict_http::path::{self, Canonical};
@@ -27,6 +26,13 @@ pub(crate) struct OptOuts {
 }
 
 impl OptOuts {
+    /// Adds the opt-outs that a later check relied on.
+    pub(super) fn include(&mut self, other: Self) {
+        self.when_isolated |= other.when_isolated;
+        self.when_unavailable |= other.when_unavailable;
+        self.serve_isolated |= other.serve_isolated;
+    }
+
     /// Their names in the access log and in metrics.
     pub(crate) fn names(self) -> impl Iterator<Item = &'static str> {
         let all = [
@@ -66,18 +72,24 @@ pub(crate) async fn wait_for_lease(
 ) {
     let (shared, snapshot) = (&worker.shared, &record.snapshot);
     let (outage, lease) = (shared.settings.allowances.outage(), &shared.settings.lease);
-    let (compiled, left) = (&snapshot.plan.compiled, outage.patience_left(lease));
-    if left.is_zero() {
+    let compiled = &snapshot.plan.compiled;
+    if outage.patience_left(lease).is_zero() {
         return;
     }
     let index = target_of(&facts.uri, headers)
         .and_then(|target| target::find(compiled, &facts.access_request(&target, headers)).ok());
     let Some(route) = index.and_then(|index| compiled.routes.get(index)) else { return };
     if opt_out(shared, &snapshot.view, route).is_err() {
-        outage.wait_for_lease(lease, Instant::now() + route.allowance_wait.map_or(left, |wait| wait.min(left))).await;
+        outage.wait_for_lease(lease, lease_deadline(shared, route)).await;
         record.limited.waited_us = shared.clock.boot_us().saturating_sub(record.began_us);
         record.renew(worker);
     }
+}
+
+/// When a wait for a lease that begins now ends.
+pub(super) fn lease_deadline(shared: &Shared, route: &CompiledRoute) -> Instant {
+    let left = shared.settings.allowances.outage().patience_left(&shared.settings.lease);
+    Instant::now() + route.allowance_wait.map_or(left, |wait| wait.min(left))
 }
 
 /// Whether a request that began without a lease is decided as if there were one. If no route matches, the defaults
@@ -100,56 +112,15 @@ pub(crate) fn waives_lease(
     Ok(true)
 }
 
-/// Checks a request again after it has waited: the clock, then the lease, then the view.
-///
-/// # Errors
-/// If the request would be rejected were it to arrive now.
-pub(crate) fn check_again(
-    worker: &Worker,
-    facts: &AdmissionFacts,
-    record: &mut AccessRecord,
-    headers: &HeaderMap,
-) -> Result<(), Rejection> {
-    let shared = &worker.shared;
-    let CurrentView { has_lease, snapshot, .. } = worker.current_view();
-    let mut route = record.route();
-    if snapshot.view.registry.revision != record.snapshot.view.registry.revision
-        && let Some(target) = target_of(&facts.uri, headers)
-    {
-        // The first decision has recorded the request's proof of possession, which is not a replay of itself.
-        let proofs = Mutex::default();
-        let rules = Rules {
-            view: &snapshot.view,
-            compiled: &snapshot.plan.compiled,
-            cache: Some(&snapshot.plan.decisions),
-            keys: Some(&snapshot.keys),
-            tokens: Some(&worker.tokens),
-            resolved: Some(&shared.resolver.known),
-            proofs: Some(&proofs),
-            is_exchange: facts.exchange.is_some(),
-            has_lease: true,
-        };
-        let request = facts.access_request(&target, headers);
-        match access::decide(rules, request, || shared.clock.time().wall) {
-            Ok(access) => route = snapshot.plan.compiled.routes.get(access.route.index).map(|route| &**route),
-            // The credential was resolved for this request, and has only left the cache.
-            Err(denied) if denied.pending.is_some() => {}
-            Err(denied) => return Err(denied.rejection),
-        }
-    }
-    if let Some(route) = route.filter(|_| !has_lease) {
-        record.opt_outs = opt_out(shared, &snapshot.view, route)?;
-    }
-    Ok(())
-}
-
 /// The host and path that select the route. [`crate::pipeline::screen`] validates them.
-fn target_of<'r>(uri: &'r Uri, headers: &'r HeaderMap) -> Option<RequestTarget<'r>> {
-    let authority = uri.authority().map(|authority| authority.as_str()).or_else(|| headers.get(HOST)?.to_str().ok())?;
+pub(super) fn target_of<'r>(uri: &'r Uri, headers: &'r HeaderMap) -> Option<RequestTarget<'r>> {
+    let field = headers.get(HOST);
+    // HTTP/1.0 may omit the host.
+    let text = uri.authority().map(Authority::as_str).or_else(|| field?.to_str().ok()).unwrap_or_default();
     let Canonical { path, holds } = path::canonical(uri.path()).ok()?;
     Some(RequestTarget {
-        authority: HeaderValue::from_static(""),
-        host: target::host_of(authority)?,
+        authority: field.cloned().or_else(|| HeaderValue::from_str(text).ok())?,
+        host: target::host_of(text).unwrap_or_default(),
         path,
         query: uri.query(),
         holds,

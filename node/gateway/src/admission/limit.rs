@@ -21,8 +21,7 @@ pub(crate) use messages::MessageLimits;
 pub(crate) use metered::HeldCost;
 
 use crate::{
-    admission::{facts::AdmissionFacts, record::AccessRecord},
-    client::in_flight::RevocationGuard,
+    admission::{authorize::AuthorizedRequest, facts::AdmissionFacts, record::AccessRecord},
     state::{
         failures::LimitRejection,
         limit::{
@@ -99,23 +98,21 @@ pub(super) fn unlimited(limits: &RouteLimits) -> Option<LimitsPassed> {
     limits.is_empty().then_some(LimitsPassed(()))
 }
 
-/// Charges a request to its limits, or rejects it. `guard` cancels the wait if the credential becomes invalid.
+/// Charges a request to its limits, or rejects it.
 pub(crate) async fn limit(
     worker: &Worker,
     facts: &AdmissionFacts,
     record: &mut AccessRecord,
-    limits: &RouteLimits,
+    access: &AuthorizedRequest<'_>,
     traits: &SubjectInputs<'_>,
-    guard: Option<&RevocationGuard>,
 ) -> Result<LimitsPassed, Rejection> {
+    let limits = access.limits;
     record.stage = Stage::Limit;
     if record.call.is_some() {
         let reserved = match metered::reserve(record, worker, limits, traits) {
             ReserveAttempt::Decided(decided) => decided,
             // Boxed so that the future stays small for requests that do not wait.
-            ReserveAttempt::Waits(parts) => {
-                Box::pin(metered::wait(worker, facts, record, limits, traits, parts, guard)).await
-            }
+            ReserveAttempt::Waits(parts) => Box::pin(metered::wait(worker, facts, record, access, traits, parts)).await,
         };
         return reserved.map(LimitsPassed);
     }
@@ -123,7 +120,7 @@ pub(crate) async fn limit(
     let spent = match attempt.spend(&mut record.limited.statuses) {
         ChargeResult::Dry(parts) => {
             // Boxed so that the future stays small for requests that do not wait.
-            let waited = Box::pin(waiting::wait(worker, facts, record, limits, traits.headers, &parts, guard)).await;
+            let waited = Box::pin(waiting::wait(worker, facts, record, access, traits.headers, &parts)).await;
             let obtained = waited.inspect_err(|_| record.limited.statuses.clear())?;
             let now_us = worker.shared.clock.boot_us();
             let spent = attempt.judge_obtained(&obtained, &parts, now_us, &mut record.limited.statuses);

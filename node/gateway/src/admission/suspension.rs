@@ -7,7 +7,6 @@
 
 use crate::{
     admission::{facts::AdmissionFacts, record::AccessRecord},
-    client::in_flight::CANCELLED,
     state::{rejections::RejectedRequest, worker::Worker},
 };
 use access::{
@@ -133,9 +132,10 @@ pub(crate) fn count_rejection(
         return;
     }
     let kind = match rejection.problem {
-        // A request cancelled in flight had a valid credential when it arrived, so it does not count.
-        ProblemType::Unauthenticated if rejection.reason != CANCELLED => RejectionKind::Unauthenticated,
         ProblemType::Forbidden if record.stage == Stage::Firewall => RejectionKind::Firewall,
+        // The caller lost its access after the request had arrived and was authorized.
+        ProblemType::Unauthenticated | ProblemType::Forbidden if record.selected_limits.is_some() => return,
+        ProblemType::Unauthenticated => RejectionKind::Unauthenticated,
         ProblemType::Forbidden => RejectionKind::Forbidden,
         _ => return,
     };

@@ -102,15 +102,21 @@ impl RequestsInFlight {
 
     /// Cancels the requests whose credentials are invalid in this view. Returns how many. `changed` has the resources, if
     /// an issuer has changed since the last check.
-    pub(crate) fn check(&self, view: &View, changed: Option<&Compiled>, now: Wall) -> usize {
+    pub(crate) fn check(
+        &self,
+        view: &View,
+        changed: Option<&Compiled>,
+        resolved: &ResolvedCredentials,
+        now: Wall,
+    ) -> usize {
         self.cancel(|place| {
             if place.certificate.is_some_and(|sha256| view.registry.is_certificate_revoked(&sha256)) {
                 return true;
             }
             let Some(credential) = &mut place.credential else { return false };
-            let Some(renewed) = credential.renewed(view, now) else { return true };
+            let Some(renewed) = credential.confirmed(view, changed, resolved, now) else { return true };
             *credential = renewed;
-            changed.is_some_and(|compiled| credential.tokens().any(|known| !known.is_trusted(compiled)))
+            false
         })
     }
 
@@ -125,8 +131,7 @@ impl RequestsInFlight {
         let mut introspected = Vec::new();
         let cancelled = self.cancel(|place| {
             let Some(credential) = &place.credential else { return false };
-            let has_ended = credential.not_after(view).is_some_and(|end| now >= end)
-                || credential.tokens().any(|known| resolved.is_withdrawn(known));
+            let has_ended = credential.has_ended(view, resolved, now);
             introspected.extend(credential.tokens().filter(|known| !has_ended && known.is_introspected()).cloned());
             has_ended
         });

@@ -12,7 +12,7 @@ use crate::{
         proxy::{self, UpstreamRequest},
         routed::RoutedRequest,
     },
-    admission::{authorize::UNREADABLE, isolation, limit::LimitsPassed},
+    admission::{authorize::UNREADABLE, limit::LimitsPassed, standing::WaitingRequest},
     client::in_flight::unless_cancelled,
     forward::{
         self, UploadBody, UpstreamPool,
@@ -113,7 +113,7 @@ pub(super) async fn check(
     }
     service.admitted.increment(1);
     // The guard does not cover a route with `on_revoke: finish`, a changed policy, or a lease that expired meanwhile.
-    isolation::check_again(&context.connection.worker, &context.facts, &mut context.record, &parts.headers)?;
+    context.confirm(WaitingRequest { access: &routed.access, headers: &parts.headers }).await?;
     if !settings.copy_headers.is_empty() {
         routed.copied = Some(Box::new(supplied));
     }
@@ -182,6 +182,7 @@ async fn ask(
         response_timeout,
         is_timeout_shortened: false,
         mirrored: None,
+        waiting: None,
     };
     let mut answer =
         proxy::forward(context, pool, &mut request, passed).await.map_err(|rejection| match rejection.problem {

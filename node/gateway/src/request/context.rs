@@ -6,7 +6,7 @@ use super::{
     tunnel::{NegotiatedUpgrade, StreamUpgrade},
 };
 use crate::{
-    admission::{facts::AdmissionFacts, record::AccessRecord},
+    admission::{facts::AdmissionFacts, record::AccessRecord, standing::WaitingRequest},
     client::{in_flight::RevocationGuard, stream::Stream},
     forward::balance::affinity,
     forward::{Upload, headers},
@@ -14,7 +14,7 @@ use crate::{
     message::encode::NegotiatedCoding,
     request::connection::Connection,
 };
-use access::FieldsSeen;
+use access::{FieldsSeen, problem::Rejection};
 use http::{header, request::Parts};
 use resources::document::{HeaderChanges, Priority};
 use smallvec::SmallVec;
@@ -107,6 +107,11 @@ impl RequestContext {
     /// See [`AdmissionFacts::counted_client`].
     pub(crate) fn counted_client(&self) -> Option<IpAddr> {
         self.facts.counted_client()
+    }
+
+    /// See [`WaitingRequest::confirm`]. Boxed so that the futures of requests that do not wait stay small.
+    pub(crate) async fn confirm(&mut self, waiting: WaitingRequest<'_>) -> Result<(), Rejection> {
+        Box::pin(waiting.confirm(&self.connection.worker, &self.facts, &mut self.record)).await
     }
 
     /// Whether the request was cancelled because its credential is no longer valid.

@@ -50,7 +50,8 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
                 let is_same = issuers.iter().map(Arc::as_ptr).eq(compiled.issuers.iter().map(Arc::as_ptr));
                 issuers.clone_from(&compiled.issuers);
                 let changed = (!is_same).then_some(compiled);
-                let cancelled = worker.in_flight.check(&published.view, changed, worker.shared.clock.time().wall);
+                let (resolved, now) = (&worker.shared.resolver.known, worker.shared.clock.time().wall);
+                let cancelled = worker.in_flight.check(&published.view, changed, resolved, now);
                 end(&worker, cancelled).await;
                 let _ = done.send(());
             }

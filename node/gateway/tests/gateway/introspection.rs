@@ -21,15 +21,15 @@ use zeroize::Zeroizing;
 
 /// An issuer that accepts every token that starts with `good`, and counts its calls.
 #[derive(Debug, Default)]
-struct Issuer {
+pub struct Issuer {
     asked: AtomicUsize,
-    is_down: AtomicBool,
-    has_revoked: AtomicBool,
+    pub is_down: AtomicBool,
+    pub has_revoked: AtomicBool,
 }
 
 /// The introspector through which the gateway calls the issuer.
 #[derive(Debug)]
-struct Asked(Arc<Issuer>);
+pub struct Asked(pub Arc<Issuer>);
 
 impl TokenIntrospector for Asked {
     fn ask(

@@ -3,7 +3,13 @@
 use crate::harness::*;
 use allowances::Lease;
 use http::Request;
+use session::lease::LeaseKeeper;
 use std::sync::Arc;
+
+/// Makes a lease expire at this boot clock time, which may have passed.
+pub fn set_lease(lease: &Lease, until_us: u64) {
+    LeaseKeeper::default().granted(lease, 0, until_us, 0);
+}
 
 async fn cluster(lease: Lease, defaults: &str) -> (Cluster, Upstream) {
     let upstream = Upstream::echo().await;

@@ -57,4 +57,5 @@ mod upstream_connections;
 mod upstream_logins;
 mod upstreams;
 mod validation;
+mod waits;
 mod websockets;

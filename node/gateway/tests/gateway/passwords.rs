@@ -24,7 +24,7 @@ async fn start(upstream: &Upstream) -> Cluster {
     Cluster::start(&text).await
 }
 
-async fn create(cluster: &mut Cluster, id: u8, user: &str, password: &str) -> KeyId {
+pub async fn create(cluster: &mut Cluster, id: u8, user: &str, password: &str) -> KeyId {
     let id = KeyId([id; 10]);
     let (consumer, scopes) = (Name::new("acme").unwrap(), BTreeSet::new());
     let (user, hash) = (user.to_owned(), password::hash(id, password.as_bytes()).unwrap());

@@ -263,7 +263,7 @@ fn a_route_with_several_issuers_reports_the_error_of_the_tokens_own() {
 #[tokio::test]
 async fn a_bound_token_needs_a_new_proof_for_each_request() {
     let upstream = Upstream::echo().await;
-    let cluster = start(&upstream).await;
+    let mut cluster = start(&upstream).await;
     let mut client = Client::connect(cluster.address()).await;
     let holder = Signer::new();
     let jwk = holder.jwk("p256");
@@ -297,6 +297,22 @@ async fn a_bound_token_needs_a_new_proof_for_each_request() {
     assert_eq!(told("DPoP", &bound, &[&proof("4", "GET"), &proof("5", "GET")]).await, wrong_proof);
     assert_eq!(told("DPoP", &token(json!({})), &[&proof("6", "GET")]).await, wrong_proof, "it is bound to no key");
     assert_eq!(told("Bearer", &bound, &[&proof("7", "GET")]).await, r#"Bearer error="invalid_token""#);
+
+    // A request that is decided again after a wait is not a replay of itself.
+    let validated = "schemas: { any: { type: object } }
+routes: { all: { paths: ['/{*rest}'], upstream: u, authenticate: [token], validate: { body: any } } }";
+    cluster.apply(validated).await;
+    let (rest, held) = tokio::sync::mpsc::channel(1);
+    let request = Request::post("/").header("host", "api.test").header("content-type", "application/json");
+    let request = request.header("authorization", format!("DPoP {bound}")).header("dpop", proof("8", "POST"));
+    let body = BodyExt::boxed(StreamBody::new(tokio_stream::wrappers::ReceiverStream::new(held)));
+    until("an idle gateway", || cluster.gateway.status().in_flight == 0).await;
+    let reply = tokio::spawn(ask(cluster.address(), request.body(body).unwrap()));
+    until("the request", || cluster.gateway.status().in_flight == 1).await;
+    cluster.create_key("acme", None, &[]).await;
+    rest.send(Ok(Frame::data(Bytes::from_static(b"{}")))).await.unwrap();
+    drop(rest);
+    assert_eq!(reply.await.unwrap().status, 200);
 }
 
 /// An upstream whose responses never end.

@@ -6,8 +6,7 @@ use super::{
     waiting::{self, NoTokens, ObtainedTokens},
 };
 use crate::{
-    admission::{cost::MeteredCall, facts::AdmissionFacts, record::AccessRecord},
-    client::in_flight::RevocationGuard,
+    admission::{authorize::AuthorizedRequest, cost::MeteredCall, facts::AdmissionFacts, record::AccessRecord},
     state::{
         limit::{
             fields::{self, RateLimitStatus},
@@ -183,22 +182,20 @@ fn reserve_each(
     ReserveAttempt::Decided(decide(record, worker, limits, traits, &parts, (reserved, now_us)))
 }
 
-/// Waits for the tokens of a call. `guard` cancels the wait if the credential becomes invalid.
+/// Waits for the tokens of a call.
 pub(crate) async fn wait(
     worker: &Worker,
     facts: &AdmissionFacts,
     record: &mut AccessRecord,
-    limits: &RouteLimits,
+    access: &AuthorizedRequest<'_>,
     traits: &SubjectInputs<'_>,
     parts: SlotCharges,
-    guard: Option<&RevocationGuard>,
 ) -> Result<(), Rejection> {
-    let reserved =
-        waiting::wait(worker, facts, record, limits, traits.headers, &parts, guard).await.inspect_err(|_| {
-            record.limited.statuses.clear();
-            record.call.iter_mut().for_each(|call| call.give_back(worker));
-        })?;
-    decide(record, worker, limits, traits, &parts, (reserved, worker.shared.clock.boot_us()))
+    let reserved = waiting::wait(worker, facts, record, access, traits.headers, &parts).await.inspect_err(|_| {
+        record.limited.statuses.clear();
+        record.call.iter_mut().for_each(|call| call.give_back(worker));
+    })?;
+    decide(record, worker, access.limits, traits, &parts, (reserved, worker.shared.clock.boot_us()))
 }
 
 /// Admits or rejects the call by the result that the cluster limits gave at `now_us`.

@@ -5,18 +5,22 @@
 
 use super::{Attempt, ChargeResult, HeldCost, RateLimitStatuses};
 use crate::{
-    admission::{facts::AdmissionFacts, isolation, record::AccessRecord},
-    client::in_flight::{RevocationGuard, unless_cancelled},
+    admission::{
+        authorize::AuthorizedRequest,
+        facts::AdmissionFacts,
+        record::AccessRecord,
+        standing::{Recheck, WaitingRequest},
+    },
+    client::in_flight::unless_cancelled,
     state::{
         limit::{
             fields::{self, RateLimitStatus},
-            kept::RouteLimits,
             slots::SlotCharge,
         },
         worker::{Shared, Worker},
     },
 };
-use access::problem::{ProblemType, Rejection};
+use access::problem::Rejection;
 use allowances::{TokenResult, outage::LocalDenial};
 use http::HeaderMap;
 use smallvec::SmallVec;
@@ -41,26 +45,23 @@ pub(crate) async fn wait(
     worker: &Worker,
     facts: &AdmissionFacts,
     record: &mut AccessRecord,
-    limits: &RouteLimits,
+    access: &AuthorizedRequest<'_>,
     headers: &HeaderMap,
     parts: &[SlotCharge],
-    guard: Option<&RevocationGuard>,
 ) -> Result<ObtainedTokens, Rejection> {
-    let shared = &worker.shared;
+    let (shared, limits, guard) = (&worker.shared, access.limits, access.guard.as_ref());
+    let mut recheck = Recheck::new(worker, facts, WaitingRequest { access, headers });
     let (began_us, until) = (shared.clock.boot_us(), deadline(shared, limits.wait));
     let waiting = async {
         loop {
             let held = match obtain(shared, parts, until, limits.admit_locally).await {
                 Ok(held) => held,
-                none => return Ok(none),
+                none => return Ok::<_, Rejection>(none),
             };
-            let Err(rejection) = isolation::check_again(worker, facts, record, headers) else { return Ok(Ok(held)) };
+            let Err(obstacle) = recheck.check(record) else { return Ok(Ok(held)) };
             held.into_iter().for_each(|held| held.settle(0, worker, shared.clock.boot_us()));
             // After a fault, tokens can arrive before the lease. They are taken again because they may expire meanwhile.
-            let lease = shared.settings.allowances.outage().wait_for_lease(&shared.settings.lease, until);
-            if rejection.problem != ProblemType::Isolated || !lease.await {
-                return Err(rejection);
-            }
+            recheck.wait_out(record, obstacle, until).await?;
         }
     };
     let obtained = unless_cancelled(guard, pin!(waiting)).await;
