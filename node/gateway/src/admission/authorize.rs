@@ -79,7 +79,8 @@ pub(crate) fn authorize<'s>(
     let is_guarded = route.cuts_on_revoke && (identity.is_some() || facts.certificate.is_some());
     let guard = is_guarded.then(|| {
         let credential = identity.as_ref().map(|identity| identity.credential.clone());
-        worker.in_flight.guard(credential, facts.certificate.as_ref().map(|shown| shown.sha256), facts.connection_id)
+        let certificate = facts.certificate.as_ref().map(|shown| shown.sha256);
+        worker.in_flight.guard(route.name.clone(), credential, certificate, facts.connection_id)
     });
     record.selected_limits = Some(access::select_limits(route, identity.as_ref()));
     let (Some(state), Some(limits)) = (

@@ -63,6 +63,12 @@ pub(crate) fn opt_out(shared: &Shared, view: &View, route: &CompiledRoute) -> Re
     }
 }
 
+/// Whether the wait through a short fault has ended without a lease. The end of the lease alone is not enough, because
+/// streams must survive an election.
+pub(super) fn is_cut_off(shared: &Shared, now_us: u64) -> bool {
+    !shared.holds_lease(now_us) && shared.settings.allowances.outage().patience_left(&shared.settings.lease).is_zero()
+}
+
 /// Holds back a request that would be rejected only because the lease has just expired.
 pub(crate) async fn wait_for_lease(
     worker: &Worker,

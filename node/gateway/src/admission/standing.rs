@@ -1,7 +1,8 @@
 //! Whether a request that was authorized earlier may go on.
 //!
 //! After a wait, a request is decided again by [`authorize::permit`], which also decided it on arrival. A check that
-//! cannot be completed at once is waited for, and never counts as passed.
+//! cannot be completed at once is waited for, and never counts as passed. A forwarded request runs while its
+//! credential is valid and its node could learn of a revocation: see [`check_running`].
 
 use super::{
     authorize::{self, AuthorizedRequest, Unauthorized},
@@ -12,20 +13,27 @@ use super::{
     suspension,
 };
 use crate::{
-    client::in_flight::{CANCELLED, unless_cancelled},
+    client::in_flight::{Cancellation, unless_cancelled},
     state::worker::{CurrentView, Worker},
 };
 use access::{
-    Stage,
+    KnownToken, Stage,
     problem::{ProblemType, Rejection},
 };
 use http::HeaderMap;
-use machine::Wall;
+use machine::{Name, Wall};
 use parking_lot::Mutex;
-use std::{pin::pin, sync::Arc};
+use std::{
+    collections::HashSet,
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::time::Instant;
 
-const CREDENTIAL_ENDED: Rejection = Rejection::new(ProblemType::Unauthenticated, CANCELLED);
+/// The interval of [`check_running`].
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const CREDENTIAL_ENDED: Rejection = Cancellation::CredentialEnded.rejection();
 
 /// An authorized request that may have to wait before it is forwarded.
 #[derive(Clone, Copy)]
@@ -42,6 +50,33 @@ pub(crate) struct Recheck<'r> {
     request: WaitingRequest<'r>,
     /// The slow credential checks that were waited for.
     checks: u8,
+}
+
+/// Cancels the requests in flight whose credentials have expired or were withdrawn, and those that the node must not
+/// serve while it is cut off. Returns the introspected tokens of the others. A revocation is checked for when its view
+/// is published.
+pub(crate) fn check_running(worker: &Worker) -> Vec<Arc<KnownToken>> {
+    let shared = &worker.shared;
+    let now_us = shared.clock.boot_us();
+    worker.in_flight.checked_us.store(now_us, Ordering::Relaxed);
+    let is_cut_off = isolation::is_cut_off(shared, now_us);
+    let published = shared.published.load();
+    if is_cut_off {
+        let served =
+            published.compiled.routes.iter().filter(|route| isolation::opt_out(shared, &published.view, route).is_ok());
+        let served: HashSet<&Name> = served.map(|route| &route.name).collect();
+        worker.in_flight.cut_off(|route| served.contains(route));
+    }
+    worker.in_flight.check_expiry(&published.view, &shared.resolver.known, shared.clock.time().wall)
+}
+
+/// Runs [`check_running`] if it is overdue. When a paused process resumes, its sockets are served before its timers, and
+/// a WebSocket would relay the messages that were sent during the pause.
+pub(crate) fn check_after_pause(worker: &Worker) {
+    let since_us = worker.shared.clock.boot_us().saturating_sub(worker.in_flight.checked_us.load(Ordering::Relaxed));
+    if Duration::from_micros(since_us) > CHECK_INTERVAL * 2 {
+        check_running(worker);
+    }
 }
 
 impl WaitingRequest<'_> {

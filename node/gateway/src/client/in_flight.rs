@@ -1,9 +1,10 @@
 //! The authenticated requests that one worker has in flight. A request is cancelled when its credential becomes
 //! invalid: its key, token or client certificate is revoked or expires, the overlap of a rotation ends, or its consumer
-//! is disabled or deleted. A token also ends when its issuer withdraws it or its signing key.
+//! is disabled or deleted. A token also ends when its issuer withdraws it or its signing key. A request is also
+//! cancelled when its node is cut off, and so cannot learn of a revocation.
 //!
 //! A worker checks its list when a view with changed keys or consumers is published, before that view counts as
-//! enforced. It checks for expiry once a second. Both checks run on the worker's own thread, and a request reads its
+//! enforced. It checks for expiry and for the lease once a second. Both checks run on the worker's own thread, and a request reads its
 //! view and enters the list without an `await` in between. So at each check a request is either in the list or has not
 //! begun. Requests on routes with `on_revoke: finish` are not in the list.
 //!
@@ -15,21 +16,28 @@ use access::{
     CredentialRef, KnownToken, ResolvedCredentials,
     problem::{ProblemType, Rejection},
 };
-use machine::{View, Wall};
+use machine::{Name, View, Wall};
+use metrics::counter;
 use parking_lot::Mutex;
 use resources::compile::Compiled;
 use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll, Waker},
 };
 use tokio::sync::Notify;
 
-/// The reason that the access log and the metrics give for a cancelled request.
-pub(crate) const CANCELLED: &str = "credential-ended";
+/// Why a request was cancelled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cancellation {
+    /// Its credential is no longer valid.
+    CredentialEnded,
+    /// The node is cut off from the cluster.
+    LeaseEnded,
+}
 
 /// The requests of one worker that a revocation cancels.
 #[derive(Default)]
@@ -40,6 +48,8 @@ pub(crate) struct RequestsInFlight {
     some_cancelled: AtomicBool,
     /// Notified when the last cancelled request leaves the list.
     gone: Notify,
+    /// The boot clock time of the last periodic check.
+    pub(crate) checked_us: AtomicU64,
 }
 
 #[derive(Default)]
@@ -51,13 +61,16 @@ struct RequestList {
 }
 
 struct TrackedRequest {
+    route: Name,
     credential: Option<CredentialRef>,
     /// SHA-256 of the client's certificate.
     certificate: Option<[u8; 32]>,
     connection: u64,
     /// The number of guards: the request's, and that of its upload, which may outlive the response.
     holders: usize,
-    is_cancelled: bool,
+    cancellation: Option<Cancellation>,
+    /// Whether the request waits for tokens. That wait has its own deadline, and ends with a check of the lease.
+    waits_for_tokens: bool,
     waker: Option<Waker>,
     /// The task that sends the upload, if that is not the request's own.
     upload_waker: Option<Waker>,
@@ -69,20 +82,33 @@ pub(crate) struct RevocationGuard {
     index: usize,
 }
 
+impl Cancellation {
+    /// The response to a request that has none yet. Its reason is also the one that the access log gives.
+    pub(crate) const fn rejection(self) -> Rejection {
+        match self {
+            Self::CredentialEnded => Rejection::new(ProblemType::Unauthenticated, "credential-ended"),
+            Self::LeaseEnded => Rejection::new(ProblemType::Isolated, "lease-ended"),
+        }
+    }
+}
+
 impl RequestsInFlight {
     /// Adds a request. There must be no await between reading the request's view and this call.
     pub(crate) fn guard(
         self: &Arc<Self>,
+        route: Name,
         credential: Option<CredentialRef>,
         certificate: Option<[u8; 32]>,
         connection: u64,
     ) -> RevocationGuard {
         let place = TrackedRequest {
+            route,
             credential,
             certificate,
             connection,
             holders: 1,
-            is_cancelled: false,
+            cancellation: None,
+            waits_for_tokens: false,
             waker: None,
             upload_waker: None,
         };
@@ -100,16 +126,10 @@ impl RequestsInFlight {
         RevocationGuard { in_flight: Arc::clone(self), index }
     }
 
-    /// Cancels the requests whose credentials are invalid in this view. Returns how many. `changed` has the resources, if
-    /// an issuer has changed since the last check.
-    pub(crate) fn check(
-        &self,
-        view: &View,
-        changed: Option<&Compiled>,
-        resolved: &ResolvedCredentials,
-        now: Wall,
-    ) -> usize {
-        self.cancel(|place| {
+    /// Cancels the requests whose credentials are invalid in this view. `changed` has the resources, if an issuer has
+    /// changed since the last check.
+    pub(crate) fn check(&self, view: &View, changed: Option<&Compiled>, resolved: &ResolvedCredentials, now: Wall) {
+        self.cancel(Cancellation::CredentialEnded, |place| {
             if place.certificate.is_some_and(|sha256| view.registry.is_certificate_revoked(&sha256)) {
                 return true;
             }
@@ -117,25 +137,30 @@ impl RequestsInFlight {
             let Some(renewed) = credential.confirmed(view, changed, resolved, now) else { return true };
             *credential = renewed;
             false
-        })
+        });
     }
 
-    /// Cancels the requests whose credentials have expired or were withdrawn by their issuer. Returns how many, and the
+    /// Cancels the requests whose credentials have expired or were withdrawn by their issuer. Returns the
     /// introspected tokens of the others.
-    pub(crate) fn check_expiry(
-        &self,
-        view: &View,
-        resolved: &ResolvedCredentials,
-        now: Wall,
-    ) -> (usize, Vec<Arc<KnownToken>>) {
+    pub(crate) fn check_expiry(&self, view: &View, resolved: &ResolvedCredentials, now: Wall) -> Vec<Arc<KnownToken>> {
         let mut introspected = Vec::new();
-        let cancelled = self.cancel(|place| {
+        self.cancel(Cancellation::CredentialEnded, |place| {
             let Some(credential) = &place.credential else { return false };
             let has_ended = credential.has_ended(view, resolved, now);
             introspected.extend(credential.tokens().filter(|known| !has_ended && known.is_introspected()).cloned());
             has_ended
         });
-        (cancelled, introspected)
+        introspected
+    }
+
+    /// Cancels the requests of all routes but those that the node serves without a lease.
+    pub(crate) fn cut_off(&self, is_served: impl Fn(&Name) -> bool) {
+        self.cancel(Cancellation::LeaseEnded, |place| !place.waits_for_tokens && !is_served(&place.route));
+    }
+
+    /// Whether any cancelled request is still in the list.
+    pub(crate) fn has_cancelled(&self) -> bool {
+        self.some_cancelled.load(Ordering::SeqCst)
     }
 
     /// Records a use of the key of every request in flight.
@@ -145,14 +170,14 @@ impl RequestsInFlight {
         credentials.for_each(|credential| uses.note_all(credential, now_us));
     }
 
-    fn cancel(&self, mut must_end: impl FnMut(&mut TrackedRequest) -> bool) -> usize {
+    fn cancel(&self, why: Cancellation, mut must_end: impl FnMut(&mut TrackedRequest) -> bool) {
         let mut list = self.list.lock();
         let mut wakers = Vec::new();
         let before = list.cancelled;
         let mut cancelled = before;
         for place in list.places.iter_mut().flatten() {
-            if !place.is_cancelled && must_end(place) {
-                place.is_cancelled = true;
+            if place.cancellation.is_none() && must_end(place) {
+                place.cancellation = Some(why);
                 cancelled += 1;
                 wakers.extend(place.waker.take());
                 wakers.extend(place.upload_waker.take());
@@ -162,7 +187,9 @@ impl RequestsInFlight {
         self.some_cancelled.store(cancelled > 0, Ordering::SeqCst);
         drop(list);
         wakers.into_iter().for_each(Waker::wake);
-        cancelled - before
+        if cancelled > before {
+            counter!("quorate_requests_cut_total").increment((cancelled - before) as u64);
+        }
     }
 
     /// Resolves when all cancelled requests have left the list.
@@ -179,68 +206,78 @@ impl RequestsInFlight {
     /// The connection ids of the cancelled requests still in the list.
     pub(crate) fn lingering(&self) -> Vec<u64> {
         let list = self.list.lock();
-        list.places.iter().flatten().filter(|place| place.is_cancelled).map(|place| place.connection).collect()
+        list.places
+            .iter()
+            .flatten()
+            .filter(|place| place.cancellation.is_some())
+            .map(|place| place.connection)
+            .collect()
     }
 }
 
-/// Runs a future until it completes or the request's credential becomes invalid.
+/// Runs a future until it completes or the request is cancelled.
 ///
 /// # Errors
-/// If the credential became invalid. The future is dropped, which aborts its work.
+/// If the request was cancelled. The future is dropped, which aborts its work.
 pub(crate) fn unless_cancelled<T>(
     guard: Option<&RevocationGuard>,
     mut future: Pin<&mut impl Future<Output = T>>,
 ) -> impl Future<Output = Result<T, Rejection>> {
     std::future::poll_fn(move |cx| {
         // Check before polling, not only when pending: a future that is always ready would never be cancelled.
-        if guard.is_some_and(RevocationGuard::is_cancelled) {
-            return Poll::Ready(Err(Rejection::new(ProblemType::Unauthenticated, CANCELLED)));
+        if let Some(cancellation) = guard.and_then(RevocationGuard::cancellation) {
+            return Poll::Ready(Err(cancellation.rejection()));
         }
         if let Poll::Ready(done) = future.as_mut().poll(cx) {
             return Poll::Ready(Ok(done));
         }
-        match guard.map(|guard| guard.poll(cx)) {
-            Some(Poll::Ready(())) => Poll::Ready(Err(Rejection::new(ProblemType::Unauthenticated, CANCELLED))),
-            _ => Poll::Pending,
-        }
+        guard.map_or(Poll::Pending, |guard| guard.poll(cx)).map(|cancellation| Err(cancellation.rejection()))
     })
 }
 
 impl RevocationGuard {
-    /// Whether the request was cancelled because its credential is no longer valid.
-    pub(crate) fn is_cancelled(&self) -> bool {
-        self.in_flight.some_cancelled.load(Ordering::SeqCst)
-            && self
-                .in_flight
-                .list
-                .lock()
-                .places
-                .get(self.index)
-                .is_some_and(|place| place.as_ref().is_some_and(|one| one.is_cancelled))
+    /// Why the request was cancelled, if it was.
+    pub(crate) fn cancellation(&self) -> Option<Cancellation> {
+        if !self.in_flight.has_cancelled() {
+            return None;
+        }
+        self.in_flight.list.lock().places.get(self.index)?.as_ref()?.cancellation
     }
 
-    /// Ready when the request is cancelled because its credential is no longer valid.
-    pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Records whether the request waits for tokens.
+    pub(crate) fn set_waiting_for_tokens(&self, is_waiting: bool) {
+        if let Some(Some(place)) = self.in_flight.list.lock().places.get_mut(self.index) {
+            place.waits_for_tokens = is_waiting;
+        }
+    }
+
+    /// Ready when the request is cancelled.
+    pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Cancellation> {
         self.poll_in(cx, |place| &mut place.waker)
     }
 
     /// Like [`Self::poll`], for a separate task that sends the upload. Both tasks are woken.
     pub(crate) fn poll_for_upload(&self, cx: &mut Context<'_>) -> Poll<()> {
-        self.poll_in(cx, |place| &mut place.upload_waker)
+        self.poll_in(cx, |place| &mut place.upload_waker).map(drop)
     }
 
-    fn poll_in(&self, cx: &mut Context<'_>, slot: impl FnOnce(&mut TrackedRequest) -> &mut Option<Waker>) -> Poll<()> {
+    fn poll_in(
+        &self,
+        cx: &mut Context<'_>,
+        slot: impl FnOnce(&mut TrackedRequest) -> &mut Option<Waker>,
+    ) -> Poll<Cancellation> {
         let mut list = self.in_flight.list.lock();
-        match list.places.get_mut(self.index) {
-            Some(Some(place)) if !place.is_cancelled => {
-                match slot(place) {
-                    Some(waker) => waker.clone_from(cx.waker()),
-                    empty => *empty = Some(cx.waker().clone()),
-                }
-                Poll::Pending
-            }
-            _ => Poll::Ready(()),
+        let Some(Some(place)) = list.places.get_mut(self.index) else {
+            return Poll::Ready(Cancellation::CredentialEnded);
+        };
+        if let Some(cancellation) = place.cancellation {
+            return Poll::Ready(cancellation);
         }
+        match slot(place) {
+            Some(waker) => waker.clone_from(cx.waker()),
+            empty => *empty = Some(cx.waker().clone()),
+        }
+        Poll::Pending
     }
 }
 
@@ -263,7 +300,7 @@ impl Drop for RevocationGuard {
         }
         let place = free.take();
         list.free.push(self.index);
-        if place.is_some_and(|place| place.is_cancelled) {
+        if place.is_some_and(|place| place.cancellation.is_some()) {
             list.cancelled = list.cancelled.saturating_sub(1);
             if list.cancelled == 0 {
                 self.in_flight.some_cancelled.store(false, Ordering::SeqCst);

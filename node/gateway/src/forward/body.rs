@@ -314,7 +314,7 @@ impl HttpBody for UploadBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some(moving) = &mut self.0 else { return Poll::Ready(None) };
-        if moving.guard.as_ref().is_some_and(RevocationGuard::is_cancelled) {
+        if moving.guard.as_ref().and_then(RevocationGuard::cancellation).is_some() {
             return Poll::Ready(Some(Err(BodyError::Cancelled)));
         }
         let polled = match moving.buffer.pop(&moving.client.0.buffered_bytes) {

@@ -7,7 +7,10 @@ use super::{
 };
 use crate::{
     admission::{facts::AdmissionFacts, record::AccessRecord, standing::WaitingRequest},
-    client::{in_flight::RevocationGuard, stream::Stream},
+    client::{
+        in_flight::{Cancellation, RevocationGuard},
+        stream::Stream,
+    },
     forward::balance::affinity,
     forward::{Upload, headers},
     io::memory,
@@ -114,13 +117,13 @@ impl RequestContext {
         Box::pin(waiting.confirm(&self.connection.worker, &self.facts, &mut self.record)).await
     }
 
-    /// Whether the request was cancelled because its credential is no longer valid.
-    pub(crate) fn is_cancelled(&self) -> bool {
-        self.guard.as_ref().is_some_and(RevocationGuard::is_cancelled)
+    /// Why the request was cancelled, if it was.
+    pub(crate) fn cancellation(&self) -> Option<Cancellation> {
+        self.guard.as_ref()?.cancellation()
     }
 
-    /// Ready when the request is cancelled because its credential is no longer valid.
-    pub(crate) fn poll_cancelled(&self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Ready when the request is cancelled.
+    pub(crate) fn poll_cancelled(&self, cx: &mut Context<'_>) -> Poll<Cancellation> {
         self.guard.as_ref().map_or(Poll::Pending, |guard| guard.poll(cx))
     }
 
@@ -153,8 +156,8 @@ impl Drop for RequestContext {
         self.record.settle(&self.connection.worker, now_us);
         if !self.record.finished && self.record.reason.is_empty() {
             // A response that its client does not read is not polled, so it is dropped instead.
-            if self.is_cancelled() {
-                self.record.reason = crate::client::in_flight::CANCELLED;
+            if let Some(cancellation) = self.cancellation() {
+                self.record.reason = cancellation.rejection().reason;
             } else if self.connection.is_abandoned() || self.stream.as_deref().is_some_and(Stream::is_abandoned) {
                 self.record.reason = "client-stalled";
             }

@@ -2,7 +2,7 @@
 //! context, so the request is recorded when the body ends.
 
 use crate::{
-    client::{in_flight, stream::Stream},
+    client::{in_flight::Cancellation, stream::Stream},
     forward::{body::BodyError, headers::clean_trailers, upstream_body::ContentError},
     io::{memory::PooledBuffer, pipe::SplicePipe},
     message::ResponseContent,
@@ -55,7 +55,7 @@ impl ResponseBody {
     /// 0, poll for a frame instead.
     pub(crate) fn splice_into(&mut self, pipe: &mut SplicePipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
         let (Some(context), Some(upstream)) = (&mut self.context, self.content.untouched()) else { return 0 };
-        if context.is_cancelled() || context.record.body_metering().is_some() {
+        if context.cancellation().is_some() || context.record.body_metering().is_some() {
             return 0;
         }
         let bytes = upstream.splice_into(pipe, bytes_max, cx);
@@ -66,8 +66,8 @@ impl ResponseBody {
         bytes
     }
 
-    /// Ready when the request is cancelled because its credential is no longer valid.
-    pub(crate) fn poll_cancelled(&self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Ready when the request is cancelled.
+    pub(crate) fn poll_cancelled(&self, cx: &mut Context<'_>) -> Poll<Cancellation> {
         self.context.as_ref().map_or(Poll::Pending, |context| context.poll_cancelled(cx))
     }
 
@@ -81,9 +81,9 @@ impl ResponseBody {
         }
     }
 
-    /// Aborts the response because the request's credential is no longer valid.
-    fn cancel(&mut self) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        self.fail(BodyError::Cancelled, in_flight::CANCELLED)
+    /// Aborts the response of a cancelled request.
+    fn cancel(&mut self, cancellation: Cancellation) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        self.fail(BodyError::Cancelled, cancellation.rejection().reason)
     }
 
     fn fail(&mut self, error: BodyError, reason: &'static str) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
@@ -133,8 +133,8 @@ impl HttpBody for ResponseBody {
 impl ResponseBody {
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = self;
-        if this.context.as_ref().is_some_and(|context| context.is_cancelled()) {
-            return this.cancel();
+        if let Some(cancellation) = this.context.as_ref().and_then(|context| context.cancellation()) {
+            return this.cancel(cancellation);
         }
         let call = this.context.as_mut().and_then(|context| context.record.body_metering());
         let polled = this.content.poll_frame(cx, call);
@@ -180,8 +180,10 @@ impl ResponseBody {
                 self.finish();
                 Poll::Ready(None)
             }
-            Poll::Pending if self.poll_cancelled(cx).is_ready() => self.cancel(),
-            Poll::Pending => Poll::Pending,
+            Poll::Pending => match self.poll_cancelled(cx) {
+                Poll::Ready(cancellation) => self.cancel(cancellation),
+                Poll::Pending => Poll::Pending,
+            },
         }
     }
 }

@@ -1,5 +1,5 @@
 //! WebSockets (RFC 6455). Once the upstream accepts the upgrade, bytes are relayed both ways until one side closes, the
-//! tunnel is idle for the upstream's `idle_timeout`, the credential is revoked, or the node drains. In the last two
+//! tunnel is idle for the upstream's `idle_timeout`, the request is cancelled, or the node drains. In the last two
 //! cases each side gets a Close frame with the reason, if it is between frames.
 //!
 //! A WebSocket passes every request stage when it opens, and counts as a request in flight while it is open. It holds
@@ -10,7 +10,10 @@ mod stream;
 pub(crate) use stream::{StreamUpgrade, carry_stream};
 
 use crate::{
-    admission::limit::MessageLimits, client::in_flight, forward::UpgradedConnection, request::context::RequestContext,
+    admission::{limit::MessageLimits, standing},
+    client::in_flight::Cancellation,
+    forward::UpgradedConnection,
+    request::context::RequestContext,
     state::worker::Worker,
 };
 use bytes::{Buf, Bytes};
@@ -31,9 +34,11 @@ use tokio::{
 const PIECE_BYTES: usize = 8 * 1024;
 /// Timeout for sending the end of a stream.
 const GRACEFUL_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Status codes of Close frames (RFC 6455, section 7.4.1): the node is going away, and the caller is no longer allowed.
+/// Status codes of Close frames (RFC 6455, section 7.4.1): the node is going away, the caller is no longer allowed, and
+/// the node cannot serve it now.
 const GOING_AWAY: u16 = 1001;
 const POLICY_VIOLATION: u16 = 1008;
+const TRY_AGAIN_LATER: u16 = 1013;
 
 /// Whether a request asks for a WebSocket. No other protocol is offered to upstreams.
 pub(crate) fn is_wanted(parts: &Parts) -> bool {
@@ -105,9 +110,14 @@ impl Tunnel {
         mut client: &mut S,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
-        if self.context.poll_cancelled(cx).is_ready() {
-            self.context.record.reason = in_flight::CANCELLED;
-            self.close_gracefully(client, POLICY_VIOLATION, cx);
+        standing::check_after_pause(&self.context.connection.worker);
+        if let Poll::Ready(cancellation) = self.context.poll_cancelled(cx) {
+            self.context.record.reason = cancellation.rejection().reason;
+            let code = match cancellation {
+                Cancellation::CredentialEnded => POLICY_VIOLATION,
+                Cancellation::LeaseEnded => TRY_AGAIN_LATER,
+            };
+            self.close_gracefully(client, code, cx);
             return Poll::Ready(());
         }
         let worker = &self.context.connection.worker;

@@ -1,8 +1,11 @@
 //! A worker's background task. It cancels in-flight requests whose credential is no longer valid: immediately on
-//! request, and once a second for expired credentials. It also evicts unused limit state.
+//! request, and once a second for expired credentials and a lost lease. It also evicts unused limit state.
 
 use crate::{
-    admission::suspension,
+    admission::{
+        standing::{self, CHECK_INTERVAL},
+        suspension,
+    },
     state::{
         anomalies,
         resolve::TokenRechecks,
@@ -10,7 +13,7 @@ use crate::{
     },
 };
 use connections::ConnectionState;
-use metrics::{counter, gauge};
+use metrics::gauge;
 use std::{
     collections::HashMap,
     sync::{Arc, atomic::Ordering},
@@ -18,11 +21,9 @@ use std::{
 };
 use tokio::{
     sync::mpsc,
-    time::{MissedTickBehavior, interval, timeout},
+    time::{MissedTickBehavior, interval, sleep, timeout},
 };
 
-/// The interval of the periodic check.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Checks between evictions of unused slots. A slot is evicted five to ten seconds after its last use.
 const CHECKS_PER_AGE: u64 = 5;
 /// Checks between recording in-flight requests as key uses again, because a WebSocket can last for days.
@@ -42,6 +43,8 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
     let mut rechecks = TokenRechecks::default();
     let mut issuers = Vec::new();
     loop {
+        let settings = &worker.shared.settings;
+        let patience = settings.allowances.outage().patience_left(&settings.lease);
         tokio::select! {
             check = asked.recv() => {
                 let Some(done) = check else { return };
@@ -51,16 +54,18 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
                 issuers.clone_from(&compiled.issuers);
                 let changed = (!is_same).then_some(compiled);
                 let (resolved, now) = (&worker.shared.resolver.known, worker.shared.clock.time().wall);
-                let cancelled = worker.in_flight.check(&published.view, changed, resolved, now);
-                end(&worker, cancelled).await;
+                worker.in_flight.check(&published.view, changed, resolved, now);
+                end(&worker).await;
                 let _ = done.send(());
             }
+            // The node is about to be cut off, which must not wait for the next tick.
+            () = sleep(patience), if !patience.is_zero() && patience < CHECK_INTERVAL => {
+                standing::check_running(&worker);
+                end(&worker).await;
+            }
             _ = ticks.tick() => {
-                let view = Arc::clone(&worker.shared.published.load().view);
-                let now = worker.shared.clock.time().wall;
-                let (cancelled, introspected) = worker.in_flight.check_expiry(&view, &worker.shared.resolver.known, now);
-                rechecks.start(&worker.shared, introspected);
-                end(&worker, cancelled).await;
+                rechecks.start(&worker.shared, standing::check_running(&worker));
+                end(&worker).await;
                 count = count.wrapping_add(1);
                 if count.is_multiple_of(CHECKS_PER_USE) {
                     worker.in_flight.note_uses(&worker.shared.key_uses, worker.shared.clock.boot_us());
@@ -105,11 +110,10 @@ fn let_go(worker: &Worker, count: u64) {
 }
 
 /// Waits for cancelled requests to end, and closes the connections of those that do not end in time.
-async fn end(worker: &Worker, cancelled: usize) {
-    if cancelled == 0 {
+async fn end(worker: &Worker) {
+    if !worker.in_flight.has_cancelled() {
         return;
     }
-    counter!("quorate_requests_cut_total").increment(cancelled as u64);
     if timeout(CANCEL_TIMEOUT, worker.in_flight.gone()).await.is_ok() {
         return;
     }
@@ -119,6 +123,6 @@ async fn end(worker: &Worker, cancelled: usize) {
     };
     connections.iter().for_each(|connection| connection.end());
     if timeout(END_TIMEOUT, worker.in_flight.gone()).await.is_err() {
-        tracing::error!("a request or tunnel whose credential is no longer valid has not released its connection");
+        tracing::error!("a cancelled request or tunnel has not released its connection");
     }
 }

@@ -135,18 +135,20 @@ impl gateway::TokenIntrospector for NoIssuer {
     }
 }
 
+/// How a test node asks for allowances.
+pub const PACE: RefreshSettings = RefreshSettings {
+    cycle_us: 1_000,
+    renew_us: 200_000,
+    election_us: 100_000,
+    idle_us: 1_000_000,
+    patience_us: 1_000_000,
+    return_us: 100_000,
+    share_idle_us: 300_000_000,
+};
+
 /// Creates a node's ledger. The node gets allowances only if a [`crate::bank::Bank`] serves the ledger.
 pub fn allowances(node: NodeId, caps: AllowanceCaps) -> Arc<Allowances> {
-    let pace = RefreshSettings {
-        cycle_us: 1_000,
-        renew_us: 200_000,
-        election_us: 100_000,
-        idle_us: 1_000_000,
-        patience_us: 1_000_000,
-        return_us: 100_000,
-        share_idle_us: 300_000_000,
-    };
-    Arc::new(Allowances::new(node, 1, pace, caps, Arc::new(SystemClock)))
+    Arc::new(Allowances::new(node, 1, PACE, caps, Arc::new(SystemClock)))
 }
 
 impl Cluster {

@@ -198,6 +198,19 @@ async fn a_websocket_needs_a_credential_and_ends_with_it() {
 }
 
 #[tokio::test]
+async fn a_node_that_is_cut_off_asks_websockets_to_try_again_later() {
+    let (url, _heads) = echo().await;
+    let options = settings();
+    let lease = Arc::clone(&options.lease);
+    let (cluster, key) = with_key(&url, options).await;
+    let (mut stream, _) = open(&cluster, "/chat", &key.text()).await;
+    assert_eq!(receive(&mut stream).await, *PLAIN);
+    crate::isolated::set_lease(&lease, 0);
+    assert_eq!(receive(&mut stream).await, *b"\x88\x02\x03\xf5", "closed with 1013");
+    ends(&mut stream).await;
+}
+
+#[tokio::test]
 async fn a_draining_node_sends_a_close_frame_to_websockets() {
     let (url, _heads) = echo().await;
     let cluster = Cluster::start(&resources(&url)).await;

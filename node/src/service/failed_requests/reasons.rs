@@ -76,6 +76,8 @@ const REASONS: &[(&str, &str, &str)] = &[
         "Report it as a bug."),
     ("no-lease", "The node has lost contact with a majority.",
         "Run quoratectl cluster status, and restore the majority."),
+    ("lease-ended", "The node lost contact with a majority while the request was in flight, so it could have missed a revocation.",
+        "Restore the majority. The upstream may have received the request."),
     ("isolated-max", "The node has served without the cluster for the route's isolated_max.",
         "Restore the majority, or raise isolated_max."),
     ("removed", "The node was removed from the cluster.", "Take it out of the load balancer."),

@@ -64,7 +64,9 @@ pub(crate) async fn wait(
             recheck.wait_out(record, obstacle, until).await?;
         }
     };
+    guard.inspect(|guard| guard.set_waiting_for_tokens(true));
     let obtained = unless_cancelled(guard, pin!(waiting)).await;
+    guard.inspect(|guard| guard.set_waiting_for_tokens(false));
     record.limited.waited_us += shared.clock.boot_us().saturating_sub(began_us).max(1);
     let obtained = obtained??;
     if matches!(obtained.as_deref(), Ok([HeldCost::Local(_), ..]) | Err(NoTokens::Local(_))) {
