@@ -1,8 +1,13 @@
 //! Third-party test suites and clients, run through the gateway: Autobahn for WebSockets, and Python's gRPC client.
 
 use crate::shared::{ctl, dev};
-use std::{net::TcpStream, path::PathBuf, process::Command};
-use tests::{eventually, free_port::free_port, json::text, process::Process, programs};
+use std::{
+    io::{BufRead, BufReader},
+    net::TcpStream,
+    path::PathBuf,
+    process::{Command, Stdio},
+};
+use tests::{cluster::Cluster, eventually, free_port::free_port, json::text, process::Process, programs};
 
 /// The paths of Python and of a suite script, or `None` if Python or `package` is missing.
 fn script(name: &str, package: &str) -> Option<(PathBuf, PathBuf)> {
@@ -52,4 +57,42 @@ routes: {{ grpcio: {{ hosts: [grpcio.test], paths: [\"/{{service}}/{{method}}\"]
     ));
     let key = ctl().json(["keys", "create", "--consumer", "grpcio"]);
     run(&script, &["call", &dev().node(2).gateway, "grpcio.test", text(&key, "key")]);
+}
+
+#[test]
+fn a_node_that_is_cut_off_ends_websockets_grpc_calls_and_downloads() {
+    let scripts = ["websocket.py", "grpc_calls.py", "long_calls.py"].map(|name| script(name, "grpc, websockets"));
+    let [Some(websocket), Some(grpc), Some(long_calls)] = scripts else { return };
+    let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let servers = [serve(&websocket, &folders[0]), serve(&grpc, &folders[1]), serve(&long_calls, &folders[2])];
+    let [socket, calls, download] = servers.each_ref().map(|(_, port)| format!("http://127.0.0.1:{port}"));
+    let mut cluster = Cluster::first("");
+    cluster.add(&["--learner"]);
+    cluster.ctl().apply(&format!(
+        "upstreams:
+  socket: {{ targets: ['{socket}'] }}
+  calls: {{ targets: ['{calls}'], protocol: http2 }}
+  download: {{ targets: ['{download}'] }}
+consumers: {{ acme: {{}} }}
+routes:
+  socket: {{ paths: [/socket], upstream: socket, policies: off }}
+  calls: {{ paths: ['/suite.Calls/{{method}}'], upstream: calls, policies: off }}
+  download: {{ paths: [/download], upstream: download, policies: off }}
+"
+    ));
+    let key = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
+    let mut command = Command::new(&long_calls.0);
+    command.arg(&long_calls.1).args(["hold", &cluster.node(2).gateway, text(&key, "key")]);
+    let mut client = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let first_line = BufReader::new(client.stdout.take().unwrap()).lines().next();
+
+    cluster.node_mut(1).kill();
+    let output = client.wait_with_output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(first_line.unwrap().unwrap(), "open");
+    eventually("the log names the reason three times", || {
+        let log = cluster.node(2).access_log();
+        let ended = log.iter().filter(|line| line["reason"] == "lease-ended").count();
+        if ended == 3 { Ok(()) } else { Err(format!("{log:?}")) }
+    });
 }
