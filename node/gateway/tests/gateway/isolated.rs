@@ -95,7 +95,7 @@ impl Streaming {
         let options = GatewayOptions { workers: 1, allowances: Arc::clone(&allowances), ..settings() };
         let lease = Arc::clone(&options.lease);
         let text = format!(
-            "defaults: {{ allowance_wait: 30s }}
+            "defaults: {{ allowance_wait: 10s }}
 upstreams: {{ u: {{ targets: ['{}'] }}, silent: {{ targets: ['{}'] }} }}
 consumers: {{ acme: {{}} }}
 limits: {{ shared: {{ rate: 100/s, per: route }} }}

@@ -167,7 +167,7 @@ async fn outcome(wait: Wait, loss: Loss) -> (String, bool) {
         ..settings()
     };
     let allowances = Arc::clone(&options.allowances);
-    let text = configuration(wait, &upstream.url(), if loss == Loss::Lease { "2s" } else { "30s" });
+    let text = configuration(wait, &upstream.url(), if loss == Loss::Lease { "2s" } else { "10s" });
     let mut cluster = Cluster::start_with(options, &text).await;
     let (header, key) = credential(&mut cluster, loss).await;
     // A request that is rejected for its length has its credential checked, and waits for nothing else.
