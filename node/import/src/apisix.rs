@@ -2,11 +2,13 @@
 //! plugins come from the route itself, its service and a plugin configuration.
 
 mod consumer;
+mod options;
 mod plugin;
 mod upstream;
 mod vars;
 
 use crate::{
+    ApisixRouter,
     draft::{Draft, LostRoute, RankedPath, RankedRoute, RouteDraft, Section},
     header,
     lookup::Lookup,
@@ -21,33 +23,8 @@ use crate::{
 use resources::{Diagnostic, tree};
 use std::collections::BTreeMap;
 
-/// Route fields that are either imported or irrelevant to a gateway.
-const ROUTE_FIELDS: [&str; 24] = [
-    "id",
-    "name",
-    "desc",
-    "labels",
-    "status",
-    "create_time",
-    "update_time",
-    "uri",
-    "uris",
-    "host",
-    "hosts",
-    "methods",
-    "priority",
-    "plugins",
-    "plugin_config_id",
-    "upstream",
-    "upstream_id",
-    "service_id",
-    "timeout",
-    "enable_websocket",
-    "vars",
-    "filter_func",
-    "remote_addr",
-    "remote_addrs",
-];
+#[cfg(test)]
+pub use options::PLUGINS;
 
 /// The parts of the configuration that routes refer to.
 struct Apisix<'a> {
@@ -57,6 +34,17 @@ struct Apisix<'a> {
     /// Global plugins. Each is identified by its line and reported once, however many routes it applies to.
     global: Vec<PluginUse<'a>>,
     plans: PlanTable<'a>,
+    /// The section `plugin_metadata`, by the name of the plugin.
+    metadata: BTreeMap<String, Lookup<'a>>,
+    /// Whether some route or service sets `enable_websocket`.
+    limits_websockets: bool,
+}
+
+impl<'a> Apisix<'a> {
+    fn plugin(&self, name: &str, config: Lookup<'a>, owner: &str) -> PluginUse<'a> {
+        let metadata = self.metadata.get(name).copied().unwrap_or_default();
+        PluginUse { metadata, ..PluginUse::new(name, config, config.line(), owner) }
+    }
 }
 
 /// Reads a configuration.
@@ -91,13 +79,20 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     };
     let rules = root.get("global_rules").maps();
     let global = rules.iter().flat_map(|rule| plugins_of(*rule));
-    let apisix = Apisix {
+    let mut owners = root.get("routes").maps().into_iter().chain(root.get("services").maps());
+    let mut apisix = Apisix {
         plans: consumer::read(draft, root),
         upstreams: by_id("upstreams"),
         services: by_id("services"),
         plugin_configs: by_id("plugin_configs"),
-        global: global.filter(is_enabled).map(|(name, node)| PluginUse::new(name, node, node.line(), "all")).collect(),
+        metadata: by_id("plugin_metadata"),
+        limits_websockets: owners.any(|owner| owner.get("enable_websocket").is_there()),
+        global: Vec::new(),
     };
+    apisix.global = global.filter(is_enabled).map(|(name, node)| apisix.plugin(name, node, "all")).collect();
+    options::report(draft, root);
+    report_client_certificates(draft, root);
+    choose_router(draft, root);
     draft.report_unreadable();
     let mut routes = Vec::new();
     for route in root.get("routes").maps() {
@@ -110,6 +105,34 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     Ok(())
 }
 
+/// Reports the server names for which APISIX required a client certificate.
+fn report_client_certificates(draft: &mut Draft, root: Lookup<'_>) {
+    for ssl in root.either(&["ssls", "ssl"]).maps().into_iter().filter(|ssl| ssl.get("client").is_there()) {
+        let message = format!(
+            "ssls: `client` is not imported, so {} no longer needs a client certificate: set gateway_tls.client_ca on \
+             each node, and `authenticate: [client_certificate]` on its routes",
+            ssl.either(&["snis", "sni"]).texts().join(", ")
+        );
+        draft.remarks.push(draft.remark(RemarkKind::Exposed, ssl.get("client").line(), message));
+    }
+}
+
+/// Guesses the router unless the operator named it. Only one router knows parameters, and it is not the default.
+fn choose_router(draft: &mut Draft, root: Lookup<'_>) {
+    if draft.choices.router.is_some() {
+        return;
+    }
+    let has_parameter =
+        |uris: &Lookup<'_>| uris.items().iter().filter_map(|uri| uri.text()).any(|uri| uri.contains("/:"));
+    let first = root.get("routes").maps().into_iter().map(|route| route.either(&["uris", "uri"])).find(has_parameter);
+    draft.choices.router = Some(first.map_or(ApisixRouter::HostFirst, |_| ApisixRouter::WithParameters));
+    if let Some(uris) = first {
+        let message = "a path has a parameter, so the router radixtree_uri_with_parameter is assumed, which ranks \
+                       routes by path and not by host: if config.yaml names another router, import with --router";
+        draft.remarks.push(draft.remark(RemarkKind::Changed, uris.line(), message));
+    }
+}
+
 /// The plugins of a route, service, consumer or rule. One without a value has its defaults. Plugins that are not written
 /// as a map count as one unknown plugin.
 fn plugins_of(owner: Lookup<'_>) -> impl Iterator<Item = (&str, Lookup<'_>)> {
@@ -117,13 +140,13 @@ fn plugins_of(owner: Lookup<'_>) -> impl Iterator<Item = (&str, Lookup<'_>)> {
     plugins.all_entries().chain((!plugins.items().is_empty()).then_some(("list (plugins must be a map)", plugins)))
 }
 
-/// `_meta.disable` switches a plugin off.
+/// `_meta.disable` switches a plugin off. A plain `disable` has done nothing since APISIX 3.0.
 fn is_enabled((_, node): &(&str, Lookup<'_>)) -> bool {
-    node.get("_meta").get("disable").truth() != Some(true) && node.get("disable").truth() != Some(true)
+    node.get("_meta").get("disable").truth() != Some(true)
 }
 
 /// Returns a route for each alternative of the route's `vars`.
-fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) -> Vec<RankedRoute> {
+fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> Vec<RankedRoute> {
     // Only ASCII letters and digits survive in a resource name.
     let is_usable = |name: &String| name.contains(|letter: char| letter.is_ascii_alphanumeric());
     let name = node.get("name").text().filter(is_usable).or_else(|| node.get("id").text());
@@ -137,7 +160,8 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) -> Vec<R
     }
     let service = node.get("service_id").text().and_then(|id| apisix.services.get(&id)).copied().unwrap_or_default();
     let shared = node.get("plugin_config_id").text().and_then(|id| apisix.plugin_configs.get(&id)).copied();
-    let originals = paths(node);
+    let originals = paths(node, draft.choices.router == Some(ApisixRouter::WithParameters));
+    let has_script = [node, service].iter().any(|owner| owner.either(&["script", "script_id"]).is_there());
     route.paths = originals.iter().map(|path| path.rule.clone()).collect();
     let alternatives = match alternatives(node) {
         Ok(alternatives) => alternatives,
@@ -149,7 +173,7 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) -> Vec<R
             let own: Vec<_> = own.into_iter().map(|(name, config)| PluginUse::new(name, config, 0, name)).collect();
             let mut guard =
                 draft.protection_by(|draft, route| plugin::apply_all(draft, &own.iter().collect::<Vec<_>>(), route));
-            guard.is_closed |= unresolved_reference(apisix, node).is_some();
+            guard.is_closed |= has_script || unresolved_reference(apisix, node).is_some();
             let patterns = route.paths.into_iter().map(|rule| rule.pattern).collect();
             let hosts = node.either(&["hosts", "host"]).texts();
             draft.lose(LostRoute { name: route.name, line: route.line, hosts, patterns, guard });
@@ -161,9 +185,11 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) -> Vec<R
     header::send_real_ip(&mut route);
     let hosts = node.either(&["hosts", "host"]).texts();
     route.hosts = if hosts.is_empty() { service.get("hosts").texts() } else { hosts };
-    for (field, value) in node.entries().filter(|(field, _)| !ROUTE_FIELDS.contains(field)) {
-        let message = format!("route {}: field `{field}` is not supported and is ignored", route.name);
-        route.remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
+    let allows_websockets = [node, service].iter().find_map(|owner| owner.get("enable_websocket").truth());
+    if apisix.limits_websockets && allows_websockets != Some(true) {
+        let message = "routes without `enable_websocket: true` now pass WebSocket handshakes on too: reject them at \
+                       the upstream if it must not get them";
+        draft.remark_once(draft.remark(RemarkKind::Changed, route.line, message));
     }
     if let Some(field) = unresolved_reference(apisix, node) {
         route.guard.is_closed = true;
@@ -174,7 +200,7 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) -> Vec<R
         );
         route.remarks.push(draft.remark(RemarkKind::Closed, node.get(field).line(), message));
     }
-    if node.either(&["script", "script_id"]).is_there() {
+    if has_script {
         route.guard.is_closed = true;
         let message = format!("route {}: its script may have rejected requests: replace it with policies", route.name);
         route.remarks.push(draft.remark(RemarkKind::Closed, route.line, message));
@@ -206,7 +232,7 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) -> Vec<R
         let owner_name = owner.either(&["name", "id"]).text().unwrap_or_else(|| route.name.clone());
         for (name, plugin) in plugins_of(owner) {
             if is_enabled(&(name, plugin)) {
-                plugins.insert(name, PluginUse::new(name, plugin, plugin.line(), &owner_name));
+                plugins.insert(name, apisix.plugin(name, plugin, &owner_name));
             } else {
                 plugins.remove(name);
             }
@@ -251,9 +277,9 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) -> Vec<R
     routes
 }
 
-/// The field of a route that names a service or plugin configuration that is not in the file, if any.
+/// The field of a route that names a service, plugin configuration or upstream that is not in the file, if any.
 fn unresolved_reference(apisix: &Apisix<'_>, node: Lookup<'_>) -> Option<&'static str> {
-    [("service_id", &apisix.services), ("plugin_config_id", &apisix.plugin_configs)]
+    [("service_id", &apisix.services), ("plugin_config_id", &apisix.plugin_configs), ("upstream_id", &apisix.upstreams)]
         .into_iter()
         .find(|(field, known)| node.get(field).text().is_some_and(|id| !known.contains_key(&id)))
         .map(|(field, _)| field)
@@ -277,9 +303,9 @@ fn alternatives(node: Lookup<'_>) -> Result<Vec<MatchDraft>, &'static str> {
         .and_then(matcher::without_secrets)
 }
 
-/// Translates a route's paths: `/a` is exact, `/a*` is a prefix, and `/a/:id` has a parameter. APISIX tries exact paths
+/// Translates a route's paths: `/a` is exact, `/a*` is a prefix, and `/a/:id` may have a parameter. APISIX tries exact paths
 /// first, then those with the longer literal start, then the higher `priority`.
-fn paths(node: Lookup<'_>) -> Vec<RankedPath> {
+fn paths(node: Lookup<'_>, has_parameters: bool) -> Vec<RankedPath> {
     let mut texts = node.get("uris").texts();
     texts.extend(node.get("uri").texts());
     if texts.is_empty() {
@@ -289,14 +315,17 @@ fn paths(node: Lookup<'_>) -> Vec<RankedPath> {
     let length = |text: &str| i64::try_from(text.len()).unwrap_or(i64::MAX);
     let path = |text: String| {
         let (before, after) = text.split_once('*').map_or((&*text, None), |(before, after)| (before, Some(after)));
-        let segment = |(place, segment): (usize, &str)| match segment.strip_prefix(':') {
+        // `*` alone matches every path too, but ranks below `/*`.
+        let (is_bare, before) = if text == "*" { (true, "/") } else { (false, before) };
+        let segment = |(place, segment): (usize, &str)| match segment.strip_prefix(':').filter(|_| has_parameters) {
             Some(_) => format!("{{p{place}}}"),
             None => shape::literal(segment),
         };
         let pattern = before.split('/').enumerate().map(segment).collect::<Vec<_>>().join("/");
         let rule = path::exact(&if after.is_some() { pattern + "{*rest}" } else { pattern }, None);
         let start = rule.pattern.split('{').next().unwrap_or_default();
-        let rank = [i64::from(start == rule.pattern), length(start), priority, length(&text), 0, 0];
+        let rank =
+            [i64::from(start == rule.pattern), length(start) - i64::from(is_bare), priority, length(&text), 0, 0];
         RankedPath { is_wider: after.is_some_and(|after| after.contains('/')), ..RankedPath::new(rule, rank) }
     };
     texts.into_iter().map(path).collect()

@@ -83,6 +83,8 @@ pub struct Draft {
     pub users: Vec<(String, String)>,
     pub jwts: Vec<JwtCredential>,
     pub secrets: Vec<CarriedSecret>,
+    /// The names of OpenID Connect client secrets, by endpoint, client and value.
+    pub client_secrets: BTreeMap<(String, String, Option<String>), String>,
     /// Whether some consumer has the attribute `custom_id`.
     pub has_custom_ids: bool,
     secret_names: TakenNames,
@@ -171,6 +173,7 @@ impl Draft {
             users: Vec::new(),
             jwts: Vec::new(),
             secrets: Vec::new(),
+            client_secrets: BTreeMap::new(),
             has_custom_ids: false,
             secret_names: BTreeMap::new(),
             plan_names: BTreeMap::new(),

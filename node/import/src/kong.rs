@@ -4,6 +4,7 @@
 mod config;
 mod consumer;
 mod expression;
+mod options;
 mod path_regex;
 mod paths;
 mod plans;
@@ -22,35 +23,8 @@ use crate::{
 use config::{Config, KongRoute, KongService};
 use resources::{Diagnostic, tree};
 
-/// Route fields that are either imported or irrelevant to a gateway.
-const ROUTE_FIELDS: [&str; 26] = [
-    "expression",
-    "priority",
-    "ws_id",
-    "_comment",
-    "name",
-    "id",
-    "tags",
-    "created_at",
-    "updated_at",
-    "service",
-    "plugins",
-    "paths",
-    "hosts",
-    "methods",
-    "headers",
-    "snis",
-    "sources",
-    "destinations",
-    "protocols",
-    "strip_path",
-    "preserve_host",
-    "regex_priority",
-    "path_handling",
-    "request_buffering",
-    "response_buffering",
-    "https_redirect_status_code",
-];
+#[cfg(test)]
+pub use options::PLUGINS;
 
 /// Reads a configuration.
 ///
@@ -68,6 +42,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     }
     let mut config = Config::new(draft, root);
     config.plans = consumer::read(draft, &config);
+    options::report(draft, &config);
     draft.report_unreadable();
     let mut routes = Vec::new();
     for route in &config.routes {
@@ -96,10 +71,6 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> 
             return Vec::new();
         }
     };
-    for (field, value) in node.entries().filter(|(field, _)| !ROUTE_FIELDS.contains(field)) {
-        let message = format!("route {}: field `{field}` is not supported and is ignored", new.name);
-        new.remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
-    }
     let keeps_host = node.get("preserve_host").truth() == Some(true);
     let address = service.and_then(|service| upstream::read(draft, config, service, keeps_host, &mut new));
     // A route whose plugin responds directly needs no service.
@@ -149,10 +120,7 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> 
 /// # Errors
 /// The reason why that has no equivalent.
 fn alternatives(config: &Config<'_>, node: Lookup<'_>) -> Result<Vec<MatchDraft>, &'static str> {
-    let protocols = node.get("protocols").texts();
-    if !protocols.is_empty()
-        && protocols.iter().all(|one| ["tcp", "tls", "udp", "tls_passthrough"].contains(&one.as_str()))
-    {
+    if config::is_stream(&node.get("protocols").texts()) {
         return Err("TCP, TLS and UDP proxying are not supported");
     }
     if node.get("expression").is_there() {
@@ -175,10 +143,18 @@ fn alternatives(config: &Config<'_>, node: Lookup<'_>) -> Result<Vec<MatchDraft>
         if values.texts().iter().any(|value| secret::is_compared(name, value.trim_start_matches("~*"))) {
             return Err(matcher::COMPARES_SECRET);
         }
-        let test = match values.texts().as_slice() {
+        let values = values.texts();
+        let alternative = |value: &String| match value.strip_prefix("~*") {
+            Some(expression) => format!("(?:{expression})"),
+            None => format!("(?:^{}$)", ::regex::escape(value)),
+        };
+        let test = match values.as_slice() {
             [] => None,
             [only] if only.starts_with("~*") => only.get(2..).and_then(|text| TestDraft::search(text, true)),
-            values => Some(TestDraft::any_case(values.to_vec())),
+            _ if values.iter().any(|value| value.starts_with("~*")) => {
+                TestDraft::search(&values.iter().map(alternative).collect::<Vec<_>>().join("|"), true)
+            }
+            _ => Some(TestDraft::any_case(values)),
         };
         one.conditions.headers.insert(name.to_ascii_lowercase(), test.ok_or(unreadable)?);
     }

@@ -28,6 +28,7 @@ mod matcher;
 mod network;
 mod nginx;
 mod openapi;
+mod options;
 mod ordered;
 mod path;
 mod plans;
@@ -42,7 +43,7 @@ mod variables;
 mod weight;
 mod yaml;
 
-pub use choices::{DefaultAuth, ImportChoices};
+pub use choices::{ApisixRouter, DefaultAuth, ImportChoices};
 pub use credentials::CarriedSecret;
 pub use remark::{Remark, RemarkKind};
 
@@ -156,6 +157,7 @@ pub fn translate_with(
         ImportSource::Openapi => openapi::read(&mut draft, text, included),
         ImportSource::Htpasswd => htpasswd::read(&mut draft, text),
     };
+    choices.report_unused(&mut draft);
     let translation = read.and_then(|()| settle::settle(draft));
     if budget.is_spent() { Err(vec![mistake(file_name, 0, budget::TOO_LARGE)]) } else { translation }
 }

@@ -138,9 +138,16 @@ pub fn apply(
         if !draft.budget.spend(limits.len() + 8, ITEM_BYTES) {
             return;
         }
+        // The plugin sees the route's access rules and may close it, but its error responses are not the route's.
         let mut probe = RouteDraft::default();
-        probe.guard.methods.push("api_key".to_owned());
-        for mut new in limits_of(draft, plugin, &mut probe, translate) {
+        let swap = |probe: &mut RouteDraft, route: &mut RouteDraft| {
+            std::mem::swap(&mut probe.guard, &mut route.guard);
+            std::mem::swap(&mut probe.request_headers, &mut route.request_headers);
+        };
+        swap(&mut probe, route);
+        let own = limits_of(draft, plugin, &mut probe, translate);
+        swap(&mut probe, route);
+        for mut new in own {
             if let Some(per) = new.counting.get("per").filter(|_| !new.is_per_consumer()).cloned() {
                 if *is_shared {
                     let text = "a group's members no longer share a count, so each of them gets the whole amount";

@@ -2,6 +2,7 @@
 
 use crate::{
     ImportSource,
+    choices::ISSUER_USED,
     draft::{Draft, Guard, HeaderDraft, RouteDraft},
     lookup::Lookup,
     remark::RemarkKind,
@@ -33,12 +34,14 @@ pub struct PluginUse<'a> {
     pub line: u32,
     /// The name of the plugin's owner, used to name derived resources.
     pub owner: String,
+    /// The settings that APISIX keeps for all instances of the plugin.
+    pub metadata: Lookup<'a>,
 }
 
 impl<'a> PluginUse<'a> {
     pub fn new(name: &str, config: Lookup<'a>, line: u32, owner: &str) -> Self {
         let owner = owner.chars().take(machine::Name::BYTES_MAX * 8).collect();
-        Self { name: name.to_owned(), config, line, owner }
+        Self { name: name.to_owned(), config, line, owner, metadata: Lookup::default() }
     }
 
     /// The cost of applying the plugin to one more route, without reading its configuration.
@@ -54,25 +57,37 @@ impl<'a> PluginUse<'a> {
         }
     }
 
-    /// The method that accepts an issuer's tokens. Closes the route if an HTTPS issuer or the audiences are missing, or
-    /// if the plugin requires claims other than scopes. `issuer` is the issuer's URL or its discovery URL.
-    pub fn issuer_method(
+    /// The issuer of an `openid-connect` plugin, and the audiences that the operator chose for it. `url` is the issuer's
+    /// URL or its discovery URL. Closes the route if neither that nor `--issuer` is an HTTPS URL.
+    pub fn issuer(
         &self,
         draft: &mut Draft,
         route: &mut RouteDraft,
-        issuer: Option<String>,
-        audiences: &[String],
-    ) -> Vec<String> {
-        let issuer = issuer.map(|issuer| issuer.trim_end_matches("/.well-known/openid-configuration").to_owned());
-        let known = issuer.filter(|issuer| issuer.starts_with("https://") && !audiences.is_empty());
-        let Some(issuer) = known else {
-            let text = "no HTTPS issuer or no audience found: add the issuer and its audiences under `issuers` \
-                        (docs/tokens.md)";
-            self.close(draft, route, text);
-            return Vec::new();
+        url: Option<String>,
+    ) -> Option<(String, Vec<String>)> {
+        let own = url.as_deref().unwrap_or_default().trim_end_matches("/.well-known/openid-configuration");
+        let is_usable = own.starts_with("https://");
+        let is_meant = |chosen: &String| !is_usable || chosen.trim_end_matches('/') == own.trim_end_matches('/');
+        let Some(chosen) = draft.choices.issuer.clone().filter(is_meant) else {
+            if !is_usable {
+                let text = "no HTTPS issuer found: import with --issuer and --audience, or add it under `issuers` \
+                            (docs/tokens.md)";
+                self.close(draft, route, text);
+            }
+            return is_usable.then(|| (own.to_owned(), Vec::new()));
         };
+        let is_first = draft.is_news(ISSUER_USED);
+        if draft.is_news(&format!("{ISSUER_USED} for {own}")) && !is_first {
+            let text = "--issuer replaces several issuers, so their routes now accept the same tokens: give each its \
+                        own entry under `issuers`";
+            self.remark_once(draft, route, RemarkKind::Exposed, text);
+        }
+        Some((chosen, draft.choices.audience.clone()))
+    }
+
+    /// Translates what an `openid-connect` plugin requires of valid tokens. Claims other than scopes close the route.
+    pub fn accept_tokens(&self, draft: &mut Draft, route: &mut RouteDraft, logs_in: bool) {
         let text = "bearer tokens are accepted, but browser login is not supported: the application must log users in";
-        let logs_in = self.config.get("bearer_only").truth() == Some(false);
         self.remark_once(draft, route, if logs_in { RemarkKind::Missing } else { RemarkKind::Changed }, text);
         for field in REQUIRED_CLAIMS.into_iter().filter(|field| self.config.get(field).has_content()) {
             self.close(draft, route, &format!("{field} is not imported: check the claims in a policy"));
@@ -85,10 +100,66 @@ impl<'a> PluginUse<'a> {
                 route.guard.requirements.push(Guard::scope_condition(&lists));
             }
         }
-        draft.forward_token(&route.upstream);
-        // APISIX's own tolerance is larger than the default.
-        let leeway = (draft.source == ImportSource::Kong).then(|| self.config.get("leeway").number().unwrap_or(0));
-        vec![draft.token_method(&issuer, audiences, leeway)]
+        self.pass_token_on(draft, route, &["Authorization".to_owned()]);
+    }
+
+    /// Lets the upstream receive the token in these headers, unless the plugin hides it.
+    fn pass_token_on(&self, draft: &mut Draft, route: &mut RouteDraft, headers: &[String]) {
+        if self.config.get("hide_credentials").truth() == Some(true) {
+            // Another route may make the upstream receive tokens.
+            for header in headers {
+                route.request_headers.remove(header);
+            }
+        } else {
+            draft.forward_token(&route.upstream);
+        }
+    }
+
+    /// What a limit counts by if the plugin counted by a header. A limit reads the header as the caller sent it, whereas
+    /// the plugin read it after authentication had replaced it.
+    pub fn subject_of_header(&self, draft: &mut Draft, route: &mut RouteDraft, name: &str) -> String {
+        let is_named = |other: &str| other.eq_ignore_ascii_case(name);
+        if !route.guard.methods.is_empty() && ["X-Consumer-Username"].into_iter().chain(IDENTITY_HEADERS).any(is_named)
+        {
+            if !["X-Consumer-Username", "X-Consumer-ID"].into_iter().any(is_named) {
+                let text = format!("counting by {name} becomes counting by consumer: check `per`");
+                self.remark_once(draft, route, RemarkKind::Changed, &text);
+            }
+            return "consumer".to_owned();
+        }
+        let copied = route.guard.forward_auth.as_ref().and_then(|service| service.get("copy_headers")?.as_array());
+        let is_copied = copied.into_iter().flatten().filter_map(Value::as_str).any(is_named);
+        // Kong's transformers run after its limits.
+        if is_copied || (draft.source == ImportSource::Apisix && is_replaced(route, name)) {
+            let subject = if route.guard.methods.is_empty() { "ip" } else { "consumer" };
+            let text = format!(
+                "another plugin set {name}, but a caller could choose the value that a limit reads, so the limit counts \
+                 by {subject} instead: check `per`"
+            );
+            self.remark_once(draft, route, RemarkKind::Exposed, &text);
+            return subject.to_owned();
+        }
+        let text = format!(
+            "requests without {name} now share one count instead of one for each client address, so one client can use \
+             it up for the others: require the header, or count by `ip`"
+        );
+        self.remark_once(draft, route, RemarkKind::Changed, &text);
+        format!("header:{name}")
+    }
+
+    /// Drops the CORS origins that have a star beside other text. Neither gateway took it for a wildcard, as Quorate would.
+    pub fn without_wildcards(
+        &self,
+        draft: &mut Draft,
+        route: &mut RouteDraft,
+        mut origins: Vec<String>,
+    ) -> Vec<String> {
+        for origin in origins.extract_if(.., |origin| origin.contains("://*.")) {
+            let text =
+                format!("{origin} matched no subdomain, and is left out: to allow them, add it to `cors.origins`");
+            self.remark_once(draft, route, RemarkKind::Changed, &text);
+        }
+        origins
     }
 
     /// The methods that accept the consumers' JWTs in these headers. `claim` is the default for the claim that names a
@@ -117,14 +188,7 @@ impl<'a> PluginUse<'a> {
         if config.get("maximum_expiration").number().is_some_and(|seconds| seconds > 0) {
             self.close(draft, route, "maximum_expiration is not supported: limit the lifetime where tokens are signed");
         }
-        if config.get("hide_credentials").truth() == Some(true) {
-            // Another route may make the upstream receive tokens.
-            for header in headers {
-                route.request_headers.remove(header);
-            }
-        } else {
-            draft.forward_token(&route.upstream);
-        }
+        self.pass_token_on(draft, route, headers);
         let message = "JWTs in the query or in cookies are not accepted, and expired ones are always rejected: clients \
                        must send a current token in a header";
         draft.remark_once(draft.remark(RemarkKind::Changed, self.line, message));
@@ -153,24 +217,57 @@ impl<'a> PluginUse<'a> {
     }
 }
 
-/// The variable for a header rule of this route. On an authenticated route, the old gateway had replaced the identity
-/// headers before a plugin read them, whereas `header:NAME` would read the caller's own. `None` if there is no equivalent.
+/// The remark for an imported health check that requests a path.
+pub const HEALTH_STATUSES: &str = "health checks count 200 to 399 as healthy and every other status, such as 401, as a \
+    failure, so they may eject working targets: `http_statuses` and the thresholds are not imported";
+
+/// The remark for a plugin of one consumer or group. Credentials are withheld only if the plugin decides who may call, so
+/// one that changes or filters messages no longer protects anything.
+pub fn of_one_consumer(name: &str) -> (RemarkKind, &'static str) {
+    let guards = ["transformer", "rewrite", "size-limiting", "client-control", "limit-conn", "ratelimiting"];
+    let filters = ["bot-detection", "ua-restriction", "referer-restriction"];
+    if guards.iter().chain(&filters).any(|part| name.contains(part)) {
+        let text = "per-consumer plugins are not imported, so these callers' requests and responses pass unchanged and \
+                    unchecked: use header rules with attributes, or a separate route";
+        return (RemarkKind::Exposed, text);
+    }
+    (
+        RemarkKind::Missing,
+        "per-consumer plugins are not imported: use a policy, or a separate route for those consumers",
+    )
+}
+
+/// Whether an earlier plugin replaced or removed a request header. The old gateways set `X-Real-IP` after all plugins.
+pub fn is_replaced(route: &RouteDraft, header: &str) -> bool {
+    route.request_headers.has(header) && !header.eq_ignore_ascii_case("X-Real-IP")
+}
+
+/// The variable for a header rule of this route. A plugin read the headers that earlier plugins had set, such as those
+/// that describe the caller, whereas `header:NAME` would read the caller's own. `None` if there is no equivalent.
 pub fn trusted_variable(route: &RouteDraft, variable: String) -> Option<String> {
-    let header = variable.strip_prefix("header:").filter(|_| !route.guard.methods.is_empty()).unwrap_or_default();
+    let header = variable.strip_prefix("header:").filter(|header| is_replaced(route, header)).unwrap_or_default();
     match header.to_ascii_lowercase().as_str() {
+        "" => Some(variable),
+        _ if route.guard.methods.is_empty() => None,
         "x-consumer-username" => Some("consumer".to_owned()),
         "x-consumer-custom-id" => Some("attribute:custom_id".to_owned()),
         "x-consumer-groups" => Some("roles".to_owned()),
-        _ if IDENTITY_HEADERS.iter().any(|name| name.eq_ignore_ascii_case(header)) => None,
-        _ => Some(variable),
+        _ => None,
     }
 }
 
 /// Sets a route's methods from those of each of its plugins. Any one of them admits a caller, unless `needs_all`.
 pub fn authenticate(draft: &Draft, route: &mut RouteDraft, mut plugins: Vec<Vec<String>>, needs_all: bool) {
     plugins.retain(|methods| !methods.is_empty());
-    // A key names the consumer even if a token comes with it, because its plugin runs last.
-    plugins.sort_by_key(|methods| (methods != &["api_key"], methods.len()));
+    // The plugin that ran last named the consumer. Kong runs `jwt`, `key-auth`, `basic-auth`, and APISIX `basic-auth`,
+    // `jwt-auth`, `key-auth`.
+    let place = |methods: &[String]| match methods.first().map(String::as_str) {
+        Some("basic") if needs_all && draft.source == ImportSource::Kong => 0,
+        Some("api_key") => 1,
+        Some("basic") if needs_all => 3,
+        _ => 2,
+    };
+    plugins.sort_by_key(|methods| (place(methods), methods.len()));
     plugins.dedup();
     let is_bearer = |header: &String| header.to_ascii_lowercase().starts_with("authorization");
     let uses_authorization = |method: &String| match method.as_str() {
@@ -202,12 +299,9 @@ pub fn authenticate(draft: &Draft, route: &mut RouteDraft, mut plugins: Vec<Vec<
         if draft.has_custom_ids {
             route.request_headers.set("X-Consumer-Custom-ID", HeaderDraft::From("attribute:custom_id".to_owned()));
         }
-        // A trusted proxy may pass on a caller's own values. Those of `copy_headers` are replaced already.
-        let copied = route.guard.forward_auth.as_ref().and_then(|service| service.get("copy_headers")?.as_array());
+        // A trusted proxy may pass on a caller's own values.
         for name in IDENTITY_HEADERS {
-            let is_copied =
-                copied.into_iter().flatten().filter_map(Value::as_str).any(|one| one.eq_ignore_ascii_case(name));
-            if !is_copied && !route.request_headers.has(name) {
+            if !route.request_headers.has(name) {
                 route.request_headers.remove(name);
             }
         }

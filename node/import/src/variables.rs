@@ -41,6 +41,12 @@ pub fn fill(text: &str, values: &BTreeMap<String, String>) -> Result<String, Str
 
 /// The value of the reference at the start of a text, and the text after it.
 fn reference<'t>(text: &'t str, values: &'t BTreeMap<String, String>) -> Option<(&'t str, &'t str)> {
+    // Kong's vault writes the name in lower case, and with hyphens for underscores.
+    if let Some(inside) = text.strip_prefix("{vault://env/") {
+        let after = inside.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || "_-".contains(letter));
+        let name = inside.strip_suffix(after)?.replace('-', "_").to_ascii_uppercase();
+        return Some((values.get(&name)?.as_str(), after.strip_prefix('}')?));
+    }
     FORMS.iter().find_map(|(open, close)| {
         let inside = text.strip_prefix(open)?;
         let after = inside.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || letter == '_');
@@ -58,6 +64,7 @@ mod tests {
         let values = BTreeMap::from([("A".to_owned(), "$B".to_owned()), ("B".to_owned(), "b".to_owned())]);
         let text = r#"${{ env "B" }} {{ env "B" }} ${{B}} ${B} $env://B $B/é $A $BB ${C} ${B {"#;
         assert_eq!(fill(text, &values).unwrap(), "b b b b b b/é $B $BB ${C} ${B {");
+        assert_eq!(fill("{vault://env/b} {vault://env/b/c}", &values).unwrap(), "b {vault://env/b/c}");
         let values = BTreeMap::from([("A".to_owned(), "a".repeat(TEXT_BYTES_MAX))]);
         assert!(fill("$A $A", &values).is_err());
     }

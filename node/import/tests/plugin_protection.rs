@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "plugin_protection/handlers.rs"]
+mod handlers;
+
 use import::{
     ImportChoices,
     ImportSource::{self, Apisix, Kong, Openapi},

@@ -10,7 +10,7 @@ use crate::{
     draft::{Draft, Section},
     lookup::Lookup,
     plans::{PlanTable, ScopedLimit},
-    plugin::PluginUse,
+    plugin::{PluginUse, of_one_consumer},
     remark::{Remark, RemarkKind},
 };
 use serde_json::{Map, Value, json};
@@ -39,11 +39,12 @@ pub fn read<'a>(draft: &mut Draft, root: Lookup<'a>) -> PlanTable<'a> {
         for (name, plugin) in
             group.get("plugins").entries().filter(is_enabled).filter(|(name, _)| !LIMITS.contains(name))
         {
-            let message = format!(
-                "consumer group {id}: plugin {name}: per-group plugins are not imported: use a policy, or a \
-                         separate route for the group"
-            );
-            draft.remarks.push(draft.remark(RemarkKind::Missing, plugin.line(), message));
+            let (kind, text) = of_one_consumer(name);
+            draft.remarks.push(draft.remark(
+                kind,
+                plugin.line(),
+                format!("consumer group {id}: plugin {name}: {text}"),
+            ));
         }
         if is_restricted(draft, group) {
             restricted_groups.insert(id);
@@ -58,6 +59,13 @@ pub fn read<'a>(draft: &mut Draft, root: Lookup<'a>) -> PlanTable<'a> {
             fields.insert("roles".to_owned(), json!([draft.role(&group)]));
         }
         let group = node.get("group_id").text().and_then(|id| groups.get_key_value(&id));
+        if group.is_none() && node.get("group_id").is_there() {
+            let message = format!(
+                "consumer {name}: its group is not in this file, so the group's restrictions and limits do not apply: \
+                 add it to `consumer_groups` and import again"
+            );
+            remarks.push(draft.remark(RemarkKind::Exposed, node.get("group_id").line(), message));
+        }
         let mut limits = limits_of(node, false);
         let plan = group.filter(|_| limits.is_empty()).map_or(&wanted, |(id, _)| id);
         limits.extend(group.into_iter().flat_map(|(_, group)| limits_of(*group, true)));
@@ -95,6 +103,7 @@ fn is_restricted(draft: &Draft, owner: Lookup<'_>) -> bool {
 
 fn read_credentials(draft: &mut Draft, consumer: &str, plugins: Lookup<'_>, remarks: &mut Vec<Remark>) {
     for (name, plugin) in plugins.entries().filter(is_enabled) {
+        let (kind, lost) = of_one_consumer(name);
         let instead = match name {
             _ if LIMITS.contains(&name) => continue,
             "key-auth" => {
@@ -126,9 +135,9 @@ fn read_credentials(draft: &mut Draft, consumer: &str, plugins: Lookup<'_>, rema
             "hmac-auth" | "ldap-auth" | "wolf-rbac" => {
                 "this credential is not imported: create a key or password with `quoratectl keys create`"
             }
-            _ => "per-consumer plugins are not imported: use a policy, or a separate route for the consumer",
+            _ => lost,
         };
         let message = format!("consumer {consumer}: plugin {name}: {instead}");
-        remarks.push(draft.remark(RemarkKind::Missing, plugin.line(), message));
+        remarks.push(draft.remark(kind, plugin.line(), message));
     }
 }

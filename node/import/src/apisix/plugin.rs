@@ -1,9 +1,10 @@
 //! Translates APISIX plugins into route fields, limits and policies. A route is closed if it has an unknown plugin, or
 //! one that could reject requests and has no equivalent.
 
+use super::options;
 use crate::{
     cors::{self, CorsDraft},
-    draft::{Draft, RouteDraft},
+    draft::{Draft, DraftBody, RouteDraft, Section},
     later::UnsupportedFeature,
     limit::{self, Allowed},
     lookup::Lookup,
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 
 mod answers;
 mod identity;
+mod openid;
 mod rewrite;
 
 const LOG: &str = "log plugins are not imported: collect the JSON access log from standard output or a file";
@@ -34,13 +36,29 @@ pub fn protects(draft: &Draft, name: &str, config: Lookup<'_>) -> bool {
 /// Applies a route's plugins. Authentication plugins come first, because limits can count per caller only on
 /// authenticated routes.
 pub fn apply_all(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDraft) {
-    let (identifying, others): (Vec<&PluginUse<'_>>, Vec<&PluginUse<'_>>) =
+    let (identifying, mut others): (Vec<&PluginUse<'_>>, Vec<&PluginUse<'_>>) =
         plugins.iter().partition(|plugin| identity::is_known(&plugin.name));
     identity::apply(draft, &identifying, route);
+    // Both read the headers that other plugins set.
+    others.sort_by_key(|plugin| (LIMITS.contains(&plugin.name.as_str()), plugin.name == "forward-auth"));
     for plugin in others {
-        apply(draft, plugin, route);
+        match options::translated(&plugin.name) {
+            Some(name) => apply(draft, name, plugin, route),
+            None => report(draft, plugin, route),
+        }
     }
+    let has_consumers = identifying.iter().any(|plugin| plugin.name != "openid-connect");
+    let has_networks = !route.guard.allowed_networks.is_empty() || !route.guard.denied_networks.is_empty();
     for plugin in plugins {
+        if plugin.name == "consumer-restriction" && !has_consumers && !identifying.is_empty() {
+            let text =
+                "APISIX rejected all requests, because openid-connect names no consumer: set `consumer` on the issuer";
+            plugin.close(draft, route, text);
+        } else if plugin.name == "real-ip" && has_networks {
+            let text = "address lists are compared with your load balancer's address until you list it in \
+                        gateway.trusted_proxies on each node";
+            plugin.remark_once(draft, route, RemarkKind::Exposed, text);
+        }
         check_meta(draft, plugin, route);
     }
 }
@@ -70,10 +88,10 @@ pub fn redirects_to_https(plugin: &PluginUse<'_>) -> bool {
     plugin.name == "redirect" && plugin.config.get("http_to_https").truth() == Some(true)
 }
 
-fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+fn apply(draft: &mut Draft, name: &str, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
-    let mut say = |kind, text: &str| plugin.remark_once(draft, route, kind, text);
-    match plugin.name.as_str() {
+    match name {
+        "forward-auth" => identity::forward_auth(draft, plugin, route),
         "limit-count" | "limit-req" => limit(draft, plugin, route),
         "ip-restriction" | "consumer-restriction"
             if !["whitelist", "blacklist", "allowed_by_methods"].iter().any(|list| config.get(list).has_content()) =>
@@ -98,11 +116,21 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         // It becomes a route of its own.
         "redirect" if redirects_to_https(plugin) => {}
         "client-control" => {
-            route.body_bytes_max =
-                config.get("max_body_size").number().filter(|size| *size > 0).map(|size| format!("{size}B"));
+            // A global limit and that of the route both apply.
+            let earlier = route.body_bytes_max.as_ref().and_then(|size| size.strip_suffix('B')?.parse().ok());
+            let own = config.get("max_body_size").number().filter(|size| *size > 0);
+            route.body_bytes_max = own.into_iter().chain(earlier).min().map(|size| format!("{size}B"));
         }
         "redirect" | "mocking" | "fault-injection" => answers::apply(draft, plugin, route),
         "cors" => cors(draft, plugin, route),
+        _ => report(draft, plugin, route),
+    }
+}
+
+/// Reports a plugin that is not translated.
+fn report(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+    let mut say = |kind, text: &str| plugin.remark_once(draft, route, kind, text);
+    match plugin.name.as_str() {
         "proxy-cache" => say(RemarkKind::Changed, UnsupportedFeature::Cache.as_str()),
         "prometheus" | "datadog" | "node-status" => say(RemarkKind::Changed, METRICS),
         "zipkin" | "opentelemetry" | "skywalking" => say(RemarkKind::Missing, TRACE),
@@ -144,12 +172,34 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
 fn cors(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let words = |field: &str| cors::words(&plugin.config.get(field).text().unwrap_or_default());
     let by_expression = plugin.config.get("allow_origins_by_regex").is_there();
-    let mut origins = words("allow_origins");
-    if origins.is_empty() && !by_expression {
+    let keys = plugin.config.get("allow_origins_by_metadata").texts();
+    // Expressions replace `allow_origins`, and metadata replaces its default, the star.
+    let mut origins = if by_expression { Vec::new() } else { words("allow_origins") };
+    for key in &keys {
+        match plugin.metadata.get("allow_origins").get(key).text() {
+            Some(text) => origins.extend(cors::words(&text)),
+            None => {
+                let text = format!(
+                    "`allow_origins_by_metadata` names {key}, which `plugin_metadata` lacks: add it and import again"
+                );
+                plugin.remark_once(draft, route, RemarkKind::Missing, &text);
+            }
+        }
+    }
+    if by_expression || !keys.is_empty() {
+        let is_any = |origin: &String| origin == "*" || origin == "**";
+        if origins.iter().filter(|origin| is_any(origin)).count()
+            > usize::from(!by_expression && words("allow_origins") == ["*"])
+        {
+            let text = "a star beside a list of origins is left out: to allow every origin, set `cors.origins`";
+            plugin.remark_once(draft, route, RemarkKind::Missing, text);
+        }
+        origins.retain(|origin| !is_any(origin));
+    } else if !plugin.config.get("allow_origins").is_there() {
         origins.push("*".to_owned());
     }
     let cors = CorsDraft {
-        origins,
+        origins: plugin.without_wildcards(draft, route, origins),
         methods: words("allow_methods"),
         headers: words("allow_headers"),
         expose: words("expose_headers"),
@@ -173,15 +223,27 @@ pub fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
     let config = plugin.config;
     let is_open = route.guard.methods.is_empty();
     let key = config.get("key").text().unwrap_or_else(|| "remote_addr".to_owned());
-    let is_constant = config.get("key_type").text().as_deref() == Some("constant");
-    let per = match key.trim_start_matches('$') {
-        _ if is_constant => "route".to_owned(),
+    let kind = config.get("key_type").text();
+    // APISIX counts by address if the key names no variable: `$name` under `var`, or `name` under `var_combination`.
+    let variable = match (kind.as_deref(), key.strip_prefix('$')) {
+        (Some("var_combination"), Some(name)) => {
+            name.strip_prefix('{').and_then(|name| name.strip_suffix('}')).unwrap_or(name)
+        }
+        (Some("var_combination"), None) if !key.contains('$') => "remote_addr",
+        (None | Some("var"), Some(_)) => "remote_addr",
+        _ => &key,
+    };
+    let per = match variable {
+        _ if kind.as_deref() == Some("constant") => "route".to_owned(),
         "server_addr" => "route".to_owned(),
         "remote_addr" => "ip".to_owned(),
         "consumer_name" if is_open => "ip".to_owned(),
         "consumer_name" => "consumer".to_owned(),
-        other => match other.strip_prefix("http_").filter(|name| !name.contains([' ', '$'])) {
-            Some(name) => format!("header:{}", name.replace('_', "-")),
+        other => match other
+            .strip_prefix("http_")
+            .filter(|name| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)))
+        {
+            Some(name) => plugin.subject_of_header(draft, route, &name.replace('_', "-")),
             None => {
                 let text = "unsupported limit key, so the limit is not imported: add a limit per key, consumer, IP \
                             address, header or route";
@@ -190,11 +252,11 @@ pub fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
             }
         },
     };
-    let (rule, is_of_node) = if plugin.name == "limit-count" {
+    // Without Redis, APISIX counts per node.
+    let is_of_node = config.get("policy").text().is_none_or(|policy| policy == "local");
+    let rule = if plugin.name == "limit-count" {
         let (count, seconds) = (config.get("count").number(), config.get("time_window").number());
-        let rule = count.zip(seconds).and_then(|(count, seconds)| Allowed { count, seconds }.rule());
-        // Without Redis, APISIX counts per node.
-        (rule, config.get("policy").text().is_none_or(|policy| policy == "local"))
+        count.zip(seconds).and_then(|(count, seconds)| Allowed { count, seconds }.rule())
     } else {
         let rate = config.get("rate").number().unwrap_or_default();
         let burst = config.get("burst").number().unwrap_or_default();
@@ -202,7 +264,12 @@ pub fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
         if let Some(rule) = &mut rule {
             rule.insert("burst".to_owned(), json!(burst.saturating_add(1)));
         }
-        (rule, true)
+        if burst > 0 && config.get("nodelay").truth() != Some(true) {
+            let text =
+                "a burst is no longer delayed, so the upstream gets it at once: lower `burst` if that is too much";
+            plugin.remark_once(draft, route, RemarkKind::Changed, text);
+        }
+        rule
     };
     let Some(rule) = rule else {
         plugin.close(draft, route, limit::UNREADABLE);
@@ -236,7 +303,14 @@ fn restrict(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         }
     };
     match (entities("whitelist"), entities("blacklist")) {
-        (Some(allowed), Some(denied)) if !config.get("allowed_by_methods").is_there() => {
+        (Some(mut allowed), Some(denied)) if !config.get("allowed_by_methods").is_there() => {
+            // APISIX also rejects the consumers that have no group.
+            if kind == "consumer_group_id" && allowed.is_empty() {
+                allowed = groups(draft);
+                if allowed.is_empty() {
+                    plugin.close(draft, route, "APISIX rejected all requests, because no consumer has a group");
+                }
+            }
             route.guard.denied.extend(denied);
             if !narrow(&mut route.guard.allowed, allowed) {
                 plugin.close(draft, route, TWO_LISTS);
@@ -248,6 +322,16 @@ fn restrict(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
             "this restriction type is not imported: write a policy that permits the intended callers and methods",
         ),
     }
+}
+
+/// The roles of all groups that have a member.
+fn groups(draft: &Draft) -> Vec<String> {
+    let consumers = draft.entries.get(&Section::Consumers).into_iter().flatten();
+    let roles = consumers.take_while(|_| draft.budget.spend(1, 8)).filter_map(|entry| match &entry.body {
+        DraftBody::Fields(fields) => fields.get("roles")?.get(0)?.as_str(),
+        _ => None,
+    });
+    roles.collect::<std::collections::BTreeSet<_>>().into_iter().map(|role| format!("Role::\"{role}\"")).collect()
 }
 
 /// Keeps the narrower of two allow lists, because a global plugin and a route's plugin both apply. An empty list allows

@@ -3,6 +3,7 @@
 use crate::{
     draft::{Draft, Section},
     lookup::Lookup,
+    plugin::HEALTH_STATUSES,
     remark::RemarkKind,
     weight,
 };
@@ -69,6 +70,9 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str, host: Option<Strin
         }
     }
     if let Some(health) = health(node.get("checks").get("active")) {
+        if health.get("path").is_some() {
+            remarks.push(draft.remark(RemarkKind::Changed, node.get("checks").line(), HEALTH_STATUSES));
+        }
         put("health", health);
     }
     if speaks_grpc {

@@ -8,7 +8,6 @@
 
 use super::{ConditionsDraft, Draft, HeaderDraft, RouteDraft, TestDraft, lost::hosts_tried, route::cors_for_methods};
 use crate::{
-    ImportSource,
     answer::ResponseDraft,
     budget::{self, ITEM_BYTES},
     path::PathRule,
@@ -179,7 +178,7 @@ impl RouteOrdering<'_> {
                 let specificity = if host.starts_with('*') || host.is_empty() { host.len() } else { usize::MAX };
                 let one = OrderedRoute {
                     route: index,
-                    rank: (if self.draft.source == ImportSource::Apisix { specificity } else { 0 }, path.rank),
+                    rank: (if self.draft.compares_hosts_first() { specificity } else { 0 }, path.rank),
                     sequence: all.len(),
                     host: host.to_ascii_lowercase(),
                     shape: shape::of(&path.rule.pattern),

@@ -75,8 +75,8 @@ pub struct KongRoute<'a> {
     pub node: Lookup<'a>,
     /// Index into the list of routes.
     pub index: usize,
-    /// The plugins that name both this route and a service.
-    pub pinned: Vec<String>,
+    /// The plugins that name both this route and its service. They win over those that name only the route.
+    pub pinned: Vec<PluginUse<'a>>,
     /// Index into the list of services.
     pub service: Option<usize>,
     pub plugins: Vec<PluginUse<'a>>,
@@ -107,6 +107,8 @@ impl<'a> Config<'a> {
                 "vaults" => {
                     "vaults: vaults are not imported: store each secret with `quoratectl secrets set`".to_owned()
                 }
+                // Each route that they apply to is closed.
+                "filter_chains" => continue,
                 _ => format!("section `{section}` is not supported and is ignored"),
             };
             draft.remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
@@ -115,41 +117,16 @@ impl<'a> Config<'a> {
         for node in root.get("services").maps() {
             let index = config.services.len();
             name_entity(&mut services, node, index);
-            let owner = owner_name(node, "service", index);
             for route in node.get("routes").maps() {
                 config.add_route(route, Some(index));
             }
-            config.services.push(KongService { node, plugins: plugins_of(draft, node, &owner) });
+            config.services.push(KongService { node, plugins: Vec::new() });
         }
         for node in root.get("routes").maps() {
             let service = reference(node.get("service")).and_then(|name| services.get(&name)).copied();
             config.add_route(node, service);
         }
-        let mut routes = BTreeMap::new();
-        for index in 0..config.routes.len() {
-            let Some(node) = config.routes.get(index).map(|route| route.node) else { continue };
-            name_entity(&mut routes, node, index);
-            let owner = owner_name(node, "route", index);
-            let plugins = plugins_of(draft, node, &owner);
-            if let Some(route) = config.routes.get_mut(index) {
-                route.plugins = plugins;
-            }
-        }
-        for node in listed_plugins(root) {
-            let (service, route) = (reference(node.get("service")), reference(node.get("route")));
-            let owner = route.clone().or_else(|| service.clone()).unwrap_or_else(|| "all".to_owned());
-            let Some(plugin) = plugin(draft, node, &owner) else { continue };
-            let route_index = route.as_ref().and_then(|route| routes.get(route));
-            let service_index = service.as_ref().and_then(|service| services.get(service));
-            if let Some(route) = route_index.and_then(|index| config.routes.get_mut(*index)) {
-                route.pinned.extend(service_index.map(|_| plugin.name.clone()));
-                route.plugins.push(plugin);
-            } else if let Some(service) = service_index.and_then(|index| config.services.get_mut(*index)) {
-                service.plugins.push(plugin);
-            } else if route.is_none() && service.is_none() {
-                config.plugins.push(plugin);
-            }
-        }
+        config.place_plugins(draft, &services);
         for node in root.get("upstreams").maps() {
             for name in [node.get("name").text(), node.get("id").text()].into_iter().flatten() {
                 config.upstreams.insert(name, node);
@@ -171,6 +148,60 @@ impl<'a> Config<'a> {
         config
     }
 
+    /// Gives each plugin to the route, the service or both that it is nested in or names.
+    fn place_plugins(&mut self, draft: &mut Draft, services: &BTreeMap<String, usize>) {
+        let (mut routes, mut owners) = (BTreeMap::new(), Vec::new());
+        for (index, service) in self.services.iter().enumerate() {
+            owners.push((service.node, owner_name(service.node, "service", index), None, Some(index)));
+        }
+        for route in &self.routes {
+            name_entity(&mut routes, route.node, route.index);
+            owners.push((route.node, owner_name(route.node, "route", route.index), Some(route.index), None));
+        }
+        owners.push((self.root, "all".to_owned(), None, None));
+        let mut placed = BTreeSet::new();
+        for (owner, name, route, service) in owners {
+            let plugins = listed_plugins(owner).into_iter().map(|node| (node, false));
+            for (node, is_filter) in
+                plugins.chain(owner.get("filter_chains").maps().into_iter().map(|node| (node, true)))
+            {
+                let (of_route, of_service) = (reference(node.get("route")), reference(node.get("service")));
+                let name = of_route.as_ref().or(of_service.as_ref().filter(|_| route.is_none())).unwrap_or(&name);
+                let Some(mut plugin) = plugin(draft, node, name) else { continue };
+                if is_filter {
+                    plugin.name = "filter chain".to_owned();
+                }
+                let mut say = |kind, text: &str| {
+                    draft.remarks.push(draft.remark(kind, plugin.line, format!("plugin {}: {text}", plugin.name)));
+                };
+                let route = of_route.map_or(Some(route), |name| routes.get(&name).copied().map(Some));
+                let service = of_service.map_or(Some(service), |name| services.get(&name).copied().map(Some));
+                let (Some(route), Some(service)) = (route, service) else {
+                    say(
+                        RemarkKind::Exposed,
+                        "not imported, because its route or service is not in this file: correct the name",
+                    );
+                    continue;
+                };
+                if !placed.insert((route, service, plugin.name.clone())) && !is_filter {
+                    say(
+                        RemarkKind::Exposed,
+                        "it replaces an earlier one with the same scope, which Kong rejects: keep one",
+                    );
+                }
+                match route.and_then(|index| self.routes.get_mut(index)) {
+                    Some(route) if service.is_none() => route.plugins.push(plugin),
+                    Some(route) if route.service == service => route.pinned.push(plugin),
+                    Some(_) => say(RemarkKind::Changed, "not imported, because its route belongs to another service"),
+                    None => match service.and_then(|index| self.services.get_mut(index)) {
+                        Some(service) => service.plugins.push(plugin),
+                        None => self.plugins.push(plugin),
+                    },
+                }
+            }
+        }
+    }
+
     fn add_route(&mut self, node: Lookup<'a>, service: Option<usize>) {
         self.routes.push(KongRoute {
             node,
@@ -186,7 +217,7 @@ impl<'a> Config<'a> {
         let service = route.service.and_then(|service| self.services.get(service));
         let of_service = service.map(|service| service.plugins.as_slice()).unwrap_or_default();
         let mut found: BTreeMap<&str, &PluginUse<'a>> = BTreeMap::new();
-        for plugin in self.plugins.iter().chain(of_service).chain(&route.plugins) {
+        for plugin in self.plugins.iter().chain(of_service).chain(&route.plugins).chain(&route.pinned) {
             found.insert(&plugin.name, plugin);
         }
         found.into_values().collect()
@@ -232,31 +263,29 @@ impl<'a> Config<'a> {
     }
 }
 
-fn plugins_of<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Vec<PluginUse<'a>> {
-    listed_plugins(node).into_iter().filter_map(|node| plugin(draft, node, owner)).collect()
-}
-
 /// An entity's plugins. Anything but a list of maps counts as an unknown plugin.
-fn listed_plugins(owner: Lookup<'_>) -> Vec<Lookup<'_>> {
+pub fn listed_plugins(owner: Lookup<'_>) -> Vec<Lookup<'_>> {
     let plugins = owner.get("plugins");
     if plugins.is_map() && plugins.has_content() { vec![plugins] } else { plugins.items() }
 }
 
-/// Reads a plugin. `None` if it is disabled or applies only to some consumers.
+/// Reads a plugin. `None` if it is disabled, or applies only to TCP and UDP or to some consumers.
 fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<PluginUse<'a>> {
     let name = node.get("name").text().unwrap_or_else(|| "without a name".to_owned());
     if node.get("enabled").truth() == Some(false) {
         return None;
     }
     if node.get("consumer").is_there() || node.get("consumer_group").is_there() {
-        let message = format!(
-            "plugin {name}: per-consumer plugins are not imported: use a policy, or a separate \
-                               route for those consumers"
-        );
-        draft.remarks.extend((!is_limit(node)).then(|| draft.remark(RemarkKind::Missing, node.line(), message)));
+        let (kind, text) = crate::plugin::of_one_consumer(&name);
+        draft
+            .remarks
+            .extend((!is_limit(node)).then(|| draft.remark(kind, node.line(), format!("plugin {name}: {text}"))));
         return None;
     }
     let protocols = node.get("protocols").texts();
+    if is_stream(&protocols) {
+        return None;
+    }
     if node.get("condition").is_there()
         || !(protocols.is_empty() || ["http", "https"].iter().all(|one| protocols.iter().any(|own| own == one)))
     {
@@ -268,6 +297,12 @@ fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<Plugin
     let name =
         if node.get("_config").is_there() { format!("{name} with _config (run `deck file render`)") } else { name };
     Some(PluginUse::new(&name, node.get("config"), node.get("name").line().max(node.line()), owner))
+}
+
+/// Whether a route or a plugin with these protocols sees no HTTP requests.
+pub fn is_stream(protocols: &[String]) -> bool {
+    !protocols.is_empty()
+        && protocols.iter().all(|one| ["tcp", "tls", "udp", "tls_passthrough"].contains(&one.as_str()))
 }
 
 /// The name or id by which an entity refers to another one.

@@ -9,7 +9,7 @@ use crate::{
     draft::{Draft, Section},
     lookup::Lookup,
     plans::PlanTable,
-    plugin::PluginUse,
+    plugin::{PluginUse, of_one_consumer},
     remark::{Remark, RemarkKind},
 };
 use serde_json::{Map, Value, json};
@@ -34,9 +34,7 @@ const OTHER_CREDENTIALS: [(&str, &str); 3] = [
 pub fn read<'a>(draft: &mut Draft, config: &Config<'a>) -> PlanTable<'a> {
     let (scoped, mut plans) = (ScopedLimits::new(config), PlanTable::default());
     for plugin in config.root.get("consumer_groups").maps().into_iter().flat_map(|group| group.get("plugins").maps()) {
-        let message =
-            "plugins of a consumer group, other than rate limits, are not imported: use a policy for its role";
-        draft.remarks.extend((!is_limit(plugin)).then(|| draft.remark(RemarkKind::Missing, plugin.line(), message)));
+        draft.remarks.extend((!is_limit(plugin)).then(|| lost_plugin(draft, plugin)));
     }
     let restricted = restricted(draft, config);
     for node in config.root.get("consumers").maps() {
@@ -48,6 +46,12 @@ pub fn read<'a>(draft: &mut Draft, config: &Config<'a>) -> PlanTable<'a> {
     }
     draft.separate_users(config.root.get("consumers").line());
     plans
+}
+
+fn lost_plugin(draft: &Draft, plugin: Lookup<'_>) -> Remark {
+    let name = plugin.get("name").text().unwrap_or_default();
+    let (kind, text) = of_one_consumer(&name);
+    draft.remark(kind, plugin.line(), format!("plugin {name}: {text}"))
 }
 
 /// The role for a consumer group. It differs from that of an ACL group of the same name, which admits other consumers.
@@ -126,12 +130,7 @@ fn read_consumer(
         fields.insert("original_name".to_owned(), json!(wanted));
     }
     for plugin in node.get("plugins").maps().into_iter().filter(|plugin| !is_limit(*plugin)) {
-        let plugin_name = plugin.get("name").text().unwrap_or_default();
-        let message = format!(
-            "plugin {plugin_name}: per-consumer plugins are not imported: use a policy, or a \
-                               separate route for the consumer"
-        );
-        remarks.push(draft.remark(RemarkKind::Missing, plugin.line(), message));
+        remarks.push(lost_plugin(draft, plugin));
     }
     for (section, instead) in OTHER_CREDENTIALS {
         if let Some(first) = config.owned(section, node).first() {

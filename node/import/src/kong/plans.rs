@@ -25,7 +25,7 @@ pub fn rank(limit: &ScopedLimit<'_>, route: &KongRoute<'_>) -> Option<u8> {
         (Some(_), Some(_)) => (8, 7),
         (Some(_), None) => (6, 4),
         (None, Some(_)) => (5, 3),
-        (None, None) if route.pinned.contains(&limit.plugin.name) => return None,
+        (None, None) if route.pinned.iter().any(|own| own.name == limit.plugin.name) => return None,
         (None, None) => (2, 1),
     };
     Some(if limit.is_of_group { of_group } else { of_consumer })

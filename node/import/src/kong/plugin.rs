@@ -8,6 +8,7 @@ mod limits;
 
 use super::{
     config::{Config, KongRoute},
+    options,
     plans::{LIMITS, rank},
 };
 use crate::{
@@ -79,17 +80,19 @@ pub fn apply_all(draft: &mut Draft, config: &Config<'_>, of: &KongRoute<'_>, rou
 
 fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
-    match plugin.name.as_str() {
+    match options::translated(&plugin.name).unwrap_or_default() {
         "rate-limiting" => limits::apply(draft, plugin, route),
         "rate-limiting-advanced" => limits::apply_advanced(draft, plugin, route),
         "request-transformer" | "request-transformer-advanced" => headers::apply_to_request(draft, plugin, route),
         "response-transformer" | "response-transformer-advanced" => headers::apply_to_response(draft, plugin, route),
         "request-size-limiting" => {
-            let unit = match config.get("size_unit").text().as_deref() {
-                Some("bytes") => "B",
-                Some("kilobytes") => "KiB",
-                _ => "MiB",
-            };
+            let unit = config.get("size_unit").parsed(|unit| match unit {
+                "bytes" => Some("B"),
+                "kilobytes" => Some("KiB"),
+                "megabytes" => Some("MiB"),
+                _ => None,
+            });
+            let unit = unit.unwrap_or("MiB");
             route.body_bytes_max =
                 Some(format!("{}{unit}", config.get("allowed_payload_size").number().unwrap_or(128)));
         }
@@ -110,8 +113,9 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         }
         "cors" => {
             let origins = config.get("origins").texts();
+            let origins = if origins.is_empty() { vec!["*".to_owned()] } else { origins };
             let cors = CorsDraft {
-                origins: if origins.is_empty() { vec!["*".to_owned()] } else { origins },
+                origins: plugin.without_wildcards(draft, route, origins),
                 methods: config.get("methods").texts(),
                 headers: config.get("headers").texts(),
                 expose: config.get("exposed_headers").texts(),
@@ -126,7 +130,7 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
                 plugin.remark_once(draft, route, RemarkKind::Missing, &note);
             }
         }
-        name => match HARMLESS.iter().find(|(harmless, ..)| *harmless == name) {
+        _ => match HARMLESS.iter().find(|(harmless, ..)| *harmless == plugin.name) {
             Some((_, kind, text)) => plugin.remark_once(draft, route, *kind, text),
             None => plugin.close(
                 draft,

@@ -7,37 +7,13 @@ use super::{
 use crate::{
     draft::{Draft, RouteDraft, Section},
     lookup::Lookup,
+    plugin::HEALTH_STATUSES,
     remark::RemarkKind,
     weight,
 };
 use serde_json::{Map, Value, json};
 use url::Url;
 
-/// Service fields that are either imported or irrelevant to a gateway.
-const SERVICE_FIELDS: [&str; 22] = [
-    "_comment",
-    "name",
-    "id",
-    "tags",
-    "created_at",
-    "updated_at",
-    "enabled",
-    "url",
-    "protocol",
-    "host",
-    "port",
-    "path",
-    "retries",
-    "connect_timeout",
-    "read_timeout",
-    "write_timeout",
-    "routes",
-    "plugins",
-    "tls_verify",
-    "tls_verify_depth",
-    "ca_certificates",
-    "client_certificate",
-];
 /// Maximum `retries` that an upstream accepts.
 const RETRIES_MAX: u64 = 5;
 /// Kong's default read timeout.
@@ -93,6 +69,9 @@ pub fn read(
             say(RemarkKind::Missing, upstream.get("host_header").line(), message);
         }
         if let Some(health) = health(upstream) {
+            if health.get("path").is_some() {
+                say(RemarkKind::Changed, upstream.get("healthchecks").line(), HEALTH_STATUSES.to_owned());
+            }
             put("health", health);
         }
     } else {
@@ -129,13 +108,6 @@ pub fn read(
                                upstream's `ca`"
         );
         say(RemarkKind::Missing, node.get("ca_certificates").line(), message);
-    }
-    for (field, value) in node.entries().filter(|(field, _)| !SERVICE_FIELDS.contains(field)) {
-        say(
-            RemarkKind::Missing,
-            value.line(),
-            format!("service {name}: field `{field}` is not supported and is ignored"),
-        );
     }
     if node.get("enabled").truth() == Some(false) {
         let message = format!(

@@ -68,6 +68,9 @@ consumers:
       key-auth: { key: $env://JACK_KEY }
       basic-auth: { username: jack, password: this-password-stays-here }
 
+consumer_groups:
+  - { id: partners, plugins: {} }
+
 global_rules:
   - id: 1
     plugins:

@@ -36,7 +36,7 @@ fn kong_routes_keep_their_order() {
         };
         json!({ "_format_version": "3.0", "services": routes.iter().enumerate().map(service).collect::<Value>() })
     };
-    compare("kong", &paths, config, |route, path| {
+    compare("kong", &[], &paths, config, |route, path| {
         let matched = match route.path.strip_prefix('~') {
             Some(expression) => regex::Regex::new(&format!("^{expression}")).unwrap().find(path)?.end(),
             None => path.starts_with(route.path).then_some(route.path.len())?,
@@ -55,7 +55,17 @@ fn kong_routes_keep_their_order() {
 
 #[test]
 fn apisix_routes_keep_their_order() {
-    let paths = ["/*", "/a*", "/a/*", "/a", "/a/b", "/a/b*", "/a/*", "/a/7"];
+    compare_apisix(&[], &["/*", "/a*", "/a/*", "/a", "/a/b", "/a/b*", "/a/*", "/a/7"], true);
+}
+
+#[test]
+fn apisix_routes_keep_the_order_of_the_router_with_parameters() {
+    let paths = ["/*", "/a*", "/a/*", "/a", "/a/b", "/a/:id", "/a/:id/b", "/a/7"];
+    compare_apisix(&["--router", "radixtree_uri_with_parameter"], &paths, false);
+}
+
+/// Only the default router ranks by host. The others use it as a filter.
+fn compare_apisix(flags: &[&str], paths: &[&'static str], ranks_hosts: bool) {
     let config = |routes: &[OldRouteModel], url: &str| {
         let route = |(index, route): (usize, &OldRouteModel)| {
             let vars: Value = route
@@ -70,17 +80,20 @@ fn apisix_routes_keep_their_order() {
         };
         json!({ "routes": routes.iter().enumerate().map(route).collect::<Value>() })
     };
-    compare("apisix", &paths, config, |route, path| {
-        let prefix = route.path.strip_suffix('*');
-        let host = ["", "*.test", "a.test"].iter().position(|host| *host == route.host)?;
-        let rank = vec![host, usize::from(prefix.is_none()), route.path.len(), route.priority];
-        prefix.map_or(path == route.path, |prefix| path.starts_with(prefix)).then(|| (rank, path.to_owned()))
+    compare("apisix", flags, paths, config, |route, path| {
+        let host = ["", "*.test", "a.test"].iter().position(|host| *host == route.host).filter(|_| ranks_hosts);
+        let start = route.path.split(['*', ':']).next()?;
+        let is_exact = start == route.path;
+        let rank = vec![host.unwrap_or(0), usize::from(is_exact), start.len(), route.priority, route.path.len()];
+        let expression = format!("^{}$", route.path.replace('*', ".*").replace(":id", "[^/]+"));
+        regex::Regex::new(&expression).unwrap().is_match(path).then(|| (rank, path.to_owned()))
     });
 }
 
 /// `matches` gives a route's rank for a path, and the path that its upstream gets after `/rN`.
 fn compare(
     product: &str,
+    flags: &[&str],
     paths: &[&'static str],
     config: impl Fn(&[OldRouteModel], &str) -> Value,
     matches: impl Fn(&OldRouteModel, &str) -> Option<(Vec<usize>, String)>,
@@ -102,7 +115,7 @@ fn compare(
         };
         let routes: Vec<OldRouteModel> = (0..ROUTES).map(route).collect();
         let text = config(&routes, &upstream.url()).to_string();
-        migrate(&dev, product, &text, &[]);
+        migrate(&dev, product, &text, flags);
         let places = ["a.test", "b.test", "other"].into_iter().flat_map(|host| PATHS.map(|path| (host, path)));
         for ((host, path), method) in places.flat_map(|place| ["GET", "POST", "PUT"].map(|method| (place, method))) {
             for headers in &HEADERS[2..] {

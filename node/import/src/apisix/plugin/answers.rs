@@ -9,6 +9,10 @@ use crate::{
 
 pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
+    // A global rule or `fault-injection` has rejected the request before this plugin runs.
+    if matches!(route.answer, Some(ResponseDraft::Fixed { status: 400.., .. })) {
+        return;
+    }
     if plugin.name == "redirect" {
         let Some(url) = config.get("uri").text() else {
             return plugin.close(

@@ -1,10 +1,11 @@
 //! Plugins that identify callers, or ask a service about them.
 
-use super::rewrite::set_headers;
+use super::{openid, rewrite::set_headers};
 use crate::{
-    draft::{Draft, HeaderEdits, RouteDraft, Section},
+    apisix::options,
+    draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft, Section},
     lookup::Lookup,
-    plugin::{PluginUse, authenticate},
+    plugin::{PluginUse, authenticate, is_replaced, trusted_variable},
     remark::RemarkKind,
 };
 use serde_json::{Map, Value, json};
@@ -14,19 +15,16 @@ use url::{Position, Url};
 /// The default `timeout` of `forward-auth`.
 const FORWARD_TIMEOUT_MS: u64 = 3_000;
 
-/// Whether this module handles a plugin.
+/// Whether a plugin identifies callers.
 pub fn is_known(name: &str) -> bool {
-    ["-auth", "openid-connect", "authz-", "wolf-rbac", "opa"].iter().any(|part| name.contains(part))
+    name != "forward-auth"
+        && ["-auth", "openid-connect", "authz-", "wolf-rbac", "opa"].iter().any(|part| name.contains(part))
 }
 
 /// Sets the route's access rules. A request must pass every plugin.
 pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDraft) {
     route.forward_key = true;
-    let (services, others): (Vec<&PluginUse<'_>>, Vec<_>) = plugins.iter().partition(|one| one.name == "forward-auth");
-    for plugin in services {
-        forward_auth(draft, plugin, route);
-    }
-    let (listed, needs_all) = match others.as_slice() {
+    let (listed, needs_all) = match plugins {
         // Any one of several methods.
         [only] if only.name == "multi-auth" => {
             let entries = only.config.get("auth_plugins").maps().into_iter().flat_map(Lookup::all_entries);
@@ -53,7 +51,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
     if ["key-auth", "basic-auth"].contains(&plugin.name.as_str()) {
         route.forward_key &= config.get("hide_credentials").truth() != Some(true);
     }
-    match plugin.name.as_str() {
+    match options::translated(&plugin.name).unwrap_or_default() {
         "key-auth" => {
             let header = config.get("header").text().unwrap_or_else(|| "apikey".to_owned());
             if route.guard.key_headers.iter().any(|other| *other != header) {
@@ -73,10 +71,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
             }
             plugin.jwt_methods(draft, route, "key", &[header])
         }
-        "openid-connect" => {
-            let audiences = config.either(&["audience", "client_id"]).texts();
-            plugin.issuer_method(draft, route, config.get("discovery").text(), &audiences)
-        }
+        "openid-connect" => openid::identify(draft, plugin, route),
         _ => {
             let text = "this authentication method is not supported: use API keys, tokens, passwords, client \
                         certificates or `forward_auth`";
@@ -86,7 +81,8 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
     }
 }
 
-fn forward_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+/// Translates `forward-auth`. It ran after the plugins that authenticate or rewrite, so call it after them.
+pub fn forward_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
     let url = config.get("uri").text().and_then(|text| Url::parse(&text).ok());
     let url = url.filter(|url| matches!(url.scheme(), "http" | "https") && url.username().is_empty());
@@ -113,10 +109,27 @@ fn forward_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraf
     for name in ["Authorization", "Cookie"].into_iter().filter(|name| !is_forwarded(name)) {
         edits.remove(name);
     }
+    // The service got these as earlier plugins had set them, and must not get the caller's own.
+    for name in &forwarded {
+        if !draft.budget.spend(forwarded.len(), 1) || !is_replaced(route, name) {
+            continue;
+        }
+        if let Some(variable) = trusted_variable(route, format!("header:{name}")) {
+            edits.set(name, HeaderDraft::From(variable));
+        } else {
+            edits.remove(name);
+            let text = format!("the service would not get {name} as another plugin set it: set `forward_auth.headers`");
+            plugin.close(draft, route, &text);
+        }
+    }
     if !set_headers(draft, plugin, route, config.get("extra_headers"), &mut edits) {
         plugin.close(draft, route, "the service would not get all `extra_headers`: set `forward_auth.headers`");
     }
     fields.extend(edits.fields().map(|headers| ("headers".to_owned(), headers)));
+    // The service's values replaced those of earlier plugins.
+    for name in &copied {
+        route.request_headers.forget(name);
+    }
     route.guard.forward_auth = Some(Value::Object(fields));
     let text = "the service now gets all request headers except an accepted key and an unlisted Authorization or \
                 Cookie, a refusal keeps only the standard headers, and a failing service always gives 503 \

@@ -34,7 +34,7 @@ pub fn apply_to_request(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut R
     if route.answer.is_none() && !rewrite_paths(draft, config, &mut route.paths) {
         plugin.close(draft, route, "the new path has no equivalent: set `rewrite` with the route's path parameters");
     }
-    let mut edits = std::mem::take(&mut route.request_headers);
+    let mut edits = route.request_headers.clone();
     edit_headers(draft, plugin, route, &mut edits);
     route.request_headers = edits;
     for field in ["scheme", "method"].into_iter().filter(|field| config.get(field).is_there()) {
@@ -121,6 +121,10 @@ fn edit_headers(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraf
     if !["add", "set", "remove"].into_iter().any(is_operation) {
         set_headers(draft, plugin, route, headers, edits);
         return;
+    }
+    for (name, _) in headers.entries().filter(|(name, _)| !["add", "set", "remove"].contains(name)) {
+        let text = format!("`headers.{name}` is not supported beside `add`, `set` and `remove`: move it to `set`");
+        plugin.remark_once(draft, route, RemarkKind::Exposed, &text);
     }
     if headers.get("add").has_content() {
         let text = "`add` now overwrites a header instead of adding a value: check that nothing relies on the original";

@@ -9,7 +9,7 @@ use crate::{
 };
 
 pub fn apply_to_request(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
-    let mut edits = std::mem::take(&mut route.request_headers);
+    let mut edits = route.request_headers.clone();
     apply(draft, plugin, route, &mut edits, true);
     route.request_headers = edits;
     if plugin.config.get("http_method").is_there() {
@@ -141,9 +141,10 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edit
         for (part, _) in parts.entries().filter(|(_, value)| value.has_content()) {
             let kind = match (how, part) {
                 ("rename", "headers") if !is_request => RemarkKind::Missing,
-                (_, "headers" | "json_types") | ("replace", "uri") => continue,
-                // These hid data, or kept it from the service.
-                ("remove" | "allow", _) | (_, "if_status") => RemarkKind::Exposed,
+                ("remove" | "rename" | "replace" | "add" | "append", "headers") | (_, "json_types") => continue,
+                ("replace", "uri") if is_request => continue,
+                // These hid data, or kept the caller's own from the service.
+                ("remove" | "allow" | "replace" | "transform", _) | (_, "if_status") => RemarkKind::Exposed,
                 _ => RemarkKind::Missing,
             };
             let text = format!("{how}.{part} is not imported: only `headers`, `rewrite` and `mask` change messages");

@@ -2,7 +2,7 @@
 
 use crate::{
     draft::{Draft, HeaderDraft, RouteDraft},
-    kong::consumer::group_role,
+    kong::{consumer::group_role, options},
     plugin::{PluginUse, authenticate},
     remark::RemarkKind,
 };
@@ -43,7 +43,15 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
     for plugin in plugins.iter().filter(|plugin| is_known(&plugin.name)) {
         let config = plugin.config;
         match plugin.name.as_str() {
-            "acl" => access_list(draft, plugin, route),
+            "acl" => {
+                // Roles would come from the token's own claim, which Kong did not read.
+                if plugins.iter().any(|one| one.name == "openid-connect") {
+                    let text = "the groups of openid-connect callers are not imported: set `roles` or `consumer` on the \
+                                issuer";
+                    plugin.close(draft, route, text);
+                }
+                access_list(draft, plugin, route);
+            }
             "ip-restriction" => {
                 route.guard.allowed_networks = config.either(&["allow", "whitelist"]).texts();
                 route.guard.denied_networks = config.either(&["deny", "blacklist"]).texts();
@@ -79,7 +87,7 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
 /// The methods that replace a plugin.
 fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -> Vec<String> {
     let config = plugin.config;
-    match plugin.name.as_str() {
+    match options::translated(&plugin.name).unwrap_or_default() {
         "key-auth" | "key-auth-enc" => {
             let names = config.get("key_names").texts();
             route.guard.key_headers = if names.is_empty() { vec!["apikey".to_owned()] } else { names };
@@ -104,12 +112,8 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
             let headers = if names.is_there() { names.texts() } else { vec!["Authorization".to_owned()] };
             plugin.jwt_methods(draft, route, "iss", &headers)
         }
-        "openid-connect" => {
-            let issuer = config.get("issuer").text();
-            let audiences = config.either(&["audience_required", "audience", "client_id"]).texts();
-            plugin.issuer_method(draft, route, issuer, &audiences)
-        }
-        "mtls-auth" => {
+        "openid-connect" => openid_connect(draft, plugin, route),
+        _ if plugin.name == "mtls-auth" => {
             let text = "client certificates are not imported: set gateway_tls.client_ca on each node, and add each \
                         certificate's identity to its consumer's `certificates`";
             plugin.close(draft, route, text);
@@ -123,6 +127,36 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
             Vec::new()
         }
     }
+}
+
+fn openid_connect(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -> Vec<String> {
+    let config = plugin.config;
+    // The plugin overwrote the headers that these options name, so upstreams trust them.
+    for (option, value) in config.entries().filter(|(option, _)| option.starts_with("upstream_")) {
+        let names = match option {
+            "upstream_headers" => value.maps().into_iter().filter_map(|one| one.get("header").text()).collect(),
+            "upstream_headers_names" => value.texts(),
+            _ => value.text().filter(|_| option.ends_with("_header")).into_iter().collect::<Vec<_>>(),
+        };
+        for name in names.iter().filter(|name| !name.contains(':') && draft.budget.spend(names.len(), 1)) {
+            route.request_headers.remove(name);
+        }
+    }
+    let Some((issuer, chosen)) = plugin.issuer(draft, route, config.get("issuer").text()) else { return Vec::new() };
+    let audiences =
+        [config.get("audience_required").texts(), chosen, config.either(&["audience", "client_id"]).texts()];
+    let Some(audiences) = audiences.into_iter().find(|list| !list.is_empty()) else {
+        plugin.close(draft, route, "no audience found: import with --issuer and --audience");
+        return Vec::new();
+    };
+    let methods = config.get("auth_methods").texts();
+    if !methods.is_empty() && !methods.iter().any(|method| method == "bearer") {
+        let text = "`auth_methods` lacks bearer, but any unexpired signed token now passes, even a revoked one: set \
+                    `introspection` on the issuer";
+        plugin.remark_once(draft, route, RemarkKind::Exposed, text);
+    }
+    plugin.accept_tokens(draft, route, methods.iter().any(|method| method == "authorization_code"));
+    vec![draft.token_method(&issuer, &audiences, Some(config.get("leeway").number().unwrap_or(0)))]
 }
 
 /// Translates the `acl` plugin. Groups become roles.

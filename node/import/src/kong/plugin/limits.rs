@@ -71,16 +71,28 @@ fn put(
     // On routes without authentication, Kong counts by address.
     let is_open = route.guard.methods.is_empty();
     let per = match counts_by.text().as_deref() {
-        Some(subject @ ("service" | "path" | "consumer-group")) => {
+        Some(subject @ ("service" | "consumer-group")) => {
             let text = format!("counting by {subject} is not supported, so each route has its own count: check `per`");
             plugin.remark_once(draft, route, RemarkKind::Exposed, &text);
             "route".to_owned()
         }
-        Some("header") => format!("header:{}", plugin.config.get("header_name").text().unwrap_or_default()),
+        Some("path") => {
+            let text = "counting by path is not supported, so the limit counts by client address, as Kong did on all \
+                        other paths: give that path a route with a limit `per: route`";
+            plugin.remark_once(draft, route, RemarkKind::Exposed, text);
+            "ip".to_owned()
+        }
+        Some("header") => match plugin.config.get("header_name").text() {
+            Some(name) => plugin.subject_of_header(draft, route, &name),
+            None => return plugin.close(draft, route, "`header_name` is missing: add it and import again"),
+        },
+        Some("route") => "route".to_owned(),
         Some("ip") => "ip".to_owned(),
-        _ if is_open => "ip".to_owned(),
-        Some("credential") => "key".to_owned(),
-        _ => "consumer".to_owned(),
+        None | Some("consumer" | "credential") if is_open => "ip".to_owned(),
+        // A token is no key, and its signer chooses its subject.
+        Some("credential") if !route.guard.methods.iter().any(|method| method.starts_with("token")) => "key".to_owned(),
+        None | Some("consumer" | "credential") => "consumer".to_owned(),
+        Some(_) => return plugin.close(draft, route, "it counts by something unknown: add the limit under `limits`"),
     };
     // Each Kong node counts separately unless a shared store is configured.
     let is_local = plugin.config.either(&["policy", "strategy"]).text().is_none_or(|policy| policy == "local");

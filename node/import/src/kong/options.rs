@@ -1,0 +1,211 @@
+//! The options of Kong's entities, and of the plugins that are translated. The lists follow the schemas of Kong 3.10.
+//! Kong Enterprise's plugins have no public source, so their lists have only the options that are certain.
+
+use super::config::{Config, listed_plugins};
+use crate::{
+    draft::Draft,
+    lookup::Lookup,
+    options::{self, KnownOptions, OptionDifference},
+    remark::RemarkKind::{Changed, Exposed, Missing},
+};
+
+/// The plugins that are translated. INVARIANT: no other plugin reaches a translation, so none can skip this list.
+pub const PLUGINS: &[(&str, KnownOptions)] = &[
+    (
+        "key-auth key-auth-enc",
+        KnownOptions::protective(
+            "key_names hide_credentials anonymous key_in_header key_in_query key_in_body run_on_preflight",
+            "",
+            &[REALM],
+        ),
+    ),
+    ("basic-auth", KnownOptions::protective("anonymous hide_credentials", "", &[REALM])),
+    (
+        "jwt",
+        KnownOptions::protective(
+            "uri_param_names cookie_names header_names key_claim_name secret_is_base64 claims_to_verify anonymous \
+             run_on_preflight maximum_expiration",
+            "",
+            &[REALM],
+        ),
+    ),
+    (
+        "openid-connect",
+        KnownOptions::protective(
+            "issuer audience_required audience client_id leeway scopes_required groups_required roles_required \
+             anonymous run_on_preflight auth_methods hide_credentials",
+            "client_secret redirect_uri scopes session_secret cache_tokens_salt ssl_verify timeout",
+            &[
+                ("audience_claim", r#"["aud"]"#, Exposed, "is not imported, so the audience is read from `aud`"),
+                ("scopes_claim", r#"["scope"]"#, Exposed, "is not imported: set `scopes` on the issuer"),
+            ],
+        ),
+    ),
+    (
+        "acl",
+        KnownOptions::protective(
+            "allow deny whitelist blacklist hide_groups_header include_consumer_groups always_use_authenticated_groups",
+            "",
+            &[],
+        ),
+    ),
+    ("ip-restriction", KnownOptions::protective("allow deny whitelist blacklist status message", "", &[])),
+    (
+        "rate-limiting",
+        KnownOptions::protective(
+            "second minute hour day month year limit_by header_name path policy error_code error_message",
+            "fault_tolerant sync_rate redis redis_host redis_port redis_password redis_username redis_ssl \
+             redis_ssl_verify redis_server_name redis_timeout redis_database",
+            &[LIMIT_HEADERS],
+        ),
+    ),
+    (
+        "rate-limiting-advanced",
+        KnownOptions::protective(
+            "limit window_size window_type identifier header_name path strategy error_code error_message",
+            "sync_rate redis dictionary_name lock_dictionary_name retry_after_jitter_max",
+            &[
+                LIMIT_HEADERS,
+                ("namespace", "", Changed, "is not imported: if plugins shared it, give their routes one limit"),
+                ("disable_penalty", "true", Changed, "is always on: rejected requests are not counted"),
+                ("enforce_consumer_groups", "false", Exposed, "is not imported: give the groups `plans`"),
+            ],
+        ),
+    ),
+    (
+        "request-size-limiting",
+        KnownOptions::protective(
+            "allowed_payload_size size_unit",
+            "",
+            &[("require_content_length", "false", Changed, "is not imported, so no request gets 411")],
+        ),
+    ),
+    (
+        "request-transformer request-transformer-advanced",
+        KnownOptions::protective("http_method remove rename replace add append allow", "dots_in_keys", &[]),
+    ),
+    (
+        "response-transformer response-transformer-advanced",
+        KnownOptions::protective("remove rename replace add append allow transform", "dots_in_keys", &[]),
+    ),
+    ("request-termination", KnownOptions::plain("status_code message content_type body echo trigger", "", &[])),
+    ("redirect", KnownOptions::plain("status_code location keep_incoming_path", "", &[])),
+    (
+        "cors",
+        KnownOptions::protective(
+            "origins headers exposed_headers methods max_age credentials preflight_continue",
+            "allow_origin_absent",
+            &[("private_network", "false", Missing, "is not imported, so browsers may block calls from public sites")],
+        ),
+    ),
+    (
+        "acme",
+        KnownOptions::plain(
+            "account_email api_uri tos_accepted domains eab_kid eab_hmac_key",
+            "account_key cert_type rsa_key_size renew_threshold_days fail_backoff_minutes storage storage_config \
+             enable_ipv4_common_name",
+            &[("allow_any_domain", "false", Missing, "is not imported: list the hosts under `certificates`")],
+        ),
+    ),
+];
+
+const REALM: OptionDifference =
+    ("realm", r#""service""#, Changed, "is not imported, so `WWW-Authenticate` names another realm");
+const LIMIT_HEADERS: OptionDifference =
+    ("hide_client_headers", "false", Changed, "is not imported, so clients see the `RateLimit` headers");
+
+const NOTHING: KnownOptions = KnownOptions::plain("", "", &[]);
+const ENTITY: KnownOptions = KnownOptions::plain("id", "tags created_at updated_at ws_id _comment _ignore", &[]);
+const INFO: KnownOptions = KnownOptions::protective("", "select_tags default_lookup_tags", &[]);
+const PLUGIN: KnownOptions = KnownOptions::protective(
+    "name config _config enabled protocols condition route service consumer consumer_group",
+    "instance_name",
+    &[],
+);
+const ROUTE: KnownOptions = KnownOptions::protective(
+    "name service plugins filter_chains expression priority paths hosts methods headers snis sources destinations \
+     protocols strip_path preserve_host regex_priority path_handling https_redirect_status_code",
+    "request_buffering response_buffering",
+    &[],
+);
+const SERVICE: KnownOptions = KnownOptions::protective(
+    "name enabled url protocol host port path retries connect_timeout read_timeout routes plugins filter_chains \
+     tls_verify ca_certificates client_certificate",
+    "write_timeout",
+    &[("tls_verify_depth", "", Changed, "is not imported, so longer certificate chains are accepted")],
+);
+const UPSTREAM: KnownOptions = KnownOptions::plain(
+    "name targets algorithm hash_on hash_on_header hash_on_cookie hash_on_cookie_path hash_on_query_arg \
+     hash_on_uri_capture host_header healthchecks.active.type healthchecks.active.timeout \
+     healthchecks.active.http_path healthchecks.active.headers.Host healthchecks.active.headers.host \
+     healthchecks.active.healthy.interval healthchecks.active.healthy.http_statuses \
+     healthchecks.active.healthy.successes healthchecks.active.unhealthy.interval \
+     healthchecks.active.unhealthy.http_statuses healthchecks.active.unhealthy.tcp_failures \
+     healthchecks.active.unhealthy.timeouts healthchecks.active.unhealthy.http_failures",
+    "slots hash_fallback_header hash_fallback_query_arg hash_fallback_uri_capture healthchecks.passive \
+     healthchecks.active.concurrency healthchecks.active.https_verify_certificate sticky_sessions_cookie_path",
+    &[
+        ("hash_fallback", r#""none""#, Changed, "is not imported, so requests without the value are not sticky"),
+        ("use_srv_name", "false", Missing, "is not imported: list the targets by name"),
+        ("healthchecks.threshold", "0", Changed, "is not imported, so the last healthy target gets all requests"),
+    ],
+);
+const CONSUMER: KnownOptions = KnownOptions::protective(
+    "username custom_id plugins groups acls keyauth_credentials keyauth_enc_credentials basicauth_credentials \
+     jwt_secrets hmacauth_credentials oauth2_credentials mtls_auth_credentials",
+    "username_lower type",
+    &[],
+);
+
+/// The entities that are listed in a section of the file, of a consumer or of an upstream.
+const SECTIONS: [(&str, KnownOptions); 8] = [
+    ("consumers", CONSUMER),
+    ("consumer_groups", KnownOptions::protective("name consumers plugins", "", &[])),
+    ("upstreams", UPSTREAM),
+    ("targets", KnownOptions::plain("upstream target weight", "", &[])),
+    ("acls", KnownOptions::protective("consumer group", "", &[])),
+    ("keyauth_credentials", KnownOptions::protective("consumer key ttl", "", &[])),
+    ("basicauth_credentials", KnownOptions::protective("consumer username password", "", &[])),
+    ("jwt_secrets", KnownOptions::protective("consumer key secret rsa_public_key algorithm", "", &[])),
+];
+
+/// The name of a plugin that is translated.
+pub fn translated(name: &str) -> Option<&str> {
+    options::of_plugin(PLUGINS, name).map(|_| name)
+}
+
+/// Reports every option of the configuration that is unknown or has no equivalent.
+pub fn report(draft: &mut Draft, config: &Config<'_>) {
+    let root = config.root;
+    INFO.report(draft, "_info", root.get("_info"), &NOTHING);
+    let services = config.services.iter().map(|service| ("service", service.node, &SERVICE));
+    let routes = config.routes.iter().map(|route| ("route", route.node, &ROUTE));
+    for (kind, node, known) in services.chain(routes) {
+        known.report(draft, &subject(kind, node), node, &ENTITY);
+        report_plugins(draft, node);
+    }
+    report_plugins(draft, root);
+    for owner in [root].into_iter().chain(root.get("consumers").maps()).chain(root.get("upstreams").maps()) {
+        for (section, known) in &SECTIONS {
+            for node in owner.get(section).maps() {
+                known.report(draft, &subject(section.trim_end_matches('s'), node), node, &ENTITY);
+                report_plugins(draft, node);
+            }
+        }
+    }
+}
+
+fn report_plugins(draft: &mut Draft, owner: Lookup<'_>) {
+    for node in listed_plugins(owner).into_iter().filter(|node| node.get("enabled").truth() != Some(false)) {
+        let Some(name) = node.get("name").text() else { continue };
+        let subject = format!("plugin {name}");
+        PLUGIN.report(draft, &subject, node, &ENTITY);
+        if let Some(known) = options::of_plugin(PLUGINS, &name) {
+            known.report(draft, &subject, node.get("config"), &NOTHING);
+        }
+    }
+}
+
+fn subject(kind: &str, node: Lookup<'_>) -> String {
+    node.either(&["name", "username"]).text().map_or_else(|| kind.to_owned(), |name| format!("{kind} {name}"))
+}
