@@ -4,6 +4,7 @@
 mod conditions;
 mod decided;
 mod guard;
+mod header_keys;
 mod headers;
 mod lost;
 mod order;
@@ -101,6 +102,8 @@ pub struct Draft {
     role_names: TakenNames,
     /// The routes that claim each pair of host and path shape, with their methods.
     taken: BTreeMap<(String, String), Vec<PathClaim>>,
+    /// The headers by which each limit counts.
+    limit_headers: BTreeMap<String, Vec<String>>,
     closed: Vec<String>,
     /// The names of the policies that close them.
     closing: Vec<String>,
@@ -184,6 +187,7 @@ impl Draft {
             roles: BTreeMap::new(),
             role_names: BTreeMap::new(),
             taken: BTreeMap::new(),
+            limit_headers: BTreeMap::new(),
             closed: Vec::new(),
             closing: vec![CLOSED.to_owned()],
             lost: Vec::new(),
@@ -293,6 +297,9 @@ impl Draft {
     /// Adds a resource under a name reserved by [`Self::name`].
     pub fn put(&mut self, section: Section, name: String, fields: Value, remarks: Vec<Remark>) {
         let Value::Object(fields) = fields else { return };
+        if section == Section::Limits {
+            self.limit_headers.insert(name.clone(), header_keys::counted_by(&fields));
+        }
         self.entries.entry(section).or_default().push(DraftEntry { name, body: DraftBody::Fields(fields), remarks });
     }
 

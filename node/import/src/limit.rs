@@ -6,6 +6,10 @@ use serde_json::{Map, Value, json};
 /// Why a route is closed whose limit is a variable, or too small to express.
 pub const UNREADABLE: &str = "the limit is not a whole number of at least one request per day: add it under `limits`";
 
+/// The remark for a limit that the old gateway checked before a password.
+pub const BEFORE_LOGIN: &str = "limits are checked after authentication, so wrong passwords no longer count against \
+                                this one: see docs/suspensions.md";
+
 /// The quota windows and their lengths in seconds.
 const WINDOWS: [(&str, u64); 4] = [("min", 60), ("hour", 3_600), ("day", 86_400), ("month", 2_592_000)];
 /// The rate units and their lengths in seconds.

@@ -6,6 +6,7 @@ mod answer;
 mod auth_request;
 mod condition;
 mod cors;
+mod defaults;
 mod directives;
 mod error_page;
 mod flow;
@@ -119,7 +120,6 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
     for context in &contexts {
         let scope = BlockScope::new(context);
         servers.extend(context.iter().filter(|one| one.name == "server").map(|server| (scope.clone(), server)));
-        directives::remark_unknown(draft, context);
     }
     if servers.is_empty() {
         return Err(vec![mistake(
@@ -128,6 +128,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
             "no `server` block found: import nginx.conf, a site's file, or the output of `nginx -T`",
         )]);
     }
+    directives::report_unknown(draft, "", &root);
     for stream in root.iter().filter(|one| ["stream", "mail"].contains(&one.name.as_str())) {
         let message = format!("`{}` is not imported: only HTTP proxying is supported", stream.name);
         draft.remarks.push(remark(RemarkKind::Missing, stream, message));

@@ -2,6 +2,7 @@
 //! distinct security requirement. Requests are validated against the document.
 
 mod bundle;
+mod fields;
 mod security;
 mod swagger;
 
@@ -75,6 +76,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         Ok(true) => inline_api(draft, document, &title),
         Ok(false) => attached_api(draft, text, &title),
     };
+    fields::report_unknown(draft, root);
     let rules = SecurityRules::new(draft, root);
     for group in groups(draft, root, &own, &title, &rules) {
         let (upstream, base) = &group.server;

@@ -3,6 +3,7 @@
 
 mod headers;
 mod middleware;
+mod options;
 mod redirect;
 mod rule;
 mod service;
@@ -21,10 +22,6 @@ use resources::{
     tree::{self, YamlNode},
 };
 use std::{cmp::Reverse, collections::BTreeMap};
-
-/// Router fields that are either imported or irrelevant to a gateway. Traefik ignores the case of their names.
-const ROUTER_FIELDS: [&str; 9] =
-    ["rule", "service", "middlewares", "entryPoints", "priority", "tls", "ruleSyntax", "observability", "parentRefs"];
 
 /// Common names of public entry points without TLS, or that may have either.
 const WEB: [&str; 3] = ["web", "http", "public"];
@@ -69,6 +66,8 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         };
         draft.remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
     }
+    options::check(draft, "http", http, options::HTTP, RemarkKind::Missing);
+    report_tls_options(draft, root);
     let mut routers: Vec<_> = http.any_case("routers").entries().collect();
     // Traefik leaves the order of equal priorities open. The router with middlewares may be the protected one.
     routers.sort_by_cached_key(|(_, router)| {
@@ -79,6 +78,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     for (name, router) in routers.into_iter().rev() {
         read_router(draft, root, name, router, &mut rules);
     }
+    draft.report_unreadable();
     rules.reversed.reverse();
     rules.routes.write(draft, &[], rules.reversed);
     rules.routes.finish(draft);
@@ -98,6 +98,8 @@ fn toml_tree(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
 /// Puts a router's rules before those that are there.
 fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>, rules: &mut RouterRules) {
     let http = root.any_case("http");
+    draft.report_unreadable();
+    options::check(draft, &format!("router {name}"), router, options::ROUTER, RemarkKind::Missing);
     let mut route = common_route(draft, root, name, router);
     let middlewares = middleware::expanded(draft, http, router, &mut route);
     let rule = match rule::read(&router.any_case("rule").text().unwrap_or_default(), &draft.budget) {
@@ -162,10 +164,6 @@ fn common_route(draft: &Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>)
     let mut route = RouteDraft { name: name.to_owned(), line: router.line(), ..RouteDraft::default() };
     let mut say =
         |kind, line, message: &str| route.remarks.push(draft.remark(kind, line, format!("router {name}: {message}")));
-    let is_known = |field: &str| ROUTER_FIELDS.iter().any(|known| known.eq_ignore_ascii_case(field));
-    for (field, value) in router.entries().filter(|(field, _)| !is_known(field)) {
-        say(RemarkKind::Missing, value.line(), &format!("field `{field}` is not supported and is ignored"));
-    }
     let is_internal = router.any_case("service").text().is_some_and(|name| name.ends_with("@internal"));
     if is_private(router) && !is_internal {
         let entry_points = router.any_case("entryPoints");
@@ -187,7 +185,7 @@ fn common_route(draft: &Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>)
 }
 
 fn certificates(draft: &mut Draft, tls: Lookup<'_>, rule: &rule::RouterRule) {
-    if tls.any_case("certResolver").is_there() {
+    if tls.any_case("certResolver").text().is_some_and(|name| !name.is_empty()) {
         let listed =
             tls.any_case("domains").maps().into_iter().flat_map(|one| ["main", "sans"].map(|key| one.any_case(key)));
         let mut domains: Vec<String> = listed.flat_map(Lookup::texts).collect();
@@ -203,9 +201,20 @@ fn certificates(draft: &mut Draft, tls: Lookup<'_>, rule: &rule::RouterRule) {
     }
 }
 
+fn report_tls_options(draft: &mut Draft, root: Lookup<'_>) {
+    for (name, tls) in root.any_case("tls").any_case("options").entries() {
+        let (owner, least) = (format!("TLS options {name}"), tls.any_case("minVersion"));
+        options::check(draft, &owner, tls, options::TLS_OPTIONS, RemarkKind::Missing);
+        if least.text().as_deref() == Some("VersionTLS13") {
+            let message = format!("{owner}: `minVersion` is not imported, so clients can now connect with TLS 1.2");
+            draft.remarks.push(draft.remark(RemarkKind::Exposed, least.line(), message));
+        }
+    }
+}
+
 /// By default, the longer rule wins.
 fn priority(router: Lookup<'_>) -> i64 {
-    let own = router.any_case("priority").text().and_then(|text| text.parse().ok()).filter(|own| *own != 0);
+    let own = router.any_case("priority").integer().filter(|own| *own != 0);
     own.unwrap_or_else(|| i64::try_from(router.any_case("rule").text().unwrap_or_default().len()).unwrap_or(i64::MAX))
 }
 

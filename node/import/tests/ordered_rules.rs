@@ -371,3 +371,241 @@ fn numbered_routes_of_a_wildcard_server_have_plain_names() {
         assert!(resources.contains(r#""1-shop.test-sql":"#), "{resources}");
     }
 }
+
+/// Whether a remark of this kind has this text.
+fn says(translation: &Translation, kind: RemarkKind, text: &str) -> bool {
+    translation.remarks.iter().any(|remark| remark.kind == kind && remark.message.contains(text))
+}
+
+#[test]
+fn nginx_defaults_that_protect_are_kept() {
+    let grpc = "server { grpc_hide_header X-A; grpc_set_header X-B b;
+                location / { proxy_hide_header X-C; proxy_set_header X-D d; grpc_pass u:1; } }";
+    for (translation, kept) in [
+        (nginx("", ""), "body_bytes_max: 1MiB"),
+        (nginx("client_max_body_size 2m;", ""), "body_bytes_max: 2MiB"),
+        (nginx("", ""), "remove: [Server, X-Accel-Redirect]"),
+        (nginx("proxy_pass_header server;", "proxy_hide_header X-A;"), "remove: [X-A, X-Accel-Redirect]"),
+        (translated(Nginx, grpc), "{ set: { X-B: b } }, response: { remove: [Server, X-A, X-Accel-Redirect] }"),
+    ] {
+        assert!(translation.resources.contains(kept), "{kept}: {}", translation.resources);
+    }
+}
+
+#[test]
+fn nginx_defaults_without_an_equivalent_are_reported_where_they_applied() {
+    for (directive, text) in [
+        ("client_max_body_size 2m;", "above 1 MiB"),
+        ("proxy_set_header Upgrade $http_upgrade;", "WebSockets"),
+        ("ignore_invalid_headers off;", "X_Role"),
+    ] {
+        assert!(says(&nginx("", ""), Changed, text), "{text}");
+        assert!(!says(&nginx(directive, ""), Changed, text), "{directive}");
+    }
+    assert!(says(&nginx("", ""), Changed, "X-Accel-Redirect is removed"));
+    assert!(says(&nginx("proxy_set_header Upgrade '';", ""), Changed, "WebSockets"));
+    assert!(says(&nginx("client_max_body_size 0;", ""), Changed, "above 64 MiB"));
+}
+
+#[test]
+fn nginx_conditions_that_another_spelling_evades_are_reported() {
+    for (condition, is_evaded) in [
+        ("$http_x_debug", true),
+        ("$http_x_role = admin", true),
+        ("$http_x_role != guest", false),
+        ("$http_x_role = ''", false),
+        ("$http_debug", false),
+    ] {
+        let translation = nginx("", &format!("if ({condition}) {{ return 403; }}"));
+        assert_eq!(says(&translation, Exposed, "underscore"), is_evaded, "{condition}");
+    }
+}
+
+#[test]
+fn assignments_to_variables_of_nginx_are_reported() {
+    for (server, location, kind) in [
+        ("", "set $args '';", Exposed),
+        ("set $ARGS $args&tenant=a;", "", Exposed),
+        ("", "if ($arg_all) { set $args ''; }", Exposed),
+        ("", "set $http_x_tenant a;", Exposed),
+        ("", "set $arg_tenant a;", Exposed),
+        ("", "set $limit_rate 1k;", Missing),
+        ("", "set $args $args; set $own a;", Changed),
+    ] {
+        assert_eq!(severity(&nginx(server, location)), kind, "{server} | {location}");
+    }
+    for location in [
+        "set $http_x_tenant b; proxy_set_header X-Tenant $http_x_tenant;",
+        "set $own a; set $own b; proxy_set_header X-Tenant $own;",
+    ] {
+        assert!(nginx("", location).resources.contains("X-Tenant: b"), "{location}");
+    }
+}
+
+#[test]
+fn nginx_limits_that_count_other_requests_are_reported() {
+    let ask = "location = /ask { internal; limit_req zone=z; proxy_pass http://check; }";
+    let limited = |key: &str, location: &str| {
+        let server = format!("server {{ {ask} location /a/ {{ {location} proxy_pass http://u; }} }}");
+        translated(Nginx, &format!("limit_req_zone {key} zone=z:1m rate=1r/s; {server}"))
+    };
+    // The zone reads the client's header, whatever the upstream gets.
+    let by_header = limited("$http_x_tenant", "limit_req zone=z; proxy_set_header X-Tenant a;");
+    assert!(says(&by_header, Changed, "without the header x-tenant") && severity(&by_header) == Changed);
+    assert!(!says(&limited("$remote_addr", "limit_req zone=z;"), Changed, "without the header"));
+    assert!(says(&limited("$remote_addr", "limit_req zone=z; auth_basic a;"), Changed, "wrong passwords"));
+    assert!(says(&limited("$remote_addr", "auth_request /ask;"), Exposed, "limit_req in the location"));
+}
+
+#[test]
+fn unknown_nginx_directives_and_parameters_are_reported_in_every_block() {
+    let text = "MAIN http { HTTP limit_req_zone $remote_addr zone=z:1m rate=1r/s ZONE;
+        upstream u { UPSTREAM server a.test:80 TARGET; }
+        server { SERVER listen 80 LISTEN; location /a/ {
+            LOCATION limit_req zone=z LIMIT; rewrite ^/a/b$ /c break REWRITE; proxy_pass http://u;
+            limit_except GET { EXCEPT } if ($arg_a) { INNER } location /a/b/ { NESTED return 204; }
+        } } }";
+    let (blocks, lists) =
+        ("MAIN HTTP UPSTREAM SERVER LOCATION EXCEPT INNER NESTED", "ZONE TARGET LISTEN LIMIT REWRITE");
+    let with = |place: &str, words: &str| {
+        let others = blocks.split(' ').chain(lists.split(' '));
+        translated(Nginx, &others.fold(text.replace(place, words), |text, other| text.replace(other, "")))
+    };
+    assert_eq!(severity(&with("MAIN", "")), Changed);
+    for place in blocks.split(' ') {
+        for name in ["novel", "ssl_novel", "client_novel", "grpc_novel", "limit_req_novel", "log_by_lua_file"] {
+            assert!(says(&with(place, &format!("{name} on;")), Missing, &format!("`{name}`")), "{name} in {place}");
+        }
+    }
+    for place in lists.split(' ') {
+        let translation = with(place, "novel=tulip");
+        assert!(says(&translation, Missing, "`novel`") && !translation.resources.contains("tulip"), "{place}");
+    }
+    for (place, words, kind, text) in [
+        ("LOCATION", "proxy_set_header A b proxy_set_header Key tulip;", Missing, "more parameters"),
+        ("LOCATION", "auth_novel on;", Closed, "auth_novel"),
+        ("HTTP", "auth_novel on;", Closed, "auth_novel"),
+        ("SERVER", "ssl_protocols TLSv1.3;", Exposed, "TLS 1.2"),
+        ("SERVER", "modsecurity on;", Exposed, "`firewall`"),
+        ("SERVER", "more_clear_input_headers X-User;", Exposed, "client's own headers"),
+        ("SERVER", "large_client_header_buffers 2 1k;", Changed, "header_bytes_max"),
+        ("LISTEN", "proxy_protocol", Changed, "gateway.proxy_protocol"),
+        ("TARGET", "max_conns=5", Changed, "`requests_max`"),
+        ("ZONE", "sync", Exposed, "whole rate"),
+    ] {
+        let translation = with(place, words);
+        assert!(says(&translation, kind, text) && !translation.resources.contains("tulip"), "{words}");
+    }
+    assert_eq!(severity(&nginx("auth_novel on; auth_basic_user_file f;", "auth_novel off;")), Changed);
+}
+
+#[test]
+fn traefik_limits_that_depend_on_earlier_middlewares_are_reported() {
+    let by = |name| format!("rateLimit: {{ average: 1, sourceCriterion: {{ requestHeaderName: {name} }} }}");
+    let sets = |header| format!("headers: {{ customRequestHeaders: {{ {header} }} }}");
+    let asks = "forwardAuth: { address: 'http://check', authResponseHeaders: [X-Tenant] }".to_owned();
+    let chain = |one: &str, two: &str| traefik("Path(`/a`)", &format!("one: {{ {one} }}, two: {{ {two} }}"));
+    for (other, header, is_replaced) in [
+        (asks.clone(), "x-tenant", true),
+        (asks.clone(), "X-Other", false),
+        (sets("X-Tenant: a"), "X-Tenant", true),
+        (sets("X-Tenant: ''"), "X-Tenant", true),
+        (sets("X-Real-Ip: a"), "X-Real-Ip", true),
+        (sets("X-Other: a"), "X-Real-Ip", false),
+    ] {
+        assert_eq!(says(&chain(&other, &by(header)), Exposed, "can evade"), is_replaced, "{other} | {header}");
+        assert_eq!(severity(&chain(&by(header), &other)), Changed, "{header} | {other}");
+    }
+    assert!(chain(&by("X-Real-Ip"), "compress: {}").resources.contains("per: ip"));
+    assert!(says(&chain(&by("X-Forwarded-For"), "compress: {}"), Exposed, "can evade"));
+
+    let by_address = "rateLimit: { average: 1 }";
+    assert!(says(&chain(&asks, by_address), Changed, "that the service refuses"));
+    assert!(says(&chain(&asks, &by("X-Other")), Exposed, "that the service refuses"));
+    assert!(!says(&chain(by_address, &asks), Changed, "that the service refuses"));
+    assert!(says(&chain(by_address, "basicAuth: {}"), Changed, "wrong passwords"));
+    let redirect = "redirectScheme: { scheme: https }";
+    assert!(says(&chain(&sets("X-Forwarded-Proto: https"), redirect), Changed, "X-Forwarded-Proto"));
+}
+
+#[test]
+fn conditions_on_headers_that_only_proxies_may_send_are_reported() {
+    let middlewares = "one: { compress: {} }, two: { compress: {} }";
+    assert!(says(&traefik("Header(`X-Real-Ip`, `192.0.2.1`)", middlewares), Exposed, "x-real-ip"));
+    assert!(says(&nginx("", "if ($http_forwarded) { return 403; }"), Exposed, "find it absent"));
+    assert_eq!(severity(&traefik("Header(`X-Version`, `2`)", middlewares)), Changed);
+}
+
+#[test]
+fn an_unknown_option_is_reported_in_every_map_of_a_traefik_configuration() {
+    let middlewares = serde_json::json!({
+        "a": {"forwardAuth": {"address": "http://check"}},
+        "b": {"rateLimit": {"average": 1, "redis": {}, "sourceCriterion": {"ipStrategy": {}}}},
+        "c": {"ipAllowList": {"sourceRange": ["10.0.0.0/8"]}},
+        "d": {"buffering": {}},
+        "e": {"compress": {}},
+        "f": {"headers": {}},
+        "g": {"stripPrefix": {"prefixes": ["/a"]}},
+        "h": {"stripPrefixRegex": {"regex": ["/b"]}},
+        "i": {"addPrefix": {"prefix": "/c"}},
+        "j": {"replacePathRegex": {"regex": "^/d", "replacement": "/e"}},
+        "k": {"replacePath": {"path": "/f"}},
+        "l": {"redirectRegex": {"regex": "^http://b.test/", "replacement": "http://c.test/"}},
+        "m": {"redirectScheme": {"scheme": "https"}},
+        "all": {"chain": {"middlewares": "abcdefghijklm".chars().collect::<Vec<_>>()}},
+    });
+    let tls = serde_json::json!({"domains": [{"main": "a.test"}]});
+    let balancer =
+        serde_json::json!({"servers": [{"url": "http://u"}], "healthCheck": {"path": "/"}, "responseForwarding": {}});
+    let whole = serde_json::json!({"http": {
+        "routers": {"r": {"rule": "Host(`a.test`)", "service": "w", "middlewares": ["all"], "tls": tls, "observability": {}}},
+        "middlewares": middlewares,
+        "services": {"w": {"weighted": {"services": [{"name": "s"}]}}, "s": {"loadBalancer": balancer}},
+    }});
+    let is_reported = |document: &serde_json::Value| {
+        let remarks = translated(Traefik, &document.to_string()).remarks;
+        remarks.iter().any(|one| one.message.contains("Novel` is not") || one.message.contains("several types"))
+    };
+    assert!(!is_reported(&whole));
+    let (mut waiting, mut count) = (vec![String::new()], 0);
+    while let Some(pointer) = waiting.pop() {
+        let mut changed = whole.clone();
+        match changed.pointer_mut(&pointer).unwrap() {
+            serde_json::Value::Array(items) => waiting.extend((0..items.len()).map(|at| format!("{pointer}/{at}"))),
+            serde_json::Value::Object(map) => {
+                waiting.extend(map.keys().map(|key| format!("{pointer}/{key}")));
+                map.insert("accessControlNovel".to_owned(), true.into());
+                // The keys of these maps are names.
+                let has_names = ["/http/routers", "/http/middlewares", "/http/services"].contains(&pointer.as_str());
+                assert!(has_names || is_reported(&changed), "{pointer}");
+                count += 1;
+            }
+            _ => {}
+        }
+    }
+    assert!(count > 40);
+}
+
+#[test]
+fn traefik_options_that_cannot_be_imported_are_closed_or_reported() {
+    for (middleware, kind, text) in [
+        ("ipAllowList: { sourceRange: [10.0.0.0/8], ipStrategy: { depth: 1 } }", Exposed, "`ipStrategy`"),
+        ("rateLimit: { average: 1, sourceCriterion: { ipStrategy: { depth: 1 } } }", Changed, "ipStrategy.depth`"),
+        ("buffering: { maxResponseBodyBytes: 10 }", Exposed, "any size"),
+        ("rateLimit: { average: 9, Average: 1 }", Exposed, "written twice"),
+        ("forwardAuth: { address: 'http://check', authResponseHeaders: { X-User: a } }", Closed, "wrong type"),
+        ("headers: { frameDeny: $DENY }", Closed, "wrong type"),
+        ("compress: {}, basicAuth: {}", Closed, "several types"),
+    ] {
+        let translation = traefik("Path(`/a`)", &format!("one: {{ {middleware} }}, two: {{ compress: {{}} }}"));
+        assert!(says(&translation, kind, text), "{middleware}: {}", translation.resources);
+    }
+    let text = "{ tls: { options: { default: { minVersion: VersionTLS13, sniStrict: true } } }, http: { routers: {
+        b: { rule: 'Host(`b.test`)', service: noop@internal },
+        a: { rule: 'Host(`a.test`)', service: noop@internal, priority: $P, tls: { certResolver: '' } } } } }";
+    let translation = translated(Traefik, text);
+    for (kind, text) in [(Exposed, "TLS 1.2"), (Changed, "`sniStrict`"), (Missing, "wrong type")] {
+        assert!(says(&translation, kind, text), "{text}");
+    }
+    assert!(!says(&translation, Missing, "ACME settings"), "an empty certResolver orders nothing");
+}

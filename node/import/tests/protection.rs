@@ -273,6 +273,56 @@ http:
     }
 }
 
+#[test]
+fn limits_by_a_header_that_an_earlier_plugin_replaced_are_reported() {
+    let is_evaded = |source, text: &str| {
+        let remarks = import::translate(source, "input.yaml", text, &|_: &str| Ok(Vec::new())).unwrap().remarks;
+        remarks.iter().any(|one| one.kind == import::RemarkKind::Exposed && one.message.contains("can evade"))
+    };
+    for (other, header, evaded) in [
+        ("forward-auth: { uri: 'http://b.test', upstream_headers: [X-Tenant] }", "x_tenant", true),
+        ("proxy-rewrite: { headers: { set: { X-Tenant: a } } }", "x_tenant", true),
+        ("proxy-rewrite: { headers: { remove: [X-Tenant] } }", "x_tenant", true),
+        ("key-auth: {}", "x_consumer_username", true),
+        ("key-auth: {}", "x_tenant", false),
+        ("gzip: {}", "x_real_ip", false),
+    ] {
+        let plugins =
+            format!("plugins: {{ {other}, limit-count: {{ count: 1, time_window: 1, key: http_{header} }} }}");
+        assert_eq!(is_evaded(ImportSource::Apisix, &apisix_with(&plugins)), evaded, "{plugins}");
+    }
+    for (other, header, evaded) in [
+        ("{ name: key-auth }", "X-Consumer-ID", true),
+        ("{ name: request-transformer, config: { remove: { headers: [X-Tenant] } } }", "X-Tenant", false),
+    ] {
+        let limit = format!("{{ name: rate-limiting, config: {{ day: 1, limit_by: header, header_name: {header} }} }}");
+        let text = kong_routes(&format!("{{ name: a, plugins: [{other}, {limit}] }}"));
+        assert_eq!(is_evaded(ImportSource::Kong, &text), evaded, "{other}");
+    }
+}
+
+#[test]
+fn unknown_openapi_fields_are_reported() {
+    use import::RemarkKind::{Changed, Exposed, Missing};
+    let text = "{ DOCUMENT openapi: 3.1.0, paths: { /a: { PATH get: { OPERATION security: [{ k: [] }] } } },
+        components: { securitySchemes: { k: { SCHEME type: apiKey, in: header, name: K } } } }";
+    for (place, field, kind) in [
+        ("DOCUMENT", "x-kong-plugin-rate-limiting", Exposed),
+        ("DOCUMENT", "x-author", Changed),
+        ("PATH", "security", Exposed),
+        ("PATH", "query", Missing),
+        ("OPERATION", "Security", Exposed),
+        ("OPERATION", "novel", Changed),
+        ("SCHEME", "x-amazon-apigateway-authorizer", Exposed),
+    ] {
+        let text = text.replace(place, &format!("{field}: {{}},"));
+        let text = ["DOCUMENT", "PATH", "OPERATION", "SCHEME"].iter().fold(text, |text, other| text.replace(other, ""));
+        let translation = import::translate(ImportSource::Openapi, "input.yaml", &text, &|_: &str| Ok(Vec::new()));
+        let remarks = translation.unwrap().remarks;
+        assert!(remarks.iter().any(|one| one.kind == kind && one.message.contains(field)), "{field}: {remarks:?}");
+    }
+}
+
 fn key_count(source: ImportSource, text: &str) -> usize {
     import::translate(source, "input.yaml", text, &|_: &str| Ok(Vec::new())).unwrap().key_count
 }

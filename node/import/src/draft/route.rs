@@ -127,6 +127,7 @@ impl Draft {
             self.leave_out(Section::Routes, &name, route.remarks);
             return;
         }
+        self.report_header_keys(&route);
         let goes_nowhere = route.upstream.is_empty() && route.split.is_empty() && route.answer.is_none();
         if goes_nowhere {
             route.upstream = self.nowhere();

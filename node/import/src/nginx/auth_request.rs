@@ -103,6 +103,11 @@ fn service(draft: &mut Draft, source: &ActionSource<'_, '_>, uri: &str) -> Resul
         return Err("a `proxy_set_header` of its location is not imported, and the service may decide by that header");
     }
     headers::withhold(draft, scope, &mut edits);
+    if let Some(limit) = scope.here("limit_req").next() {
+        let message = "limit_req in the location of `auth_request` is not imported, so the requests that it rejected are \
+                       admitted: add a limit to the routes that ask the service";
+        draft.remark_once(remark(RemarkKind::Exposed, limit, message));
+    }
     let upstream = target::upstream(draft, source.shared, scope, pass, &address);
     let fields = [("upstream", Some(json!(upstream))), ("path", Some(json!(path))), ("headers", edits.fields())];
     Ok(fields.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())

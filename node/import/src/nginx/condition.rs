@@ -20,6 +20,8 @@ pub struct IfCondition {
     pub paths: Vec<PathMap>,
     /// Whether it holds for all other requests instead.
     pub is_negated: bool,
+    /// Whether it holds only if its variable has a value.
+    needs_value: bool,
 }
 
 /// Reads the condition of an `if`, for a server that gets these hosts.
@@ -57,6 +59,7 @@ pub fn read(
         None if sign.is_empty() => TextSet::either([TextSet::literal(b""), TextSet::literal(b"0")]),
         None => TextSet::literal(written.as_bytes()),
     };
+    let needs_value = values.has_empty_text() == is_negated;
     let requests = if is_on_host(condition) {
         // The hosts that `=` names have groups of their own, so a wildcard or the default group never has them.
         let holds = match hosts {
@@ -70,7 +73,7 @@ pub fn read(
     } else {
         with_value(variable, values, written, budget)?
     };
-    Ok(IfCondition { requests, is_negated, ..IfCondition::default() })
+    Ok(IfCondition { requests, is_negated, needs_value, ..IfCondition::default() })
 }
 
 /// The requests in which a variable has one of these values.
@@ -149,6 +152,18 @@ pub fn difference(condition: &Directive) -> Option<&'static str> {
         ),
         _ => None,
     }
+}
+
+/// The remark for an `if` that rejected a header which a client can spell in a second way.
+pub fn other_spelling(condition: &Directive, found: &IfCondition) -> Option<String> {
+    let name = subject(condition).strip_prefix("$http_").filter(|name| name.contains('_'))?;
+    (found.needs_value && may_refuse(condition)).then(|| {
+        format!(
+            "`if` on $http_{name} tests only the header {}, and the upstream may read {name}, with an underscore, as \
+             the same: add that spelling to `headers.request.remove`",
+            name.replace('_', "-")
+        )
+    })
 }
 
 /// The variable that an `if` tests.

@@ -1,170 +1,221 @@
-//! Remarks on directives that the importer does not handle. Most of them tune nginx's internals and mean nothing
-//! elsewhere.
+//! The directives and parameters that the importer knows. One pass over the whole configuration reports all others, so
+//! none is dropped in silence. Names are listed in full: a module's directive may begin like one of nginx.
 
-use super::{remark, syntax::Directive};
+use super::{guard, remark, syntax::Directive};
 use crate::{draft::Draft, later::UnsupportedFeature, remark::RemarkKind};
 
-/// Directives that are either handled or meaningless outside nginx. A trailing `*` matches any suffix.
-const KNOWN: [&str; 84] = [
-    "user",
-    "worker_*",
-    "pid",
-    "events",
-    "http",
-    "stream",
-    "mail",
-    "load_module",
-    "env",
-    "daemon",
-    "error_log",
-    "access_log",
-    "log_*",
-    "server",
-    "location",
-    "upstream",
-    "map",
-    "map_*",
-    "geo",
-    "split_clients",
-    "types",
-    "types_*",
-    "default_type",
-    "charset*",
-    "listen",
-    "server_name",
-    "server_name_*",
-    "server_names_*",
-    "server_tokens",
-    "root",
-    "alias",
-    "index",
-    "try_files",
-    "internal",
-    "sendfile*",
-    "tcp_*",
-    "keepalive_*",
-    "resolver*",
-    "client_body_*",
-    "client_header_*",
-    "client_max_body_size",
-    "send_timeout",
-    "lingering_*",
-    "large_client_header_buffers",
-    "reset_timedout_connection",
-    "underscores_in_headers",
-    "ignore_invalid_headers",
-    "merge_slashes",
-    "gzip*",
-    "brotli*",
-    "ssl_*",
-    "http2*",
-    "http3*",
-    "quic_*",
-    "proxy_pass",
-    "proxy_http_version",
-    "error_page",
-    "proxy_buffer*",
-    "proxy_request_buffering",
-    "proxy_busy_*",
-    "proxy_max_temp_*",
-    "proxy_temp_*",
-    "proxy_next_upstream*",
-    "proxy_socket_keepalive",
-    "proxy_read_timeout",
-    "proxy_send_timeout",
-    "proxy_connect_timeout",
-    "proxy_set_header",
-    "proxy_hide_header",
-    "proxy_ignore_*",
-    "proxy_headers_hash_*",
-    "proxy_ssl_server_name",
-    "proxy_ssl_session_reuse",
-    "proxy_ssl_verify*",
-    "add_header",
-    "expires",
-    "etag",
-    "open_file_cache*",
-    "limit_req*",
-    "return",
-    "rewrite",
-    "set",
-    "satisfy",
-    "if",
-];
-/// More directives of the same kind.
-const KNOWN_TOO: [&str; 29] = [
-    "break",
-    "proxy_method",
-    "proxy_pass_request_headers",
-    "chunked_transfer_encoding",
-    "stub_status",
-    "proxy_ssl_certificate*",
-    "proxy_ssl_name",
-    "allow",
-    "deny",
-    "auth_*",
-    "limit_except",
-    "grpc_pass",
-    "grpc_*",
-    "fastcgi_*",
-    "uwsgi_*",
-    "scgi_*",
-    "access_by_lua*",
-    "autoindex*",
-    "set_by_lua*",
-    "hash_bucket_size",
-    "variables_hash_*",
-    "aio*",
-    "directio*",
-    "output_buffers",
-    "postpone_output",
-    "client_*",
-    "recursive_error_pages",
-    "port_in_redirect",
-    "absolute_redirect",
+/// Directives that tune nginx's internals, or that only matter on a route which is closed or reported.
+const WITHOUT_EFFECT: &str = "
+    user pid events load_module env daemon master_process pcre_jit timer_resolution worker_aio_requests
+    worker_cpu_affinity worker_priority worker_processes worker_rlimit_core worker_rlimit_nofile worker_shutdown_timeout
+    error_log access_log log_format log_not_found log_subrequest server_tokens limit_req_log_level
+    hash_bucket_size map_hash_bucket_size map_hash_max_size types_hash_bucket_size types_hash_max_size
+    server_names_hash_bucket_size server_names_hash_max_size variables_hash_bucket_size variables_hash_max_size
+    proxy_headers_hash_bucket_size proxy_headers_hash_max_size
+    types charset charset_map charset_types root alias index etag stub_status autoindex autoindex_exact_size
+    autoindex_format autoindex_localtime open_file_cache open_file_cache_errors open_file_cache_min_uses
+    open_file_cache_valid sendfile sendfile_max_chunk aio aio_write directio directio_alignment output_buffers
+    postpone_output tcp_nodelay tcp_nopush keepalive_disable keepalive_requests keepalive_time keepalive_timeout
+    lingering_close lingering_time lingering_timeout reset_timedout_connection resolver resolver_timeout
+    client_body_buffer_size client_body_in_file_only client_body_in_single_buffer client_body_temp_path
+    client_header_buffer_size chunked_transfer_encoding merge_slashes recursive_error_pages
+    absolute_redirect port_in_redirect server_name_in_redirect
+    gzip_buffers gzip_comp_level gzip_disable gzip_http_version gzip_proxied gzip_static gzip_vary gzip_window
+    brotli_buffers brotli_comp_level brotli_static brotli_window
+    ssl_buffer_size ssl_certificate ssl_certificate_cache ssl_certificate_key ssl_ciphers ssl_client_certificate ssl_crl
+    ssl_dhparam ssl_early_data ssl_ecdh_curve ssl_engine ssl_ocsp ssl_ocsp_cache ssl_ocsp_responder ssl_password_file
+    ssl_prefer_server_ciphers ssl_session_cache ssl_session_ticket_key ssl_session_tickets ssl_session_timeout
+    ssl_stapling ssl_stapling_file ssl_stapling_responder ssl_stapling_verify ssl_trusted_certificate ssl_verify_depth
+    http2 http2_body_preread_size http2_chunk_size http2_idle_timeout http2_max_concurrent_pushes
+    http2_max_concurrent_streams http2_max_field_size http2_max_header_size http2_max_requests http2_push
+    http2_push_preload http2_recv_buffer_size http2_recv_timeout http3 http3_hq http3_max_concurrent_streams
+    http3_stream_buffer_size quic_active_connection_id_limit quic_bpf quic_gso quic_host_key quic_retry
+    proxy_http_version proxy_buffer_size proxy_buffering proxy_buffers proxy_busy_buffers_size proxy_request_buffering
+    proxy_max_temp_file_size proxy_temp_file_write_size proxy_temp_path proxy_next_upstream proxy_next_upstream_timeout
+    proxy_next_upstream_tries proxy_socket_keepalive proxy_send_timeout proxy_ignore_client_abort proxy_ignore_headers
+    proxy_ssl_certificate_key proxy_ssl_server_name proxy_ssl_session_reuse proxy_ssl_verify_depth
+    grpc_buffer_size grpc_ignore_headers grpc_next_upstream grpc_next_upstream_timeout grpc_next_upstream_tries
+    grpc_send_timeout grpc_socket_keepalive grpc_ssl_server_name grpc_ssl_session_reuse grpc_ssl_verify
+    grpc_ssl_verify_depth auth_delay";
+
+/// Beginnings of the directives of other protocols. Their locations are closed.
+const OTHER_PROTOCOLS: [&str; 3] = ["fastcgi_", "uwsgi_", "scgi_"];
+
+/// Directives, how many words of any text they take first, and the parameters that may follow.
+type DirectiveTable = [(&'static str, usize, &'static str)];
+
+/// The number of words of a list.
+const ANY: usize = usize::MAX;
+
+/// The directives that the importer reads.
+const READ: &DirectiveTable = &[
+    ("http server stream mail internal break", 0, ""),
+    (
+        "upstream default_type satisfy allow deny ssl ssl_verify_client auth_request client_max_body_size
+         underscores_in_headers ignore_invalid_headers gzip gzip_min_length brotli brotli_min_length limit_req_dry_run
+         limit_req_status proxy_pass proxy_method proxy_pass_request_headers proxy_hide_header proxy_pass_header
+         proxy_read_timeout proxy_connect_timeout proxy_ssl_certificate proxy_ssl_name proxy_ssl_verify grpc_pass
+         grpc_hide_header grpc_pass_header",
+        1,
+        "",
+    ),
+    ("location map geo split_clients set return expires auth_request_set proxy_set_header grpc_set_header", 2, ""),
+    ("if limit_except server_name try_files error_page gzip_types brotli_types", ANY, ""),
+    ("add_header", 2, "always"),
+    ("rewrite", 2, "last break redirect permanent"),
+    ("limit_req", 0, "zone burst nodelay delay"),
+    ("limit_req_zone", 1, "zone rate"),
+    (
+        "listen",
+        1,
+        "default default_server ssl http2 spdy quic backlog bind deferred fastopen ipv6only rcvbuf reuseport sndbuf
+         so_keepalive",
+    ),
 ];
 
-/// Adds a remark for each directive that had an effect and has no equivalent.
-pub fn remark_unknown(draft: &mut Draft, level: &[Directive]) {
-    // An authorization service gets a GET without a body, whatever its location says.
-    let is_of_subrequests = level.iter().any(|one| one.name == "internal");
+/// The same inside `upstream`.
+const OF_UPSTREAMS: &DirectiveTable = &[
+    ("server", 1, "weight down backup max_fails fail_timeout resolve"),
+    ("hash", 1, "consistent"),
+    (
+        "ip_hash sticky least_conn least_time random zone ntlm keepalive keepalive_requests keepalive_time
+         keepalive_timeout resolver resolver_timeout",
+        ANY,
+        "",
+    ),
+];
+
+/// Blocks that hold directives. Others, such as `map`, hold data.
+const CONTEXTS: [&str; 6] = ["http", "server", "upstream", "location", "if", "limit_except"];
+
+/// Beginnings of the variables that hold a part of the request.
+const OF_REQUEST: [&str; 3] = ["$http_", "$arg_", "$cookie_"];
+
+/// Reports everything in a block, and in the blocks inside it, that had an effect and has no equivalent.
+pub fn report_unknown(draft: &mut Draft, context: &str, level: &[Directive]) {
+    let is_internal = level.iter().any(|one| one.name == "internal");
+    let table = if context == "upstream" { OF_UPSTREAMS } else { READ };
     for directive in level {
-        let name = directive.name.as_str();
-        let fits = |known: &&str| known.strip_suffix('*').map_or(*known == name, |begin| name.starts_with(begin));
-        if KNOWN.iter().chain(&KNOWN_TOO).any(fits) {
-            continue;
-        }
-        let (kind, message) = match name {
-            "set_real_ip_from" | "real_ip_header" | "real_ip_recursive" => (
-                RemarkKind::Changed,
-                "client address settings are not imported: list your load balancers in \
-                 gateway.trusted_proxies on each node"
-                    .to_owned(),
-            ),
-            "limit_conn" | "limit_conn_zone" | "limit_conn_status" | "limit_conn_log_level" => {
-                let message = "concurrency limits are not imported: set gateway.requests_per_address_max on each node, \
-                               or `requests_max` on the upstream";
-                (RemarkKind::Changed, message.to_owned())
+        let found = match table.iter().find(|(names, ..)| is_listed(names, &directive.name)) {
+            Some((_, count, known)) => {
+                let unknown = directive.words.iter().skip(*count).map(|word| word.split('=').next().unwrap_or(word));
+                let unknown = unknown.filter(|name| !is_listed(known, name));
+                unknown.map(|name| of_parameter(directive, name, known)).chain(of_variable(directive)).collect()
             }
-            "proxy_pass_request_body" if is_of_subrequests || directive.word(0) == "on" => continue,
-            "proxy_intercept_errors" if directive.word(0) == "off" => continue,
-            "proxy_redirect" if matches!(directive.word(0), "off" | "default") => continue,
-            "mirror" => (
-                RemarkKind::Missing,
-                "`mirror` is not imported, so requests are not mirrored: set `mirror` on the route".to_owned(),
-            ),
-            "proxy_ssl_trusted_certificate" => (
-                RemarkKind::Missing,
-                format!("`{name}` is not imported: put the CA certificates in the upstream's `ca`"),
-            ),
-            "proxy_cache" if directive.word(0) != "off" => {
-                (RemarkKind::Changed, UnsupportedFeature::Cache.as_str().to_owned())
-            }
-            _ if name.starts_with("proxy_cache") => continue,
-            _ => (RemarkKind::Missing, format!("`{name}` is not supported and is ignored")),
+            None => Vec::from_iter(of_directive(directive, is_internal)),
         };
-        if draft.is_news(&message) {
-            draft.remarks.push(remark(kind, directive, message));
+        for (kind, message) in found {
+            draft.remark_once(remark(kind, directive, message));
         }
+        if CONTEXTS.contains(&directive.name.as_str()) {
+            report_unknown(draft, &directive.name, directive.inside());
+        }
+    }
+}
+
+/// Whether a directive is one of those that nothing depends on.
+pub fn is_without_effect(name: &str) -> bool {
+    is_listed(WITHOUT_EFFECT, name) || OTHER_PROTOCOLS.iter().any(|begin| name.starts_with(begin))
+}
+
+fn is_listed(names: &str, name: &str) -> bool {
+    !name.is_empty() && names.contains(name) && names.split_ascii_whitespace().any(|one| one == name)
+}
+
+fn of_parameter(directive: &Directive, parameter: &str, known: &str) -> (RemarkKind, String) {
+    let name = &directive.name;
+    let consequence = match (name.as_str(), parameter) {
+        ("listen", "proxy_protocol") => "such connections fail: set gateway.proxy_protocol and gateway.trusted_proxies",
+        ("server", "max_conns") => "the target may get more requests at once: set `requests_max` on the upstream",
+        ("server", "slow_start") => "a recovered target gets its requests by the gateway's own rules",
+        ("limit_req_zone", "sync") => {
+            let message = "limit_req_zone: `sync` is not imported, so each node admits the whole rate: remove `scope: \
+                           node` from the limit";
+            return (RemarkKind::Exposed, message.to_owned());
+        }
+        // After a missing semicolon, the words may be those of another directive, and hold a secret.
+        _ if known.is_empty() || name == "add_header" => {
+            return (
+                RemarkKind::Missing,
+                format!("`{name}` has more parameters than are supported: the rest is ignored"),
+            );
+        }
+        _ => return (RemarkKind::Missing, format!("{name}: `{parameter}` is not supported and is ignored")),
+    };
+    (RemarkKind::Changed, format!("{name}: `{parameter}` is not imported, so {consequence}"))
+}
+
+/// The remark for a directive that assigns to one of nginx's own variables.
+fn of_variable(directive: &Directive) -> Option<(RemarkKind, String)> {
+    let name = directive.name.as_str();
+    let variable = match name {
+        "set" if directive.word(0) != directive.word(1) => directive.word(0),
+        // A header from the authorization service is imported.
+        "auth_request_set" if !directive.word(1).starts_with("$upstream_http_") => directive.word(0),
+        "map" | "geo" | "split_clients" => directive.words.last()?,
+        _ => return None,
+    };
+    let (kind, consequence) = match variable.to_ascii_lowercase().as_str() {
+        "$args" => (
+            RemarkKind::Exposed,
+            "routes do not change the query string, so the upstream gets the client's, without what was added and with \
+             what was removed: check the parameters in the upstream",
+        ),
+        "$limit_rate" => (RemarkKind::Missing, "not imported, so responses are sent at full speed"),
+        own if OF_REQUEST.iter().any(|begin| own.starts_with(begin)) => (
+            RemarkKind::Exposed,
+            "conditions, limits and headers that use this variable may now read the client's own value: give the \
+             variable another name and import again",
+        ),
+        _ => return None,
+    };
+    Some((kind, format!("{name} {variable}: {consequence}")))
+}
+
+/// The remark for a directive that the importer does not read, if it needs one.
+fn of_directive(directive: &Directive, is_internal: bool) -> Option<(RemarkKind, String)> {
+    use RemarkKind::{Changed, Exposed, Missing};
+    let (name, is_off) = (directive.name.as_str(), directive.word(0) == "off");
+    let lost = |kind, consequence: &str| Some((kind, format!("`{name}` is not imported, so {consequence}")));
+    let said = |kind, message: &str| Some((kind, message.to_owned()));
+    match name {
+        _ if is_without_effect(name) || guard::is_guard(name) => None,
+        "set_real_ip_from" | "real_ip_header" | "real_ip_recursive" => said(
+            Changed,
+            "client address settings are not imported: list your load balancers in gateway.trusted_proxies on each node",
+        ),
+        "limit_conn" | "limit_conn_zone" | "limit_conn_status" | "limit_conn_log_level" => said(
+            Changed,
+            "concurrency limits are not imported: set gateway.requests_per_address_max on each node, or `requests_max` \
+             on the upstream",
+        ),
+        "large_client_header_buffers" => lost(Changed, "the node's bound applies: set gateway.header_bytes_max"),
+        "client_header_timeout" => lost(Changed, "the node's bound applies: set gateway.header_timeout"),
+        "client_body_timeout" | "send_timeout" => lost(Changed, "the node's bound applies: set gateway.idle_timeout"),
+        "grpc_connect_timeout" | "grpc_read_timeout" => lost(Changed, "the upstream's timeouts apply: set them there"),
+        "ssl_protocols" if directive.words.iter().any(|word| word == "TLSv1.2") => None,
+        "ssl_protocols" => lost(Exposed, "clients can now connect with TLS 1.2"),
+        "ssl_conf_command" => lost(Changed, "the gateway's own TLS settings apply (docs/certificates.md)"),
+        "ssl_reject_handshake" | "modsecurity" | "app_protect_enable" if is_off => None,
+        "ssl_reject_handshake" => lost(Changed, "HTTPS requests for this server's hosts now reach its routes"),
+        "modsecurity" | "app_protect_enable" | "SecRulesEnabled" => {
+            lost(Exposed, "the requests that it rejected are admitted: set `firewall` on the routes")
+        }
+        "more_set_input_headers" | "more_clear_input_headers" => lost(
+            Exposed,
+            "the upstream, limits and conditions get the client's own headers: set or remove them in `headers`",
+        ),
+        // An authorization service gets a GET without a body, whatever its location says.
+        "proxy_pass_request_body" if is_internal || directive.word(0) == "on" => None,
+        "proxy_intercept_errors" | "grpc_intercept_errors" if is_off => None,
+        "proxy_redirect" if is_off || directive.word(0) == "default" => None,
+        "mirror" => lost(Missing, "requests are not mirrored: set `mirror` on the route"),
+        "proxy_ssl_trusted_certificate" | "grpc_ssl_trusted_certificate" => {
+            said(Missing, &format!("`{name}` is not imported: put the CA certificates in the upstream's `ca`"))
+        }
+        "proxy_cache" if !is_off => said(Changed, UnsupportedFeature::Cache.as_str()),
+        // These matter only beside `proxy_cache`.
+        _ if name.starts_with("proxy_cache") => None,
+        _ => said(Missing, &format!("`{name}` is not supported and is ignored")),
     }
 }

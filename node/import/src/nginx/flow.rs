@@ -192,7 +192,9 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             let kind = if admits || condition::may_refuse(block) { RemarkKind::Exposed } else { RemarkKind::Changed };
             remark_here(self.draft, kind, block, &format!("`if` on {} {difference}", condition::subject(block)));
         }
-        super::directives::remark_unknown(self.draft, block.inside());
+        if let Some(message) = condition::other_spelling(block, &found) {
+            remark_here(self.draft, RemarkKind::Exposed, block, &message);
+        }
         let inside = [steps_of(block), rest.to_vec()].concat();
         let entered = FlowState { branch: state.location.and(Some(block)), ..*state };
         let budget = &self.draft.budget;

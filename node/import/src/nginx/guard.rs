@@ -1,8 +1,9 @@
 //! A location's access rules, except `auth_request`. nginx has no authentication that matches Quorate's, so almost every
 //! rule here closes the route.
 
-use super::{BlockScope, remark, syntax::Directive};
+use super::{BlockScope, directives, remark, syntax::Directive};
 use crate::{draft::RouteDraft, remark::RemarkKind};
+use std::collections::BTreeSet;
 
 /// Directives that switch authentication on, in nginx itself and in common modules.
 const AUTHENTICATION: [&str; 8] =
@@ -10,6 +11,11 @@ const AUTHENTICATION: [&str; 8] =
 
 /// Prefixes of directives whose scripts run before the upstream is called, and can reject the request.
 const SCRIPTS: [&str; 4] = ["js_access", "access_by_", "rewrite_by_lua", "server_rewrite_by_lua"];
+
+/// Whether a directive belongs to authentication or a script, either of which closes the routes that it applies to.
+pub fn is_guard(name: &str) -> bool {
+    name.starts_with("auth_") || SCRIPTS.iter().any(|prefix| name.starts_with(prefix))
+}
 
 /// Translates the directives that protect a location.
 pub fn apply(scope: &BlockScope<'_>, route: &mut RouteDraft) {
@@ -32,6 +38,11 @@ pub fn apply(scope: &BlockScope<'_>, route: &mut RouteDraft) {
         };
         close(directive, message);
     }
+    let mut seen = BTreeSet::new();
+    let modules = scope.levels.iter().rev().flat_map(|level| level.iter()).filter(|one| is_of_other_module(&one.name));
+    if let Some(unknown) = modules.filter(|one| seen.insert(&one.name)).find(|one| one.word(0) != "off") {
+        close(unknown, "not supported, and may have rejected requests: replace it with `authenticate` and policies");
+    }
     for level in scope.levels.iter().rev() {
         if let Some(script) = level.iter().find(|one| SCRIPTS.iter().any(|prefix| one.name.starts_with(prefix))) {
             close(
@@ -43,6 +54,15 @@ pub fn apply(scope: &BlockScope<'_>, route: &mut RouteDraft) {
         }
     }
     addresses(scope, route);
+}
+
+/// Whether a directive looks like authentication, and is not a setting of a known method.
+fn is_of_other_module(name: &str) -> bool {
+    let is_of = |method: &&str| name.strip_prefix(method).is_some_and(|rest| rest.is_empty() || rest.starts_with('_'));
+    name.starts_with("auth_")
+        && !AUTHENTICATION.iter().any(is_of)
+        && !matches!(name, "auth_request" | "auth_request_set")
+        && !directives::is_without_effect(name)
 }
 
 /// Closes a route whose server asked for client certificates. nginx checks them before anything else.

@@ -1,7 +1,11 @@
 //! `proxy_set_header`, `add_header`, `proxy_hide_header` and `expires`, with the variables in their values.
 
 use super::{
-    BlockScope, auth_request, condition, cors, location::ActionSource, remark, remark_here, syntax::Directive, target,
+    BlockScope, auth_request, condition, cors, defaults,
+    location::{self, ActionSource},
+    remark, remark_here,
+    syntax::Directive,
+    target,
 };
 use crate::{
     answer::ResponseDraft,
@@ -93,7 +97,7 @@ fn entries<'a>(map: &'a Directive, budget: &ImportBudget) -> Option<Vec<(Request
 }
 
 pub fn of_request(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteDraft) {
-    for header in source.scope.nearest(&["proxy_set_header", "grpc_set_header"]) {
+    for header in defaults::of_module(source.scope, location::pass(source.state), "set_header") {
         if !auth_request::copy(source.scope, header, route) {
             set_on_request(draft, source.scope, source.mapped, header, &mut route.request_headers);
         }
@@ -126,6 +130,8 @@ pub fn set_on_request(
 ) -> bool {
     let (name, written) = (header.word(0), header.word(1));
     let is_own = written.strip_prefix("$http_").is_some_and(|own| own.replace('_', "-").eq_ignore_ascii_case(name));
+    // `set` can give that variable another value.
+    let is_own = is_own && target::with_variables(scope, written).as_deref() == Some(written);
     if is_managed(header) || is_own {
         return true;
     }
@@ -151,13 +157,6 @@ pub fn of_response(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut
         .answer
         .as_ref()
         .map(|(ResponseDraft::Fixed { status, .. } | ResponseDraft::Redirect { status, .. })| *status);
-    if status.is_none() {
-        source
-            .scope
-            .nearest(&["proxy_hide_header"])
-            .iter()
-            .for_each(|header| route.response_headers.remove(header.word(0)));
-    }
     let is_added = status.is_none_or(|status| ADDED_STATUSES.contains(&status));
     let mut added = source.scope.nearest(&["add_header"]);
     added.retain(|one| (is_added || one.word(2) == "always") && !one.word(0).eq_ignore_ascii_case("content-length"));

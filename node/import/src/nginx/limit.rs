@@ -44,6 +44,16 @@ pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_
             );
             draft.remark_once(remark(RemarkKind::Exposed, zone, message));
         }
+        if let Some(header) = per.strip_prefix("header:") {
+            let message = format!(
+                "limit_req_zone {name}: requests without the header {header} were not counted, but now share one \
+                 count: to exempt them, add a route without the limit that matches `present: false`"
+            );
+            draft.remark_once(remark(RemarkKind::Changed, zone, message));
+        }
+        if scope.nearest_one("auth_basic").is_some_and(|one| one.word(0) != "off") {
+            draft.remark_once(remark(RemarkKind::Changed, limit, format!("limit_req: {}", crate::limit::BEFORE_LOGIN)));
+        }
         let burst =
             limit.words.iter().find_map(|word| word.strip_prefix("burst=")).and_then(|text| text.parse::<u64>().ok());
         let waits = burst.is_some() && !limit.words.iter().any(|word| word == "nodelay");

@@ -1,7 +1,7 @@
 //! What a location does with the requests that end in it: everything of a route but the requests that it matches.
 
 use super::{
-    BlockScope, NginxGlobals, auth_request, condition, error_page,
+    BlockScope, NginxGlobals, auth_request, condition, defaults, error_page,
     flow::FlowState,
     guard,
     headers::{self, MappedValue},
@@ -18,9 +18,6 @@ use crate::{
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
-
-/// nginx's default for `client_max_body_size`.
-const BODY_SIZE: &str = "1m";
 
 /// Where an action comes from.
 pub struct ActionSource<'s, 'a> {
@@ -67,12 +64,7 @@ pub fn action(draft: &mut Draft, source: &ActionSource<'_, '_>, answer: Option<R
         headers::of_request(draft, source, &mut route);
         let read = scope.nearest_one("proxy_read_timeout").and_then(|one| target::duration(one.word(0)));
         route.response_timeout = read.map(|read| read.to_string()).filter(|read| read != target::READ_TIMEOUT);
-        let maximum = scope.nearest_one("client_max_body_size");
-        if let Some(unreadable) = maximum.filter(|one| size(one.word(0)).is_none() && !one.word(0).starts_with('0')) {
-            close(&mut route, unreadable, "client_max_body_size is not a size: set `body_bytes_max`");
-        }
-        let written = maximum.map(|one| one.word(0));
-        route.body_bytes_max = written.or(source.shared.is_whole.then_some(BODY_SIZE)).and_then(size);
+        defaults::apply(draft, source.shared, scope, pass(state), &mut route);
         error_page::apply(draft, server, scope, &mut route);
     }
     headers::of_response(draft, source, &mut route);
@@ -166,7 +158,7 @@ fn compression(scope: &BlockScope<'_>) -> Option<Value> {
 }
 
 /// Converts `10m` to `10MiB`. `None` for 0, which means no limit.
-fn size(text: &str) -> Option<String> {
+pub fn size(text: &str) -> Option<String> {
     let number = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let unit = match text.get(number.len()..)?.to_ascii_lowercase().as_str() {
         "" => "B",

@@ -1,7 +1,7 @@
 //! The order in which nginx tries a server's locations. An exact location wins. Otherwise nginx takes the longest prefix,
 //! searches the locations inside it, and then lets the first matching expression override it, unless it has `^~`.
 
-use super::{BlockScope, directives, remark, syntax::Directive};
+use super::{BlockScope, remark, syntax::Directive};
 use crate::{
     draft::Draft,
     ordered::{PathMap, SearchExpression},
@@ -125,7 +125,7 @@ impl<'a> LocationSearch<'a> {
         area: &PathMap,
         outer: &[SearchEntry],
     ) {
-        let level = self.register(draft, scope, name);
+        let level = self.register(scope, name);
         let mut literals: Vec<(LocationKind, String, usize)> = Vec::new();
         let mut expressions = Vec::new();
         for index in level {
@@ -169,15 +169,9 @@ impl<'a> LocationSearch<'a> {
         self.entries.extend(within(draft, &expressions, area));
     }
 
-    fn register(
-        &mut self,
-        draft: &mut Draft,
-        scope: &BlockScope<'a>,
-        name: &dyn Fn(&Directive) -> String,
-    ) -> std::ops::Range<usize> {
+    fn register(&mut self, scope: &BlockScope<'a>, name: &dyn Fn(&Directive) -> String) -> std::ops::Range<usize> {
         let start = self.locations.len();
         for directive in scope.locations() {
-            directives::remark_unknown(draft, directive.inside());
             self.locations.push(NginxLocation {
                 directive,
                 scope: scope.with(directive.inside()),
@@ -208,7 +202,7 @@ impl<'a> LocationSearch<'a> {
         };
         let scope = location.scope.clone();
         let mut inner = Vec::new();
-        for index in self.register(draft, &scope, name) {
+        for index in self.register(&scope, name) {
             if self.location(index).is_some_and(NginxLocation::is_expression) {
                 inner.extend(self.expression_entries(draft, index, name));
             }

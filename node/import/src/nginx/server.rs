@@ -2,7 +2,7 @@
 //! ports come after those of the main one.
 
 use super::{
-    BlockScope, NginxGlobals, directives,
+    BlockScope, NginxGlobals,
     flow::{ActionCache, ServerFlow},
     remark,
     search::LocationSearch,
@@ -144,7 +144,6 @@ impl<'a> NginxServer<'a> {
                 hosts.push(lower);
             }
         }
-        directives::remark_unknown(draft, directive.inside());
         let search = LocationSearch::read(draft, &scope, &label, shared.has_several_servers);
         let is_local = listens(directive).iter().all(|(address, _)| address.is_local);
         let (has_names, reads_host) = (!names.is_empty(), reads_host(directive));

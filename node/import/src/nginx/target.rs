@@ -99,8 +99,9 @@ pub fn with_variables(scope: &BlockScope<'_>, text: &str) -> Option<String> {
         let start = part.trim_start_matches('{');
         let rest = start.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || letter == '_');
         let name = start.get(..start.len() - rest.len()).unwrap_or_default();
-        let sets = scope.levels.iter().rev().flat_map(|level| level.iter().copied()).filter(|one| one.name == "set");
-        match sets.into_iter().find(|set| set.word(0).strip_prefix('$') == Some(name)) {
+        // The last assignment wins, and names ignore case.
+        let mut sets = scope.levels.iter().flat_map(|level| level.iter().copied()).filter(|one| one.name == "set");
+        match sets.rfind(|set| set.word(0).strip_prefix('$').is_some_and(|own| own.eq_ignore_ascii_case(name))) {
             Some(set) => {
                 filled.push_str(set.word(1));
                 filled.push_str(if is_braced { rest.trim_start_matches('}') } else { rest });

@@ -26,7 +26,14 @@ const TEXTS: [(&str, &str); 7] = [
 ];
 
 /// The other options that are imported, in lower case.
-const OTHERS: [&str; 7] = [
+const OTHERS: [&str; 14] = [
+    "accesscontrolallowcredentials",
+    "accesscontrolallowheaders",
+    "accesscontrolallowmethods",
+    "accesscontrolalloworiginlist",
+    "accesscontrolalloworiginlistregex",
+    "accesscontrolexposeheaders",
+    "accesscontrolmaxage",
     "customrequestheaders",
     "customresponseheaders",
     "stsseconds",
@@ -83,9 +90,7 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
             let message =
                 format!("`{field}` is not imported, and rejected or redirected requests: set `hosts` or `match`");
             middleware.close(draft, route, &message);
-        } else if !named.chain(&OTHERS).any(|one| one.eq_ignore_ascii_case(field))
-            && !lower.starts_with("accesscontrol")
-        {
+        } else if !named.chain(&OTHERS).any(|one| one.eq_ignore_ascii_case(field)) {
             middleware.say(draft, RemarkKind::Missing, &format!("`{field}` is not supported and is ignored"));
         }
     }
@@ -103,6 +108,10 @@ pub fn loses_request_header(middleware: &TraefikMiddleware<'_>) -> bool {
 fn cors(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
     let config = middleware.config;
     if !config.entries().any(|(field, _)| field.to_ascii_lowercase().starts_with("accesscontrolallow")) {
+        if config.any_case("accessControlExposeHeaders").has_content() {
+            let message = "CORS: accessControlExposeHeaders without origins is not imported: set `cors`";
+            middleware.say(draft, RemarkKind::Missing, message);
+        }
         return;
     }
     // If a list is omitted, the browser's defaults apply: these methods, and few headers besides Accept.
@@ -115,7 +124,7 @@ fn cors(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut Route
         headers: or(config.any_case("accessControlAllowHeaders").texts(), &["Accept"]),
         expose: config.any_case("accessControlExposeHeaders").texts(),
         credentials: config.any_case("accessControlAllowCredentials").truth() == Some(true),
-        max_age: config.any_case("accessControlMaxAge").number(),
+        max_age: config.any_case("accessControlMaxAge").integer().and_then(|seconds| seconds.try_into().ok()),
     };
     let checked_preflights = route.guard.forward_auth.is_some() && route.cors.is_none();
     let mut notes = cors.apply(route);

@@ -1,7 +1,7 @@
 //! Follows a router's requests through its middlewares. One that applies to only some requests, such as `stripPrefix`,
 //! splits them. A route is closed if it has an unknown middleware, or one that could reject requests and has no equivalent.
 
-use super::{headers, local_name, redirect, service::duration};
+use super::{headers, local_name, options, redirect, service::duration};
 use crate::{
     draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft, Section},
     later::UnsupportedFeature,
@@ -29,6 +29,8 @@ pub struct TraefikMiddleware<'a> {
     precedes_prefix: bool,
     /// Whether an earlier middleware sets a request header that is not imported.
     follows_lost_header: bool,
+    /// Whether an earlier middleware replaces `X-Real-IP`.
+    follows_real_ip: bool,
 }
 
 /// Some requests, and what has been done with them.
@@ -54,14 +56,14 @@ pub fn names(owner: Lookup<'_>) -> Vec<String> {
 
 /// A router's middlewares in order, with chains replaced by their members.
 pub fn expanded<'a>(
-    draft: &Draft,
+    draft: &mut Draft,
     http: Lookup<'a>,
     router: Lookup<'a>,
     route: &mut RouteDraft,
 ) -> Vec<TraefikMiddleware<'a>> {
     let mut waiting: Vec<String> = names(router).into_iter().rev().collect();
     let (mut found, mut count) = (Vec::<TraefikMiddleware<'a>>::new(), 0);
-    let mut follows_lost_header = false;
+    let (mut follows_lost_header, mut follows_real_ip) = (false, false);
     while let Some(name) = waiting.pop() {
         let node = http.any_case("middlewares").get(local_name(&name));
         let (kind, config) = node.entries().next().or_else(|| node.all_entries().next()).unwrap_or_default();
@@ -73,6 +75,7 @@ pub fn expanded<'a>(
             line,
             precedes_prefix: false,
             follows_lost_header,
+            follows_real_ip,
         };
         count += 1;
         if count + waiting.len() > MIDDLEWARES_MAX {
@@ -83,11 +86,19 @@ pub fn expanded<'a>(
             middleware.close(draft, route, &message);
             return Vec::new();
         }
+        if node.entries().nth(1).is_some() {
+            let message = "it has several types, and only the first is read: split it and import again";
+            middleware.close(draft, route, message);
+        }
+        options::check_middleware(draft, local_name(&middleware.name), &middleware.kind, config);
         if middleware.kind == "chain" {
             waiting.extend(names(config).into_iter().rev());
         } else {
             found.iter_mut().for_each(|earlier| earlier.precedes_prefix |= middleware.kind == "addprefix");
             follows_lost_header |= middleware.kind == "passtlsclientcert" || headers::loses_request_header(&middleware);
+            let copied = config.any_case("authResponseHeaders").items().into_iter().filter_map(Lookup::text);
+            let set = config.any_case("customRequestHeaders").all_entries().map(|(name, _)| name.to_owned());
+            follows_real_ip |= copied.chain(set).any(|name| name.eq_ignore_ascii_case("X-Real-IP"));
             found.push(middleware);
         }
     }
@@ -104,6 +115,7 @@ pub fn apply_all(
     let mut outcomes = vec![(requests, route)];
     for middleware in all {
         let mut next = Vec::new();
+        draft.report_unreadable();
         for (requests, route) in outcomes {
             if !draft.budget.spend(2, requests.cost() + ordered::cost(&route)) {
                 return Vec::new();
@@ -118,6 +130,13 @@ pub fn apply_all(
                         next.extend(apply(draft, middleware, requests, route.clone()));
                     }
                 }
+            }
+        }
+        // The default in place of such a value may admit more.
+        if !draft.budget.take_unreadable().is_empty() {
+            let message = "a value is a variable or has the wrong type: correct it, or import again with --env";
+            for (_, route) in next.iter_mut().filter(|(_, route)| !route.guard.is_closed) {
+                middleware.close(draft, route, message);
             }
         }
         outcomes = next;
@@ -204,7 +223,12 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
             let least = size.number().filter(|size| *size > 0).into_iter().chain(earlier).min();
             route.body_bytes_max = least.map(|size| format!("{size}B"));
         }
-        "basicauth" | "digestauth" => middleware.close(draft, route, UnsupportedFeature::BasicAuthentication.as_str()),
+        "basicauth" | "digestauth" => {
+            if !route.limits.is_empty() {
+                middleware.say(draft, RemarkKind::Changed, &format!("rateLimit: {}", limit::BEFORE_LOGIN));
+            }
+            middleware.close(draft, route, UnsupportedFeature::BasicAuthentication.as_str());
+        }
         "retry" | "circuitbreaker" => {
             let message = "settings are not imported: failing targets are ejected automatically, and the upstream's \
                            `retries` applies to idempotent requests";
@@ -385,7 +409,9 @@ fn compress(draft: &mut Draft, middleware: &TraefikMiddleware<'_>) -> Value {
 fn rate_limit(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
     let config = middleware.config;
     let criterion = config.any_case("sourceCriterion");
-    let per = match criterion.any_case("requestHeaderName").text() {
+    let per = match criterion.any_case("requestHeaderName").text().filter(|header| !header.is_empty()) {
+        // Traefik has put the client's address there.
+        Some(header) if header.eq_ignore_ascii_case("X-Real-IP") && !middleware.follows_real_ip => "ip".to_owned(),
         Some(header) => format!("header:{header}"),
         None if criterion.any_case("requestHost").truth() == Some(true) => "route".to_owned(),
         None => "ip".to_owned(),
@@ -421,6 +447,19 @@ fn rate_limit(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut
     let (is_local, name) = (!config.any_case("redis").is_there(), local_name(&middleware.name));
     let name = if is_local { format!("{}-{name}", route.name) } else { name.to_owned() };
     let limit = limit::put(draft, &name, rule, &per, is_local);
+    // Traefik replaces a client's X-Forwarded-* before any middleware runs.
+    draft.report_replaced_key(route, &limit, |name| name.starts_with("x-forwarded-") || route.replaces_header(name));
+    if route.guard.forward_auth.is_some() {
+        let (kind, consequence) = match per.as_str() {
+            "ip" => (RemarkKind::Changed, "valid callers at the same address can get 429: raise the limit"),
+            _ => (RemarkKind::Exposed, "a stranger can use it up for valid callers: set `per: ip`"),
+        };
+        let message = format!(
+            "rateLimit came after `forwardAuth`, but now also counts the requests that the service refuses, so \
+             {consequence}"
+        );
+        middleware.say(draft, kind, &message);
+    }
     if !route.limits.contains(&limit) {
         route.limits.push(limit);
     }

@@ -31,6 +31,11 @@ pub fn to_scheme(
         middleware.close(draft, &mut route, "its `port` is not a number: correct it and import again");
         return vec![(requests, route)];
     }
+    if route.replaces_header("X-Forwarded-Proto") {
+        let message = "it read the X-Forwarded-Proto of an earlier middleware, but the client's scheme now decides, so \
+                       other requests are redirected: behind a proxy, set gateway.trusted_proxies";
+        middleware.say(draft, RemarkKind::Changed, message);
+    }
     let moved = with_scheme(&requests, from).map(|moved| (moved, redirecting(draft, middleware, &route, origin, None)));
     moved.into_iter().chain(with_scheme(&requests, to).map(|others| (others, route))).collect()
 }

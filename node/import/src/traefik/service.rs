@@ -1,6 +1,6 @@
 //! Imports Traefik services as upstreams, and weighted services as splits.
 
-use super::local_name;
+use super::{local_name, options};
 use crate::{
     answer::ResponseDraft,
     draft::{Draft, RouteDraft, Section},
@@ -28,7 +28,7 @@ pub fn apply(draft: &mut Draft, http: Lookup<'_>, service: Lookup<'_>, route: &m
 }
 
 fn destination(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteDraft) -> Result<(), String> {
-    let node = http.any_case("services").get(local_name(name));
+    let node = checked(draft, http, name);
     if node.any_case("middlewares").is_there() {
         return Err(
             "its own middlewares may have rejected requests: move them to its routers and import again".to_owned()
@@ -50,8 +50,15 @@ fn destination(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut Rout
     Ok(())
 }
 
-fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, String> {
+/// Finds a service, and reports its options that are not imported.
+fn checked<'a>(draft: &mut Draft, http: Lookup<'a>, name: &str) -> Lookup<'a> {
     let node = http.any_case("services").get(local_name(name));
+    options::check(draft, &format!("service {}", local_name(name)), node, options::SERVICE, RemarkKind::Missing);
+    node
+}
+
+fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, String> {
+    let node = checked(draft, http, name);
     let balancer = node.any_case("loadBalancer");
     if !balancer.is_there() {
         return Err(match node.entries().next() {
@@ -64,8 +71,9 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
     let mut remarks = Vec::new();
     for server in balancer.any_case("servers").maps() {
         let text = server.any_case("url").text().unwrap_or_default();
-        let url = Url::parse(&text)
-            .map_err(|_| "invalid server `url`: replace any placeholders in it and import again".to_owned())?;
+        let url = Url::parse(&text).map_err(|_| {
+            "invalid server `url`: replace any placeholders in it, or import again with --env".to_owned()
+        })?;
         let (scheme, host) = match (url.scheme(), url.host_str()) {
             (scheme @ ("http" | "https" | "h2c"), Some(host)) => (scheme, host),
             _ => return Err("unsupported server URL: use http, https or h2c".to_owned()),
@@ -103,11 +111,14 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
             check.insert("host".to_owned(), json!(host));
         }
         for key in ["interval", "timeout"] {
-            if let Some(time) = health.get(key).text().and_then(|text| duration(&text)) {
+            if let Some(time) = health.any_case(key).text().and_then(|text| duration(&text)) {
                 check.insert(key.to_owned(), json!(time));
             }
         }
         fields.insert("health".to_owned(), Value::Object(check));
+    } else if health.has_content() {
+        let message = format!("service {name}: a healthCheck without a path is not imported: set `health`");
+        remarks.push(draft.remark(RemarkKind::Changed, health.line(), message));
     }
     if balancer.any_case("sticky").is_there() {
         let message = format!(

@@ -1,0 +1,75 @@
+//! Limits and conditions that read a header. The gateway evaluates both on the request as it arrived, whereas the old
+//! gateway may have set or removed the header by then.
+
+use super::{Draft, RouteDraft};
+use crate::{ImportSource, remark::RemarkKind};
+use http::HeaderName;
+use serde_json::{Map, Value};
+use strict_http::claims;
+
+/// Beginnings of the headers that the authentication plugins of Kong and APISIX set or remove.
+const IDENTITY: [&str; 5] = ["x-anonymous-", "x-authenticated-", "x-consumer-", "x-credential-", "x-userinfo"];
+
+impl Draft {
+    /// Reports the limits and conditions of a finished route that see another header than in the old gateway.
+    pub(super) fn report_header_keys(&mut self, route: &RouteDraft) {
+        let source = self.source;
+        let is_identity =
+            |name: &str| !route.guard.methods.is_empty() && IDENTITY.iter().any(|one| name.starts_with(one));
+        let is_replaced = |name: &str| match source {
+            // Its transformers run after its limits.
+            ImportSource::Kong => is_identity(name),
+            // It adds X-Real-IP only when it forwards the request.
+            ImportSource::Apisix => is_identity(name) || (name != "x-real-ip" && route.replaces_header(name)),
+            // nginx's variables hold the client's headers. Traefik's limits are checked at their place in the chain.
+            ImportSource::Nginx | ImportSource::Traefik | ImportSource::Openapi | ImportSource::Htpasswd => false,
+        };
+        for limit in &route.limits {
+            self.report_replaced_key(route, limit, is_replaced);
+        }
+        for name in route.conditions.headers.keys() {
+            if HeaderName::from_bytes(name.as_bytes()).is_ok_and(|name| claims::is_of_proxies(&name)) {
+                let message = format!(
+                    "conditions on the header {name} now find it absent unless a trusted proxy sent it, so requests may \
+                     take a route with other guards: list that proxy in gateway.trusted_proxies, or use a policy"
+                );
+                self.remark_at(route, &message);
+            }
+        }
+    }
+
+    /// Reports a limit that counts by a header which the old gateway had replaced. `is_replaced` gets lower-case names.
+    pub fn report_replaced_key(&mut self, route: &RouteDraft, limit: &str, is_replaced: impl Fn(&str) -> bool) {
+        let Some(name) = self.limit_headers.get(limit).into_iter().flatten().find(|name| is_replaced(name)) else {
+            return;
+        };
+        let message = format!(
+            "limit {limit}: it counted by the header {name} after that was set or removed, but limits see only the \
+             request as it arrived, so a client can evade it by sending other values: set `per` to consumer, \
+             claim:NAME, ip or route"
+        );
+        self.remark_at(route, &message);
+    }
+
+    fn remark_at(&mut self, route: &RouteDraft, message: &str) {
+        let mut remark = self.remark(RemarkKind::Exposed, route.line, message);
+        remark.file = route.file.clone().unwrap_or(remark.file);
+        self.remark_once(remark);
+    }
+}
+
+impl RouteDraft {
+    /// Whether a header rule or the authorization service sets or removes a request header.
+    pub fn replaces_header(&self, name: &str) -> bool {
+        let copied = self.guard.forward_auth.as_ref().and_then(|service| service.get("copy_headers")?.as_array());
+        let mut copied = copied.into_iter().flatten().filter_map(Value::as_str);
+        self.request_headers.has(name) || copied.any(|one| one.eq_ignore_ascii_case(name))
+    }
+}
+
+/// The headers by which a limit counts, in lower case.
+pub(super) fn counted_by(limit: &Map<String, Value>) -> Vec<String> {
+    let per = limit.get("per").map(|per| per.as_array().map_or(std::slice::from_ref(per), Vec::as_slice));
+    let names = per.into_iter().flatten().filter_map(|one| one.as_str()?.strip_prefix("header:"));
+    names.map(str::to_ascii_lowercase).collect()
+}

@@ -1,0 +1,73 @@
+//! Reports the fields of a document, its paths, operations and security schemes that the importer does not know. Other
+//! gateways keep their limits and authorizers in such fields.
+
+use super::{METHODS, resolved};
+use crate::{draft::Draft, lookup::Lookup, remark::RemarkKind};
+use std::collections::BTreeSet;
+
+/// The fields of OpenAPI 3 and Swagger 2.0, separated by spaces.
+const OF_DOCUMENT: &str = "openapi swagger info jsonSchemaDialect servers paths webhooks components security tags \
+                           externalDocs host basePath schemes consumes produces definitions parameters responses \
+                           securityDefinitions";
+const OF_PATH: &str = "$ref summary description servers parameters";
+const OF_OPERATION: &str = "tags summary description externalDocs operationId parameters requestBody responses \
+                            callbacks deprecated security servers consumes produces schemes";
+const OF_SCHEME: &str = "type description name in scheme bearerFormat flows openIdConnectUrl flow authorizationUrl \
+                         tokenUrl scopes";
+
+/// Beginnings of the extensions with which gateways and frameworks restrict requests.
+const OF_GATEWAYS: [&str; 14] = [
+    "x-amazon-apigateway-",
+    "x-apisix-",
+    "x-auth-",
+    "x-authenticat",
+    "x-authoriz",
+    "x-google-",
+    "x-ibm-",
+    "x-kong-",
+    "x-rate",
+    "x-roles",
+    "x-security",
+    "x-throttl",
+    "x-tyk-",
+    "x-wso2-",
+];
+
+pub fn report_unknown(draft: &mut Draft, root: Lookup<'_>) {
+    let mut owners = vec![(root, OF_DOCUMENT)];
+    for (_, item) in root.get("paths").entries().filter(|(text, _)| text.starts_with('/')) {
+        let item = resolved(root, item);
+        owners.push((item, OF_PATH));
+        owners.extend(item.entries().filter(|(name, _)| METHODS.contains(name)).map(|(_, one)| (one, OF_OPERATION)));
+    }
+    for schemes in [root.get("components").get("securitySchemes"), root.get("securityDefinitions")] {
+        owners.extend(schemes.entries().map(|(_, scheme)| (resolved(root, scheme), OF_SCHEME)));
+    }
+    let mut extensions = BTreeSet::new();
+    for (owner, known) in owners {
+        for (name, value) in owner.entries() {
+            if known.split(' ').any(|one| one == name) || (known == OF_PATH && METHODS.contains(&name)) {
+                continue;
+            }
+            let lower = name.to_ascii_lowercase();
+            let (kind, text) = if lower == "security" || OF_GATEWAYS.iter().any(|begin| lower.starts_with(begin)) {
+                (
+                    RemarkKind::Exposed,
+                    "is not imported, so any requests that it rejected are admitted: review the routes",
+                )
+            } else if lower.starts_with("x-") {
+                extensions.insert(name);
+                continue;
+            } else if known == OF_PATH {
+                (RemarkKind::Missing, "is not supported and is ignored: if it is a method, add a route for it")
+            } else {
+                (RemarkKind::Changed, "is not a field of OpenAPI and is ignored")
+            };
+            draft.remark_once(draft.remark(kind, value.line(), format!("`{name}` {text}")));
+        }
+    }
+    if !extensions.is_empty() {
+        let message = format!("these extensions have no effect: {}", Vec::from_iter(extensions).join(", "));
+        draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
+    }
+}
