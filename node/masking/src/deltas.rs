@@ -220,6 +220,16 @@ mod tests {
     }
 
     #[test]
+    fn a_number_with_escaped_no_break_spaces_is_masked_wherever_it_is_split() {
+        let text: Vec<char> = "GB82 WEST 1234 5698 7654 32, 5500 0000 0000 0004!".chars().collect();
+        for size in 1..30 {
+            let piece = |piece: &[char]| event(CHAT, &String::from_iter(piece).replace(' ', r"\u00a0"));
+            let out = push(&mut masker(), &(text.chunks(size).map(piece).collect::<String>() + "data: [DONE]\n\n"));
+            assert!(out.matches("***").count() == 2 && !out.contains(['W', '5']), "{size}: {out}");
+        }
+    }
+
+    #[test]
     fn only_the_last_word_of_a_model_waits() {
         let mut masker = masker();
         let other = event(r#"{"text": "TEXT"}"#, "Hello");

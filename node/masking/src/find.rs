@@ -1,7 +1,11 @@
 //! Finds values that can be recognized by their format. A number matches only if its check digits are valid. Otherwise
 //! many order numbers would be mistaken for card numbers.
 
-use crate::link::DecodedLink;
+use crate::{
+    gap::{self, ESCAPE_BYTES, GAP_BYTES_MAX},
+    link::DecodedLink,
+};
+use smallvec::SmallVec;
 use std::{fmt, ops::Range, str::FromStr};
 
 /// A kind of value.
@@ -26,8 +30,10 @@ const CARD_DIGITS: std::ops::RangeInclusive<usize> = 13..=19;
 const LOCAL_CHARS_MAX: usize = 64;
 /// Maximum length of an address, with its domain.
 const ADDRESS_CHARS_MAX: usize = 320;
+/// Maximum letters and digits in an IBAN.
+const IBAN_CHARS_MAX: usize = 34;
 /// Maximum length of an IBAN or a card number, written in groups.
-const NUMBER_BYTES_MAX: usize = 42;
+const NUMBER_BYTES_MAX: usize = IBAN_CHARS_MAX * (1 + GAP_BYTES_MAX);
 
 /// The byte ranges of the values of these kinds in a text, in order and without overlaps.
 pub(crate) fn find(kinds: &[ValueKind], text: &str) -> Vec<Range<usize>> {
@@ -55,15 +61,32 @@ pub(crate) fn unfinished_from(kinds: &[ValueKind], text: &str) -> usize {
         text.char_indices().rev().take(ADDRESS_CHARS_MAX).take_while(|(_, letter)| is_local(letter) || *letter == '@');
     let has_domain = word.clone().any(|(_, letter)| matches!(letter, '@' | '%'));
     let word = word.take(if has_domain { ADDRESS_CHARS_MAX } else { LOCAL_CHARS_MAX });
-    let groups = bytes.iter().enumerate().rev().take(NUMBER_BYTES_MAX);
-    let groups = groups.take_while(|(_, byte)| byte.is_ascii_alphanumeric() || b" +-".contains(byte));
-    let begins_number = |at: &usize| {
-        let rest = bytes.get(*at..).unwrap_or_default();
-        let is_card = rest.first().is_some_and(u8::is_ascii_digit) && !rest.iter().any(u8::is_ascii_alphabetic);
-        let is_iban = matches!(rest, [first, second, b'0'..=b'9', ..] if first.is_ascii_alphabetic() && second.is_ascii_alphabetic());
-        (is_card && kinds.contains(&ValueKind::Card)) || (is_iban && kinds.contains(&ValueKind::Iban))
+    let begins_number = |at: &usize| match bytes.get(*at..).unwrap_or_default() {
+        [b'0'..=b'9', ..] => kinds.contains(&ValueKind::Card) && may_go_on(bytes, *at, ValueKind::Card),
+        [first, second, b'0'..=b'9', ..] if first.is_ascii_alphabetic() && second.is_ascii_alphabetic() => {
+            kinds.contains(&ValueKind::Iban) && may_go_on(bytes, *at, ValueKind::Iban)
+        }
+        _ => false,
     };
-    word.map(|(at, _)| at).chain(groups.map(|(at, _)| at).filter(begins_number)).min().unwrap_or(text.len())
+    let number = (bytes.len().saturating_sub(NUMBER_BYTES_MAX)..bytes.len()).find(begins_number);
+    let from = word.map(|(at, _)| at).chain(number).min().unwrap_or(text.len());
+    // An escape is held back whole, because it decides whether a number after it begins inside a word.
+    (from.saturating_sub(ESCAPE_BYTES)..from).find(|at| bytes.get(*at) == Some(&b'\\')).unwrap_or(from)
+}
+
+/// Whether the groups that begin at `at` reach the end of the text, and are short enough for a number of this kind.
+fn may_go_on(bytes: &[u8], mut at: usize, kind: ValueKind) -> bool {
+    let is_iban = kind == ValueKind::Iban;
+    for _ in 0..if is_iban { IBAN_CHARS_MAX } else { *CARD_DIGITS.end() } {
+        if !bytes.get(at).is_some_and(|byte| byte.is_ascii_digit() || (is_iban && byte.is_ascii_alphabetic())) {
+            return false;
+        }
+        at = gap::skip(bytes, at + 1, is_iban);
+        if bytes.get(at..).is_none_or(|end| end.is_empty() || gap::begins_escape(end)) {
+            return true;
+        }
+    }
+    false
 }
 
 fn is_local(letter: &char) -> bool {
@@ -93,12 +116,12 @@ fn ibans(text: &str) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let mut at = 0;
     while let Some([first, second, third, ..]) = bytes.get(at..) {
-        let begins = is_edge(bytes, at) && third.is_ascii_digit() && first.is_ascii_alphabetic();
+        let begins = third.is_ascii_digit() && first.is_ascii_alphabetic() && is_edge(bytes, at);
         let country = [first.to_ascii_uppercase(), second.to_ascii_uppercase()];
         if let Some(length) = begins.then(|| iban_length(country)).flatten()
-            && let Some(end) = spaced(bytes, at, length)
+            && let Some((letters, end)) = spaced(bytes, at, length)
             && is_edge(bytes, end)
-            && has_iban_check(bytes.get(at..end).unwrap_or_default())
+            && has_iban_check(&letters)
         {
             found.push(at..end);
             at = end;
@@ -116,24 +139,19 @@ fn iban_length(country: [u8; 2]) -> Option<usize> {
     Some(usize::from(tens - b'0') * 10 + usize::from(ones - b'0'))
 }
 
-/// The end offset of `count` letters and digits that start at `at`, allowing single spaces between them.
-fn spaced(bytes: &[u8], at: usize, mut count: usize) -> Option<usize> {
-    let mut end = at;
-    while count > 0 {
-        match bytes.get(end)? {
-            // In a query, `+` is a space.
-            b' ' | b'+' if bytes.get(end + 1)?.is_ascii_alphanumeric() && end > at => {}
-            byte if byte.is_ascii_alphanumeric() => count -= 1,
-            _ => return None,
-        }
-        end += 1;
+/// The `count` letters and digits that start at `at`, without the gaps between them, and their end offset.
+fn spaced(bytes: &[u8], at: usize, count: usize) -> Option<(SmallVec<[u8; 36]>, usize)> {
+    let (mut letters, mut end) = (SmallVec::new(), at);
+    for _ in 0..count {
+        let next = gap::skip(bytes, end, true);
+        letters.push(bytes.get(next).copied().filter(u8::is_ascii_alphanumeric)?);
+        end = next + 1;
     }
-    Some(end)
+    Some((letters, end))
 }
 
 /// Whether the IBAN modulo 97 is 1, with its first four characters moved to the end and A as 10, B as 11, and so on.
-fn has_iban_check(iban: &[u8]) -> bool {
-    let letters: Vec<u8> = iban.iter().copied().filter(u8::is_ascii_alphanumeric).collect();
+fn has_iban_check(letters: &[u8]) -> bool {
     let (head, tail) = letters.split_at_checked(4).unwrap_or_default();
     let rest = tail.iter().chain(head).filter_map(|letter| char::from(*letter).to_digit(36));
     rest.fold(0, |rest, value| if value < 10 { (rest * 10 + value) % 97 } else { (rest * 100 + value) % 97 }) == 1
@@ -144,7 +162,7 @@ fn cards(text: &str) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let mut at = 0;
     while at < bytes.len() {
-        let begins = is_edge(bytes, at) && matches!(bytes.get(at), Some(b'2'..=b'6'));
+        let begins = matches!(bytes.get(at), Some(b'2'..=b'6')) && is_edge(bytes, at);
         match begins.then(|| card_end(bytes, at)).flatten() {
             Some(end) => {
                 found.push(at..end);
@@ -156,16 +174,13 @@ fn cards(text: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// The end offset of the longest card number that starts at `at`, allowing single spaces or hyphens between its groups.
+/// The end offset of the longest card number that starts at `at`, allowing gaps between its groups.
 fn card_end(bytes: &[u8], at: usize) -> Option<usize> {
     let mut digits = Vec::with_capacity(*CARD_DIGITS.end());
     let mut end = None;
-    for (place, byte) in bytes.iter().enumerate().skip(at) {
-        match byte {
-            b'0'..=b'9' if digits.len() < *CARD_DIGITS.end() => digits.push(byte - b'0'),
-            b' ' | b'+' | b'-' if bytes.get(place + 1).is_some_and(u8::is_ascii_digit) => continue,
-            _ => break,
-        }
+    let mut place = at;
+    while let Some(byte @ b'0'..=b'9') = bytes.get(place).filter(|_| digits.len() < *CARD_DIGITS.end()) {
+        digits.push(byte - b'0');
         if CARD_DIGITS.contains(&digits.len())
             && is_edge(bytes, place + 1)
             && is_issued(&digits)
@@ -173,6 +188,7 @@ fn card_end(bytes: &[u8], at: usize) -> Option<usize> {
         {
             end = Some(place + 1);
         }
+        place = gap::skip(bytes, place + 1, false);
     }
     end
 }
@@ -211,7 +227,7 @@ fn is_edge(bytes: &[u8], at: usize) -> bool {
     let is_word = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
     let is_digit = |at: usize| bytes.get(at).is_some_and(u8::is_ascii_digit);
     let is_fraction = before == Some(&b'.') && is_digit(at) && at.checked_sub(2).is_some_and(is_digit);
-    !(is_fraction || (is_word(before) && is_word(bytes.get(at))))
+    !(is_fraction || (is_word(before) && is_word(bytes.get(at)))) || gap::follows_escape(bytes, at)
 }
 
 impl ValueKind {
@@ -268,6 +284,25 @@ mod tests {
             assert_eq!(found(ValueKind::Iban, &iban.replacen('3', "4", 1)), [""; 0], "{iban}");
         }
         assert_eq!(found(ValueKind::Iban, "xDE89370400440532013000 DE893704004405320130001"), [""; 0]);
+    }
+
+    #[test]
+    fn groups_may_be_separated_by_any_space_or_dash() {
+        let gaps = ["\u{a0}", "\u{202f}", "\u{2009}", "\u{3000}", "\u{2011}", "\u{2013}", "\u{2212}", "\u{200b}", "-"];
+        for gap in gaps.into_iter().chain(["  ", " \u{2013} ", "%C2%A0", "%E2%80%AF", r"\u00a0", r"\u202F"]) {
+            for (kind, value) in
+                [(ValueKind::Iban, "GB82 WEST 1234 5698 7654 32"), (ValueKind::Card, "5500 0000 0000 0004")]
+            {
+                let value = value.replace(' ', gap);
+                assert_eq!(found(kind, &format!("to{gap}{value}{gap}now")), [&value]);
+                assert_eq!(found(kind, &value.replacen('5', "6", 2)), [""; 0], "{value}");
+                for (cut, _) in value.char_indices().skip(1) {
+                    assert_eq!(unfinished_from(&[kind], &format!("to: {}", &value[..cut])), 4, "{value} at {cut}");
+                }
+            }
+        }
+        assert_eq!(found(ValueKind::Iban, "GB82 WEST 1234\r\n5698 7654 32").len(), 1);
+        assert_eq!(found(ValueKind::Card, "5500\n0000\n0000\n0004 5500    0000 0000 0004"), [""; 0]);
     }
 
     #[test]

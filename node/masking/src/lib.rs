@@ -7,6 +7,7 @@
 mod deltas;
 mod events;
 mod find;
+mod gap;
 mod hash;
 mod json;
 mod link;

@@ -1,0 +1,65 @@
+//! What separates the groups of a number. Typeset text has no-break spaces and dashes there, a query has `+`, and JSON
+//! within a string has escapes such as `\u00a0`.
+
+/// Maximum separators between two groups, as in `4111 - 1111`.
+const SEPARATORS_MAX: usize = 3;
+/// The length of `\u00a0`. No separator is longer.
+pub(crate) const ESCAPE_BYTES: usize = 6;
+/// Maximum length of a gap.
+pub(crate) const GAP_BYTES_MAX: usize = SEPARATORS_MAX * ESCAPE_BYTES;
+
+/// The offset after the separators at `at`, which is `at` if there are none. Tabs and line breaks count only if `wraps`:
+/// they also separate unrelated numbers, and a card number has only one check digit.
+pub(crate) fn skip(bytes: &[u8], mut at: usize, wraps: bool) -> usize {
+    for _ in 0..SEPARATORS_MAX {
+        match bytes.get(at..).and_then(first_char) {
+            Some((letter, length)) if is_separator(letter) && (wraps || !letter.is_control()) => at += length,
+            _ => break,
+        }
+    }
+    at
+}
+
+/// Whether the text before `at` ends with the escape of a separator, whose last character looks like part of a word.
+pub(crate) fn follows_escape(bytes: &[u8], at: usize) -> bool {
+    [2, ESCAPE_BYTES].into_iter().any(|length| {
+        let escape = at.checked_sub(length).and_then(|from| bytes.get(from..at)).unwrap_or_default();
+        escape.starts_with(b"\\")
+            && first_char(escape).is_some_and(|(letter, used)| used == length && is_separator(letter))
+    })
+}
+
+/// Whether more text can turn the end of a text into an escape.
+pub(crate) fn begins_escape(end: &[u8]) -> bool {
+    match end {
+        [b'\\'] => true,
+        [b'\\', b'u', digits @ ..] => end.len() < ESCAPE_BYTES && digits.iter().all(u8::is_ascii_hexdigit),
+        _ => false,
+    }
+}
+
+/// The first character or escape, and its length.
+fn first_char(bytes: &[u8]) -> Option<(char, usize)> {
+    match bytes {
+        [b'\\', b'n' | b'r' | b't', ..] => Some(('\n', 2)),
+        [b'\\', b'u', rest @ ..] => {
+            let mut unit = [0; 2];
+            hex::decode_to_slice(rest.get(..4)?, &mut unit).ok()?;
+            Some((char::from_u32(u16::from_be_bytes(unit).into())?, ESCAPE_BYTES))
+        }
+        [byte, ..] if byte.is_ascii() => Some((char::from(*byte), 1)),
+        _ => {
+            let letter = bytes.get(..4).unwrap_or(bytes).utf8_chunks().next()?.valid().chars().next()?;
+            Some((letter, letter.len_utf8()))
+        }
+    }
+}
+
+fn is_separator(letter: char) -> bool {
+    let is_dash = matches!(
+        letter,
+        '-' | '\u{2010}'..='\u{2015}' | '\u{2043}' | '\u{2212}' | '\u{fe58}' | '\u{fe63}' | '\u{ff0d}'
+    );
+    let is_invisible = matches!(letter, '\u{ad}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
+    letter == '+' || letter.is_whitespace() || is_dash || is_invisible
+}
