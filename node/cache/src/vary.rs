@@ -68,20 +68,37 @@ fn implied(by_ttl: bool, answer: &HeaderMap) -> impl Iterator<Item = HeaderName>
 }
 
 /// A header's value, normalized across lines and whitespace. `None` if the header is missing.
+///
+/// An upstream may read `X_Tenant` as `X-Tenant`, so other spellings follow, each on a line of its own.
 fn normalized(name: &HeaderName, headers: &HeaderMap) -> Option<Box<[u8]>> {
-    let mut lines = headers.get_all(name).iter().peekable();
-    lines.peek()?;
-    let mut value = Vec::new();
-    for (number, line) in lines.enumerate() {
-        if number > 0 {
+    let (mut value, mut lines) = (Vec::new(), 0);
+    for line in headers.get_all(name) {
+        if lines > 0 {
             value.push(b',');
         }
         add_without_spaces(&mut value, line.as_bytes());
+        lines += 1;
+    }
+    for other in headers.keys().filter(|other| is_respelled(name.as_ref(), other.as_ref())) {
+        for line in headers.get_all(other) {
+            value.extend([b"\n".as_slice(), other.as_ref(), b":", line.as_bytes()].concat());
+            lines += 1;
+        }
+    }
+    if lines == 0 {
+        return None;
     }
     if *name == header::ACCEPT_ENCODING || *name == header::ACCEPT_LANGUAGE {
         value.make_ascii_lowercase();
     }
     Some(value.into())
+}
+
+/// Whether two names differ, but only in their punctuation.
+fn is_respelled(one: &[u8], other: &[u8]) -> bool {
+    let is_alike =
+        |(one, other): (&u8, &u8)| one == other || (one.is_ascii_punctuation() && other.is_ascii_punctuation());
+    one.len() == other.len() && one != other && one.iter().zip(other).all(is_alike)
 }
 
 /// Appends `line` without whitespace at its ends and around commas. Whitespace within quotes is kept.

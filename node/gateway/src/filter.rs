@@ -19,20 +19,20 @@ pub(crate) mod mask;
 mod meter;
 mod translate;
 mod validate;
-mod vary;
+pub(crate) mod vary;
 
 pub(crate) use context::FilterContext;
 pub(crate) use firewall::export_rules_metric;
 pub(crate) use mask::find_mask_keys;
 
 use crate::{
-    forward::UploadBody,
+    forward::{UploadBody, headers::remove_where},
     message::ResponseContent,
     request::filtered_body::{FilteredBody, ResponseOrigin},
     state::filters::{Filter, RouteFilters},
 };
 use access::problem::Rejection;
-use http::{HeaderValue, Response, request::Parts};
+use http::{HeaderMap, HeaderValue, Response, request::Parts};
 
 impl RouteFilters {
     /// Checks and changes a request. `host` is the host as the client sent it, and `is_grpc` says whether the request
@@ -105,8 +105,8 @@ impl RouteFilters {
             match filter {
                 Filter::Validate(validation) => validate::observe(&cx, validation, response),
                 Filter::Cors => cors::clean_answer(response.headers_mut()),
-                Filter::Headers => cx.response_rules().apply(response.headers_mut()),
-                Filter::Vary(origins) => vary::change(origins, response.headers_mut()),
+                Filter::Headers => change_headers(&cx, response.headers_mut()),
+                Filter::Vary(inputs) => vary::add(inputs, response.headers_mut()),
                 Filter::Mask(rules) => mask::change(&mut cx, rules, response)?,
                 Filter::Deprecation(headers) => headers.write(response.headers_mut()),
                 Filter::Meter => meter::change(&mut cx, response),
@@ -116,6 +116,14 @@ impl RouteFilters {
         }
         Ok(())
     }
+}
+
+fn change_headers(cx: &FilterContext<'_>, headers: &mut HeaderMap) {
+    let rules = &cx.route.headers().response;
+    if rules.has_patterns() {
+        remove_where(headers, |name| rules.removes(name));
+    }
+    cx.response_rules().apply(headers);
 }
 
 impl Filter {

@@ -8,4 +8,4 @@ pub(crate) mod encode;
 pub(crate) mod form;
 pub(crate) mod media;
 
-pub(crate) use content::{BodyTransform, ResponseContent, add_vary, drop_body, remove_body_headers, varies_on};
+pub(crate) use content::{BodyTransform, ResponseContent, add_vary, drop_body, remove_body_headers};

@@ -19,4 +19,5 @@ pub(crate) mod overload;
 pub(crate) mod rejections;
 pub(crate) mod resolve;
 pub(crate) mod splits;
+pub(crate) mod vary;
 pub(crate) mod worker;

@@ -11,6 +11,7 @@ mod evaluate;
 mod nearest;
 mod nesting;
 mod outlook;
+mod reach;
 mod schema;
 
 pub use compliance::{AuditedResource, ComplianceResult, ComplianceRule, ComplianceRules};
@@ -20,6 +21,7 @@ pub use evaluate::{
 };
 pub use nearest::nearest;
 pub use outlook::{Outlook, PolicyOutlook, document_of};
+pub use reach::{ForbidReach, RouteOutline};
 pub use schema::{CONTEXT_ATTRIBUTES, ENTITY_TYPES, PolicyChecker, SchemaReport, Vocabulary};
 
 use cedar_policy::{
@@ -62,6 +64,8 @@ pub struct Statement {
     pub scope: RouteScope,
     /// How much of a request the statement reads.
     pub context: ContextUse,
+    /// The requests that it can match, if it is a `forbid`.
+    pub reach: Option<ForbidReach>,
 }
 
 impl Statement {
@@ -229,6 +233,7 @@ impl Policy {
             statements.push(Statement {
                 scope: scope(&policy.resource_constraint()),
                 context: context_use(&json),
+                reach: (policy.effect() == Effect::Forbid).then(|| ForbidReach::of(&json)),
                 cedar: policy.new_id(PolicyId::new(id)),
             });
         }

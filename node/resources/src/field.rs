@@ -149,7 +149,7 @@ impl FieldShape {
 }
 
 /// Every table, beginning with that of the file.
-fn tables() -> Vec<&'static FieldTable> {
+pub(crate) fn tables() -> Vec<&'static FieldTable> {
     let mut tables = Vec::new();
     FieldShape::Table(&crate::kind::FILE).collect_tables(&mut tables);
     tables

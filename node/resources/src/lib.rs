@@ -5,12 +5,14 @@
 //! Everything here is a pure function of the text and the registry; nothing is proposed or published from here.
 
 pub mod acme;
+mod common_path;
 pub mod compile;
 pub mod compliance;
 pub mod document;
 mod export;
 mod field;
 pub mod firewall_rules;
+pub mod header_pattern;
 pub mod history;
 pub mod key_header;
 mod kind;

@@ -152,6 +152,7 @@ pub fn plan_indexed(
     let mut findings = resource_set.check(&callers);
     resource_set.check_secrets(registry, &mut findings);
     resource_set.check_consumer_plans(file, &mut findings);
+    resource_set::check_wildcards(file, registry.feature_level, &mut findings);
     let Findings { mut errors, warnings: suspicions } = findings;
     errors.extend(callers.shared_certificates(index));
     let place = |finding: Finding| {

@@ -2,16 +2,23 @@
 //! routes, limits and the routes that use them, and the entities that policies name.
 
 mod conditions;
+mod fallback;
+mod forbids;
 mod index;
 mod limit;
 mod policy_text;
+mod supplied_headers;
 mod surroundings;
 mod suspension;
+#[cfg(test)]
+mod tests;
+mod wildcards;
 
 pub use index::{CertificateOwners, ResourceIndex};
 pub(crate) use index::{IndexChanges, IndexedRoute};
 pub use limit::plan_warnings;
 pub use policy_text::PolicyTextChange;
+pub(crate) use wildcards::check_wildcards;
 
 use super::{
     ResourceKind,
@@ -251,8 +258,9 @@ impl ResourceSet {
         self.check_references(&mut findings);
         self.check_response_rules(callers, &mut findings);
         self.check_issuers(&mut findings);
-        self.check_overlaps(&mut findings);
+        self.check_overlaps(callers, &mut findings);
         self.check_limits(&mut findings);
+        self.check_supplied_headers(&mut findings);
         self.check_suspensions(&mut findings);
         self.check_certificates(&mut findings);
         self.check_policies(callers, &mut findings);
@@ -406,10 +414,11 @@ impl ResourceSet {
         }
     }
 
-    fn check_overlaps(&self, findings: &mut Findings) {
+    fn check_overlaps(&self, callers: &impl Callers, findings: &mut Findings) {
         let routes: Vec<(&Name, &Route)> = self.routes().collect();
         let (table, overlaps) = RouteTable::build(routes.iter().map(|(_, route)| *route));
         conditions::check(&table, &routes, findings);
+        fallback::check(&table, &routes, callers, findings);
         for overlap in overlaps {
             let (Some((name, route)), Some((other_name, other))) =
                 (routes.get(overlap.one.0), routes.get(overlap.other.0))
@@ -436,6 +445,7 @@ impl ResourceSet {
 
     fn check_policies(&self, callers: &impl Callers, findings: &mut Findings) {
         let mut permits: Vec<RouteScope> = Vec::new();
+        let mut forbids = forbids::ParsedForbids::default();
         let mut all_read = true;
         let mut documents: Vec<(&Name, &str)> = Vec::new();
         for (name, resource) in self.of_kind(Kind::Policy).filter(|(name, _)| !self.is_indexed(name, callers)) {
@@ -469,12 +479,14 @@ impl ResourceSet {
                 let checker = checker.get_or_insert_with(|| self.policy_checker(callers));
                 policy_text::check_schema(checker, name, text, &policy, change, findings);
             }
+            forbids.add(name, &policy.statements);
             let scopes = policy.statements.into_iter().filter(|one| one.permits());
             permits.extend(scopes.map(|one| one.scope));
         }
         if !all_read {
             return;
         }
+        self.check_forbids(&forbids, callers, findings);
         for (name, route) in self.routes() {
             let is_judged = route.policies == PolicyMode::On && !route.authenticate.is_open();
             if is_judged && !permits.iter().any(|scope| scope.includes(name)) && !self.has_indexed_permit(name, callers)

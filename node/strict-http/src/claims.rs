@@ -18,9 +18,9 @@ enum AllowedSender {
 }
 use AllowedSender::{Both, Neither, Proxies};
 
-/// In alphabetical order. A trailing `*` matches all names with that prefix. A header whose name is spelled with
-/// underscores is dropped from every sender: many upstreams read `_` as `-`, and a proxy that sets the header does not
-/// remove this second spelling.
+/// In alphabetical order. A trailing `*` matches all names with that prefix. A header whose name is spelled with other
+/// punctuation is dropped from every sender: many upstreams read `_` and `.` as `-`, and a proxy that sets the header does
+/// not remove this second spelling.
 ///
 /// INVARIANT: `deploy/haproxy/haproxy.cfg` drops every header that is marked `Proxies`
 /// (`the_haproxy_example_drops_exactly_the_headers_of_proxies`).
@@ -144,11 +144,13 @@ static CLAIMS: &[(&str, AllowedSender)] = &[
 #[inline]
 #[must_use]
 pub fn is_untrusted_header(name: &HeaderName, is_trusted: bool) -> bool {
-    match sender(name.as_str().as_bytes()) {
+    let name = name.as_str();
+    let is_respelled = || name.bytes().any(|byte| byte != b'-' && byte.is_ascii_punctuation());
+    match claim_of(name.as_bytes()) {
         None => false,
-        Some(Neither) => true,
-        Some(Proxies) => !is_trusted || name.as_str().contains('_'),
-        Some(Both) => name.as_str().contains('_'),
+        Some((_, Neither)) => true,
+        Some((_, Proxies)) => !is_trusted || is_respelled(),
+        Some((claim, Both)) => name != *claim,
     }
 }
 
@@ -156,18 +158,18 @@ pub fn is_untrusted_header(name: &HeaderName, is_trusted: bool) -> bool {
 #[inline]
 #[must_use]
 pub fn is_of_proxies(name: &HeaderName) -> bool {
-    sender(name.as_str().as_bytes()) == Some(Proxies)
+    matches!(claim_of(name.as_str().as_bytes()), Some((_, Proxies)))
 }
 
 #[inline]
-fn sender(name: &[u8]) -> Option<AllowedSender> {
+fn claim_of(name: &[u8]) -> Option<&'static (&'static str, AllowedSender)> {
     let (group, second) = initials(name);
     let group = GROUPS.get(group)?;
     if (group.lengths >> length_bit(name.len())) & (group.seconds >> second) & 1 == 0 {
         return None;
     }
     let claims = CLAIMS.get(group.from..group.to).unwrap_or_default();
-    claims.iter().find(|(claim, _)| is_meant(name, claim.as_bytes())).map(|(_, sender)| *sender)
+    claims.iter().find(|(claim, _)| is_meant(name, claim.as_bytes()))
 }
 
 fn is_meant(name: &[u8], claim: &[u8]) -> bool {
@@ -193,11 +195,11 @@ static GROUPS: [ClaimGroup; 64] = groups();
 /// The group of a name, and the number of its next letter. The group is given by the first letter, or by the first one
 /// after `x-`.
 ///
-/// INVARIANT: both are letters in every claim, so an underscore cannot change them:
+/// INVARIANT: both are letters in every claim, so other punctuation cannot change them:
 /// `every_listed_header_is_recognized_in_every_spelling`.
 const fn initials(name: &[u8]) -> (usize, u8) {
     match name {
-        [b'x', b'-' | b'_', letter, second, ..] => (32 + (*letter & 31) as usize, *second & 31),
+        [b'x', mark, letter, second, ..] if mark.is_ascii_punctuation() => (32 + (*letter & 31) as usize, *second & 31),
         [letter, second, ..] => ((*letter & 31) as usize, *second & 31),
         _ => (0, 0),
     }
@@ -207,12 +209,11 @@ const fn length_bit(length: usize) -> u32 {
     if length < 63 { length as u32 } else { 63 }
 }
 
-/// Whether `name` equals the hyphenated `plain`. Underscores count as hyphens, since some upstreams read them that way.
+/// Whether `name` equals the hyphenated `plain`. All punctuation counts as a hyphen, as it does under CGI.
 #[inline]
-#[must_use]
-pub fn same(name: &[u8], plain: &[u8]) -> bool {
+fn same(name: &[u8], plain: &[u8]) -> bool {
     name.len() == plain.len()
-        && name.iter().zip(plain).all(|(one, other)| one == other || (*one == b'_' && *other == b'-'))
+        && name.iter().zip(plain).all(|(one, other)| one == other || (*other == b'-' && one.is_ascii_punctuation()))
 }
 
 #[expect(clippy::indexing_slicing, reason = "evaluated when it is compiled")]
@@ -252,9 +253,10 @@ mod tests {
         assert!(CLAIMS.is_sorted_by_key(|(claim, _)| claim.trim_end_matches('*')), "in the order of the alphabet");
         for (claim, sender) in CLAIMS {
             let claim = claim.replace('*', "anything");
-            for spelling in [claim.clone(), claim.replace('-', "_"), claim.replacen('-', "_", 1), claim.to_uppercase()]
-            {
-                let is_twin = spelling.contains('_');
+            let twins =
+                "_.~!".chars().flat_map(|mark| [1, 9].map(|count| claim.replacen('-', &mark.to_string(), count)));
+            for spelling in twins.chain([claim.clone(), claim.to_uppercase()]) {
+                let is_twin = !spelling.eq_ignore_ascii_case(&claim);
                 let is_untrusted_header = |is_trusted| is_untrusted_header(&name(&spelling), is_trusted);
                 let expected = match sender {
                     Neither => (true, true),

@@ -6,7 +6,7 @@ use crate::{
     request::context::RequestContext,
 };
 use access::{
-    Caller,
+    API_KEY, Caller, CredentialLocation,
     problem::{ProblemType, Rejection},
     target,
 };
@@ -15,6 +15,7 @@ use machine::key::{KeyId, KeyOrigin};
 use resources::{
     compile::CompiledUpstream,
     document::{HeaderChanges, RequestVariable},
+    header_pattern::covers,
     route::conditions::ConditionInputs,
 };
 use serde_json::Value;
@@ -34,16 +35,28 @@ pub(crate) fn change_request(
     upstream: &CompiledUpstream,
     headers: &mut HeaderMap,
 ) -> Result<(), Rejection> {
-    if let (Some(copied), Some(service)) = (&routed.copied, routed.access.route.forward_auth()) {
-        headers::remove_spellings(headers, &service.copy_headers);
+    let route = routed.access.route;
+    let mut copied_by_name = [].as_slice();
+    if let (Some(copied), Some(service)) = (&routed.copied, route.forward_auth()) {
+        headers::remove_where(headers, |name| service.supplies(name));
         headers.extend(HeaderMap::clone(copied));
+        copied_by_name = &service.copy_headers;
     }
-    headers::remove_named(headers, &upstream.remove_headers);
-    let rules = &routed.access.route.headers().request;
-    if rules.is_empty() { Ok(()) } else { apply(rules, context, routed, headers, context.facts.path()) }
+    if !upstream.remove_headers.is_empty() {
+        headers::remove_where(headers, |name| {
+            let is_spared = |listed| listed != name && copied_by_name.contains(name);
+            upstream.remove_headers.iter().any(|listed| covers(listed.as_str(), name) && !is_spared(listed))
+        });
+    }
+    let rules = &route.headers().request;
+    if rules.is_empty() {
+        return Ok(());
+    }
+    apply(rules, context, routed, headers, context.facts.path(), copied_by_name)
 }
 
-/// Applies request rules, with `path` as the request's path. All variables are read before any header changes.
+/// Applies request rules, with `path` as the request's path. All variables are read before any header changes. Only a
+/// rule for exactly its name changes a header in `spared`.
 ///
 /// # Errors
 /// If the values are too long.
@@ -53,14 +66,12 @@ pub(crate) fn apply(
     routed: &RoutedRequest<'_>,
     headers: &mut HeaderMap,
     path: &str,
+    spared: &[HeaderName],
 ) -> Result<(), Rejection> {
-    if rules.has_variables() {
-        let filled = RequestValues { context, routed, headers, path }.fill(rules)?;
-        headers::remove_spellings(headers, rules.computed());
-        filled.apply(headers);
-    } else {
-        rules.apply(headers);
-    }
+    let values = RequestValues { context, routed, headers, path };
+    let filled = rules.has_variables().then(|| values.fill(rules)).transpose()?;
+    headers::remove_where(headers, |name| rules.displaces(name) && !spared.contains(name));
+    filled.as_ref().unwrap_or(rules).apply(headers);
     Ok(())
 }
 
@@ -218,19 +229,17 @@ impl ForwardedKey {
         headers: &HeaderMap,
     ) -> Option<Box<Self>> {
         let (route, (key, _)) = (access.route, access.identity.as_ref()?.credential.key()?);
-        let name = if key.origin == KeyOrigin::Password {
-            header::AUTHORIZATION
-        } else {
-            let mut places = route.key_headers.iter();
-            let place = places.find(|place| {
-                headers.get(&place.name).is_some_and(|value| place.credential(value.as_bytes()).is_some())
-            });
-            place?.name.clone()
+        let name = match access.credential {
+            _ if key.origin == KeyOrigin::Password => header::AUTHORIZATION,
+            CredentialLocation::Authorization => header::AUTHORIZATION,
+            CredentialLocation::ApiKey => API_KEY,
+            CredentialLocation::Elsewhere(name) => name.clone(),
+            CredentialLocation::Nowhere => return None,
         };
         let changed = route.headers().request.0.iter().map(|(name, _)| name);
         let copied = route.forward_auth().into_iter().flat_map(|service| &service.copy_headers);
         let mut taken = changed.chain(copied).chain(&upstream.remove_headers);
-        if taken.any(|other| headers::is_spelling(other, &name)) {
+        if taken.any(|other| covers(other.as_str(), &name)) {
             return None;
         }
         let mut value = headers.get(&name)?.clone();

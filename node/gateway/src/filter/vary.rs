@@ -1,13 +1,64 @@
-//! Completes `Vary` for header rules that copy a client's header. The upstream knows only the name of the copy, and the
-//! caches of clients and CDNs only that of the original.
+//! Tells the caches of clients and CDNs what a response depends on. The upstream knows only the headers that it gets, and
+//! those caches only the headers that the client sends. If no header of the client's decides, the response becomes
+//! `private`.
 
-use crate::{message, state::header_rules::HeaderOrigin};
-use http::HeaderMap;
+use crate::{
+    forward::headers::may_name_caller,
+    message,
+    state::vary::{ComputedHeader, VaryInput, distinct},
+};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use resources::{compile::CompiledRoute, header_pattern::is_spelling};
 
-pub(super) fn change(origins: &[HeaderOrigin], headers: &mut HeaderMap) {
-    for HeaderOrigin { original, copy } in origins {
-        if copy.as_ref().is_none_or(|copy| message::varies_on(headers, copy)) {
-            message::add_vary(headers, original.clone());
+/// Headers that a CDN obeys instead of `Cache-Control`.
+const FOR_CDNS: [&str; 3] = ["cdn-cache-control", "cloudflare-cdn-cache-control", "surrogate-control"];
+
+/// Adds the inputs of the headers in `Vary` that a rule, the authorization service or the gateway supplies.
+pub(crate) fn complete(route: &CompiledRoute, computed: &[ComputedHeader], headers: &mut HeaderMap) {
+    let is_usual = |name: &&[u8]| computed.is_empty() && route.forward_auth().is_none() && !may_name_caller(name);
+    let names = items(headers, header::VARY).filter(|name| !is_usual(name));
+    let mut inputs = Vec::new();
+    for name in names.filter_map(|name| HeaderName::from_bytes(name).ok()) {
+        let by_rules = computed.iter().filter(|header| is_spelling(header.name.as_str(), &name));
+        inputs.extend(by_rules.flat_map(|header| &header.inputs).cloned());
+        inputs.extend(VaryInput::of_supplied(route, &name).into_iter().flatten());
+    }
+    if !inputs.is_empty() {
+        add(&distinct(inputs.into_iter()), headers);
+    }
+}
+
+fn items(headers: &HeaderMap, list: HeaderName) -> impl Iterator<Item = &[u8]> {
+    let values = headers.get_all(list).into_iter();
+    values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
+}
+
+/// Names the inputs in `Vary`, and makes the response private if one has no name.
+pub(super) fn add(inputs: &[VaryInput], headers: &mut HeaderMap) {
+    let mut is_private = false;
+    for input in inputs {
+        match input {
+            VaryInput::Header(name) => message::add_vary(headers, name.clone()),
+            VaryInput::Hidden => is_private = true,
         }
+    }
+    if is_private {
+        make_private(headers);
+    }
+}
+
+/// Keeps a response out of shared caches. Its directives for the client's own cache stay.
+fn make_private(headers: &mut HeaderMap) {
+    let is_replaced = |directive: &[u8]| {
+        let is = |name: &[u8]| directive.eq_ignore_ascii_case(name);
+        let is_shared_age = directive.get(..9).is_some_and(|name| name.eq_ignore_ascii_case(b"s-maxage="));
+        directive.is_empty() || is(b"public") || is(b"private") || is_shared_age
+    };
+    let kept = items(headers, header::CACHE_CONTROL).filter(|directive| !is_replaced(directive));
+    let directives: Vec<&[u8]> = std::iter::once(b"private".as_slice()).chain(kept).collect();
+    let value = HeaderValue::from_bytes(&directives.join(b", ".as_slice()));
+    headers.insert(header::CACHE_CONTROL, value.unwrap_or(HeaderValue::from_static("private")));
+    for name in FOR_CDNS {
+        headers.remove(name);
     }
 }

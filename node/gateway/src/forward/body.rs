@@ -2,7 +2,7 @@
 
 use super::{
     buffer::BodyBuffer,
-    headers::{clean_trailers, remove_spellings},
+    headers::{clean_trailers, remove_listed},
 };
 use crate::{
     client::{
@@ -98,7 +98,7 @@ struct StreamingUpload {
     expects_grpc: bool,
     /// Set if `bytes_max` applies to each gRPC message instead of the whole body.
     messages: Option<MessageSizes>,
-    /// The headers that the route supplies itself, and that the client must not send as trailers.
+    /// The headers that the route supplies or removes, and that the client must not send as trailers.
     protected: Option<Arc<[HeaderName]>>,
 }
 
@@ -378,7 +378,7 @@ impl StreamingUpload {
         };
         if let Some(trailers) = frame.trailers_mut() {
             clean_trailers(trailers);
-            remove_spellings(trailers, self.protected.as_deref().unwrap_or_default());
+            remove_listed(trailers, self.protected.as_deref().unwrap_or_default());
             self.upload.state.store(RECEIVED, Ordering::Relaxed);
             return Poll::Ready(Some(Ok(frame)));
         }

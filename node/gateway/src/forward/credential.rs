@@ -27,10 +27,13 @@ impl UpstreamCredential {
         Self { credentials, header, value: ArcSwapOption::empty(), missing: Mutex::default() }
     }
 
-    /// Adds the credential to a request, replacing any existing value of the header.
+    /// Adds the credential to a request, replacing any existing value of the header in any spelling.
     pub(crate) fn write(&self, headers: &mut HeaderMap) -> Result<(), Rejection> {
         let value = self.value.load();
         let unavailable = || Rejection::new(ProblemType::UpstreamUnavailable { sent: false }, "no-credential");
+        if matches!(self.credentials, Credentials::Header { .. }) {
+            super::headers::remove_respelled(headers, std::slice::from_ref(&self.header));
+        }
         headers.insert(self.header.clone(), HeaderValue::clone(value.as_ref().ok_or_else(unavailable)?));
         Ok(())
     }

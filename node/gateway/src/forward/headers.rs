@@ -11,12 +11,13 @@ mod trailers;
 
 pub(crate) use origin::{client_address, kept_request_id};
 pub(crate) use own::OwnFields;
-pub(crate) use to_client::{add_key_expiry_header, add_ours, clean_answer, may_pass, pass_fields};
+pub(crate) use to_client::{add_key_expiry_header, add_ours, clean_answer, may_name_caller, may_pass, pass_fields};
 pub(crate) use to_upstream::{ForwardedRequest, add_subject, count_hop, for_upstream, frame_body};
 pub(crate) use trace::{SpanPlace, Trace, hex_id, trace};
 pub(crate) use trailers::clean_trailers;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
+use resources::header_pattern;
 use smallvec::SmallVec;
 use strict_http::claims;
 use strict_http::http1::is_named;
@@ -88,30 +89,24 @@ fn is_kept(name: &HeaderName) -> bool {
     ) || claims::is_of_proxies(name)
 }
 
-/// Removes headers that an upstream must not get. Underscores count as hyphens, since some upstreams read them that
-/// way.
-pub(crate) fn remove_named(headers: &mut HeaderMap, names: &[HeaderName]) {
-    if !names.is_empty() {
-        let is_named = |there: &HeaderName| {
-            names.iter().any(|name| claims::same(there.as_str().as_bytes(), name.as_str().as_bytes()))
-        };
-        let found = headers.keys().filter(|there| is_named(there)).cloned().collect();
-        remove(headers, &found);
+/// Removes the headers that a list stands for, in every spelling and by its patterns: see [`header_pattern`].
+pub(crate) fn remove_listed(headers: &mut HeaderMap, list: &[HeaderName]) {
+    if !list.is_empty() {
+        remove_where(headers, |name| list.iter().any(|listed| header_pattern::covers(listed.as_str(), name)));
     }
 }
 
-/// Removes headers in every spelling that an upstream may take for them. CGI and its heirs turn all punctuation into
-/// `_`, so `X-User`, `X_User` and `X.User` are one variable.
-pub(crate) fn remove_spellings<'n>(headers: &mut HeaderMap, names: impl IntoIterator<Item = &'n HeaderName>) {
-    for name in names {
-        let found = headers.keys().filter(|there| is_spelling(there, name)).cloned().collect();
-        remove(headers, &found);
-    }
+/// Removes the other spellings of these headers, which an upstream may take for them.
+pub(crate) fn remove_respelled(headers: &mut HeaderMap, names: &[HeaderName]) {
+    remove_where(headers, |name| {
+        names.iter().any(|listed| header_pattern::is_spelling(listed.as_str(), name)) && !names.contains(name)
+    });
 }
 
-/// Whether two names differ at most in their punctuation.
-pub(crate) fn is_spelling(one: &HeaderName, other: &HeaderName) -> bool {
-    resources::route::conditions::is_alike(one.as_ref(), other.as_ref())
+/// Removes the headers whose names pass a test.
+pub(crate) fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) {
+    let found = headers.keys().filter(|name| is_unwanted(name)).cloned().collect();
+    remove(headers, &found);
 }
 
 fn remove(headers: &mut HeaderMap, names: &Names) {

@@ -71,7 +71,7 @@ pub(crate) fn add_vary(headers: &mut HeaderMap, request_header: HeaderName) {
 }
 
 /// Whether a response's `Vary` covers a request header.
-pub(crate) fn varies_on(headers: &HeaderMap, request_header: &HeaderName) -> bool {
+fn varies_on(headers: &HeaderMap, request_header: &HeaderName) -> bool {
     let mut names = headers.get_all(header::VARY).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     names.any(|name| name.trim_ascii() == b"*" || name.trim_ascii().eq_ignore_ascii_case(request_header.as_ref()))
 }

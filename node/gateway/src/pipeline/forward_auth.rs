@@ -109,7 +109,7 @@ pub(super) async fn check(
             service.denied.increment(1);
             return Ok(Some(Box::new(relay(context, response))));
         }
-        supplied = selected(response.headers(), &settings.copy_headers);
+        supplied = selected(response.headers(), |name| settings.copies(name));
     }
     service.admitted.increment(1);
     // The guard does not cover a route with `on_revoke: finish`, a changed policy, or a lease that expired meanwhile.
@@ -142,18 +142,17 @@ fn describe(
     // A service that echoes headers would turn the client's copies into its own. It must still get the client's
     // credentials, even if it replaces them.
     let is_credential = |name: &HeaderName| matches!(*name, header::AUTHORIZATION | header::COOKIE);
-    headers::remove_spellings(headers, settings.copy_headers.iter().filter(|name| !is_credential(name)));
+    headers::remove_where(headers, |name| settings.supplies(name) && !is_credential(name));
     // The service must judge the request that was routed, whatever a proxy in front has passed on.
     headers.insert(FORWARDED_HOST, routed.authority.clone());
     for (name, variable) in &DESCRIBING {
         let mut text = Vec::new();
         RequestValues { context, routed, headers, path }.write(variable, &mut text);
         let value = HeaderValue::from_bytes(&text).map_err(|_| Rejection::new(ProblemType::BadRequest, "path"))?;
-        headers::remove_spellings(headers, [name]);
         headers.insert(name, value);
     }
-    headers::remove_named(headers, &pool.upstream().remove_headers);
-    header_rules::apply(&settings.headers, context, routed, headers, path)?;
+    headers::remove_listed(headers, &pool.upstream().remove_headers);
+    header_rules::apply(&settings.headers, context, routed, headers, path, &[])?;
     if let Some(credential) = pool.targets().credential() {
         credential.write(headers)?;
     }
@@ -237,15 +236,15 @@ fn relay(context: &mut RequestContext, refusal: Response<ResponseContent>) -> Re
     let (head, content) = refusal.into_parts();
     let mut response = Response::new(ResponseBody::new(FilteredBody::new(content, ResponseOrigin::Gateway)));
     *response.status_mut() = head.status;
-    *response.headers_mut() = selected(&head.headers, &RELAYED);
+    *response.headers_mut() = selected(&head.headers, |name| RELAYED.contains(name));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
-/// Every value of the headers with these names.
-fn selected(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
+/// Every value of the headers whose names pass a test.
+fn selected(headers: &HeaderMap, is_wanted: impl Fn(&HeaderName) -> bool) -> HeaderMap {
     let mut selected = HeaderMap::new();
-    for (name, value) in headers.iter().filter(|(name, _)| names.contains(name)) {
+    for (name, value) in headers.iter().filter(|(name, _)| is_wanted(name)) {
         selected.append(name, value.clone());
     }
     selected

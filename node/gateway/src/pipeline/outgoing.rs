@@ -102,6 +102,10 @@ pub(super) fn clean_head(
         trace: &context.facts.trace_parent,
     };
     headers::for_upstream(&mut parts.headers, lines, facts);
+    let credentials = &routed.access.state.caller_headers.credentials;
+    if !credentials.is_empty() {
+        headers::remove_respelled(&mut parts.headers, credentials);
+    }
     if let Some(subject) = routed.access.identity.as_ref().and_then(access::Identity::subject_behind_consumer) {
         headers::add_subject(&mut parts.headers, subject);
     }

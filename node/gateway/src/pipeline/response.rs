@@ -9,7 +9,7 @@ use crate::{
     },
     admission::suspension,
     client::in_flight::unless_cancelled,
-    filter::{FilterContext, cors},
+    filter::{FilterContext, cors, vary},
     forward::{
         UpstreamResponse,
         headers::{self, OwnFields},
@@ -31,6 +31,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, Version, header, request::Parts};
 use http_body::Body as _;
 use std::{pin::pin, sync::Arc};
+use strict_http::http1::is_named;
 
 /// Passes the upstream's response through the route's checks. An error response that fails them keeps its status and
 /// loses its body.
@@ -140,6 +141,8 @@ pub(crate) fn may_pass(context: &RequestContext, routed: &RoutedRequest<'_>, ans
         && context.facts.method != Method::HEAD
         && routed.access.state.filters.is_empty()
         && !is_read
+        && (routed.access.state.caller_headers.keyed.is_empty()
+            || !answer.fields.iter().any(|(name, _)| is_named(name, b"vary")))
         && (routed.public_url.is_none() || !answer.fields.iter().any(|(name, _)| public_url::holds_url(name)))
         && headers::may_pass(answer.response.status(), &answer.fields)
 }
@@ -237,6 +240,14 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
     let shared = &context.connection.worker.shared;
     let node = shared.settings.names_node.then_some(&shared.node_header);
     let mut lines = response.body_mut().lines.take();
+    // Raw lines have no `Vary` that needs this: see `may_pass`.
+    if lines.is_none()
+        && response.headers().contains_key(header::VARY)
+        && let Some(route) = context.record.route()
+        && let Some(state) = context.record.snapshot.plan.route_states.get(route.index)
+    {
+        vary::complete(route, &state.caller_headers.computed, response.headers_mut());
+    }
     let mut ours = lines.as_deref_mut().map_or(OwnFields::Map(response.headers_mut()), OwnFields::Lines);
     headers::add_ours(&mut ours, &context.facts.request_id, node);
     if let Some(vary) = &context.facts.vary {

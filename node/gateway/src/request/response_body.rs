@@ -3,7 +3,11 @@
 
 use crate::{
     client::{in_flight::Cancellation, stream::Stream},
-    forward::{body::BodyError, headers::clean_trailers, upstream_body::ContentError},
+    forward::{
+        body::BodyError,
+        headers::{clean_trailers, remove_where},
+        upstream_body::ContentError,
+    },
     io::{memory::PooledBuffer, pipe::SplicePipe},
     message::ResponseContent,
     request::{
@@ -159,6 +163,7 @@ impl ResponseBody {
                     if let Some((context, route)) =
                         self.context.as_ref().and_then(|one| Some((one, one.record.route()?)))
                     {
+                        remove_where(trailers, |name| route.headers().response.removes(name));
                         context.record.masks.cover_headers(route, trailers);
                     }
                 }

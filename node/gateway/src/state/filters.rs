@@ -1,6 +1,6 @@
 //! The list of filters to which a route compiles, and what they need of the stages around them. `filter.rs` runs it.
 
-use super::header_rules::HeaderOrigin;
+use super::vary::VaryInput;
 use crate::state::limit::costs::RouteCosts;
 
 use access::{
@@ -8,13 +8,14 @@ use access::{
     problem::{ProblemType, Rejection},
 };
 use firewall::{FirewallMode, FirewallProfile, FirewallRules};
-use http::{HeaderMap, HeaderName, HeaderValue, header};
+use http::{HeaderMap, HeaderValue, header};
 use machine::View;
 use masking::MaskRules;
 use policy::RoutePolicies;
 use resources::{
     compile::{CompiledRoute, DeprecationHeaders, RequestRules, RouteValidation},
     document::{BodyForm, ValidationMode},
+    header_pattern,
 };
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ pub(crate) enum Filter {
     Compress,
     Deprecation(Arc<DeprecationHeaders>),
     Mask(Arc<MaskRules>),
-    Vary(Box<[HeaderOrigin]>),
+    Vary(Box<[VaryInput]>),
     Headers,
     Cors,
     /// An error if the node cannot run the firewall.
@@ -69,7 +70,7 @@ impl RouteFilters {
             route.compression().map(|_| Filter::Compress),
             route.deprecated.clone().map(Filter::Deprecation),
             route.masks.clone().map(Filter::Mask),
-            HeaderOrigin::all_of(route).map(Filter::Vary),
+            VaryInput::of_responses(route).map(Filter::Vary),
             (!route.headers().response.is_empty()).then_some(Filter::Headers),
             route.cors.is_some().then_some(Filter::Cors),
             RouteFirewall::of(route, rules).map(Filter::Firewall),
@@ -203,10 +204,8 @@ impl ActiveMasks {
     /// Masks the headers or trailers of a response.
     pub(crate) fn cover_headers(self, route: &CompiledRoute, headers: &mut HeaderMap) {
         let Some(rules) = route.masks.as_ref().filter(|_| self.all != 0) else { return };
-        for (name, rule) in rules.headers(self.all) {
-            let name = HeaderName::from_bytes(name.as_bytes()).ok();
-            let Some(header::Entry::Occupied(mut values)) = name.map(|name| headers.entry(name)) else { continue };
-            for value in values.iter_mut() {
+        for (listed, rule) in rules.headers(self.all) {
+            for (_, value) in headers.iter_mut().filter(|(name, _)| header_pattern::covers(listed, name)) {
                 let text = String::from_utf8_lossy(value.as_bytes());
                 let cover = HeaderValue::from_bytes(rules.replacement(rule, &text).as_bytes());
                 *value = cover.unwrap_or(HeaderValue::from_static("***"));

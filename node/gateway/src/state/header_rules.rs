@@ -1,51 +1,59 @@
-//! The request headers whose values a route computes. `action/header_rules.rs` writes them.
+//! The request headers that a route supplies, removes or checks. `action/header_rules.rs` writes them.
 
-use http::HeaderName;
-use resources::{compile::CompiledRoute, document::RequestVariable};
+use super::vary::ComputedHeader;
+use access::API_KEY;
+use http::{HeaderName, header};
+use resources::{
+    compile::CompiledRoute,
+    document::{Credentials, HeaderAction, Method, RequestVariable},
+};
 use std::sync::Arc;
 
 /// The names of the headers with which a route tells its upstream about a request or its caller.
 pub(crate) struct CallerHeaders {
-    /// Those that a client must not supply. `None` if there are none.
+    /// Those that a client must not send as trailers, as names or patterns. `None` if there are none.
     pub(crate) protected: Option<Arc<[HeaderName]>>,
-    /// Those that are part of the cache key.
+    /// Those that are part of the cache key, as names or patterns.
     pub(crate) keyed: Box<[HeaderName]>,
-}
-
-/// A client's header that a rule reads.
-pub(crate) struct HeaderOrigin {
-    pub(crate) original: HeaderName,
-    /// The request header that is computed from it. `None` for a response rule.
-    pub(crate) copy: Option<HeaderName>,
-}
-
-impl HeaderOrigin {
-    /// `None` if the route's rules read no header.
-    pub(crate) fn all_of(route: &CompiledRoute) -> Option<Box<[Self]>> {
-        let rules = route.headers();
-        let of_request = rules.request.0.iter().map(|(name, action)| (Some(name), action));
-        let all = of_request.chain(rules.response.0.iter().map(|(_, action)| (None, action)));
-        let origins = all.flat_map(|(copy, action)| {
-            action.variables().filter_map(move |variable| match variable {
-                RequestVariable::Header(original) => Some(Self { original: original.clone(), copy: copy.cloned() }),
-                _ => None,
-            })
-        });
-        Some(origins.collect::<Box<[Self]>>()).filter(|origins| !origins.is_empty())
-    }
+    /// Those of the route's own choice that carry credentials. Another spelling would pass unchecked.
+    pub(crate) credentials: Box<[HeaderName]>,
+    /// Those that rules compute from what a cache in front of the gateway does not see under that name.
+    pub(crate) computed: Box<[ComputedHeader]>,
 }
 
 impl CallerHeaders {
     pub(crate) fn of(route: &CompiledRoute) -> Self {
         let rules = &route.headers().request;
         let copied = || route.forward_auth().into_iter().flat_map(|service| &service.copy_headers);
-        let protected: Vec<HeaderName> = rules.computed().chain(copied()).cloned().collect();
+        let mut credentials = credential_headers(route);
+        credentials.retain(|name| *name != API_KEY && *name != header::AUTHORIZATION);
+        let replaced = rules.0.iter().filter(|(_, action)| !matches!(action, HeaderAction::SetIfAbsent(_)));
+        let mut protected: Vec<HeaderName> =
+            replaced.map(|(name, _)| name).chain(copied()).chain(&credentials).cloned().collect();
+        for upstream in route.upstream.iter().flatten().chain(route.split.iter().map(|(upstream, _)| upstream)) {
+            protected.extend(upstream.remove_headers.iter().cloned());
+            protected.extend(upstream.credentials.as_ref().map(Credentials::header));
+        }
         // Every upstream gets the request id anyway, and a key that contained it would never be found again.
         let varying =
             rules.0.iter().filter(|(_, action)| action.variables().any(|one| *one != RequestVariable::RequestId));
         Self {
             protected: (!protected.is_empty()).then(|| protected.into()),
             keyed: varying.map(|(name, _)| name).chain(copied()).cloned().collect(),
+            credentials: credentials.into(),
+            computed: ComputedHeader::all_of(route),
         }
     }
+}
+
+/// The headers in which the route's methods look for credentials.
+pub(crate) fn credential_headers(route: &CompiledRoute) -> Vec<HeaderName> {
+    let mut names = Vec::new();
+    for method in route.authenticate.methods().iter().flat_map(Method::each) {
+        if *method == Method::ApiKey {
+            names.extend(route.key_headers.iter().map(|place| place.name.clone()));
+        }
+        names.extend(method.header());
+    }
+    names
 }

@@ -272,7 +272,7 @@ routes:
     );
     let cluster = Cluster::start_with(settings(), &text).await;
     let reply = ask(cluster.address(), get("/", "")).await;
-    assert_eq!(reply.headers.get_all("vary").iter().collect::<Vec<_>>(), ["X-New", "x-old", "x-asked"]);
+    assert_eq!(reply.headers.get_all("vary").iter().collect::<Vec<_>>(), ["X-New", "x-asked", "x-old"]);
 }
 
 #[tokio::test]

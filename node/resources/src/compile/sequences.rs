@@ -40,6 +40,8 @@ const OPTIONS: &[&str] = &[
     "limits: [l0, l1], cost: 5",
     "limits: [l2]",
     "cache: {ttl: 1s}",
+    "policies: off",
+    "limits: [l0], headers: {request: {set: {X-T: {from: consumer}}}}",
     "cors: {origins: ['*']}",
     "mask: [{find: [email], unless_permitted: SEE-ALL}]",
     "mask: [{find: [iban]}]",
@@ -51,11 +53,14 @@ const POLICIES: &[&str] = &[
     "permit(principal, action, resource == Route::\"r0\");",
     "permit(principal, action, resource == Route::\"r1\"); forbid(principal, action, resource == Route::\"r2\");",
     "permit(principal in Role::\"a\", action == Action::\"PURGE\", resource) when { resource.team == \"a\" };",
+    "forbid(principal, action, resource) unless { context.scheme == \"https\" };",
     "forbid(principal, action, resource) when { context.path like \"/x*\" };",
 ];
 const OTHERS: &[&str] = &[
     "upstreams: {u#: {targets: [http://c]}}",
     "upstreams: {u#: {targets: [http://d]}}",
+    "upstreams: {u#: {targets: [http://d], protocol: http2, balance: 'hash:header:X-T'}}",
+    "limits: {l#: {rate: 2/s, per: 'header:X-T', scope: node}}",
     "limits: {l#: {rate: 2/s, per: route}}",
     "limits: {l#: {rate: 9/s, per: key}}",
     "limits: {l#: {rate: 8/s, per: route}}",

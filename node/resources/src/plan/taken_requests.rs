@@ -4,8 +4,8 @@
 use super::ownership::PlannedOwners;
 use crate::{
     Diagnostic, ResourceKind,
+    common_path::{CATCH_ALL, PARAMETER, common_path},
     document::Route,
-    pattern::PathPattern,
     resource_set::ResourceSet,
     route::conditions::{ConditionOutcome, ConditionalPath},
     table::{RouteMatch, RouteTable},
@@ -17,9 +17,6 @@ use std::collections::BTreeSet;
 const ROUTE: ResourceKind = ResourceKind::Document(Kind::Route);
 /// Maximum comparisons of paths and lookups for one plan: enough for 100 new routes beside 10,000 of other owners.
 const STEPS_MAX: usize = 2_000_000;
-/// How the shape of a path writes a parameter and a catch-all. No literal segment equals either.
-const PARAMETER: &str = "{p}";
-const CATCH_ALL: &str = "{*r}";
 
 /// Whether the file has routes, and routes have different owners. Only then must a plan read all routes.
 pub(super) fn may_occur(owners: &PlannedOwners<'_>) -> bool {
@@ -122,27 +119,4 @@ impl RequestSearch<'_> {
         }
         None
     }
-}
-
-/// The least specific path that both patterns may match; `None` if they certainly match no common path.
-fn common_path(one: &PathPattern, other: &PathPattern) -> Option<String> {
-    let (mut ours, mut theirs) = (one.shape().split('/'), other.shape().split('/'));
-    let mut segments = Vec::new();
-    loop {
-        let (own, their) = match (ours.next(), theirs.next()) {
-            (None, None) => break,
-            (own, their) => own.zip(their)?,
-        };
-        let ends = own.ends_with(CATCH_ALL) || their.ends_with(CATCH_ALL);
-        if !ends && own != their && own != PARAMETER && their != PARAMETER {
-            return None;
-        }
-        let literal_bytes = |segment: &&str| segment.split('{').next().map_or(0, str::len);
-        segments.push(std::cmp::max_by_key(own, their, literal_bytes));
-        if ends {
-            segments.extend(ours.chain(theirs));
-            break;
-        }
-    }
-    Some(segments.join("/"))
 }

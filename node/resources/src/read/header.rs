@@ -25,6 +25,9 @@ const RESERVED_HEADERS: [&str; 13] = [
     "proxy-authorization",
 ];
 
+/// The beginning of the reserved names that a request rule may change all the same.
+pub(crate) const FORWARDED: &str = "x-forwarded-";
+
 impl DocumentReader<'_> {
     /// Reads the headers that may carry keys, in search order.
     pub(crate) fn key_headers(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<KeyHeader>> {
@@ -71,12 +74,13 @@ fn hyphenated(text: &str) -> Result<HeaderName, String> {
 
 pub(crate) fn header_name(text: &str) -> Result<HeaderName, String> {
     let name: HeaderName = text.parse().map_err(|_| format!("{text:?} is not a valid header name"))?;
-    let plain = name.as_str().replace('_', "-");
-    if RESERVED_HEADERS.contains(&plain.as_str())
-        || plain.starts_with("x-quorate-")
-        || plain.starts_with("x-forwarded-")
-    {
+    if is_reserved(&name.as_str().replace('_', "-")) {
         return Err(format!("{text:?} is a reserved header: the gateway sets, checks or removes it"));
     }
     Ok(name)
+}
+
+/// Whether the gateway sets, checks or removes the header with this lower-case name.
+pub(crate) fn is_reserved(name: &str) -> bool {
+    RESERVED_HEADERS.contains(&name) || name.starts_with("x-quorate-") || name.starts_with(FORWARDED)
 }

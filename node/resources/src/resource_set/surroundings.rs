@@ -4,13 +4,16 @@
 //! INVARIANT: a plan against the selection equals the plan against all documents. A new check that compares documents
 //! must add them here. `any_file_is_planned_alike_with_and_without_an_index` checks this.
 
-use super::{Callers, IndexedRoute, ResourceIndex, ResourceSet, conditions, index::references, stored};
+use super::{
+    Callers, IndexedRoute, ResourceIndex, ResourceSet, conditions, fallback, index::references, stored,
+    supplied_headers,
+};
 use crate::{
     ResourceFile, ResourceKind,
     document::{Resource, Route},
 };
 use machine::{Name, Registry, resource::Kind};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl ResourceSet {
     /// The stored documents that `file` replaces or can affect, for a plan that deletes nothing. `index` must be that
@@ -24,7 +27,10 @@ impl ResourceSet {
         if written.clone().any(|(kind, ..)| kind == Kind::Issuer) || !index.policies.unreadable.is_empty() {
             return Self::of(registry);
         }
-        let mut selection = DocumentSelection { index, keys: BTreeSet::new(), searched: BTreeSet::new() };
+        if may_fall_back(file, index) {
+            return Self::of(registry);
+        }
+        let mut selection = DocumentSelection { index, keys: BTreeSet::new(), upstreams: BTreeMap::new() };
         for (kind, name, resource) in written {
             selection.add_written(kind, name, resource);
         }
@@ -65,11 +71,33 @@ impl ResourceSet {
     }
 }
 
+/// Whether the file has one of a protected and an open route that share an upstream and may share requests.
+fn may_fall_back(file: &ResourceFile, index: &ResourceIndex) -> bool {
+    let mut routes: BTreeMap<&Name, &Route> = BTreeMap::new();
+    let (mut of_protected, mut of_open) = (BTreeSet::new(), BTreeSet::new());
+    for ((_, name), resource) in &file.resources {
+        let Resource::Route(route) = resource else { continue };
+        routes.insert(name, route);
+        if conditions::is_open(route) {
+            of_open.extend(fallback::upstreams_of(route));
+        } else if conditions::is_avoidable(route) {
+            of_protected.extend(fallback::upstreams_of(route));
+        }
+    }
+    let open = of_protected.into_iter().flat_map(|upstream| index.users_of(Kind::Upstream, upstream));
+    let protected = of_open.into_iter().flat_map(|upstream| index.avoidable_routes(upstream));
+    for route in open.filter(|route| conditions::is_open(&route.source.1)).chain(protected) {
+        routes.entry(&route.name).or_insert(&route.source.1);
+    }
+    let is_written = |name: &Name| file.resources.contains_key(&(ResourceKind::Document(Kind::Route), name.clone()));
+    fallback::may_occur(&Vec::from_iter(routes), is_written)
+}
+
 struct DocumentSelection<'i> {
     index: &'i ResourceIndex,
     keys: BTreeSet<(Kind, Name)>,
-    /// The upstreams whose avoidable routes are selected.
-    searched: BTreeSet<Name>,
+    /// The stored upstreams of the written routes, each parsed once.
+    upstreams: BTreeMap<Name, Option<Resource>>,
 }
 
 impl DocumentSelection<'_> {
@@ -80,12 +108,13 @@ impl DocumentSelection<'_> {
             Resource::Route(route) => {
                 self.add_references(route);
                 self.add_covering(route);
-                // An open route may be where the requests that avoid a protected route end up.
-                for (upstream, _) in route.destination.parts().into_iter().filter(|_| conditions::is_open(route)) {
-                    if self.searched.insert(upstream.clone()) {
-                        index.avoidable_routes(upstream).for_each(|other| self.add_covering(&other.source.1));
-                    }
-                }
+                self.add_upstreams(route);
+            }
+            Resource::Upstream(upstream) => {
+                let users = index.users_of(kind, name).take_while(|_| supplied_headers::is_read(upstream));
+                users
+                    .filter(|route| supplied_headers::can_warn(upstream, &route.source.1))
+                    .for_each(|route| self.add_route(route));
             }
             Resource::Limit(_) => {
                 self.keys.insert((Kind::Suspension, name.clone()));
@@ -95,12 +124,24 @@ impl DocumentSelection<'_> {
             // The checks ask only whether these exist, or compare them with what `ResourceSet::surroundings` knows.
             Resource::Defaults(_)
             | Resource::Issuer(_)
-            | Resource::Upstream(_)
             | Resource::Consumer(_)
             | Resource::Schema(_)
             | Resource::Policy(_)
             | Resource::Suspension(_)
             | Resource::Certificate(_) => {}
+        }
+    }
+
+    /// Adds the stored upstreams whose settings can cause a warning about a route.
+    fn add_upstreams(&mut self, route: &Route) {
+        for (name, _) in route.upstreams() {
+            let key = (Kind::Upstream, name.clone());
+            let read = || stored(Kind::Upstream, name, self.index.documents.get(&key)?).ok();
+            if let Some(Resource::Upstream(upstream)) = self.upstreams.entry(name.clone()).or_insert_with(read)
+                && supplied_headers::can_warn(upstream, route)
+            {
+                self.keys.insert(key);
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
+    header_pattern,
     read::{DocumentReader, Path},
     route::{
         CompiledRoute,
@@ -27,7 +28,8 @@ const FORWARD_AUTH: FieldTable = FieldTable::new(
         FieldSpec::new(
             "copy_headers",
             Is::List(&Is::Text),
-            "Headers of its 2xx response that the route's upstream gets. A client's own copies are removed.",
+            "Headers of its 2xx response that the route's upstream gets. A client's own copies are removed. \
+             `X-Auth-*` matches by prefix.",
         ),
         FieldSpec::new("headers", Is::Table(&HEADER_CHANGES), "Changes to the request that the service gets."),
     ],
@@ -47,6 +49,27 @@ pub struct ForwardAuth {
     /// The changes to the request that the service gets.
     #[serde(skip_serializing_if = "HeaderChanges::is_empty")]
     pub headers: HeaderChanges,
+}
+
+impl ForwardAuth {
+    /// Whether the service supplies a header, so that a client must not. A pattern spares what the gateway reports about
+    /// the client: an upstream without `X-Forwarded-For` would take the gateway's address for the client's.
+    #[must_use]
+    pub fn supplies(&self, name: &HeaderName) -> bool {
+        let is_reported =
+            || matches!(name.as_str().strip_prefix("x-forwarded-"), Some("for" | "host" | "prefix" | "proto"));
+        let mut listed = self.copy_headers.iter();
+        listed.any(|listed| header_pattern::covers(listed.as_str(), name) && (listed == name || !is_reported()))
+    }
+
+    /// Whether a header of the service's response goes to the upstream: it is listed in this spelling, or by a pattern.
+    #[must_use]
+    pub fn copies(&self, name: &HeaderName) -> bool {
+        let is_by_pattern = |listed: &HeaderName| {
+            header_pattern::prefix(listed.as_str()).is_some_and(|prefix| name.as_str().starts_with(prefix))
+        };
+        self.copy_headers.contains(name) || (self.copy_headers.iter().any(is_by_pattern) && self.supplies(name))
+    }
 }
 
 impl DocumentReader<'_> {

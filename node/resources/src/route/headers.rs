@@ -2,6 +2,7 @@
 
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
+    header_pattern,
     read::{DocumentReader, Path, header::header_name},
     route::{
         CompiledRoute, Route,
@@ -48,7 +49,7 @@ pub(crate) const HEADER_CHANGES: FieldTable = FieldTable::new(
     &[
         FieldSpec::new("set", VALUES, "Headers to set, with their values."),
         FieldSpec::new("set_if_absent", VALUES, "Headers to set unless the message already has them.").since(13),
-        FieldSpec::new("remove", Is::List(&Is::Text), "Headers to remove."),
+        FieldSpec::new("remove", Is::List(&Is::Text), "Headers to remove. `X-Debug-*` matches by prefix."),
     ],
 );
 
@@ -112,14 +113,33 @@ impl HeaderChanges {
         Self(filled.collect())
     }
 
-    /// The headers that `set` takes from variables. A client must not be able to supply them.
-    pub fn computed(&self) -> impl Iterator<Item = &HeaderName> {
-        let is_computed =
-            |action: &HeaderAction| matches!(action, HeaderAction::Set(RuleValue::From(_) | RuleValue::Template(_)));
-        self.0.iter().filter(move |(_, action)| is_computed(action)).map(|(name, _)| name)
+    /// Whether a rule other than one for exactly this name displaces a request header: as another spelling of the rule's
+    /// header, or by a pattern.
+    pub fn displaces(&self, name: &HeaderName) -> bool {
+        self.0.iter().any(|(listed, action)| match action {
+            HeaderAction::Remove => header_pattern::covers(listed.as_str(), name) && listed != name,
+            HeaderAction::Set(_) | HeaderAction::SetIfAbsent(_) => {
+                header_pattern::is_spelling(listed.as_str(), name) && listed != name
+            }
+        })
     }
 
-    /// Applies the changes. A value that has not been [filled](Self::filled) counts as missing.
+    /// Whether `remove` lists a response header, by its name or by a pattern.
+    pub fn removes(&self, name: &HeaderName) -> bool {
+        self.removed()
+            .any(|listed| listed == name || (is_pattern(listed) && header_pattern::covers(listed.as_str(), name)))
+    }
+
+    /// Whether `remove` has a pattern, which [`Self::apply`] leaves to its caller.
+    pub fn has_patterns(&self) -> bool {
+        self.removed().any(is_pattern)
+    }
+
+    fn removed(&self) -> impl Iterator<Item = &HeaderName> {
+        self.0.iter().filter(|(_, action)| matches!(action, HeaderAction::Remove)).map(|(name, _)| name)
+    }
+
+    /// Applies the changes to the headers of exactly these names. A value that has not been [filled](Self::filled) counts as missing.
     pub fn apply(&self, headers: &mut HeaderMap) {
         for (name, action) in &self.0 {
             match action {
@@ -265,6 +285,10 @@ impl DocumentReader<'_> {
 /// Parses the name of a request header that a route may change. Unlike elsewhere, `X-Forwarded-*` is allowed.
 pub(crate) fn request_header_name(text: &str) -> Result<HeaderName, String> {
     text.parse().ok().filter(|name: &HeaderName| is_forwarded(name.as_str())).map_or_else(|| header_name(text), Ok)
+}
+
+fn is_pattern(listed: &HeaderName) -> bool {
+    header_pattern::prefix(listed.as_str()).is_some()
 }
 
 fn is_forwarded(name: &str) -> bool {

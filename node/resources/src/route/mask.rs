@@ -30,7 +30,7 @@ pub(crate) const MASK: FieldTable = FieldTable::new(
             "Paths of JSON fields. `*` matches one name, `**` any number of names.",
         ),
         FieldSpec::new("find", Is::List(&Is::Choice(&["email", "iban", "card"])), "Kinds of values to search for."),
-        FieldSpec::new("headers", Is::List(&Is::Text), "Response headers to mask."),
+        FieldSpec::new("headers", Is::List(&Is::Text), "Response headers to mask. `X-Customer-*` matches by prefix."),
         FieldSpec::new("with", Is::Suggested(&["last4", "hash"]), "The replacement: a string, `last4` or `hash`.")
             .or("`\"***\"`"),
         FieldSpec::new("key", Is::Secret, "The key for `with: hash`."),
@@ -173,6 +173,11 @@ impl CompiledRoute {
     /// The masks that hash values, each as its index and the reference to its key.
     pub fn mask_keys(&self) -> impl Iterator<Item = (usize, &SecretReference)> {
         self.source.1.mask.iter().enumerate().filter_map(|(index, mask)| Some((index, mask.key.as_ref()?)))
+    }
+
+    /// The route's masks.
+    pub fn mask_settings(&self) -> &[Mask] {
+        &self.source.1.mask
     }
 
     /// A bit set of the masks that apply to a caller. `is_permitted` evaluates policies for an action.

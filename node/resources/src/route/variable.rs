@@ -146,6 +146,27 @@ impl RequestVariable {
         ("roles", Self::Roles),
     ];
 
+    /// Whether the value comes from the caller's credential.
+    #[must_use]
+    pub const fn is_of_caller(&self) -> bool {
+        match self {
+            Self::Consumer | Self::Subject | Self::KeyId | Self::Roles | Self::Claim(_) | Self::Attribute(_) => true,
+            Self::Ip
+            | Self::Scheme
+            | Self::Host
+            | Self::Port
+            | Self::Method
+            | Self::Path
+            | Self::Query
+            | Self::Uri
+            | Self::RequestId
+            | Self::Route
+            | Self::Header(_)
+            | Self::QueryParameter(_)
+            | Self::PathParameter(_) => false,
+        }
+    }
+
     fn parse(text: &str) -> Result<Self, String> {
         let is_name = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic());
         let named = match text.split_once(':') {

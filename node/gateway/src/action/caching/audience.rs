@@ -6,7 +6,7 @@ use super::CacheLookup;
 use access::{API_KEY, Caller};
 use cache::{CacheKey, CacheKeys};
 use http::{HeaderName, header};
-use resources::compile::CompiledRoute;
+use resources::{compile::CompiledRoute, header_pattern};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -73,6 +73,12 @@ pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) 
     for (name, count) in names().zip(&counts) {
         parts.push(count);
         parts.extend(headers.get_all(name).iter().map(|value| value.as_bytes()));
+    }
+    for pattern in lookup.keyed.iter().map(HeaderName::as_str).filter(|listed| header_pattern::prefix(listed).is_some())
+    {
+        for (name, value) in headers.iter().filter(|(name, _)| header_pattern::covers(pattern, name)) {
+            parts.extend([name.as_str().as_bytes(), value.as_bytes()]);
+        }
     }
     parts.push(lookup.forwarded_key.map_or(&[], |key| key.id.0.as_slice()));
     parts.push(b"caller");

@@ -28,10 +28,17 @@ fn has_body(status: StatusCode) -> bool {
     !status.is_informational() && status != StatusCode::NOT_MODIFIED
 }
 
-/// Whether a header affects how other headers are handled. Such headers need [`clean_answer`].
+/// Whether a header affects how other headers are handled. Such headers need [`clean_answer`] or a later stage.
 fn says_more(name: &[u8], value: &[u8]) -> bool {
     let is_usual = |option: &[u8]| option.eq_ignore_ascii_case(b"keep-alive") || option.eq_ignore_ascii_case(b"close");
-    is_named(name, b"trailer") || (is_named(name, b"connection") && !is_usual(value))
+    is_named(name, b"trailer")
+        || (is_named(name, b"connection") && !is_usual(value))
+        || (is_named(name, b"vary") && may_name_caller(value))
+}
+
+/// Whether a value of `Vary` may name a header with which the gateway describes the caller. All of them begin with `X-`.
+pub(crate) fn may_name_caller(vary: &[u8]) -> bool {
+    vary.split(|byte| *byte == b',').any(|name| matches!(name.trim_ascii_start(), [b'x' | b'X', ..]))
 }
 
 /// Whether a header is never passed on: it is hop-by-hop, or reserved for the gateway.

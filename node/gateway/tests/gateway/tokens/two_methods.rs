@@ -138,3 +138,20 @@ async fn users_behind_one_key_do_not_share_cached_responses() {
         assert_eq!(reply.received("x-quorate-subject"), Some(format!("corp/{user}")));
     }
 }
+
+#[tokio::test]
+async fn forward_key_forwards_the_key_and_not_the_token_beside_it() {
+    let upstream = Upstream::echo().await;
+    let alice = bearer(json!({}));
+    for methods in ["api_key, token", "token, api_key"] {
+        let options =
+            "upstream: u, policies: off, forward_key: true, key_headers: ['Authorization: Bearer', X-Api-Key]";
+        let cluster = start(&upstream, methods, options).await;
+        let reply = ask(cluster.address(), request(&[KEY, ("authorization", &alice)])).await;
+        assert_eq!(
+            (reply.received(KEY.0).as_deref(), reply.received("authorization")),
+            (Some(KEY.1), None),
+            "{methods}"
+        );
+    }
+}

@@ -82,7 +82,11 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             "Whether to write header names as `Content-Type`. HTTP/1.1 only.",
         )
         .or("`false`"),
-        FieldSpec::new("remove_headers", Is::List(&Is::Text), "Request headers to remove."),
+        FieldSpec::new(
+            "remove_headers",
+            Is::List(&Is::Text),
+            "Request headers to remove. `X-Debug-*` matches by prefix.",
+        ),
         FieldSpec::new("connect_timeout", Is::Duration, "How long connecting may take, TLS included.").or("2s"),
         FieldSpec::new("response_timeout", Is::Duration, "How long the upstream may take to start its response.")
             .or("30s"),

@@ -1,0 +1,62 @@
+//! Which headers of a message a name in a resource file stands for. CGI and its heirs turn all punctuation into `_`, so
+//! `X-User`, `X_User` and `X.User` are one header to them. In a list of headers to remove, copy or mask, `X-User-*` also
+//! stands for every name with that beginning.
+//!
+//! Neither reaches a header that a file cannot name, such as `Content-Length` or `X-Quorate-Consumer`.
+
+use crate::{
+    read::header::{FORWARDED, is_reserved},
+    route::conditions::is_alike,
+};
+use http::HeaderName;
+
+/// The text before the `*` of a pattern such as `X-Auth-*`. `None` for any other name, and for `*` alone.
+#[must_use]
+pub fn prefix(listed: &str) -> Option<&str> {
+    listed.strip_suffix('*').filter(|prefix| !prefix.is_empty() && !prefix.contains('*'))
+}
+
+/// Whether an entry of a list that allows patterns stands for the header `name`.
+#[must_use]
+pub fn covers(listed: &str, name: &HeaderName) -> bool {
+    let Some(prefix) = prefix(listed) else { return is_spelling(listed, name) };
+    let name = name.as_str();
+    name.as_bytes().get(..prefix.len()).is_some_and(|beginning| is_alike(beginning, prefix.as_bytes()))
+        && is_within_reach(prefix, name)
+}
+
+/// Whether `name` differs from `listed` at most in its punctuation.
+#[inline]
+#[must_use]
+pub fn is_spelling(listed: &str, name: &HeaderName) -> bool {
+    let name = name.as_str();
+    listed.len() == name.len() && is_alike(listed.as_bytes(), name.as_bytes()) && is_within_reach(listed, name)
+}
+
+/// `X-Forwarded-*` is reached only by an entry that spells out that beginning.
+fn is_within_reach(listed: &str, name: &str) -> bool {
+    !is_reserved(name) || (name.starts_with(FORWARDED) && listed.starts_with(FORWARDED.trim_end_matches('-')))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_covers_spellings_and_prefixes_but_no_reserved_header() {
+        for (listed, covered, others) in [
+            ("x-a", vec!["x-a", "x_a", "x.a", "x~a"], vec!["x-ab", "xxa"]),
+            ("x-a-*", vec!["x-a-", "x-a-b", "x_a.b"], vec!["x-a", "x-ab"]),
+            ("x-*", vec!["x-a"], vec!["x-request-id", "x-quorate-consumer", "x-forwarded-for"]),
+            ("x-forwarded-*", vec!["x-forwarded-for"], vec!["x-for"]),
+            ("content-*", vec!["content-language"], vec!["content-length"]),
+            ("content.length", vec!["content.length"], vec!["content-length"]),
+            ("*", vec!["*"], vec!["a"]),
+            ("x-*-*", vec!["x-*-*"], vec!["x-a-b"]),
+        ] {
+            for name in covered.iter().chain(&others) {
+                assert_eq!(covers(listed, &name.parse().unwrap()), covered.contains(name), "{listed} {name}");
+            }
+        }
+    }
+}

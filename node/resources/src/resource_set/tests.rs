@@ -1,0 +1,119 @@
+//! The warnings about guards that do less than they say. They must appear whichever document is applied last.
+
+use super::ResourceIndex;
+use crate::{
+    owner::OwnerClaim,
+    plan::{Removal, plan_indexed},
+};
+use machine::{FEATURE_LEVEL_MAX, Registry, Tick};
+
+const BASE: &str = "upstreams: { u: { targets: [http://a] }, s: { targets: [http://b] } }
+limits: { l: { rate: 5/s, per: route } }";
+
+/// Applies the files in order, and returns whether the last one gets a warning with this text.
+fn warns(files: &[&str], text: &str) -> bool {
+    let mut registry = Registry { feature_level: FEATURE_LEVEL_MAX, ..Registry::default() };
+    let mut warnings = Vec::new();
+    for file in [BASE].iter().chain(files) {
+        let (file, index) = (crate::parse("f", file).expect(file), ResourceIndex::default().following(&registry));
+        let [part, whole] = [Some(&index), None]
+            .map(|index| plan_indexed(index, &registry, &file, &Removal::Nothing, &OwnerClaim::NONE).unwrap());
+        assert_eq!(part.warnings, whole.warnings);
+        registry = registry.preview(&whole.changes, Tick(0)).unwrap();
+        warnings = whole.warnings;
+    }
+    warnings.iter().any(|warning| warning.message.contains(text))
+}
+
+/// Whether two sections of different kinds get the warning, together and in either order.
+fn pair_warns(one: &str, other: &str, text: &str) -> [bool; 3] {
+    [warns(&[one, other], text), warns(&[other, one], text), warns(&[&format!("{one}\n{other}")], text)]
+}
+
+fn route(options: &str) -> String {
+    format!("routes: {{ r: {{ paths: [/r], upstream: u, {options} }} }}")
+}
+
+#[test]
+fn an_option_that_reads_a_supplied_header_gets_a_warning() {
+    const TEXT: &str = "as the client sent it";
+    let limit = "limits: { l: { rate: 5/s, per: [route, 'header:X-User'], scope: node } }";
+    let upstream = "upstreams: { u: { targets: [http://a], balance: 'hash:header:X-User' } }";
+    for (source, is_warned) in [
+        ("forward_auth: { upstream: s, copy_headers: [X-User] }", true),
+        ("forward_auth: { upstream: s, copy_headers: ['X-U*'] }", true),
+        ("headers: { request: { set: { X_User: { from: consumer } } } }", true),
+        ("headers: { request: { set_if_absent: { X-User: { from: consumer } } } }", true),
+        ("headers: { request: { remove: [X-User] } }", false),
+        ("forward_auth: { upstream: s, copy_headers: [X-Other] }", false),
+    ] {
+        let with = |more: &str| route(&format!("{source}, {more}"));
+        assert_eq!(pair_warns(&with("limits: [l]"), limit, TEXT), [is_warned; 3], "{source}");
+        assert_eq!(pair_warns(&with(""), upstream, TEXT), [is_warned; 3], "{source}");
+        for file in [
+            with("split_by: 'header:X-User'").replace("upstream: u", "split: { u: 1, s: 1 }"),
+            with("match: { headers: { X-User: root } }"),
+            with("limits: [l], cost: { reserve: 'header:X-User or 1' }"),
+        ] {
+            assert_eq!(warns(&[&file], TEXT), is_warned, "{file}");
+        }
+    }
+    assert!(warns(&[&route("limits: [l]"), &limit.replace("X-User", "X-Quorate-Consumer")], TEXT));
+}
+
+#[test]
+fn a_mask_of_bodies_gets_a_warning_if_the_route_can_carry_grpc() {
+    let upstream = "upstreams: { u: { targets: [http://a], protocol: http2 } }";
+    for (options, is_warned) in [
+        ("mask: [{ find: [iban] }]", true),
+        ("mask: [{ find: [iban] }], methods: [GET]", false),
+        ("mask: [{ headers: [X-A] }]", false),
+    ] {
+        assert_eq!(pair_warns(&route(options), upstream, "gRPC"), [is_warned; 3], "{options}");
+    }
+}
+
+#[test]
+fn a_forbid_that_a_route_skips_gets_a_warning() {
+    let blocked = "forbid(principal, action, resource) when { context.client.isInRange(ip(\"192.0.2.0/24\")) }";
+    for (statement, options, is_warned) in [
+        (blocked.to_owned(), "authenticate: [none]", true),
+        (blocked.to_owned(), "policies: off", true),
+        (blocked.to_owned(), "authenticate: [none], forward_auth: { upstream: s }", true),
+        (blocked.to_owned(), "", false),
+        (format!("{blocked} unless {{ resource has public }}"), "policies: off, attributes: { public: 'yes' }", false),
+        ("forbid(principal in Role::\"a\", action, resource)".to_owned(), "policies: off", true),
+        ("forbid(principal in Role::\"a\", action, resource)".to_owned(), "authenticate: [none]", false),
+    ] {
+        let policy = format!("policies: {{ p: '{statement};' }}");
+        assert_eq!(pair_warns(&route(options), &policy, "`forbid`"), [is_warned; 3], "{statement} with {options}");
+    }
+    let named = "policies: { p: 'forbid(principal, action, resource == Route::\"r\");' }";
+    assert!(warns(&[&route("authenticate: [none]"), named], "(\"r\")"));
+    assert!(warns(&[&route(""), named, &route("policies: off")], "`forbid` of the policy \"p\""));
+}
+
+#[test]
+fn an_open_fallback_is_found_for_every_method_host_and_path() {
+    for (protected, open, is_warned) in [
+        ("paths: [/a], methods: [GET, POST]", "paths: [/a], methods: [POST]", true),
+        ("paths: [/a]", "paths: [/a], methods: [PURGE]", true),
+        ("paths: [/a], methods: [GET]", "paths: [/a], methods: [POST]", false),
+        ("paths: [/a], hosts: [a.test, b.test]", "paths: [/a], hosts: [b.test]", true),
+        ("paths: [/a], hosts: [a.b.test]", "paths: [/a], hosts: ['*.test']", true),
+        ("paths: [/a], hosts: [a.test]", "paths: [/a], hosts: [b.test]", false),
+        ("paths: ['/{*r}'], hosts: [a.test]", "paths: [/public]", true),
+        ("paths: [/a, /b]", "paths: [/b]", true),
+        ("paths: ['/a/{x}']", "paths: ['/{y}/b']", true),
+        ("paths: ['/{x}/{y}']", "paths: ['/a/{*r}']", true),
+        // The open route gets these requests whatever the conditions are.
+        ("paths: ['/a/{*r}']", "paths: [/a/b]", false),
+        ("paths: [/a]", "paths: ['/{*r}'], match: { scheme: https }", true),
+        ("paths: [/a]", "paths: [/a], match: { query: { v: b } }", false),
+    ] {
+        let protected = format!("routes: {{ a: {{ {protected}, upstream: u, match: {{ query: {{ v: a }} }} }} }}");
+        let open = format!("routes: {{ b: {{ {open}, upstream: u, authenticate: [none] }} }}");
+        let found = [[&*protected, &*open], [&*open, &*protected]].map(|files| warns(&files, "without a credential"));
+        assert_eq!(found, [is_warned; 2], "{protected} beside {open}");
+    }
+}

@@ -1,0 +1,240 @@
+//! Warns about a `*` that reads like a wildcard but is an ordinary character. It is valid in header names, paths and
+//! values, so the readers accept it, and a guard with such a name would match nothing.
+
+use super::Findings;
+use crate::{
+    ResourceFile, ResourceKind,
+    field::{FieldShape, FieldTable},
+    header_pattern,
+    kind::FILE,
+};
+use machine::resource::Kind;
+use serde_json::Value;
+
+/// From this feature level, no node is of a release that reads a pattern as an exact name.
+const PATTERNS_LEVEL: u32 = 11;
+
+/// What the texts of a field are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TextRole {
+    /// Names of headers, where a `*` at the end matches by prefix.
+    Patterns,
+    /// Texts that contain an exact name.
+    Names,
+    /// The keys of the map are exact names.
+    Keys,
+    /// Exact names in braces.
+    Template,
+    /// A map from exact names to exact values.
+    Conditions,
+    /// Path patterns.
+    Paths,
+}
+
+/// The fields that take names of headers or the like, by their table.
+///
+/// INVARIANT: no field that takes a header name is missing: `every_field_about_headers_has_a_role`.
+const ROLES: [(&str, &str, TextRole); 26] = [
+    ("all_of", "all", TextRole::Names),
+    ("cache", "vary", TextRole::Names),
+    ("cors", "expose", TextRole::Names),
+    ("cors", "headers", TextRole::Names),
+    ("cost", "reserve", TextRole::Names),
+    ("cost", "settle", TextRole::Names),
+    ("credential_header", "name", TextRole::Names),
+    ("defaults", "key_headers", TextRole::Names),
+    ("forward_auth", "copy_headers", TextRole::Patterns),
+    ("header_changes", "remove", TextRole::Patterns),
+    ("header_changes", "set", TextRole::Keys),
+    ("header_changes", "set_if_absent", TextRole::Keys),
+    ("header_value", "from", TextRole::Names),
+    ("header_value", "template", TextRole::Template),
+    ("limit", "per", TextRole::Names),
+    ("mask", "headers", TextRole::Patterns),
+    ("match", "headers", TextRole::Conditions),
+    ("match", "params", TextRole::Conditions),
+    ("match", "query", TextRole::Conditions),
+    ("respond", "headers", TextRole::Keys),
+    ("route", "authenticate", TextRole::Names),
+    ("route", "key_headers", TextRole::Names),
+    ("route", "paths", TextRole::Paths),
+    ("route", "split_by", TextRole::Names),
+    ("upstream", "balance", TextRole::Names),
+    ("upstream", "remove_headers", TextRole::Patterns),
+];
+
+/// Adds the warnings about the resources of a file, in a cluster at this feature level.
+pub(crate) fn check_wildcards(file: &ResourceFile, level: u32, findings: &mut Findings) {
+    for ((resource_kind, name), resource) in &file.resources {
+        let ResourceKind::Document(kind @ (Kind::Defaults | Kind::Upstream | Kind::Route | Kind::Limit)) =
+            resource_kind
+        else {
+            continue;
+        };
+        let Some(FieldShape::Table(table) | FieldShape::Map(&FieldShape::Table(table))) =
+            FILE.find(resource_kind.section()).map(|section| section.shape)
+        else {
+            continue;
+        };
+        let json = resource.json();
+        if json.contains('*')
+            && let Ok(document) = serde_json::from_str(&json)
+        {
+            visit(&FieldShape::Table(table), &document, "", &mut |field, role, value| {
+                role.warnings(value, level)
+                    .into_iter()
+                    .for_each(|message| findings.warning(*kind, name, field, message));
+            });
+        }
+    }
+}
+
+/// Calls `found` for each field at or below `path` that has a role.
+fn visit(shape: &FieldShape, value: &Value, path: &str, found: &mut dyn FnMut(&str, TextRole, &Value)) {
+    match (shape, value) {
+        (FieldShape::List(item), Value::Array(items)) => {
+            items.iter().enumerate().for_each(|(index, one)| visit(item, one, &format!("{path}[{index}]"), found));
+        }
+        (FieldShape::Map(item), Value::Object(map)) => {
+            map.iter().for_each(|(key, one)| visit(item, one, &format!("{path}.{key}"), found));
+        }
+        (FieldShape::Either(shapes), _) => shapes.iter().for_each(|shape| visit(shape, value, path, found)),
+        (FieldShape::Table(table), Value::Object(map)) => {
+            for (field, value) in map.iter().filter_map(|(key, value)| Some((table.find(key)?, value))) {
+                let path = if path.is_empty() { field.name.to_owned() } else { format!("{path}.{}", field.name) };
+                if let Some(role) = role_of(table, field.name) {
+                    found(&path, role, value);
+                }
+                visit(&field.shape, value, &path, found);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn role_of(table: &FieldTable, field: &str) -> Option<TextRole> {
+    ROLES.iter().find(|(of, name, _)| *of == table.name && *name == field).map(|(.., role)| *role)
+}
+
+impl TextRole {
+    fn warnings(self, value: &Value, level: u32) -> Vec<String> {
+        const EXACT: &str = "this field takes exact names";
+        let literal = |text: &str, remedy: &str| {
+            text.contains('*')
+                .then(|| format!("the `*` in {text:?} is not a wildcard and matches only itself: {remedy}"))
+        };
+        let entries = || value.as_object().into_iter().flatten();
+        let keys = entries().filter_map(|(key, _)| literal(key, EXACT));
+        let of_pattern = |text: &str| {
+            match header_pattern::prefix(text) {
+            None => literal(text, "write it once, at the end of a prefix, as in X-Debug-*"),
+            Some(_) => (level < PATTERNS_LEVEL).then(|| {
+                format!(
+                    "on nodes of release 0.2 and earlier, {text:?} matches only a header of exactly this name: list the \
+                     names too, until `quoratectl cluster finalize-upgrade` has run"
+                )
+            }),
+        }
+        };
+        match self {
+            Self::Patterns => texts(value).filter_map(of_pattern).collect(),
+            Self::Names => texts(value).filter_map(|text| literal(text, EXACT)).collect(),
+            Self::Keys => keys.collect(),
+            Self::Template => {
+                let braced =
+                    texts(value).flat_map(|text| text.split('{').skip(1)).filter_map(|rest| rest.split_once('}'));
+                braced.filter(|(name, _)| name.contains(':')).filter_map(|(name, _)| literal(name, EXACT)).collect()
+            }
+            Self::Conditions => {
+                // `Accept: */*` is a usual value.
+                let values = entries().flat_map(|(_, test)| texts(test)).filter(|text| *text != "*/*");
+                keys.chain(values.filter_map(|text| literal(text, "use `regex` or `present`"))).collect()
+            }
+            Self::Paths => {
+                let starred = texts(value).filter(|text| text.matches('*').count() > text.matches("{*").count());
+                starred.filter_map(|text| literal(text, "write {name} for one segment, {*name} for the rest")).collect()
+            }
+        }
+    }
+}
+
+/// A string, or the strings of a list.
+fn texts(value: &Value) -> impl Iterator<Item = &str> {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().filter_map(Value::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    fn takes_text(shape: &FieldShape) -> bool {
+        match shape {
+            FieldShape::Text | FieldShape::Suggested(_) | FieldShape::Map(_) => true,
+            FieldShape::List(item) => takes_text(item),
+            FieldShape::Either(shapes) => shapes.iter().any(takes_text),
+            _ => false,
+        }
+    }
+
+    #[test]
+    fn every_field_about_headers_has_a_role() {
+        let mut unknown: BTreeSet<_> = ROLES.iter().map(|(table, field, _)| (*table, *field)).collect();
+        for table in crate::field::tables() {
+            for field in table.fields {
+                let is_listed = unknown.remove(&(table.name, field.name));
+                let text = format!("{} {}", field.name, field.description).to_lowercase();
+                let is_about_headers = text.contains("header") && takes_text(&field.shape);
+                assert!(is_listed || !is_about_headers, "add {}.{} to ROLES", table.name, field.name);
+            }
+        }
+        assert!(unknown.is_empty(), "no such fields: {unknown:?}");
+    }
+
+    /// A file in which the field holds `NAME`.
+    fn example(table: &str, field: &str) -> String {
+        let route = |options: &str| format!("routes: {{ r: {{ paths: ['/{{id}}'], upstream: u, {options} }} }}");
+        let upstream = |options: &str| format!("upstreams: {{ u: {{ targets: ['http://a'], {options} }} }}");
+        let rules = |rules: &str| route(&format!("headers: {{ request: {{ {rules} }} }}"));
+        match (table, field) {
+            ("all_of", _) => route("authenticate: { all: [api_key, 'token in NAME'] }"),
+            ("cache", _) => route("cache: { vary: ['NAME'] }"),
+            ("cors", _) => route(&format!("cors: {{ origins: ['*'], {field}: ['NAME'] }}")),
+            ("cost", "reserve") => route("limits: [l], cost: { reserve: 'header:NAME or 1' }"),
+            ("cost", _) => route("limits: [l], cost: { reserve: 1, settle: 'header:NAME' }"),
+            ("credential_header", _) => upstream("credentials: { header: { name: 'NAME', value: 'env:A' } }"),
+            ("defaults", _) => "defaults: { key_headers: ['NAME'] }".to_owned(),
+            ("forward_auth", _) => route("forward_auth: { upstream: u, copy_headers: ['NAME'] }"),
+            ("header_changes", "remove") => rules("remove: ['NAME']"),
+            ("header_changes", _) => rules(&format!("{field}: {{ 'NAME': '*' }}")),
+            ("header_value", "from") => rules("set: { A: { from: 'header:NAME' } }"),
+            ("header_value", _) => rules("set: { A: { template: '* {header:NAME}' } }"),
+            ("limit", _) => "limits: { l: { rate: 1/s, per: 'header:NAME', scope: node } }".to_owned(),
+            ("mask", _) => route("mask: [{ headers: ['NAME'] }]"),
+            ("match", "params") => route("match: { params: { id: 'NAME' } }"),
+            ("match", _) => route(&format!("match: {{ {field}: {{ 'NAME': {{ regex: 'a*' }} }} }}")),
+            ("respond", _) => route("").replace("upstream: u,", "respond: { headers: { 'NAME': '*' } }"),
+            ("route", "authenticate") => route("authenticate: ['token in NAME']"),
+            ("route", "key_headers") => route("key_headers: ['NAME']"),
+            ("route", "paths") => route("").replace("{id}", "NAME/{*rest}"),
+            ("route", _) => route("split_by: 'header:NAME'").replace("upstream: u", "split: { u: 1, v: 1 }"),
+            ("upstream", "balance") => upstream("balance: 'hash:header:NAME'"),
+            _ => upstream(&format!("{field}: ['NAME']")),
+        }
+    }
+
+    #[test]
+    fn a_star_matches_by_prefix_or_gets_a_warning() {
+        for (table, field, role) in ROLES {
+            let warnings = |name: &str, level| {
+                let text = example(table, field).replace("NAME", name);
+                let mut findings = Findings::default();
+                check_wildcards(&crate::parse("f", &text).expect(&text), level, &mut findings);
+                assert!(findings.warnings.iter().all(|warning| warning.field.ends_with(field)), "{text}");
+                findings.warnings.len()
+            };
+            let found = [warnings("X-A", 0), warnings("X-*-A", 15), warnings("X-A-*", 10), warnings("X-A-*", 15)];
+            assert_eq!(found, [0, 1, 1, usize::from(role != TextRole::Patterns)], "{table}.{field}");
+        }
+    }
+}
