@@ -64,7 +64,12 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
             ran?;
         }
         NodeCommand::Check(options) => match check::check(&options.file, clock) {
-            Ok(checked) => print(&format!("{}: {checked}\n", options.file.display()))?,
+            Ok(checked) => {
+                print(&format!("{}: {checked}\n", options.file.display()))?;
+                if let check::Checked::Resources { warnings, .. } = checked {
+                    warnings.iter().try_for_each(|warning| writeln!(std::io::stderr(), "warning: {warning}"))?;
+                }
+            }
             Err(wrong) => anyhow::bail!("{wrong}"),
         },
         NodeCommand::Schema => print(&resources::json_schema())?,

@@ -114,6 +114,7 @@ impl DocumentReader<'_> {
 
     /// Reads one resource, from a file or a stored document.
     pub fn resource(&mut self, resource_kind: ResourceKind, node: &YamlNode, path: &Path<'_>) -> Option<Resource> {
+        self.reject_bare_value(resource_kind, node, path)?;
         match resource_kind {
             ResourceKind::Consumer => self.consumer(node, path).map(Resource::Consumer),
             ResourceKind::Document(Kind::Defaults) => self.defaults(node, path).map(Resource::Defaults),

@@ -26,6 +26,7 @@ pub mod resource_set;
 pub mod route;
 mod rule;
 pub mod subject;
+pub mod suggestion;
 pub mod table;
 pub mod tree;
 

@@ -141,14 +141,7 @@ impl ResourceFile {
     #[must_use]
     pub fn policy_errors(&self) -> Vec<Diagnostic> {
         let kind = ResourceKind::Document(machine::resource::Kind::Policy);
-        let documents: Vec<(&Name, &str)> = self
-            .resources
-            .iter()
-            .filter_map(|((_, name), resource)| match resource {
-                Resource::Policy(text) => Some((name, &**text)),
-                _ => None,
-            })
-            .collect();
+        let documents = self.policy_texts();
         let read = documents.iter().zip(Policy::read_all(&documents));
         let wrong = read.filter_map(|((name, _), policy)| Some((name, policy.err()?)));
         let mut errors = Vec::new();
@@ -156,6 +149,15 @@ impl ResourceFile {
             errors.extend(faults.into_iter().map(|fault| self.place(kind, name, "", fault.offset, fault.message)));
         }
         errors
+    }
+
+    /// The name and text of each policy.
+    pub(crate) fn policy_texts(&self) -> Vec<(&Name, &str)> {
+        let texts = self.resources.iter().filter_map(|((_, name), resource)| match resource {
+            Resource::Policy(text) => Some((name, &**text)),
+            _ => None,
+        });
+        texts.collect()
     }
 
     /// The name to use in messages about all files together.

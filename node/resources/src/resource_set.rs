@@ -23,11 +23,12 @@ pub(crate) use wildcards::check_wildcards;
 use super::{
     ResourceKind,
     document::{
-        CertificateDocument, Credentials, Method, OWN_KEYS, PolicyMode, RequestValidation, Resource, Route,
-        SecretReference, SuspensionDocument, ValidationMode,
+        CertificateDocument, Credentials, Method, OWN_KEYS, RequestValidation, Resource, Route, SecretReference,
+        SuspensionDocument, ValidationMode,
     },
     is_internal_secret,
     read::{DocumentReader, Path},
+    suggestion::policy_remedy,
     table::RouteTable,
     tree,
 };
@@ -488,14 +489,17 @@ impl ResourceSet {
         }
         self.check_forbids(&forbids, callers, findings);
         for (name, route) in self.routes() {
-            let is_judged = route.policies == PolicyMode::On && !route.authenticate.is_open();
+            let is_judged = route.needs_permit();
             if is_judged && !permits.iter().any(|scope| scope.includes(name)) && !self.has_indexed_permit(name, callers)
             {
                 findings.warning(
                     Kind::Route,
                     name,
                     "",
-                    "no policy permits requests to this route: every request will be rejected (403)".to_owned(),
+                    format!(
+                        "no policy permits requests to this route: every request will be rejected (403); {}",
+                        policy_remedy(name)
+                    ),
                 );
             }
         }

@@ -456,7 +456,7 @@ impl DocumentReader<'_> {
     }
 
     fn route_limits(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<Name>> {
-        let limits = self.list(node, path, Self::name)?;
+        let limits = self.limit_names(node, path)?;
         self.reject_duplicates(node, path, &limits, |name| format!("the limit {name:?}"));
         if limits.len() > ROUTE_LIMITS_MAX {
             let count = limits.len();

@@ -13,8 +13,13 @@ pub enum Checked {
     NodeSettings,
     /// Node settings with firewall rules, and a summary of which rules are evaluated.
     WithFirewallRules(String),
-    /// A resource file with this many resources.
-    Resources(usize),
+    /// A resource file.
+    Resources {
+        /// The number of its resources.
+        count: usize,
+        /// Its likely mistakes: one line each, with its location.
+        warnings: Vec<String>,
+    },
 }
 
 /// The errors in a file: one line each, with its location.
@@ -26,7 +31,7 @@ impl fmt::Display for Checked {
         match self {
             Self::NodeSettings => f.write_str("valid node settings"),
             Self::WithFirewallRules(rules) => write!(f, "valid node settings\n{rules}"),
-            Self::Resources(count) => write!(f, "a valid resource file with {count} resources"),
+            Self::Resources { count, .. } => write!(f, "a valid resource file with {count} resources"),
         }
     }
 }
@@ -94,7 +99,13 @@ fn check_resources(file: &Path, text: &str) -> Result<Checked, FileErrors> {
     let resources =
         resources::parse_all([(name.as_str(), text)], |_, path| attached::read(file, path)).map_err(errors)?;
     let places = resources.policy_errors();
-    if places.is_empty() { Ok(Checked::Resources(resources.len())) } else { Err(errors(places)) }
+    if !places.is_empty() {
+        return Err(errors(places));
+    }
+    Ok(Checked::Resources {
+        count: resources.len(),
+        warnings: resources.unpermitted_routes().iter().map(line).collect(),
+    })
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "fits map_err")]

@@ -6,7 +6,7 @@ forbid (principal, action, resource is Route)
 when { resource.open && !(resource.attributes has public) };
 
 @id("no-policies")
-@message("every identified caller may use it: leave policies on, and permit those who need it")
+@message("the route admits every identified caller: turn `policies` on, and permit the callers that need it")
 forbid (principal, action, resource is Route)
 when { !resource.open && !resource.policies };
 
@@ -16,12 +16,12 @@ forbid (principal, action, resource is Route)
 when { resource.limits.isEmpty() && !resource.upstreams.isEmpty() };
 
 @id("sensitive-unmasked")
-@message("it has the attribute sensitive and shows its answers as they are: add a mask")
+@message("the route has the attribute `sensitive`, but does not mask its responses: add a `mask`")
 forbid (principal, action, resource is Route)
 when { resource.attributes has sensitive && resource.masks == 0 };
 
 @id("plain-upstream")
-@message("requests and answers travel without TLS: use https in its targets")
+@message("the upstream is reached without TLS: use https in its targets")
 forbid (principal, action, resource is Upstream)
 when { resource.plain };
 
@@ -32,6 +32,6 @@ when { resource.plain };
 
 @id("endless-key")
 @severity("warning")
-@message("it is good until it is revoked: make a new one with --expires, or rotate it")
+@message("the key never expires: create a new one with --expires, or rotate it")
 forbid (principal, action, resource is Key)
 when { !resource.ends };

@@ -279,7 +279,7 @@ impl DocumentReader<'_> {
         let before = self.places.len();
         let rule = self.rule(&fields, node, path);
         if fields.get("per").is_none() {
-            let message = format!("is missing: name what the limit counts by: {WHAT_PER}, or a list of them");
+            let message = format!("is missing: add `per: consumer`; a limit counts by {WHAT_PER}, or a list of them");
             self.wrong(node.position, &Path::Key(path, "per"), message);
         }
         let per = self.field(&fields, path, "per", Self::per);

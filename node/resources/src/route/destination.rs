@@ -133,7 +133,7 @@ impl DocumentReader<'_> {
                     Some(Destination::Usage(limits))
                 })
             }
-            _ => self.required(fields, node, path, "upstream", Self::name).map(Destination::Upstream),
+            _ => self.required(fields, node, path, "upstream", Self::upstream_name).map(Destination::Upstream),
         }
     }
 }

@@ -76,7 +76,7 @@ impl DocumentReader<'_> {
     /// `forward_auth: { upstream: checker, path: /check, copy_headers: [X-Tenant] }`
     pub(crate) fn forward_auth(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<ForwardAuth> {
         let fields = self.fields(node, path, &FORWARD_AUTH)?;
-        let upstream = self.required(&fields, node, path, "upstream", Self::name);
+        let upstream = self.required(&fields, node, path, "upstream", Self::upstream_name);
         let requested = self.field(&fields, path, "path", |reader, node, path| reader.parsed(node, path, check_path));
         let copy_headers = self.field(&fields, path, "copy_headers", |reader, node, path| {
             let names = reader

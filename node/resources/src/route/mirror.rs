@@ -33,7 +33,7 @@ impl DocumentReader<'_> {
     /// `mirror: { upstream: orders-next, percent: 10 }`
     pub(crate) fn mirror(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<MirrorTo> {
         let fields = self.fields(node, path, &MIRROR)?;
-        let upstream = self.required(&fields, node, path, "upstream", Self::name);
+        let upstream = self.required(&fields, node, path, "upstream", Self::upstream_name);
         let percent = self.field(&fields, path, "percent", |reader, node, path| reader.number(node, path, 1, 100));
         Some(MirrorTo { upstream: upstream?, percent })
     }
