@@ -120,9 +120,18 @@ pub struct Dev {
     /// Resource file to apply instead of the example configuration.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Upstream for the example configuration, instead of the echo server.
+    /// Proxy all paths to this API instead of the echo server, and require an API key for them. The example's /open
+    /// needs no key.
     #[arg(long, value_name = "URL")]
     pub upstream: Option<String>,
+    /// Limit each consumer to this many requests across all nodes, such as 100/min. The unit is s, min, hour, day, week
+    /// or month.
+    #[arg(long, value_name = "AMOUNT", conflicts_with = "config")]
+    pub limit: Option<String>,
+    /// Apply the resource file again each time it is saved. Resources that are removed from it are deleted, except
+    /// consumers.
+    #[arg(long)]
+    pub watch: bool,
     /// Do not start the echo server.
     #[arg(long)]
     pub no_echo: bool,

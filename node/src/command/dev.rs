@@ -5,17 +5,23 @@
 //! - `home`: the layout of dev's data directory.
 //! - `children`: the node processes.
 //! - `operator`: calls the cluster as its first operator.
-//! - `example`: the configuration that is applied if none is given.
+//! - `example`: the resource file that is written if none is given.
+//! - `source`: reads a resource file, and notices when it is saved.
+//! - `configure`: applies resource files, at the start and with `--watch`.
 //! - `echo`: an upstream that echoes each request.
+//! - `requests`: the `curl` commands that fit a resource file.
 //! - `ready`: the output once everything is running.
 
 mod children;
+mod configure;
 mod echo;
 mod example;
 mod home;
 mod operator;
 mod ports;
 mod ready;
+mod requests;
+mod source;
 
 use crate::{
     command_line,
@@ -24,20 +30,19 @@ use crate::{
 };
 use children::{ChildExit, Children};
 use clock::SystemClock;
+use configure::{DevConfiguration, InitialResources};
+use example::ExampleOptions;
 use home::{DevDirectory, Layout};
 use operator::DevOperator;
-use ready::ReadyFile;
-use std::{
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use ready::{ReadyFile, ReadyGuide};
+use source::ResourceSource;
+use std::{io::Write, net::SocketAddr, path::PathBuf, time::Duration};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Why dev failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DevError {
-    /// The options conflict with each other or with the existing data directory.
+    /// The options or the resource file are invalid, or conflict with the existing data directory.
     #[error("{0}")]
     Options(String),
     /// An I/O error on a file or folder.
@@ -70,6 +75,9 @@ pub enum DevError {
     /// The cluster rejected a request or did not become healthy.
     #[error("{0}")]
     Cluster(String),
+    /// No node responded in time. A write may have been applied.
+    #[error("{0}")]
+    Unreachable(String),
     /// A key or certificate error.
     #[error(transparent)]
     Pki(#[from] pki::PkiError),
@@ -99,10 +107,21 @@ pub async fn run(options: &command_line::Dev) -> Result<(), DevError> {
             "--no-echo leaves the example without an upstream: give --upstream URL or --config FILE".to_owned(),
         ));
     }
+    // Read first, so that a mistake is reported before any node starts.
+    let initial = match &options.config {
+        Some(file) => {
+            if options.upstream.is_some() {
+                warn("with --config, --upstream only turns the echo server off: the file names the upstreams");
+            }
+            let (versions, source) = ResourceSource::read(file);
+            InitialResources::File(versions, Box::new(source?))
+        }
+        None => InitialResources::Example(ExampleOptions::read(options)?),
+    };
     let (home, layout) = DevDirectory::open(options)?;
     let mut children = Children::new(&home)?;
     let ran = tokio::select! {
-        ran = serve(options, &home, layout, &mut children) => ran,
+        ran = serve(options, initial, &home, layout, &mut children) => ran,
         told = told_to_stop() => told,
     };
     if ran.is_ok() {
@@ -128,6 +147,7 @@ async fn told_to_stop() -> Result<(), DevError> {
 /// Starts everything, reports readiness, and then supervises the nodes.
 async fn serve(
     options: &command_line::Dev,
+    initial: InitialResources,
     home: &DevDirectory,
     layout: Option<Layout>,
     children: &mut Children,
@@ -155,15 +175,14 @@ async fn serve(
         begin(home, &layout, children).await?
     };
     operator.wait_until_whole(layout.nodes.len(), layout.voters(), START_TIMEOUT).await?;
-    if let Some(file) = &options.config {
-        operator.apply(file, &read(file)?).await?;
-    } else if !resumes {
-        let upstream = options.upstream.clone().or_else(|| layout.echo.map(|address| format!("http://{address}")));
-        let next = layout.echo_next.map(|address| format!("http://{address}"));
-        let text = example::resources(&upstream.unwrap_or_default(), next.as_deref());
-        operator.apply(Path::new("example.yaml"), &text).await?;
+    // Saved before the resources are applied, so that the folder can be used again if the cluster rejects them.
+    if !resumes {
+        home.save_layout(&layout)?;
     }
-    let api_key = match home.api_key()? {
+    let mut configuration = DevConfiguration::new(home, &operator)?;
+    let saved_key = home.api_key()?;
+    let current = configuration.start(initial, &layout, saved_key.is_none(), options.watch).await?;
+    let api_key = match saved_key {
         Some(api_key) => api_key,
         None => {
             let api_key = operator.create_example_key().await?;
@@ -171,17 +190,39 @@ async fn serve(
             api_key
         }
     };
-    if !resumes {
-        home.save_layout(&layout)?;
-    }
     operator.wait_until_whole(layout.nodes.len(), layout.voters(), START_TIMEOUT).await?;
 
-    let mut ready = ReadyFile::new(home, &layout, children, &api_key, options.config.is_none());
+    let source = current.as_ref().map(|current| &current.source);
+    let consumer = operator.consumer_of(ready::key_id(&api_key)).await?;
+    let guide = ReadyGuide {
+        consumer: consumer.unwrap_or_else(|| example::CONSUMER.to_owned()),
+        requests: match (source, layout.nodes.first()) {
+            _ if configuration.has_echo_example(&layout) => None,
+            (Some(source), Some(node)) => {
+                Some(requests::commands(&operator, &source.parsed, node.gateway, &api_key).await?)
+            }
+            _ => Some(String::new()),
+        },
+        file: source.map(|source| source.path.clone()),
+        written: current.as_ref().filter(|current| current.is_shown).map(|current| current.source.message.text.clone()),
+        is_watched: options.watch,
+    };
+    let mut ready = ReadyFile::new(home, &layout, children, &api_key);
+    let text = ready.text(home, &operator.status().await?, &guide);
     if let Some(file) = &options.ready_file {
         ready.write(file)?;
     }
-    say(&ready.text(home, &operator.status().await?));
-    let supervised = supervise(options, home, &layout, children, &mut ready).await;
+    say(&text);
+    let watching = async {
+        match current.filter(|_| options.watch) {
+            Some(current) => configuration.watch(&current.source.path, current.versions).await,
+            None => std::future::pending().await,
+        }
+    };
+    let supervised = tokio::select! {
+        supervised = supervise(options, home, &layout, children, &mut ready) => supervised,
+        error = watching => Err(error),
+    };
     drop((echo, echo_next));
     supervised
 }
@@ -240,7 +281,7 @@ async fn supervise(
             children.start(node)?;
             say(&format!("Node {node} was restarted (process {}).\n", children.pid(node).unwrap_or_default()));
             if let Some(file) = &options.ready_file {
-                *ready = ReadyFile::new(home, layout, children, ready.api_key(), options.config.is_none());
+                *ready = ReadyFile::new(home, layout, children, ready.api_key());
                 ready.write(file)?;
             }
         } else if children.is_empty() {
@@ -251,14 +292,13 @@ async fn supervise(
     }
 }
 
-fn read(file: &Path) -> Result<String, DevError> {
-    units::text_file::open(file, resources::TEXT_BYTES_MAX as u64)
-        .map_err(|source| DevError::File { file: file.to_owned(), source })
+/// Prints a warning. It may quote a resource file.
+fn warn(text: &str) {
+    let _ = writeln!(std::io::stderr(), "warning: {}", units::text::escaped(text));
 }
 
 /// Prints a text for the user. If standard output is closed, the text is lost and the cluster goes on.
 fn say(text: &str) {
-    use std::io::Write;
     let mut stdout = std::io::stdout().lock();
     let _ = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
 }

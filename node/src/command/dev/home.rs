@@ -2,16 +2,19 @@
 //! directory without `dev.json` was never completed.
 //!
 //! ```text
-//! dev.json      nodes and ports, written last
-//! ca.pem        what clients of the gateways and of the cluster trust
-//! api-key       the example's key
-//! context/      the operator's context
-//! gateway.pem   the HTTPS certificate of all nodes, with its key
-//! node-1/       node.toml, data/, node.log, access.log
+//! dev.json        nodes and ports, written once all nodes have joined
+//! resources.yaml  the example, for the user to edit
+//! applied.json    which resource file was applied last, and what it defined
+//! api-key         the example's key, written once a resource file is applied
+//! ca.pem          what clients of the gateways and of the cluster trust
+//! context/        the operator's context
+//! gateway.pem     the HTTPS certificate of all nodes, with its key
+//! node-1/         node.toml, data/, node.log, access.log
 //! ```
 
 use super::{
     DevError,
+    configure::AppliedFile,
     ports::{is_free, local, pick},
 };
 use crate::command_line;
@@ -70,6 +73,7 @@ pub(super) struct NodeLayout {
 
 const FORMAT: u32 = 1;
 const LAYOUT: &str = "dev.json";
+const APPLIED: &str = "applied.json";
 const API_KEY: &str = "api-key";
 const TOKEN: &str = "join-token";
 /// How long the processes of a killed dev may take to release their ports.
@@ -165,13 +169,39 @@ impl DevDirectory {
         self.path.join("ca.pem")
     }
 
+    pub(super) fn example_file(&self) -> PathBuf {
+        self.path.join("resources.yaml")
+    }
+
+    /// Whether the directory is removed on exit.
+    pub(super) const fn is_temporary(&self) -> bool {
+        self.temporary
+    }
+
+    /// Saves an example that the user has edited under a name that is not in use, and returns its path.
+    pub(super) fn keep_edited_example(&self, text: &str) -> Result<PathBuf, DevError> {
+        let mut names = (1..=u16::MAX).map(|number| self.path.join(format!("resources-edited-{number}.yaml")));
+        let full = || DevError::Options(format!("{}: delete some resources-edited-*.yaml", self.path.display()));
+        let file = names.find(|file| !file.exists()).ok_or_else(full)?;
+        write(&file, text.as_bytes(), Permissions::Readable)?;
+        Ok(file)
+    }
+
+    /// What was applied last. A new directory has no record, and neither has one of an earlier release.
+    pub(super) fn applied(&self) -> Result<AppliedFile, DevError> {
+        let file = self.path.join(APPLIED);
+        let Some(text) = read_if_present(&file)? else { return Ok(AppliedFile::default()) };
+        serde_json::from_str(&text).map_err(|error| DevError::Options(format!("{}: {error}", file.display())))
+    }
+
+    pub(super) fn save_applied(&self, applied: &AppliedFile) -> Result<(), DevError> {
+        let json = serde_json::to_vec_pretty(applied).map_err(|error| DevError::Options(error.to_string()))?;
+        Ok(write(&self.path.join(APPLIED), &json, Permissions::Readable)?)
+    }
+
     fn layout(&self) -> Result<Option<Layout>, DevError> {
         let file = self.path.join(LAYOUT);
-        let text = match std::fs::read_to_string(&file) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(DevError::File { file, source }),
-        };
+        let Some(text) = read_if_present(&file)? else { return Ok(None) };
         let layout: Layout =
             serde_json::from_str(&text).map_err(|error| DevError::Options(format!("{}: {error}", file.display())))?;
         if layout.format != FORMAT || layout.nodes.is_empty() {
@@ -187,12 +217,7 @@ impl DevDirectory {
     }
 
     pub(super) fn api_key(&self) -> Result<Option<String>, DevError> {
-        let file = self.path.join(API_KEY);
-        match std::fs::read_to_string(&file) {
-            Ok(text) => Ok(Some(text.trim().to_owned())),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(DevError::File { file, source }),
-        }
+        Ok(read_if_present(&self.path.join(API_KEY))?.map(|text| text.trim().to_owned()))
     }
 
     pub(super) fn save_api_key(&self, api_key: &str) -> Result<(), DevError> {
@@ -350,5 +375,13 @@ impl Layout {
             }
             tokio::time::sleep(PORT_PAUSE).await;
         }
+    }
+}
+
+fn read_if_present(file: &Path) -> Result<Option<String>, DevError> {
+    match std::fs::read_to_string(file) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(DevError::File { file: file.to_owned(), source }),
     }
 }

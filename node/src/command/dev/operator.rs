@@ -4,22 +4,17 @@ use super::{
     DevError, example,
     home::{DevDirectory, Layout},
 };
-use crate::attached;
 use clock::SystemClock;
 use pki::{PkiError, certificate::read_all, dial::dial_with, random, trust::client_config};
 use prost::Message;
 use proto::admin::{
-    ApplyRequest, AttachedFile, CreateJoinTokenRequest, CreateKeyRequest, ListResourcesRequest, Problem, ResourceFile,
-    StatusReply, StatusRequest, WriteOptions, cluster_client::ClusterClient, keys_client::KeysClient,
-    resources_client::ResourcesClient,
+    ApplyReply, ApplyRequest, CreateJoinTokenRequest, CreateKeyRequest, ExplainReply, ExplainRequest,
+    ListResourcesRequest, Place, Problem, ResourceFile, ResourceName, ShowKeyRequest, StatusReply, StatusRequest,
+    WriteOptions, cluster_client::ClusterClient, keys_client::KeysClient, resources_client::ResourcesClient,
 };
 use rustls::ClientConfig;
 use rustls_pki_types::{PrivateKeyDer, pem::PemObject};
-use std::{
-    cell::RefCell,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::PathBuf, time::Duration};
 use tonic::{Code, Status, transport::Channel};
 
 /// How long dialing a node may take.
@@ -60,22 +55,34 @@ impl DevOperator {
         .await
     }
 
-    /// Applies a resource file.
-    pub(super) async fn apply(&self, file: &Path, text: &str) -> Result<(), DevError> {
-        let write = Some(write()?);
-        let (name, named) = (file.display().to_string(), RefCell::new(Vec::new()));
-        // Parse only to collect the files that it refers to. The cluster reports any errors.
-        let _ = resources::parse_all([(name.as_str(), text)], |_, path| {
-            let file = attached::read(file, path)?;
-            let (name, text) = (file.name.clone(), file.text.clone());
-            named.borrow_mut().push(AttachedFile { path: path.to_owned(), name, text });
-            Ok(file)
-        });
-        let attached = named.into_inner();
+    /// Applies a resource file, and deletes other resources in the same revision.
+    pub(super) async fn apply(&self, file: &ResourceFile, delete: Vec<ResourceName>) -> Result<ApplyReply, DevError> {
+        let (write, deletions_agreed) = (Some(write()?), delete.len() as u64);
+        let request = ApplyRequest { write, files: vec![file.clone()], delete, deletions_agreed, ..Default::default() };
+        self.ask(async |channel| Ok(ResourcesClient::new(channel).apply(request.clone()).await?.into_inner())).await
+    }
+
+    /// What the gateway would do with a request.
+    pub(super) async fn explain(&self, request: ExplainRequest) -> Result<ExplainReply, DevError> {
+        self.ask(async |channel| Ok(ResourcesClient::new(channel).explain(request.clone()).await?.into_inner())).await
+    }
+
+    /// Whether any upstream has a target with this URL.
+    pub(super) async fn has_target(&self, url: &str) -> Result<bool, DevError> {
         self.ask(async |channel| {
-            let files = vec![ResourceFile { name: name.clone(), text: text.to_owned(), attached: attached.clone() }];
-            let request = ApplyRequest { write: write.clone(), files, ..ApplyRequest::default() };
-            ResourcesClient::new(channel).apply(request).await.map(drop)
+            let request = ListResourcesRequest { kind: "upstream".to_owned() };
+            let upstreams = ResourcesClient::new(channel).list(request).await?.into_inner().resources;
+            Ok(upstreams.iter().any(|upstream| upstream.json.contains(&format!("\"{url}\""))))
+        })
+        .await
+    }
+
+    /// The consumer of a key, or `None` if the key was deleted.
+    pub(super) async fn consumer_of(&self, key_id: &str) -> Result<Option<String>, DevError> {
+        self.ask(async |channel| match KeysClient::new(channel).show(ShowKeyRequest { id: key_id.to_owned() }).await {
+            Ok(key) => Ok(Some(key.into_inner().consumer)),
+            Err(status) if status.code() == Code::NotFound => Ok(None),
+            Err(status) => Err(status),
         })
         .await
     }
@@ -92,7 +99,8 @@ impl DevOperator {
             Some(consumer) => consumer.name.clone(),
             None => {
                 let text = format!("consumers:\n  {}: {{}}\n", example::CONSUMER);
-                self.apply(Path::new("consumer.yaml"), &text).await?;
+                let file = ResourceFile { name: "consumer.yaml".to_owned(), text, attached: Vec::new() };
+                self.apply(&file, Vec::new()).await?;
                 example::CONSUMER.to_owned()
             }
         };
@@ -163,7 +171,7 @@ impl DevOperator {
             }
             tokio::time::sleep(PAUSE).await;
         }
-        Err(DevError::Cluster(last))
+        Err(DevError::Unreachable(last))
     }
 }
 
@@ -179,12 +187,16 @@ fn write() -> Result<WriteOptions, DevError> {
 /// Formats an error with every location that it names.
 fn in_words(status: &Status) -> String {
     match Problem::decode(status.details()) {
-        Ok(problem) if problem.places.len() > 1 => {
-            let places = problem.places.iter().map(|place| {
-                format!("{}:{}:{}: {}: {}", place.file, place.line, place.column, place.field, place.message)
-            });
-            places.collect::<Vec<_>>().join("\n")
-        }
+        Ok(problem) if problem.places.len() > 1 => problem.places.iter().map(place_text).collect::<Vec<_>>().join("\n"),
         _ => status.message().to_owned(),
     }
+}
+
+/// An error or warning with its location, as `quorate check` prints it.
+pub(super) fn place_text(place: &Place) -> String {
+    let Place { file, line, column, field, message } = place.clone();
+    if file.is_empty() && field.is_empty() {
+        return message;
+    }
+    resources::Diagnostic { file, line, column, field, message }.to_string()
 }

@@ -3,8 +3,9 @@
 use super::{
     DevError,
     children::Children,
-    example::{CONSUMER, GUARDED_PATH, OPEN_PATH, SPLIT_PATH},
+    example::{GUARDED_PATH, OPEN_PATH, SPLIT_PATH},
     home::{DevDirectory, Layout},
+    requests::quoted,
 };
 use proto::admin::StatusReply;
 use serde::Serialize;
@@ -23,9 +24,20 @@ pub(super) struct ReadyFile {
     api_key: String,
     echo: Option<SocketAddr>,
     echo_next: Option<SocketAddr>,
-    /// Whether the example configuration, which the printed tour uses, is applied.
-    #[serde(skip)]
-    has_example: bool,
+}
+
+/// The part of the text that depends on the resources.
+pub(super) struct ReadyGuide {
+    /// The consumer of the key.
+    pub consumer: String,
+    /// The lines with requests to try. `None` for the example with its echo servers, which has a tour of its own.
+    pub requests: Option<String>,
+    /// The resource file, if one is known.
+    pub file: Option<PathBuf>,
+    /// The file's text, if dev has just written it for the user's options.
+    pub written: Option<String>,
+    /// Whether the file is applied when it is saved.
+    pub is_watched: bool,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -41,13 +53,7 @@ struct ReadyNode {
 }
 
 impl ReadyFile {
-    pub(super) fn new(
-        home: &DevDirectory,
-        layout: &Layout,
-        children: &Children,
-        api_key: &str,
-        has_example: bool,
-    ) -> Self {
+    pub(super) fn new(home: &DevDirectory, layout: &Layout, children: &Children, api_key: &str) -> Self {
         let nodes = layout
             .nodes
             .iter()
@@ -69,7 +75,6 @@ impl ReadyFile {
             api_key: api_key.to_owned(),
             echo: layout.echo,
             echo_next: layout.echo_next,
-            has_example,
         }
     }
 
@@ -84,7 +89,7 @@ impl ReadyFile {
     }
 
     /// The text for the terminal.
-    pub(super) fn text(&self, home: &DevDirectory, status: &StatusReply) -> String {
+    pub(super) fn text(&self, home: &DevDirectory, status: &StatusReply, guide: &ReadyGuide) -> String {
         let mut text = String::from("\nThe cluster is ready.\n\n");
         for node in &self.nodes {
             let leads = if status.leader == node.id { "  leads" } else { "" };
@@ -97,23 +102,35 @@ impl ReadyFile {
         if let Some(echo) = self.echo {
             let _ = writeln!(text, "  echo     http://{echo}   (the upstream: echoes each request)");
         }
-        let _ = writeln!(text, "\nSend a request to any node, with the key of {CONSUMER}:\n");
-        for node in &self.nodes {
-            let _ = writeln!(text, "  curl -H 'X-Api-Key: {}' http://{}{GUARDED_PATH}", self.api_key, node.gateway);
+        let consumer = &guide.consumer;
+        match guide.requests.as_deref() {
+            Some("") => {
+                let _ = writeln!(text, "\nThe key of {consumer} is {}", self.api_key);
+            }
+            Some(lines) => {
+                let _ =
+                    write!(text, "\nSend a request to any node. The key of {consumer} is {}\n\n{lines}", self.api_key);
+            }
+            None => {
+                let _ = writeln!(text, "\nSend a request to any node, with the key of {consumer}:\n");
+                for ReadyNode { gateway, .. } in &self.nodes {
+                    let _ = writeln!(text, "  curl -H 'X-Api-Key: {}' http://{gateway}{GUARDED_PATH}", self.api_key);
+                }
+                if let Some(ReadyNode { gateway_tls, .. }) = self.nodes.first() {
+                    let _ = writeln!(text, "  curl --cacert {} https://{gateway_tls}{OPEN_PATH}", self.ca.display());
+                }
+            }
         }
-        if let Some(first) = self.nodes.first() {
-            let _ = writeln!(text, "  curl --cacert {} https://{}{OPEN_PATH}", self.ca.display(), first.gateway_tls);
-        }
-        let ctl = format!("{} --context {}", quoratectl(), self.context.display());
-        let key_id = self.api_key.split('_').nth(1).unwrap_or_default();
+        let ctl = format!("{} --context {}", quoratectl(), quoted(&self.context.display().to_string()));
+        let key_id = key_id(&self.api_key);
         let _ = writeln!(
             text,
-            "\nAdminister it:\n\n  {ctl} cluster status\n  {ctl} keys create --consumer {CONSUMER}\n  {ctl} keys revoke {key_id}\n"
+            "\nAdminister it:\n\n  {ctl} cluster status\n  {ctl} keys create --consumer {consumer}\n  {ctl} keys revoke {key_id}\n"
         );
         if let Some(console) = self.nodes.iter().find_map(|node| node.console) {
             let _ = writeln!(text, "The web console is at http://{console}. This signs you in:\n\n  {ctl} console\n");
         }
-        if let (Some(next), Some(first)) = (self.echo_next.filter(|_| self.has_example), self.nodes.first()) {
+        if let (Some(next), Some(first)) = (self.echo_next.filter(|_| guide.requests.is_none()), self.nodes.first()) {
             let _ = writeln!(
                 text,
                 "A new release gets a fifth of {SPLIT_PATH}. Stop it for 20 seconds, and check that no request fails:\n\n\
@@ -129,9 +146,39 @@ impl ReadyFile {
                 leader.pid
             );
         }
+        guide.describe_file(&mut text, home, &ctl);
         let _ = writeln!(text, "Logs are in {}/node-*/. Ctrl-C stops the cluster.", home.path().display());
         text
     }
+}
+
+impl ReadyGuide {
+    /// Says where the resource file is, and how to change it.
+    fn describe_file(&self, text: &mut String, home: &DevDirectory, ctl: &str) {
+        let Some(file) = &self.file else { return };
+        let name = file.display().to_string();
+        match &self.written {
+            Some(written) => {
+                let lines: String = written.lines().map(|line| format!("  {line}\n")).collect();
+                let _ = writeln!(text, "This resource file is applied, and saved as {name}:\n\n{lines}");
+            }
+            None => text.push_str(&format!("The resource file is {name}.\n")),
+        }
+        if home.is_temporary() && file.starts_with(home.path()) {
+            text.push_str("It is removed on exit. To keep it, copy it and use --config FILE.\n");
+        }
+        let _ = match self.is_watched {
+            true => writeln!(text, "It is applied again each time you save it.\n"),
+            false => {
+                writeln!(text, "Apply your edits with this, or use --watch:\n\n  {ctl} apply -f {}\n", quoted(&name))
+            }
+        };
+    }
+}
+
+/// The id of an API key.
+pub(super) fn key_id(api_key: &str) -> &str {
+    api_key.split('_').nth(1).unwrap_or_default()
 }
 
 /// The command that runs `quoratectl` from the current directory.
