@@ -50,7 +50,7 @@ done
 
 install -D -m 644 deploy/debian/node.toml "$root/etc/quorate/node.toml"
 install -D -m 644 deploy/systemd/quorate.service "$root/usr/lib/systemd/system/quorate.service"
-install -m 644 docs/*.md "$doc"
+cp -r --no-preserve=mode docs/. "$doc"
 install -m 644 LICENSE "$doc/copyright"
 gzip -9n <CHANGELOG.md >"$doc/changelog.gz"
 cp -r deploy/{grafana,haproxy,nginx,prometheus} "$doc/examples"

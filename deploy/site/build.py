@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Makes a searchable site of the documentation, and fails if a link in it leads nowhere:
     deploy/site/build.py site        # the folder to make; open site/index.html
-Needs mdBook, and no network. SUMMARY.md says in which order the pages stand.
+Needs mdBook, and no network. The index, docs/README.md, says in which order the pages stand.
 """
 import html.parser, os, pathlib, re, shutil, subprocess, sys, tempfile, urllib.parse
 
@@ -9,13 +9,24 @@ REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 CONFIGURATION = REPOSITORY / "deploy/site"
 
 
+def summary():
+    """mdBook's table of contents: the sections of the index, and the link that opens each of its items."""
+    lines = ["# Summary", "", "[Quorate](README.md)", "[Index](docs/README.md)"]
+    for line in (REPOSITORY / "docs/README.md").read_text().splitlines():
+        if line.startswith("## "):
+            lines += ["", line[1:], ""]
+        elif item := re.match(r"( *- \[[^]]+\])\(([^)]+)\)", line):
+            lines.append(f"{item[1]}({os.path.normpath('docs/' + item[2])})")
+    return "\n".join(lines) + "\n"
+
+
 def lay_out(pages):
     """Puts the pages into a folder, as they lie in the repository, with the files that they link to."""
     shutil.copytree(REPOSITORY / "docs", pages / "docs")
-    shutil.copy(CONFIGURATION / "SUMMARY.md", pages)
-    for name in re.findall(r"\]\(([^)]+\.md)\)", (CONFIGURATION / "SUMMARY.md").read_text()):
+    (pages / "SUMMARY.md").write_text(summary())
+    for name in re.findall(r"\]\(([^)]+\.md)\)", summary()):
         if not (REPOSITORY / name).exists():
-            sys.exit(f"deploy/site/SUMMARY.md: there is no {name}")
+            sys.exit(f"docs/README.md: there is no {name}")
         shutil.copy(REPOSITORY / name, pages / name)
         for link in re.findall(r"\]\((?!\w+:|#)([^)#\s]+)", (REPOSITORY / name).read_text()):
             linked = pathlib.Path(os.path.normpath(REPOSITORY / pathlib.Path(name).parent / link))
@@ -62,7 +73,8 @@ with tempfile.TemporaryDirectory() as folder:
     shutil.copy(CONFIGURATION / "book.toml", folder)
     lay_out(pathlib.Path(folder) / "pages")
     subprocess.run(["mdbook", "build", folder, "--dest-dir", site], check=True)
-    # Links to the first page go by the name of its source.
-    shutil.copy(site / "index.html", site / "README.html")
+    # mdBook renames a README to index.html, but links to it go by the name of its source.
+    for renamed in (site, site / "docs"):
+        shutil.copy(renamed / "index.html", renamed / "README.html")
     found = sorted(set(broken(site)))
 sys.exit("\n".join(["Links that lead nowhere:", *found]) if found else 0)

@@ -75,12 +75,41 @@ fn the_documentation_is_a_site_without_broken_links() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/site/build.py");
     let built = Command::new(script).arg(site.path()).env("PATH", programs::search_path()).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    // The site must contain every Markdown page in `docs`.
-    for page in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")).unwrap() {
-        let page = page.unwrap().path();
-        if page.extension().is_some_and(|extension| extension == "md") {
-            let html = site.path().join("docs").join(page.with_extension("html").file_name().unwrap());
-            assert!(html.exists(), "deploy/site/SUMMARY.md does not name {}", page.display());
+    for page in pages("") {
+        let html = site.path().join("docs").join(&page).with_extension("html");
+        assert!(html.exists(), "the site lacks docs/{page}");
+    }
+}
+
+#[test]
+fn the_index_describes_every_page_once() {
+    let index = page("README.md");
+    let items = index.lines().filter_map(|line| line.trim_start().strip_prefix("- ["));
+    let mut listed = Vec::new();
+    for item in items {
+        let (link, description) = item.split_once("): ").unwrap_or_else(|| panic!("no description: {item}"));
+        assert!(description.ends_with('.'), "a description is one line: {item}");
+        listed.push(link.split_once("](").expect("a link").1.to_owned());
+    }
+    let mut expected = pages("");
+    expected.retain(|page| page != "README.md");
+    expected.extend(["../ARCHITECTURE.md", "../CHANGELOG.md"].map(str::to_owned));
+    let missing: Vec<_> = expected.iter().filter(|page| !listed.contains(page)).collect();
+    assert!(missing.is_empty(), "add a line to docs/README.md for each of {missing:?}");
+    assert_eq!(listed.len(), expected.len(), "docs/README.md lists a page twice, or one that does not exist");
+}
+
+/// The Markdown files in and below a folder of `docs`, by their paths from `docs`.
+fn pages(folder: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(folder)).unwrap() {
+        let entry = entry.unwrap();
+        let name = format!("{folder}{}", entry.file_name().to_string_lossy());
+        if entry.path().is_dir() {
+            found.extend(pages(&format!("{name}/")));
+        } else if name.ends_with(".md") {
+            found.push(name);
         }
     }
+    found
 }

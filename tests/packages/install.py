@@ -46,6 +46,9 @@ def packages(folder):
     run(REPOSITORY / "deploy/debian/build.sh", PROGRAMS, folder, env=os.environ | {"COMPRESSION": "none"})
     [package] = folder.glob("*.deb")
     run("dpkg-deb", "--raw-extract", package, folder / "next")
+    manual = [file.relative_to(REPOSITORY / "docs") for file in (REPOSITORY / "docs").rglob("*")]
+    missing = [name for name in manual if not (folder / "next/usr/share/doc/quorate" / name).exists()]
+    assert not missing, f"the package lacks {missing}"
     control = folder / "next/DEBIAN/control"
     control.write_text(control.read_text().replace("\nVersion: 0.2.0\n", "\nVersion: 0.3.0\n"))
     with (folder / "next/etc/quorate/node.toml").open("a") as settings:
