@@ -31,7 +31,7 @@ fn the_readme_puts_a_key_and_a_limit_before_an_api() {
         let response = dev.client(2).send(get("/any/path?a=1").key(dev.key())).ok();
         assert_eq!(response.header("ratelimit-policy"), Some("\"plan\";q=100;w=60"));
         assert_eq!(upstream.seen().last().unwrap().target, "/any/path?a=1");
-        assert!(run_curl_commands(&text).is_none_or(|count| count > 0), "{text}");
+        assert!(run_curl_commands(&text).is_none_or(|count| count == 1), "{text}");
         // Up to 200 are admitted if a minute ends in between.
         let is_rejected = |sent: u64| dev.client(sent % 3 + 1).send(get("/get").key(dev.key())).status == 429;
         let admitted = (0..=200).position(is_rejected).expect("a 429");

@@ -199,7 +199,8 @@ async fn serve(
         requests: match (source, layout.nodes.first()) {
             _ if configuration.has_echo_example(&layout) => None,
             (Some(source), Some(node)) => {
-                Some(requests::commands(&operator, &source.parsed, node.gateway, &api_key).await?)
+                let skipped = configuration.unprinted_routes();
+                Some(requests::commands(&operator, &source.parsed, skipped, node.gateway, &api_key).await?)
             }
             _ => Some(String::new()),
         },

@@ -28,6 +28,7 @@ struct SampleRequest {
 pub(super) async fn commands(
     operator: &DevOperator,
     file: &ResourceFile,
+    skipped: &[&str],
     gateway: SocketAddr,
     key: &str,
 ) -> Result<String, DevError> {
@@ -36,7 +37,7 @@ pub(super) async fn commands(
         _ => None,
     });
     let routes = file.resources.iter().filter_map(|((_, name), resource)| match resource {
-        Resource::Route(route) => Some((name, route)),
+        Resource::Route(route) if !skipped.contains(&name.as_str()) => Some((name, route)),
         _ => None,
     });
     let (mut admitted, mut others) = (Vec::new(), Vec::new());
