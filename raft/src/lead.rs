@@ -179,6 +179,8 @@ impl Node {
         if !stays() {
             return None;
         }
+        // This node is one of the majority that confirms the lease, so its vote must tell a successor of it.
+        self.horizon.adopt(leader_state.lease_us()).await.ok()?;
         // Then get the read index, confirmed by a quorum round that starts after the report arrived.
         let read_index = self.shared_read_index(leader_state).await?;
         // Grant nothing once this leadership has ended: the next leader only assumes grants made up to its own start.

@@ -47,6 +47,7 @@ mod handle;
 mod holdings;
 mod inspect;
 mod lead;
+mod lease_horizon;
 mod maintenance;
 mod majority;
 mod membership;
@@ -72,6 +73,7 @@ pub use handle::{
 };
 pub use holdings::{HeldTokens, Holdings};
 pub use inspect::{InspectError, Inspected, InspectedMember, audit_log, inspect};
+pub use lease_horizon::{HORIZON_HEADER, LEASE_HEADER};
 pub use majority::NoMajority;
 pub use migration::Migration;
 pub use offline::Recovered;

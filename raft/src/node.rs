@@ -1,6 +1,8 @@
 //! A running member: its state, its tasks, startup and shutdown. Requests are served in `forward` (through any node),
 //! `lead` (on the leader) and here (about this node).
 
+mod opened;
+
 use crate::{
     adapt::{
         engine::{Engine, RaftStatus, WriteError},
@@ -18,6 +20,7 @@ use crate::{
     environment::Environment,
     handle::{AuditPage, Fence, ProposeError, Services},
     lead::LeaseGrant,
+    lease_horizon::LeaseHorizon,
     maintenance, membership,
     peers::Peers,
     publish,
@@ -28,7 +31,7 @@ use crate::{
         report,
         server::LeaderService,
     },
-    start::{Folders, ShownCertificate, Start, StartError},
+    start::{ShownCertificate, Start, StartError},
     state_store::{StateStore, StateStoreError},
     status::{LocalStatus, RaftRole, SessionStatus},
     tenancies,
@@ -37,7 +40,6 @@ use crate::{
 };
 use ::session::lease::{Lease, LeaseKeeper};
 use allowances::{AllowanceCaps, Allowances, Clock, inject_bug};
-use futures::{FutureExt, future::BoxFuture};
 use imbl::OrdMap;
 use machine::{
     Actor, At, Command, Outcome, ProposalRejection, RequestId, View, Wall,
@@ -47,6 +49,7 @@ use machine::{
     history::PastRegistry,
     member::{MemberSpec, NodeId},
 };
+use opened::{Opened, open};
 use std::{
     collections::BTreeMap,
     hash::{BuildHasher, RandomState},
@@ -84,6 +87,7 @@ pub(crate) struct Node {
     /// The lease that workers check before admitting a request. `lease_keeper` updates it.
     lease: Arc<Lease>,
     lease_keeper: Arc<Mutex<LeaseKeeper>>,
+    pub(crate) horizon: Arc<LeaseHorizon>,
     allowances: Arc<Allowances>,
     request_queue: RequestQueue,
     leader_state: watch::Sender<Option<Arc<LeaderState>>>,
@@ -126,6 +130,9 @@ impl Node {
         let opened = environment.blocking().run(move || open(&opened, &on, expect_data)).await;
         let opened = opened.map_err(|error| StartError::Disk(error.to_string()))??;
         let Opened { log, stepping, state_store, applied } = opened;
+        let (of, on, own, by) = (folders.clone(), environment.clone(), timing.clone(), Arc::clone(&clock));
+        let horizon = environment.blocking().run(move || LeaseHorizon::open(&of, &on, &own, by)).await;
+        let horizon = Arc::new(horizon.and_then(|opened| opened).map_err(|error| StartError::Disk(error.to_string()))?);
         if let Some(stepping) = stepping {
             tokio::spawn(stepping);
         }
@@ -142,6 +149,7 @@ impl Node {
             applied: applied.clone(),
             electorate: Arc::clone(&electorate),
             followers: Followers::default(),
+            horizon: Arc::clone(&horizon),
             stall: timing.election_max,
         };
         let room = matches!(environment, Environment::System).then(|| folders.log.clone());
@@ -178,6 +186,7 @@ impl Node {
             enforced: watch::Sender::new(0),
             lease,
             lease_keeper: Arc::default(),
+            horizon,
             allowances,
             request_queue: RequestQueue::default(),
             leader_state: watch::Sender::new(None),
@@ -205,9 +214,11 @@ impl Node {
             self.engine.watch(),
             self.applied.clone(),
             heard_wall,
+            Arc::clone(&self.horizon),
             self.timing.clone(),
             Arc::clone(&self.clock),
         ));
+        tasks.spawn(Arc::clone(&self.horizon).keep());
         let (lease, keeper) = (Arc::clone(&self.lease), Arc::clone(&self.lease_keeper));
         let (allowances, mut limits) = (Arc::clone(&self.allowances), OrdMap::new());
         let id = self.id;
@@ -332,6 +343,7 @@ impl Node {
     /// Records a lease grant. `sent_us` must have been read before the report that requested it was sent.
     pub(crate) fn granted(&self, sent_us: u64, grant: LeaseGrant) {
         let LeaseGrant { mut ttl_us, mut read_index } = grant;
+        self.horizon.granted(ttl_us);
         inject_bug!(ShortLeases, ttl_us /= 8);
         inject_bug!(LeaseBeforeTheState, read_index = 0);
         lock(&self.lease_keeper).granted(&self.lease, sent_us, ttl_us, read_index);
@@ -489,7 +501,7 @@ impl Node {
     pub(crate) fn services(self: &Arc<Self>) -> Services {
         let (state_store, disk, electorate) =
             (Arc::clone(&self.state_store), Arc::clone(&self.disk), Arc::clone(&self.electorate));
-        let raft = RaftService::new(self.engine.raft(), state_store, disk, electorate);
+        let raft = RaftService::new(self.engine.raft(), state_store, disk, electorate, Arc::clone(&self.horizon));
         Services { raft: raft.server(), leader: LeaderService::new(self).server() }
     }
 
@@ -596,60 +608,6 @@ impl Node {
 /// A random number that identifies this process, drawn from the standard library's hash map keys.
 fn incarnation() -> Incarnation {
     RandomState::new().hash_one(std::process::id())
-}
-
-/// The log and state loaded from disk.
-struct Opened {
-    log: RaftLog,
-    /// The task that writes the log, if the log has no I/O thread.
-    stepping: Option<BoxFuture<'static, ()>>,
-    state_store: Arc<StateStore>,
-    applied: AppliedState,
-}
-
-/// Loads the log and the state from disk, and checks that they are consistent.
-fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Result<Opened, StartError> {
-    let settings = storage::LogSettings::default();
-    let (store, stepper) = match environment {
-        Environment::System => (storage::Log::open(&folders.log, settings).map_err(StateStoreError::from)?, None),
-        Environment::Simulated(environment) => {
-            // Small segments, because otherwise a simulation would never purge one.
-            let settings = storage::LogSettings { segment_bytes: 64 << 10, reserve_bytes: 0, ..settings };
-            let files = Arc::clone(&environment.files);
-            let (store, stepper) =
-                storage::Log::open_stepped(files, &folders.log, settings).map_err(StateStoreError::from)?;
-            (store, Some((stepper, Arc::clone(&environment.pause))))
-        }
-    };
-    if store.torn_bytes() > 0 {
-        tracing::info!(bytes = store.torn_bytes(), "an incomplete write from the last run was truncated from the log");
-    }
-    let purged = store.purged().map_or(0, |(index, _)| index);
-    let (log, stepping) = match stepper {
-        None => (RaftLog::new(store), None),
-        Some((stepper, pause)) => {
-            let (log, stepping) = RaftLog::stepped(store, stepper, pause);
-            (log, Some(stepping.boxed()))
-        }
-    };
-    let (state_store, applied) = StateStore::open(folders, environment)?;
-    let has_state = applied.last.is_some() || state_store.newest().is_some();
-    if !log.has_vote() && (has_state || expect_data) {
-        return Err(StartError::Damaged(format!(
-            "{}: the log is missing. This node may have lost votes and entries that it acknowledged: remove it from \
-             the cluster and join it again with an empty data directory",
-            folders.log.display()
-        )));
-    }
-    // openraft finds this gap only below the committed marker, which installing a snapshot does not advance.
-    if purged > state_store.newest().map_or(0, |held| held.stored.index).max(applied.index()) {
-        return Err(StartError::Damaged(format!(
-            "{}: the log begins after entry {purged}, and no readable snapshot or checkpoint reaches that entry: \
-             remove this node from the cluster and join it again with an empty data directory",
-            folders.snapshots.display()
-        )));
-    }
-    Ok(Opened { log, stepping, state_store: Arc::new(state_store), applied })
 }
 
 /// Updates the peers' addresses as the registry and Raft's membership change.

@@ -4,6 +4,7 @@
 //! LOCK         locked while a process runs here; holds its pid
 //! VERSION      the format of this map
 //! node.json    who this node is (written by the node)
+//! lease-us-N   empty; a lease of N microseconds may be out (written by consensus)
 //! log/         the write-ahead log: the truth
 //! checkpoint/  the applied state in sled: may be deleted while the node is stopped
 //! snapshots/   whole states in files

@@ -62,6 +62,13 @@ impl LeaseTable {
         Self::with_wait(ttl_us, with_drift(ttl_us), now_us, members)
     }
 
+    /// Like `elected`, if the leases of earlier leaders may last for `earlier_us` more. A lease that outlasts this
+    /// leader's own is recorded as a grant in the future, so no grant of this leader shortens the wait for it.
+    pub fn succeeding(ttl_us: u64, earlier_us: u64, now_us: u64, members: impl IntoIterator<Item = NodeId>) -> Self {
+        let longer_us = with_drift(earlier_us).saturating_sub(with_drift(ttl_us));
+        Self::elected(ttl_us, now_us.saturating_add(longer_us), members)
+    }
+
     /// Like `elected` with a different wait, for simulations that show why the margin is needed.
     pub fn with_wait(ttl_us: u64, wait_us: u64, now_us: u64, members: impl IntoIterator<Item = NodeId>) -> Self {
         let granted = MemberLease { granted_us: Some(now_us), enforced: 0, assumed_us: Some(now_us) };
@@ -193,6 +200,17 @@ mod tests {
         assert!(fence.poll(&leases, with_drift(TTL)));
         let states: Vec<_> = fence.states().collect();
         assert_eq!(states, [(1, Some(Fenced::Applied)), (2, Some(Fenced::Applied)), (3, Some(Fenced::Expired))]);
+    }
+
+    #[test]
+    fn an_earlier_leaders_longer_lease_is_waited_for_despite_new_grants() {
+        let over_us = with_drift(5 * TTL);
+        let mut leases = LeaseTable::succeeding(TTL, 5 * TTL, 0, [1]);
+        leases.grant_process(1, 70, 1_000);
+        let mut fence = leases.fence(10, [1]);
+        assert!(!fence.poll(&leases, over_us - 1) && !leases.is_process_over(1, 70, over_us - 1));
+        assert!(fence.poll(&leases, over_us) && leases.is_process_over(1, 70, over_us));
+        assert_eq!(LeaseTable::succeeding(TTL, TTL / 2, 0, [1]).over_us(1), Some(with_drift(TTL)));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use openraft::raft::{AppendEntriesRequest, AppendResult};
 use proto::peer::{Message, raft_client::RaftClient};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, transport::Channel};
+use tonic::{Extensions, Request, Status, metadata::MetadataMap, transport::Channel};
 
 /// An append call without a request in flight.
 pub(super) struct HeartbeatStream {
@@ -28,9 +28,10 @@ pub(super) struct HeartbeatStream {
 
 impl HeartbeatStream {
     /// Prepares the call. It starts with the first heartbeat, which therefore needs no additional round trip.
-    pub(super) fn new(mut client: RaftClient<Channel>) -> Self {
+    pub(super) fn new(mut client: RaftClient<Channel>, metadata: MetadataMap) -> Self {
         let (requests, queued) = mpsc::channel(1);
-        let call = async move { client.append(ReceiverStream::new(queued)).await.map(tonic::Response::into_inner) };
+        let request = Request::from_parts(metadata, Extensions::new(), ReceiverStream::new(queued));
+        let call = async move { client.append(request).await.map(tonic::Response::into_inner) };
         Self { requests, responses: call.try_flatten_stream().boxed() }
     }
 

@@ -15,6 +15,7 @@ use crate::{
         form::{SnapshotHeadForm, TransferForm, TransferredForm, VoteForm, VoteReplyForm, VoteRequestForm},
     },
     electorate::Electorate,
+    lease_horizon::{HORIZON_HEADER, LeaseHorizon, span_in},
     peers::{Link, Peers},
     state_store::{CurrentSnapshot, IncomingSnapshot, StateStore},
     types::{LeaderId, Membership, Peer, TypeConfig, Vote, lock},
@@ -46,7 +47,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Code, Extensions, Request, Response, Status, transport::Channel};
 
 /// Maximum message size of the peer protocol. Any single log entry fits, and a batch of several entries stays below it
 /// too.
@@ -75,6 +76,8 @@ pub(crate) struct Network {
     pub(crate) electorate: Arc<Electorate>,
     /// Tracks which peers accept this node as their leader.
     pub(crate) followers: Followers,
+    /// Sent with append streams, and extended by votes.
+    pub(crate) horizon: Arc<LeaseHorizon>,
     /// An append stream fails if a request gets no response for this long.
     pub(crate) stall: Duration,
 }
@@ -91,6 +94,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             applied: self.applied.clone(),
             electorate: Arc::clone(&self.electorate),
             followers: self.followers.clone(),
+            horizon: Arc::clone(&self.horizon),
             stall: self.stall,
             is_for_heartbeats: false,
             heartbeats: Mutex::new(None),
@@ -111,6 +115,7 @@ pub(crate) struct PeerClient {
     applied: watch::Receiver<Arc<AppliedState>>,
     electorate: Arc<Electorate>,
     followers: Followers,
+    horizon: Arc<LeaseHorizon>,
     stall: Duration,
     /// Whether openraft sends only heartbeats through this client, one at a time.
     is_for_heartbeats: bool,
@@ -139,9 +144,9 @@ impl PeerClient {
         action: RPCTypes,
         option: &RPCOption,
         call: impl FnOnce(RaftClient<Channel>) -> F,
-    ) -> Result<Bytes, RpcFailure>
+    ) -> Result<Response<Message>, RpcFailure>
     where
-        F: Future<Output = Result<tonic::Response<Message>, Status>>,
+        F: Future<Output = Result<Response<Message>, Status>>,
     {
         let within = option.soft_ttl();
         let exchange = async {
@@ -149,7 +154,7 @@ impl PeerClient {
             call(client).await.map_err(|status| failure(&self.peers, &link, &status))
         };
         match tokio::time::timeout(within, exchange).await {
-            Ok(answer) => Ok(answer?.into_inner().body),
+            Ok(answer) => answer,
             Err(_) => Err(self.timed_out(action, within)),
         }
     }
@@ -162,8 +167,13 @@ impl PeerClient {
     ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
         let body = codec::encode(&VoteRequestForm::new(request, preliminary)).map_err(garbled)?;
         let answer = self.ask(RPCTypes::Vote, option, |mut client| async move { client.vote(Message { body }).await });
-        let form: VoteReplyForm = codec::decode(&answer.await?).map_err(garbled)?;
+        let answer = answer.await?;
+        let form: VoteReplyForm = codec::decode(&answer.get_ref().body).map_err(garbled)?;
         self.check_answer(form.vote)?;
+        // The vote counts only once this node knows of the leases that the voter has confirmed.
+        if let Some(span_us) = span_in(answer.metadata(), HORIZON_HEADER).filter(|_| form.granted && !preliminary) {
+            self.horizon.adopt(span_us).await.map_err(|error| Unreachable::new(&error))?;
+        }
         Ok(form.into())
     }
 
@@ -213,7 +223,7 @@ impl PeerClient {
         let (client, link) = self.link().await?;
         let stream = match previous {
             Some((stream, on)) if on.is_same(&link) => stream,
-            _ => HeartbeatStream::new(client),
+            _ => HeartbeatStream::new(client, self.horizon.metadata()),
         };
         let exchanged = stream.exchange(&request, self.target, &self.followers).await;
         let (result, reusable) = exchanged.map_err(|end| self.stream_failure(&link, end))?;
@@ -364,6 +374,7 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
                     return Err(error);
                 }
             };
+            let requests = Request::from_parts(self.horizon.metadata(), Extensions::new(), requests);
             let answers = match tokio::time::timeout(self.stall, client.append(requests)).await {
                 Ok(Ok(answers)) => answers.into_inner(),
                 Ok(Err(status)) => return Err(failure(&self.peers, &link, &status)),
@@ -435,7 +446,7 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
         let answer = self.ask(RPCTypes::TransferLeader, &option, |mut client| async move {
             client.transfer_leader(Message { body }).await
         });
-        let form: TransferredForm = codec::decode(&answer.await?).map_err(garbled)?;
+        let form: TransferredForm = codec::decode(&answer.await?.get_ref().body).map_err(garbled)?;
         Ok(form.into())
     }
 }

@@ -12,6 +12,7 @@ use crate::{
     disk::Disk,
     electorate::{AuthenticatedNode, Electorate},
     environment::Blocking,
+    lease_horizon::{HORIZON_HEADER, LEASE_HEADER, LeaseHorizon, span_in},
     state_store::{IncomingSnapshot, StateStore},
     types::{Raft, Vote},
 };
@@ -26,7 +27,7 @@ use openraft::{
 };
 use proto::peer::{Message, SnapshotPiece, raft_server};
 use std::sync::{Arc, Mutex, PoisonError};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Extensions, Request, Response, Status, Streaming};
 
 /// The gRPC service for Raft calls from peers.
 #[derive(Clone)]
@@ -35,11 +36,18 @@ pub struct RaftService {
     state_store: Arc<StateStore>,
     disk: Arc<Disk>,
     electorate: Arc<Electorate>,
+    horizon: Arc<LeaseHorizon>,
 }
 
 impl RaftService {
-    pub(crate) fn new(raft: Raft, state_store: Arc<StateStore>, disk: Arc<Disk>, electorate: Arc<Electorate>) -> Self {
-        Self { raft, state_store, disk, electorate }
+    pub(crate) fn new(
+        raft: Raft,
+        state_store: Arc<StateStore>,
+        disk: Arc<Disk>,
+        electorate: Arc<Electorate>,
+        horizon: Arc<LeaseHorizon>,
+    ) -> Self {
+        Self { raft, state_store, disk, electorate, horizon }
     }
 
     pub(crate) fn server(self) -> raft_server::RaftServer<Self> {
@@ -83,6 +91,9 @@ impl raft_server::Raft for RaftService {
     async fn append(&self, request: Request<Streaming<Message>>) -> Result<Response<Self::AppendStream>, Status> {
         let caller = AuthenticatedNode::of(&request)?;
         self.electorate.check_caller(caller)?;
+        let (horizon, named_us) = (Arc::clone(&self.horizon), span_in(request.metadata(), LEASE_HEADER));
+        let earlier_us = span_in(request.metadata(), HORIZON_HEADER).unwrap_or(0);
+        horizon.adopt(earlier_us.max(horizon.leaders_lease_us(named_us))).await.map_err(disk)?;
         let refused = Arc::new(Mutex::new(None));
         let (noted, room, electorate) = (Arc::clone(&refused), Arc::clone(&self.disk), Arc::clone(&self.electorate));
         // openraft's request stream cannot carry errors. An invalid request ends the stream, and its error is sent
@@ -93,6 +104,10 @@ impl raft_server::Raft for RaftService {
             // votes.
             let decoded = match decoded {
                 Ok(request) if !request.entries.is_empty() && room.is_short() => Err(full()),
+                // Any response can confirm a lease. The leader's next stream stores a length that is not on disk.
+                Ok(_) if !horizon.extend(horizon.leaders_lease_us(named_us)) => {
+                    Err(Status::failed_precondition("this node must record the length of the leader's leases first"))
+                }
                 decoded => decoded,
             };
             decoded.map_err(|status| *noted.lock().unwrap_or_else(PoisonError::into_inner) = Some(status)).ok()
@@ -113,7 +128,9 @@ impl raft_server::Raft for RaftService {
         let preliminary = form.preliminary;
         let request = form.into_request(self.raft.metrics().borrow_watched().vote.leader_id().node_id);
         let answer = if preliminary { self.raft.pre_vote(request).await } else { self.raft.vote(request).await };
-        Ok(Response::new(message(&VoteReplyForm::from(&answer.map_err(stopped)?))?))
+        let reply = message(&VoteReplyForm::from(&answer.map_err(stopped)?))?;
+        // Read after the vote, from which on this node confirms no lease of an earlier leader.
+        Ok(Response::from_parts(self.horizon.metadata(), reply, Extensions::new()))
     }
 
     async fn transfer_leader(&self, request: Request<Message>) -> Result<Response<Message>, Status> {

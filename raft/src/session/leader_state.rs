@@ -5,6 +5,7 @@
 use crate::{
     adapt::engine::{LeaderTerm, RaftStatus},
     applied::AppliedState,
+    lease_horizon::LeaseHorizon,
     session::{
         rounds::QuorumRounds,
         table::{LastReport, MemberReport, MemberTable},
@@ -81,11 +82,13 @@ struct LeaderTables {
 }
 
 impl LeaderState {
-    /// Begins a leadership on this state. `heard` is the previous leader's wall clock, extrapolated to now.
+    /// Begins a leadership on this state. `heard` is the previous leader's wall clock, extrapolated to now. The leases
+    /// of earlier leaders last for at most `earlier_us` more.
     fn begin(
         leader_term: LeaderTerm,
         applied: &AppliedState,
         heard: Option<Wall>,
+        earlier_us: u64,
         timing: &Timing,
         clock: Arc<dyn Clock>,
     ) -> Self {
@@ -99,7 +102,7 @@ impl LeaderState {
         let wall = heard.map_or(last.wall, |heard| heard.max(last.wall));
         let inner = LeaderTables {
             table: MemberTable::open(now_us, timing.silence),
-            leases: LeaseTable::elected(timing.lease_us(), now_us, members),
+            leases: LeaseTable::succeeding(timing.lease_us(), earlier_us, now_us, members),
             granted_in: BTreeMap::new(),
             clock: ClusterClock::anchor(At { tick: last.tick, wall }, now_us),
             led: heard.is_some(),
@@ -342,6 +345,7 @@ pub(crate) async fn keep(
     mut standing: watch::Receiver<Arc<RaftStatus>>,
     mut applied: watch::Receiver<Arc<AppliedState>>,
     heard: impl Fn() -> Option<Wall>,
+    horizon: Arc<LeaseHorizon>,
     timing: Timing,
     clock: Arc<dyn Clock>,
 ) {
@@ -354,7 +358,8 @@ pub(crate) async fn keep(
             if held.is_some() || begins.is_some() {
                 let next = begins.map(|leader_term| {
                     tracing::info!(term = leader_term.term, "this node leads");
-                    Arc::new(LeaderState::begin(leader_term, &last, heard(), &timing, Arc::clone(&clock)))
+                    let earlier_us = horizon.left_us();
+                    Arc::new(LeaderState::begin(leader_term, &last, heard(), earlier_us, &timing, Arc::clone(&clock)))
                 });
                 if next.is_none() {
                     tracing::info!("this node is no longer the leader");

@@ -1,7 +1,7 @@
 //! The fence: a write is acknowledged when every member enforces it or can no longer hold a lease from before it.
 
 use crate::harness::{Cluster, PATIENCE, done, operator, request, token, until};
-use raft::{Fence, FenceState};
+use raft::{Fence, FenceState, Profile, Timing};
 use std::time::Duration;
 
 /// The index of the View that a node's workers have. The node reports it later, after a sync.
@@ -142,4 +142,49 @@ async fn a_fence_outlives_the_leader_that_began_it() {
     }
     // On a slow machine the node's lease may have expired before the gate was opened.
     assert_ne!(state(&written.fence, slow), FenceState::Pending, "{written:?}");
+}
+
+/// Three nodes that hold leases of `wan` from node 1, which leads. The other two have `lan`.
+async fn led_with_wan() -> Cluster {
+    let (mut cluster, ..) = three().await;
+    cluster.timing = Timing::of(Profile::Wan);
+    cluster.stop(1).await;
+    cluster.start(1).await;
+    cluster.timing = Timing::of(Profile::Lan);
+    until("long leases", async || {
+        let _ = cluster.node(2).transfer_leader(Some(1)).await;
+        (1..=3).all(|id| cluster.node(id).local().authority_ms > 8_000).then_some(())
+    })
+    .await;
+    cluster
+}
+
+/// Writes through node 2 until a fence lists node 1 as expired, and checks that it is.
+async fn assert_first_is_fenced(cluster: &Cluster) {
+    until("a fence", async || {
+        let written = cluster.node(2).propose(request(), operator(), token().1, Fence::Within(PATIENCE)).await.ok()?;
+        (state(&written.fence, 1) == FenceState::Expired).then_some(())
+    })
+    .await;
+    assert!(!cluster.is_authorized(1), "it could still decide by the state before");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lan_leader_waits_out_the_leases_of_a_wan_leader() {
+    let cluster = led_with_wan().await;
+    cluster.links.isolate(1, true);
+    assert_first_is_fenced(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn longer_leases_are_waited_out_after_the_majority_restarts() {
+    let mut cluster = led_with_wan().await;
+    cluster.links.isolate(1, true);
+    for id in [2, 3] {
+        cluster.stop(id).await;
+    }
+    for id in [2, 3] {
+        cluster.start(id).await;
+    }
+    assert_first_is_fenced(&cluster).await;
 }

@@ -1,0 +1,65 @@
+//! Loads a node's log and state at startup, and refuses data with which the node must not run.
+
+use crate::{
+    adapt::log::RaftLog,
+    applied::AppliedState,
+    environment::Environment,
+    start::{Folders, StartError},
+    state_store::{StateStore, StateStoreError},
+};
+use futures::{FutureExt, future::BoxFuture};
+use std::sync::Arc;
+
+/// The log and state loaded from disk.
+pub(super) struct Opened {
+    pub(super) log: RaftLog,
+    /// The task that writes the log, if the log has no I/O thread.
+    pub(super) stepping: Option<BoxFuture<'static, ()>>,
+    pub(super) state_store: Arc<StateStore>,
+    pub(super) applied: AppliedState,
+}
+
+/// Loads the log and the state from disk, and checks that they are consistent.
+pub(super) fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Result<Opened, StartError> {
+    let settings = storage::LogSettings::default();
+    let (store, stepper) = match environment {
+        Environment::System => (storage::Log::open(&folders.log, settings).map_err(StateStoreError::from)?, None),
+        Environment::Simulated(environment) => {
+            // Small segments, because otherwise a simulation would never purge one.
+            let settings = storage::LogSettings { segment_bytes: 64 << 10, reserve_bytes: 0, ..settings };
+            let files = Arc::clone(&environment.files);
+            let (store, stepper) =
+                storage::Log::open_stepped(files, &folders.log, settings).map_err(StateStoreError::from)?;
+            (store, Some((stepper, Arc::clone(&environment.pause))))
+        }
+    };
+    if store.torn_bytes() > 0 {
+        tracing::info!(bytes = store.torn_bytes(), "an incomplete write from the last run was truncated from the log");
+    }
+    let purged = store.purged().map_or(0, |(index, _)| index);
+    let (log, stepping) = match stepper {
+        None => (RaftLog::new(store), None),
+        Some((stepper, pause)) => {
+            let (log, stepping) = RaftLog::stepped(store, stepper, pause);
+            (log, Some(stepping.boxed()))
+        }
+    };
+    let (state_store, applied) = StateStore::open(folders, environment)?;
+    let has_state = applied.last.is_some() || state_store.newest().is_some();
+    if !log.has_vote() && (has_state || expect_data) {
+        return Err(StartError::Damaged(format!(
+            "{}: the log is missing. This node may have lost votes and entries that it acknowledged: remove it from \
+             the cluster and join it again with an empty data directory",
+            folders.log.display()
+        )));
+    }
+    // openraft finds this gap only below the committed marker, which installing a snapshot does not advance.
+    if purged > state_store.newest().map_or(0, |held| held.stored.index).max(applied.index()) {
+        return Err(StartError::Damaged(format!(
+            "{}: the log begins after entry {purged}, and no readable snapshot or checkpoint reaches that entry: \
+             remove this node from the cluster and join it again with an empty data directory",
+            folders.snapshots.display()
+        )));
+    }
+    Ok(Opened { log, stepping, state_store: Arc::new(state_store), applied })
+}
