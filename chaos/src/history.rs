@@ -9,7 +9,8 @@ pub mod event;
 
 pub use event::{
     Admin, AdminOutcome, Arrival, Audited, Credential, Event, Fault, Fenced, FullRate, Limit, Logged, Observed,
-    Operation, Per, Phase, QuotaRead, REVOKED, Refused, Request, RequestOutcome, Route, Rule, Run, Text, Version, What,
+    Operation, Per, Phase, QuotaRead, REVOKED, Refused, Request, RequestOutcome, Route, Rule, Run, Stream, Text,
+    Version, What,
 };
 
 use anyhow::Context as _;

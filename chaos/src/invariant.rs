@@ -16,6 +16,7 @@ mod linearizable_admin;
 mod never_overspend;
 mod no_secret_in_logs;
 mod revoked_stays_revoked;
+mod revoked_streams_end;
 mod same_index_same_state;
 #[cfg(test)]
 mod script;
@@ -33,6 +34,7 @@ pub use linearizable_admin::LinearizableAdmin;
 pub use never_overspend::NeverOverspend;
 pub use no_secret_in_logs::NoSecretInLogs;
 pub use revoked_stays_revoked::RevokedStaysRevoked;
+pub use revoked_streams_end::RevokedStreamsEnd;
 pub use same_index_same_state::SameIndexSameState;
 
 use crate::history::History;
@@ -80,6 +82,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(NeverOverspend),
         Box::new(ChargedWhatWasUsed),
         Box::new(RevokedStaysRevoked),
+        Box::new(RevokedStreamsEnd),
         Box::new(AckedSurvives),
         Box::new(LinearizableAdmin),
         Box::new(ExactlyOnce),

@@ -29,7 +29,7 @@ const fn proof(bug: &'static str, found_by: &'static str, faults: &'static str, 
 }
 
 /// Every bug.
-pub const PROOFS: [Proof; 17] = [
+pub const PROOFS: [Proof; 19] = [
     proof("ignores-the-lease", "revoked_stays_revoked", "cut-leader,cut-halves,pause-long", 40),
     proof("one-token-too-many", "never_overspend", "none", 15),
     proof("acknowledges-before-the-fence", "authority_is_exclusive_of_stale", "none", 20),
@@ -46,6 +46,8 @@ pub const PROOFS: [Proof; 17] = [
     proof("short-leases", "keeps_serving", "none", 15),
     proof("lease-before-the-state", "authority_is_exclusive_of_stale", "pause-long,cut-halves", 40),
     proof("closes-as-spent", "charged_what_was_used", "pause-long", 30),
+    proof("forgets-earlier-leases", "authority_is_exclusive_of_stale", "timing-partition", 40),
+    proof("keeps-streams-when-cut-off", "revoked_streams_end", "cut-leader,cut-halves", 40),
     proof("stays-alone", "keeps_serving", "leader-storm,kill-leader", 30),
 ];
 

@@ -101,8 +101,8 @@ impl Options {
     }
 
     fn kinds(&self) -> anyhow::Result<Vec<Kind>> {
-        // Without an older release there is nothing to upgrade from.
-        let possible = |kind: &&Kind| self.from.is_some() || !kind.name.starts_with("upgrade");
+        // Without an older release there is nothing to upgrade from. With one, all nodes need the same timing.
+        let possible = |kind: &&Kind| !kind.name.starts_with(if self.from.is_some() { "timing" } else { "upgrade" });
         let possible: Vec<Kind> = fault::ALL.iter().filter(possible).copied().collect();
         for name in self.faults.iter().filter(|name| *name != "none") {
             ensure!(
@@ -145,7 +145,8 @@ pub fn run(options: &Options) -> anyhow::Result<Conclusion> {
 
     let upstream = witness::start(cluster.network.own(), recorder.clone());
     let observers = Observers::start(&cluster.seats, &recorder);
-    let mut workload = Workload::start(&cluster, &upstream.url(), options.seed)?;
+    // An older release does not end the streams of a partitioned node.
+    let mut workload = Workload::start(&cluster, &upstream.url(), options.seed, options.from.is_none())?;
 
     let mut report = Report::default();
     let mut schedule = Schedule::plan(options.seed, options.length, &kinds);

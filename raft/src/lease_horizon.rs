@@ -19,7 +19,7 @@ use crate::{
     types::lock,
 };
 use ::session::DRIFT_PERCENT;
-use allowances::Clock;
+use allowances::{Clock, inject_bug};
 use std::{
     io,
     path::{Path, PathBuf},
@@ -98,6 +98,7 @@ impl LeaseHorizon {
 
     /// The time until the horizon.
     pub(crate) fn left_us(&self) -> u64 {
+        inject_bug!(ForgetsEarlierLeases, return 0);
         lock(&self.span).until_us.saturating_sub(self.slowed_us())
     }
 

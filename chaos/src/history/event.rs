@@ -38,6 +38,8 @@ pub enum What {
     Credential(Credential),
     /// A client's request, when it ended.
     Request(Request),
+    /// A long-running request, when it ended.
+    Stream(Stream),
     /// The upstream saw a request: it was admitted.
     Arrival(Arrival),
     /// One line of a node's access log, read after the run.
@@ -227,6 +229,30 @@ pub enum RequestOutcome {
         /// No connection was made, so the request was certainly not admitted.
         unsent: bool,
     },
+}
+
+/// A long-running request that was admitted, on a route that a revocation cuts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stream {
+    /// The node that relayed it.
+    pub node: u64,
+    /// The credential presented.
+    pub credential: Text,
+    /// The time before the request was sent.
+    pub began_us: u64,
+    /// The last time at which the node certainly still relayed it.
+    pub relayed_us: u64,
+    /// How long it may outlast a fence that lists its node as expired. It depends on that node's own timing.
+    pub grace_us: u64,
+    /// Whether the node's side ended it, and not the client.
+    pub was_cut: bool,
+}
+
+impl Stream {
+    /// The grace on a node with the timing `lan`.
+    pub const LAN_GRACE_US: u64 = 3_000_000;
+    /// The grace on a node with the timing `wan`.
+    pub const WAN_GRACE_US: u64 = 9_000_000;
 }
 
 /// The upstream saw a request.

@@ -53,3 +53,10 @@ pub(super) fn may_have_moved_the_calendar(history: &History) -> bool {
         there.flat_map(|life| &life.nodes).collect::<BTreeSet<_>>().len() * 2 > members
     })
 }
+
+/// The longest lease that a node of the run may have held.
+pub(super) fn longest_lease_us(history: &History) -> u64 {
+    const WAN_LEASE_US: u64 = 9_500_000;
+    let is_mixed = lives(history).iter().any(|life| life.kind.starts_with("timing"));
+    history.run().map_or(2_000_000, |run| run.lease_us).max(if is_mixed { WAN_LEASE_US } else { 0 })
+}

@@ -1,5 +1,5 @@
 //! Every healthy node serves warm keys while a majority is healthy. Losing one other node, even the leader, fails no
-//! request.
+//! request and ends no stream.
 //!
 //! A request is checked only if all of these hold:
 //! - No fault affects its node.
@@ -76,6 +76,19 @@ impl Invariant for KeepsServing {
                     request.request, request.credential, request.route, request.node
                 );
                 return Verdict::Violated { at_us: ended_us, why };
+            }
+        }
+        for Event { at_us, what } in &history.events {
+            if let What::Stream(stream) = what
+                && stream.was_cut
+                && !edits.may_end(&stream.credential, &Text::default(), stream.began_us, *at_us)
+                && weather.is_fair(stream.node, stream.began_us, stream.relayed_us, *at_us)
+            {
+                let why = format!(
+                    "node {} ended a stream of {}, which is valid; no fault touches the node, and a majority is in order",
+                    stream.node, stream.credential
+                );
+                return Verdict::Violated { at_us: *at_us, why };
             }
         }
         match (checked, by_others) {

@@ -39,7 +39,7 @@ impl Invariant for NeverOverspend {
     }
 
     fn check(&self, history: &History) -> Verdict {
-        let lease_us = history.run().map_or(2_000_000, |run| run.lease_us);
+        let lease_us = faults::longest_lease_us(history);
         let mut limits: BTreeMap<&Text, Vec<(u64, &Limit)>> = BTreeMap::new();
         for Event { at_us, what } in &history.events {
             if let What::Limit(limit) = what {

@@ -4,7 +4,7 @@
 use super::{Invariant, Verdict};
 use crate::history::{
     Admin, AdminOutcome, Arrival, Credential, Event, Fault, Fenced, History, Limit, Logged, Observed, Operation, Per,
-    Phase, Refused, Request, RequestOutcome, Route, Rule, Run, Version, What,
+    Phase, Refused, Request, RequestOutcome, Route, Rule, Run, Stream, Version, What,
 };
 
 /// A second.
@@ -100,6 +100,12 @@ impl Script {
         self.at(ended_us, What::Request(Request { request, node, credential, route, began_us, outcome }))
     }
 
+    /// A stream through a node with the timing `lan`.
+    pub fn stream(&mut self, node: u64, credential: &str, span_us: (u64, u64), was_cut: bool) -> &mut Self {
+        let (credential, (began_us, relayed_us), grace_us) = (credential.into(), span_us, Stream::LAN_GRACE_US);
+        self.at(relayed_us, What::Stream(Stream { node, credential, began_us, relayed_us, grace_us, was_cut }))
+    }
+
     pub fn admin(&mut self, span_us: (u64, u64), operation: Operation, outcome: AdminOutcome) -> &mut Admin {
         self.next += 1;
         let request = if operation.is_read() { String::new() } else { format!("{:032x}", self.next) };
@@ -142,8 +148,12 @@ impl Script {
     }
 
     pub fn fault(&mut self, number: u64, node: u64, span_us: (u64, Option<u64>)) -> &mut Self {
+        self.fault_of("kill", number, node, span_us)
+    }
+
+    pub fn fault_of(&mut self, kind: &str, number: u64, node: u64, span_us: (u64, Option<u64>)) -> &mut Self {
         let step = |phase| {
-            let (kind, about) = ("kill".to_owned(), String::new());
+            let (kind, about) = (kind.to_owned(), String::new());
             What::Fault(Fault { number, kind, about, nodes: vec![node], spares_others: true, phase })
         };
         self.at(span_us.0, step(Phase::Planned));

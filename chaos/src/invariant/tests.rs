@@ -344,3 +344,12 @@ fn a_limited_answer_at_the_end_says_nothing_of_a_key() {
     script.refused(2, "k1#1", 9 * S, 429, "rate-limited");
     assert_eq!(script.holds(&Converged), before - 1);
 }
+
+#[test]
+fn a_stream_survives_the_loss_of_another_node() {
+    let mut script = Script::new();
+    script.served(1, "k1#1", "open", S, S + 10).served(1, "k1#1", "open", 11 * S, 11 * S + 10);
+    script.fault(1, 2, (10 * S, Some(20 * S)));
+    script.stream(1, "k1#1", (S, 30 * S), false).stream(2, "k1#1", (S, 10 * S), true).holds(&KeepsServing);
+    assert!(script.stream(1, "k1#1", (S, 12 * S), true).is_violated(&KeepsServing).contains("ended a stream"));
+}

@@ -14,7 +14,7 @@ use std::{
     process::{Command, Stdio},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -113,6 +113,7 @@ pub struct Seat {
     pub ops: String,
     id: AtomicU64,
     incarnation: AtomicU64,
+    is_wan: AtomicBool,
 }
 
 /// The parameters of a new cluster.
@@ -142,6 +143,12 @@ impl Seat {
     pub fn incarnation(&self) -> u64 {
         self.incarnation.load(Ordering::Relaxed)
     }
+
+    /// Whether the slot's processes start with the timing `wan`.
+    #[must_use]
+    pub fn is_wan(&self) -> bool {
+        self.is_wan.load(Ordering::Relaxed)
+    }
 }
 
 impl Cluster {
@@ -159,6 +166,7 @@ impl Cluster {
             ops: ops.clone(),
             id: AtomicU64::new(0),
             incarnation: AtomicU64::new(0),
+            is_wan: AtomicBool::new(false),
         });
         let seats = Arc::new(Seats(seats.collect()));
         let nodes = addresses.into_iter().enumerate().map(|(place, address)| Node::empty(place, address)).collect();
@@ -242,6 +250,27 @@ impl Cluster {
     /// # Errors
     /// If the node does not stop cleanly or does not come back.
     pub fn change_release(&mut self, place: usize) -> anyhow::Result<String> {
+        self.stop_gracefully(place)?;
+        self.node_mut(place)?.is_older ^= true;
+        self.run(place)?;
+        // Include the path, because two builds of the same version also count as different releases.
+        Ok(format!("{} of {}", self.answers(place)?["version"], self.program(place).display()))
+    }
+
+    /// Restarts a node with the timing `wan` or `lan`, and waits until it responds.
+    ///
+    /// # Errors
+    /// If the node does not stop cleanly or does not come back.
+    pub fn change_timing(&mut self, place: usize, is_wan: bool) -> anyhow::Result<()> {
+        if self.node(place)?.process.is_some() {
+            self.stop_gracefully(place)?;
+        }
+        self.seats.0.get(place).context("no such place")?.is_wan.store(is_wan, Ordering::Relaxed);
+        self.run(place)?;
+        self.answers(place).map(drop)
+    }
+
+    fn stop_gracefully(&mut self, place: usize) -> anyhow::Result<()> {
         // A process that has just started has no signal handlers yet, so SIGTERM would kill it.
         self.answers(place)?;
         let node = self.node_mut(place)?;
@@ -258,14 +287,11 @@ impl Cluster {
                 None => std::thread::sleep(Duration::from_millis(20)),
             }
         };
-        node.is_older = !node.is_older;
         let name = node.name.clone();
         if !ended.success() {
             self.broken.push(format!("{name} was told to stop and ended with {ended}\n{}", process.tail()));
         }
-        self.run(place)?;
-        // Include the path, because two builds of the same version also count as different releases.
-        Ok(format!("{} of {}", self.answers(place)?["version"], self.program(place).display()))
+        Ok(())
     }
 
     /// Waits until a node reports its status.
@@ -410,6 +436,7 @@ impl Cluster {
         command.arg("--unsafe-test-faults").arg(node.folder.join(FAULTS));
         if let Some(seat) = self.seats.0.get(place) {
             seat.incarnation.fetch_add(1, Ordering::Relaxed);
+            command.args(seat.is_wan().then_some("--timing=wan"));
         }
         node.process = Some(Process::start_and_keep(command, &node.folder.join("run")));
         Ok(())

@@ -13,6 +13,7 @@ mod restore;
 mod slow;
 mod snapshot;
 mod storm;
+mod timing;
 mod upgrade;
 
 use super::cluster::Cluster;
@@ -94,6 +95,8 @@ pub const ALL: &[Kind] = &[
     Kind { name: "calendar-jumping", make: clock::jumping },
     Kind { name: "clock-rate", make: clock::rate },
     Kind { name: "leader-storm", make: storm::transfers },
+    Kind { name: "timing-leader", make: timing::leader },
+    Kind { name: "timing-partition", make: timing::in_a_partition },
     Kind { name: "member-add", make: member::add },
     Kind { name: "member-remove", make: member::remove },
     Kind { name: "member-replace", make: member::replace },

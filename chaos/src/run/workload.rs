@@ -7,6 +7,7 @@ pub mod attempt;
 pub mod client;
 pub mod credentials;
 pub mod rules;
+mod streams;
 
 use super::{
     cluster::{Cluster, Seats},
@@ -20,6 +21,7 @@ use proto::admin::{ApplyRequest, ResourceFile, resources_client::ResourcesClient
 use sim::random::Random;
 use std::{
     collections::BTreeMap,
+    net::TcpListener,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -83,7 +85,7 @@ impl Workload {
     ///
     /// # Errors
     /// If the cluster rejects the resources or keys. No fault is active yet.
-    pub fn start(cluster: &Cluster, upstream: &str, seed: u64) -> anyhow::Result<Self> {
+    pub fn start(cluster: &Cluster, upstream: &str, seed: u64, has_streams: bool) -> anyhow::Result<Self> {
         let shared = Arc::new(Shared {
             credentials: Credentials::default(),
             seats: Arc::clone(&cluster.seats),
@@ -95,18 +97,9 @@ impl Workload {
             pace_ms: PACE_MS,
         });
         let began_us = shared.recorder.now_us();
-        let patience = Duration::from_secs(30);
-        let applied = cluster.operator.ask(0, patience, async |channel| {
-            let files = vec![ResourceFile {
-                name: "chaos.yaml".to_owned(),
-                text: rules::file(upstream),
-                ..ResourceFile::default()
-            }];
-            let write = Some(tests::admin::write_options());
-            let message = ApplyRequest { write, files, ..ApplyRequest::default() };
-            ResourcesClient::new(channel).apply(timed(message)).await
-        });
-        applied.map_err(|failure| anyhow::anyhow!("the resources: {failure}"))?;
+        apply(cluster, rules::file(upstream))?;
+        let listener = TcpListener::bind((cluster.network.own(), 0)).context("the streams' upstream")?;
+        apply(cluster, streams::file(&listener)?)?;
         rules::record(&shared.recorder, began_us);
         super::finale::read_quotas(cluster).map_err(anyhow::Error::msg)?;
         let mut random = Random::new(seed ^ 0x1dad);
@@ -132,7 +125,23 @@ impl Workload {
             let work = move || Asker { shared: &shared, number, operator, random }.work();
             threads.push(std::thread::Builder::new().name(format!("admin {number}")).spawn(work).context("a thread")?);
         }
-        Ok(Self { shared, threads })
+        let mut workload = Self { shared, threads };
+        if has_streams {
+            workload.start_streams(listener)?;
+        }
+        Ok(workload)
+    }
+
+    /// Starts the upstream of event streams, and their client on each node.
+    fn start_streams(&mut self, listener: TcpListener) -> anyhow::Result<()> {
+        listener.set_nonblocking(true)?;
+        let (shared, thread) = (Arc::clone(&self.shared), |name: String| std::thread::Builder::new().name(name));
+        self.threads.push(thread("events".to_owned()).spawn(move || streams::serve(&shared, &listener))?);
+        for place in 0..self.shared.seats.0.len() {
+            let shared = Arc::clone(&self.shared);
+            self.threads.push(thread(format!("streams {place}")).spawn(move || streams::work(&shared, place))?);
+        }
+        Ok(())
     }
 
     /// Stops the workload, waiting until each request in flight has completed or is lost.
@@ -143,6 +152,17 @@ impl Workload {
             let _ = thread.join();
         }
     }
+}
+
+/// Applies a resource file through the first node.
+fn apply(cluster: &Cluster, text: String) -> anyhow::Result<()> {
+    let applied = cluster.operator.ask(0, Duration::from_secs(30), async |channel| {
+        let files = vec![ResourceFile { name: "chaos.yaml".to_owned(), text: text.clone(), ..ResourceFile::default() }];
+        let write = Some(tests::admin::write_options());
+        let message = ApplyRequest { write, files, ..ApplyRequest::default() };
+        ResourcesClient::new(channel).apply(timed(message)).await
+    });
+    applied.map(drop).map_err(|failure| anyhow::anyhow!("the resources: {failure}"))
 }
 
 impl Drop for Workload {

@@ -294,7 +294,7 @@ impl Drop for UnderWay<'_> {
 
 async fn write(seat: &Arc<Seat>, handle: &Handle, pending: Pending) {
     let Some(actor) = operator() else { return };
-    let fence = if seat.chance(800) { Fence::Within(seat.cluster.shape.timing().lease * 4) } else { Fence::None };
+    let fence = if seat.chance(800) { Fence::Within(seat.cluster.lease * 4) } else { Fence::None };
     let (id, command) = (pending.request, pending.command.clone());
     let mut under_way = UnderWay { seat, pending: Some(pending), began_us: now_us() };
     let written = handle.propose(id, actor, command, fence).await;

@@ -9,7 +9,7 @@ use chaos::{
     history::History,
     invariant::{
         AckedSurvives, AppliedMonotonic, AuthorityIsExclusiveOfStale, ExactlyOnce, Invariant, LinearizableAdmin,
-        RevokedStaysRevoked, SameIndexSameState, Verdict,
+        RevokedStaysRevoked, RevokedStreamsEnd, SameIndexSameState, Verdict,
     },
 };
 use machine::{View, limit::Rule};
@@ -138,8 +138,9 @@ fn the_history(known: &Known) -> Result<(), String> {
     let history = History::of(known.events.clone());
     // The other invariants need data that only real-process runs have: fault events, access logs and a recording
     // upstream.
-    let judges: [&dyn Invariant; 7] = [
+    let judges: [&dyn Invariant; 8] = [
         &RevokedStaysRevoked,
+        &RevokedStreamsEnd,
         &AckedSurvives,
         &LinearizableAdmin,
         &ExactlyOnce,

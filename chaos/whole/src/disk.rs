@@ -39,6 +39,11 @@ impl Disk {
     /// The storage environment for a process that starts now.
     pub(super) fn environment(&self) -> Environment {
         let files = lock(&self.files).clone();
+        if self.mutation == Some(Mutation::LeaseLengthForgotten) {
+            // Everything else is in folders.
+            let root = Path::new("/");
+            files.list(root).into_iter().flatten().for_each(|name| drop(files.remove(&root.join(name))));
+        }
         let files: Arc<dyn Fs> = match self.mutation {
             Some(Mutation::SyncLeftOut) => Arc::new(Lying(files)),
             _ => Arc::new(files),

@@ -6,6 +6,7 @@ use super::{
     clock::now_us,
     record::Admit,
     seat::{Phase, Seat, lock},
+    streams::{self, Streams},
 };
 use allowances::{Clock as _, Slot, TokenResult, admit};
 use chaos::history::{Arrival, Logged, Request, RequestOutcome, Text, What};
@@ -42,11 +43,12 @@ pub(super) struct Gateway {
     seat: Arc<Seat>,
     view: Mutex<Arc<View>>,
     handle: OnceLock<Handle>,
+    streams: Arc<Streams>,
 }
 
 impl Gateway {
-    pub(super) fn new(seat: Arc<Seat>) -> Self {
-        Self { seat, view: Mutex::default(), handle: OnceLock::new() }
+    pub(super) fn new(seat: Arc<Seat>, streams: Arc<Streams>) -> Self {
+        Self { seat, view: Mutex::default(), handle: OnceLock::new(), streams }
     }
 
     pub(super) fn begin(&self, handle: &Handle) {
@@ -70,8 +72,10 @@ impl Gateway {
                 let late = Duration::from_micros(if early { late_us * 20 } else { late_us });
                 let put = async move {
                     tokio::time::sleep(late).await;
+                    gateway.seat.resumed().await;
                     let mut held = lock(&gateway.view);
                     if held.index < view.index {
+                        gateway.streams.enforce(&view);
                         *held = view;
                     }
                 };
@@ -128,6 +132,7 @@ impl Gateway {
             let away_us = self.seat.between(1_000, 2_500_000);
             tokio::time::sleep(Duration::from_micros(away_us)).await;
         }
+        self.seat.resumed().await;
     }
 
     async fn request(&self) {
@@ -162,9 +167,7 @@ impl Gateway {
         }
         self.stall().await;
         let view = early.unwrap_or_else(|| self.view());
-        let registry = &view.registry;
-        let good = registry.keys.get(&id).filter(|key| key.revoked_at().is_none());
-        if !good.is_some_and(|key| registry.consumers.get(key.consumer()).is_some_and(|consumer| consumer.enabled)) {
+        if !streams::accepts(&view, id) {
             cluster.record.note(|known| known.figures.refused += 1);
             return answered(401, Some("unauthenticated"));
         }
@@ -189,6 +192,7 @@ impl Gateway {
                     admit(&parts, at_us);
                 }
                 self.remember(route, &parts);
+                self.streams.open(handle, &self.view(), key, id);
                 let at = handle.time();
                 cluster.record.event(What::Arrival(Arrival { request: number, consumer: Some(Text::from("acme")) }));
                 cluster.record.event(What::Logged(Logged {

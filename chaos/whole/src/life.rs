@@ -7,10 +7,11 @@ use super::{
     gateway::Gateway,
     network,
     seat::{Order, Phase, Seat, lock},
+    streams::{ProcessStreams, Streams},
 };
 use chaos::history::{Observed, What};
 use machine::{Actor, Command, Outcome, Wall, command::Initialize, member::MemberSpec, settings::Settings};
-use raft::{Fence, Folders, Handle, Maintenance, ProposeError, RaftRole, Start};
+use raft::{Fence, Folders, Handle, Maintenance, ProposeError, RaftRole, Start, Timing};
 use std::{
     path::Path,
     sync::{Arc, atomic::Ordering},
@@ -45,8 +46,10 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
     let record = &seat.cluster.record;
     record.note(|known| known.figures.starts += 1);
     let listener = TcpListener::bind(("0.0.0.0", network::PORT)).await?;
-    let gateway = Arc::new(Gateway::new(Arc::clone(&seat)));
-    let timing = seat.cluster.shape.timing();
+    let profile = *lock(&seat.profile);
+    let streams = ProcessStreams(Arc::new(Streams::new(Arc::clone(&seat), profile)));
+    let gateway = Arc::new(Gateway::new(Arc::clone(&seat), Arc::clone(&streams.0)));
+    let timing = Timing::of(profile);
     let folder = |name: &str| Path::new("/").join(name);
     let start = Start {
         node: seat.id,
@@ -76,6 +79,7 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
     for _ in 0..WORKERS {
         tokio::spawn(Arc::clone(&gateway).work());
     }
+    tokio::spawn(Arc::clone(&streams.0).watch(handle.clone()));
     tokio::spawn(admin::work(Arc::clone(&seat), handle.clone()));
     tokio::spawn(observe(Arc::clone(&seat), handle.clone(), incarnation));
     tokio::spawn(charged::watch(Arc::clone(&seat), handle.clone()));
@@ -280,7 +284,7 @@ async fn recover(seat: Arc<Seat>, handle: Handle) {
         return;
     }
     loop {
-        let fence = Fence::Within(seat.cluster.shape.timing().lease * 5);
+        let fence = Fence::Within(seat.cluster.lease * 5);
         let Some(actor) = admin::operator() else { return };
         let request = admin::request(&seat.cluster, &handle);
         let written = handle.propose(request, actor, Command::Nothing, fence).await;

@@ -27,6 +27,7 @@ mod record;
 mod run;
 mod seat;
 mod shape;
+mod streams;
 mod world;
 
 use anyhow::{Context as _, bail};

@@ -18,4 +18,14 @@ sim::bugs! {
     SlowClock = "slow-clock",
     /// A worker takes a quota's token twice for one request.
     ChargedTwice = "charged-twice",
+    /// A leader's appends name the shortest lease, so its successor waits only for leases like its own.
+    LeaseLengthHidden = "lease-length-hidden",
+    /// A restarted node has lost its record of the leases that it confirmed.
+    LeaseLengthForgotten = "lease-length-forgotten",
+    /// A stream goes on when the workers get the revocation of its key.
+    StreamOutlivesItsKey = "stream-outlives-its-key",
+    /// A stream goes on while its node is cut off.
+    StreamOutlivesTheLease = "stream-outlives-the-lease",
+    /// A stream ends at the instant at which its node's lease expires.
+    StreamEndsWithTheLease = "stream-ends-with-the-lease",
 }

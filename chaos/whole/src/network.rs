@@ -1,7 +1,10 @@
 //! The nodes' transport: the product's own gRPC over simulated TCP. TLS is omitted because it would add a source of
 //! randomness, so a node's claimed identity is trusted.
 
-use super::seat::{Cluster, Seat, lock};
+use super::{
+    Mutation,
+    seat::{Cluster, Seat, lock},
+};
 use futures::{FutureExt as _, Stream, stream};
 use hyper_util::rt::TokioIo;
 use raft::{Dial, DialError, Endorsed, PeerIdentity, Services};
@@ -96,6 +99,10 @@ fn proved(cluster: &Cluster, mut request: Request<()>) -> Result<Request<()>, St
     let node = agent.split(' ').next().and_then(|node| node.parse().ok());
     let node: u64 = node.ok_or_else(|| Status::unauthenticated("the caller does not say who it is"))?;
     request.extensions_mut().insert(PeerIdentity(node));
+    if cluster.is(Mutation::LeaseLengthHidden) {
+        request.metadata_mut().insert(raft::LEASE_HEADER, 0_u64.into());
+        request.metadata_mut().remove(raft::HORIZON_HEADER);
+    }
     if let Some(seat) = lock(&cluster.seats).iter().find(|seat| seat.id == node) {
         let endorsed = Endorsed(seat.certificate.borrow().endorsed_at);
         request.extensions_mut().insert(endorsed);

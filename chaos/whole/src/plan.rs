@@ -1,8 +1,10 @@
 //! The plan derived from a seed: the number of nodes, network and disk behaviour, and the fault schedule.
 
+mod mixed;
+
 use super::{Mutation, record::Figures, shape::Shape};
 use machine::{cap::MEMBERS_MAX, member::MemberStanding};
-use raft::Timing;
+use raft::{Profile, Timing};
 use sim::random::Random;
 use storage::fs::Loss;
 
@@ -47,6 +49,10 @@ pub(super) struct Plan {
     pub(super) random_order: bool,
     /// Per node: the rate error in parts per million, and the wall clock error in milliseconds.
     pub(super) clocks: Vec<(i64, i64)>,
+    /// Per node: the timing of its first process.
+    pub(super) profiles: Vec<Profile>,
+    /// The longest timing that any node can have.
+    pub(super) timing: Timing,
     pub(super) work_ms: u64,
     /// The actions, sorted by milliseconds since the work began.
     pub(super) actions: Vec<(u64, Action)>,
@@ -91,6 +97,10 @@ pub(super) enum Action {
     FinalizeUpgrade,
     /// A new node joins.
     Admit(usize, bool),
+    /// Sets the timing of the node's next process.
+    Retime(usize, Profile),
+    /// Stops the node's workers for this many milliseconds.
+    Pause(usize, u64),
     /// Saves a disk image that an injected bug restores later.
     Image(usize),
 }
@@ -113,6 +123,8 @@ impl Action {
             Self::Stand(..) => |figures| &mut figures.standings,
             Self::Admit(..) => |figures| &mut figures.joins,
             Self::Stop(_) => |figures| &mut figures.stops,
+            Self::Retime(..) => |figures| &mut figures.retimings,
+            Self::Pause(..) => |figures| &mut figures.pauses,
             Self::Join(_)
             | Self::Start(_)
             | Self::Image(_)
@@ -135,6 +147,7 @@ impl Plan {
         let ppm_max = random.between(0, PPM_MAX);
         let clocks = (0..founders + spares).map(|_| (signed(&mut random, ppm_max), signed(&mut random, 200))).collect();
         let latency_ms = *random.pick(&[2, 5, 20, 60]).unwrap_or(&5);
+        let profile = shape.profile(seed, mutation);
         let mut plan = Self {
             shape,
             founders,
@@ -150,11 +163,13 @@ impl Plan {
             holds: random.chance(500),
             random_order: random.chance(500),
             clocks,
+            profiles: (0..founders + spares).map(|_| profile.unwrap_or_default()).collect(),
+            timing: Timing::of(profile.unwrap_or(Profile::Wan)),
             work_ms: random.between(WORK_MS_MIN, WORK_MS_MAX),
             actions: Vec::new(),
         };
         // The schedule is made for the default lease, and then stretched so that faults also outlast a longer one.
-        let stretch = shape.timing().lease.as_secs() / Timing::default().lease.as_secs();
+        let stretch = Timing::of(profile.unwrap_or_default()).lease.as_secs() / Timing::default().lease.as_secs();
         plan.work_ms = shape.seconds.map_or(plan.work_ms, |seconds| seconds * 1_000 / stretch);
         if shape.is_hostile() {
             plan.schedule(&mut random, ppm_max, mutation);
@@ -168,7 +183,18 @@ impl Plan {
         if plan.upgrades {
             plan.upgrade();
         }
+        if seed % 3 == 1 && shape.is_hostile() && mutation.is_none() {
+            plan.pause(&mut random);
+        }
+        if profile.is_none() {
+            plan.mix_timings(&mut random);
+        }
         plan.work_ms *= stretch;
+        for (_, action) in &mut plan.actions {
+            if let Action::Pause(_, for_ms) = action {
+                *for_ms *= stretch;
+            }
+        }
         plan.actions.iter_mut().for_each(|(at_ms, _)| *at_ms *= stretch);
         plan.actions.sort_by_key(|(at_ms, _)| *at_ms);
         plan
@@ -176,9 +202,11 @@ impl Plan {
 
     /// Partitions one node for longer than its lease, for the bugs that show only then.
     fn adversary(&mut self, random: &mut Random, mutation: Option<Mutation>) {
-        if !matches!(mutation, Some(Mutation::SlowClock | Mutation::ViewBeforeLease)) {
-            return;
-        }
+        let for_ms = match mutation {
+            Some(Mutation::SlowClock | Mutation::ViewBeforeLease | Mutation::StreamEndsWithTheLease) => 5_000,
+            Some(Mutation::StreamOutlivesTheLease) => 9_000,
+            _ => return,
+        };
         let nodes = usize::try_from(self.founders + self.spares).unwrap_or(3);
         let node = usize::try_from(random.between(0, self.founders - 1)).unwrap_or(0);
         let pairs: Vec<_> = (0..nodes).filter(|other| *other != node).map(|other| (node, other)).collect();
@@ -187,8 +215,24 @@ impl Plan {
             self.at(at_ms, Action::Rate(node, FAR_TOO_SLOW_PPM));
         }
         self.at(at_ms, Action::Cut(pairs.clone()));
-        self.at(at_ms + 5_000, Action::Join(pairs));
-        self.work_ms = self.work_ms.max(at_ms + 8_000);
+        self.at(at_ms + for_ms, Action::Join(pairs));
+        self.work_ms = self.work_ms.max(at_ms + for_ms + 3_000);
+    }
+
+    /// Pauses one node's workers, and often cuts its links too, as if its whole process stood still.
+    fn pause(&mut self, random: &mut Random) {
+        let node = usize::try_from(random.between(0, self.founders - 1)).unwrap_or(0);
+        let (at_ms, for_ms) = (random.between(0, self.work_ms / 2), random.between(500, 8_000));
+        self.at(at_ms, Action::Pause(node, for_ms));
+        let mut until_ms = at_ms + for_ms;
+        if random.chance(700) {
+            let pairs: Vec<_> =
+                (0..self.profiles.len()).filter(|other| *other != node).map(|other| (node, other)).collect();
+            until_ms += random.between(0, 3_000);
+            self.at(at_ms, Action::Cut(pairs.clone()));
+            self.at(until_ms, Action::Join(pairs));
+        }
+        self.work_ms = self.work_ms.max(until_ms);
     }
 
     /// Restarts every node in the first half of the work, which upgrades it to the newest release.

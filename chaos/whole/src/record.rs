@@ -81,6 +81,10 @@ figures! {
     isolated,
     /// Requests that waited for an allowance and got none.
     unavailable,
+    /// Streams that ran.
+    streams,
+    /// Streams that ended because their node was cut off.
+    streams_cut_off,
     /// Admin operations that succeeded.
     writes,
     /// Admin operations that were rejected or failed.
@@ -111,6 +115,10 @@ figures! {
     wrong_rates,
     /// Wall clocks set wrong.
     wrong_dates,
+    /// Timings set for a node's next process.
+    retimings,
+    /// Pauses of a node's workers.
+    pauses,
     /// Leadership transfers.
     transfers,
     /// Standing changes: demotions, promotions and removals.

@@ -1,9 +1,16 @@
 //! State that outlives a process: a node's seat (its machine, with disk and clocks), and the harness's view of the
 //! cluster.
 
-use super::{Mutation, clock::NodeClock, disk::Disk, record::Record, shape::Shape};
+use super::{
+    Mutation,
+    clock::{NodeClock, now_us},
+    disk::Disk,
+    record::Record,
+    shape::Shape,
+};
 use chaos::history::Operation;
 use machine::{Command, RequestId, key::KeyId, member::MemberStanding};
+use raft::Profile;
 use sim::random::Random;
 use std::{
     collections::VecDeque,
@@ -11,6 +18,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 use tokio::sync::{Notify, watch};
 
@@ -79,6 +87,8 @@ pub(super) struct Cluster {
     pub(super) seed: u64,
     pub(super) mutation: Option<Mutation>,
     pub(super) shape: Shape,
+    /// The longest lease that any node can grant.
+    pub(super) lease: Duration,
     pub(super) record: Record,
     pub(super) phase: watch::Sender<Phase>,
     pub(super) keys: Mutex<Vec<Key>>,
@@ -123,6 +133,10 @@ pub(super) struct Seat {
     pub(super) cluster: Arc<Cluster>,
     pub(super) clock: Arc<NodeClock>,
     pub(super) disk: Disk,
+    /// The timing with which its next process starts.
+    pub(super) profile: Mutex<Profile>,
+    /// The start and end of its workers' last pause, in true time.
+    pub(super) pause: Mutex<(u64, u64)>,
     /// Whether the node is a member and may therefore start.
     pub(super) admitted: watch::Sender<bool>,
     /// Whether the node was removed or never joined.
@@ -154,6 +168,14 @@ impl Seat {
     pub(super) fn order(&self, order: Order) {
         lock(&self.orders).push_back(order);
         self.ordered.notify_one();
+    }
+
+    /// Waits while the node's workers are paused.
+    pub(super) async fn resumed(&self) {
+        let left_us = lock(&self.pause).1.saturating_sub(now_us());
+        if left_us > 0 {
+            tokio::time::sleep(Duration::from_micros(left_us)).await;
+        }
     }
 
     pub(super) fn is_admitted(&self) -> bool {

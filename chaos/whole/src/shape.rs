@@ -1,9 +1,10 @@
 //! The size and geography of a simulated cluster, as the command line sets them. Whatever it leaves open, the seed
 //! decides.
 
+use super::Mutation;
 use clap::{Args, ValueEnum, builder::TypedValueParser as _, value_parser};
 use machine::cap::MEMBERS_MAX;
-use raft::{Profile, Timing};
+use raft::Profile;
 
 /// The one-way latency between two regions.
 pub(super) const BETWEEN_REGIONS_MS: u64 = 40;
@@ -21,7 +22,7 @@ pub(super) struct Shape {
     /// Spread the nodes over this many regions, with a round trip of 80 ms between any two.
     #[arg(long, value_parser = value_parser!(u64).range(2..=7))]
     pub(super) regions: Option<u64>,
-    /// The nodes' timing profile [default: wan with regions, otherwise lan].
+    /// The nodes' timing profile [default: wan with regions, otherwise lan, and mixed for every third seed].
     #[arg(long)]
     timing: Option<TimingName>,
     /// Duration of the work and faults, in simulated seconds.
@@ -39,6 +40,8 @@ pub(super) struct Shape {
 enum TimingName {
     Lan,
     Wan,
+    /// The seed chooses for each node, and again at restarts.
+    Mixed,
 }
 
 impl Shape {
@@ -52,11 +55,18 @@ impl Shape {
         !self.calm && !self.failover
     }
 
-    pub(super) const fn timing(&self) -> Timing {
-        Timing::of(match (self.timing, self.regions) {
-            (Some(TimingName::Wan), _) | (None, Some(_)) => Profile::Wan,
-            (Some(TimingName::Lan), _) | (None, None) => Profile::Lan,
-        })
+    /// The timing of all nodes; `None` if they differ.
+    pub(super) fn profile(&self, seed: u64, mutation: Option<Mutation>) -> Option<Profile> {
+        let is_mixed = match mutation {
+            Some(mutation) => matches!(mutation, Mutation::LeaseLengthHidden | Mutation::LeaseLengthForgotten),
+            None => seed.is_multiple_of(3) && self.is_hostile(),
+        };
+        match (self.timing, self.regions) {
+            (Some(TimingName::Wan), _) | (None, Some(_)) => Some(Profile::Wan),
+            (Some(TimingName::Mixed), _) => None,
+            (None, None) if is_mixed => None,
+            (Some(TimingName::Lan), _) | (None, None) => Some(Profile::Lan),
+        }
     }
 
     /// The region of a node, which is indexed from 0.

@@ -2,7 +2,7 @@
 
 use super::{
     Mutation, charged, check,
-    clock::NodeClock,
+    clock::{NodeClock, now_us},
     disk::Disk,
     life,
     measure::WorkTotals,
@@ -12,7 +12,7 @@ use super::{
     seat::{Cluster, Order, Phase, Seat, lock},
     shape::Shape,
 };
-use chaos::history::{FullRate, Run, Text, What};
+use chaos::history::{Event, Fault, FullRate, Phase as FaultPhase, Run, Text, What};
 use sim::random::Random;
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -84,6 +84,7 @@ impl World<'_> {
             seed,
             mutation,
             shape,
+            lease: plan.timing.lease,
             record: Default::default(),
             phase: watch::Sender::new(Phase::Making),
             keys: Mutex::default(),
@@ -99,13 +100,15 @@ impl World<'_> {
             idle_us: plan.idle_us,
         });
         let mut random = Random::new(seed ^ 0x5eed);
-        let seats = (1..).zip(&plan.clocks).map(|(id, (ppm, utc_error_ms))| {
+        let seats = (1..).zip(&plan.clocks).zip(&plan.profiles).map(|((id, (ppm, utc_error_ms)), profile)| {
             let clock = NodeClock::new(random.between(1_000_000, 1 << 40), *ppm, *utc_error_ms);
             Arc::new(Seat {
                 id,
                 cluster: Arc::clone(&cluster),
                 clock: Arc::new(clock),
                 disk: Disk::new(random.next(), plan.disk_us, mutation),
+                profile: Mutex::new(*profile),
+                pause: Mutex::default(),
                 admitted: watch::Sender::new(id == 1),
                 gone: AtomicBool::new(id != 1),
                 may_end: AtomicBool::new(false),
@@ -130,7 +133,7 @@ impl World<'_> {
 
     /// Runs the simulation to its end.
     pub(super) fn run(mut self) -> Known {
-        let (record, timing) = (&self.cluster.record, self.plan.shape.timing());
+        let (record, timing) = (&self.cluster.record, &self.plan.timing);
         let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         record.event(What::Run(Run {
             seed: self.cluster.seed,
@@ -208,7 +211,7 @@ impl World<'_> {
 
     fn measure_idle(&mut self) -> Result<(), String> {
         // A learner that has just joined still gets heartbeats.
-        self.wait(self.plan.shape.timing().lease.as_secs() * 1_000 / 2)?;
+        self.wait(self.plan.timing.lease.as_secs() * 1_000 / 2)?;
         let before = self.sent();
         self.wait(IDLE_MS)?;
         let rates =
@@ -416,6 +419,8 @@ impl World<'_> {
             Action::Disk(at, slowest_us) => self.to(at, |seat| seat.disk.slow(slowest_us)),
             Action::Rate(at, ppm) => self.to(at, |seat| seat.clock.run_at(ppm)),
             Action::Date(at, error_ms) => self.to(at, |seat| seat.clock.date_wrong_by(error_ms)),
+            Action::Retime(at, profile) => self.to(at, |seat| *lock(&seat.profile) = profile),
+            Action::Pause(at, for_ms) => self.to(at, |seat| pause(seat, for_ms)),
             Action::Image(at) => self.to(at, |seat| seat.disk.keep_image()),
             Action::Transfer(at) => self.tell(Order::Transfer(at as u64 + 1)),
             Action::Stand(at, standing) => {
@@ -490,4 +495,17 @@ impl World<'_> {
             self.act(Action::Date(at, 0));
         }
     }
+}
+
+/// Pauses a node's workers, and records the whole pause as a fault.
+fn pause(seat: &Arc<Seat>, for_ms: u64) {
+    let (from_us, until_us) = (now_us(), now_us() + for_ms * 1_000);
+    *lock(&seat.pause) = (from_us, until_us);
+    let number = seat.cluster.number();
+    let step = |at_us, phase| {
+        let (kind, about, nodes) = ("pause".to_owned(), "the workers stand still".to_owned(), vec![seat.id]);
+        Event { at_us, what: What::Fault(Fault { number, kind, about, nodes, spares_others: false, phase }) }
+    };
+    let steps = [step(from_us, FaultPhase::Installed), step(until_us, FaultPhase::Healed)];
+    seat.cluster.record.note(|known| known.events.extend(steps));
 }

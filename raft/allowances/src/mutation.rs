@@ -53,11 +53,15 @@ pub enum Mutation {
     StaysAlone,
     /// A node reports every allowance and share that it closes as fully spent.
     ClosesAsSpent,
+    /// A new leader assumes that the leases of earlier leaders are no longer than its own.
+    ForgetsEarlierLeases,
+    /// Guarded requests go on after the node's wait for a lease is over.
+    KeepsStreamsWhenCutOff,
 }
 
 impl Mutation {
     /// Every bug and its name.
-    pub const ALL: [(Self, &'static str); 17] = [
+    pub const ALL: [(Self, &'static str); 19] = [
         (Self::IgnoresTheLease, "ignores-the-lease"),
         (Self::OneTokenTooMany, "one-token-too-many"),
         (Self::AcknowledgesBeforeTheFence, "acknowledges-before-the-fence"),
@@ -75,6 +79,8 @@ impl Mutation {
         (Self::LeaseBeforeTheState, "lease-before-the-state"),
         (Self::StaysAlone, "stays-alone"),
         (Self::ClosesAsSpent, "closes-as-spent"),
+        (Self::ForgetsEarlierLeases, "forgets-earlier-leases"),
+        (Self::KeepsStreamsWhenCutOff, "keeps-streams-when-cut-off"),
     ];
 }
 
