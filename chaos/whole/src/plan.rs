@@ -187,7 +187,7 @@ impl Plan {
             plan.pause(&mut random);
         }
         if profile.is_none() {
-            plan.mix_timings(&mut random);
+            plan.mix_timings(&mut random, mutation);
         }
         plan.work_ms *= stretch;
         for (_, action) in &mut plan.actions {

@@ -111,6 +111,6 @@ finds! {
     finds_a_lease_length_that_is_hidden: "lease-length-hidden" from "1" as "G2" | "authority_is_exclusive_of_stale",
     finds_a_lease_length_that_is_forgotten: "lease-length-forgotten" from "1" as "G2" | "authority_is_exclusive_of_stale",
     finds_a_stream_that_outlives_its_key: "stream-outlives-its-key" from "1" as "revoked_streams_end",
-    finds_a_stream_that_outlives_the_lease: "stream-outlives-the-lease" from "1" as "revoked_streams_end",
-    finds_a_stream_that_ends_with_the_lease: "stream-ends-with-the-lease" from "1" as "G5",
+    finds_a_stream_that_outlives_the_lease: "stream-outlives-the-lease" from "3" as "revoked_streams_end",
+    finds_a_stream_that_ends_with_the_lease: "stream-ends-with-the-lease" from "2" as "G5",
 }

@@ -1,6 +1,6 @@
 //! The part of a plan that gives the nodes different timings, and changes them.
 
-use super::{Action, Plan};
+use super::{Action, Mutation, Plan};
 use machine::member::MemberStanding;
 use raft::Profile;
 use sim::random::Random;
@@ -11,7 +11,13 @@ const SETTLE_MS: u64 = 1_500;
 
 impl Plan {
     /// Chooses a timing for each node, and another at some of the restarts that are planned.
-    pub(super) fn mix_timings(&mut self, random: &mut Random) {
+    pub(super) fn mix_timings(&mut self, random: &mut Random, mutation: Option<Mutation>) {
+        // These bugs show only if a `wan` leader has `lan` successors, and other faults only delay that.
+        if let Some(mutation @ (Mutation::LeaseLengthHidden | Mutation::LeaseLengthForgotten)) = mutation {
+            (self.actions, self.work_ms) = (Vec::new(), 0);
+            let restarts_per_mille = if mutation == Mutation::LeaseLengthForgotten { 1_000 } else { 0 };
+            return self.isolate_a_retimed_leader(random, Profile::Wan, restarts_per_mille, 7_000);
+        }
         let wan_per_mille = *random.pick(&[0, 300, 700, 1_000]).unwrap_or(&300);
         self.profiles.iter_mut().for_each(|profile| *profile = either(random, wan_per_mille));
         if !self.shape.is_hostile() {
@@ -24,13 +30,21 @@ impl Plan {
                 self.at(at_ms.saturating_sub(1), Action::Retime(node, either(random, 500)));
             }
         }
-        self.isolate_a_retimed_leader(random);
+        let (profile, for_ms) = (either(random, 750), random.between(10_000, 24_000));
+        let restarts_per_mille = *random.pick(&[0, 500, 1_000]).unwrap_or(&500);
+        self.isolate_a_retimed_leader(random, profile, restarts_per_mille, for_ms);
     }
 
-    /// Makes a node lead with one timing, and partitions it for longer than any lease. The others may then restart with
-    /// the other timing, elect twice, or change their voters.
-    fn isolate_a_retimed_leader(&mut self, random: &mut Random) {
-        let (node, profile) = (usize::try_from(random.between(0, 2)).unwrap_or(0), either(random, 750));
+    /// Makes a node lead with one timing, and partitions it. The others may then restart with the other timing,
+    /// elect twice, or change their voters.
+    fn isolate_a_retimed_leader(
+        &mut self,
+        random: &mut Random,
+        profile: Profile,
+        restarts_per_mille: u64,
+        for_ms: u64,
+    ) {
+        let node = usize::try_from(random.between(0, 2)).unwrap_or(0);
         let mut at_ms = random.between(self.work_ms / 2, self.work_ms + 3_000);
         self.at(at_ms, Action::Retime(node, profile));
         self.at(at_ms, Action::Stop(node));
@@ -41,10 +55,9 @@ impl Plan {
         at_ms += SETTLE_MS;
         let others: Vec<usize> = (0..self.profiles.len()).filter(|other| *other != node).collect();
         let pairs: Vec<_> = others.iter().map(|other| (node, *other)).collect();
-        let until_ms = at_ms + random.between(10_000, 24_000);
+        let until_ms = at_ms + for_ms;
         self.at(at_ms, Action::Cut(pairs.clone()));
         self.at(until_ms, Action::Join(pairs));
-        let restarts_per_mille = *random.pick(&[0, 500, 1_000]).unwrap_or(&500);
         for other in others.iter().copied().take(usize::try_from(self.eligible).unwrap_or(usize::MAX)) {
             let later_ms = at_ms + random.between(0, 1_000);
             if random.chance(restarts_per_mille) {
