@@ -41,6 +41,10 @@ def responses(request):
 def messages(request):
     usage = {"input_tokens": 4, "cache_creation_input_tokens": 40000, "cache_read_input_tokens": 1000}
     message = {"id": "m", "type": "message", "role": "assistant", "model": "m", "content": []}
+    if "tools" in request:
+        steps = [usage | {"type": "message", "model": "m", "output_tokens": 50}]
+        steps.append({"type": "advisor_message", "model": "big", "input_tokens": 1500, "output_tokens": 500})
+        usage |= {"iterations": steps}
     if not request.get("stream"):
         return message | {"usage": usage | {"output_tokens": 50}}
     return [
@@ -65,6 +69,7 @@ OPERATIONS = {
     "completions": chat,
     "responses": responses,
     "embeddings": lambda _: {"data": [{"embedding": [0.5]}], "usage": {"prompt_tokens": 8, "total_tokens": 8}},
+    "transcriptions": lambda _: {"text": "Hi", "usage": {"input_tokens": 30, "output_tokens": 2, "total_tokens": 32}},
     "messages": messages,
     "count_tokens": lambda _: {"input_tokens": 9},
     "streamGenerateContent": content,
@@ -87,7 +92,8 @@ class Provider(BaseHTTPRequestHandler):
         self.wfile.write(json.dumps(responses({})).encode())
 
     def do_POST(self):
-        request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        body = self.rfile.read(int(self.headers["content-length"]))
+        request = {} if self.headers["content-type"].startswith("multipart/") else json.loads(body)
         response = OPERATIONS[self.path.split("?")[0].replace(":", "/").split("/")[-1]](request)
         if isinstance(response, dict):
             self.begin("application/json")
@@ -130,6 +136,14 @@ def call(gateway, key, port):
         connection.request("GET", "/left")
         connection.getresponse().read()
 
+    def rejected(reason, request):
+        try:
+            request()
+        except (openai.BadRequestError, anthropic.BadRequestError) as error:
+            assert reason in error.response.text, error.response.text
+        else:
+            raise AssertionError(f"a call was accepted despite: {reason}")
+
     def ask(content="Hi", **more):
         return {"model": "m", "messages": [{"role": "user", "content": content}], **more}
 
@@ -150,11 +164,9 @@ def call(gateway, key, port):
     abandon(gpt("abandoned-response", cost).responses.create(**follow_up))
     gpt("stored", {"tokens": 0, "money": 0}).responses.retrieve("r")
     gpt("embedding", {"tokens": 8, "money": 80}).embeddings.create(model="m", input="Hi")
-    try:
-        gpt("background", {}).responses.create(model="m", input="Hi", background=True)
-        raise AssertionError("a background call was accepted")
-    except openai.BadRequestError as error:
-        assert "omit background" in error.response.text, error.response.text
+    gpt("upload", {"tokens": 32, "money": 500}).audio.transcriptions.create(model="m", file=("a.mp3", b"ID3"))
+    rejected("omit background", lambda: gpt("background", {}).responses.create(model="m", input="Hi", background=True))
+    rejected("cannot be metered", lambda: gpt("secret", {}).realtime.client_secrets.create())
     list(gpt("responses", {"tokens": 80000}, "openai-terms").responses.create(**follow_up))
 
     cost = {"tokens": 41054, "money": 5000 + 40 + 1000 + 800000}
@@ -163,6 +175,11 @@ def call(gateway, key, port):
     with claude("stream", cost).messages.stream(**ask(max_tokens=100)) as stream:
         assert stream.get_final_text() == "".join(WORDS)
     abandon(claude("abandoned", cost).messages.create(**ask(max_tokens=9000, stream=True)))
+    advisor = {"type": "advisor_20260301", "name": "advisor", "model": "big"}
+    advised = {"tokens": cost["tokens"] + 2000, "money": cost["money"] + 500000 + 150000}
+    claude("advisor", advised).beta.messages.create(**ask(max_tokens=100, tools=[advisor]))
+    fallback = ask(max_tokens=100, fallbacks=[{"model": "other"}])
+    rejected("no price", lambda: claude("fallback", {}).beta.messages.create(**fallback))
     claude("count", {"tokens": 0, "money": 0}).messages.count_tokens(**ask())
     list(claude("stream", {"tokens": 41054}, "anthropic-terms").messages.create(**ask(max_tokens=100, stream=True)))
 

@@ -3,6 +3,7 @@
 
 use crate::{
     amount::{Quantity, ValuePath},
+    preset::Preset,
     price::Decimal,
     scan::ValueScanner,
 };
@@ -53,6 +54,15 @@ impl ResponseScanner {
             _ => ResponseFormat::Opaque,
         };
         Self { scanner: ValueScanner::new(paths), form, bytes: 0, events: 0 }
+    }
+
+    /// Also keeps what a preset needs to price each step of a call by its own model.
+    #[must_use]
+    pub fn with_steps_of(mut self, preset: Option<Preset>) -> Self {
+        if let Some(steps) = preset.and_then(Preset::steps_path) {
+            self.scanner.keep_items(steps);
+        }
+        self
     }
 
     /// Scans the next chunk.

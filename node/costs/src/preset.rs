@@ -2,7 +2,10 @@
 //! estimate from its request ([`Preset::read`]), and is charged the usage that its response reports
 //! ([`ModelCall::cost`]). An estimate is charged only if that report is missing.
 
+mod form;
 mod json;
+mod models;
+mod operation;
 mod prompt;
 mod request;
 mod usage;
@@ -12,6 +15,7 @@ pub use request::ModelRequest;
 pub use usage_event::{UsageEventFilter, UsageRequest};
 
 use crate::{Decimal, PriceTable, ResponseScanner};
+use models::NamedModels;
 
 /// Bytes of text per token, for estimates. English has about four, and most other text fewer.
 const BYTES_PER_TOKEN: u64 = 3;
@@ -33,9 +37,7 @@ pub struct ModelCall {
     preset: Preset,
     /// Whether the request runs no model, but reads or deletes what an earlier call has paid for.
     is_free: bool,
-    /// The model that the body names, and the one that the path names.
-    model: Option<String>,
-    path_model: Option<String>,
+    models: NamedModels,
     /// The estimated input tokens.
     prompt: u64,
     output: OutputBound,
@@ -84,23 +86,13 @@ impl Preset {
 }
 
 impl ModelCall {
-    /// The prices of the call's model, or `None` if the table has none. If path and body name different models, the
-    /// upstream may use either, so the higher prices apply.
+    /// The prices to reserve at: the highest of the models that the request names. `None` if one has no price.
     #[must_use]
     pub fn prices(&self, table: &PriceTable) -> Option<Box<[Decimal]>> {
         if self.is_free {
             return Some(Box::default());
         }
-        let of = |model: &str| table.of(model).map(|prices| all_prices(Some(prices)));
-        let prices = match (&self.path_model, &self.model) {
-            (Some(one), Some(other)) => {
-                let mut prices = of(one)?;
-                prices.iter_mut().zip(of(other)?).for_each(|(price, other)| *price = other.max(*price));
-                prices
-            }
-            (one, other) => of(one.as_deref().or(other.as_deref()).unwrap_or_default())?,
-        };
-        Some(prices.into())
+        self.models.highest(table).map(Box::from)
     }
 
     /// The amount to reserve. Any part of the prompt may be written to a cache, so it gets the highest input price.
@@ -119,7 +111,7 @@ impl ModelCall {
         response: &ResponseScanner,
         (is_success, is_complete): (bool, bool),
         default_max: u64,
-        prices: Option<&[Decimal]>,
+        table: Option<&PriceTable>,
     ) -> Option<u64> {
         let mut tokens = self.preset.reported(response.values());
         let is_reported = tokens != TokenCounts::default();
@@ -127,7 +119,7 @@ impl ModelCall {
             return Some(0);
         }
         if !is_success {
-            return is_reported.then(|| tokens.priced(prices));
+            return is_reported.then(|| self.priced(tokens, response, table));
         }
         // A call without output, such as an embedding, costs its prompt.
         if !is_reported && !response.has_events() && self.output.choices > 0 {
@@ -143,15 +135,32 @@ impl ModelCall {
         if !is_complete {
             tokens.output = tokens.output.max(self.output.tokens(default_max));
         }
-        Some(tokens.priced(prices))
+        Some(self.priced(tokens, response, table))
     }
 
     /// A lower bound of the cost of a response that is still arriving.
     #[must_use]
-    pub fn cost_so_far(&self, response: &ResponseScanner, prices: Option<&[Decimal]>) -> u64 {
+    pub fn cost_so_far(&self, response: &ResponseScanner, table: Option<&PriceTable>) -> u64 {
         let mut tokens = self.preset.reported(response.values());
         tokens.output = tokens.output.max(self.preset.text(response.values()).0);
-        if self.is_free { 0 } else { tokens.priced(prices) }
+        if self.is_free { 0 } else { self.priced(tokens, response, table) }
+    }
+
+    /// Prices each reported step by its own model, and the rest of `tokens` by the model that served the call.
+    fn priced(&self, mut tokens: TokenCounts, response: &ResponseScanner, table: Option<&PriceTable>) -> u64 {
+        let Some(table) = table else { return tokens.priced(None).rounded_up() };
+        let mut cost = Decimal::default();
+        for step in Preset::reported_steps(response.values()) {
+            let prices = match step.model {
+                Some(model) if step.is_further => self.models.of_further(table, model),
+                None if step.is_further => self.models.highest(table),
+                model => self.models.of_serving(table, model.or(self.models.in_body.as_deref())),
+            };
+            cost = cost.plus(step.tokens.priced(prices.as_ref().map(|prices| prices.as_slice())));
+            tokens = tokens.without(step.tokens);
+        }
+        let prices = self.models.of_serving(table, self.preset.reported_model(response.values()));
+        cost.plus(tokens.priced(prices.as_ref().map(|prices| prices.as_slice()))).rounded_up()
     }
 }
 
@@ -162,10 +171,20 @@ impl OutputBound {
 }
 
 impl TokenCounts {
-    fn priced(self, prices: Option<&[Decimal]>) -> u64 {
+    fn priced(self, prices: Option<&[Decimal]>) -> Decimal {
         let counts = [self.output, self.input, self.cache_read, self.cache_write, self.long_cache_write];
         let costs = counts.into_iter().zip(all_prices(prices)).map(|(count, price)| Decimal::whole(count).times(price));
-        costs.fold(Decimal::default(), Decimal::plus).rounded_up()
+        costs.fold(Decimal::default(), Decimal::plus)
+    }
+
+    const fn without(self, part: Self) -> Self {
+        Self {
+            output: self.output.saturating_sub(part.output),
+            input: self.input.saturating_sub(part.input),
+            cache_read: self.cache_read.saturating_sub(part.cache_read),
+            cache_write: self.cache_write.saturating_sub(part.cache_write),
+            long_cache_write: self.long_cache_write.saturating_sub(part.long_cache_write),
+        }
     }
 }
 

@@ -2,7 +2,10 @@
 //! The syntax is not validated: malformed JSON yields no values or wrong ones, so the sender must be trusted or the
 //! input validated elsewhere.
 
+mod items;
+
 use crate::{amount::ValuePath, maximum::StatedMaximum, price::Decimal};
+use items::ArrayItems;
 use memchr::memchr2;
 
 /// Maximum buffered length of a name or value. Anything longer cannot be a name in a path or a model with a price.
@@ -41,6 +44,8 @@ pub struct ValueScanner {
     is_over: bool,
     /// See [`Self::is_ambiguous`].
     is_ambiguous: bool,
+    /// See [`Self::keep_items`].
+    items: Option<Box<ArrayItems>>,
 }
 
 #[derive(Clone, Debug)]
@@ -91,6 +96,7 @@ impl ValueScanner {
             is_holding: false,
             is_over: false,
             is_ambiguous: false,
+            items: None,
         }
     }
 
@@ -100,6 +106,21 @@ impl ValueScanner {
     pub const fn taking_largest(mut self) -> Self {
         self.takes_largest = true;
         self
+    }
+
+    /// Keeps the values of each object in the array at `path` apart, for [`Self::items`].
+    pub(crate) fn keep_items(&mut self, path: &ValuePath) {
+        self.items = Some(Box::new(ArrayItems::new(path.clone())));
+    }
+
+    /// For each object that was kept, a function that gives its value at a path.
+    pub(crate) fn items<'s>(&'s self) -> impl Iterator<Item = impl Fn(&ValuePath) -> Option<&'s FoundValue>> {
+        self.items.iter().flat_map(|items| &items.complete).map(move |item| {
+            move |path: &ValuePath| {
+                let wanted = self.places.iter().position(|place| place.path == *path)?;
+                item.iter().find(|(place, _)| *place == wanted).map(|(_, value)| value)
+            }
+        })
     }
 
     /// The value found at `path` so far.
@@ -148,6 +169,9 @@ impl ValueScanner {
         (self.kinds, self.levels, self.skipped, self.objects) = (0, 0, 0, 0);
         (self.state, self.is_escaped) = (ScanState::Value, false);
         self.places.iter_mut().for_each(|place| place.sum.1 = false);
+        if let Some(items) = &mut self.items {
+            items.restart();
+        }
         self.forget();
     }
 
@@ -205,6 +229,9 @@ impl ValueScanner {
                 self.kinds >>= 1;
                 self.levels = self.levels.saturating_sub(1);
                 self.state = ScanState::Value;
+                if let Some(items) = &mut self.items {
+                    items.close(self.objects);
+                }
             }
             b',' => self.state = if self.kinds & 1 == 1 { ScanState::Name } else { ScanState::Value },
             b':' => self.state = ScanState::Value,
@@ -333,7 +360,10 @@ impl ValueScanner {
 
     fn find(&mut self, value: &FoundValue) {
         let (depth, takes_largest) = (self.objects, self.takes_largest);
-        for place in self.places.iter_mut().filter(|place| place.is_reached(depth)) {
+        for (index, place) in self.places.iter_mut().enumerate().filter(|(_, place)| place.is_reached(depth)) {
+            if let Some(items) = &mut self.items {
+                items.note(index, &place.path, value);
+            }
             if let FoundValue::Number(number) = value {
                 place.sum = (if place.sum.1 { place.sum.0.plus(*number) } else { *number }, true);
             }

@@ -24,7 +24,7 @@ fn resources(port: u16) -> String {
     limits: [tokens, money]
     cost:
       - {{ limit: tokens, preset: {api}, default_max_tokens: 2000 }}
-      - {{ limit: money, preset: {api}, prices: {{ m: [100, 10, 1, 20] }} }}
+      - {{ limit: money, preset: {api}, prices: {{ m: [100, 10, 1, 20], big: [1000, 100] }} }}
   {api}-terms:
     paths: ['/{api}-terms/{{*rest}}']
     {common}

@@ -1,13 +1,21 @@
 //! Reads a request to a language model API. The client chooses all of it, so a request is rejected if the upstream may
 //! read it differently, or if its response would not report the usage.
 
-use super::{ModelCall, OutputBound, Preset, UsageRequest, json::JsonSpan, prompt};
+use super::{
+    ModelCall, OutputBound, Preset, UsageRequest, form,
+    json::JsonSpan,
+    models::{ModelRole, NamedModels},
+    operation::OperationPath,
+    prompt,
+};
 use crate::{Decimal, StatedMaximum, request::resembles_json, scan::folded};
 use http::{HeaderMap, Method, Uri, header};
 use percent_encoding::percent_decode_str;
 
 /// Maximum length of a value that is read. Anything longer is neither a number nor a model with a price.
-const VALUE_BYTES_MAX: usize = 256;
+pub(super) const VALUE_BYTES_MAX: usize = 256;
+/// The headers with which some servers let a request choose another method.
+const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
 
 /// A request whose body has been read.
 #[derive(Clone, Copy, Debug)]
@@ -30,37 +38,54 @@ impl Preset {
     pub fn read(self, request: ModelRequest<'_>) -> Result<ModelCall, String> {
         let path = percent_decode_str(request.uri.path()).decode_utf8_lossy();
         let path = path.trim_end_matches('/');
-        let operation = path.rsplit(['/', ':']).next().unwrap_or_default().to_ascii_lowercase();
-        self.check_head(request, &operation)?;
+        let segments = OperationPath::new(path);
+        let operation = segments.operation();
+        self.check_head(request)?;
         let mut call = ModelCall {
             preset: self,
-            is_free: false,
-            model: None,
-            path_model: self.path_model(path).map(str::to_owned),
+            is_free: only_reads(request),
+            models: NamedModels::default(),
             prompt: 0,
             output: OutputBound::default(),
             usage_request: None,
         };
+        if call.is_free {
+            return Ok(call);
+        }
+        if let Some(reason) = segments.unmetered(self) {
+            return Err(reason.into());
+        }
+        call.models.in_path = self.path_model(path).map(str::to_owned);
+        for (_, model) in query(request).filter(|(name, _)| name == "model") {
+            call.models.add(&model, ModelRole::Substitute)?;
+        }
         if request.body.is_empty() {
-            call.is_free = request.method.is_safe() || request.method == Method::DELETE;
             return Ok(call);
         }
         let Some(body) = JsonSpan::object(request.body) else {
             // Audio and images are uploaded as forms.
-            if self != Self::OpenAi || !is_multipart(request) || matches!(&*operation, "completions" | "responses") {
+            if self != Self::OpenAi || !is_multipart(request) || matches!(operation, "completions" | "responses") {
                 return Err("the body determines the cost of the request, so it must be a JSON object in UTF-8".into());
             }
+            form::read_models(request.headers, request.body, &mut call.models)?;
             (call.prompt, call.output.choices) = (prompt::MEDIA_TOKENS, 1);
             return Ok(call);
         };
-        if flag(body, "background")? {
-            return Err("a background call does not report its usage, so it cannot be metered: omit background".into());
+        // The background of an image is a colour.
+        for name in ["background", "deferred"].into_iter().filter(|_| !segments.is_in("images")) {
+            if flag(body, name)? {
+                return Err(format!("a {name} call does not report its usage, so it cannot be metered: omit {name}"));
+            }
         }
-        call.model = self.body_model(body)?;
+        let only_counts = matches!(operation, "counttokens" | "inputtokens");
+        call.models.in_body = self.body_model(body)?;
+        if !only_counts {
+            call.models.find_further(self, body)?;
+        }
         call.prompt = prompt::estimate(body);
-        call.output = match (self, &*operation) {
+        call.output = match (self, operation) {
             (_, "embeddings" | "embedcontent" | "batchembedcontents") => OutputBound::default(),
-            (_, "count_tokens" | "input_tokens" | "counttokens") => OutputBound::default(),
+            _ if only_counts => OutputBound::default(),
             (Self::OpenAi, _) => {
                 let is_completion =
                     operation == "completions" || (operation != "responses" && member(body, &["messages"])?.is_some());
@@ -73,15 +98,12 @@ impl Preset {
         Ok(call)
     }
 
-    fn check_head(self, request: ModelRequest<'_>, operation: &str) -> Result<(), &'static str> {
+    fn check_head(self, request: ModelRequest<'_>) -> Result<(), &'static str> {
         let mut upgrades = request.headers.get_all(header::UPGRADE).iter();
-        if upgrades.any(|to| String::from_utf8_lossy(to.as_bytes()).to_ascii_lowercase().contains("websocket")) {
-            return Err("a WebSocket cannot be metered: use HTTP requests");
-        }
-        if !request.method.is_safe()
-            && matches!(operation, "batches" | "batchgeneratecontent" | "asyncbatchembedcontent")
+        if request.method == Method::CONNECT
+            || upgrades.any(|to| String::from_utf8_lossy(to.as_bytes()).to_ascii_lowercase().contains("websocket"))
         {
-            return Err("a batch does not report its usage, so it cannot be metered: send single requests");
+            return Err("a WebSocket cannot be metered: use HTTP requests");
         }
         if self != Self::Gemini {
             return Ok(());
@@ -120,6 +142,21 @@ impl Preset {
     }
 }
 
+/// Whether the upstream can only read or delete something for this request.
+fn only_reads(request: ModelRequest<'_>) -> bool {
+    (request.method.is_safe() || request.method == Method::DELETE)
+        && request.body.is_empty()
+        && !METHOD_OVERRIDES.iter().any(|name| request.headers.contains_key(*name))
+        && !query(request).any(|(name, _)| matches!(name.trim_start_matches('$'), "httpmethod" | "_method"))
+}
+
+/// The decoded parameters of the query, with their names in lower case.
+fn query(request: ModelRequest<'_>) -> impl Iterator<Item = (String, String)> {
+    let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    let pairs = request.uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
+    pairs.map(move |(name, value)| (decoded(name).to_ascii_lowercase(), decoded(value)))
+}
+
 fn is_multipart(request: ModelRequest<'_>) -> bool {
     let media_type = request.headers.get(header::CONTENT_TYPE).map(|value| value.as_bytes().to_ascii_lowercase());
     media_type.is_some_and(|media_type| media_type.starts_with(b"multipart/form-data")) && !resembles_json(request.body)
@@ -140,13 +177,17 @@ fn openai_output(body: JsonSpan<'_>, is_completion: bool) -> Result<OutputBound,
     Ok(OutputBound { choices, stated: positive(stated), extra: 0 })
 }
 
-/// Thinking is part of `max_tokens`. A fallback model may have a higher maximum.
+/// Thinking is part of `max_tokens`. A fallback model may have a higher maximum, and an advisor has its own.
 fn anthropic_output(body: JsonSpan<'_>) -> Result<OutputBound, String> {
     let mut stated = maximum(body, &["max_tokens"])?;
     for fallback in member(body, &["fallbacks"])?.into_iter().flat_map(JsonSpan::items) {
         stated = stated.or(maximum(fallback, &["max_tokens"])?);
     }
-    Ok(OutputBound { choices: 1, stated: positive(stated), extra: 0 })
+    let mut extra = 0_u64;
+    for tool in member(body, &["tools"])?.into_iter().flat_map(JsonSpan::items) {
+        extra = extra.saturating_add(positive(maximum(tool, &["max_tokens"])?).unwrap_or(0));
+    }
+    Ok(OutputBound { choices: 1, stated: positive(stated), extra })
 }
 
 /// Google's APIs accept each name in two spellings.

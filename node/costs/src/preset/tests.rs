@@ -1,5 +1,7 @@
 //! Requests and responses in each provider's format, and what they reserve and cost.
 
+mod escapes;
+
 use super::{json::JsonSpan, *};
 use Preset::{Anthropic, Gemini, OpenAi};
 use http::{HeaderMap, Method};
@@ -26,7 +28,7 @@ fn scanned(preset: Preset, response: &Value) -> ResponseScanner {
         }
         None => (response.to_string(), "application/json"),
     };
-    let mut scanner = ResponseScanner::new(preset.response_fields(), media_type, true);
+    let mut scanner = ResponseScanner::new(preset.response_fields(), media_type, true).with_steps_of(Some(preset));
     text.as_bytes().chunks(3).for_each(|piece| scanner.push(piece));
     scanner.finish();
     scanner
@@ -147,8 +149,8 @@ fn each_reported_token_is_counted_once_at_its_own_price() {
         assert_eq!(preset.reported(scanned(preset, &response).values()), expected, "{response}");
     }
     let tokens = TokenCounts { output: 1, input: 10, cache_read: 100, cache_write: 1000, long_cache_write: 10_000 };
-    assert_eq!(tokens.priced(Some(&prices(&[1, 2, 3, 4, 5]))), 54_321);
-    assert_eq!(tokens.priced(Some(&prices(&[1, 2, 0]))), 22_021, "a write is not priced as a read");
+    assert_eq!(tokens.priced(Some(&prices(&[1, 2, 3, 4, 5]))).rounded_up(), 54_321);
+    assert_eq!(tokens.priced(Some(&prices(&[1, 2, 0]))).rounded_up(), 22_021, "a write is not priced as a read");
 }
 
 #[test]

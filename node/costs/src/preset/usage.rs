@@ -1,7 +1,7 @@
 //! Where each provider reports usage and streams text. The names are those of the providers' SDKs.
 
 use super::{BYTES_PER_TOKEN, Preset, TokenCounts};
-use crate::{Decimal, ValuePath, ValueScanner};
+use crate::{Decimal, FoundValue, ValuePath, ValueScanner};
 use std::sync::LazyLock;
 
 /// The fields of one API. Each list has alternatives, of which the first above zero is used.
@@ -20,6 +20,18 @@ struct UsageFields {
     count: Vec<ValuePath>,
     /// The generated text in a stream.
     text: Vec<ValuePath>,
+    /// The model that did the work.
+    model: Vec<ValuePath>,
+    /// The type of a step.
+    kind: Vec<ValuePath>,
+}
+
+/// One step of a call, as its response reports it.
+pub(super) struct ReportedStep<'v> {
+    pub(super) tokens: TokenCounts,
+    pub(super) model: Option<&'v str>,
+    /// Whether it is the work of an advisor or a fallback, and not a turn of the conversation or its compaction.
+    pub(super) is_further: bool,
 }
 
 static OPENAI: LazyLock<UsageFields> = LazyLock::new(|| {
@@ -41,6 +53,8 @@ static OPENAI: LazyLock<UsageFields> = LazyLock::new(|| {
             paths(&[""], &["choices.delta.function_call.arguments", "choices.text", "delta"]),
         ]
         .concat(),
+        model: paths(&["", "response."], &["model"]),
+        kind: Vec::new(),
     }
 });
 
@@ -49,11 +63,17 @@ static ANTHROPIC: LazyLock<UsageFields> = LazyLock::new(|| UsageFields {
     output: paths(&["usage."], &["output_tokens"]),
     text: paths(&["delta."], &["text", "thinking", "partial_json"]),
     count: paths(&[""], &["input_tokens"]),
+    model: paths(&["", "message."], &["model"]),
     ..anthropic(&["usage.", "message.usage."])
 });
 
 /// The steps of a call. Their sum includes compaction, which the totals omit.
-static ANTHROPIC_STEPS: LazyLock<UsageFields> = LazyLock::new(|| anthropic(&["usage.iterations."]));
+static ANTHROPIC_STEPS: LazyLock<UsageFields> = LazyLock::new(|| UsageFields {
+    model: paths(&["usage.iterations."], &["model"]),
+    kind: paths(&["usage.iterations."], &["type"]),
+    ..anthropic(&["usage.iterations."])
+});
+static ANTHROPIC_STEPS_PATH: LazyLock<Vec<ValuePath>> = LazyLock::new(|| paths(&["usage."], &["iterations"]));
 
 static GEMINI: LazyLock<UsageFields> = LazyLock::new(|| {
     let usage = |of_content: &str, of_interaction: &str| {
@@ -70,6 +90,7 @@ static GEMINI: LazyLock<UsageFields> = LazyLock::new(|| {
         long_cache_write: Vec::new(),
         count: paths(&[""], &["totalTokens"]),
         text: paths(&[""], &["candidates.content.parts.text", "delta.text"]),
+        ..UsageFields::default()
     }
 });
 
@@ -88,8 +109,7 @@ fn anthropic(places: &[&str]) -> UsageFields {
         cache_read: paths(places, &["cache_read_input_tokens"]),
         cache_write: paths(places, &["cache_creation_input_tokens"]),
         long_cache_write: paths(places, &["cache_creation.ephemeral_1h_input_tokens"]),
-        count: Vec::new(),
-        text: Vec::new(),
+        ..UsageFields::default()
     }
 }
 
@@ -112,8 +132,10 @@ impl Preset {
                 long_cache_write,
                 count,
                 text,
+                model,
+                kind,
             } = fields;
-            [total, output, input, tool_input, cache_read, cache_write, long_cache_write, count, text]
+            [total, output, input, tool_input, cache_read, cache_write, long_cache_write, count, text, model, kind]
                 .into_iter()
                 .flatten()
         })
@@ -134,6 +156,39 @@ impl Preset {
             Self::Anthropic => Some(&ANTHROPIC_STEPS),
             Self::Gemini => Some(&GEMINI_STEPS),
         }
+    }
+
+    /// The array of steps that name their own models.
+    pub(crate) fn steps_path(self) -> Option<&'static ValuePath> {
+        ANTHROPIC_STEPS_PATH.first().filter(|_| self == Self::Anthropic)
+    }
+
+    /// The model that a response says has served it.
+    pub(super) fn reported_model(self, values: &ValueScanner) -> Option<&str> {
+        self.fields().model.iter().find_map(|path| text_of(values.found(path)))
+    }
+
+    /// The steps that a response has reported so far. They are part of [`Self::reported`].
+    pub(super) fn reported_steps(values: &ValueScanner) -> impl Iterator<Item = ReportedStep<'_>> {
+        values.items().map(|step| {
+            let fields = &*ANTHROPIC_STEPS;
+            let found = |paths: &[ValuePath]| paths.first().and_then(&step);
+            let number = |paths: &[ValuePath]| match found(paths) {
+                Some(FoundValue::Number(number)) => number.rounded_up(),
+                _ => 0,
+            };
+            let written = number(&fields.cache_write);
+            let long_cache_write = number(&fields.long_cache_write).min(written);
+            let tokens = TokenCounts {
+                output: number(&fields.output),
+                input: number(&fields.input),
+                cache_read: number(&fields.cache_read),
+                cache_write: written - long_cache_write,
+                long_cache_write,
+            };
+            let is_further = !matches!(text_of(found(&fields.kind)), Some("message" | "compaction"));
+            ReportedStep { tokens, model: text_of(found(&fields.model)), is_further }
+        })
     }
 
     /// The usage that a response has reported so far.
@@ -176,5 +231,12 @@ impl Preset {
     pub(super) fn text(self, values: &ValueScanner) -> (u64, u64) {
         let texts = self.fields().text.iter().map(|path| values.texts(path));
         texts.fold((0, 0), |(pieces, bytes), (more_pieces, more_bytes)| (pieces + more_pieces, bytes + more_bytes))
+    }
+}
+
+fn text_of(value: Option<&FoundValue>) -> Option<&str> {
+    match value? {
+        FoundValue::Text(text) => Some(text),
+        FoundValue::Number(_) => None,
     }
 }

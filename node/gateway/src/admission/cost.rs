@@ -95,7 +95,7 @@ impl RouteCosts {
         let (media, coding) = (header::CONTENT_TYPE, header::CONTENT_ENCODING);
         let media = fields.named(&media).next().and_then(|media| str::from_utf8(media).ok());
         let is_readable = fields.named(&coding).next().is_none_or(|coding| coding == b"identity");
-        ResponseScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable)
+        ResponseScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable).with_steps_of(self.preset)
     }
 
     /// The length of the request body, or 0 if it is not needed. `None` if the body must be read to compute the cost.
@@ -177,7 +177,8 @@ impl LimitCost {
 }
 
 fn no_price() -> Rejection {
-    Rejection::new(ProblemType::InvalidBody, "no-price").telling("there is no price for this model")
+    Rejection::new(ProblemType::InvalidBody, "no-price")
+        .telling("there is no price for this model, or for another that the request names")
 }
 
 /// The maximum that a request states in the header `name`.
@@ -323,7 +324,7 @@ impl<'c> Metering<'c> {
         self.costs.costs.iter().zip(&self.call.costs).any(|(limit, cost)| {
             let prices = cost.prices.as_deref();
             let so_far = || match (limit.told.preset, &self.call.model, &answer.scanner) {
-                (Some(_), Some(model), Some(scanner)) => model.call.cost_so_far(scanner, prices),
+                (Some(_), Some(model), Some(scanner)) => model.call.cost_so_far(scanner, limit.told.prices.as_ref()),
                 _ => limit.told.settle.so_far(prices, |quantity| answer.known(self.costs, quantity)),
             };
             limit.told.on_overrun == OnOverrun::Cut && so_far() > cost.tokens

@@ -42,7 +42,7 @@ impl ModelMetering {
     /// What the call cost against one limit.
     pub(super) fn used(&self, limit: &LimitCost, cost: &CallCost, status: StatusCode, seen: &ResponseScanner) -> u64 {
         let outcome = (status.is_success(), !self.is_interrupted);
-        let stated = self.call.cost(seen, outcome, limit.told.default_max(), cost.prices.as_deref());
+        let stated = self.call.cost(seen, outcome, limit.told.default_max(), limit.told.prices.as_ref());
         stated.unwrap_or(cost.unstated(status))
     }
 }

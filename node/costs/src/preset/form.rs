@@ -1,0 +1,99 @@
+//! Finds the models in a `multipart/form-data` body (RFC 7578). A form is rejected if another parser may find other
+//! fields in it.
+
+use super::{
+    models::{ModelRole, NamedModels},
+    request::VALUE_BYTES_MAX,
+};
+use http::{HeaderMap, header};
+use memchr::memmem;
+
+/// Maximum length of the headers of one part.
+const HEAD_BYTES_MAX: usize = 16 * 1024;
+
+const MALFORMED: &str = "the form determines the cost of the request, so it must be well-formed multipart/form-data";
+const AMBIGUOUS: &str = "model determines the cost of the request: state it once, in this spelling, as a text field";
+
+/// One part of a form.
+struct FormPart<'b> {
+    name: String,
+    /// Whether `content` is the field's value: the part is neither a file nor encoded.
+    is_text: bool,
+    content: &'b [u8],
+}
+
+/// Adds the models that a form names.
+pub(super) fn read_models(headers: &HeaderMap, body: &[u8], models: &mut NamedModels) -> Result<(), String> {
+    let delimiter = format!("--{}", boundary(headers).ok_or(MALFORMED)?);
+    // Every occurrence must be a proper delimiter, because lenient parsers accept others too.
+    let mut starts = memmem::find_iter(body, &delimiter);
+    let mut from = starts.next().ok_or(MALFORMED)?;
+    if from > 0 && !body.get(..from).is_some_and(|preamble| preamble.ends_with(b"\r\n")) {
+        return Err(MALFORMED.into());
+    }
+    for to in starts {
+        let part = body.get(from + delimiter.len()..to).and_then(FormPart::read).ok_or(MALFORMED)?;
+        from = to;
+        let name = part.name.to_ascii_lowercase();
+        let is_own = name == "model" || name.starts_with("model[");
+        if !is_own && !name.ends_with("[model]") {
+            continue;
+        }
+        let model = str::from_utf8(part.content).ok().filter(|model| part.is_text && model.len() <= VALUE_BYTES_MAX);
+        let model = model.ok_or(AMBIGUOUS)?;
+        if !is_own {
+            models.add(model, ModelRole::Helper)?;
+        } else if part.name != "model" || models.in_body.replace(model.to_owned()).is_some() {
+            return Err(AMBIGUOUS.into());
+        }
+    }
+    let is_closed = body.get(from + delimiter.len()..).is_some_and(|rest| rest.starts_with(b"--"));
+    if is_closed { Ok(()) } else { Err(MALFORMED.into()) }
+}
+
+fn boundary(headers: &HeaderMap) -> Option<&str> {
+    parameter(only(headers.get_all(header::CONTENT_TYPE).iter())?.to_str().ok()?, "boundary")
+}
+
+impl<'b> FormPart<'b> {
+    /// Reads what lies between two delimiters.
+    fn read(text: &'b [u8]) -> Option<Self> {
+        let text = text.strip_prefix(b"\r\n")?;
+        let length = memmem::find(text, b"\r\n\r\n").filter(|length| *length <= HEAD_BYTES_MAX)?;
+        let head = String::from_utf8_lossy(text.get(..length)?);
+        let (mut name, mut is_text) = (None, true);
+        for line in head.split("\r\n") {
+            let (header, value) = line.split_once(':').filter(|_| !line.contains(['\r', '\n']))?;
+            let value_is = |known: &str| value.trim().eq_ignore_ascii_case(known);
+            match header.to_ascii_lowercase().as_str() {
+                "content-disposition" if name.is_some() => return None,
+                "content-disposition" => {
+                    name = Some(parameter(value, "name")?.to_owned());
+                    is_text &= !value.to_ascii_lowercase().contains("filename");
+                }
+                "content-transfer-encoding" => is_text &= ["binary", "8bit", "7bit"].into_iter().any(value_is),
+                other if other.contains(char::is_whitespace) => return None,
+                _ => {}
+            }
+        }
+        let content = text.get(length + 4..)?;
+        // An empty part may share its last line end with the delimiter.
+        let content = if content.is_empty() { content } else { content.strip_suffix(b"\r\n")? };
+        Some(Self { name: name?, is_text, content })
+    }
+}
+
+/// The value of a header's parameter. `None` if it is missing, repeated, escaped or in the extended form of RFC 8187.
+fn parameter<'h>(header: &'h str, wanted: &str) -> Option<&'h str> {
+    let pairs = header.split(';').filter_map(|pair| pair.split_once('='));
+    let is_wanted = |name: &str| name.split('*').next().is_some_and(|name| name.trim().eq_ignore_ascii_case(wanted));
+    let (name, value) = only(pairs.filter(|(name, _)| is_wanted(name)))?;
+    let value = value.trim();
+    let value = value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value);
+    let is_plain = !name.contains('*') && !value.contains(['"', '\\', '%']) && value.trim() == value;
+    (is_plain && !value.is_empty()).then_some(value)
+}
+
+fn only<T>(mut all: impl Iterator<Item = T>) -> Option<T> {
+    all.next().filter(|_| all.next().is_none())
+}

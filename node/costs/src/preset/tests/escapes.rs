@@ -1,0 +1,174 @@
+//! Requests that would run a model without paying its price: further models, uploads, and unreported work.
+
+use super::*;
+
+const MESSAGES: &str = "/v1/messages";
+
+fn table() -> PriceTable {
+    PriceTable::new(vec![("cheap".into(), prices(&[2, 1])), ("dear".into(), prices(&[200, 100]))])
+}
+
+fn output_price(call: &ModelCall) -> Option<u64> {
+    call.prices(&table()).map(|prices| prices[0].rounded_up())
+}
+
+fn send(method: &Method, uri: &str, header: (&'static str, &str), body: &str) -> Result<ModelCall, String> {
+    let (uri, mut headers) = (uri.parse().unwrap(), HeaderMap::new());
+    headers.insert(header.0, header.1.parse().unwrap());
+    OpenAi.read(ModelRequest { method, uri: &uri, headers: &headers, body: body.as_bytes() })
+}
+
+#[test]
+fn every_model_that_a_request_names_needs_a_price() {
+    for (preset, uri, members) in [
+        (Anthropic, MESSAGES, r#""tools":[{"type":"advisor_20260301","model":"X"}]"#),
+        (Anthropic, MESSAGES, r#""tools":[{"model":"cheap","M\u004fDEL":"X"}]"#),
+        (Anthropic, MESSAGES, r#""fallbacks":[{"model":"cheap"},{"model":"X"}]"#),
+        (Anthropic, MESSAGES, r#""messages":[{"content":[{"tool":{"definition":{"model":"X"}}}]}]"#),
+        (Anthropic, MESSAGES, r#""messages":[{"content":[{"tool_changes":[{"tool":{"definition":{"model":"X"}}}]}]}]"#),
+        (OpenAi, CHAT, r#""models":["X"]"#),
+        (OpenAi, CHAT, r#""fallbacks":["X"]"#),
+        (OpenAi, "/v1/chat/completions?model=X", r#""n":1"#),
+        (OpenAi, "/v1/responses", r#""tools":[{"type":"image_generation","model":"X"}]"#),
+        (OpenAi, "/v1/responses", r#""input":[{"tools":[{"svg":{"model":"X"}}]}]"#),
+        (Gemini, "/v1/models/cheap:batchEmbedContents", r#""requests":[{"model":"models/X"}]"#),
+        (Gemini, "/v1/interactions", r#""agent_config":{"model":"X"}"#),
+        (
+            Gemini,
+            "/v1/cheap:generateContent",
+            r#""generationConfig":{"routingConfig":{"manualMode":{"modelName":"X"}}}"#,
+        ),
+        (
+            Gemini,
+            "/v1/cheap:generateContent",
+            r#""tools":[{"retrieval":{"vertexRagStore":{"ragRetrievalConfig":{"ranking":{"llm_ranker":{"model_name":"X"}}}}}}]"#,
+        ),
+    ] {
+        for (model, expected) in [("cheap", Some(2)), ("dear", Some(200)), ("unknown", None)] {
+            let body = format!(r#"{{"model":"cheap",{}}}"#, members.replace('X', model));
+            assert_eq!(output_price(&read(preset, &uri.replace('X', model), &body).unwrap()), expected, "{body}");
+        }
+    }
+    let chosen_by_provider = read(Anthropic, MESSAGES, r#"{"model":"cheap","fallbacks":"default"}"#).unwrap();
+    assert_eq!(output_price(&chosen_by_provider), None);
+    let many = json!({ "models": Vec::from_iter((0..33).map(|number| number.to_string())) });
+    assert!(read(OpenAi, CHAT, &many.to_string()).unwrap_err().contains("32 further models"));
+}
+
+#[test]
+fn a_member_named_model_in_the_clients_own_data_needs_no_price() {
+    let body = json!({
+        "model": "cheap",
+        "metadata": { "model": "car" },
+        "tools": [{ "input_schema": { "properties": { "model": { "type": "string" } } } }],
+        "messages": [{ "model": "old", "content": [{ "type": "tool_use", "input": { "tools": [{ "model": "car" }] } }] }],
+    });
+    assert_eq!(output_price(&read(Anthropic, MESSAGES, &body.to_string()).unwrap()), Some(2));
+}
+
+#[test]
+fn each_step_is_charged_at_the_prices_of_its_own_model() {
+    let step =
+        |kind: &str, model: &str| json!({ "type": kind, "model": model, "input_tokens": 10, "output_tokens": 1 });
+    let usage = |steps: Value| json!({ "usage": { "input_tokens": 10, "output_tokens": 1, "iterations": steps } });
+    let served_by = |model: &str| json!({ "model": model, "usage": { "input_tokens": 10, "output_tokens": 1 } });
+    let (advisor, fallback) = (r#""tools":[{"model":"dear"}]"#, r#""fallbacks":[{"model":"dear"}]"#);
+    let advised = usage(json!([step("message", "cheap-2026"), step("advisor_message", "dear-2026")]));
+    for (members, response, expected) in [
+        (advisor, advised.clone(), 12 + 1200),
+        (advisor, json!([usage(json!([step("advisor_message", "dear")])), advised]), 12 + 1200),
+        (advisor, usage(json!([step("message", "cheap"), step("advisor_message", "alias")])), 12 + 1200),
+        (advisor, served_by("alias"), 12),
+        (r#""thread":{}"#, usage(json!([step("message", "cheap"), step("advisor_message", "dear")])), 12 + 1200),
+        (fallback, usage(json!([step("message", "cheap"), step("fallback_message", "dear")])), 12 + 1200),
+        (fallback, served_by("cheap-2026"), 12),
+        (fallback, served_by("dear"), 1200),
+        (fallback, served_by("alias"), 1200),
+    ] {
+        let call = read(Anthropic, MESSAGES, &format!(r#"{{"model":"cheap",{members}}}"#)).unwrap();
+        let seen = scanned(Anthropic, &response);
+        assert_eq!(call.cost(&seen, (true, true), 4096, Some(&table())), Some(expected), "{members} {response}");
+        assert_eq!(call.cost_so_far(&seen, Some(&table())), expected, "{members} {response}");
+    }
+}
+
+#[test]
+fn operations_with_unreported_work_are_rejected_in_every_spelling() {
+    let paths = "batches messages/batches projects/p/locations/l/batchPredictionJobs models/m:asyncBatchEmbedContent \
+        realtime/calls realtime/calls/c/accept realtime/client_secrets realtime/translations/client_secrets \
+        realtime/sessions realtime/transcription_sessions live/sessions live/sessions/s/fork chatkit/sessions \
+        auth_tokens interactions/i/auth_tokens organization/projects/p/service_accounts organization/admin_api_keys \
+        fine_tuning/jobs fine_tuning/jobs/j/resume fine_tuning/alpha/graders/run tunedModels tuningJobs \
+        threads/runs threads/t/runs/r/submit_tool_outputs evals/e/runs agents/sessions/s/events agents/automations \
+        sessions dreams triggers/t/executions videos videos/v/remix models/m:predictLongRunning \
+        fileSearchStores/s:importFile";
+    for (path, preset) in paths.split_whitespace().flat_map(|path| Preset::ALL.map(|preset| (path, preset))) {
+        let respelled =
+            [path.to_uppercase(), path.replace('_', "-"), path.replace('s', "%73"), path.replace('/', "//")];
+        let extended = ["", "/", "/.", ";a=b", ".json", "%20", "%3F/responses", "/responses/%2e%2e"];
+        for path in extended.map(|end| format!("{path}{end}")).into_iter().chain(respelled) {
+            for body in ["", "{}"] {
+                let error = read(preset, &format!("/v1/{path}"), body).expect_err(&path);
+                assert!(error.contains("cannot be metered"), "{path}: {error}");
+            }
+        }
+    }
+    assert!(read(Anthropic, "/v1/deployments/d/run", "").is_err());
+    assert!(send(&Method::GET, "/v1/realtime/client_secrets", ("x-http-method-override", "POST"), "").is_err());
+}
+
+#[test]
+fn metered_and_free_operations_are_accepted() {
+    for path in [
+        "/v1/batches/b/cancel",
+        "/v1/realtime/calls/c/hangup",
+        "/v1/threads/t/messages",
+        "/v1/tunedModels/t:generateContent",
+        "/v1/files",
+        "/v1/audio/translations",
+        "/openai/deployments/realtime/chat/completions",
+        "/live/v1/score",
+        "/",
+    ] {
+        read(OpenAi, path, "{}").expect(path);
+    }
+    read(OpenAi, "/v1/images/generations", r#"{"background":"transparent"}"#).unwrap();
+    for method in [Method::GET, Method::DELETE] {
+        assert!(send(&method, "/v1/videos/v", ("accept", "*/*"), "").unwrap().is_free);
+    }
+}
+
+#[test]
+fn an_upload_is_priced_by_the_model_in_its_form() {
+    let upload = |parameters: &str, body: &str| {
+        let media_type = format!("multipart/form-data; {parameters}");
+        send(&Method::POST, "/v1/audio/transcriptions", ("content-type", &media_type), body)
+    };
+    let part = |rest: &str, value: &str| format!("--b\r\nContent-Disposition: form-data; {rest}\r\n\r\n{value}\r\n");
+    let file = part("name=\"file\"; filename=\"a;b.mp3\"\r\nContent-Type: audio/mpeg", "name=\"model\"\r\n\r\nother");
+    let form = |parts: &str| format!("{file}{parts}--b--\r\n");
+    let cheap = part("name=\"model\"", "cheap");
+    for (parts, expected) in [
+        (cheap.clone(), Some(2)),
+        (part("name=model", "dear"), Some(200)),
+        (cheap.clone() + &part("name=\"svg[model]\"", "dear"), Some(200)),
+        (part("name=model", "unknown"), None),
+        (String::new(), None),
+    ] {
+        assert_eq!(output_price(&upload("boundary=\"b\"", &form(&parts)).unwrap()), expected, "{parts}");
+    }
+    for hidden in [
+        part("name=model", "dear"),
+        part("name=MODEL", "dear"),
+        part("name=\"mo\\del\"", "dear"),
+        part("name=a; name*=utf-8''model", "dear"),
+        part("name=a\r\n ; name=model", "dear"),
+        part("name=a\r\nContent-Disposition: form-data; name=model", "dear"),
+        part("name=model", "dear").replace("\r\n", "\n"),
+        format!("--b--\r\n{}", part("name=model", "dear")),
+    ] {
+        assert!(upload("boundary=b", &form(&(cheap.clone() + &hidden))).is_err(), "{hidden}");
+    }
+    assert!(upload("boundary=b; boundary=c", &form(&cheap)).is_err());
+    assert!(upload("boundary=b", &form(&part("name=model\r\nContent-Transfer-Encoding: base64", "ZGVhcg=="))).is_err());
+}
