@@ -88,7 +88,7 @@ pub fn restore(
         warnings,
     };
     let RestorePlan { backup, survivors, .. } = &plan;
-    let lost_changes = losses::lost_changes(&backup.registry, survivors);
+    let lost_changes = losses::lost_changes(&backup.registry, survivors, &new.operator, now);
     if wish.accept_loss_after != Some(backup.registry.revision) {
         return Err(InitError::Request(plan.question(&lost_changes)));
     }

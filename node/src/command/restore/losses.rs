@@ -1,8 +1,18 @@
 //! What surviving directories show to be lost by a restore. It is only named: taking it over would also repeat the
 //! change that the restore may be meant to undo.
 
-use super::survivor::Survivor;
-use machine::{Registry, Wall, adjustment::Adjustment, key::Key};
+use super::{revocations, survivor::Survivor};
+use machine::{
+    Name, Registry, State, Wall,
+    adjustment::Adjustment,
+    consumer::Consumer,
+    key::Key,
+    operator::{Operator, OperatorCertificate},
+    owner::Ownable,
+    resource::Document,
+};
+use pki::outside::time;
+use resources::document::OWN_KEYS;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -20,7 +30,7 @@ pub(super) fn lost_keys(backup: &Registry, survivors: &[Survivor], now: Wall) ->
         for key in survivor.state.registry.keys.iter().filter(|key| survivor.is_news(key.revision)) {
             // An earlier restore revokes a rotated key too, but its owner still needs a new one.
             let is_lost = match backup.keys.get(&key.id) {
-                Some(old) => key.revoked_at().is_none() && old.current().hash != key.current().hash,
+                Some(old) => key.revoked_at().is_none() && revocations::is_void(old, survivor),
                 None => !is_revoked(key),
             };
             if is_lost && !key.current().has_ended(now) {
@@ -37,56 +47,236 @@ pub(super) fn was_resealed(backup: &Registry, survivor: &Survivor) -> bool {
     newest.is_some_and(|new| survivor.is_news(new.revision) && backup.secrets.values().any(|old| old.key != new.key))
 }
 
-/// The resources and secrets that a survivor has created, changed or deleted and the backup has not, as `kind/name`.
-/// Overrides and grants are `override/limit for subject` and `grant/limit for subject`.
-pub(super) fn lost_changes(backup: &Registry, survivors: &[Survivor]) -> Vec<String> {
+/// What a survivor has created, changed or deleted and the backup has not, as `kind/name`, some with a remark.
+/// `first_operator` is the operator that the restore replaces.
+pub(super) fn lost_changes(backup: &Registry, survivors: &[Survivor], first_operator: &Name, now: Wall) -> Vec<String> {
     let mut lost = BTreeSet::new();
     for survivor in survivors {
-        let later = &survivor.state.registry;
-        let is_its_change = |old: Option<u64>, new: Option<u64>| match new {
-            Some(revision) => survivor.is_news(revision),
-            None => old.is_some_and(|revision| survivor.has_seen(revision)),
+        lost.extend(Comparison { backup, later: &survivor.state.registry, survivor, now }.all(first_operator));
+    }
+    let names = revocations::blocked_names(backup, survivors, first_operator).left_out.into_iter();
+    lost.extend(names.map(|one| format!("operator/{} (revoked, but can log in again)", one.name)));
+    let keys = revocations::blocked_imports(backup, survivors).left_out.into_iter();
+    lost.extend(keys.map(|key| format!("key/{} of {} (revoked, but can be imported again)", key.id, key.consumer())));
+    lost.into_iter().collect()
+}
+
+/// A backup and one survivor.
+struct Comparison<'a> {
+    backup: &'a Registry,
+    later: &'a Registry,
+    survivor: &'a Survivor,
+    now: Wall,
+}
+
+impl Comparison<'_> {
+    /// INVARIANT: a restore keeps or names every change that removed access. The patterns here have no `..`, so a new
+    /// field of the state does not compile until it is in one of their groups.
+    fn all(&self, first_operator: &Name) -> Vec<String> {
+        // `quotas` takes over the counts. The other fields give no access.
+        let State {
+            registry,
+            at: _,
+            buckets: _,
+            swept: _,
+            audit: _,
+            next_audit: _,
+            requests: _,
+            staged: _,
+            history: _,
+        } = &self.survivor.state;
+        let Registry {
+            // Named here. `revocations` also keeps some changes of consumers, operators and owners.
+            documents: _,
+            consumers: _,
+            owners: _,
+            operators: _,
+            allowed_roles: _,
+            adjustments: _,
+            secrets: _,
+            key_sets: _,
+            suspensions: _,
+            split_returns: _,
+            settings: _,
+            // Kept by `revocations`.
+            keys: _,
+            revocations: _,
+            // They change only with a document.
+            limits: _,
+            limit_plans: _,
+            suspension_rules: _,
+            // The new cluster has its own, so no old node, join token or CA is accepted.
+            cluster: _,
+            members: _,
+            next_member: _,
+            join_tokens: _,
+            authorities: _,
+            // They give no access. The new nodes start with empty caches.
+            purges: _,
+            notes: _,
+            canary: _,
+            feature_level: _,
+            // Revisions and indexes.
+            revision,
+            resources_revision: _,
+            settings_revision: _,
+            keys_by_consumer: _,
+            keys_by_hash: _,
+            keys_by_user: _,
+            operators_by_certificate: _,
+            revocations_by_end: _,
+            suspensions_by_end: _,
+        } = registry;
+        if !self.survivor.is_news(*revision) {
+            return Vec::new();
+        }
+        let mut lost = self.adjustments();
+        lost.extend(self.documents().chain(self.consumers()).chain(self.owners()).chain(self.secrets()));
+        lost.extend(self.operators(first_operator).chain(self.issuer_keys()).chain(self.suspensions()));
+        lost.extend(self.split_returns().chain(self.settings()));
+        lost
+    }
+
+    /// Whether the survivor changed or deleted an object, given its revision in the backup and in the survivor.
+    fn is_its_change(&self, old: Option<u64>, new: Option<u64>) -> bool {
+        match new {
+            Some(revision) => self.survivor.is_news(revision),
+            None => old.is_some_and(|revision| self.survivor.has_seen(revision)),
+        }
+    }
+
+    fn documents(&self) -> impl Iterator<Item = String> {
+        let keys = self.backup.documents.keys().chain(self.later.documents.keys());
+        let changed = keys.filter(|key| {
+            let [old, new] = [self.backup, self.later].map(|of| of.documents.get(*key));
+            let [old, new] = [old, new].map(|one| one.map(|Document { bytes, revision }| (bytes, *revision)).unzip());
+            self.is_its_change(old.1, new.1) && old.0 != new.0
+        });
+        changed.map(|(kind, name)| format!("{kind}/{name}"))
+    }
+
+    fn consumers(&self) -> impl Iterator<Item = String> {
+        let names = self.backup.consumers.keys().chain(self.later.consumers.keys());
+        let changed = names.filter(|name| {
+            let [old, new] = [self.backup, self.later].map(|of| {
+                let consumer = of.consumers.get(*name).map(|consumer| {
+                    // `revocations` keeps a consumer disabled.
+                    let Consumer { name: _, roles, attributes, certificates, enabled: _, revision } = &**consumer;
+                    ((roles, attributes, certificates), *revision)
+                });
+                consumer.unzip()
+            });
+            self.is_its_change(old.1, new.1) && old.0 != new.0
+        });
+        changed.map(|name| format!("consumer/{name}"))
+    }
+
+    /// A change of owner has no revision, so on another branch of the history this can also name the backup's own.
+    fn owners(&self) -> impl Iterator<Item = String> {
+        let is_in_both = |resource: &&Ownable| {
+            [self.backup, self.later].iter().all(|of| match resource {
+                Ownable::Consumer(name) => of.consumers.contains_key(name),
+                Ownable::Document(kind, name) => of.document(*kind, name).is_some(),
+            })
         };
-        for key in backup.documents.keys().chain(later.documents.keys()) {
-            let (old, new) = (backup.documents.get(key), later.documents.get(key));
-            if is_its_change(old.map(|one| one.revision), new.map(|one| one.revision))
-                && old.map(|one| &one.bytes) != new.map(|one| &one.bytes)
-            {
-                lost.insert(format!("{}/{}", key.0, key.1));
-            }
-        }
-        for name in backup.consumers.keys().chain(later.consumers.keys()) {
-            let (old, new) = (backup.consumers.get(name), later.consumers.get(name));
-            if is_its_change(old.map(|one| one.revision), new.map(|one| one.revision))
-                && old.map(|one| one.spec()) != new.map(|one| one.spec())
-            {
-                lost.insert(format!("consumer/{name}"));
-            }
-        }
-        let at = survivor.state.at.wall;
-        for id in later.adjustments.changed_since(&backup.adjustments) {
-            let [old, new] = [backup, later].map(|of| of.adjustments.get(&id.limit, &id.subject).map(Arc::as_ref));
-            if !is_its_change(old.map(|one| one.revision), new.map(|one| one.revision)) {
+        self.backup.owners.keys().chain(self.later.owners.keys()).filter(is_in_both).filter_map(|resource| {
+            let (old, new) = (self.backup.owners.get(resource), self.later.owners.get(resource));
+            (old != new).then(|| format!("owner/{resource} (last {})", new.map_or("none", Name::as_str)))
+        })
+    }
+
+    fn operators(&self, first_operator: &Name) -> impl Iterator<Item = String> {
+        let kept = self.backup.operators.values().filter(move |old| old.name != *first_operator);
+        kept.filter(|old| old.is_in_force(self.now)).filter_map(|old| {
+            let new = self.later.operators.get(&old.name)?;
+            // `certificates` has the current certificate and the replaced ones.
+            let Operator {
+                name,
+                role,
+                not_after,
+                revoked_at,
+                revision,
+                certificate_sha256: _,
+                replaced: _,
+                created_at: _,
+                logs_in: _,
+            } = &**new;
+            let allowed = self.later.allowed_roles.get(name);
+            let is_withdrawn = |one: OperatorCertificate| self.now < one.not_after && new.end_of(&one.sha256).is_none();
+            let remark = if revoked_at.is_some() || !self.survivor.is_news(*revision) {
+                return None;
+            } else if *role != old.role {
+                format!("last had the role {}", role.as_str())
+            } else if allowed != self.backup.allowed_roles.get(name) {
+                let roles: Vec<&str> = allowed.into_iter().flatten().map(Name::as_str).collect();
+                format!("last could give the roles [{}]", roles.join(", "))
+            } else if old.certificates().any(is_withdrawn) {
+                "a replaced certificate is accepted again".to_owned()
+            } else if *not_after < old.not_after {
+                format!("last expired at {}", time(not_after.0))
+            } else {
+                return None;
+            };
+            Some(format!("operator/{name} ({remark})"))
+        })
+    }
+
+    fn adjustments(&self) -> Vec<String> {
+        let (at, mut lost) = (self.survivor.state.at.wall, Vec::new());
+        for id in self.later.adjustments.changed_since(&self.backup.adjustments) {
+            let [old, new] =
+                [self.backup, self.later].map(|of| of.adjustments.get(&id.limit, &id.subject).map(Arc::as_ref));
+            if !self.is_its_change(old.map(|one| one.revision), new.map(|one| one.revision)) {
                 continue;
             }
             let overridden = |one: &Adjustment| one.override_at(at).map(|rule| (rule, one.rule_until));
             let granted = |one: Option<&Adjustment>| one.map_or(0, |one| one.granted_at(at));
             let subject = resources::subject::text(&id.subject);
             if old.and_then(overridden) != new.and_then(overridden) {
-                lost.insert(format!("override/{} for {subject}", id.limit));
+                lost.push(format!("override/{} for {subject}", id.limit));
             }
             if granted(old) != granted(new) {
-                lost.insert(format!("grant/{} for {subject} ({} instead of {})", id.limit, granted(old), granted(new)));
+                lost.push(format!("grant/{} for {subject} ({} instead of {})", id.limit, granted(old), granted(new)));
             }
         }
-        for name in backup.secrets.keys().chain(later.secrets.keys()) {
-            let (old, new) = (backup.secrets.get(name), later.secrets.get(name));
-            if is_its_change(old.map(|one| one.revision), new.map(|one| one.revision))
-                && !resources::is_internal_secret(name)
-            {
-                lost.insert(format!("secret/{name}"));
-            }
-        }
+        lost
     }
-    lost.into_iter().collect()
+
+    fn secrets(&self) -> impl Iterator<Item = String> {
+        let changed = self.backup.secrets.keys().chain(self.later.secrets.keys()).filter(|name| {
+            let [old, new] = [self.backup, self.later].map(|of| of.secrets.get(*name).map(|one| one.revision));
+            self.is_its_change(old, new) && !resources::is_internal_secret(name)
+        });
+        changed.map(|name| format!("secret/{name}"))
+    }
+
+    /// A provider may have withdrawn a compromised key. `revocations` replaces the cluster's own keys.
+    fn issuer_keys(&self) -> impl Iterator<Item = String> {
+        let changed = self.backup.key_sets.iter().filter(|(issuer, old)| {
+            let new = self.later.key_sets.get(*issuer);
+            &*old.source != OWN_KEYS
+                && new.is_some_and(|new| self.survivor.is_news(new.revision) && new.keys != old.keys)
+        });
+        changed.map(|(issuer, _)| format!("issuer-keys/{issuer} (the earlier keys apply until the next fetch)"))
+    }
+
+    fn suspensions(&self) -> impl Iterator<Item = String> {
+        let begun =
+            self.later.suspensions.iter().filter(|(_, one)| self.survivor.is_news(one.id) && self.now < one.until);
+        begun.map(|(who, one)| {
+            let who = format!("{} {}", who.kind(), units::text::escaped(&who.to_string()));
+            format!("suspended/{who} (by {} until {})", one.rule, time(one.until.0))
+        })
+    }
+
+    fn split_returns(&self) -> impl Iterator<Item = String> {
+        let routes = self.later.split_returns.keys().filter(|route| !self.backup.split_returns.contains_key(*route));
+        routes.map(|route| format!("split/{route} (was rolled back)"))
+    }
+
+    fn settings(&self) -> Option<String> {
+        let is_changed =
+            self.survivor.is_news(self.later.settings_revision) && self.later.settings != self.backup.settings;
+        is_changed.then(|| "settings/cluster".to_owned())
+    }
 }

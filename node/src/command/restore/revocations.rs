@@ -3,15 +3,25 @@
 use super::survivor::Survivor;
 use machine::{
     Command, Name, Registry, State, Wall,
-    cap::{CLOCK_SKEW_MAX_MS, OPERATORS_MAX},
+    cap::{CLOCK_SKEW_MAX_MS, KEYS_MAX, OPERATORS_MAX},
     command::Precondition,
-    key::{Key, KeyId, Secret},
-    operator::Role,
+    key::{ImportedKey, Key, KeyId, KeyOrigin, Secret},
+    operator::{Operator, Role},
     owner::Ownable,
     resource::{Change, Kind},
 };
 use resources::{SIGNING_SECRET, document::OWN_KEYS};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// Revoked objects that the backup lacks. Only their records keep them from being created again.
+pub(super) struct BlockingRecords<T> {
+    kept: Vec<T>,
+    /// Those that the restored cluster has no place for.
+    pub(super) left_out: Vec<T>,
+}
 
 /// The commands that revoke or disable credentials which the backup accepts but a survivor rejects.
 /// `first_operator` is left out: the restore replaces the operator of that name, with all its certificates.
@@ -60,6 +70,9 @@ pub(super) fn revocations(backup: &State, survivors: &[Survivor], first_operator
         .chain(operators.map(|one| Command::RevokeOperator { name: one.name.clone() }))
         .chain(removed_certificates(registry, survivors))
         .chain(revoked_logins(registry, survivors, first_operator))
+        .chain(revoked_imports(registry, survivors))
+        .chain(withdrawn_roles(registry, survivors, first_operator))
+        .chain(taken_from_provisioners(registry, survivors))
         .chain(replaced_signing_keys(registry, survivors))
         .collect()
 }
@@ -83,29 +96,106 @@ fn removed_certificates(backup: &Registry, survivors: &[Survivor]) -> Vec<Comman
     commands
 }
 
-/// The commands that create and revoke the single sign-on operators which a survivor has revoked and the backup lacks.
-/// Only a revoked record keeps such an operator from logging in again.
-fn revoked_logins(backup: &Registry, survivors: &[Survivor], first_operator: &Name) -> Vec<Command> {
+/// The revoked operators that the backup lacks. Such a record keeps a single sign-on operator of that name from logging
+/// in, whatever created it: a login, an admin or an earlier restore.
+pub(super) fn blocked_names<'s>(
+    backup: &Registry,
+    survivors: &'s [Survivor],
+    first_operator: &Name,
+) -> BlockingRecords<&'s Operator> {
     let mut revoked = BTreeMap::new();
     for operator in survivors.iter().flat_map(|survivor| survivor.state.registry.operators.values()) {
         let is_new = operator.name != *first_operator && !backup.operators.contains_key(&operator.name);
-        if is_new && operator.logs_in && operator.revoked_at.is_some() {
-            revoked.insert(operator.name.clone(), (operator.certificate_sha256, operator.not_after));
+        if is_new && operator.revoked_at.is_some() {
+            revoked.insert(&operator.name, &**operator);
         }
     }
-    // The cap on operators must not fail the restore. One place is for the first operator.
+    // Neither the cap on operators nor a taken certificate must fail the restore. One place is for the first operator.
     let room = OPERATORS_MAX.saturating_sub(backup.operators.len() + 1);
+    let mut certificates: BTreeSet<_> = backup.operators_by_certificate.keys().collect();
+    BlockingRecords::of(revoked.into_values(), room, |one| certificates.insert(&one.certificate_sha256))
+}
+
+/// The revoked imported keys that the backup lacks. Repeating their import would otherwise make them valid again.
+pub(super) fn blocked_imports<'s>(backup: &Registry, survivors: &'s [Survivor]) -> BlockingRecords<&'s Key> {
+    let mut revoked = BTreeMap::new();
+    for survivor in survivors {
+        let imported = survivor.state.registry.keys.iter().filter(|key| key.origin == KeyOrigin::Imported);
+        let news = imported.filter(|key| key.revoked_at().is_some() && survivor.is_news(key.revision));
+        revoked
+            .extend(news.map(|key| (key.current().hash, key)).filter(|(hash, _)| backup.key_of_hash(hash).is_none()));
+    }
+    let (room, mut ids) = (KEYS_MAX.saturating_sub(backup.keys.len()), BTreeSet::new());
+    BlockingRecords::of(revoked.into_values(), room, |key| {
+        backup.consumers.contains_key(key.consumer()) && !backup.keys.contains_key(&key.id) && ids.insert(key.id)
+    })
+}
+
+impl<T: Copy> BlockingRecords<T> {
+    fn of(all: impl Iterator<Item = T>, room: usize, mut fits: impl FnMut(T) -> bool) -> Self {
+        let (mut kept, mut left_out): (Vec<T>, Vec<T>) = all.partition(|one| fits(*one));
+        left_out.extend(kept.split_off(room.min(kept.len())));
+        Self { kept, left_out }
+    }
+}
+
+/// The commands that create and revoke the operators of [`blocked_names`].
+fn revoked_logins(backup: &Registry, survivors: &[Survivor], first_operator: &Name) -> impl Iterator<Item = Command> {
+    blocked_names(backup, survivors, first_operator).kept.into_iter().flat_map(|operator| {
+        let Operator { ref name, certificate_sha256, not_after, .. } = *operator;
+        let create = Command::CreateOperator { name: name.clone(), role: Role::Viewer, certificate_sha256, not_after };
+        [create, Command::RevokeOperator { name: name.clone() }]
+    })
+}
+
+/// The commands that import and revoke the keys of [`blocked_imports`].
+fn revoked_imports(backup: &Registry, survivors: &[Survivor]) -> impl Iterator<Item = Command> {
+    blocked_imports(backup, survivors).kept.into_iter().flat_map(|key| {
+        let imported = ImportedKey {
+            id: key.id,
+            consumer: key.consumer().clone(),
+            label: key.label().map(str::to_owned),
+            scopes: key.scopes().map(|scopes| BTreeSet::clone(scopes)).unwrap_or_default(),
+            hash: key.current().hash,
+            not_after: key.current().not_after,
+        };
+        [Command::ImportKeys(vec![imported]), Command::RevokeKey { id: key.id, precondition: Precondition::Any }]
+    })
+}
+
+/// The commands that take from provisioners the roles which a survivor no longer lets them give.
+fn withdrawn_roles(backup: &Registry, survivors: &[Survivor], first_operator: &Name) -> Vec<Command> {
     let mut commands = Vec::new();
-    for (name, (certificate_sha256, not_after)) in revoked.into_iter().take(room) {
-        commands.push(Command::CreateOperator {
-            name: name.clone(),
-            role: Role::Viewer,
-            certificate_sha256,
-            not_after,
-        });
-        commands.push(Command::RevokeOperator { name });
+    for (name, allowed) in backup.allowed_roles.iter().filter(|(name, _)| *name != first_operator) {
+        let mut roles = allowed.clone();
+        for survivor in survivors {
+            let later = &survivor.state.registry;
+            if later.operators.get(name).is_some_and(|operator| survivor.is_news(operator.revision)) {
+                roles.retain(|role| later.may_give_role(name, role));
+            }
+        }
+        if roles != *allowed {
+            commands.push(Command::AllowRoles { name: name.clone(), roles, precondition: Precondition::Any });
+        }
     }
     commands
+}
+
+/// The commands that take the consumers from the owner `api` which a survivor has taken from it. A provisioner could
+/// otherwise create keys for them. A change of owner has no revision, so only a survivor that continues the backup
+/// shows which of the two made it.
+fn taken_from_provisioners(backup: &Registry, survivors: &[Survivor]) -> Vec<Command> {
+    let mut owners = BTreeMap::new();
+    for survivor in survivors.iter().filter(|survivor| survivor.has_seen(backup.revision)) {
+        let later = &survivor.state.registry;
+        let taken = later.consumers.keys().filter(|name| backup.is_api_consumer(name) && !later.is_api_consumer(name));
+        owners.extend(taken.map(|name| (name, later.owner_of_consumer(name))));
+    }
+    let command = |(name, owner): (&Name, Option<&Name>)| Command::ApplyResources {
+        validated_against: backup.resources_revision,
+        changes: vec![Change::SetOwner { resource: Ownable::Consumer(name.clone()), owner: owner.cloned() }],
+    };
+    owners.into_iter().map(command).collect()
 }
 
 /// The commands that delete the cluster's token signing keys, if a survivor has newer ones. The leader of the new
@@ -141,8 +231,13 @@ fn replaced_signing_keys(backup: &Registry, survivors: &[Survivor]) -> Vec<Comma
 
 /// Whether a survivor rejects a credential that this key of the backup accepts: the key was revoked, deleted with
 /// its consumer, or rotated to other secrets.
-fn is_void(key: &Key, survivor: &Survivor) -> bool {
-    let Some(now) = survivor.state.registry.keys.get(&key.id) else { return survivor.has_seen(key.revision) };
+pub(super) fn is_void(key: &Key, survivor: &Survivor) -> bool {
+    let later = &survivor.state.registry;
+    let Some(now) = later.keys.get(&key.id) else {
+        // Another branch of the history gives the same imported key another id.
+        let twin = later.key_of_hash(&key.current().hash).filter(|twin| survivor.is_news(twin.revision));
+        return survivor.has_seen(key.revision) || twin.is_some_and(|twin| twin.revoked_at().is_some());
+    };
     // A rotation with an overlap keeps the old hash, even after the overlap. Only its earlier expiry shows the change.
     let end = |secret: Secret| secret.not_after.unwrap_or(Wall(u64::MAX));
     let is_kept = |secret: Secret| now.secrets().any(|one| one.hash == secret.hash && end(one) >= end(secret));

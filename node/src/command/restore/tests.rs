@@ -124,7 +124,7 @@ fn was_resealed(backup: &State, survivor: &State) -> bool {
 }
 
 fn lost_changes(backup: &State, survivors: &[State]) -> Vec<String> {
-    losses::lost_changes(&backup.registry, &related(backup, survivors))
+    losses::lost_changes(&backup.registry, &related(backup, survivors), &name("admin"), START)
 }
 
 #[test]
@@ -307,4 +307,5 @@ fn created_and_rotated_keys_are_lost_unless_they_were_revoked() {
     assert_eq!(lost(&cluster(), &[created(), revoked]), 0);
 }
 
+mod narrowed;
 mod quota_counts;
