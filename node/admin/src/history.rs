@@ -126,7 +126,10 @@ impl Admin {
     ) -> Result<ChangePlan, Problem> {
         let (revision, acting, raft) = (request.revision, owners::owner(&request.owner)?, self.raft().clone());
         let draft = move |timeline: Timeline<'_>| {
-            timeline.rollback(revision, acting.as_ref()).map_err(|error| rejected(&raft, timeline, revision, error))
+            let undone_by = |later| undone(&*audit_entry(&raft, later)?);
+            timeline
+                .rollback(revision, acting.as_ref(), undone_by)
+                .map_err(|error| rejected(&raft, timeline, revision, error))
         };
         let RollbackDraft { file, removal, mut warnings } = self.with_timeline(caller, Arc::clone(view), draft).await?;
         self.check_targets(&file)?;
@@ -167,8 +170,7 @@ impl RevisionWriter {
             }
         }
         let entry = audit_entry(&self.raft, found.revision);
-        let is_apply = |entry: &&Arc<AuditEntry>| entry.action == "resources.apply";
-        let undone = entry.as_ref().filter(is_apply).and_then(|entry| machine::resource::rolled_back(&entry.subject));
+        let undone = entry.as_deref().and_then(undone);
         RevisionInfo {
             revision: found.revision,
             at_ms: found.at.0,
@@ -179,6 +181,11 @@ impl RevisionWriter {
             changes_count: u64::try_from(found.count).unwrap_or(u64::MAX),
         }
     }
+}
+
+/// The revision that an audit entry rolled back, if it is a rollback.
+fn undone(entry: &AuditEntry) -> Option<u64> {
+    machine::resource::rolled_back(&entry.subject).filter(|_| entry.action == "resources.apply")
 }
 
 /// The first audit entry of a revision, if the log still has one. The log is in order of revisions.

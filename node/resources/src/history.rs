@@ -4,6 +4,7 @@
 //! current values and undoing the later changes, for the resources in question alone. The cost is one pass over the
 //! bounded history, however many resources the cluster has.
 
+mod later;
 mod rollback;
 
 pub use rollback::{RollbackDraft, RollbackError};

@@ -3,7 +3,9 @@
 //! INVARIANT: a rollback writes only what a resource file can write. Keys, secrets and whether a consumer is enabled
 //! are out of its reach, so it cannot revive a credential. Watched by `a_rollback_revives_no_credential`.
 
-use super::{ResourceId, ResourceVersion, StoredResource, Timeline, UnknownRevision, VersionChange};
+use super::{
+    ResourceId, ResourceVersion, StoredResource, Timeline, UnknownRevision, VersionChange, later::LaterChanges,
+};
 use crate::{
     Diagnostic, OwnerClaim, Removal, ResourceFile, ResourceKind,
     document::{CertificateDocument, Resource},
@@ -11,7 +13,7 @@ use crate::{
     plan::counts,
     resource_set::ResourceSet,
 };
-use machine::{Name, owner::API};
+use machine::{Name, owner::API, resource::Kind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the planner needs to undo a revision.
@@ -43,7 +45,7 @@ pub enum RollbackError {
         /// Whether it was disabled before the revision.
         was_disabled: bool,
     },
-    /// The revision did nothing but delete these disabled consumers.
+    /// The revision did nothing but delete these consumers, and they were disabled then or at a later deletion.
     DeletedDisabled(Vec<Diagnostic>),
 }
 
@@ -57,24 +59,42 @@ impl Timeline<'_> {
     /// an owner.
     ///
     /// Resources are compared by content and owner, not by revision. So several revisions can be undone from the newest
-    /// backwards, and a rollback that is repeated changes nothing.
+    /// backwards, and a rollback that is repeated changes nothing. A change that was undone and then made again belongs
+    /// to the later revision. `undone_by` gives the revision that a revision rolled back, if it is a rollback.
     ///
     /// # Errors
     /// [`RollbackError`].
-    pub fn rollback(&self, revision: u64, acting: Option<&Name>) -> Result<RollbackDraft, RollbackError> {
+    pub fn rollback(
+        &self,
+        revision: u64,
+        acting: Option<&Name>,
+        undone_by: impl Fn(u64) -> Option<u64>,
+    ) -> Result<RollbackDraft, RollbackError> {
         let changes = self.revision(revision, 0, usize::MAX).map_err(RollbackError::Unknown)?.changes;
-        let pending = self.still_in_force(revision, &changes, acting)?;
-        let (mut resources, mut owners, mut created) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-        let (disabled, pending): (Vec<_>, Vec<_>) =
+        let (mut pending, mut disabled, mut repeated) = (Vec::new(), Vec::new(), Vec::new());
+        for (change, later) in self.later_changes(revision, self.still_in_force(revision, &changes, acting)?, undone_by)
+        {
+            let LaterChanges { repeated_in, deleted_disabled_in } = later;
             // A file creates consumers enabled, which would admit their certificates and tokens again.
-            pending.into_iter().partition(|change| change.before.is_disabled() && change.after.value.is_none());
-        let mut warnings: Vec<Diagnostic> = disabled.iter().map(|change| stays_deleted(revision, &change.id)).collect();
-        if disabled.len() == changes.len() {
-            return Err(RollbackError::DeletedDisabled(warnings));
+            let deleted_in = deleted_disabled_in.or(change.before.is_disabled().then_some(revision));
+            match (deleted_in.filter(|_| change.after.value.is_none()), repeated_in) {
+                (Some(deleted_in), _) => disabled.push(stays_deleted(revision, deleted_in, &change.id)),
+                (None, Some(later)) => repeated.push(changed_again(revision, later, &change.id)),
+                (None, None) => pending.push(change),
+            }
         }
+        if !repeated.is_empty() {
+            return Err(RollbackError::Changed(repeated));
+        }
+        let (mut resources, mut owners, mut created) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        if disabled.len() == changes.len() {
+            return Err(RollbackError::DeletedDisabled(disabled));
+        }
+        let mut warnings = disabled;
         warnings.extend(self.owner_warnings(revision, &pending));
         for change @ VersionChange { id, before, .. } in pending {
             let Some(resource) = before.resource(id) else {
+                warnings.extend(self.lifted(id).map(|message| place(revision, id, message)));
                 created.insert(id.clone());
                 continue;
             };
@@ -124,9 +144,21 @@ impl Timeline<'_> {
         let mut places = Vec::new();
         for (later, change) in self.newest_first().take_while(|(later, _)| *later > revision) {
             let touched = super::HistoryFilter::default().select(change).into_iter().filter(|id| ids.remove(id));
-            places.extend(touched.map(|id| place(revision, &id, format!("was changed again in revision {later}"))));
+            places.extend(touched.map(|id| changed_again(revision, later, &id)));
         }
         places
+    }
+
+    /// The block that is deleted with a resource, although no revision of that resource imposed it.
+    fn lifted(&self, id: &ResourceId) -> Option<String> {
+        if self.current(id).is_disabled() {
+            return Some(
+                "is disabled, and that is deleted with it: a file that defines it creates it enabled".to_owned(),
+            );
+        }
+        let is_rule = id.0 == ResourceKind::Document(Kind::Suspension);
+        (is_rule && self.registry.suspensions.values().any(|one| one.rule == id.1))
+            .then(|| "is deleted, which lifts the suspensions that it has imposed".to_owned())
     }
 
     /// Warns once for each owner whose files still have the change.
@@ -162,7 +194,7 @@ impl Timeline<'_> {
 
 impl ResourceVersion {
     /// Whether a resource file describes both versions alike.
-    fn is_like(&self, other: &Self, id: &ResourceId) -> bool {
+    pub(super) fn is_like(&self, other: &Self, id: &ResourceId) -> bool {
         let is_alike = match (&self.value, &other.value) {
             (Some(StoredResource::Document(one)), Some(StoredResource::Document(two))) if one.bytes == two.bytes => {
                 true
@@ -198,13 +230,17 @@ fn lost(VersionChange { id: (_, name), after, .. }: &VersionChange, restored: &R
 }
 
 /// Says why a consumer that was deleted while disabled is not restored, and how to restore it by hand.
-fn stays_deleted(revision: u64, id: &ResourceId) -> Diagnostic {
-    let (earlier, name) = (revision.saturating_sub(1), &id.1);
+fn stays_deleted(revision: u64, deleted_in: u64, id: &ResourceId) -> Diagnostic {
+    let (earlier, name) = (deleted_in.saturating_sub(1), &id.1);
     let message = format!(
         "is not created again, because it was disabled and would return enabled: apply its entry from \
          `quoratectl export --revision {earlier}`, then run `quoratectl consumers disable {name}`"
     );
     place(revision, id, message)
+}
+
+fn changed_again(revision: u64, later: u64, id: &ResourceId) -> Diagnostic {
+    place(revision, id, format!("was changed again in revision {later}"))
 }
 
 /// The client certificates that identify a consumer again. They may have been removed to lock their holder out.

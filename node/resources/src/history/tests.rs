@@ -63,8 +63,16 @@ impl TestCluster {
 
     /// Undoes a revision, and returns the warnings.
     fn roll_back(&mut self, revision: u64) -> Result<Vec<String>, RollbackError> {
-        let RollbackDraft { file, removal, warnings } = self.timeline().rollback(revision, None)?;
-        self.change(plan_removing(&self.0.registry, &file, &removal, &RollbackDraft::CLAIM).unwrap().changes);
+        let undone_by = |later: u64| {
+            let entry = self.0.audit.values().find(|entry| entry.to_revision == later)?;
+            machine::resource::rolled_back(&entry.subject)
+        };
+        let RollbackDraft { file, removal, warnings } = self.timeline().rollback(revision, None, undone_by)?;
+        let mut changes = plan_removing(&self.0.registry, &file, &removal, &RollbackDraft::CLAIM).unwrap().changes;
+        if !changes.is_empty() {
+            changes.insert(0, Change::MarkRollback { revision });
+        }
+        self.change(changes);
         Ok(warnings.iter().map(ToString::to_string).collect())
     }
 
@@ -186,7 +194,10 @@ fn a_later_change_of_content_or_owner_prevents_a_rollback() {
         let mut cluster = TestCluster::new();
         cluster.apply(&consumer("free"), Some("shop"), &Removal::Nothing);
         let revision = cluster.apply(&consumer("pro"), Some("shop"), &Removal::Nothing);
-        assert!(matches!(cluster.timeline().rollback(revision, Some(&name("other"))), Err(RollbackError::Owned(_))));
+        assert!(matches!(
+            cluster.timeline().rollback(revision, Some(&name("other")), |_| None),
+            Err(RollbackError::Owned(_))
+        ));
         let later = cluster.apply(&consumer(plan), Some(owner), &Removal::Nothing);
         let Err(RollbackError::Changed(places)) = cluster.roll_back(revision) else { panic!("{plan}, {owner}") };
         let expected = format!("revision {revision}: consumers.acme: was changed again in revision {later}");
@@ -235,4 +246,60 @@ fn a_version_in_other_bytes_is_equal_and_an_unreadable_one_is_not_restored() {
     assert!(shown.diff.contains("+# this release cannot read this version"), "{}", shown.diff);
     cluster.roll_back(created).unwrap();
     assert!(cluster.0.registry.documents.is_empty());
+}
+
+#[test]
+fn an_earlier_rollback_does_not_restore_a_consumer_that_was_disabled_since() {
+    for is_deleted_by_rollback in [false, true] {
+        let mut cluster = TestCluster::new();
+        let delete = || vec![Change::DeleteConsumer { name: name("acme") }];
+        cluster.apply(&consumer("free"), None, &Removal::Nothing);
+        let first = cluster.change(delete());
+        cluster.roll_back(first).unwrap();
+        let restored = cluster.0.registry.revision;
+        cluster.run(Command::SetConsumerEnabled {
+            name: name("acme"),
+            enabled: false,
+            precondition: Precondition::Any,
+        });
+        if is_deleted_by_rollback {
+            assert!(cluster.roll_back(restored).unwrap()[0].contains("is disabled"));
+        } else {
+            cluster.change(delete());
+        }
+        let Err(RollbackError::DeletedDisabled(places)) = cluster.roll_back(first) else { panic!("rolled back") };
+        assert!(places[0].message.contains(&format!("--revision {}`", cluster.0.registry.revision - 1)), "{places:?}");
+    }
+}
+
+#[test]
+fn a_change_that_was_undone_and_made_again_belongs_to_the_later_revision() {
+    let (staff, reader) = ("consumers: { acme: { roles: [staff] } }", "consumers: { acme: { roles: [reader] } }");
+    let forbid = "policies: { stop: 'forbid(principal, action, resource);' }";
+    // The first file is the start, the second is the revision, and the last has the same result as the second.
+    for files in [
+        [staff, reader, staff, reader].as_slice(),
+        &[staff, "{}", staff, reader, "{}"],
+        &[staff, "{}", reader, "{}"],
+        &["{}", forbid, "{}", forbid],
+    ] {
+        let mut cluster = TestCluster::new();
+        let revisions = Vec::from_iter(files.iter().map(|file| cluster.apply(file, None, &Removal::Unnamed)));
+        let Err(RollbackError::Changed(places)) = cluster.roll_back(revisions[1]) else { panic!("{files:?}") };
+        assert_eq!(places[0].message, format!("was changed again in revision {}", revisions.last().unwrap()));
+        for revision in revisions[1..].iter().rev() {
+            cluster.roll_back(*revision).unwrap();
+        }
+        assert_eq!(cluster.export(), cluster.timeline().export(revisions[0]).unwrap());
+    }
+}
+
+#[test]
+fn a_rollback_that_is_repeated_after_an_earlier_one_is_rejected() {
+    let mut cluster = TestCluster::new();
+    let [_, raised, lowered] =
+        ["free", "pro", "free"].map(|plan| cluster.apply(&consumer(plan), None, &Removal::Nothing));
+    cluster.roll_back(lowered).unwrap();
+    cluster.roll_back(raised).unwrap();
+    assert!(matches!(cluster.roll_back(lowered), Err(RollbackError::Changed(_))));
 }
