@@ -65,6 +65,16 @@ impl Failure {
         [NO_MAJORITY, "no_leader", "timed_out", "learner"].contains(&self.kind.as_str())
     }
 
+    /// The failure without the credentials that it quotes from the user's input.
+    pub fn redacted(mut self) -> Self {
+        let of_places =
+            self.places.iter_mut().flat_map(|place| [&mut place.file, &mut place.field, &mut place.message]);
+        for text in of_places.chain([&mut self.message, &mut self.hint]) {
+            *text = units::credentials::redacted(text);
+        }
+        self
+    }
+
     /// Adds to the hint.
     pub fn with_hint(mut self, hint: &str) -> Self {
         if !self.hint.is_empty() {

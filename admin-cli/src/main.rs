@@ -45,7 +45,7 @@ mod whatif;
 mod who_could;
 mod written;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, Parser};
 use command_line::{
     AdminCommand, Audit, AuditVerb, AuditVerify, CertsVerb, CommandLine, PoliciesVerb, SnapshotVerb, TokensVerb,
@@ -63,7 +63,7 @@ fn main() -> ExitCode {
     }
     let line = match CommandLine::try_parse() {
         Ok(line) => line,
-        Err(error) => return misused(&error),
+        Err(error) => return misused(error),
     };
     let printer = Printer::new(line.global.output);
     match run(line, printer) {
@@ -163,23 +163,46 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
 }
 
 /// Handles clap's early exits: help, version and usage errors.
-fn misused(error: &clap::Error) -> ExitCode {
+fn misused(mut error: clap::Error) -> ExitCode {
+    hide_stray_secret(&mut error, std::env::args_os());
     let format = wanted_format(std::env::args_os());
-    let tip = tip(error, std::env::args_os());
+    let tip = tip(&error, std::env::args_os());
+    let text = error.to_string();
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) || format == Format::Table {
-        // If the terminal is gone, there is nowhere to report that.
-        let _ = error.print();
+        let shown = units::credentials::redacted(&text);
+        if error.use_stderr() && shown != text {
+            Printer::new(format).notice(&shown);
+        } else {
+            // If the terminal is gone, there is nowhere to report that.
+            let _ = error.print();
+        }
         if let Some(tip) = tip {
             Printer::new(format).notice(&format!("\n  tip: {tip}"));
         }
         return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(Exit::Usage as u8));
     }
-    let text = error.to_string();
     // The first paragraph is the message. Missing arguments and possible values follow its first line.
     let lines: Vec<&str> = text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
     let message = lines.join(" ").trim_start_matches("error: ").to_owned();
     Printer::new(format).failure(&Failure::usage(message, tip.unwrap_or("see quoratectl --help")));
     ExitCode::from(Exit::Usage as u8)
+}
+
+/// Removes a stray value from the usage error of a command that handles secrets, as in `secrets set NAME VALUE`. Such a
+/// value has no form by which it could be recognized.
+fn hide_stray_secret(error: &mut clap::Error, mut arguments: impl Iterator<Item = OsString>) {
+    let quoted = match error.kind() {
+        ErrorKind::UnknownArgument => ContextKind::InvalidArg,
+        ErrorKind::TooManyValues => ContextKind::InvalidValue,
+        _ => return,
+    };
+    let is_flag =
+        quoted == ContextKind::InvalidArg && error.get(quoted).is_some_and(|it| it.to_string().starts_with('-'));
+    if !is_flag
+        && arguments.any(|argument| ["keys", "secrets", "tokens", "explain"].iter().any(|noun| argument == *noun))
+    {
+        error.insert(quoted, ContextValue::String("…".to_owned()));
+    }
 }
 
 /// Suggests what a user familiar with other tools probably meant.

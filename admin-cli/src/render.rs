@@ -206,6 +206,7 @@ pub fn failure_text(failure: &Failure, format: Format) -> String {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         places: Vec<Place>,
     }
+    let failure = &failure.clone().redacted();
     let for_people = || {
         let mut text = format!("error: {}\n", failure.message);
         // The message of an invalid file quotes its first error.

@@ -316,6 +316,7 @@ fn is_same(one: &Value, other: &Value) -> bool {
 }
 
 fn refused(state: Value, private: Vec<u8>, failure: Failure) -> ProviderResponse {
+    let failure = failure.redacted();
     let mut remarks: Vec<ProviderDiagnostic> =
         failure.places.iter().map(|place| ProviderDiagnostic { is_error: true, ..remark(place) }).collect();
     if remarks.is_empty() {

@@ -60,9 +60,9 @@ fn with_folders(filter: &Targets) -> Targets {
     wider
 }
 
-/// Removes the secrets that can be recognized by their form: API keys, and credentials in URLs.
+/// Removes the secrets that can be recognized by their form: keys, tokens, generated passwords, and credentials in URLs.
 pub(crate) fn without_secrets(text: &str) -> String {
-    units::text::without_url_secrets(&access::credential::without_secrets(text))
+    units::text::without_url_secrets(&units::credentials::redacted(text))
 }
 
 /// Writes an event as one line, without secrets and control characters. The formatter passes each event in one piece.

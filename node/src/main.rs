@@ -12,20 +12,34 @@ use quorate::{
     ownership::DirectoryOwner,
 };
 use std::{io::Write, process::ExitCode};
+use units::credentials::redacted;
 
 /// mimalloc suits the workload: many small, short-lived allocations on many threads.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    match perform(NodeCommandLine::parse().command) {
+    let line = match NodeCommandLine::try_parse() {
+        Ok(line) => line,
+        Err(error) => return misused(&error),
+    };
+    match perform(line.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // If standard error is closed, there is nowhere to report the failure.
-            let _ = writeln!(std::io::stderr(), "quorate: {}", units::text::escaped(&error.to_string()));
+            let _ = writeln!(std::io::stderr(), "quorate: {}", units::text::escaped(&redacted(&error.to_string())));
             ExitCode::FAILURE
         }
     }
+}
+
+/// Prints help, the version or a usage error. The error may quote a join token that is in the wrong place.
+fn misused(error: &clap::Error) -> ExitCode {
+    let text = error.to_string();
+    let shown = redacted(&text);
+    let _ =
+        if error.use_stderr() && shown != text { std::io::stderr().write_all(shown.as_bytes()) } else { error.print() };
+    ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(u8::MAX))
 }
 
 fn perform(command: NodeCommand) -> anyhow::Result<()> {

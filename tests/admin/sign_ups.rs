@@ -10,7 +10,7 @@ use tests::{
 };
 
 /// Creates the provisioner `signup`, with its context and its PEM files in `folder`.
-fn provisioner(admin: &Ctl, folder: &Path) -> Ctl {
+pub(super) fn provisioner(admin: &Ctl, folder: &Path) -> Ctl {
     let context = folder.join("signup.toml");
     let files = ["--out", context.to_str().unwrap(), "--pem-dir", folder.to_str().unwrap()];
     admin.json(
@@ -21,7 +21,7 @@ fn provisioner(admin: &Ctl, folder: &Path) -> Ctl {
 }
 
 /// Calls the JSON API with the PEM files in `folder`. A null body makes a GET.
-fn curl(folder: &Path, node: &str, path: &str, body: &Value) -> (u16, Value) {
+pub(super) fn curl(folder: &Path, node: &str, path: &str, body: &Value) -> (u16, Value) {
     let mut curl = Command::new("curl");
     curl.current_dir(folder).args(["--silent", "--show-error", "--max-time", "60", "--write-out", "%{http_code}"]);
     curl.args(["--cacert", "ca.pem", "--cert", "operator.pem", "--key", "operator.key"]);

@@ -1,6 +1,7 @@
 //! Reads a CSV table (RFC 4180) as spreadsheets save it. The header row shows which separator the file uses. Title rows
 //! above it are skipped, and so are empty rows and columns. Callers interpret the cells.
 
+use super::IMPORTED_BYTES_MIN;
 use csv_core::{ReadFieldResult, ReaderBuilder, Terminator};
 use proto::admin::Place;
 
@@ -91,12 +92,16 @@ impl CsvColumns {
     /// The name of each column, or `None` for a column without one.
     fn names(&self, header: &[Cell]) -> Result<Vec<Option<&'static str>>, (u32, String)> {
         let mut names = Vec::new();
+        let is_header =
+            header.iter().any(|cell| self.known.iter().any(|known| cell.text.trim().eq_ignore_ascii_case(known)));
         for cell in header {
             let name = cell.text.trim().to_ascii_lowercase();
             match self.known.iter().copied().find(|known| *known == name) {
                 None if name.is_empty() => names.push(None),
-                // Such a cell is a hash or a key, which must not be printed.
-                None if name.len() > NAME_CHARS_MAX => return Err((cell.column, "the header row is missing".into())),
+                // Such a cell may be a hash, a key or a password, which must not be printed.
+                None if name.len() > NAME_CHARS_MAX || (!is_header && name.len() >= IMPORTED_BYTES_MIN) => {
+                    return Err((cell.column, "the header row is missing".into()));
+                }
                 None => return Err((cell.column, format!("unknown column `{name}`"))),
                 known if names.contains(&known) => return Err((cell.column, format!("duplicate column `{name}`"))),
                 known => names.push(known),
@@ -199,6 +204,7 @@ mod tests {
             ("id,owner\n1,ann,x\n", "2:0: 3 fields, but the header has 2"),
             (&format!("{hash},ann\nid,owner\n"), "1:0: a key is above the header: move it below line 2"),
             (&format!("{hash},ann\n"), "1:1: the header row is missing"),
+            ("hunter22,ann\n", "1:1: the header row is missing"),
             ("c2VjcmV0LWtleS1vZi1hbm4,ann\n", "1:1: the header row is missing"),
         ] {
             assert_eq!(told(text), [error], "{text:?}");

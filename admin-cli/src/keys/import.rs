@@ -181,7 +181,12 @@ fn parse_json_lines(text: &str, places: &mut Vec<Place>) -> Vec<Row> {
             Err(error) => {
                 let column = u32::try_from(error.column()).unwrap_or(0);
                 let message = error.to_string();
-                let message = message.split(" at line ").next().unwrap_or_default().to_owned();
+                let message = message.split(" at line ").next().unwrap_or_default();
+                // The line may hold a key itself, so a value of the wrong type is not quoted.
+                let message = match message.rsplit_once(", expected ").filter(|_| message.starts_with("invalid ")) {
+                    Some((_, expected)) => format!("invalid type: expected {expected}"),
+                    None => message.to_owned(),
+                };
                 places.push(Place { line: number, column, message, ..Place::default() });
             }
         }

@@ -7,20 +7,17 @@ use aws_lc_rs::rand;
 use data_encoding::{Encoding, Specification};
 use machine::key::{KeyId, SecretHash};
 use sha2::{Digest, Sha256};
-use std::{borrow::Cow, fmt, sync::LazyLock};
+use std::{fmt, sync::LazyLock};
 use subtle::ConstantTimeEq;
+use units::credentials::{ID_CHARS, TAIL_CHARS};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
-/// The prefix of every key.
-pub const PREFIX: &str = "qk_";
+pub use units::credentials::{KEY_PREFIX as PREFIX, without_keys as without_secrets};
+
 /// Random bytes of a secret.
 const SECRET_BYTES: usize = 32;
 /// The secret and its checksum.
 const TAIL_BYTES: usize = SECRET_BYTES + 4;
-/// Characters of an id.
-const ID_CHARS: usize = 16;
-/// Characters of the secret and its checksum.
-const TAIL_CHARS: usize = 58;
 /// Characters of a whole key.
 pub const TEXT_CHARS: usize = PREFIX.len() + ID_CHARS + 1 + TAIL_CHARS;
 
@@ -124,34 +121,6 @@ impl fmt::Debug for Credential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Credential({PREFIX}{}_…)", self.id)
     }
-}
-
-/// Redacts a text for logging: everything that looks like a key is cut off after its id.
-#[must_use]
-pub fn without_secrets(text: &str) -> Cow<'_, str> {
-    if !text.contains(PREFIX) {
-        return Cow::Borrowed(text);
-    }
-    let (mut cut, mut rest) = (String::new(), text);
-    while let Some(at) = rest.find(PREFIX) {
-        let (before, found) = rest.split_at(at);
-        // Skip to the end of the key, whatever it contains: its id may end with the letters of the prefix.
-        let end = found.find(|character: char| !character.is_ascii_alphanumeric() && character != '_');
-        let (key, after) = found.split_at(end.unwrap_or(found.len()));
-        cut.push_str(before);
-        match key.strip_prefix(PREFIX) {
-            Some(key) if key.len() > ID_CHARS => {
-                cut.push_str(PREFIX);
-                // A mistyped key may lack the separator between id and secret.
-                cut.extend(key.chars().take(ID_CHARS).take_while(|character| *character != '_'));
-                cut.push_str("_…");
-            }
-            _ => cut.push_str(key),
-        }
-        rest = after;
-    }
-    cut.push_str(rest);
-    Cow::Owned(cut)
 }
 
 /// The lookup hash of an imported key: the SHA-256 of its whole text.

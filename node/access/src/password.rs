@@ -7,6 +7,7 @@ use crate::credential::NoRandomness;
 use argon2::{Algorithm, Argon2, Params, Version};
 use aws_lc_rs::rand;
 use machine::key::{KeyId, SecretHash};
+use units::credentials::{PASSWORD_ALPHABET, PASSWORD_CHARS};
 use zeroize::Zeroizing;
 
 /// Minimum characters in a password that an operator chooses (NIST SP 800-63B).
@@ -15,11 +16,6 @@ pub const CHARS_MIN: usize = 8;
 pub const BYTES_MAX: usize = 256;
 /// Maximum bytes in a user name.
 pub const USER_BYTES_MAX: usize = 256;
-
-/// Characters in a generated password: 130 random bits.
-const GENERATED_CHARS: usize = 26;
-/// 32 letters and digits that are not easily confused with one another.
-const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 
 /// Argon2 memory in KiB, passes and lanes. Of the OWASP-recommended settings near 30 ms, this one uses the least
 /// memory. Stored hashes do not record these parameters, so other values need a new key origin.
@@ -32,9 +28,10 @@ const SALT: &[u8] = b"quorate password";
 /// # Errors
 /// [`NoRandomness`] if the system's random source fails.
 pub fn generate() -> Result<Zeroizing<String>, NoRandomness> {
-    let mut random = Zeroizing::new([0; GENERATED_CHARS]);
+    let mut random = Zeroizing::new([0; PASSWORD_CHARS]);
     rand::fill(random.as_mut()).map_err(|_| NoRandomness)?;
-    let letters = random.iter().map(|byte| ALPHABET.get(usize::from(byte % 32)).copied().map_or('a', char::from));
+    let letters =
+        random.iter().map(|byte| PASSWORD_ALPHABET.get(usize::from(byte % 32)).copied().map_or('a', char::from));
     Ok(Zeroizing::new(letters.collect()))
 }
 
@@ -95,7 +92,7 @@ mod tests {
     fn generated_passwords_are_valid_and_differ() {
         let (one, other) = (generate().unwrap(), generate().unwrap());
         assert_ne!(one, other);
-        assert_eq!((one.len(), check_chosen(&one)), (GENERATED_CHARS, Ok(())));
+        assert_eq!((one.len(), check_chosen(&one)), (PASSWORD_CHARS, Ok(())));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use machine::{
     Command, Name, Registry, cap,
     consumer::{Consumer, ConsumerEdit, ConsumerPatch, ConsumerSpec},
     outcome::ObjectKind,
-    owner::API,
+    owner::{API, Ownable},
     resource::Kind,
 };
 use pki::problem::Problem;
@@ -18,12 +18,13 @@ use resources::{ResourceKind, resource_set};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
+    sync::Arc,
 };
 use tonic::{Request, Response, Status};
 
 /// Maximum consumers per response.
 const PAGE_MAX: usize = 1_000;
-/// Maximum consumers examined for one page. Bounds the time of a list for an owner that has few of them.
+/// Maximum owned resources among which a page is searched without a job.
 const EXAMINED_MAX: usize = 10_000;
 
 #[tonic::async_trait]
@@ -85,7 +86,9 @@ impl Consumers for Admin {
         let after = after.map_err(|problem| problem.prefix("after"))?;
         let limit = usize::try_from(request.limit).ok().filter(|limit| (1..=PAGE_MAX).contains(limit));
         let view = self.read().await?;
-        Ok(Response::new(page(&view.registry, owner.as_ref(), after, limit.unwrap_or(PAGE_MAX))))
+        let is_quick = owner.is_none() || view.registry.owners.len() <= EXAMINED_MAX;
+        let page = move || page(&view.registry, owner.as_ref(), after, limit.unwrap_or(PAGE_MAX));
+        Ok(Response::new(if is_quick { page() } else { self.jobs.run(&caller, move |_| page()).await? }))
     }
 
     async fn delete(&self, request: Request<DeleteConsumerRequest>) -> Result<Response<WriteResult>, Status> {
@@ -200,21 +203,23 @@ fn check_count(field: &str, count: usize) -> Result<(), Problem> {
     Ok(())
 }
 
+/// INVARIANT: neither a page nor its `next` depends on the consumers of other owners, which a provisioner must not see.
+/// All pages together pass over the owners at most twice. Watched by `pages_show_nothing_of_other_owners`.
 fn page(registry: &Registry, owner: Option<&Name>, after: Option<Name>, limit: usize) -> ListConsumersReply {
     let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-    let mut rest = registry.consumers.range::<_, Name>((from, Bound::Unbounded)).peekable();
-    let (mut consumers, mut last) = (Vec::new(), None);
-    for (name, consumer) in rest.by_ref().take(EXAMINED_MAX) {
-        last = Some(name);
-        if owner.is_none() || registry.owner_of_consumer(name) == owner {
-            consumers.push(info(registry, consumer));
+    let mut rest: Box<dyn Iterator<Item = &Arc<Consumer>>> = match owner {
+        None => Box::new(registry.consumers.range::<_, Name>((from, Bound::Unbounded)).map(|(_, consumer)| consumer)),
+        Some(owner) => {
+            let owners = registry.owners.range::<_, Ownable>((from.map(Ownable::Consumer), Bound::Unbounded));
+            Box::new(owners.filter(move |(_, of)| *of == owner).map_while(|(resource, _)| match resource {
+                Ownable::Consumer(name) => registry.consumers.get(name),
+                Ownable::Document(..) => None,
+            }))
         }
-        if consumers.len() == limit {
-            break;
-        }
-    }
-    let next = rest.peek().and(last).map(ToString::to_string).unwrap_or_default();
-    ListConsumersReply { consumers, next }
+    };
+    let consumers: Vec<_> = rest.by_ref().take(limit).map(|consumer| info(registry, consumer)).collect();
+    let last = consumers.last().filter(|_| consumers.len() == limit && rest.next().is_some());
+    ListConsumersReply { next: last.map(|last| last.name.clone()).unwrap_or_default(), consumers }
 }
 
 fn info(registry: &Registry, consumer: &Consumer) -> ConsumerInfo {
@@ -228,5 +233,35 @@ fn info(registry: &Registry, consumer: &Consumer) -> ConsumerInfo {
         owner: registry.owner_of_consumer(name).map(ToString::to_string).unwrap_or_default(),
         keys: u64::try_from(registry.keys_of(name).count()).unwrap_or(u64::MAX),
         revision: *revision,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(mut registry: Registry, owner: &str, names: impl IntoIterator<Item = String>) -> Registry {
+        for name in names.into_iter().map(|text| Name::new(&text).unwrap()) {
+            let (roles, attributes, certificates) = (BTreeSet::new().into(), BTreeMap::new().into(), BTreeSet::new());
+            let consumer = Consumer { name: name.clone(), roles, attributes, certificates, enabled: true, revision: 1 };
+            registry.owners.insert(Ownable::Consumer(name.clone()), Name::new(owner).unwrap());
+            registry.consumers.insert(name, Arc::new(consumer));
+        }
+        registry
+    }
+
+    #[test]
+    fn pages_show_nothing_of_other_owners() {
+        let alone = with(Registry::default(), API, ["a", "q", "r"].map(str::to_owned));
+        let others = (0..=EXAMINED_MAX).map(|number| format!("p{number}")).chain(["z".to_owned()]);
+        let shared = with(alone.clone(), "team", others);
+        let ask = |registry, after, limit| page(registry, Name::new(API).ok().as_ref(), Name::new(after).ok(), limit);
+        for (after, limit, count, next) in
+            [("", 2, 2, "q"), ("q", 1, 1, ""), ("a", 9, 2, ""), ("p1", 1, 1, "q"), ("r", 1, 0, "")]
+        {
+            let found = ask(&shared, after, limit);
+            assert_eq!((found.consumers.len(), found.next.as_str()), (count, next), "{after} {limit}");
+            assert_eq!(found, ask(&alone, after, limit));
+        }
     }
 }

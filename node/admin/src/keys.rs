@@ -2,7 +2,7 @@
 //! derived from the request id, so a retry after a lost response finds the key that the first attempt created.
 
 use super::{
-    Admin, caller,
+    Admin, CallingOperator, caller,
     cluster::now,
     name,
     passwords::NewSecret,
@@ -48,7 +48,7 @@ impl Keys for Admin {
         let scopes = scopes(&request.scopes)?;
         let is_password = !request.basic_user.is_empty() || !request.password.is_empty();
         let (credential, command) = if is_password {
-            self.check_user(id, &request.basic_user)?;
+            self.check_user(&caller, id, &request.basic_user)?;
             let password = self.password(&caller, id, Zeroizing::new(request.password)).await?;
             let (user, hash) = (request.basic_user, password.hash());
             (password, Command::CreatePassword { id, consumer, user, scopes, hash, not_after })
@@ -119,7 +119,9 @@ impl Keys for Admin {
         let caller = caller(&request)?;
         let written = request.into_inner().id;
         let view = self.read().await?;
-        let id = written.strip_prefix("sha256:").map_or_else(|| key_id(&written), |hash| imported_id(&view, hash))?;
+        let id = written
+            .strip_prefix("sha256:")
+            .map_or_else(|| key_id(&written), |hash| imported_id(&caller, &view, hash))?;
         caller.check_key(&view.registry, id)?;
         let key = view.registry.keys.get(&id).ok_or_else(|| Problem::not_found(ObjectKind::Key, &id.to_string()))?;
         Ok(Response::new(info(key, now(&view, self.raft()))))
@@ -328,11 +330,11 @@ pub(super) fn scopes(texts: &[String]) -> Result<BTreeSet<Name>, Problem> {
     texts.iter().map(|text| name(text)).collect()
 }
 
-/// The id of the imported key with this SHA-256, in hexadecimal digits.
-fn imported_id(view: &View, sha256: &str) -> Result<KeyId, Problem> {
+/// The id of the imported key with this SHA-256, in hexadecimal digits. A key that the caller may not see is unknown.
+fn imported_id(caller: &CallingOperator, view: &View, sha256: &str) -> Result<KeyId, Problem> {
     let mut hash = SecretHash([0; 32]);
     let key = hex::decode_to_slice(sha256, &mut hash.0).ok().and_then(|()| view.registry.key_of_hash(&hash));
-    key.map(|key| key.id).ok_or_else(|| {
+    key.map(|key| key.id).filter(|id| caller.check_key(&view.registry, *id).is_ok()).ok_or_else(|| {
         Problem::invalid("this is neither a key id (16 characters) nor an imported key")
             .hint("`quoratectl keys list` shows the ids")
     })

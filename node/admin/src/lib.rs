@@ -28,6 +28,7 @@ mod members;
 mod operators;
 mod owners;
 mod passwords;
+mod pasted;
 mod policies;
 mod provisioners;
 mod resource_files;

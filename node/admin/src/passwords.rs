@@ -1,7 +1,7 @@
 //! Keys that are passwords, for clients that only support HTTP Basic (RFC 7617). They are listed, rotated and revoked
 //! like other keys: see [`super::keys`].
 
-use super::{Admin, CallingOperator};
+use super::{Admin, CallingOperator, provisioners::user_is_taken};
 use access::{credential::Credential, password};
 use machine::{
     PASSWORDS_LEVEL, ProposalRejection,
@@ -54,13 +54,16 @@ impl NewSecret {
 
 impl Admin {
     /// Rejects an invalid or taken user name before the password is hashed. `id` is the id of the new key.
-    pub(super) fn check_user(&self, id: KeyId, user: &str) -> Result<(), Problem> {
+    pub(super) fn check_user(&self, caller: &CallingOperator, id: KeyId, user: &str) -> Result<(), Problem> {
         password::check_user(user).map_err(Problem::invalid)?;
         let view = self.raft().view();
         if view.registry.feature_level < PASSWORDS_LEVEL {
             return Err(Problem::from(ProposalRejection::NeedsFeatureLevel { needed: PASSWORDS_LEVEL }));
         }
         match view.registry.key_of_user(user) {
+            Some(other) if other.id != id && caller.check_key(&view.registry, other.id).is_err() => {
+                Err(user_is_taken())
+            }
             Some(other) if other.id != id => {
                 let message =
                     format!("the user {user:?} already has a password: key {} of {}", other.id, other.consumer());

@@ -3,7 +3,9 @@
 //! the other roles. The replicated state checks writes again.
 
 use super::{Admin, CallingOperator, name, usage};
-use machine::{Name, Registry, key::KeyId, operator::Role, owner::API};
+use machine::{
+    Name, Outcome, ProposalRejection, Registry, key::KeyId, operator::Role, outcome::ObjectKind, owner::API,
+};
 use pki::problem::Problem;
 use resources::{
     ResourceKind,
@@ -37,6 +39,18 @@ impl CallingOperator {
     pub(super) fn check_key(&self, registry: &Registry, id: KeyId) -> Result<(), Problem> {
         let checked = registry.keys.get(&id).map_or(Ok(()), |key| self.check_consumer(registry, key.consumer()));
         checked.map_err(|_| self.not_managed(&format!("the key {id}")))
+    }
+
+    /// Checks that an outcome names no key that the operator may not see. The replicated state names the holder of a
+    /// user name, which another write can take after [`Admin::check_user`].
+    pub(super) fn check_outcome(&self, registry: &Registry, outcome: &Outcome) -> Result<(), Problem> {
+        let Outcome::Refused(ProposalRejection::AlreadyExists { object: ObjectKind::Key, name }) = outcome else {
+            return Ok(());
+        };
+        // This node may not have applied the other write yet, so an unknown key is hidden too.
+        let key = name.parse::<KeyId>().ok().and_then(|id| registry.keys.get(&id));
+        let is_managed = key.is_some_and(|key| registry.is_api_consumer(key.consumer()));
+        if self.is_provisioner() && !is_managed { Err(user_is_taken()) } else { Ok(()) }
     }
 
     /// Checks that the operator may give a consumer these roles.
@@ -101,6 +115,12 @@ impl Admin {
     pub(super) async fn check_key(&self, caller: &CallingOperator, id: KeyId) -> Result<(), Problem> {
         if caller.is_provisioner() { caller.check_key(&self.read().await?.registry, id) } else { Ok(()) }
     }
+}
+
+/// The error for a user name whose password belongs to a consumer that the caller may not see.
+pub(super) fn user_is_taken() -> Problem {
+    Problem::new(Code::AlreadyExists, "already_exists", "this user name already has a password")
+        .hint("choose another one")
 }
 
 fn not_permitted(message: String) -> Problem {

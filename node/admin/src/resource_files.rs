@@ -30,6 +30,7 @@ use rustls_pki_types::{CertificateDer, pem::PemObject};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
+use units::credentials::redacted;
 
 /// Attempts for a resource change that conflicts with concurrent ones. One change wins each round, so this many
 /// concurrent changes all succeed.
@@ -533,7 +534,7 @@ pub(super) fn warnings(warnings: Vec<resources::Diagnostic>) -> Vec<Place> {
 
 pub(super) fn place(place: resources::Diagnostic) -> Place {
     let resources::Diagnostic { file, line, column, field, message } = place;
-    Place { file, line, column, field, message }
+    Place { file, line, column, field: redacted(&field), message: redacted(&message) }
 }
 
 pub(super) fn explain_reply(explained: Explanation) -> ExplainReply {

@@ -1,6 +1,6 @@
 //! Performs writes: the client's request id, precondition and fence, and the result that the client gets.
 
-use super::{Admin, CallingOperator};
+use super::{Admin, CallingOperator, pasted};
 use machine::{Actor, Command, RequestId, View, Wall, command::Precondition};
 use pki::{
     problem::{Problem, done},
@@ -120,6 +120,7 @@ impl Admin {
             self.read().await?;
         }
         let before = self.raft().view();
+        pasted::check(&before.registry, &command)?;
         let mut written = tokio::select! {
             biased;
             written = self.raft().propose(write.request, actor, command, write.fence) => written?,
@@ -134,6 +135,7 @@ impl Admin {
                 expired.for_each(|(_, state)| *state = FenceState::ServingIsolated);
             }
         }
+        caller.check_outcome(&self.raft().view().registry, &written.outcome)?;
         let revision = done(written.outcome.clone(), self.raft().time().wall)?;
         Ok(CompletedWrite { revision, index: written.index, written })
     }

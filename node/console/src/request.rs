@@ -5,6 +5,7 @@ use http::{HeaderMap, Method, Request, Uri, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
+use units::credentials;
 
 /// Maximum size of a form, which may contain a resource file. Larger files need `quoratectl apply`.
 const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -62,7 +63,7 @@ impl PageRequest {
             let body = Limited::new(body, most).collect().await.map_err(|_| BadRequest::Body)?;
             FormFields::parse(&String::from_utf8_lossy(&body.to_bytes()))
         } else if matches!(parts.method, Method::GET | Method::HEAD) {
-            FormFields::parse(parts.uri.query().unwrap_or_default())
+            FormFields::parse(parts.uri.query().unwrap_or_default()).without_credentials()
         } else {
             return Err(BadRequest::Method);
         };
@@ -98,6 +99,14 @@ impl FormFields {
         Self(
             pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).map(|(a, b)| (decode(a), decode(b))).collect(),
         )
+    }
+
+    /// Redacts the keys and tokens that were pasted into a search, because pages repeat a query in forms and links.
+    fn without_credentials(mut self) -> Self {
+        for (_, value) in self.0.iter_mut().filter(|(_, value)| credentials::whole(value).next().is_some()) {
+            *value = credentials::redacted(value);
+        }
+        self
     }
 
     /// A field's value with surrounding whitespace trimmed. Empty if the field is absent.
@@ -145,6 +154,13 @@ mod tests {
         let fields = FormFields::parse("a=b+c%26&empty=&d");
         assert_eq!((fields.get("a"), fields.get("empty"), fields.get("d"), fields.get("none")), ("b c&", "", "", ""));
         assert_eq!(FormFields::parse("n=12").number("n"), Some(12));
+    }
+
+    #[test]
+    fn a_key_in_a_query_is_cut_after_its_id() {
+        let query = format!("search=qk_{}_{}&name=qk_an_ordinary_long_name", "a".repeat(16), "b".repeat(58));
+        let fields = FormFields::parse(&query).without_credentials();
+        assert_eq!((fields.get("search"), fields.get("name")), ("qk_aaaaaaaaaaaaaaaa_…", "qk_an_ordinary_long_name"));
     }
 
     #[test]

@@ -126,8 +126,10 @@ impl Problem {
     }
 }
 
-/// Truncates a text that is too long for a header.
+/// Removes credentials that the client pasted, and truncates a text that is too long for a header. Every error of an
+/// admin call passes here, so no other code has to.
 fn shorten(text: &mut String) {
+    *text = units::credentials::redacted(text);
     if text.len() > TEXT_BYTES_MAX {
         let end = (0..TEXT_BYTES_MAX).rev().find(|end| text.is_char_boundary(*end));
         text.truncate(end.unwrap_or(0));

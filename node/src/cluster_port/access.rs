@@ -145,7 +145,8 @@ pub const fn access(method: Method) -> MethodAccess {
 /// Whether a provisioner may call this method too. Its role ranks below all others, so it is denied every other method.
 ///
 /// INVARIANT: each service method listed here confines a provisioner to the consumers of `api`, with a check from
-/// `node/admin/src/provisioners.rs`. Watched by `a_provisioner_manages_only_the_consumers_of_the_api`.
+/// `node/admin/src/provisioners.rs`. Watched by `a_provisioner_manages_only_the_consumers_of_the_api` and
+/// `no_method_tells_a_provisioner_about_other_owners`.
 #[must_use]
 pub const fn admits_provisioners(method: Method) -> bool {
     matches!(

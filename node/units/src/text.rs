@@ -3,7 +3,7 @@
 use std::{borrow::Cow, fmt::Write};
 
 /// The replacement for a secret. It is valid in URLs, JSON and YAML.
-const REDACTED: &str = "REDACTED";
+pub(crate) const REDACTED: &str = "REDACTED";
 /// Parts of the names of headers and query parameters whose values are almost always secrets.
 const SECRET_PARTS: [&str; 12] = [
     "authorization",

@@ -95,10 +95,8 @@ impl OpenStream {
         let seat = shared.seats.0.get(place).filter(|seat| seat.id() != 0)?;
         let (node, was_wan, began_us) = (seat.id(), seat.is_wan(), shared.recorder.now_us());
         let mut socket = TcpStream::connect_timeout(&seat.gateway.parse().ok()?, CONNECT_PATIENCE).ok()?;
-        let request = format!(
-            "GET /events HTTP/1.1\r\nhost: chaos\r\nconnection: close\r\nx-api-key: {}\r\n\r\n",
-            shown.text
-        );
+        let request =
+            format!("GET /events HTTP/1.1\r\nhost: chaos\r\nconnection: close\r\nx-api-key: {}\r\n\r\n", shown.text);
         socket.write_all(request.as_bytes()).and_then(|()| socket.set_nonblocking(true)).ok()?;
         let (credential, is_wan) = (Text::clone(&shown.name), was_wan || seat.is_wan());
         Some(Self { socket, node, credential, began_us, is_wan, relayed_us: None, unread: String::new() })

@@ -127,6 +127,11 @@ impl<'de> Visitor<'de> for MessageVisitor<'_> {
         f.write_str("an object")
     }
 
+    /// The default would quote the string, which may be a key.
+    fn visit_str<E: Error>(self, _: &str) -> Result<(), E> {
+        Err(E::invalid_type(Unexpected::Other("a string"), &self))
+    }
+
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
         let mut seen = Vec::new();
         while let Some(name) = entries.next_key::<String>()? {
@@ -175,6 +180,8 @@ impl FieldVisitor<'_> {
     fn number<E: Error>(self, value: i128, unexpected: Unexpected<'_>) -> Result<(), E> {
         let least = if matches!(self.field.kind, FieldKind::I64) { i128::from(i64::MIN) } else { 0 };
         let is_number = matches!(self.field.kind, FieldKind::U32 | FieldKind::U64 | FieldKind::I64);
+        // A password can consist of digits, so the error does not quote it.
+        let unexpected = if is_number { unexpected } else { Unexpected::Other("a number") };
         if self.is_list() || !is_number || value < least || value > i128::from(most(self.field.kind)) {
             return Err(E::invalid_value(unexpected, &self));
         }
@@ -231,7 +238,7 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
             #[allow(clippy::cast_possible_truncation, reason = "it is whole and small")]
             return self.number(value as i128, Unexpected::Float(value));
         }
-        Err(E::invalid_value(Unexpected::Float(value), &self))
+        Err(E::invalid_value(Unexpected::Other("an inexact number"), &self))
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<(), E> {
