@@ -146,10 +146,17 @@ impl ModelCall {
         if self.is_free { 0 } else { self.priced(tokens, response, table) }
     }
 
-    /// Prices each reported step by its own model, and the rest of `tokens` by the model that served the call.
+    /// Prices each reported tool and step by its own model, and the rest of `tokens` by the model that served the call.
     fn priced(&self, mut tokens: TokenCounts, response: &ResponseScanner, table: Option<&PriceTable>) -> u64 {
-        let Some(table) = table else { return tokens.priced(None).rounded_up() };
         let mut cost = Decimal::default();
+        for (tokens, model) in self.preset.reported_tools(response.values()) {
+            let prices = table.and_then(|table| match model {
+                Some(model) => self.models.of_further(table, model),
+                None => self.models.of_helpers(table),
+            });
+            cost = cost.plus(tokens.priced(prices.as_ref().map(|prices| prices.as_slice())));
+        }
+        let Some(table) = table else { return cost.plus(tokens.priced(None)).rounded_up() };
         for step in Preset::reported_steps(response.values()) {
             let prices = match step.model {
                 Some(model) if step.is_further => self.models.of_further(table, model),

@@ -15,7 +15,7 @@ const MALFORMED: &str = "the form determines the cost of the request, so it must
 const AMBIGUOUS: &str = "model determines the cost of the request: state it once, in this spelling, as a text field";
 
 /// One part of a form.
-struct FormPart<'b> {
+struct UploadPart<'b> {
     name: String,
     /// Whether `content` is the field's value: the part is neither a file nor encoded.
     is_text: bool,
@@ -32,7 +32,7 @@ pub(super) fn read_models(headers: &HeaderMap, body: &[u8], models: &mut NamedMo
         return Err(MALFORMED.into());
     }
     for to in starts {
-        let part = body.get(from + delimiter.len()..to).and_then(FormPart::read).ok_or(MALFORMED)?;
+        let part = body.get(from + delimiter.len()..to).and_then(UploadPart::read).ok_or(MALFORMED)?;
         from = to;
         let name = part.name.to_ascii_lowercase();
         let is_own = name == "model" || name.starts_with("model[");
@@ -55,7 +55,7 @@ fn boundary(headers: &HeaderMap) -> Option<&str> {
     parameter(only(headers.get_all(header::CONTENT_TYPE).iter())?.to_str().ok()?, "boundary")
 }
 
-impl<'b> FormPart<'b> {
+impl<'b> UploadPart<'b> {
     /// Reads what lies between two delimiters.
     fn read(text: &'b [u8]) -> Option<Self> {
         let text = text.strip_prefix(b"\r\n")?;

@@ -131,6 +131,13 @@ impl NamedModels {
         prices.into_iter().flatten().reduce(higher).or_else(|| self.highest(table))
     }
 
+    /// The prices of a tool whose model the response does not name: the highest of the request's helpers. Without any,
+    /// the provider has chosen the model.
+    pub(super) fn of_helpers(&self, table: &PriceTable) -> Option<ModelPrices> {
+        let helpers = self.further.iter().filter(|(_, role)| *role == ModelRole::Helper);
+        helpers.filter_map(|(name, _)| listed(table, name)).reduce(higher).or_else(|| self.of_further(table, ""))
+    }
+
     /// If path and body name different models, the upstream may use either, so the higher prices apply.
     fn own(&self, table: &PriceTable) -> Option<ModelPrices> {
         match (&self.in_path, &self.in_body) {

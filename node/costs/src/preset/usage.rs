@@ -58,6 +58,20 @@ static OPENAI: LazyLock<UsageFields> = LazyLock::new(|| {
     }
 });
 
+/// The image generation tool, and the model that writes an SVG. The totals omit both.
+static OPENAI_TOOLS: LazyLock<[UsageFields; 2]> = LazyLock::new(|| {
+    let tool = |places: &[&str]| UsageFields {
+        output: paths(places, &["output_tokens"]),
+        input: paths(places, &["input_tokens"]),
+        ..UsageFields::default()
+    };
+    let svg = ["svg_usage.", "output.svg_usage.", "response.output.svg_usage."];
+    [
+        tool(&["tool_usage.image_gen.", "response.tool_usage.image_gen."]),
+        UsageFields { model: paths(&svg, &["model"]), ..tool(&svg) },
+    ]
+});
+
 static ANTHROPIC: LazyLock<UsageFields> = LazyLock::new(|| UsageFields {
     // The first event of a stream has the input, and an output count that is only a start.
     output: paths(&["usage."], &["output_tokens"]),
@@ -121,7 +135,7 @@ fn paths(places: &[&str], names: &[&str]) -> Vec<ValuePath> {
 impl Preset {
     /// The fields that a [`crate::ResponseScanner`] must find for this preset.
     pub fn response_fields(self) -> impl Iterator<Item = &'static ValuePath> {
-        [self.fields()].into_iter().chain(self.steps()).flat_map(|fields| {
+        [self.fields()].into_iter().chain(self.steps()).chain(self.tools()).flat_map(|fields| {
             let UsageFields {
                 total,
                 output,
@@ -156,6 +170,22 @@ impl Preset {
             Self::Anthropic => Some(&ANTHROPIC_STEPS),
             Self::Gemini => Some(&GEMINI_STEPS),
         }
+    }
+
+    fn tools(self) -> &'static [UsageFields] {
+        if self == Self::OpenAi { OPENAI_TOOLS.as_slice() } else { &[] }
+    }
+
+    /// The tokens of tools that a response has reported so far, each with its model if that is reported too. They are
+    /// no part of [`Self::reported`].
+    pub(super) fn reported_tools(self, values: &ValueScanner) -> impl Iterator<Item = (TokenCounts, Option<&str>)> {
+        let tools = self.tools().iter().map(|fields| {
+            let sum = |paths: &[ValuePath]| paths.iter().map(|path| values.sum(path).rounded_up()).max().unwrap_or(0);
+            let tokens =
+                TokenCounts { output: sum(&fields.output), input: sum(&fields.input), ..TokenCounts::default() };
+            (tokens, fields.model.iter().find_map(|path| text_of(values.found(path))))
+        });
+        tools.filter(|(tokens, _)| *tokens != TokenCounts::default())
     }
 
     /// The array of steps that name their own models.

@@ -93,6 +93,23 @@ fn each_step_is_charged_at_the_prices_of_its_own_model() {
 }
 
 #[test]
+fn the_tokens_of_image_tools_are_charged_besides_the_totals() {
+    let usage = json!({ "input_tokens": 10, "output_tokens": 1 });
+    let svg = json!({ "svg_usage": { "model": "dear", "input_tokens": 10, "output_tokens": 1 } });
+    let image = json!({ "usage": usage, "tool_usage": { "image_gen": usage } });
+    for (tools, response, tokens, money) in [
+        (json!([{ "model": "dear" }]), image.clone(), 22, 12 + 1200),
+        (json!([{ "model": "dear" }]), json!([{ "response": image }]), 22, 12 + 1200),
+        (json!([{}]), image, 22, 12 + 12),
+        (json!([{}]), json!({ "usage": usage, "output": [svg, svg] }), 33, 12 + 2400),
+    ] {
+        let call = read(OpenAi, "/v1/responses", &json!({ "model": "cheap", "tools": tools }).to_string()).unwrap();
+        let cost = |table: Option<&PriceTable>| call.cost(&scanned(OpenAi, &response), (true, true), 4096, table);
+        assert_eq!((cost(None), cost(Some(&table()))), (Some(tokens), Some(money)), "{response}");
+    }
+}
+
+#[test]
 fn operations_with_unreported_work_are_rejected_in_every_spelling() {
     let paths = "batches messages/batches projects/p/locations/l/batchPredictionJobs models/m:asyncBatchEmbedContent \
         realtime/calls realtime/calls/c/accept realtime/client_secrets realtime/translations/client_secrets \
