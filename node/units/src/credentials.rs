@@ -48,7 +48,6 @@ pub fn whole(text: &str) -> impl Iterator<Item = &str> {
 
 /// Cuts off everything that looks like an API key after its id.
 #[must_use]
-#[inline]
 pub fn without_keys(text: &str) -> Cow<'_, str> {
     if !text.contains(KEY_PREFIX) {
         return Cow::Borrowed(text);
