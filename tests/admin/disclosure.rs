@@ -132,7 +132,7 @@ fn a_pasted_key_reaches_no_error_log_or_audit_entry() {
         let ran = admin.run_file("apply", &file.replace("KEY", key), &[]);
         assert!(ran.code != 0 && !ran.stderr.contains(secret), "{ran}");
     }
-    for output in [admin.run(["audit", "--limit", "1000"]), admin.run(["export"]), admin.run(["keys", "list"])] {
+    for output in [admin.run(["audit"]), admin.run(["export"]), admin.run(["keys", "list"])] {
         assert!(output.code == 0 && !output.stdout.contains(secret), "{output}");
     }
     assert!(!node.process.as_ref().unwrap().stderr().contains(secret));
