@@ -15,7 +15,7 @@ use policy::PolicyDecision;
 use resources::{
     compile::{Compiled, CompiledRoute},
     document::Destination,
-    route::conditions::ConditionInputs,
+    route::conditions::{ConditionInputs, ConditionalPath, RequestReadings},
     table::RouteMatch,
 };
 use std::{net::IpAddr, sync::Arc};
@@ -125,16 +125,20 @@ impl<'r> AccessRequest<'r> {
     #[inline]
     #[must_use]
     pub fn route_at<'c>(&self, compiled: &'c Compiled, path: &str) -> RouteMatch<'c> {
-        compiled.table.find_by(&self.target.host, path, self.method, |route| route.check(path, &self.inputs()))
+        // Most lookups meet no condition, and then build no inputs.
+        let mut inputs = None;
+        let check = |route: &'c ConditionalPath| route.check(path, inputs.get_or_insert_with(|| self.inputs()));
+        compiled.table.find_by(&self.target.host, path, self.method, check)
     }
 
     /// The route of the request that this CORS preflight announces. The values of its headers are unknown, so a route
     /// that tests them is taken only if it allows the `origin`.
     #[must_use]
     pub fn announced_route<'c>(&self, compiled: &'c Compiled, origin: &http::HeaderValue) -> RouteMatch<'c> {
+        let inputs = self.inputs();
         compiled.table.find_by(&self.target.host, &self.target.path, self.method, |route| {
             let cors = compiled.routes.get(route.route).and_then(|route| route.cors.as_ref());
-            route.check_preflight(&self.target.path, &self.inputs(), cors.is_some_and(|cors| cors.allows(origin)))
+            route.check_preflight(&self.target.path, &inputs, cors.is_some_and(|cors| cors.allows(origin)))
         })
     }
 
@@ -144,6 +148,7 @@ impl<'r> AccessRequest<'r> {
             query: self.target.query,
             is_tls: self.scheme == "https",
             is_trusted: self.is_trusted,
+            readings: RequestReadings::default(),
         }
     }
 }

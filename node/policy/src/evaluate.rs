@@ -3,7 +3,9 @@
 //! By Cedar's definition, a policy whose condition fails to evaluate (for example on a missing attribute) does not
 //! apply. Use `has` to test first. [`PolicyDecision::errors`] lists such failures.
 
-use super::{ContextUse, Statement, action_uid, consumer_uid, role_uid, route_uid, subject_uid};
+use super::{
+    ContextUse, StatementGroup, action_uid, consumer_uid, group::StatementSet, role_uid, route_uid, subject_uid,
+};
 use cedar_policy::{
     Authorizer, Context, Decision, Entities, Entity, EntityUid, PolicyId, PolicySet, Request, RestrictedExpression,
     Schema,
@@ -14,6 +16,7 @@ use std::{
     collections::{BTreeMap, HashSet},
     fmt,
     net::IpAddr,
+    sync::Arc,
 };
 
 /// Stack size of every thread that evaluates policies. Must be large enough for the deepest accepted policy. If Cedar
@@ -30,10 +33,11 @@ pub const FROM_ENVIRONMENTS: &str = "from_environments";
 
 /// The policies that can apply to one route, and the route as a Cedar entity.
 pub struct RoutePolicies {
-    pub(crate) set: PolicySet,
+    /// None is empty. They decide as one set would.
+    pub(crate) sets: Vec<Arc<StatementSet>>,
     pub(crate) context: ContextUse,
     pub(crate) route: EntityUid,
-    pub(crate) entity: Entity,
+    pub(crate) entity: Arc<Entity>,
     /// The environment that callers are restricted to, or `None` if the route accepts all environments.
     pub(crate) environment: Option<String>,
 }
@@ -91,26 +95,38 @@ pub struct PolicyDecision {
 }
 
 impl RoutePolicies {
-    /// Gathers the statements that can apply to a route.
+    /// The policies that decide on a route's HTTP methods, from the groups of statements that can apply to it.
     ///
     /// # Errors
     /// Two statements have the same id. One would be lost, and it could be a `forbid`. Names are unique within a
     /// cluster, so this cannot happen with statements from one cluster.
-    pub fn new<'s>(
-        route: &Name,
-        attributes: &BTreeMap<Name, String>,
-        statements: impl Iterator<Item = &'s Statement>,
-    ) -> Result<Self, String> {
-        let mut set = PolicySet::new();
-        let mut context = ContextUse::Nothing;
-        for statement in statements.filter(|statement| statement.scope.includes(route)) {
-            context = context.max(statement.context);
-            set.add(statement.cedar.clone()).map_err(|error| error.to_string())?;
-        }
+    pub fn new(route: &Name, attributes: &BTreeMap<Name, String>, groups: &[&StatementGroup]) -> Result<Self, String> {
         let uid = route_uid(route.as_str());
         let attributes = attributes.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let entity = entity(uid.clone(), attributes, HashSet::new());
-        Ok(Self { set, context, entity, route: uid, environment: None })
+        Self::gather(uid.clone(), Arc::new(entity(uid, attributes, HashSet::new())), groups, None)
+    }
+
+    /// The policies of the same route and groups that decide on an action other than a method, in any environment.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn about(&self, action: &str, groups: &[&StatementGroup]) -> Result<Self, String> {
+        Self::gather(self.route.clone(), Arc::clone(&self.entity), groups, Some(action))
+    }
+
+    fn gather(
+        route: EntityUid,
+        entity: Arc<Entity>,
+        groups: &[&StatementGroup],
+        action: Option<&str>,
+    ) -> Result<Self, String> {
+        let (mut sets, mut context) = (Vec::new(), ContextUse::Nothing);
+        for group in groups {
+            let (set, reads) = group.about(action)?;
+            context = context.max(reads);
+            sets.extend((!set.cedar.is_empty()).then_some(set));
+        }
+        Ok(Self { sets, context, route, entity, environment: None })
     }
 
     /// Denies callers from other environments, unless a policy with [`FROM_ENVIRONMENTS`] permits them. The environment
@@ -129,28 +145,40 @@ impl RoutePolicies {
     /// Decides a request. Nothing is permitted by default.
     #[must_use]
     pub fn evaluate(&self, principal: &Principal<'_>, method: &str, request: &RequestAttributes<'_>) -> PolicyDecision {
-        if self.set.is_empty() {
+        if self.sets.is_empty() {
             return PolicyDecision::default();
         }
         // Converting names and strings to entities cannot fail. If it did, the request would be denied.
         let Some((entities, request)) = self.question(principal, method, request, None) else {
             return PolicyDecision::default();
         };
-        let response = Authorizer::new().is_authorized(&request, &self.set, &entities);
-        if response.decision() == Decision::Allow
-            && let Some(other) = self.other_environment(principal)
-            && !response.diagnostics().reason().any(|policy| self.lets_in(policy, other))
-        {
+        let other = self.other_environment(principal);
+        let (mut permits, mut forbids, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        let mut is_let_in = other.is_none();
+        for set in self.sets.iter().map(|set| &set.cedar) {
+            let response = Authorizer::new().is_authorized(&request, set, &entities);
+            // The reasons of a denial are the `forbid`s that apply. It has none if no statement applies.
+            let reasons = || response.diagnostics().reason();
+            if response.decision() == Decision::Allow {
+                permits.extend(reasons().map(ToString::to_string));
+                is_let_in |= other.is_some_and(|other| reasons().any(|policy| lets_in(set, policy, other)));
+            } else {
+                forbids.extend(reasons().map(ToString::to_string));
+            }
+            errors.extend(response.diagnostics().errors().map(ToString::to_string));
+        }
+        let allowed = forbids.is_empty() && !permits.is_empty();
+        if allowed && !is_let_in {
             return PolicyDecision { is_of_other_environment: true, ..PolicyDecision::default() };
         }
-        let mut policies: Vec<String> = response.diagnostics().reason().map(ToString::to_string).collect();
+        let mut policies = if allowed { permits } else { forbids };
         policies.sort();
-        PolicyDecision {
-            allowed: response.decision() == Decision::Allow,
-            is_of_other_environment: false,
-            policies,
-            errors: response.diagnostics().errors().map(ToString::to_string).collect(),
-        }
+        PolicyDecision { allowed, is_of_other_environment: false, policies, errors }
+    }
+
+    /// All statements.
+    pub(crate) fn statements(&self) -> impl Iterator<Item = &cedar_policy::Policy> {
+        self.sets.iter().flat_map(|set| set.cedar.policies())
     }
 
     /// The caller's environment, if it differs from the route's.
@@ -158,14 +186,6 @@ impl RoutePolicies {
         let own = self.environment.as_deref()?;
         let (_, of_caller) = principal.attributes.iter().find(|(name, _)| *name == ENVIRONMENT)?;
         (*of_caller != own).then_some(*of_caller)
-    }
-
-    /// Whether a policy also admits callers from this environment.
-    fn lets_in(&self, policy: &PolicyId, environment: &str) -> bool {
-        let named = self.set.policy(policy).and_then(|policy| policy.annotation(FROM_ENVIRONMENTS));
-        named.is_some_and(|named| {
-            named.split(',').any(|name| matches!(name.trim(), name if name == environment || name == "any"))
-        })
     }
 
     /// Builds the entities and request for Cedar. With a schema, returns `None` unless they conform; tests use this to
@@ -182,7 +202,7 @@ impl RoutePolicies {
             PrincipalId::Subject(subject) => subject_uid(subject),
         };
         let roles = principal.roles.iter().map(|role| role_uid(role)).collect();
-        let entities = [entity(uid.clone(), principal.attributes.iter().copied(), roles), self.entity.clone()];
+        let entities = [entity(uid.clone(), principal.attributes.iter().copied(), roles), Entity::clone(&self.entity)];
         let entities = Entities::from_entities(entities, schema).ok()?;
         let context = self.context_of(request)?;
         let request = Request::new(uid, action_uid(method), self.route.clone(), context, schema).ok()?;
@@ -215,9 +235,17 @@ impl RoutePolicies {
     }
 }
 
+/// Whether a policy also admits callers from this environment.
+fn lets_in(set: &PolicySet, policy: &PolicyId, environment: &str) -> bool {
+    let named = set.policy(policy).and_then(|policy| policy.annotation(FROM_ENVIRONMENTS));
+    named.is_some_and(|named| {
+        named.split(',').any(|name| matches!(name.trim(), name if name == environment || name == "any"))
+    })
+}
+
 impl fmt::Debug for RoutePolicies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Policies({}, {:?})", self.set.num_of_policies(), self.context)
+        write!(f, "Policies({}, {:?})", self.statements().count(), self.context)
     }
 }
 

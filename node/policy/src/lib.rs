@@ -8,6 +8,7 @@
 
 mod compliance;
 mod evaluate;
+mod group;
 mod nearest;
 mod nesting;
 mod outlook;
@@ -19,14 +20,14 @@ pub use evaluate::{
     ENVIRONMENT, FROM_ENVIRONMENTS, PolicyDecision, Principal, PrincipalId, RequestAttributes, RoutePolicies,
     STACK_BYTES,
 };
+pub use group::StatementGroup;
 pub use nearest::nearest;
 pub use outlook::{Outlook, PolicyOutlook, document_of};
 pub use reach::{ForbidReach, RouteOutline};
 pub use schema::{CONTEXT_ATTRIBUTES, ENTITY_TYPES, PolicyChecker, SchemaReport, Vocabulary};
 
 use cedar_policy::{
-    ActionConstraint, Effect, EntityId, EntityTypeName, EntityUid, PolicyId, PolicySet, ResourceConstraint,
-    ffi::DetailedError,
+    Effect, EntityId, EntityTypeName, EntityUid, PolicyId, PolicySet, ResourceConstraint, ffi::DetailedError,
 };
 use machine::Name;
 use std::{str::FromStr, sync::LazyLock};
@@ -73,18 +74,6 @@ impl Statement {
     #[must_use]
     pub fn permits(&self) -> bool {
         self.cedar.effect() == Effect::Permit
-    }
-
-    /// Whether the statement applies to an action other than an HTTP method. A `permit` for any action covers only
-    /// methods; it must name other actions explicitly.
-    #[must_use]
-    pub fn is_about(&self, action: &str) -> bool {
-        let action = action_uid(action);
-        match self.cedar.action_constraint() {
-            ActionConstraint::Any => !self.permits(),
-            ActionConstraint::Eq(named) => named == action,
-            ActionConstraint::In(named) => named.contains(&action),
-        }
     }
 }
 

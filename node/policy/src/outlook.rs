@@ -2,9 +2,9 @@
 //! request. A statement that reads the context may apply if its head matches: `permit(principal in Role::"a", action,
 //! resource)`.
 
-use super::{ContextUse, Principal, RequestAttributes, RoutePolicies, context_use};
+use super::{ContextUse, Principal, RequestAttributes, RoutePolicies, context_use, group::StatementSet};
 use cedar_policy::{Effect, Policy, PolicySet};
-use std::{collections::BTreeSet, net::Ipv4Addr};
+use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc};
 
 /// A decision as far as it is known without a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,29 +33,16 @@ impl PolicyOutlook {
     /// # Errors
     /// Cedar rejects a statement that it produced itself.
     pub fn new(policies: &RoutePolicies) -> Result<Self, String> {
-        let (mut certain, mut may_permit, mut may_forbid) = (PolicySet::new(), PolicySet::new(), PolicySet::new());
-        for policy in policies.set.policies() {
-            let mut json = policy.to_json().map_err(|error| error.to_string())?;
-            let (set, policy) = match (context_use(&json), policy.effect()) {
-                (ContextUse::Nothing, _) => (&mut certain, policy.clone()),
-                (_, effect) => {
-                    if let Some(conditions) = json.get_mut("conditions") {
-                        *conditions = serde_json::Value::Array(Vec::new());
-                    }
-                    let head = Policy::from_json(Some(policy.id().clone()), json).map_err(|error| error.to_string())?;
-                    (if effect == Effect::Permit { &mut may_permit } else { &mut may_forbid }, head)
-                }
-            };
-            set.add(policy).map_err(|error| error.to_string())?;
-        }
-        let with = |set| RoutePolicies {
-            set,
+        let parts = policies.sets.iter().map(|set| set.partition.get_or_init(|| partition(&set.cedar)).clone());
+        let parts = parts.collect::<Result<Vec<_>, _>>()?;
+        let [certain, may_permit, may_forbid] = [0, 1, 2].map(|part| RoutePolicies {
+            sets: parts.iter().filter_map(|all| all.get(part)).filter(|set| !set.cedar.is_empty()).cloned().collect(),
             context: ContextUse::Nothing,
             route: policies.route.clone(),
-            entity: policies.entity.clone(),
+            entity: Arc::clone(&policies.entity),
             environment: policies.environment.clone(),
-        };
-        Ok(Self { certain: with(certain), may_permit: with(may_permit), may_forbid: with(may_forbid) })
+        });
+        Ok(Self { certain, may_permit, may_forbid })
     }
 
     /// The outlook for a caller, and the policies that determine it.
@@ -76,6 +63,26 @@ impl PolicyOutlook {
     }
 }
 
+/// Splits statements into the parts of a [`PolicyOutlook`], in the order of its fields.
+fn partition(set: &PolicySet) -> Result<[Arc<StatementSet>; 3], String> {
+    let (mut certain, mut may_permit, mut may_forbid) = (PolicySet::new(), PolicySet::new(), PolicySet::new());
+    for policy in set.policies() {
+        let mut json = policy.to_json().map_err(|error| error.to_string())?;
+        let (set, policy) = match (context_use(&json), policy.effect()) {
+            (ContextUse::Nothing, _) => (&mut certain, policy.clone()),
+            (_, effect) => {
+                if let Some(conditions) = json.get_mut("conditions") {
+                    *conditions = serde_json::Value::Array(Vec::new());
+                }
+                let head = Policy::from_json(Some(policy.id().clone()), json).map_err(|error| error.to_string())?;
+                (if effect == Effect::Permit { &mut may_permit } else { &mut may_forbid }, head)
+            }
+        };
+        set.add(policy).map_err(|error| error.to_string())?;
+    }
+    Ok([certain, may_permit, may_forbid].map(StatementSet::shared))
+}
+
 /// A placeholder request, which is never read.
 const NO_REQUEST: RequestAttributes<'static> = RequestAttributes {
     scopes: &[],
@@ -91,7 +98,7 @@ impl RoutePolicies {
     /// Whether one of these documents has a statement that can apply to the route.
     #[must_use]
     pub fn are_of_any(&self, documents: &BTreeSet<&str>) -> bool {
-        self.set.policies().any(|policy| documents.contains(document_of(policy.id().as_ref())))
+        self.statements().any(|policy| documents.contains(document_of(policy.id().as_ref())))
     }
 }
 
@@ -117,7 +124,9 @@ forbid(principal == Consumer::\"evil\", action, resource);
 forbid(principal in Role::\"guest\", action, resource) when { context.path like \"/secret/*\" };";
         let policy = crate::Policy::read(&name("p"), text).unwrap();
         let statements: Vec<Statement> = policy.statements;
-        let policies = RoutePolicies::new(&name("r"), &BTreeMap::new(), statements.iter()).unwrap();
+        let policies =
+            RoutePolicies::new(&name("r"), &BTreeMap::new(), &[&crate::StatementGroup::new(statements.iter())])
+                .unwrap();
         let outlook = PolicyOutlook::new(&policies).unwrap();
         for (consumer, roles, method, expected, by) in [
             ("a", vec!["reader"], "GET", Outlook::Allowed, vec!["p#1"]),

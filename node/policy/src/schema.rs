@@ -54,7 +54,7 @@ pub struct SchemaReport {
 #[derive(Debug)]
 pub struct PolicyChecker {
     vocabulary: Vocabulary,
-    /// The most recently built schema. Most policies read the same attributes, and building a schema costs more than
+    /// The most recently built schema, with its key. Most policies read the same attributes, and building a schema costs more than
     /// the check.
     last: Option<(Value, Validator)>,
 }
@@ -94,10 +94,13 @@ impl PolicyChecker {
         // Neither step should fail: ids are unique in a document, and the schema consists only of names. If one did,
         // the policy would still be evaluated as written.
         let Ok(set) = PolicySet::from_policies(cedar) else { return report };
-        let schema = self.vocabulary.schema(&Reads::of(policy), &methods);
-        if self.last.as_ref().is_none_or(|(known, _)| *known != schema) {
-            let Ok(built) = Schema::from_json_value(schema.clone()) else { return report };
-            self.last = Some((schema, Validator::new(built)));
+        let (reads, words) = (Reads::of(policy), self.vocabulary.is_large().then(|| words_of(policy)));
+        // The key omits the attributes that every schema of this checker has.
+        let key = self.vocabulary.schema(&reads, &methods, Some(words.as_ref().unwrap_or(&BTreeSet::new())));
+        if self.last.as_ref().is_none_or(|(known, _)| *known != key) {
+            let schema = self.vocabulary.schema(&reads, &methods, words.as_ref());
+            let Ok(built) = Schema::from_json_value(schema) else { return report };
+            self.last = Some((key, Validator::new(built)));
         }
         let Some((_, validator)) = &self.last else { return report };
         let result = validator.validate(&set, ValidationMode::Strict);
@@ -203,13 +206,31 @@ impl SchemaFault {
     }
 }
 
+/// Every name and string of a policy, among them all attributes that it can read.
+fn words_of(policy: &Policy) -> BTreeSet<String> {
+    let forms = policy.statements.iter().filter_map(|statement| statement.cedar.to_json().ok());
+    forms.flat_map(|json| Vec::from_iter(json.to_string().split('"').map(str::to_owned))).collect()
+}
+
 impl Vocabulary {
-    /// Builds the schema, in Cedar's JSON form, for a policy that reads `reads` and names `methods`.
-    fn schema(&self, reads: &Reads, methods: &[&str]) -> Value {
+    /// Whether a schema with all attributes costs too much to build for each policy.
+    fn is_large(&self) -> bool {
+        const ATTRIBUTES_MAX: usize = 256;
+        self.consumer_attributes.iter().chain(&self.route_attributes).any(|known| known.len() > ATTRIBUTES_MAX)
+    }
+
+    /// Builds the schema, in Cedar's JSON form, for a policy that reads `reads` and names `methods`. It has all known
+    /// attributes, or `only` these.
+    fn schema(&self, reads: &Reads, methods: &[&str], only: Option<&BTreeSet<String>>) -> Value {
         let text = || json!({"type": "String", "required": false});
         let attributes = |known: Option<&BTreeSet<String>>, variable: &str| -> Map<String, Value> {
             match known {
-                Some(known) => known.iter().map(|name| (name.clone(), text())).collect(),
+                Some(known) => only
+                    .unwrap_or(known)
+                    .iter()
+                    .filter(|name| known.contains(*name))
+                    .map(|name| (name.clone(), text()))
+                    .collect(),
                 None => reads
                     .below(&[variable])
                     .into_iter()
@@ -538,10 +559,12 @@ mod tests {
         let text = format!("permit(principal, action, resource) when {{ {all} && context.claims has a }};");
         let policy = Policy::read(&name("p"), &text).unwrap();
         let schema = |vocabulary: &Vocabulary| {
-            Schema::from_json_value(vocabulary.schema(&Reads::of(&policy), &["GET"])).unwrap()
+            Schema::from_json_value(vocabulary.schema(&Reads::of(&policy), &["GET"], None)).unwrap()
         };
         let attributes = [(name("team"), "orders".to_owned())].into();
-        let policies = RoutePolicies::new(&name("r"), &attributes, policy.statements.iter()).unwrap();
+        let policies =
+            RoutePolicies::new(&name("r"), &attributes, &[&crate::StatementGroup::new(policy.statements.iter())])
+                .unwrap();
         assert_eq!(policies.context(), ContextUse::Request);
         let claims = json!({"a": "text"});
         let request = RequestAttributes {
@@ -566,6 +589,20 @@ mod tests {
             // A schema without these route attributes must fail, which shows that the check detects unknown attributes.
             assert!(!fits(&Vocabulary { route_attributes: Some(BTreeSet::new()), ..vocabulary() }));
             assert!(policies.evaluate(&caller, "GET", &request).allowed);
+        }
+    }
+
+    #[test]
+    fn a_large_vocabulary_gives_the_same_reports() {
+        let errors = |attributes: usize, condition: &str| {
+            let known = Some((0..attributes).map(|number| format!("a{number}")).collect());
+            let text = format!("permit(principal, action, resource) when {{ {condition} }};");
+            let policy = Policy::read(&Name::new("p").unwrap(), &text).unwrap();
+            let vocabulary = Vocabulary { consumer_attributes: known, ..Vocabulary::default() };
+            PolicyChecker::new(vocabulary).check(&policy, &text).errors.len()
+        };
+        for (condition, expected) in [(r#"principal["a1"] == "x""#, 0), (r#"principal.other == "x""#, 1)] {
+            assert_eq!([errors(2, condition), errors(300, condition)], [expected; 2], "{condition}");
         }
     }
 }

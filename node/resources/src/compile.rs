@@ -33,6 +33,7 @@ pub use upstream::{CompiledHealthCheck, CompiledName, CompiledProbe, CompiledTar
 
 use crate::{
     document::{CertificateDocument, Defaults, Resource},
+    key_header::KeyHeader,
     resource_set::{self, CertificateOwners, ResourceIndex},
     route::serves_isolated,
     table::{RouteMatch, RouteTable},
@@ -85,6 +86,8 @@ pub struct Compiled {
     /// The part of [`Compiled::unreadable`] that the index does not hold.
     problems: BTreeMap<Kind, Vec<String>>,
     defaults: Option<Defaults>,
+    /// The key headers of the routes that name none, which share this list.
+    default_key_headers: Arc<[KeyHeader]>,
     /// Whether callers are restricted to routes of their own environment.
     separates_environments: bool,
     /// Documents that this release cannot read, and why.

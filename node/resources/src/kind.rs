@@ -100,6 +100,9 @@ impl DocumentReader<'_> {
     ) {
         let Some(entries) = self.entries(node, path) else { return };
         for entry in entries {
+            if self.budget.is_spent() {
+                break;
+            }
             let path = Path::Key(path, &entry.key);
             self.note(entry.key_position, &path);
             let Ok(name) = Name::new(&entry.key) else {

@@ -5,6 +5,7 @@
 //! Everything here is a pure function of the text and the registry; nothing is proposed or published from here.
 
 pub mod acme;
+mod budget;
 mod common_path;
 pub mod compile;
 pub mod compliance;

@@ -1,13 +1,14 @@
 //! Parses resource files into typed resources and records the position of each field.
 
 use super::{
-    Diagnostic, ResourceKind,
+    Diagnostic, Removal, ResourceKind,
+    budget::WorkBudget,
     document::Resource,
     read::{DocumentReader, POLICY_TEXT, Path},
     resource_set::WRONG_POLICIES_MAX,
     tree::{self, Position, TEXT_BYTES_MAX},
 };
-use machine::Name;
+use machine::{Name, Registry};
 use policy::Policy;
 use std::{
     cell::Cell,
@@ -15,7 +16,10 @@ use std::{
     fmt,
     sync::Arc,
 };
-use validation::CompileBudget;
+
+/// Maximum diagnostics of one call that point into the text of a policy, because each reads the file up to there.
+/// Later ones point at the policy.
+pub(crate) const OFFSETS_MAX: usize = 200;
 
 /// One or more resource files, parsed as one. Every field is known and every value is in range. References are not
 /// resolved yet.
@@ -66,7 +70,7 @@ pub fn parse_all<'a>(
 ) -> Result<ResourceFile, Vec<Diagnostic>> {
     let mut resource_set = ResourceFile { resources: BTreeMap::new(), owners: BTreeMap::new(), sources: Vec::new() };
     let mut wrong = Vec::new();
-    let mut compile_budget = CompileBudget::default();
+    let mut budget = WorkBudget::default();
     let attached_bytes = Cell::new(0);
     for (name, text) in files {
         let mut root = match tree::read_strictly(name, text) {
@@ -76,6 +80,11 @@ pub fn parse_all<'a>(
                 continue;
             }
         };
+        let whole = |message| Diagnostic { file: name.to_owned(), line: 0, column: 0, field: String::new(), message };
+        if let Err(message) = budget.spend_on_aliases(&root, text.len()) {
+            wrong.push(whole(message));
+            break;
+        }
         crate::kind::consumer::quote_whole_numbers(&mut root, text);
         let attached = |path: &str| {
             // Each resource that names a file gets a copy of it.
@@ -86,11 +95,14 @@ pub fn parse_all<'a>(
             }
             attached(name, path).inspect(|file| attached_bytes.set(attached_bytes.get() + file.text.len()))
         };
-        let mut reader = DocumentReader::with_attached(name, &attached);
-        reader.compile_budget = compile_budget;
+        let mut reader = DocumentReader::with_attached(name, &attached, budget);
         let resources = reader.file(&root);
-        resource_set.owners.append(&mut reader.owners(&root, &resources));
-        compile_budget = reader.compile_budget;
+        if !reader.budget.is_spent() {
+            resource_set.owners.append(&mut reader.owners(&root, &resources));
+            let charged = reader.budget.spend_on_policies(resources.iter().map(|(.., one)| one), text.len());
+            wrong.extend(charged.err().map(whole));
+        }
+        budget = reader.budget;
         reader.places.sort_by_key(|place| (place.line, place.column));
         tree::note_lookalikes(&mut reader.places, text);
         wrong.append(&mut reader.places);
@@ -111,6 +123,9 @@ pub fn parse_all<'a>(
             resource_set.resources.insert((resource_kind, name), resource);
         }
         resource_set.sources.push(source);
+        if budget.is_spent() {
+            break;
+        }
     }
     if wrong.is_empty() { Ok(resource_set) } else { Err(wrong) }
 }
@@ -137,6 +152,12 @@ impl ResourceFile {
         self.resources.is_empty()
     }
 
+    /// The error of a file that would exceed the compile budget even in an empty cluster.
+    #[must_use]
+    pub fn budget_error(&self) -> Option<Diagnostic> {
+        WorkBudget::for_plan(None, &Registry::default(), self, &Removal::Nothing).err()
+    }
+
     /// The errors in the text of policies. [`super::plan()`] finds them too, but needs a cluster's state.
     #[must_use]
     pub fn policy_errors(&self) -> Vec<Diagnostic> {
@@ -146,7 +167,10 @@ impl ResourceFile {
         let wrong = read.filter_map(|((name, _), policy)| Some((name, policy.err()?)));
         let mut errors = Vec::new();
         for (name, faults) in wrong.take(WRONG_POLICIES_MAX) {
-            errors.extend(faults.into_iter().map(|fault| self.place(kind, name, "", fault.offset, fault.message)));
+            for fault in faults {
+                let offset = fault.offset.filter(|_| errors.len() < OFFSETS_MAX);
+                errors.push(self.place(kind, name, "", offset, fault.message));
+            }
         }
         errors
     }

@@ -8,11 +8,12 @@ mod taken_requests;
 
 use super::{
     Action, ChangePlan, DeleteError, Diagnostic, Listing, ResourceKind,
+    budget::WorkBudget,
     document::Resource,
     export,
     kind::consumer::attribute_warning,
     owner::OwnerClaim,
-    parse::{ResourceFile, path_of},
+    parse::{OFFSETS_MAX, ResourceFile, path_of},
     resource_set::{self, Callers, Finding, Findings, PolicyTextChange, ResourceIndex, ResourceSet},
 };
 use machine::{
@@ -23,6 +24,7 @@ use machine::{
 };
 use ownership::{PlannedOwners, resources_of};
 use std::{
+    cell::{Cell, OnceCell},
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -74,7 +76,7 @@ impl Removal {
         }
     }
 
-    fn removes(&self, file: &ResourceFile, resource_kind: ResourceKind, name: &Name) -> bool {
+    pub(crate) fn removes(&self, file: &ResourceFile, resource_kind: ResourceKind, name: &Name) -> bool {
         let resource = match self {
             Self::Nothing => return false,
             Self::Unnamed => (resource_kind, name.clone()),
@@ -116,6 +118,8 @@ pub fn plan_indexed(
 ) -> Result<ChangePlan, PlanError> {
     let owners = PlannedOwners { registry, file, claim };
     let removal = &owners.narrow(removal);
+    let mut budget =
+        WorkBudget::for_plan(index, registry, file, removal).map_err(|error| PlanError::Invalid(vec![error]))?;
     let mut resource_set = match index.filter(|_| *removal == Removal::Nothing && !taken_requests::may_occur(&owners)) {
         Some(index) => ResourceSet::around(file, registry, index),
         None => ResourceSet::of(registry),
@@ -148,15 +152,17 @@ pub fn plan_indexed(
     if !conflicts.is_empty() {
         return Err(PlanError::Owned(conflicts));
     }
-    let callers = PlannedCallers { registry, file, removal };
-    let mut findings = resource_set.check(&callers);
+    let callers = PlannedCallers { registry, file, removal, roles: OnceCell::new() };
+    let mut findings = resource_set.check(&callers, &mut budget);
     resource_set.check_secrets(registry, &mut findings);
     resource_set.check_consumer_plans(file, &mut findings);
     resource_set::check_wildcards(file, registry.feature_level, &mut findings);
     let Findings { mut errors, warnings: suspicions } = findings;
     errors.extend(callers.shared_certificates(index));
+    let offsets = Cell::new(0);
     let place = |finding: Finding| {
         let Finding { resource_kind, name, field, offset, other, message } = finding;
+        let offset = offset.filter(|_| offsets.replace(offsets.get() + 1) < OFFSETS_MAX);
         let mut place = file.place(resource_kind, &name, &field, offset, message);
         let is_elsewhere = !file.resources.contains_key(&(resource_kind, name));
         if let (true, Some((resource_kind, name))) =
@@ -477,6 +483,8 @@ struct PlannedCallers<'a> {
     registry: &'a Registry,
     file: &'a ResourceFile,
     removal: &'a Removal,
+    /// The roles of all consumers, gathered when a policy first names one.
+    roles: OnceCell<BTreeSet<&'a str>>,
 }
 
 impl PlannedCallers<'_> {
@@ -510,13 +518,6 @@ impl PlannedCallers<'_> {
             }
         }
         findings
-    }
-
-    fn specs(&self) -> impl Iterator<Item = &BTreeSet<Name>> {
-        self.file.resources.values().filter_map(|resource| match resource {
-            Resource::Consumer(spec) => Some(&spec.roles),
-            _ => None,
-        })
     }
 }
 
@@ -555,8 +556,20 @@ impl Callers for PlannedCallers<'_> {
     }
 
     fn has_role(&self, role: &str) -> bool {
-        self.specs().any(|roles| roles.contains(role))
-            || self.registry.consumers.iter().any(|(name, consumer)| consumer.roles.contains(role) && self.stays(name))
+        let roles = self.roles.get_or_init(|| {
+            let written = self.file.resources.values().filter_map(|resource| match resource {
+                Resource::Consumer(spec) => Some(&spec.roles),
+                _ => None,
+            });
+            let mut roles: BTreeSet<&str> = written.flatten().map(Name::as_str).collect();
+            for (name, consumer) in &self.registry.consumers {
+                if consumer.roles.iter().any(|role| !roles.contains(role.as_str())) && self.stays(name) {
+                    roles.extend(consumer.roles.iter().map(Name::as_str));
+                }
+            }
+            roles
+        });
+        roles.contains(role)
     }
 }
 

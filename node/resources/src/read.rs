@@ -5,13 +5,13 @@ pub(crate) mod header;
 
 use crate::{
     AttachedFile, Diagnostic,
+    budget::WorkBudget,
     field::FieldTable,
     tree::{Position, TreeEntry, Value, YamlNode},
 };
 use machine::Name;
 use std::{collections::HashMap, fmt, str::FromStr};
 use units::{ByteSize, Span};
-use validation::CompileBudget;
 
 /// Maximum errors recorded per file. Bounds memory use when the file is not a resource file at all. The code that sends
 /// the errors decides how many are reported at once.
@@ -20,6 +20,8 @@ const PLACES_MAX: usize = 10_000;
 const LIST_MAX: usize = 256;
 /// Maximum characters of a key in a path, which is copied for every field below it. Valid names are shorter.
 const KEY_CHARS_MAX: usize = 256;
+/// Maximum bytes of the path of a list item whose position is kept. Other items are reported at their list.
+const NOTED_ITEM_BYTES_MAX: usize = 192;
 /// One day. A longer timeout is a mistake.
 pub(crate) const TIMEOUT_MAX: Span = Span::from_ms(86_400_000);
 /// The pseudo-field that records the position of a policy's text. It cannot collide, because field names contain no
@@ -59,8 +61,8 @@ pub struct DocumentReader<'a> {
     /// `None` for stored documents, which have the contents of their files inlined.
     pub attached: Option<Attached<'a>>,
     pub places: Vec<Diagnostic>,
-    /// What the schemas and APIs of this file may still take to compile.
-    pub compile_budget: CompileBudget,
+    /// What reading may still take. One stored document is too small to exhaust a budget.
+    pub budget: WorkBudget,
     /// The position of each field, keyed by its path. Used for errors that only show when the file is checked as a
     /// whole.
     pub positions: HashMap<String, Position>,
@@ -90,18 +92,12 @@ impl<'n> Fields<'n> {
 
 impl<'a> DocumentReader<'a> {
     pub fn new(file: &'a str) -> Self {
-        Self {
-            file,
-            attached: None,
-            places: Vec::new(),
-            compile_budget: CompileBudget::default(),
-            positions: HashMap::new(),
-        }
+        Self { file, attached: None, places: Vec::new(), budget: WorkBudget::default(), positions: HashMap::new() }
     }
 
     /// Creates a reader for an operator's file, which may refer to other files.
-    pub fn with_attached(file: &'a str, attached: Attached<'a>) -> Self {
-        Self { attached: Some(attached), ..Self::new(file) }
+    pub fn with_attached(file: &'a str, attached: Attached<'a>, budget: WorkBudget) -> Self {
+        Self { attached: Some(attached), budget, ..Self::new(file) }
     }
 
     pub fn wrong(&mut self, position: Position, path: &Path<'_>, message: impl Into<String>) {
@@ -118,7 +114,10 @@ impl<'a> DocumentReader<'a> {
 
     pub(crate) fn note(&mut self, position: Position, path: &Path<'_>) {
         if position.line > 0 {
-            self.positions.insert(path.to_string(), position);
+            let text = path.to_string();
+            if text.len() <= NOTED_ITEM_BYTES_MAX || !matches!(path, Path::Item(..)) {
+                self.positions.insert(text, position);
+            }
         }
     }
 
@@ -153,6 +152,9 @@ impl<'a> DocumentReader<'a> {
     ) -> Option<Fields<'n>> {
         let entries = self.entries(node, path)?;
         for entry in entries {
+            if self.places.len() >= PLACES_MAX {
+                break;
+            }
             let path = Path::Key(path, &entry.key);
             match table.find(&entry.key) {
                 None => self.wrong(entry.key_position, &path, table.unknown(&entry.key)),

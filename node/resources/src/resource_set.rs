@@ -6,6 +6,7 @@ mod fallback;
 mod forbids;
 mod index;
 mod limit;
+mod overlaps;
 mod policy_text;
 mod supplied_headers;
 mod surroundings;
@@ -22,6 +23,7 @@ pub(crate) use wildcards::check_wildcards;
 
 use super::{
     ResourceKind,
+    budget::WorkBudget,
     document::{
         CertificateDocument, Credentials, Method, OWN_KEYS, RequestValidation, Resource, Route, SecretReference,
         SuspensionDocument, ValidationMode,
@@ -29,7 +31,6 @@ use super::{
     is_internal_secret,
     read::{DocumentReader, Path},
     suggestion::policy_remedy,
-    table::RouteTable,
     tree,
 };
 use machine::{
@@ -41,7 +42,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
 };
-use validation::CompileBudget;
 
 /// Checking stops after this many unparsable policies. Each costs milliseconds, and more would not be reported.
 pub(crate) const WRONG_POLICIES_MAX: usize = 100;
@@ -254,12 +254,12 @@ impl ResourceSet {
     }
 
     /// Checks the whole set.
-    pub fn check(&self, callers: &impl Callers) -> Findings {
+    pub(crate) fn check(&self, callers: &impl Callers, budget: &mut WorkBudget) -> Findings {
         let mut findings = Findings::default();
         self.check_references(&mut findings);
-        self.check_response_rules(callers, &mut findings);
+        self.check_response_rules(callers, budget, &mut findings);
         self.check_issuers(&mut findings);
-        self.check_overlaps(callers, &mut findings);
+        self.check_overlaps(callers, budget, &mut findings);
         self.check_limits(&mut findings);
         self.check_supplied_headers(&mut findings);
         self.check_suspensions(&mut findings);
@@ -304,6 +304,7 @@ impl ResourceSet {
     }
 
     fn check_references(&self, findings: &mut Findings) {
+        let has_issuers = self.has_issuers();
         for (name, resource) in self.of_kind(Kind::Upstream) {
             if let Ok(Resource::Upstream(upstream)) = resource
                 && let Some(issuer) = &upstream.identity_token
@@ -338,7 +339,7 @@ impl ResourceSet {
                     {
                         findings.error(Kind::Route, name, &field, format!("unknown issuer {issuer:?}"));
                     }
-                    Method::Token(None) | Method::TokenIn(None, _) if !self.has_issuers() => {
+                    Method::Token(None) | Method::TokenIn(None, _) if !has_issuers => {
                         let message = "no issuer is defined, so no token is accepted: add one under issuers".to_owned();
                         findings.warning(Kind::Route, name, &field, message);
                     }
@@ -361,14 +362,14 @@ impl ResourceSet {
 
     /// Rejects response validation against an API whose response descriptions do not compile.
     /// Each API is compiled once, and only if the change names it or a route that validates its responses.
-    fn check_response_rules(&self, callers: &impl Callers, findings: &mut Findings) {
-        let (mut budget, mut checked) = (CompileBudget::default(), BTreeMap::new());
+    fn check_response_rules(&self, callers: &impl Callers, budget: &mut WorkBudget, findings: &mut Findings) {
+        let mut checked = BTreeMap::new();
         for (name, route) in self.routes() {
             let Some(RequestValidation { description, responses: Some(_), .. }) = &route.validate else { continue };
             let (kind, document) = description.document();
             if (callers.names(Kind::Route, name) || callers.names(kind, document))
                 && let Some(Ok(Resource::Api(api))) = self.documents.get(&(kind, document.clone()))
-                && let Err(error) = checked.entry(document).or_insert_with(|| budget.check_responses(api))
+                && let Err(error) = checked.entry(document).or_insert_with(|| budget.descriptions.check_responses(api))
             {
                 let place = error.pointer.replace('/', ".").replace("~1", "/");
                 findings.error(Kind::Route, name, "validate.responses", format!("{kind} {document}{place}: {error}"));
@@ -415,37 +416,9 @@ impl ResourceSet {
         }
     }
 
-    fn check_overlaps(&self, callers: &impl Callers, findings: &mut Findings) {
-        let routes: Vec<(&Name, &Route)> = self.routes().collect();
-        let (table, overlaps) = RouteTable::build(routes.iter().map(|(_, route)| *route));
-        conditions::check(&table, &routes, findings);
-        fallback::check(&table, &routes, callers, findings);
-        for overlap in overlaps {
-            let (Some((name, route)), Some((other_name, other))) =
-                (routes.get(overlap.one.0), routes.get(overlap.other.0))
-            else {
-                continue;
-            };
-            let path =
-                |route: &Route, index: usize| route.paths.get(index).map(ToString::to_string).unwrap_or_default();
-            let message = format!(
-                "ambiguous: route {other_name:?} matches the same requests with its path {:?}: \
-                 give one of them other hosts, paths or methods",
-                path(other, overlap.other.1)
-            );
-            findings.error(Kind::Route, name, &format!("paths[{}]", overlap.one.1), message);
-            if overlap.one.0 != overlap.other.0 {
-                let message = format!(
-                    "ambiguous: route {name:?} matches the same requests with its path {:?}",
-                    path(route, overlap.one.1)
-                );
-                findings.error(Kind::Route, other_name, &format!("paths[{}]", overlap.other.1), message);
-            }
-        }
-    }
-
     fn check_policies(&self, callers: &impl Callers, findings: &mut Findings) {
-        let mut permits: Vec<RouteScope> = Vec::new();
+        let (mut permits_all, mut permitted) = (self.has_indexed_permit(None, callers), BTreeSet::new());
+        let has_issuers = self.has_issuers();
         let mut forbids = forbids::ParsedForbids::default();
         let mut all_read = true;
         let mut documents: Vec<(&Name, &str)> = Vec::new();
@@ -474,23 +447,29 @@ impl ResourceSet {
                     continue;
                 }
             };
-            self.check_mentions(name, text, &policy, callers, findings);
+            self.check_mentions((name, text), &policy, callers, has_issuers, findings);
             let change = callers.text_change(name, text);
             if change != PolicyTextChange::Absent {
                 let checker = checker.get_or_insert_with(|| self.policy_checker(callers));
                 policy_text::check_schema(checker, name, text, &policy, change, findings);
             }
             forbids.add(name, &policy.statements);
-            let scopes = policy.statements.into_iter().filter(|one| one.permits());
-            permits.extend(scopes.map(|one| one.scope));
+            for statement in policy.statements.into_iter().filter(|one| one.permits()) {
+                match statement.scope {
+                    RouteScope::Any => permits_all = true,
+                    RouteScope::One(route) => drop(permitted.insert(route)),
+                    RouteScope::Never => {}
+                }
+            }
         }
         if !all_read {
             return;
         }
         self.check_forbids(&forbids, callers, findings);
-        for (name, route) in self.routes() {
-            let is_judged = route.needs_permit();
-            if is_judged && !permits.iter().any(|scope| scope.includes(name)) && !self.has_indexed_permit(name, callers)
+        for (name, route) in self.routes().filter(|_| !permits_all) {
+            if route.needs_permit()
+                && !permitted.contains(name.as_str())
+                && !self.has_indexed_permit(Some(name), callers)
             {
                 findings.warning(
                     Kind::Route,
@@ -507,10 +486,10 @@ impl ResourceSet {
 
     fn check_mentions(
         &self,
-        name: &Name,
-        text: &str,
+        (name, text): (&Name, &str),
         policy: &Policy,
         callers: &impl Callers,
+        has_issuers: bool,
         findings: &mut Findings,
     ) {
         for mention in policy.references() {
@@ -556,7 +535,7 @@ impl ResourceSet {
                     }
                 }
                 // With issuers, any role may come from a token.
-                PolicyReference::Role(id) if !self.has_issuers() && !callers.has_role(id) => {
+                PolicyReference::Role(id) if !has_issuers && !callers.has_role(id) => {
                     findings.warnings.push(found(format!("no consumer has the role {id:?} yet")));
                 }
                 PolicyReference::Consumer(_) | PolicyReference::Role(_) => {}

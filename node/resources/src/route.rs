@@ -54,7 +54,7 @@ use crate::{
 use ::cache::CacheRules;
 use machine::{Name, cap};
 use masking::MaskRules;
-use policy::{RoutePolicies, Statement};
+use policy::{RoutePolicies, StatementGroup};
 use serde::Serialize;
 use std::{collections::BTreeMap, ops::BitOr, sync::Arc, time::Duration};
 use strict_http::path::ambiguity::Ambiguities;
@@ -630,38 +630,40 @@ pub(crate) fn is_judged(route: &Route) -> bool {
     route.policies == PolicyMode::On && !route.authenticate.is_open()
 }
 
-pub(crate) fn compile_route<'p>(
+pub(crate) fn compile_route(
     index: usize,
     name: &Name,
     source: &RouteSource,
-    defaults: &Defaults,
+    (defaults, key_headers): (&Defaults, &Arc<[KeyHeader]>),
     mut upstream: RouteUpstream,
-    (statements, environment): (impl Iterator<Item = &'p Statement> + Clone, Option<&String>),
+    (statements, environment): (&[&StatementGroup], Option<&String>),
 ) -> CompiledRoute {
     let route = &*source.1;
+    let is_needed = is_judged(route) || route.mask.iter().any(|mask| mask.unless_permitted.is_some());
+    let of_methods = is_needed.then(|| RoutePolicies::new(name, &route.attributes, statements));
     // If these policies cannot be built, the values stay masked.
     let of_mask = |mask: &Mask| {
         let action = mask.unless_permitted.as_ref()?;
-        let about = statements.clone().filter(|statement| statement.is_about(action));
-        RoutePolicies::new(name, &route.attributes, about).ok().map(Arc::new)
+        of_methods.as_ref()?.as_ref().ok()?.about(action, statements).ok().map(Arc::new)
     };
     let mask_policies = route.mask.iter().map(of_mask).collect();
-    let policies = if is_judged(route) {
-        match RoutePolicies::new(name, &route.attributes, statements.clone()) {
-            Ok(policies) => Some(Arc::new(policies.within(environment))),
-            Err(reason) => {
-                upstream = Err(reason.into());
-                None
-            }
+    let policies = match of_methods.filter(|_| is_judged(route)) {
+        Some(Ok(policies)) => Some(Arc::new(policies.within(environment))),
+        Some(Err(reason)) => {
+            upstream = Err(reason.into());
+            None
         }
-    } else {
-        None
+        None => None,
     };
     CompiledRoute {
         name: name.clone(),
         index,
         authenticate: route.authenticate.clone(),
-        key_headers: key_headers(route, defaults),
+        key_headers: if route.key_headers.is_empty() {
+            Arc::clone(key_headers)
+        } else {
+            route.key_headers.as_slice().into()
+        },
         policies,
         body_bytes_max: crate::compile::schema::body_bytes_max(route, defaults),
         serves_isolated: serves_isolated(Some(route), defaults),
@@ -684,11 +686,6 @@ pub(crate) fn compile_route<'p>(
         upstream,
         source: source.clone(),
     }
-}
-
-fn key_headers(route: &Route, defaults: &Defaults) -> Arc<[KeyHeader]> {
-    let said = [&route.key_headers, &defaults.key_headers].into_iter().find(|headers| !headers.is_empty());
-    said.map_or_else(|| KeyHeader::defaults().into(), |headers| headers.as_slice().into())
 }
 
 /// Whether the maximum `own` is at least as strict as `other`. `None` is no maximum.

@@ -11,22 +11,34 @@
 //!
 //! The table is persistent: a clone shares all of it, and adding or removing a route copies only the way to its paths.
 
+mod conflicts;
 mod text_map;
 mod tree;
 
 use super::{
     document::Route,
-    pattern::HostPattern,
+    pattern::{HostPattern, PathPattern},
     route::conditions::{ConditionInputs, ConditionOutcome, ConditionalPath, RouteCondition},
 };
 use http::{HeaderValue, Method};
 use machine::Name;
-use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, HashSet},
+    sync::Arc,
+};
 use text_map::TextMap;
 use tree::PatternTree;
 
 /// Maximum routes with conditions on one host and path. A request may be tested against each of them.
 pub(crate) const CONDITIONAL_ROUTES_MAX: usize = 256;
+
+/// Memory of a node of a tree of paths, without its text.
+const NODE_BYTES: usize = 200;
+/// Memory of a route's entry on one host and path.
+const CANDIDATE_BYTES: usize = 200;
+/// The charge for each method of such an entry, which the search for overlaps reads.
+const METHOD_BYTES: usize = 16;
 
 /// All routes of a node.
 #[derive(Clone, Debug, Default)]
@@ -51,7 +63,7 @@ struct MethodTable {
 #[derive(Clone, Debug)]
 struct RouteCandidate {
     /// Empty matches any method.
-    methods: Vec<Method>,
+    methods: Arc<[Method]>,
     route: usize,
     /// Orders routes of the same rank, before their index does: whether the route is readable, and its name.
     order: Option<(bool, Name)>,
@@ -59,6 +71,10 @@ struct RouteCandidate {
     path: usize,
     conditional: Option<Arc<ConditionalPath>>,
 }
+
+/// Hosts and paths of one table, by the address of their routes.
+#[derive(Default)]
+pub(crate) struct SeenPaths(HashSet<usize>);
 
 /// The result of a lookup.
 #[derive(Debug)]
@@ -85,32 +101,46 @@ pub struct Overlap {
 impl RouteTable {
     /// Builds the table. Routes are identified by their index in `routes`. If two overlap, the first wins.
     pub fn build<'r>(routes: impl Iterator<Item = &'r Route>) -> (Self, Vec<Overlap>) {
-        let mut table = Self::default();
-        let overlaps = routes.enumerate().flat_map(|(index, route)| table.insert(index, None, route)).collect();
+        let (mut table, routes) = (Self::default(), Vec::from_iter(routes));
+        routes.iter().enumerate().for_each(|(index, route)| table.insert(index, None, route));
+        let overlaps = table.overlaps(&routes);
         (table, overlaps)
     }
 
-    /// Adds a route under an index that no other route has, and returns its overlaps. Of two routes that overlap, the
-    /// one with the lower `order` wins.
-    pub(crate) fn insert(&mut self, index: usize, order: Option<(bool, &Name)>, route: &Route) -> Vec<Overlap> {
+    /// The memory that a route takes in a table, if it shares no segment with another route. Each host has its own
+    /// tree of paths, so this is a product.
+    pub(crate) fn bytes_of(hosts: &[HostPattern], paths: &[PathPattern], methods: &[Method]) -> usize {
+        let mut shapes: Vec<&str> = paths.iter().map(PathPattern::shape).collect();
+        shapes.sort_unstable();
+        let (mut bytes, mut previous) = (NODE_BYTES, "");
+        for shape in shapes {
+            let shared = shape.split('/').zip(previous.split('/')).take_while(|(own, other)| own == other).count();
+            bytes += shape.split('/').skip(shared).map(|segment| NODE_BYTES + segment.len()).sum::<usize>();
+            bytes += CANDIDATE_BYTES + methods.len() * METHOD_BYTES;
+            previous = shape;
+        }
+        bytes * hosts.len().max(1)
+    }
+
+    /// Adds a route under an index that no other route has. Of two routes that overlap, the one with the lower `order`
+    /// wins.
+    pub(crate) fn insert(&mut self, index: usize, order: Option<(bool, &Name)>, route: &Route) {
         self.header_readers += usize::from(reads_headers(route));
-        let mut overlaps = Vec::new();
+        let methods: Arc<[Method]> = route.methods.as_slice().into();
         for (place, path) in route.paths.iter().enumerate() {
             let conditional =
                 |conditions| Arc::new(ConditionalPath { route: index, conditions, pattern: path.clone() });
             let choice = RouteCandidate {
-                methods: route.methods.clone(),
+                methods: Arc::clone(&methods),
                 route: index,
                 order: order.map(|(is_readable, name)| (is_readable, name.clone())),
                 path: place,
                 conditional: route.conditions.clone().map(conditional),
             };
             self.edit(&route.hosts, path.shape(), &mut |slot| {
-                overlaps.extend(Arc::make_mut(slot.get_or_insert_default()).insert(choice.clone()));
+                Arc::make_mut(slot.get_or_insert_default()).insert(choice.clone());
             });
         }
-        overlaps.dedup();
-        overlaps
     }
 
     /// Removes a route that was inserted under this index.
@@ -138,14 +168,16 @@ impl RouteTable {
     }
 
     /// The routes that share a host and a shape of path with `route`, and the less specific ones that match all
-    /// requests of such a host and path.
-    pub(crate) fn covering(&self, route: &Route) -> BTreeSet<usize> {
+    /// requests of such a host and path. Skips the hosts and paths that an earlier call has put into `seen`.
+    pub(crate) fn covering(&self, route: &Route, seen: &mut SeenPaths) -> BTreeSet<usize> {
         let mut found = BTreeSet::new();
         for host in route.hosts.iter().map(ToString::to_string).chain(route.hosts.is_empty().then(String::new)) {
             for path in &route.paths {
                 // No literal equals `*.domain` or `{p}`, so patterns match only themselves and less specific ones.
                 self.search(&host, path.shape(), |slot| {
-                    found.extend(slot.choices.iter().map(|choice| choice.route));
+                    if seen.0.insert(std::ptr::from_ref(slot).addr()) {
+                        found.extend(slot.choices.iter().map(|choice| choice.route));
+                    }
                     None::<()>
                 });
             }
@@ -155,7 +187,8 @@ impl RouteTable {
 
     /// Like [`Self::find_by`], for a plain HTTP request without headers or a query.
     pub fn find(&self, host: &str, path: &str, method: &Method) -> RouteMatch<'_> {
-        self.find_by(host, path, method, |route| route.check(path, &ConditionInputs::default()))
+        let inputs = ConditionInputs::default();
+        self.find_by(host, path, method, |route| route.check(path, &inputs))
     }
 
     /// Finds the route for a host (lower case, without port), a canonical path and a method. `check` is called for each
@@ -185,24 +218,6 @@ impl RouteTable {
             slot.choices.last().filter(|last| last.conditional.is_none())
         });
         HeaderValue::try_from(Vec::from_iter(names).join(", ")).ok().filter(|value| !value.is_empty())
-    }
-
-    /// Pairs of routes with different conditions that only their order tells apart, the winner first.
-    pub(crate) fn ties(&self) -> BTreeSet<(usize, usize)> {
-        let mut ties = BTreeSet::new();
-        for slot in self.slots() {
-            for (place, second) in slot.choices.iter().enumerate().take(CONDITIONAL_ROUTES_MAX) {
-                let Some(theirs) = &second.conditional else { break };
-                let first = slot.choices.iter().take(place).find(|first| {
-                    let may_tie = |own: &ConditionalPath| own.conditions != theirs.conditions && !own.excludes(theirs);
-                    first.rank() == second.rank()
-                        && first.shares_method(second)
-                        && first.conditional.as_deref().is_some_and(may_tie)
-                });
-                ties.extend(first.map(|first| (first.route, second.route)));
-            }
-        }
-        ties
     }
 
     /// The routes with conditions that exceed the maximum on a host and path.
@@ -261,30 +276,21 @@ impl MethodTable {
                 ConditionOutcome::Unmet(_) => {}
             }
         }
-        let mut allowed = Vec::new();
+        let (mut allowed, mut seen) = (Vec::new(), BTreeSet::new());
         for choice in self.choices.iter().filter(|choice| !takes(choice)) {
             if !matches!(outcome(choice), ConditionOutcome::Unmet(_)) {
-                let new: Vec<&Method> = choice.methods.iter().filter(|method| !allowed.contains(method)).collect();
-                allowed.extend(new);
+                allowed.extend(choice.methods.iter().filter(|method| seen.insert(method.as_str())));
             }
         }
         (!allowed.is_empty()).then_some(RouteMatch::OtherMethods(allowed))
     }
 
-    fn insert(&mut self, choice: RouteCandidate) -> Option<Overlap> {
-        let rank = choice.rank();
-        let from = self.choices.partition_point(|there| there.rank() > rank);
-        let to = self.choices.partition_point(|there| there.precedence() <= choice.precedence());
-        let is_same = |there: &&RouteCandidate| {
-            let [own, theirs] = [&choice, *there].map(|one| one.conditional.as_ref().map(|path| &path.conditions));
-            own == theirs && there.shares_method(&choice)
-        };
-        let compared = if choice.conditional.is_some() { CONDITIONAL_ROUTES_MAX } else { usize::MAX };
-        let taken = self.choices.iter().take(to).skip(from).take(compared).find(is_same);
-        let overlap = taken.map(|there| Overlap { one: (choice.route, choice.path), other: (there.route, there.path) });
-        // A route that loses an overlap is kept too: it serves its requests again once the winner is removed.
-        self.choices.insert(to, choice);
-        overlap
+    /// A route that loses an overlap is kept too: it serves its requests again once the winner is removed.
+    fn insert(&mut self, choice: RouteCandidate) {
+        let place = self.choices.partition_point(|there| there.precedence() <= choice.precedence());
+        // Most paths have one route.
+        self.choices.reserve_exact(usize::from(self.choices.is_empty()));
+        self.choices.insert(place, choice);
     }
 }
 
@@ -296,12 +302,6 @@ impl RouteCandidate {
     fn precedence(&self) -> impl Ord {
         (Reverse(self.rank()), &self.order, self.route, self.path)
     }
-
-    fn shares_method(&self, other: &Self) -> bool {
-        self.methods.is_empty()
-            || other.methods.is_empty()
-            || self.methods.iter().any(|one| other.methods.contains(one))
-    }
 }
 
 fn reads_headers(route: &Route) -> bool {
@@ -311,10 +311,7 @@ fn reads_headers(route: &Route) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        document::{Authenticate, Cost, Destination, HeaderRules, PolicyMode, Priority},
-        pattern::PathPattern,
-    };
+    use crate::document::{Authenticate, Cost, Destination, HeaderRules, PolicyMode, Priority};
     use std::collections::BTreeMap;
 
     fn route(hosts: &[&str], paths: &[&str], methods: &[&str]) -> Route {

@@ -98,7 +98,8 @@ fn check_resources(file: &Path, text: &str) -> Result<Checked, FileErrors> {
     let errors = |places: Vec<_>| FileErrors(places.iter().map(line).collect());
     let resources =
         resources::parse_all([(name.as_str(), text)], |_, path| attached::read(file, path)).map_err(errors)?;
-    let places = resources.policy_errors();
+    let mut places = resources.policy_errors();
+    places.extend(resources.budget_error());
     if !places.is_empty() {
         return Err(errors(places));
     }

@@ -69,6 +69,24 @@ impl CompileBudget {
         self.check(api, ApiResponseRules::compile_within)
     }
 
+    /// The estimated memory of a compiled JSON Schema. Measuring ends at the maximum for one document.
+    #[must_use]
+    pub fn schema_bytes(schema: &Value) -> usize {
+        measure(schema, BodySchema::compile_within)
+    }
+
+    /// The same for the requests of an OpenAPI document.
+    #[must_use]
+    pub fn requests_bytes(api: &Value) -> usize {
+        measure(api, ApiRules::compile_within)
+    }
+
+    /// The same for its responses.
+    #[must_use]
+    pub fn responses_bytes(api: &Value) -> usize {
+        measure(api, ApiResponseRules::compile_within)
+    }
+
     fn check<T>(
         &mut self,
         document: &Value,
@@ -81,6 +99,12 @@ impl CompileBudget {
         self.left -= meter.spent.get().min(bytes_max);
         meter.spend(0).and(compiled)
     }
+}
+
+fn measure<T>(document: &Value, compile: fn(&Value, &CompileMeter) -> Result<T, SchemaError>) -> usize {
+    let meter = CompileMeter { bytes_max: Some(DOCUMENT_BYTES_MAX), ..CompileMeter::default() };
+    drop(compile(document, &meter));
+    meter.spent.get().min(DOCUMENT_BYTES_MAX)
 }
 
 /// The work on one document so far. The default has no bound.

@@ -4,11 +4,13 @@
 //!
 //! Bodies are untrusted. Input that two parsers could interpret differently, such as a duplicate member, is rejected
 //! regardless of the schema. Depth and number of values are bounded ([`scan`]), and pattern matching takes linear time.
+//! The validator's steps are bounded by the size of the body ([`metered`]).
 //! Errors name locations and rules, never the body's values.
 
 mod api;
 mod budget;
 mod listing;
+mod metered;
 mod scan;
 mod violation;
 
@@ -19,9 +21,13 @@ pub use violation::{ParameterName, ParameterPlace, Violation};
 
 use budget::CompileMeter;
 use jsonschema::{
-    PatternOptions, ReferencingError, ValidationError, Validator, error::ValidationErrorKind, json::JsonText,
+    PatternOptions, ReferencingError, ValidationError, Validator,
+    error::ValidationErrorKind,
+    json::{JsonText, JsonTextNode},
 };
 use listing::ViolationsPerValue;
+use metered::{MeteredJson, RunLimits, STEP_BYTES};
+use scan::Extent;
 use serde_json::Value;
 
 /// Maximum violations reported to a client at once.
@@ -31,6 +37,11 @@ const VIOLATIONS_MAX: usize = 5;
 const LISTED_VALUES_MAX: usize = 4_096;
 /// Maximum body depth at which violations are listed if each level multiplies the work.
 const MULTIPLIED_DEPTH_MAX: usize = 4;
+/// The steps that validating any body may take: a few milliseconds.
+const STEPS_MIN: usize = 1_000_000;
+/// Further steps for each value, and for each [`STEP_BYTES`] bytes. An ordinary schema takes fewer than ten, and one
+/// that tries some hundred alternatives on every value still fits.
+const STEPS_PER_VALUE: usize = 1_000;
 /// Maximum schema depth, because each level uses stack during compilation.
 const SCHEMA_DEPTH_MAX: usize = 64;
 /// Maximum applicators per schema: keywords that apply another schema to the same value. They can all be nested in each
@@ -64,7 +75,7 @@ const APPLICATORS: [&str; 12] = [
 /// A compiled schema.
 #[derive(Debug)]
 pub struct BodySchema {
-    validator: Validator<JsonText>,
+    validator: Validator<MeteredJson>,
     /// Upper bound on the nested schemas applied to one value.
     nesting: usize,
     /// Whether combined schemas may be recursive. Listing violations can then take at least twice as long with each
@@ -89,7 +100,7 @@ pub struct SchemaError {
 /// Why a body is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InvalidBody {
-    /// The body is not JSON, or is JSON that is rejected regardless of the schema.
+    /// The body is not JSON, is JSON that is rejected regardless of the schema, or takes too many steps to validate.
     Unreadable(Violation),
     /// The body does not match the schema. Holds the first few violations, or none if finding them would be too
     /// expensive.
@@ -118,7 +129,7 @@ impl BodySchema {
             )));
         }
         stacker::maybe_grow(COMPILE_STACK_BYTES / 4, COMPILE_STACK_BYTES, || meter.spend_on_schema(schema, 0))?;
-        let options = jsonschema::options_for::<JsonText>()
+        let options = jsonschema::options_for::<MeteredJson>()
             .with_pattern_options(PatternOptions::regex().size_limit(PATTERN_BYTES_MAX))
             .with_pattern_cache(meter.patterns.clone())
             .offline()
@@ -155,27 +166,37 @@ impl BodySchema {
         // `scan` has just accepted this body with the same grammar.
         let document = JsonText::parse(body).map_err(|error| InvalidBody::Unreadable(Violation::syntax(&error)))?;
         let stack = RED_ZONE_BYTES + (extent.depth + 1) * self.nesting * FRAME_BYTES;
-        stacker::maybe_grow(stack, stack, || {
-            if self.validator.is_valid(document.root()) {
-                return Ok(());
-            }
-            let violations = if self.multiplies && extent.depth > MULTIPLIED_DEPTH_MAX {
-                Vec::new()
-            } else if extent.values <= LISTED_VALUES_MAX
-                && self.violations.listing_bytes(extent, body.len(), self.has_alternatives).is_some_and(reserve)
-            {
-                self.validator
-                    .iter_errors(document.root())
-                    .take(VIOLATIONS_MAX)
-                    .map(|error| Violation::of(&error))
-                    .collect()
-            } else if self.has_alternatives {
-                Vec::new()
-            } else {
-                self.validator.validate(document.root()).err().iter().map(Violation::of).collect()
-            };
-            Err(InvalidBody::Mismatch(violations))
+        let steps = STEPS_MIN.saturating_add((extent.values + body.len() / STEP_BYTES).saturating_mul(STEPS_PER_VALUE));
+        let limits = RunLimits { steps, bytes: usize::MAX, violation_bytes: 0, copy_factor: 0 };
+        stacker::maybe_grow(stack, stack, || match limits.run(document.root(), |root| self.validator.is_valid(root)) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(InvalidBody::Mismatch(self.list(document.root(), (extent, body.len()), limits, reserve))),
+            Err(_) => Err(InvalidBody::Unreadable(Violation::too_complex())),
         })
+    }
+
+    /// The first violations of an invalid body, as far as they can be found within the limits.
+    fn list(
+        &self,
+        root: JsonTextNode<'_>,
+        (extent, bytes): (Extent, usize),
+        limits: RunLimits,
+        reserve: impl FnOnce(usize) -> bool,
+    ) -> Vec<Violation> {
+        if self.multiplies && extent.depth > MULTIPLIED_DEPTH_MAX {
+            return Vec::new();
+        }
+        let needed = self.violations.listing_bytes(extent, bytes, self.has_alternatives);
+        let reserved = needed.filter(|needed| extent.values <= LISTED_VALUES_MAX && reserve(*needed));
+        let several = reserved.and_then(|reserved| {
+            let limits = listing::limits(limits.steps, reserved, (extent, bytes), self.has_alternatives);
+            let listed = limits.run(root, |root| {
+                self.validator.iter_errors(root).take(VIOLATIONS_MAX).map(|error| Violation::of(&error)).collect()
+            });
+            listed.ok()
+        });
+        let first = || limits.run(root, |root| self.validator.validate(root).err().iter().map(Violation::of).collect());
+        several.or_else(|| if self.has_alternatives { None } else { first().ok() }).unwrap_or_default()
     }
 }
 
@@ -264,5 +285,7 @@ fn reference_to(schema: &Value, target: &str, pointer: &str) -> Option<String> {
     }
 }
 
+#[cfg(test)]
+mod fan_out;
 #[cfg(test)]
 mod tests;

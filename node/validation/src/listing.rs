@@ -3,8 +3,10 @@
 //! The validator collects all violations before it returns the first. Each has its own copy of its pointer and, below
 //! `anyOf` or `oneOf`, of the value that it is about. The cost is therefore a product: the violations that the schema
 //! can find in one value, times the size of all values and pointers. Whether a body is valid never depends on this.
+//!
+//! The estimate does not follow every recursion, so the listing also ends when it has taken what was estimated.
 
-use crate::{COMPILE_STACK_BYTES, MULTIPLIED_DEPTH_MAX, RED_ZONE_BYTES, scan::Extent};
+use crate::{COMPILE_STACK_BYTES, MULTIPLIED_DEPTH_MAX, RED_ZONE_BYTES, metered::RunLimits, scan::Extent};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::collections::HashMap;
@@ -42,6 +44,17 @@ impl ViolationsPerValue {
         let total = once.saturating_mul(*self.shallow.get(extent.depth).unwrap_or(&self.deep));
         (total <= LISTING_BYTES_MAX).then_some(total)
     }
+}
+
+/// The limits for listing the violations of a body of `bytes` bytes in `reserved` bytes of memory.
+pub(crate) fn limits(
+    steps: usize,
+    reserved: usize,
+    (extent, bytes): (Extent, usize),
+    has_alternatives: bool,
+) -> RunLimits {
+    let copy_factor = if has_alternatives { 1 + extent.values * COPY_BYTES / bytes.max(1) } else { 0 };
+    RunLimits { steps, bytes: reserved, violation_bytes: VIOLATION_BYTES + extent.longest_pointer, copy_factor }
 }
 
 struct ViolationCounter<'s> {

@@ -23,6 +23,8 @@ pub(crate) struct Extent {
     pub(crate) values: usize,
     /// Total length of the JSON pointers of all values.
     pub(crate) pointer_bytes: usize,
+    /// The length of the longest of them.
+    pub(crate) longest_pointer: usize,
 }
 
 /// Why syntactically valid JSON is rejected.
@@ -83,6 +85,7 @@ impl<'b> ScanLevel<'_, 'b> {
         self.scanner.count()?;
         let pointer_bytes = self.pointer_bytes + 1 + name_bytes;
         self.scanner.extent.pointer_bytes = self.scanner.extent.pointer_bytes.saturating_add(pointer_bytes);
+        self.scanner.extent.longest_pointer = self.scanner.extent.longest_pointer.max(pointer_bytes);
         Ok(ScanLevel { depth: self.depth + 1, pointer_bytes, scanner: self.scanner })
     }
 

@@ -83,6 +83,14 @@ impl Violation {
         Self::new("", rule, format!("{detail}, at line {} column {}", error.line(), error.column()))
     }
 
+    pub(crate) fn too_complex() -> Self {
+        Self::new(
+            "",
+            "size",
+            "takes too many steps to validate: send fewer values, or nest them less deeply".to_owned(),
+        )
+    }
+
     pub(crate) fn of(error: &ValidationError<'_>) -> Self {
         Self::new(error.instance_path().as_str(), error.kind().keyword(), detail(error.kind()))
     }

@@ -28,9 +28,9 @@ pub(super) fn header_map(lines: &[String]) -> Result<HeaderMap, String> {
 
 /// The routes that the lookup tries in order, each with a condition that the request fails.
 pub(super) fn skipped_routes(compiled: &Compiled, request: &AccessRequest<'_>) -> Vec<String> {
-    let (target, mut skipped) = (request.target, Vec::new());
+    let (target, inputs, mut skipped) = (request.target, request.inputs(), Vec::new());
     compiled.table.find_by(&target.host, &target.path, request.method, |tried| {
-        let outcome = tried.check(&target.path, &request.inputs());
+        let outcome = tried.check(&target.path, &inputs);
         if let ConditionOutcome::Unmet(condition) = outcome {
             skipped.extend(compiled.routes.get(tried.route).map(|route| (&route.name, condition)));
         }

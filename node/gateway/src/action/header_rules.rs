@@ -169,7 +169,7 @@ impl RequestValues<'_> {
     fn scheme(&self) -> &'static str {
         let facts = &self.context.facts;
         let (is_tls, is_trusted) = (facts.scheme == "https", facts.is_trusted);
-        ConditionInputs { headers: Some(self.headers), query: None, is_tls, is_trusted }.scheme()
+        ConditionInputs { headers: Some(self.headers), is_tls, is_trusted, ..ConditionInputs::default() }.scheme()
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::{Compiled, CompiledLimit, CompiledRoute, CompiledSchema, CompiledUpstream, Read, limit, schema};
 use crate::{
-    document::{Destination, Route},
+    document::{Defaults, Destination, Route},
+    key_header::KeyHeader,
     resource_set::{IndexChanges, IndexedRoute},
     route::{compile_route, is_judged, mirror},
 };
@@ -21,6 +22,8 @@ pub struct RouteFeatures {
     masked: OrdMap<Name, Arc<CompiledRoute>>,
     /// The headers that can carry a credential, each with the number of its uses.
     credential_headers: OrdMap<String, usize>,
+    /// The routes that share a list of key headers, by its address. A list counts as one use of its headers.
+    key_header_lists: OrdMap<usize, usize>,
 }
 
 /// The documents that routes refer to, readable or not. Each list is sorted.
@@ -36,6 +39,10 @@ type ReadList<K, T> = Arc<[(K, Read<T>)]>;
 impl Compiled {
     /// Brings [`Compiled::routes`] up to date with the index and the dependencies.
     pub(super) fn compile_routes(&mut self, registry: &Registry, changes: IndexChanges, affects_all: bool) {
+        if affects_all || self.default_key_headers.is_empty() {
+            let said = self.defaults.as_ref().map(|defaults| &defaults.key_headers).filter(|said| !said.is_empty());
+            self.default_key_headers = said.map_or_else(|| KeyHeader::defaults().into(), |said| said.as_slice().into());
+        }
         let (mut changed, masked) = (changes.routes, self.features.masked.clone());
         if affects_all {
             changed.extend(self.index.numbers());
@@ -96,12 +103,14 @@ impl Compiled {
         if let Some(known) = known {
             return CompiledRoute { upstream, split, mirror, limits, validation, ..known.clone() };
         }
-        let inherited = self.defaults.clone().unwrap_or_default();
+        let unset = Defaults::default();
+        let inherited = (self.defaults.as_ref().unwrap_or(&unset), &self.default_key_headers);
+        let own = self.index.policies.group(Some(name));
         // An unreadable policy could be a `forbid`, so the others must not lift a mask either.
-        let statements: Vec<_> = self.index.policies.of_route(name).filter(|_| has_policies).collect();
-        let statements = statements.iter().map(|(_, statement)| *statement);
+        let groups = [&*self.index.policies.general_group, &own];
+        let statements = if has_policies { groups.as_slice() } else { &[] };
         let environment = self.separates_environments.then(|| route.attributes.get(policy::ENVIRONMENT)).flatten();
-        let compiled = compile_route(number, name, source, &inherited, upstream, (statements, environment));
+        let compiled = compile_route(number, name, source, inherited, upstream, (statements, environment));
         CompiledRoute { split, mirror, limits, validation, ..compiled }
     }
 }
@@ -153,7 +162,14 @@ impl RouteFeatures {
         self.caches = step(self.caches, usize::from(route.cache.is_some()));
         self.cors = step(self.cors, usize::from(route.cors.is_some()));
         self.exchanges = step(self.exchanges, usize::from(matches!(route.destination(), Destination::Exchange(_))));
-        for header in route.key_headers.iter().map(|header| &header.name).chain(route.authenticate.token_headers()) {
+        let list = Arc::as_ptr(&route.key_headers).addr();
+        let users = step(self.key_header_lists.get(&list).copied().unwrap_or(0), 1);
+        let is_first_or_last = match users {
+            0 => self.key_header_lists.remove(&list).is_some(),
+            _ => self.key_header_lists.insert(list, users).is_none(),
+        };
+        let key_headers = route.key_headers.iter().take_while(|_| is_first_or_last);
+        for header in key_headers.map(|header| &header.name).chain(route.authenticate.token_headers()) {
             match step(self.credential_headers.get(header.as_str()).copied().unwrap_or(0), 1) {
                 0 => self.credential_headers.remove(header.as_str()),
                 uses => self.credential_headers.insert(header.as_str().to_owned(), uses),

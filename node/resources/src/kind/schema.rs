@@ -25,7 +25,12 @@ impl DocumentReader<'_> {
         let Some(file) = file_of(node) else { return self.compiled(node, path, None, compile) };
         let file = self.parsed(file, &Path::Key(path, "file"), attached)?;
         match tree::read(&file.name, &file.text) {
-            Ok(root) => self.compiled(&root, path, Some(&file.name), compile),
+            Ok(root) => {
+                let charged = self.budget.spend_on_attached(&file.name, file.text.len());
+                let charged = charged.and_then(|()| self.budget.spend_on_aliases(&root, file.text.len()));
+                charged.map_err(|message| self.wrong(node.position, path, message)).ok()?;
+                self.compiled(&root, path, Some(&file.name), compile)
+            }
             Err(place) => {
                 self.places.push(Diagnostic { field: path.to_string(), ..place });
                 None
@@ -50,7 +55,7 @@ impl DocumentReader<'_> {
                         format!("must be a map, not {}", node.value.describe()),
                     ));
                 }
-                match compile(&mut self.compile_budget, &document) {
+                match compile(&mut self.budget.descriptions, &document) {
                     Ok(()) => Ok(document),
                     Err(error) => Err((tree::position_of(node, &error.pointer), error.pointer, error.message)),
                 }

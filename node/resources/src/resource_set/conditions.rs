@@ -17,14 +17,6 @@ pub(super) fn check(table: &RouteTable, routes: &[(&Name, &Route)], findings: &m
         );
         findings.error(Kind::Route, crowded, "match", message);
     }
-    for (first, second) in table.ties().into_iter().filter_map(|(first, second)| name(first).zip(name(second))) {
-        let message = format!(
-            "a request may meet the conditions of both {first:?} and {second:?}, and then goes to {first:?}, whose \
-             name sorts first: add a condition to one of them"
-        );
-        findings.warning(Kind::Route, first, "match", message.clone());
-        findings.warning(Kind::Route, second, "match", message);
-    }
 }
 
 /// Whether a route is protected, and has conditions that a caller can fail on purpose.

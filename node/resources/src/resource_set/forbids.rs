@@ -5,7 +5,7 @@ use super::{Callers, Findings, ResourceSet};
 use crate::document::{PolicyMode, Route};
 use machine::{Name, resource::Kind};
 use policy::{ForbidReach, RouteOutline, RouteScope, Statement};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Maximum routes that a warning names.
 const NAMED_MAX: usize = 10;
@@ -53,18 +53,17 @@ impl ResourceSet {
                 findings.warning(Kind::Policy, policy, "", message);
             }
         }
+        let general = self.indexed_forbids(None, callers);
         for (name, route) in self.routes().filter(|(name, route)| skips(route) && callers.names(Kind::Route, name)) {
             let outline = outline(name, route);
             let parsed = stored.iter().find(|(_, statements)| may_match(statements, &outline, &mut steps_left));
-            let mut indexed = BTreeSet::new();
-            for (policy, statement) in self.surroundings.iter().flat_map(|index| index.policies.of_route(name)) {
-                let is_first = indexed.first().is_none_or(|first| policy < *first);
-                let reach = statement.reach.as_ref().filter(|_| is_first && self.is_indexed(policy, callers));
-                if reach.is_some_and(|reach| reach.may_match(&outline, &mut steps_left)) {
-                    indexed.insert(policy);
-                }
-            }
-            if let Some(policy) = parsed.map(|(policy, _)| **policy).into_iter().chain(indexed).min() {
+            let own = self.indexed_forbids(Some(name), callers);
+            let indexed = [&general, &own].map(|forbids| {
+                forbids.iter().find(|(_, reach)| reach.may_match(&outline, &mut steps_left)).map(|(policy, _)| *policy)
+            });
+            if let Some(policy) =
+                parsed.map(|(policy, _)| **policy).into_iter().chain(indexed.into_iter().flatten()).min()
+            {
                 let (field, cause) =
                     if outline.is_open { ("authenticate", "is open") } else { ("policies", "has `policies: off`") };
                 let message = format!(
@@ -74,6 +73,13 @@ impl ResourceSet {
                 findings.warning(Kind::Route, name, field, message);
             }
         }
+    }
+
+    /// The `forbid`s of the indexed policies for only this route, or else for every route, ordered by policy.
+    fn indexed_forbids(&self, route: Option<&Name>, callers: &impl Callers) -> Vec<(&Name, &ForbidReach)> {
+        let statements = self.surroundings.iter().flat_map(|index| index.policies.statements(route));
+        let indexed = statements.filter(|(policy, _)| self.is_indexed(policy, callers));
+        indexed.filter_map(|(policy, statement)| Some((policy, statement.reach.as_ref()?))).collect()
     }
 
     fn routes_without_policies(&self) -> BTreeMap<&str, RouteOutline<'_>> {

@@ -12,6 +12,7 @@ pub use certificates::CertificateOwners;
 use super::stored;
 use crate::{
     ResourceKind,
+    budget::{CostLedger, DocumentCost},
     compile::SharedList,
     document::{Resource, Route},
     read::{DocumentReader, Path},
@@ -34,6 +35,7 @@ pub struct ResourceIndex {
     pub(crate) documents: OrdMap<(Kind, Name), Document>,
     pub(crate) certificates: CertificateOwners,
     pub(crate) policies: PolicyIndex,
+    pub(crate) costs: CostLedger,
     /// By number. A route keeps its number until it is deleted.
     pub(crate) routes: SharedList<IndexedRoute>,
     /// Finds the number of a request's route.
@@ -89,6 +91,9 @@ impl ResourceIndex {
                 DiffItem::Remove(key, _) => (key, None),
             };
             changes.kinds.insert(*kind);
+            if matches!(kind, Kind::Schema | Kind::Api) {
+                self.costs.set(key, document.map(DocumentCost::of_description));
+            }
             match kind {
                 Kind::Route => changes.routes.extend(self.set_route(name, document)),
                 Kind::Policy => policies.push((name, document)),
@@ -126,7 +131,9 @@ impl ResourceIndex {
             avoidable_upstreams(&old.source.1).for_each(|upstream| self.avoidable.remove(upstream, &number));
         }
         self.unreadable_routes.remove(name);
-        let Some(new) = document.and_then(|document| self.read_route(name, document)) else {
+        let new = document.and_then(|document| self.read_route(name, document));
+        self.costs.set(&(Kind::Route, name.clone()), new.as_ref().map(|new| DocumentCost::of_route(&new.source.1)));
+        let Some(new) = new else {
             self.free_numbers.extend(known);
             return known;
         };

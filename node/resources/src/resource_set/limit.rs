@@ -14,7 +14,7 @@ use machine::{
     plan::parse_day,
     resource::Kind,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The time's worth of its rate that a burst should cover. A smaller bucket runs empty between two grants and admits
 /// less than the rate, because nodes report every 10 ms and the reply takes time too.
@@ -33,25 +33,47 @@ pub(super) fn named_by(route: &Route) -> impl Iterator<Item = (String, &Name)> {
 /// The attributes of a consumer that `limits` read and cannot use, each with its warning: a plan that none of them
 /// lists, and a billing day that is not one.
 pub fn plan_warnings(limits: &[&LimitDocument], consumer: &ConsumerSpec) -> Vec<(Name, String)> {
-    let mut warnings = Vec::new();
-    for (attribute, value) in &consumer.attributes {
-        let planned = limits.iter().map(|limit| &limit.plans).filter(|plans| !plans.rules.is_empty());
-        let by_it = planned.filter(|plans| plans.attribute().as_ref() == Some(attribute));
-        let listed: BTreeSet<&str> = by_it.flat_map(|plans| plans.rules.keys().map(Name::as_str)).collect();
-        if !listed.is_empty() && !listed.contains(value.as_str()) {
-            let listed = listed.into_iter().take(10).collect::<Vec<_>>().join(", ");
-            let message = format!(
-                "no limit lists the plan {value:?}, so the consumer gets the default amounts; listed plans: {listed}"
-            );
-            warnings.push((attribute.clone(), message));
+    PlanAttributes::of(limits).warnings(consumer)
+}
+
+/// The attributes of consumers that limits read.
+#[derive(Default)]
+struct PlanAttributes<'l> {
+    /// The plans that any limit lists, by the attribute that selects them.
+    plans: BTreeMap<Name, BTreeSet<&'l str>>,
+    /// The attributes that name the first day of a month.
+    window_starts: BTreeSet<&'l Name>,
+}
+
+impl<'l> PlanAttributes<'l> {
+    fn of(limits: &[&'l LimitDocument]) -> Self {
+        let mut all = Self::default();
+        for plans in limits.iter().map(|limit| &limit.plans) {
+            if let Some(attribute) = plans.attribute().filter(|_| !plans.rules.is_empty()) {
+                all.plans.entry(attribute).or_default().extend(plans.rules.keys().map(Name::as_str));
+            }
+            all.window_starts.extend(&plans.window_start);
         }
-        if parse_day(value).is_none() && limits.iter().any(|limit| limit.plans.window_start.as_ref() == Some(attribute))
-        {
-            let message = format!("{value:?} is not a day from 1 to 31, so the consumer's months start on the 1st");
-            warnings.push((attribute.clone(), message));
-        }
+        all
     }
-    warnings
+
+    fn warnings(&self, consumer: &ConsumerSpec) -> Vec<(Name, String)> {
+        let mut warnings = Vec::new();
+        for (attribute, value) in &consumer.attributes {
+            if let Some(listed) = self.plans.get(attribute).filter(|listed| !listed.contains(value.as_str())) {
+                let listed = listed.iter().copied().take(10).collect::<Vec<_>>().join(", ");
+                let message = format!(
+                    "no limit lists the plan {value:?}, so the consumer gets the default amounts; listed plans: {listed}"
+                );
+                warnings.push((attribute.clone(), message));
+            }
+            if parse_day(value).is_none() && self.window_starts.contains(attribute) {
+                let message = format!("{value:?} is not a day from 1 to 31, so the consumer's months start on the 1st");
+                warnings.push((attribute.clone(), message));
+            }
+        }
+        warnings
+    }
 }
 
 impl ResourceSet {
@@ -64,13 +86,12 @@ impl ResourceSet {
             _ => None,
         });
         let limits: Vec<&LimitDocument> = limits.collect();
+        let attributes = PlanAttributes::of(&limits);
         for ((_, name), resource) in file.resources.iter().filter(|_| !limits.is_empty()) {
             let Resource::Consumer(consumer) = resource else { continue };
-            findings.warnings.extend(plan_warnings(&limits, consumer).into_iter().map(|(attribute, message)| {
-                Finding {
-                    resource_kind: ResourceKind::Consumer,
-                    ..finding(Kind::Limit, name, attribute.as_str(), message)
-                }
+            findings.warnings.extend(attributes.warnings(consumer).into_iter().map(|(attribute, message)| Finding {
+                resource_kind: ResourceKind::Consumer,
+                ..finding(Kind::Limit, name, attribute.as_str(), message)
             }));
         }
     }

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     ResourceFile, ResourceKind,
     document::{Resource, Route},
+    table::SeenPaths,
 };
 use machine::{Name, Registry, resource::Kind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +31,8 @@ impl ResourceSet {
         if may_fall_back(file, index) {
             return Self::of(registry);
         }
-        let mut selection = DocumentSelection { index, keys: BTreeSet::new(), upstreams: BTreeMap::new() };
+        let mut selection =
+            DocumentSelection { index, keys: BTreeSet::new(), upstreams: BTreeMap::new(), seen: SeenPaths::default() };
         for (kind, name, resource) in written {
             selection.add_written(kind, name, resource);
         }
@@ -56,9 +58,9 @@ impl ResourceSet {
         self.surroundings.is_some() && !callers.names(Kind::Policy, policy)
     }
 
-    /// Whether an [indexed](Self::is_indexed) policy has a `permit` for the route.
-    pub(super) fn has_indexed_permit(&self, route: &Name, callers: &impl Callers) -> bool {
-        let mut statements = self.surroundings.iter().flat_map(|index| index.policies.of_route(route));
+    /// Whether an [indexed](Self::is_indexed) policy has a `permit` for only this route, or else for every route.
+    pub(super) fn has_indexed_permit(&self, route: Option<&Name>, callers: &impl Callers) -> bool {
+        let mut statements = self.surroundings.iter().flat_map(|index| index.policies.statements(route));
         statements.any(|(policy, statement)| statement.permits() && self.is_indexed(policy, callers))
     }
 
@@ -98,6 +100,8 @@ struct DocumentSelection<'i> {
     keys: BTreeSet<(Kind, Name)>,
     /// The stored upstreams of the written routes, each parsed once.
     upstreams: BTreeMap<Name, Option<Resource>>,
+    /// The hosts and paths whose routes are selected.
+    seen: SeenPaths,
 }
 
 impl DocumentSelection<'_> {
@@ -147,7 +151,9 @@ impl DocumentSelection<'_> {
 
     fn add_covering(&mut self, route: &Route) {
         let index = self.index;
-        for other in index.table.covering(route).into_iter().filter_map(|number| index.routes.get(number)) {
+        for other in
+            index.table.covering(route, &mut self.seen).into_iter().filter_map(|number| index.routes.get(number))
+        {
             self.add_route(other);
         }
     }

@@ -2,10 +2,14 @@
 //! [`crate::table`] orders the routes that have them.
 
 mod check;
+mod expression;
+mod readings;
 #[cfg(test)]
 mod tests;
 
-pub use check::{ConditionInputs, ConditionOutcome, ConditionalPath, is_alike};
+pub use check::{ConditionInputs, ConditionOutcome, ConditionalPath};
+pub(crate) use expression::WholeRegex;
+pub use readings::{RequestReadings, is_alike};
 
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
@@ -15,18 +19,15 @@ use crate::{
     tree::{TreeEntry, Value, YamlNode},
 };
 use http::HeaderName;
-use regex::bytes::{Regex, RegexBuilder};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// The feature level that adds conditions, and prefixes that end inside a segment.
 pub(crate) const MATCH_LEVEL: u32 = 13;
-/// Maximum conditions per route. Each reads the request's headers or its query once.
+/// Maximum conditions per route.
 const CONDITIONS_MAX: usize = 16;
 /// Maximum bytes of a name, a value or a regular expression.
 const TEXT_BYTES_MAX: usize = 512;
-/// Maximum bytes of a compiled expression, and of its cache in each thread. Matching time grows with this size.
-const COMPILED_BYTES_MAX: usize = 64 * 1024;
 
 const TEST: Is = Is::Either(&[Is::Text, Is::List(&Is::Text), Is::Table(&CONDITION)]);
 
@@ -55,11 +56,11 @@ const CONDITION: FieldTable = FieldTable::new(
 
 /// The conditions of a route, sorted by subject. A request must meet all of them. The list is empty only if this release
 /// cannot read the conditions.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RouteConditions(Arc<[RouteCondition]>);
 
 /// One condition of a route.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RouteCondition {
     /// The part of the request that is tested.
     pub subject: ConditionSubject,
@@ -67,7 +68,7 @@ pub struct RouteCondition {
 }
 
 /// The part of a request that a condition tests.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ConditionSubject {
     /// A header.
     Header(HeaderName),
@@ -79,19 +80,12 @@ pub enum ConditionSubject {
     Scheme,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum ValueTest {
     /// Sorted, and not empty.
     OneOf(Vec<String>),
     Regex(WholeRegex),
     Present(bool),
-}
-
-/// A regular expression that is anchored at both ends.
-#[derive(Clone, Debug)]
-struct WholeRegex {
-    text: String,
-    anchored: Regex,
 }
 
 impl RouteConditions {
@@ -118,6 +112,19 @@ impl RouteConditions {
             ConditionSubject::Header(name) => Some(name),
             _ => None,
         })
+    }
+
+    /// The regular expressions of the conditions.
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &WholeRegex> {
+        self.0.iter().filter_map(|condition| match &condition.test {
+            ValueTest::Regex(regex) => Some(regex),
+            _ => None,
+        })
+    }
+
+    /// Whether a condition tests a path parameter.
+    pub(crate) fn read_path(&self) -> bool {
+        self.0.iter().any(|condition| matches!(condition.subject, ConditionSubject::Param(_)))
     }
 
     /// Whether a caller can fail the conditions without changing the path.
@@ -153,37 +160,6 @@ impl ConditionSubject {
     }
 }
 
-impl WholeRegex {
-    fn new(text: &str) -> Result<Self, String> {
-        // Expressions match bytes, so that a value cannot escape `.*` with a line break or invalid UTF-8.
-        let build = |text: &str| {
-            let mut builder = RegexBuilder::new(text);
-            builder.unicode(false).dot_matches_new_line(true);
-            builder.size_limit(COMPILED_BYTES_MAX).dfa_size_limit(COMPILED_BYTES_MAX).build()
-        };
-        // Compiled alone first: `a)|(b` is invalid, but would be valid and unanchored inside the group.
-        match build(&bounded(text)?).and_then(|_| build(&format!(r"\A(?:{text})\z"))) {
-            Ok(anchored) => Ok(Self { text: text.to_owned(), anchored }),
-            Err(regex::Error::CompiledTooBig(_)) => {
-                Err("the regular expression is too complex: use smaller repetition counts".to_owned())
-            }
-            Err(error) => {
-                let error = error.to_string();
-                let cause = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
-                Err(format!("invalid regular expression: {cause}"))
-            }
-        }
-    }
-}
-
-impl PartialEq for WholeRegex {
-    fn eq(&self, other: &Self) -> bool {
-        self.text == other.text
-    }
-}
-
-impl Eq for WholeRegex {}
-
 impl fmt::Display for ConditionSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -200,7 +176,7 @@ impl fmt::Display for RouteCondition {
         write!(f, "{} must ", self.subject)?;
         match &self.test {
             ValueTest::OneOf(values) => write!(f, "be \"{}\"", values.join("\" or \"")),
-            ValueTest::Regex(regex) => write!(f, "match {}", regex.text),
+            ValueTest::Regex(regex) => write!(f, "match {}", regex.text()),
             ValueTest::Present(true) => f.write_str("be present"),
             ValueTest::Present(false) => f.write_str("be absent"),
         }
@@ -231,7 +207,7 @@ impl Serialize for ValueTest {
                 [value] => value.serialize(serializer),
                 values => values.serialize(serializer),
             },
-            Self::Regex(regex) => BTreeMap::from([("regex", &regex.text)]).serialize(serializer),
+            Self::Regex(regex) => BTreeMap::from([("regex", &**regex.text())]).serialize(serializer),
             Self::Present(is_present) => BTreeMap::from([("present", is_present)]).serialize(serializer),
         }
     }
@@ -297,6 +273,11 @@ impl DocumentReader<'_> {
         Some(())
     }
 
+    fn expression(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<WholeRegex> {
+        let text = self.parsed(node, path, bounded)?;
+        WholeRegex::new(&text, &mut self.budget).map_err(|message| self.wrong(node.position, path, message)).ok()
+    }
+
     fn value_test(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<ValueTest> {
         match &node.value {
             Value::Map(entries) => {
@@ -305,8 +286,7 @@ impl DocumentReader<'_> {
                     self.wrong(node.position, path, "must have exactly one of `regex` and `present`");
                     return None;
                 }
-                let regex =
-                    self.field(&fields, path, "regex", |reader, node, path| reader.parsed(node, path, WholeRegex::new));
+                let regex = self.field(&fields, path, "regex", Self::expression);
                 let present = self.field(&fields, path, "present", Self::switch);
                 regex.map(ValueTest::Regex).or(present.map(ValueTest::Present))
             }

@@ -7,7 +7,7 @@ use machine::{
     Name,
     resource::{Document, Kind},
 };
-use policy::{Policy, RouteScope, Statement};
+use policy::{Policy, RouteScope, Statement, StatementGroup};
 use std::{collections::BTreeSet, sync::Arc};
 
 #[derive(Clone, Default)]
@@ -15,19 +15,30 @@ pub(crate) struct PolicyIndex {
     /// Why this release cannot read a policy, by the policy's name.
     pub(crate) unreadable: OrdMap<Name, String>,
     readable: OrdMap<Name, Arc<Policy>>,
-    /// The policies that have a statement for every route.
-    general: OrdSet<Name>,
-    /// The other policies, by the routes that their statements are for.
-    by_route: SetsByKey<Name, Name>,
+    /// The statements for every route.
+    general: OrdSet<StatementPlace>,
+    /// The same, gathered. All routes share them.
+    pub(crate) general_group: Arc<StatementGroup>,
+    /// The other statements, by their route.
+    by_route: SetsByKey<Name, StatementPlace>,
 }
 
+/// The name of a policy, and the index of one of its statements.
+type StatementPlace = (Name, usize);
+
 impl PolicyIndex {
-    /// The statements that can apply to a route, each with the name of its policy.
-    pub(crate) fn of_route<'i>(&'i self, route: &'i Name) -> impl Iterator<Item = (&'i Name, &'i Statement)> {
-        let names = self.general.iter().chain(self.by_route.get(route));
-        let policies = names.filter_map(|name| Some((name, self.readable.get(name)?)));
-        let statements = policies.flat_map(|(name, policy)| policy.statements.iter().map(move |one| (name, one)));
-        statements.filter(move |(_, statement)| statement.scope.includes(route))
+    /// The statements for only this route, or else those for every route, each with the name of its policy.
+    pub(crate) fn statements<'i>(&'i self, route: Option<&Name>) -> Vec<(&'i Name, &'i Statement)> {
+        let find = |(name, index): &'i StatementPlace| Some((name, self.readable.get(name)?.statements.get(*index)?));
+        match route {
+            Some(route) => self.by_route.get(route).filter_map(find).collect(),
+            None => self.general.iter().filter_map(find).collect(),
+        }
+    }
+
+    /// The same as a group.
+    pub(crate) fn group(&self, route: Option<&Name>) -> StatementGroup {
+        StatementGroup::new(self.statements(route).into_iter().map(|(_, statement)| statement))
     }
 
     /// Adds, replaces or removes policies. Returns the routes that this affects, or `None` if it may affect all.
@@ -53,6 +64,9 @@ impl PolicyIndex {
                 }
             }
         }
+        if affected.iter().any(Option::is_none) {
+            self.general_group = Arc::new(self.group(None));
+        }
         let affected: Vec<Vec<Name>> = affected.into_iter().collect::<Option<_>>()?;
         (were_readable == self.unreadable.is_empty()).then(|| affected.into_iter().flatten().collect())
     }
@@ -60,9 +74,17 @@ impl PolicyIndex {
     /// Returns the policy's [`routes`].
     fn add(&mut self, name: &Name, policy: Policy) -> Option<Vec<Name>> {
         let routes = routes(&policy);
-        match &routes {
-            Some(routes) => routes.iter().for_each(|route| self.by_route.insert(route.clone(), name.clone())),
-            None => drop(self.general.insert(name.clone())),
+        for (index, statement) in policy.statements.iter().enumerate() {
+            let place = (name.clone(), index);
+            match &statement.scope {
+                RouteScope::Any => drop(self.general.insert(place)),
+                RouteScope::One(route) => {
+                    if let Ok(route) = Name::new(route) {
+                        self.by_route.insert(route, place);
+                    }
+                }
+                RouteScope::Never => {}
+            }
         }
         self.readable.insert(name.clone(), Arc::new(policy));
         routes
@@ -71,10 +93,17 @@ impl PolicyIndex {
     /// Returns the policy's [`routes`], if it was there and readable.
     fn remove(&mut self, name: &Name) -> Option<Option<Vec<Name>>> {
         self.unreadable.remove(name);
-        let routes = routes(&*self.readable.remove(name)?);
-        self.general.remove(name);
-        routes.iter().flatten().for_each(|route| self.by_route.remove(route, name));
-        Some(routes)
+        let policy = self.readable.remove(name)?;
+        for (index, statement) in policy.statements.iter().enumerate() {
+            let place = (name.clone(), index);
+            self.general.remove(&place);
+            if let RouteScope::One(route) = &statement.scope
+                && let Ok(route) = Name::new(route)
+            {
+                self.by_route.remove(&route, &place);
+            }
+        }
+        Some(routes(&policy))
     }
 }
 

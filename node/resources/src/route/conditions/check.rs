@@ -3,20 +3,25 @@
 //! Upstreams read some requests in different ways: of `v=1&v=2` one takes the first value, one the last and one `1,2`.
 //! A condition is therefore tested on every such reading. If they disagree, the request is ambiguous and is rejected.
 //! Otherwise a caller could pass an open route while the upstream acts on the value of a protected one.
+//! `readings.rs` finds the readings. A request whose tests take too many steps counts as ambiguous too.
 
-use super::{ConditionSubject, RouteCondition, RouteConditions, ValueTest};
+use super::{
+    ConditionSubject, RouteCondition, RouteConditions, ValueTest,
+    readings::{ParsedParts, RequestReadings, items},
+};
 use crate::pattern::PathPattern;
-use http::{HeaderMap, HeaderName, header};
+use http::{HeaderMap, HeaderName};
 use percent_encoding::percent_decode_str;
-use std::borrow::Cow;
-use strict_http::claims;
+use std::{borrow::Cow, cmp::Ordering};
 
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// Headers that a browser may send without naming them in its preflight.
 const UNANNOUNCED: [&str; 6] = ["accept", "accept-language", "content-language", "content-type", "cookie", "range"];
+/// The steps of starting a search or a comparison, in bytes that could be read meanwhile.
+const TEST_STEPS: usize = 32;
 
 /// The parts of a request that conditions read, besides its path. The default is a plain HTTP request without headers.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct ConditionInputs<'r> {
     /// The headers as the client sent them.
     pub headers: Option<&'r HeaderMap>,
@@ -26,6 +31,8 @@ pub struct ConditionInputs<'r> {
     pub is_tls: bool,
     /// Whether the peer is a trusted proxy, whose `X-Forwarded-Proto` names the client's scheme.
     pub is_trusted: bool,
+    /// Starts empty. Use the same inputs for all routes of a lookup, so that the request is parsed once.
+    pub readings: RequestReadings,
 }
 
 /// Whether a request meets a route's conditions.
@@ -48,6 +55,21 @@ pub struct ConditionalPath {
     pub(crate) pattern: PathPattern,
 }
 
+/// The size of a route's conditions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ConditionExtent {
+    conditions: usize,
+    values: usize,
+    steps_per_value: usize,
+}
+
+impl ConditionExtent {
+    /// The steps of comparing two routes' conditions.
+    pub(crate) const fn steps_with(self, other: Self) -> usize {
+        self.conditions * other.conditions + self.values * other.steps_per_value + other.values * self.steps_per_value
+    }
+}
+
 impl ConditionalPath {
     /// Tests a request whose canonical `path` matches this pattern.
     #[must_use]
@@ -66,7 +88,7 @@ impl ConditionalPath {
     ) -> ConditionOutcome<'_> {
         self.check_assuming(path, inputs, |condition| {
             let ConditionSubject::Header(name) = &condition.subject else { return None };
-            let is_announced = lists(inputs.headers?, header::ACCESS_CONTROL_REQUEST_HEADERS, name);
+            let is_announced = inputs.readings.parts().announces(inputs.headers?, name);
             match condition.test {
                 ValueTest::Present(wanted) if is_announced => Some(wanted),
                 _ => (is_announced || UNANNOUNCED.contains(&name.as_str())).then_some(assumes_values),
@@ -98,6 +120,26 @@ impl ConditionalPath {
         })
     }
 
+    /// The size of the conditions, from which the cost of [`Self::excludes`] follows.
+    pub(crate) fn extent(&self) -> ConditionExtent {
+        let mut extent = ConditionExtent { conditions: self.conditions.0.len(), values: 0, steps_per_value: 1 };
+        for condition in self.conditions.0.iter() {
+            match &condition.test {
+                ValueTest::OneOf(values) => {
+                    extent.values += values.iter().map(|value| 1 + value.len() / TEST_STEPS).sum::<usize>();
+                }
+                ValueTest::Regex(regex) => {
+                    extent.steps_per_value = extent.steps_per_value.max(TEST_STEPS * regex.steps_per_byte());
+                }
+                ValueTest::Present(_) => {}
+            }
+            if matches!(condition.subject, ConditionSubject::Param(_)) {
+                extent.conditions += self.pattern.shape().len() / 4;
+            }
+        }
+        extent
+    }
+
     fn check_assuming(
         &self,
         path: &str,
@@ -106,13 +148,7 @@ impl ConditionalPath {
     ) -> ConditionOutcome<'_> {
         let mut outcome = ConditionOutcome::Met;
         for condition in self.conditions.0.iter() {
-            let test = &condition.test;
-            let holds = assumed(condition).or_else(|| match &condition.subject {
-                ConditionSubject::Header(name) => test.of_header(name, inputs.believed(name)),
-                ConditionSubject::Query(name) => test.of_query(name, inputs.query.unwrap_or_default()),
-                ConditionSubject::Param(name) => Some(test.of_param(name, &self.pattern, path)),
-                ConditionSubject::Scheme => Some(test.holds(Some(inputs.scheme().as_bytes()))),
-            });
+            let holds = assumed(condition).or_else(|| self.holds(condition, path, inputs));
             match holds {
                 Some(true) => {}
                 Some(false) => return ConditionOutcome::Unmet(condition),
@@ -120,6 +156,28 @@ impl ConditionalPath {
             }
         }
         outcome
+    }
+
+    /// `None` if the readings disagree, or if the request has used up its steps.
+    fn holds(&self, condition: &RouteCondition, path: &str, inputs: &ConditionInputs<'_>) -> Option<bool> {
+        let (test, parts) = (&condition.test, inputs.readings.parts());
+        match &condition.subject {
+            ConditionSubject::Header(name) => {
+                let Some(headers) = inputs.headers else { return Some(test.holds(None)) };
+                let found = parts.of_header(headers, name, inputs.is_trusted)?;
+                test.of_readings(&found.values, !found.is_certain(name.as_ref()), parts)
+            }
+            ConditionSubject::Query(name) => {
+                parts.spend(TEST_STEPS + name.len())?;
+                let (values, may_be_absent) = parts.of_query(inputs.query.unwrap_or_default(), name);
+                test.of_readings(values, may_be_absent, parts)
+            }
+            ConditionSubject::Param(name) => {
+                parts.spend(test.steps(path.len()))?;
+                Some(test.of_param(name, &self.pattern, path))
+            }
+            ConditionSubject::Scheme => Some(test.holds(Some(parts.scheme.get_or_init(|| inputs.scheme()).as_bytes()))),
+        }
     }
 }
 
@@ -134,12 +192,6 @@ impl RouteConditions {
 }
 
 impl ConditionInputs<'_> {
-    /// The headers in which to look for `name`. A header that only a proxy may set is absent if a client sent it, as it
-    /// is for the upstream.
-    fn believed(&self, name: &HeaderName) -> Option<&HeaderMap> {
-        self.headers.filter(|_| self.is_trusted || !claims::is_of_proxies(name))
-    }
-
     /// The scheme that the client used. Behind a chain of proxies it is `https` only if every entry says so, because the
     /// client may have written the first one.
     #[must_use]
@@ -160,13 +212,14 @@ impl ValueTest {
             Self::OneOf(values) => {
                 value.is_some_and(|value| values.binary_search_by(|one| one.as_bytes().cmp(value)).is_ok())
             }
-            Self::Regex(regex) => value.is_some_and(|value| regex.anchored.is_match(value)),
+            Self::Regex(regex) => value.is_some_and(|value| regex.is_match(value)),
             Self::Present(wanted) => value.is_some() == *wanted,
         }
     }
 
     fn excludes(&self, other: &Self) -> bool {
         match (self, other) {
+            (Self::OneOf(own), Self::OneOf(theirs)) => are_disjoint(own, theirs),
             (Self::OneOf(values), test) | (test, Self::OneOf(values)) => {
                 !values.iter().any(|value| test.holds(Some(value.as_bytes())))
             }
@@ -178,73 +231,47 @@ impl ValueTest {
         self.holds(pattern.value(name, path).map(|value| Cow::from(percent_decode_str(value))).as_deref())
     }
 
-    /// `None` if the readings disagree.
-    fn of_header(&self, name: &HeaderName, headers: Option<&HeaderMap>) -> Option<bool> {
-        let Some(headers) = headers else { return Some(self.holds(None)) };
-        // CGI and its descendants read `X_Version` as `X-Version`.
-        let alike = headers.iter().filter(|(other, _)| is_alike(other.as_ref(), name.as_ref()));
-        let values: Vec<&[u8]> = alike.map(|(_, value)| value.as_bytes()).collect();
-        if *name == header::COOKIE && !values.is_empty() {
-            // HTTP/2 splits this header, and the gateway joins it for the upstream.
-            return Some(self.holds(Some(&values.join(b"; ".as_slice()))));
-        }
-        // A header that `Connection` lists is not forwarded.
-        self.of_readings(&values, !headers.contains_key(name) || lists(headers, header::CONNECTION, name))
+    /// The steps of testing a value of this length.
+    fn steps(&self, bytes: usize) -> usize {
+        TEST_STEPS + if let Self::Regex(regex) = self { bytes * regex.steps_per_byte() } else { bytes }
     }
 
-    /// `None` if the readings disagree.
-    fn of_query(&self, name: &str, query: &str) -> Option<bool> {
-        let (mut values, mut is_certain) = (Vec::new(), false);
-        for pair in query.split('&') {
-            // Some upstreams also split at `;`.
-            let parts = pair.contains(';').then(|| pair.split(';')).into_iter().flatten();
-            for (place, part) in std::iter::once(pair).chain(parts).enumerate() {
-                let (key, value) = part.split_once('=').unwrap_or((part, ""));
-                let key = decoded(key);
-                is_certain |= place == 0 && *key == *name.as_bytes();
-                // ASP.NET ignores case. PHP drops leading spaces, and reads `a.b` as `a_b` and `a[]` as `a`.
-                let mut stems = key.trim_ascii_start().split(|byte| matches!(byte, b'[' | 0));
-                if is_alike(&key, name.as_bytes()) || stems.next().is_some_and(|stem| is_alike(stem, name.as_bytes())) {
-                    values.push(decoded(value));
-                }
+    /// Tests each of the sorted values, and their absence if an upstream may see none. `None` if the results differ.
+    fn of_readings(&self, values: &[Vec<u8>], may_be_absent: bool, parts: &ParsedParts) -> Option<bool> {
+        let met = match self {
+            Self::Present(wanted) => usize::from(*wanted) * values.len(),
+            // The shorter list is looked up in the longer one.
+            Self::OneOf(listed) if listed.len() < values.len() => {
+                parts.spend(TEST_STEPS * listed.len())?;
+                let is_sent =
+                    |one: &&String| values.binary_search_by(|sent| sent.as_slice().cmp(one.as_bytes())).is_ok();
+                listed.iter().filter(is_sent).count()
             }
+            _ => {
+                let mut met = 0;
+                for value in values {
+                    parts.spend(if matches!(self, Self::Regex(_)) { self.steps(value.len()) } else { TEST_STEPS })?;
+                    met += usize::from(self.holds(Some(value)));
+                }
+                met
+            }
+        };
+        let met = met + usize::from(may_be_absent && self.holds(None));
+        (met == 0 || met == values.len() + usize::from(may_be_absent)).then_some(met > 0)
+    }
+}
+
+/// Whether two sorted lists have no value in common.
+fn are_disjoint(mut one: &[String], mut other: &[String]) -> bool {
+    if one.last() < other.first() || other.last() < one.first() {
+        return true;
+    }
+    while let ([first, rest @ ..], [their_first, their_rest @ ..]) = (one, other) {
+        match first.cmp(their_first) {
+            Ordering::Less => one = rest,
+            Ordering::Greater => other = their_rest,
+            Ordering::Equal => return false,
         }
-        self.of_readings(&values.iter().map(|value| &**value).collect::<Vec<_>>(), !is_certain)
     }
-
-    /// Tests each value, the values as one list, and their absence if an upstream may see none. `None` if the results
-    /// differ.
-    fn of_readings(&self, values: &[&[u8]], may_be_absent: bool) -> Option<bool> {
-        let separators = [b",".as_slice(), b", ".as_slice()].into_iter().filter(|_| values.len() > 1);
-        let mut results = (values.iter().map(|value| self.holds(Some(value))))
-            .chain(separators.map(|separator| self.holds(Some(&values.join(separator)))))
-            .chain(may_be_absent.then(|| self.holds(None)));
-        let first = results.next()?;
-        results.all(|result| result == first).then_some(first)
-    }
-}
-
-/// Whether two names differ at most in case, punctuation and spaces. CGI and its heirs turn all of those into `_`.
-#[must_use]
-pub fn is_alike(one: &[u8], other: &[u8]) -> bool {
-    let fold = |byte: &u8| if byte.is_ascii_punctuation() || *byte == b' ' { b'_' } else { byte.to_ascii_lowercase() };
-    one.len() == other.len() && one.iter().map(fold).eq(other.iter().map(fold))
-}
-
-/// The items of a header that holds a comma-separated list.
-fn items(headers: &HeaderMap, list: HeaderName) -> impl Iterator<Item = &[u8]> {
-    let values = headers.get_all(list).into_iter();
-    values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
-}
-
-fn lists(headers: &HeaderMap, list: HeaderName, name: &HeaderName) -> bool {
-    items(headers, list).any(|item| item.eq_ignore_ascii_case(name.as_ref()))
-}
-
-/// Decodes a name or a value of a query, in which `+` is a space. An invalid escape stays as it is.
-fn decoded(text: &str) -> Cow<'_, [u8]> {
-    if !text.contains('+') {
-        return percent_decode_str(text).into();
-    }
-    Cow::Owned(percent_decode_str(&text.replace('+', " ")).collect())
+    true
 }

@@ -48,7 +48,13 @@ fn found(compiled: &Compiled, request: &str) -> String {
     let headers: HeaderMap = lines.map(|line| header(line.split_once(':').unwrap())).collect();
     let is_tls = uri.scheme_str() == Some("https");
     let is_trusted = headers.contains_key("trusted");
-    let inputs = ConditionInputs { headers: Some(&headers), query: uri.query(), is_tls, is_trusted };
+    let inputs = ConditionInputs {
+        headers: Some(&headers),
+        query: uri.query(),
+        is_tls,
+        is_trusted,
+        ..ConditionInputs::default()
+    };
     let (host, path) = (uri.host().unwrap_or_default(), uri.path());
     match compiled.table.find_by(host, path, &method.parse().unwrap(), |route| route.check(path, &inputs)) {
         RouteMatch::Route(index) => compiled.routes[index].name.to_string(),
@@ -301,4 +307,85 @@ fn an_unreadable_route_keeps_every_request_that_could_be_its_own() {
         &[("GET /a?v=1", "known"), ("GET /a", "open"), ("GET /b?o=1", "get"), ("PUT /b?o=1", "unknown")],
     );
     assert!(compiled.routes.iter().filter(|route| route.upstream.is_err()).count() == 3);
+}
+
+#[test]
+fn every_known_reading_of_a_query_is_tested() {
+    let compiled = compiled(
+        "open: paths: ['/{*rest}']
+         absent: paths: [/a], match: { query: { task: { present: false } } }
+         value: paths: [/v], match: { query: { task: drop } }
+         nested: paths: [/n], match: { query: { 'f[a]': '1' } }",
+    );
+    for name in [
+        "[task]",
+        "%5Btask%5D",
+        "[[task]]",
+        "]task",
+        "task]",
+        "[task][a]",
+        "task%00x",
+        "!task",
+        "?task",
+        "t%u0061sk",
+        "ta%C5%BFk",
+    ] {
+        assert_found(&compiled, &[(&format!("GET /a?{name}=1"), "ambiguous")]);
+    }
+    for query in ["f.a=1", "[f][a]=1", "f[a][]=1", "f[a]x=1", "f[%27a%27]=1", "f[a=1", "f[a]=1&f=2", "f[a]=1&F.A=2"] {
+        assert_found(&compiled, &[(&format!("GET /n?{query}"), "ambiguous")]);
+    }
+    assert_found(
+        &compiled,
+        &[
+            ("GET /a?tasks=1&a[task]=1&_task=1&=&[]=", "absent"),
+            ("GET /n?f[a]=1&f[b]=2", "nested"),
+            ("GET /n?f%5Ba%5D=1", "nested"),
+            ("GET /n?f[b]=1&f=1", "open"),
+            ("GET /v?task=dr%u006Fp", "ambiguous"),
+            ("GET /v?task=%u00&task=%u", "open"),
+            (&format!("GET /v?{}task=drop", "a&".repeat(999)), "value"),
+            (&format!("GET /v?{}task=drop", "a&".repeat(1_000)), "ambiguous"),
+        ],
+    );
+}
+
+#[test]
+fn a_header_that_the_gateway_drops_counts_as_absent() {
+    for (name, from_proxy) in
+        [("x-http-method-override", "open"), ("x-original-url", "open"), ("x_real_ip", "open"), ("x-real-ip", "tested")]
+    {
+        let routes = format!("open: paths: [/]\ntested: paths: [/], match: {{ headers: {{ {name}: a }} }}");
+        let (sent, trusted) = (format!("GET /|{name}:a"), format!("GET /|{name}:a|trusted:"));
+        assert_found(&compiled(&routes), &[(&sent, "open"), (&trusted, from_proxy)]);
+        let is_warned = remarks(&routes).iter().any(|remark| remark.contains("always counts as absent"));
+        assert_eq!(is_warned, from_proxy == "open", "{name}");
+    }
+}
+
+#[test]
+fn a_request_is_parsed_once_for_all_routes_and_its_steps_are_bounded() {
+    let routes = |count: usize, conditions: &str| {
+        let route = |number: usize| {
+            format!("r{number}: paths: [/], match: {{ {} }}\n", conditions.replace('#', &number.to_string()))
+        };
+        compiled(&(0..count).map(route).collect::<String>())
+    };
+    let values = String::from_iter((0..900).map(|number| format!("v={number};a&")));
+    let headers = String::from_iter((0..90).map(|number| format!("|v:{number}|connection:a{number}")));
+    for (conditions, request) in
+        [("query: { v: a# }", format!("GET /?{values}")), ("headers: { v: a# }", format!("GET /{headers}"))]
+    {
+        let allocated = |compiled: Compiled| {
+            allocation_counter::measure(|| assert_found(&compiled, &[(&request, "nothing")])).bytes_total
+        };
+        let (one, many) = (allocated(routes(1, conditions)), allocated(routes(256, conditions)));
+        assert!(many < one + 256 * 256, "{many} bytes with 256 routes, and {one} with one");
+    }
+    let searching = routes(256, "query: { v: { regex: 'a#.*' } }, headers: { cookie: { regex: '.*c=1.*' } }");
+    let cookie = format!("|cookie:c=1{}", "x".repeat(8_000));
+    assert_found(
+        &searching,
+        &[(&format!("GET /?v=b{cookie}"), "nothing"), (&format!("GET /?{values}{cookie}"), "ambiguous")],
+    );
 }

@@ -1,0 +1,128 @@
+//! Statements that are gathered once and shared. The statements for every route form one group, so a route costs only
+//! its own statements, however many general ones there are.
+
+use super::{ContextUse, Statement, action_uid};
+use cedar_policy::{ActionConstraint, Effect, EntityUid, PolicySet};
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+};
+
+/// The statements for every route, or those for one route.
+#[derive(Debug, Default)]
+pub struct StatementGroup {
+    all: Arc<StatementSet>,
+    context: ContextUse,
+    /// How much of a request the statements read that name an action.
+    context_by_action: HashMap<EntityUid, ContextUse>,
+    /// The same for the `forbid`s for any action.
+    context_of_forbids: ContextUse,
+    /// All statements but the `permit`s for any action, gathered on first use.
+    explicit: OnceLock<Result<Arc<StatementSet>, String>>,
+    /// Why a statement is missing.
+    error: Option<String>,
+}
+
+/// Statements that Cedar evaluates together.
+#[derive(Debug, Default)]
+pub(crate) struct StatementSet {
+    pub(crate) cedar: PolicySet,
+    /// The parts for a [`crate::PolicyOutlook`], made on first use.
+    pub(crate) partition: OnceLock<Result<[Arc<Self>; 3], String>>,
+}
+
+impl StatementSet {
+    pub(crate) fn shared(cedar: PolicySet) -> Arc<Self> {
+        Arc::new(Self { cedar, partition: OnceLock::new() })
+    }
+}
+
+impl StatementGroup {
+    /// Gathers statements.
+    pub fn new<'s>(statements: impl Iterator<Item = &'s Statement>) -> Self {
+        let (mut group, mut all) = (Self::default(), PolicySet::new());
+        for statement in statements {
+            let raise = |context: &mut ContextUse| *context = statement.context.max(*context);
+            raise(&mut group.context);
+            match statement.cedar.action_constraint() {
+                ActionConstraint::Any if statement.permits() => {}
+                ActionConstraint::Any => raise(&mut group.context_of_forbids),
+                ActionConstraint::Eq(action) => raise(group.context_by_action.entry(action).or_default()),
+                ActionConstraint::In(actions) => {
+                    actions.into_iter().for_each(|action| raise(group.context_by_action.entry(action).or_default()));
+                }
+            }
+            if let Err(error) = all.add(statement.cedar.clone()) {
+                group.error = Some(error.to_string());
+            }
+        }
+        Self { all: StatementSet::shared(all), ..group }
+    }
+
+    /// The statements that decide on HTTP methods, or else on this other action, and how much of a request they read.
+    /// A `permit` for any action covers only methods; it must name other actions explicitly.
+    pub(crate) fn about(&self, action: Option<&str>) -> Result<(Arc<StatementSet>, ContextUse), String> {
+        if let Some(error) = &self.error {
+            return Err(error.clone());
+        }
+        let Some(action) = action else { return Ok((Arc::clone(&self.all), self.context)) };
+        // Statements that name other actions stay in the set. They fail on their scope, before they read the context.
+        let explicit = self.explicit.get_or_init(|| {
+            let explicit = self.all.cedar.policies().filter(|policy| {
+                policy.effect() == Effect::Forbid || !matches!(policy.action_constraint(), ActionConstraint::Any)
+            });
+            PolicySet::from_policies(explicit.cloned()).map(StatementSet::shared).map_err(|error| error.to_string())
+        });
+        let named = self.context_by_action.get(&action_uid(action)).copied().unwrap_or_default();
+        Ok((explicit.clone()?, named.max(self.context_of_forbids)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Policy, Principal, PrincipalId, RequestAttributes, RoutePolicies};
+    use machine::Name;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn statements_decide_alike_however_they_are_grouped() {
+        let texts = [
+            "permit(principal, action, resource);",
+            r#"permit(principal, action in [Action::"GET", Action::"SEE"], resource);"#,
+            r#"@from_environments("any") permit(principal, action == Action::"GET", resource) when { context.path == "/" };"#,
+            r#"forbid(principal, action, resource) when { context.host == "bad" };"#,
+            r#"forbid(principal, action == Action::"PUT", resource) when { principal.missing == "a" };"#,
+        ];
+        let name = |text: &str| Name::new(text).unwrap();
+        let read = |(number, text)| Policy::read(&name(&format!("p{number}")), text).unwrap().statements;
+        let statements: Vec<Statement> = texts.into_iter().enumerate().flat_map(read).collect();
+        let group = |members: usize| {
+            StatementGroup::new((0..).zip(&statements).filter(|(at, _)| members >> at & 1 == 1).map(|(_, one)| one))
+        };
+        let decide = |groups: &[&StatementGroup], action: &str, host: &str, environment: &str| {
+            let policies = RoutePolicies::new(&name("r"), &BTreeMap::new(), groups).unwrap();
+            let policies = if action == "SEE" { policies.about(action, groups).unwrap() } else { policies };
+            let (id, client) = (PrincipalId::Subject("a/b"), [127, 0, 0, 1].into());
+            let principal = Principal { id, roles: Vec::new(), attributes: vec![("env", environment)] };
+            let request =
+                RequestAttributes { scopes: &[], claims: None, key_id: &"", host, path: "/", scheme: "http", client };
+            policies.within(Some(&"prod".to_owned())).evaluate(&principal, action, &request)
+        };
+        for (general, own) in (0..32).flat_map(|one| (0..one).map(move |other| (one, other))) {
+            if general & own != 0 || (general | own) < 0b11100 {
+                continue;
+            }
+            let (whole, general, own) = (group(general | own), group(general), group(own));
+            for case in [("GET", "h", "prod"), ("GET", "h", "test"), ("GET", "bad", "prod"), ("PUT", "h", "prod")] {
+                let (action, host, environment) = case;
+                let expected = decide(&[&whole], action, host, environment);
+                assert_eq!(decide(&[&general, &own], action, host, environment), expected, "{case:?}");
+                assert_eq!(decide(&[&own, &general], action, host, environment), expected, "{case:?}");
+            }
+        }
+        assert!(!decide(&[&group(0b00101)], "SEE", "h", "prod").allowed, "a permit for any action covers only methods");
+        assert!(decide(&[&group(0b00010), &group(0b01000)], "SEE", "h", "prod").allowed);
+        assert!(!decide(&[&group(0b00010), &group(0b01000)], "SEE", "bad", "prod").allowed);
+    }
+}

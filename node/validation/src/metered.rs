@@ -1,0 +1,283 @@
+//! Bounds the work of validating one body, whatever the schema.
+//!
+//! References let a short schema apply many subschemas to one value, and their number can multiply with each level of
+//! the body. No analysis of the schema foresees every such case. The validator therefore reads the body through
+//! [`MeteredJson`], which counts each access and each violation. The validator cannot be cancelled, so a run that
+//! exceeds its [`RunLimits`] is ended by unwinding. A run keeps its state on the stack, and changes nothing else.
+
+use jsonschema::{
+    JsonType,
+    json::{Array, Json, JsonText, JsonTextNode, Node, NodeIdentity, Object},
+};
+use jsonschema_value::LazyInstance;
+use serde_json::Value;
+use std::{
+    borrow::Cow,
+    cell::Cell,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+};
+
+/// Bytes of text that count as one step.
+pub(crate) const STEP_BYTES: usize = 16;
+
+/// What one run of the validator may take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RunLimits {
+    /// Accesses to the body.
+    pub(crate) steps: usize,
+    /// Memory of all violations.
+    pub(crate) bytes: usize,
+    /// Memory of one violation, without a copy of its value.
+    pub(crate) violation_bytes: usize,
+    /// Memory of that copy, for each byte of the value's text.
+    pub(crate) copy_factor: usize,
+}
+
+/// A run has exceeded its limits.
+#[derive(Debug)]
+pub(crate) struct LimitExceeded;
+
+thread_local! {
+    /// Outside of a run there is no limit.
+    static STEPS_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
+    static BYTES_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
+    /// [`RunLimits::violation_bytes`] and [`RunLimits::copy_factor`].
+    static VIOLATION_COST: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
+}
+
+impl RunLimits {
+    /// Runs the validator on a body. `validate` must not let the node escape.
+    pub(crate) fn run<'b, T>(
+        self,
+        root: JsonTextNode<'b>,
+        validate: impl FnOnce(Metered<JsonTextNode<'b>>) -> T,
+    ) -> Result<T, LimitExceeded> {
+        STEPS_LEFT.set(self.steps);
+        BYTES_LEFT.set(self.bytes);
+        VIOLATION_COST.set((self.violation_bytes, self.copy_factor));
+        let result = catch_unwind(AssertUnwindSafe(|| validate(Metered(root))));
+        STEPS_LEFT.set(usize::MAX);
+        BYTES_LEFT.set(usize::MAX);
+        result.map_err(|cause| if cause.is::<LimitExceeded>() { LimitExceeded } else { resume_unwind(cause) })
+    }
+}
+
+#[inline]
+fn spend(steps: usize) {
+    STEPS_LEFT.set(STEPS_LEFT.get().checked_sub(steps).unwrap_or_else(|| stop()));
+}
+
+/// Unlike a panic, this prints nothing.
+#[cold]
+fn stop() -> ! {
+    resume_unwind(Box::new(LimitExceeded))
+}
+
+/// JSON text whose every access is counted.
+#[derive(Debug)]
+pub(crate) struct MeteredJson;
+
+/// A value or the items of an array in [`MeteredJson`].
+#[derive(Clone, Copy)]
+pub(crate) struct Metered<T>(T);
+
+/// The members of an object.
+pub(crate) struct MeteredMembers<'a>(<TextObject<'a> as Object<'a, JsonText>>::MembersIter);
+
+/// An array, and the value that it is.
+pub(crate) struct MeteredArray<'a>(TextArray<'a>, JsonTextNode<'a>);
+
+/// An object.
+pub(crate) struct MeteredObject<'a>(TextObject<'a>);
+
+type TextObject<'a> = <JsonTextNode<'a> as Node<'a, JsonText>>::Object;
+type TextArray<'a> = <JsonTextNode<'a> as Node<'a, JsonText>>::Array;
+
+impl Json for MeteredJson {
+    type Node<'a> = Metered<JsonTextNode<'a>>;
+    type PreparedKey = <JsonText as Json>::PreparedKey;
+    type StringBuffer = <JsonText as Json>::StringBuffer;
+
+    const KEYS_PER_LOOKUP: usize = JsonText::KEYS_PER_LOOKUP;
+    const MEMBERS_PER_PROPERTY: usize = JsonText::MEMBERS_PER_PROPERTY;
+    const SORTED_MEMBERS: bool = JsonText::SORTED_MEMBERS;
+    const ACYCLIC: bool = JsonText::ACYCLIC;
+
+    fn prepare_key(key: &str) -> Self::PreparedKey {
+        JsonText::prepare_key(key)
+    }
+
+    fn with_string_node<T>(buffer: &mut Self::StringBuffer, text: &str, read: impl FnOnce(Self::Node<'_>) -> T) -> T {
+        JsonText::with_string_node(buffer, text, |node| read(Metered(node)))
+    }
+}
+
+impl<'a> Metered<JsonTextNode<'a>> {
+    #[inline]
+    fn read(&self) -> &JsonTextNode<'a> {
+        spend(1);
+        &self.0
+    }
+
+    /// For an access that reads all of the value's text.
+    fn read_all(&self) -> &JsonTextNode<'a> {
+        spend(1 + text_bytes(&self.0.lazy_value()) / STEP_BYTES);
+        &self.0
+    }
+}
+
+fn text_bytes(value: &LazyInstance<'_>) -> usize {
+    match value {
+        LazyInstance::Deferred { bytes, .. } => bytes.len(),
+        LazyInstance::Ready(_) => 0,
+    }
+}
+
+impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
+    type Object = MeteredObject<'a>;
+    type Array = MeteredArray<'a>;
+    type Number = <JsonTextNode<'a> as Node<'a, JsonText>>::Number;
+
+    #[inline]
+    fn as_object(&self) -> Option<Self::Object> {
+        self.read().as_object().map(MeteredObject)
+    }
+
+    #[inline]
+    fn as_array(&self) -> Option<Self::Array> {
+        self.read().as_array().map(|array| MeteredArray(array, self.0))
+    }
+
+    #[inline]
+    fn as_string(&self) -> Option<Cow<'a, str>> {
+        self.read().as_string().inspect(|text| spend(text.len() / STEP_BYTES))
+    }
+
+    #[inline]
+    fn as_number(&self) -> Option<Self::Number> {
+        self.read().as_number()
+    }
+
+    #[inline]
+    fn as_boolean(&self) -> Option<bool> {
+        self.read().as_boolean()
+    }
+
+    #[inline]
+    fn is_null(&self) -> bool {
+        self.read().is_null()
+    }
+
+    #[inline]
+    fn is_number(&self) -> bool {
+        self.read().is_number()
+    }
+
+    #[inline]
+    fn is_string(&self) -> bool {
+        self.read().is_string()
+    }
+
+    #[inline]
+    fn json_type(&self) -> JsonType {
+        self.read().json_type()
+    }
+
+    #[inline]
+    fn string_length(&self) -> Option<u64> {
+        let steps = |length: u64| usize::try_from(length).unwrap_or(usize::MAX) / STEP_BYTES;
+        self.read().string_length().inspect(|length| spend(steps(*length)))
+    }
+
+    #[inline]
+    fn equals_value(&self, expected: &Value) -> bool {
+        self.read().equals_value(expected)
+    }
+
+    fn to_value(&self) -> Cow<'a, Value> {
+        self.read_all().to_value()
+    }
+
+    /// The validator calls this once for each violation.
+    fn lazy_value(&self) -> LazyInstance<'a> {
+        let (value, (fixed, factor)) = (self.read().lazy_value(), VIOLATION_COST.get());
+        let bytes = text_bytes(&value).saturating_mul(factor).saturating_add(fixed);
+        BYTES_LEFT.set(BYTES_LEFT.get().checked_sub(bytes).unwrap_or_else(|| stop()));
+        value
+    }
+
+    #[inline]
+    fn identity(&self) -> Option<NodeIdentity> {
+        self.read().identity()
+    }
+
+    #[inline]
+    fn container_identity(&self) -> Option<NodeIdentity> {
+        self.read().container_identity()
+    }
+}
+
+impl<'a> Object<'a, MeteredJson> for MeteredObject<'a> {
+    type Node = Metered<JsonTextNode<'a>>;
+    type MemberName = Cow<'a, str>;
+    type MembersIter = MeteredMembers<'a>;
+
+    #[inline]
+    fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    #[inline]
+    fn get(&self, key: &<JsonText as Json>::PreparedKey) -> Option<Self::Node> {
+        // A lookup compares the key with the names, which mostly differ in their length.
+        spend(1 + self.0.len() / 4);
+        self.0.get(key).map(Metered)
+    }
+
+    #[inline]
+    fn members(&self) -> Self::MembersIter {
+        MeteredMembers(self.0.members())
+    }
+}
+
+impl<'a> Iterator for MeteredMembers<'a> {
+    type Item = (Cow<'a, str>, Metered<JsonTextNode<'a>>);
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        let (name, value) = self.0.next()?;
+        spend(1 + name.len() / STEP_BYTES);
+        Some((name, Metered(value)))
+    }
+}
+
+impl<'a> Array<'a, MeteredJson> for MeteredArray<'a> {
+    type Node = Metered<JsonTextNode<'a>>;
+    type ElementsIter = Metered<<TextArray<'a> as Array<'a, JsonText>>::ElementsIter>;
+
+    #[inline]
+    fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    #[inline]
+    fn elements(&self) -> Self::ElementsIter {
+        Metered(self.0.elements())
+    }
+
+    fn is_unique(&self) -> bool {
+        Metered(self.1).read_all();
+        spend(self.0.len());
+        self.0.is_unique()
+    }
+}
+
+impl<I: Iterator> Iterator for Metered<I> {
+    type Item = Metered<I::Item>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        spend(1);
+        self.0.next().map(Metered)
+    }
+}
