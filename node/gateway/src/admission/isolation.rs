@@ -10,6 +10,7 @@ use access::{
     problem::{ProblemType, Rejection},
     target::{self, RequestTarget},
 };
+use allowances::inject_bug;
 use http::{HeaderMap, HeaderValue, Uri, header::HOST, uri::Authority};
 use machine::View;
 use resources::compile::CompiledRoute;
@@ -66,6 +67,7 @@ pub(crate) fn opt_out(shared: &Shared, view: &View, route: &CompiledRoute) -> Re
 /// Whether the wait through a short fault has ended without a lease. The end of the lease alone is not enough, because
 /// streams must survive an election.
 pub(super) fn is_cut_off(shared: &Shared, now_us: u64) -> bool {
+    inject_bug!(KeepsStreamsWhenCutOff, return false);
     !shared.holds_lease(now_us) && shared.settings.allowances.outage().patience_left(&shared.settings.lease).is_zero()
 }
 
