@@ -85,7 +85,7 @@ impl Invariant for KeepsServing {
                 && weather.is_fair(stream.node, stream.began_us, stream.relayed_us, *at_us)
             {
                 let why = format!(
-                    "node {} ended a stream of {}, which is valid; no fault touches the node, and a majority is in order",
+                    "node {} ended a stream of {}, which is valid; no fault touches the node, and a majority is up",
                     stream.node, stream.credential
                 );
                 return Verdict::Violated { at_us: *at_us, why };
