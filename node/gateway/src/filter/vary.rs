@@ -8,15 +8,25 @@ use crate::{
     state::vary::{ComputedHeader, VaryInput, distinct},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use resources::{compile::CompiledRoute, header_pattern::is_spelling};
+use resources::{
+    compile::CompiledRoute,
+    header_pattern::{covers, is_spelling},
+};
 
 /// Headers that a CDN obeys instead of `Cache-Control`.
 const FOR_CDNS: [&str; 3] = ["cdn-cache-control", "cloudflare-cdn-cache-control", "surrogate-control"];
 
 /// Adds the inputs of the headers in `Vary` that a rule, the authorization service or the gateway supplies.
-pub(crate) fn complete(route: &CompiledRoute, computed: &[ComputedHeader], headers: &mut HeaderMap) {
+/// `earlier` is the `Vary` that a response rule has replaced.
+pub(crate) fn complete(
+    route: &CompiledRoute,
+    computed: &[ComputedHeader],
+    earlier: Option<&HeaderMap>,
+    headers: &mut HeaderMap,
+) {
     let is_usual = |name: &&[u8]| computed.is_empty() && route.forward_auth().is_none() && !may_name_caller(name);
-    let names = items(headers, header::VARY).filter(|name| !is_usual(name));
+    let names = earlier.into_iter().chain([&*headers]).flat_map(|map| items(map, header::VARY));
+    let names = names.filter(|name| !is_usual(name));
     let mut inputs = Vec::new();
     for name in names.filter_map(|name| HeaderName::from_bytes(name).ok()) {
         let by_rules = computed.iter().filter(|header| is_spelling(header.name.as_str(), &name));
@@ -26,6 +36,12 @@ pub(crate) fn complete(route: &CompiledRoute, computed: &[ComputedHeader], heade
     if !inputs.is_empty() {
         add(&distinct(inputs.into_iter()), headers);
     }
+}
+
+/// A copy of a response's `Vary`, if a rule of the route replaces or removes it.
+pub(crate) fn before_rules(route: &CompiledRoute, headers: &HeaderMap) -> Option<HeaderMap> {
+    let is_changed = route.headers().response.0.iter().any(|(name, _)| covers(name.as_str(), &header::VARY));
+    is_changed.then(|| headers.get_all(header::VARY).iter().map(|value| (header::VARY, value.clone())).collect())
 }
 
 fn items(headers: &HeaderMap, list: HeaderName) -> impl Iterator<Item = &[u8]> {

@@ -234,7 +234,9 @@ pub(crate) fn of_upgrade(
 /// body or tunnel, which keeps it until the end.
 pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: &mut Response<ResponseBody>) {
     let state = context.record.route.and_then(|route| context.record.snapshot.plan.route_states.get(route));
+    let mut earlier_vary = None;
     if state.is_none_or(|state| !state.filters.is_empty()) {
+        earlier_vary = context.record.route().and_then(|route| vary::before_rules(route, response.headers()));
         filter(&mut context, parts, response);
     }
     let shared = &context.connection.worker.shared;
@@ -242,11 +244,11 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
     let mut lines = response.body_mut().lines.take();
     // Raw lines have no `Vary` that needs this: see `may_pass`.
     if lines.is_none()
-        && response.headers().contains_key(header::VARY)
+        && (earlier_vary.is_some() || response.headers().contains_key(header::VARY))
         && let Some(route) = context.record.route()
         && let Some(state) = context.record.snapshot.plan.route_states.get(route.index)
     {
-        vary::complete(route, &state.caller_headers.computed, response.headers_mut());
+        vary::complete(route, &state.caller_headers.computed, earlier_vary.as_ref(), response.headers_mut());
     }
     let mut ours = lines.as_deref_mut().map_or(OwnFields::Map(response.headers_mut()), OwnFields::Lines);
     headers::add_ours(&mut ours, &context.facts.request_id, node);

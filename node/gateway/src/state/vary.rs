@@ -7,6 +7,7 @@ use http::HeaderName;
 use resources::{
     compile::CompiledRoute,
     document::{Method, Per, RequestVariable},
+    route::conditions::is_alike,
 };
 
 /// A part of the client's request.
@@ -17,6 +18,9 @@ pub(crate) enum VaryInput {
     /// Something that `Vary` cannot name, such as the client's address or certificate.
     Hidden,
 }
+
+/// The beginning of the headers in which the gateway names the caller.
+const OURS: &[u8] = b"x-quorate-";
 
 /// A request header that a rule computes. Its inputs matter if a response varies on it.
 pub(crate) struct ComputedHeader {
@@ -68,10 +72,13 @@ impl VaryInput {
     /// The inputs of a header that the gateway or the authorization service supplies. `None` for any other header.
     pub(crate) fn of_supplied(route: &CompiledRoute, name: &HeaderName) -> Option<Vec<Self>> {
         // The service may find its credential in any header.
-        if *name == FORWARDED_FOR || route.forward_auth().is_some_and(|service| service.supplies(name)) {
+        if is_alike(name.as_ref(), FORWARDED_FOR.as_ref())
+            || route.forward_auth().is_some_and(|service| service.supplies(name))
+        {
             return Some(vec![Self::Hidden]);
         }
-        name.as_str().starts_with("x-quorate-").then(|| Self::of_caller(route))
+        let is_ours = name.as_str().as_bytes().get(..OURS.len()).is_some_and(|beginning| is_alike(beginning, OURS));
+        is_ours.then(|| Self::of_caller(route))
     }
 
     fn of_variable(route: &CompiledRoute, variable: &RequestVariable) -> Vec<Self> {
