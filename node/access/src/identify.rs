@@ -153,6 +153,8 @@ pub enum Presented<'a> {
     Id(KeyId),
     /// Several credentials. A method that requires two looks at all of them, any other only at the first.
     Several(&'a [Presented<'a>]),
+    /// The caller of a request that is decided again, as [`Identity::confirmed`] has just returned it.
+    Proven(&'a Identity),
     /// No credential.
     Nothing,
 }
@@ -185,6 +187,10 @@ pub(crate) fn identify<'r>(
         return Ok((None, CredentialLocation::Nowhere));
     }
     let mut refused = Unidentified::from(reason::NONE);
+    if let Presented::Proven(identity) = request.presented {
+        let accepted = identity.is_accepted_on(route).then(|| (Some(identity.clone()), CredentialLocation::Nowhere));
+        return accepted.ok_or(refused);
+    }
     for method in route.authenticate.methods() {
         match identify_by(method, rules, &route.key_headers, request, &now) {
             Ok((identity, place)) => return Ok((Some(identity), place)),
@@ -279,6 +285,30 @@ impl Caller {
 }
 
 impl Identity {
+    /// The caller as it is now, with its current roles, attributes and claims. `None` if its credential is no longer
+    /// valid: see [`CredentialRef::confirmed`].
+    #[must_use]
+    pub fn confirmed(
+        &self,
+        view: &View,
+        compiled: &Compiled,
+        resolved: &ResolvedCredentials,
+        now: Wall,
+    ) -> Option<Self> {
+        let credential = self.credential.with_latest_claims(resolved).confirmed(view, Some(compiled), resolved, now)?;
+        let caller = match &self.caller {
+            Caller::Consumer(consumer) => Caller::Consumer(Arc::clone(view.registry.consumers.get(&consumer.name)?)),
+            Caller::Subject(subject) => Caller::Subject(Arc::clone(subject)),
+        };
+        Some(Self { caller, credential })
+    }
+
+    /// Whether one of a route's methods takes this kind of credential.
+    #[must_use]
+    pub fn is_accepted_on(&self, route: &CompiledRoute) -> bool {
+        route.authenticate.methods().iter().any(|method| self.credential.is_accepted_by(method))
+    }
+
     /// The public part of the API key, if the credential is one or a token that was exchanged for one.
     #[must_use]
     pub fn key_id(&self) -> Option<KeyId> {
@@ -417,6 +447,19 @@ impl CredentialRef {
         self.renewed(view, now).filter(|renewed| is_trusted && !renewed.has_ended(view, resolved, now))
     }
 
+    /// The same credential, with each opaque token as its issuer last described it.
+    fn with_latest_claims(&self, resolved: &ResolvedCredentials) -> Self {
+        match self {
+            Self::Token { known, names_consumer } => {
+                Self::Token { known: resolved.latest(known), names_consumer: *names_consumer }
+            }
+            Self::All(credentials) => {
+                Self::All(credentials.iter().map(|one| one.with_latest_claims(resolved)).collect())
+            }
+            Self::Key { .. } | Self::Other(_) => self.clone(),
+        }
+    }
+
     /// The part of [`Self::confirmed`] that can change without a new view: whether the credential has expired, or its
     /// issuer has withdrawn it.
     #[must_use]
@@ -451,6 +494,7 @@ impl fmt::Debug for Presented<'_> {
             Self::Text(_) => f.write_str("Text(…)"),
             Self::Id(id) => write!(f, "Id({id})"),
             Self::Several(each) => f.debug_list().entries(each.iter()).finish(),
+            Self::Proven(_) => f.write_str("Proven(…)"),
             Self::Nothing => f.write_str("Nothing"),
         }
     }

@@ -212,6 +212,12 @@ impl ResolvedCredentials {
         known.question.as_ref().is_some_and(|question| self.tokens.lock().refused.get(&question.digest).is_some())
     }
 
+    /// A token as its latest successful introspection described it.
+    pub(crate) fn latest(&self, known: &Arc<KnownToken>) -> Arc<KnownToken> {
+        let said = |question: &TokenQuestion| self.tokens.lock().active.get(&question.digest)?.said.clone().ok();
+        known.question.as_deref().and_then(said).unwrap_or_else(|| Arc::clone(known))
+    }
+
     /// The introspection that is due for a token in flight, because its cached result has expired.
     #[must_use]
     pub fn due(&self, known: &KnownToken, compiled: &Compiled, now: Wall) -> Option<PendingCredential> {

@@ -133,10 +133,7 @@ pub(crate) fn authorize(
 ) -> Result<(), Rejection> {
     for PathReading { path, route } in readings {
         let Some(route) = compiled.routes.get(route) else { continue };
-        let accepts = |identity: &Identity| {
-            route.authenticate.methods().iter().any(|method| identity.credential.is_accepted_by(method))
-        };
-        let is_permitted = (route.authenticate.is_open() || identity.is_some_and(accepts))
+        let is_permitted = (route.authenticate.is_open() || identity.is_some_and(|it| it.is_accepted_on(route)))
             && authorize::is_permitted(view, cache, route, identity, &RequestFacts { path: &path, ..*facts }).0;
         if !is_permitted {
             return Err(Rejection::new(ProblemType::Forbidden, "not-permitted-as-read"));

@@ -171,7 +171,7 @@ async fn fetch(
     let (wants_websocket, mut fetch) = (outgoing.wants_websocket, None);
     if let Some(question) = routed.cache_question(pool, parts).filter(|_| body.is_empty() && !wants_websocket) {
         // Boxed so that the future stays small on routes without a cache.
-        match Box::pin(caching::find(context, question, routed.waiting_request())).await? {
+        match Box::pin(caching::find(context, question, routed)).await? {
             CacheDecision::Fetch(found) => fetch = Some(found),
             CacheDecision::Answer(mut stored) => {
                 routed.map_urls(context, stored.headers_mut());

@@ -54,7 +54,7 @@ pub(super) fn identify<'p>(
             let key = view.registry.keys.get(&id).filter(|key| key.origin != KeyOrigin::Password);
             key.ok_or(reason::UNKNOWN).and_then(|key| check(view, key, None, now))
         }
-        Presented::Several(_) | Presented::Nothing => Err(reason::NONE),
+        Presented::Several(_) | Presented::Proven(_) | Presented::Nothing => Err(reason::NONE),
     };
     Ok((found?, CredentialLocation::Nowhere))
 }

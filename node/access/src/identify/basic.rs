@@ -30,7 +30,9 @@ pub(super) fn identify(
             let key = registry.keys.get(&id).filter(|key| key.origin == KeyOrigin::Password).ok_or(reason::UNKNOWN)?;
             return Ok((api_key::check(rules.view, key, None, now)?, CredentialLocation::Nowhere));
         }
-        Presented::Text(_) | Presented::Several(_) | Presented::Nothing => return Err(reason::NONE.into()),
+        Presented::Text(_) | Presented::Several(_) | Presented::Proven(_) | Presented::Nothing => {
+            return Err(reason::NONE.into());
+        }
     };
     let shown = authorization(headers)?;
     let colon = shown.iter().position(|byte| *byte == b':').ok_or(reason::MALFORMED_BASIC)?;

@@ -81,7 +81,9 @@ pub(super) fn identify<'r>(
             (scheme, text, CredentialLocation::Authorization)
         }
         (Presented::Text(text), _) => (Scheme::Bearer, text, CredentialLocation::Nowhere),
-        (Presented::Id(_) | Presented::Several(_) | Presented::Nothing, _) => return Err(reason::NONE.into()),
+        (Presented::Id(_) | Presented::Several(_) | Presented::Proven(_) | Presented::Nothing, _) => {
+            return Err(reason::NONE.into());
+        }
     };
     let issuers = rules.compiled.issuers.iter().filter(|issuer| only.is_none_or(|only| issuer.settings.name == *only));
     let now = now();

@@ -19,8 +19,8 @@ mod filling;
 mod refresh;
 
 use crate::{
-    action::header_rules::ForwardedKey,
-    admission::{standing::WaitingRequest, trace_notes::TracedStage},
+    action::{header_rules::ForwardedKey, routed::RoutedRequest},
+    admission::trace_notes::TracedStage,
     client::in_flight::unless_cancelled,
     forward::UpstreamPool,
     io::held::HeldBytes,
@@ -132,14 +132,14 @@ pub(crate) struct CacheFillContext {
 pub(crate) async fn find(
     context: &mut RequestContext,
     question: CacheLookup<'_>,
-    waiting: Option<WaitingRequest<'_>>,
+    routed: &RoutedRequest<'_>,
 ) -> Result<CacheDecision, Rejection> {
     let worker = Arc::clone(&context.connection.worker);
     let cache = &worker.shared.cache;
     let is_masked = context.record.masks.bodies != 0;
     let (own, shared) = audience::keys(&cache.keys, &question, is_masked);
     let CacheLookup { route, pool, target, forwarded_key, method, uri, headers, .. } = question;
-    let (Some(rules), Some(waiting)) = (&route.cache, waiting) else {
+    let Some(rules) = &route.cache else {
         return Err(Rejection::new(ProblemType::RouteUnavailable, "the route has no cache"));
     };
     let wishes = RequestDirectives::of(headers);
@@ -229,8 +229,8 @@ pub(crate) async fn find(
             FlightRole::Wait(progress) => {
                 waits += 1;
                 context.enter(TracedStage::Cache);
-                let result = unless_cancelled(waiting.access.guard.as_ref(), pin!(flights::ended(progress))).await?;
-                context.confirm(waiting).await?;
+                let result = unless_cancelled(routed.access.guard.as_ref(), pin!(flights::ended(progress))).await?;
+                context.confirm(routed.waiting(headers)).await?;
                 match result {
                     FlightResult::Failed(problem, reason) => {
                         let replaced =

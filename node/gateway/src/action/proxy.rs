@@ -2,8 +2,8 @@
 //! decides whether a request is sent again.
 
 use crate::{
-    action::mirror::MirroredRequest,
-    admission::{limit::LimitsPassed, standing::WaitingRequest, trace_notes::TracedStage},
+    action::{mirror::MirroredRequest, routed::RoutedRequest},
+    admission::{limit::LimitsPassed, trace_notes::TracedStage},
     forward::{
         NO_ANSWER_IN_TIME, UpstreamHead, UpstreamResponse,
         body::UploadBody,
@@ -44,8 +44,8 @@ pub(crate) struct UpstreamRequest<'r> {
     pub(crate) is_timeout_shortened: bool,
     /// The copy to send to a mirror upstream.
     pub(crate) mirrored: Option<Box<MirroredRequest>>,
-    /// Set if the request must be decided again after a wait for the upstream's addresses or for its turn.
-    pub(crate) waiting: Option<WaitingRequest<'r>>,
+    /// The client's request, which is decided again after each wait. `None` if the caller does that afterwards.
+    pub(crate) routed: Option<&'r RoutedRequest<'r>>,
 }
 
 /// Sends a request and waits for the response head.
@@ -55,7 +55,7 @@ pub(crate) async fn forward(
     request: &mut UpstreamRequest<'_>,
     _: LimitsPassed,
 ) -> Result<UpstreamResponse, Rejection> {
-    let UpstreamRequest { has_host, logs_in, affinity, response_timeout, is_timeout_shortened, .. } = *request;
+    let UpstreamRequest { has_host, logs_in, affinity, response_timeout, is_timeout_shortened, routed, .. } = *request;
     let UpstreamRequest { head, body, mirrored, .. } = request;
     let worker = Arc::clone(&context.connection.worker);
     let watch = worker.deadlines.watch(response_timeout);
@@ -92,10 +92,10 @@ pub(crate) async fn forward(
         }
         None => None,
     };
-    if place.is_some() || found.is_some() {
-        if let Some(waiting) = request.waiting {
-            context.confirm(waiting).await?;
-        }
+    if let Some(routed) = routed.filter(|_| has_waited || place.is_some() || found.is_some()) {
+        context.confirm(routed.waiting(head.headers)).await?;
+    }
+    if place.is_some() {
         // Time spent in the queue or on connecting does not count against the response timeout.
         watch.rearm(response_timeout);
     }
@@ -121,6 +121,7 @@ pub(crate) async fn forward(
                 pool.take(now_us, PoolRequest { client, fresh, may_share, affinity, tried })
             }
         };
+        let is_at_once = retry.is_first_attempt() && matches!(taken, PoolCheckout::Idle(_));
         let mut pooled = match taken {
             PoolCheckout::Idle(pooled) => pooled,
             PoolCheckout::Connect(permit) => {
@@ -146,6 +147,9 @@ pub(crate) async fn forward(
             PoolCheckout::Full(reason) => return Err(Rejection::new(ProblemType::Overloaded, reason)),
             PoolCheckout::NoTarget => break,
         };
+        if let Some(routed) = routed.filter(|_| !is_at_once) {
+            context.confirm(routed.waiting(head.headers)).await?;
+        }
         // A request that cannot be resent must not be sent on a connection that the upstream is closing.
         if !retry.may_repeat() {
             if let Some(until_us) = pooled.doubt_us().filter(|until_us| *until_us > now_us) {

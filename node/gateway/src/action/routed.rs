@@ -48,7 +48,7 @@ pub(crate) struct RoutedRequest<'s> {
     pub(crate) forwarded_key: Option<Box<ForwardedKey>>,
     /// The headers that `forward_auth` copies from its service's response.
     pub(crate) copied: Option<Box<HeaderMap>>,
-    /// The client's headers, if the request can wait after a stage has changed them.
+    /// The client's headers, if routes on its path have conditions on them.
     arrived: Option<Box<HeaderMap>>,
 }
 
@@ -82,7 +82,7 @@ impl<'s> RoutedRequest<'s> {
             public_url: None,
             forwarded_key: None,
             copied: None,
-            arrived: None,
+            arrived: context.facts.vary.as_ref().map(|_| Box::new(parts.headers.clone())),
         };
         if !matches!(route.upstream, Ok(None)) {
             let choice = || match route.split_by() {
@@ -93,10 +93,6 @@ impl<'s> RoutedRequest<'s> {
             };
             let pool = state.pool(&snapshot.view.registry, choice).ok_or(UNREADABLE)?;
             routed.pool = Some(pool);
-            let may_queue = pool.targets().throttle().is_some() || pool.upstream().targets.is_empty();
-            if may_queue || state.filters.inspects() || route.cache.is_some() {
-                routed.arrived = Some(Box::new(parts.headers.clone()));
-            }
             if route.forwards_key() {
                 routed.forwarded_key = ForwardedKey::of(&routed.access, pool.upstream(), &parts.headers);
             }
@@ -110,10 +106,10 @@ impl<'s> RoutedRequest<'s> {
         self.access.identity.as_ref().map(|identity| &identity.caller)
     }
 
-    /// What is needed to decide the request again after a wait for a filter, the cache or its turn at the upstream.
-    /// `None` if its route has none of these.
-    pub(crate) fn waiting_request(&self) -> Option<WaitingRequest<'_>> {
-        Some(WaitingRequest { access: &self.access, headers: self.arrived.as_deref()? })
+    /// The request as it is decided again after a wait. `headers` are its headers, which a stage may have changed.
+    pub(crate) fn waiting<'r>(&'r self, headers: &'r HeaderMap) -> WaitingRequest<'r> {
+        let headers = self.arrived.as_deref().unwrap_or(headers);
+        WaitingRequest { access: &self.access, host: Some(&self.authority), headers }
     }
 
     /// Rejects a body whose declared length is over the limit.
@@ -183,7 +179,7 @@ impl<'s> RoutedRequest<'s> {
             unless_cancelled(self.access.guard.as_ref(), filtering).await??;
         }
         // A client can hold back the end of its body until its access is gone.
-        context.confirm(self.waiting_request().ok_or(UNREADABLE)?).await
+        context.confirm(self.waiting(&parts.headers)).await
     }
 
     /// The cache lookup for this request, or `None` if it cannot be served from the cache. `parts` is the head for the

@@ -15,10 +15,8 @@ use access::{
     target::RequestTarget,
 };
 use http::HeaderMap;
-use machine::{Wall, suspension::Suspended};
-use parking_lot::Mutex;
+use machine::suspension::Suspended;
 use resources::{compile::CompiledRoute, document::Destination, subject::SubjectInputs};
-use tokens::dpop::Replays;
 
 /// The rejection for a route that this release cannot serve.
 pub(crate) const UNREADABLE: Rejection =
@@ -67,9 +65,8 @@ pub(crate) fn authorize<'s>(
     target: &RequestTarget<'_>,
     headers: &HeaderMap,
 ) -> Result<AuthorizedRequest<'s>, Unauthorized> {
-    let (request, shared) = (facts.access_request(target, headers), &worker.shared);
-    let Access { route, identity, credential, .. } =
-        permit(worker, facts, record, snapshot, request, &shared.proofs, || shared.clock.time().wall)?;
+    let request = facts.access_request(target, headers);
+    let Access { route, identity, credential, .. } = permit(worker, facts, record, snapshot, request)?;
     record.masks = ActiveMasks::of(&snapshot.view, route, identity.as_ref(), &request);
     if identity.is_some() && snapshot.plan.compiled.watches_callers {
         note_caller(worker, facts, record);
@@ -104,8 +101,6 @@ pub(super) fn permit<'s>(
     record: &mut AccessRecord,
     snapshot: &'s Snapshot,
     request: AccessRequest<'_>,
-    proofs: &'s Mutex<Replays>,
-    now: impl Fn() -> Wall,
 ) -> Result<Access<'s>, Unauthorized> {
     let has_lease = record.has_lease || isolation::waives_lease(worker, record, &request)?;
     let rules = Rules {
@@ -115,11 +110,11 @@ pub(super) fn permit<'s>(
         keys: Some(&snapshot.keys),
         tokens: Some(&worker.tokens),
         resolved: Some(&worker.shared.resolver.known),
-        proofs: Some(proofs),
+        proofs: Some(&worker.shared.proofs),
         is_exchange: facts.exchange.is_some(),
         has_lease,
     };
-    let access = match access::decide(rules, request, now) {
+    let access = match access::decide(rules, request, || worker.shared.clock.time().wall) {
         Ok(access) => access,
         Err(mut denied) => {
             let pending = denied.pending.take();

@@ -84,7 +84,7 @@ pub(crate) async fn wait_for_lease(
     if outage.patience_left(lease).is_zero() {
         return;
     }
-    let index = target_of(&facts.uri, headers)
+    let index = target_of(&facts.uri, headers.get(HOST))
         .and_then(|target| target::find(compiled, &facts.access_request(&target, headers)).ok());
     let Some(route) = index.and_then(|index| compiled.routes.get(index)) else { return };
     if opt_out(shared, &snapshot.view, route).is_err() {
@@ -120,9 +120,8 @@ pub(crate) fn waives_lease(
     Ok(true)
 }
 
-/// The host and path that select the route. [`crate::pipeline::screen`] validates them.
-pub(super) fn target_of<'r>(uri: &'r Uri, headers: &'r HeaderMap) -> Option<RequestTarget<'r>> {
-    let field = headers.get(HOST);
+/// The host and path that select the route, from the URI and the `Host` header. [`crate::pipeline::screen`] validates them.
+pub(super) fn target_of<'r>(uri: &'r Uri, field: Option<&'r HeaderValue>) -> Option<RequestTarget<'r>> {
     // HTTP/1.0 may omit the host.
     let text = uri.authority().map(Authority::as_str).or_else(|| field?.to_str().ok()).unwrap_or_default();
     let Canonical { path, holds } = path::canonical(uri.path()).ok()?;

@@ -14,32 +14,35 @@ use super::{
 };
 use crate::{
     client::in_flight::{Cancellation, unless_cancelled},
-    state::worker::{CurrentView, Worker},
+    state::{
+        filters::ActiveMasks,
+        worker::{CurrentView, Worker},
+    },
 };
 use access::{
-    KnownToken, Stage,
+    Access, AccessRequest, Caller, Identity, KnownToken, Presented, Stage,
     problem::{ProblemType, Rejection},
+    target,
 };
-use http::HeaderMap;
-use machine::{Name, Wall};
-use parking_lot::Mutex;
-use std::{
-    collections::HashSet,
-    pin::pin,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use http::{HeaderMap, HeaderValue};
+use machine::Name;
+use resources::compile::CompiledRoute;
+use std::{collections::HashSet, pin::pin, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// The interval of [`check_running`].
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CREDENTIAL_ENDED: Rejection = Cancellation::CredentialEnded.rejection();
+/// The request might be permitted, but not in the way that it was prepared. Its client can send it again.
+const OUTDATED: Rejection = Rejection::new(ProblemType::RouteUnavailable, "changed-while-waiting");
 
 /// An authorized request that may have to wait before it is forwarded.
 #[derive(Clone, Copy)]
 pub(crate) struct WaitingRequest<'r> {
     pub(crate) access: &'r AuthorizedRequest<'r>,
-    /// The headers as the client sent them.
+    /// The client's `Host` header.
+    pub(crate) host: Option<&'r HeaderValue>,
+    /// Those headers that conditions test must be as the client sent them. The credential is not read again.
     pub(crate) headers: &'r HeaderMap,
 }
 
@@ -57,9 +60,8 @@ pub(crate) struct Recheck<'r> {
 /// is published.
 pub(crate) fn check_running(worker: &Worker) -> Vec<Arc<KnownToken>> {
     let shared = &worker.shared;
-    let now_us = shared.clock.boot_us();
-    worker.in_flight.checked_us.store(now_us, Ordering::Relaxed);
-    let is_cut_off = isolation::is_cut_off(shared, now_us);
+    worker.in_flight.note_check();
+    let is_cut_off = isolation::is_cut_off(shared, shared.clock.boot_us());
     let published = shared.published.load();
     if is_cut_off {
         let served =
@@ -70,16 +72,21 @@ pub(crate) fn check_running(worker: &Worker) -> Vec<Arc<KnownToken>> {
     worker.in_flight.check_expiry(&published.view, &shared.resolver.known, shared.clock.time().wall)
 }
 
-/// Runs [`check_running`] if it is overdue. When a paused process resumes, its sockets are served before its timers, and
-/// a WebSocket would relay the messages that were sent during the pause.
-pub(crate) fn check_after_pause(worker: &Worker) {
-    let since_us = worker.shared.clock.boot_us().saturating_sub(worker.in_flight.checked_us.load(Ordering::Relaxed));
-    if Duration::from_micros(since_us) > CHECK_INTERVAL * 2 {
-        check_running(worker);
-    }
-}
-
 impl WaitingRequest<'_> {
+    /// Whether everything that the first decision read is certainly still the same. It nearly always is.
+    pub(crate) fn is_unchanged(&self, worker: &Worker, record: &AccessRecord) -> bool {
+        let CurrentView { has_lease, snapshot, .. } = worker.current_view();
+        let holds = |Identity { credential, .. }: &Identity| {
+            // An issuer can report other claims for a token without any change of the view.
+            !credential.tokens().any(|known| known.is_introspected())
+                && !credential.has_ended(&snapshot.view, &worker.shared.resolver.known, worker.shared.clock.time().wall)
+        };
+        has_lease
+            && record.has_lease
+            && Arc::ptr_eq(&snapshot, &record.snapshot)
+            && self.access.identity.as_ref().is_none_or(holds)
+    }
+
     /// Decides the request again. Every wait between its authorization and its forwarding must end with this, or with
     /// a [`Recheck`] of its own.
     ///
@@ -100,7 +107,8 @@ impl WaitingRequest<'_> {
             Ok(())
         };
         let confirmed = unless_cancelled(self.access.guard.as_ref(), pin!(confirming)).await.and_then(|result| result);
-        if confirmed.is_err() && record.is_admitted() {
+        // A request stays admitted if an earlier attempt may have reached the upstream.
+        if confirmed.is_err() && record.is_admitted() && record.upstream.is_none() {
             record.withhold_admission(Stage::Authorize);
         }
         confirmed
@@ -117,24 +125,35 @@ impl<'r> Recheck<'r> {
     /// # Errors
     /// If it may not go on, or not yet: pass the error to [`Self::wait_out`].
     pub(crate) fn check(&self, record: &mut AccessRecord) -> Result<(), Unauthorized> {
-        let shared = &self.worker.shared;
-        let (current, now) = (self.worker.current_view(), shared.clock.time().wall);
-        let snapshot = Arc::clone(&current.snapshot);
-        let is_same_view = Arc::ptr_eq(&snapshot, &record.snapshot);
-        let credential = self.request.access.identity.as_ref().map(|identity| &identity.credential);
-        // An issuer can report other claims for a token without any change of the view.
-        let is_introspected = credential.is_some_and(|one| one.tokens().any(|known| known.is_introspected()));
-        if !(current.has_lease && record.has_lease && is_same_view) || is_introspected {
-            self.decide(record, current, now)?;
+        let Self { worker, facts, request: waiting, .. } = *self;
+        if waiting.is_unchanged(worker, record) {
+            return Ok(());
         }
-        // The upstream is told of this credential, so another valid one in the request does not replace it.
-        let Some(credential) = credential else { return Ok(()) };
-        let (compiled, resolved) = (&*snapshot.plan.compiled, &shared.resolver.known);
-        credential
-            .confirmed(&snapshot.view, (!is_same_view).then_some(compiled), resolved, now)
-            .ok_or(CREDENTIAL_ENDED)?;
+        let mut again = AccessRecord::new(worker.current_view(), None);
+        let (snapshot, now) = (Arc::clone(&again.snapshot), worker.shared.clock.time().wall);
+        let (view, compiled, resolved) = (&*snapshot.view, &*snapshot.plan.compiled, &worker.shared.resolver.known);
+        let identity = match &waiting.access.identity {
+            Some(first) => Some(first.confirmed(view, compiled, resolved, now).ok_or(CREDENTIAL_ENDED)?),
+            None => None,
+        };
+        let target = isolation::target_of(&facts.uri, waiting.host).ok_or(OUTDATED)?;
+        suspension::check_client(worker, facts, &again, &target, waiting.headers)?;
+        let presented = identity.as_ref().map_or(Presented::Nothing, Presented::Proven);
+        let request = AccessRequest { presented, ..facts.access_request(&target, waiting.headers) };
+        let route = target::find(compiled, &request).ok().and_then(|index| compiled.routes.get(index));
+        if route.is_some_and(|route| !can_stand_for(route, waiting.access.route, identity.as_ref())) {
+            return Err(OUTDATED.into());
+        }
+        let Access { route, .. } = authorize::permit(worker, facts, &mut again, &snapshot, request)?;
+        let has_new_masks = ActiveMasks::of(view, route, identity.as_ref(), &request).exceeds(record.masks);
+        let identities = waiting.access.identity.as_ref().zip(identity.as_ref());
+        if has_new_masks || identities.is_some_and(|(first, now)| misstates(first, now, waiting.access.route)) {
+            return Err(OUTDATED.into());
+        }
+        record.opt_outs.include(again.opt_outs);
         // One wait for each token at most: a new result can expire again before the next check.
-        let mut tokens = credential.tokens().skip(usize::from(self.checks));
+        let mut tokens =
+            identity.iter().flat_map(|identity| identity.credential.tokens()).skip(usize::from(self.checks));
         match tokens.find_map(|known| resolved.due(known, compiled, now)) {
             Some(pending) => Err(Unauthorized::Unresolved(Box::new(pending))),
             None => Ok(()),
@@ -164,22 +183,29 @@ impl<'r> Recheck<'r> {
             Unauthorized::Unread => Err(CREDENTIAL_ENDED),
         }
     }
+}
 
-    /// Repeats the first decision with the current view. The request keeps its route, limits and record.
-    fn decide(&self, record: &mut AccessRecord, current: CurrentView, now: Wall) -> Result<(), Unauthorized> {
-        let Self { worker, facts, request: WaitingRequest { headers, .. }, .. } = *self;
-        let snapshot = Arc::clone(&current.snapshot);
-        // A proof of possession must be recent when it arrives, not when a long upload ends, and is not a replay of
-        // itself. The caller checks the credential's expiry by the real time.
-        let arrived = Wall(now.0.saturating_sub(current.now_us.saturating_sub(record.began_us) / 1_000));
-        let proofs = Mutex::default();
-        let mut again = AccessRecord::new(current, None);
-        let target =
-            isolation::target_of(&facts.uri, headers).ok_or(Rejection::new(ProblemType::BadRequest, "host"))?;
-        suspension::check_client(worker, facts, &again, &target, headers)?;
-        let request = facts.access_request(&target, headers);
-        authorize::permit(worker, facts, &mut again, &snapshot, request, &proofs, || arrived)?;
-        record.opt_outs.include(again.opt_outs);
-        Ok(())
-    }
+/// Whether the decision of the route that matches now also holds for the route that the request was prepared for.
+fn can_stand_for(current: &CompiledRoute, first: &CompiledRoute, identity: Option<&Identity>) -> bool {
+    let is_identified = current.authenticate.is_open() || identity.is_some_and(|it| it.is_accepted_on(current));
+    let has_same_destination = current.destination() == first.destination();
+    let is_equivalent = if current.name == first.name {
+        let is_as_strict = current.authenticate.is_open() <= first.authenticate.is_open()
+            && current.policies.is_some() >= first.policies.is_some();
+        has_same_destination || is_as_strict
+    } else {
+        has_same_destination && first.has_guards_of(current)
+    };
+    is_identified && is_equivalent
+}
+
+/// Whether an upstream could be told of a role or an attribute that the caller no longer has.
+fn misstates(first: &Identity, now: &Identity, route: &CompiledRoute) -> bool {
+    let roles = now.roles();
+    let has_other_attributes = match (&first.caller, &now.caller) {
+        (Caller::Consumer(first), Caller::Consumer(now)) => first.attributes != now.attributes,
+        _ => false,
+    };
+    !first.roles().iter().all(|role| roles.contains(role))
+        || (has_other_attributes && route.headers().request.has_variables())
 }

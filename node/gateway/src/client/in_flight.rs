@@ -24,11 +24,15 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, Waker},
+    time::Duration,
 };
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
+
+/// The periodic check is overdue after this long. Less than the shortest fault that cuts a node off.
+const CHECK_OVERDUE: Duration = Duration::from_secs(3);
 
 /// Why a request was cancelled.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,8 +52,8 @@ pub(crate) struct RequestsInFlight {
     some_cancelled: AtomicBool,
     /// Notified when the last cancelled request leaves the list.
     gone: Notify,
-    /// The boot clock time of the last periodic check.
-    pub(crate) checked_us: AtomicU64,
+    /// When the periodic check last ran.
+    checked: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -158,6 +162,11 @@ impl RequestsInFlight {
         self.cancel(Cancellation::LeaseEnded, |place| !place.waits_for_tokens && !is_served(&place.route));
     }
 
+    /// Records that the periodic check runs.
+    pub(crate) fn note_check(&self) {
+        *self.checked.lock() = Some(Instant::now());
+    }
+
     /// Whether any cancelled request is still in the list.
     pub(crate) fn has_cancelled(&self) -> bool {
         self.some_cancelled.load(Ordering::SeqCst)
@@ -242,6 +251,16 @@ impl RevocationGuard {
             return None;
         }
         self.in_flight.list.lock().places.get(self.index)?.as_ref()?.cancellation
+    }
+
+    /// Yields while the periodic check is overdue. When a paused process resumes, its sockets are served before its
+    /// timers, and a stream would relay what was sent during the pause.
+    pub(crate) fn poll_checked(&self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.in_flight.checked.lock().is_none_or(|checked| checked.elapsed() < CHECK_OVERDUE) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// Records whether the request waits for tokens.

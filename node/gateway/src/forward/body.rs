@@ -317,6 +317,9 @@ impl HttpBody for UploadBody {
         if moving.guard.as_ref().and_then(RevocationGuard::cancellation).is_some() {
             return Poll::Ready(Some(Err(BodyError::Cancelled)));
         }
+        if !moving.upload.is_received() && moving.guard.as_ref().is_some_and(|it| it.poll_checked(cx).is_pending()) {
+            return Poll::Pending;
+        }
         let polled = match moving.buffer.pop(&moving.client.0.buffered_bytes) {
             Some(frame) => Poll::Ready(Some(Ok(frame))),
             None if moving.upload.is_received() => Poll::Ready(None),

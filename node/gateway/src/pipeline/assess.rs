@@ -2,10 +2,7 @@
 
 use crate::{
     action::routed::RoutedRequest,
-    admission::{
-        cost::{model::ModelMetering, note},
-        standing::WaitingRequest,
-    },
+    admission::cost::{model::ModelMetering, note},
     client::{client_body::ClientBody, in_flight::RevocationGuard},
     forward::UploadBody,
     message::media::{self, media_type},
@@ -58,7 +55,7 @@ async fn assess_body(
     let default = if costs.preset.is_some() { CHECKED_BYTES_MAX } else { CHECKED_BYTES_DEFAULT };
     let most = routed.access.route.body_bytes_max.unwrap_or(default).min(CHECKED_BYTES_MAX);
     let (body, bytes) = read(context, incoming, (routed.bytes_max, most), routed.access.guard.as_ref()).await?;
-    context.confirm(WaitingRequest { access: &routed.access, headers }).await?;
+    context.confirm(routed.waiting(headers)).await?;
     let format = match media_type(headers) {
         (media, is_utf_8) if media == "application/x-www-form-urlencoded" => {
             let is_translated = is_utf_8 && routed.access.route.translation() == Some(BodyForm::Json);

@@ -12,7 +12,7 @@ use crate::{
         proxy::{self, UpstreamRequest},
         routed::RoutedRequest,
     },
-    admission::{authorize::UNREADABLE, limit::LimitsPassed, standing::WaitingRequest},
+    admission::{authorize::UNREADABLE, limit::LimitsPassed},
     client::in_flight::unless_cancelled,
     forward::{
         self, UploadBody, UpstreamPool,
@@ -113,7 +113,7 @@ pub(super) async fn check(
     }
     service.admitted.increment(1);
     // The guard does not cover a route with `on_revoke: finish`, a changed policy, or a lease that expired meanwhile.
-    context.confirm(WaitingRequest { access: &routed.access, headers: &parts.headers }).await?;
+    context.confirm(routed.waiting(&parts.headers)).await?;
     if !settings.copy_headers.is_empty() {
         routed.copied = Some(Box::new(supplied));
     }
@@ -181,7 +181,7 @@ async fn ask(
         response_timeout,
         is_timeout_shortened: false,
         mirrored: None,
-        waiting: None,
+        routed: None,
     };
     let mut answer =
         proxy::forward(context, pool, &mut request, passed).await.map_err(|rejection| match rejection.problem {

@@ -159,7 +159,7 @@ impl Outgoing {
             response_timeout: deadline.map_or(most, |deadline| deadline.min(most)),
             is_timeout_shortened: deadline.is_some_and(|deadline| deadline < most),
             mirrored: self.mirrored,
-            waiting: routed.waiting_request(),
+            routed: Some(routed),
         }
     }
 }

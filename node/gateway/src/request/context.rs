@@ -114,12 +114,20 @@ impl RequestContext {
 
     /// See [`WaitingRequest::confirm`]. Boxed so that the futures of requests that do not wait stay small.
     pub(crate) async fn confirm(&mut self, waiting: WaitingRequest<'_>) -> Result<(), Rejection> {
+        if waiting.is_unchanged(&self.connection.worker, &self.record) {
+            return Ok(());
+        }
         Box::pin(waiting.confirm(&self.connection.worker, &self.facts, &mut self.record)).await
     }
 
     /// Why the request was cancelled, if it was.
     pub(crate) fn cancellation(&self) -> Option<Cancellation> {
         self.guard.as_ref()?.cancellation()
+    }
+
+    /// See [`RevocationGuard::poll_checked`].
+    pub(crate) fn poll_checked(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.guard.as_ref().map_or(Poll::Ready(()), |guard| guard.poll_checked(cx))
     }
 
     /// Ready when the request is cancelled.

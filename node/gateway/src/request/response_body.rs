@@ -59,7 +59,10 @@ impl ResponseBody {
     /// 0, poll for a frame instead.
     pub(crate) fn splice_into(&mut self, pipe: &mut SplicePipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
         let (Some(context), Some(upstream)) = (&mut self.context, self.content.untouched()) else { return 0 };
-        if context.cancellation().is_some() || context.record.body_metering().is_some() {
+        if context.cancellation().is_some()
+            || context.poll_checked(cx).is_pending()
+            || context.record.body_metering().is_some()
+        {
             return 0;
         }
         let bytes = upstream.splice_into(pipe, bytes_max, cx);
@@ -139,6 +142,10 @@ impl ResponseBody {
         let this = self;
         if let Some(cancellation) = this.context.as_ref().and_then(|context| context.cancellation()) {
             return this.cancel(cancellation);
+        }
+        // Not before the first frame, so that short responses read no clock.
+        if this.context.as_ref().is_some_and(|it| it.record.bytes_out > 0 && it.poll_checked(cx).is_pending()) {
+            return Poll::Pending;
         }
         let call = this.context.as_mut().and_then(|context| context.record.body_metering());
         let polled = this.content.poll_frame(cx, call);

@@ -10,11 +10,8 @@ mod stream;
 pub(crate) use stream::{StreamUpgrade, carry_stream};
 
 use crate::{
-    admission::{limit::MessageLimits, standing},
-    client::in_flight::Cancellation,
-    forward::UpgradedConnection,
-    request::context::RequestContext,
-    state::worker::Worker,
+    admission::limit::MessageLimits, client::in_flight::Cancellation, forward::UpgradedConnection,
+    request::context::RequestContext, state::worker::Worker,
 };
 use bytes::{Buf, Bytes};
 use h2::ext::Protocol;
@@ -110,7 +107,6 @@ impl Tunnel {
         mut client: &mut S,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
-        standing::check_after_pause(&self.context.connection.worker);
         if let Poll::Ready(cancellation) = self.context.poll_cancelled(cx) {
             self.context.record.reason = cancellation.rejection().reason;
             let code = match cancellation {
@@ -120,6 +116,7 @@ impl Tunnel {
             self.close_gracefully(client, code, cx);
             return Poll::Ready(());
         }
+        ready!(self.context.poll_checked(cx));
         let worker = &self.context.connection.worker;
         let limits = self.context.record.messages.as_deref_mut().map(|limits| (limits, &**worker));
         let came = poll_pass(&mut self.to_upstream, Pin::new(&mut client), Pin::new(&mut self.upstream), limits, cx);

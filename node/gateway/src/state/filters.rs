@@ -201,6 +201,11 @@ impl ActiveMasks {
         Self { bodies: all & rules.of_bodies(), all }
     }
 
+    /// Whether a mask applies here that does not in `other`.
+    pub(crate) const fn exceeds(self, other: Self) -> bool {
+        self.all & !other.all != 0
+    }
+
     /// Masks the headers or trailers of a response.
     pub(crate) fn cover_headers(self, route: &CompiledRoute, headers: &mut HeaderMap) {
         let Some(rules) = route.masks.as_ref().filter(|_| self.all != 0) else { return };

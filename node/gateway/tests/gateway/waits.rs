@@ -17,9 +17,10 @@ use machine::{Command, Name, Wall, command::Precondition, key::KeyId, revocation
 use std::sync::{Arc, Mutex, atomic::Ordering};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
+    net::{TcpListener, TcpStream},
     sync::Semaphore,
 };
+use tokio_util::task::AbortOnDropHandle;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Wait {
@@ -29,6 +30,7 @@ enum Wait {
     BodyForValidation,
     CacheFill,
     UpstreamQueue,
+    SecondAttempt,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -38,6 +40,8 @@ enum Loss {
     KeyExpired,
     ConsumerDisabled,
     RoleRemoved,
+    OtherRoleRemoved,
+    RouteReplaced,
     PasswordRevoked,
     OpaqueTokenRevokedHere,
     OpaqueTokenRevokedAtIssuer,
@@ -45,12 +49,14 @@ enum Loss {
     Lease,
 }
 
-const LOSSES: [(Loss, &str); 10] = [
+const LOSSES: [(Loss, &str); 12] = [
     (Loss::Nothing, "200"),
     (Loss::KeyRevoked, "401"),
     (Loss::KeyExpired, "401"),
     (Loss::ConsumerDisabled, "401"),
     (Loss::RoleRemoved, "403"),
+    (Loss::OtherRoleRemoved, "503"),
+    (Loss::RouteReplaced, "503"),
     (Loss::PasswordRevoked, "401"),
     (Loss::OpaqueTokenRevokedHere, "401"),
     (Loss::OpaqueTokenRevokedAtIssuer, "401"),
@@ -67,13 +73,14 @@ fn configuration(wait: Wait, url: &str, patience: &str) -> String {
         Wait::Tokens => ("", "limits: [shared]"),
         Wait::BodyForCost => ("", "limits: [own], cost: { reserve: n }"),
         Wait::BodyForValidation => ("", "validate: { body: any }"),
+        Wait::SecondAttempt => ("retries: 1", ""),
         Wait::CacheFill => ("", "cache: { ttl: 30s }"),
         Wait::UpstreamQueue => ("requests_max: 1, connect_timeout: 30s", ""),
     };
     format!(
         "defaults: {{ allowance_wait: {patience} }}
 upstreams: {{ u: {{ targets: ['{url}'], {upstream} }} }}
-consumers: {{ acme: {{ roles: [reader] }} }}
+consumers: {{ acme: {{ roles: [reader, billing] }} }}
 schemas: {{ any: {{ type: object }} }}
 limits: {{ shared: {{ quota: 1000/day, per: route }}, own: {{ quota: 1000/day, per: route, scope: node }} }}
 issuers: {{ opaque: {{ issuer: '{ISSUER}', introspection: {{ url: '{ISSUER}/introspect', client_id: gateway, client_secret: 'env:IDP' }} }} }}
@@ -111,6 +118,13 @@ async fn lose(cluster: &mut Cluster, loss: Loss, key: KeyId, issuer: &Issuer, le
             cluster.command(Command::SetConsumerEnabled { name, enabled: false, precondition }).await;
         }
         Loss::RoleRemoved => cluster.apply("consumers: { acme: {} }").await,
+        Loss::OtherRoleRemoved => cluster.apply("consumers: { acme: { roles: [reader] } }").await,
+        Loss::RouteReplaced => {
+            let routes = "routes:
+  r: { paths: [/moved], upstream: u }
+  rest: { paths: ['/{*rest}'], authenticate: [none], respond: { status: 404 } }";
+            cluster.apply(routes).await;
+        }
         Loss::OpaqueTokenRevokedHere => {
             pass_time();
             let what = Revoked::Token { issuer: ISSUER.into(), id: "good-1".into() };
@@ -146,6 +160,13 @@ async fn status(stream: &mut TcpStream) -> String {
     String::from_utf8_lossy(&line[9..]).into_owned()
 }
 
+/// Accepts a connection, and waits until a request has begun on it.
+async fn first_attempt(target: &TcpListener) -> TcpStream {
+    let (mut stream, _) = soon("a connection", target.accept()).await.unwrap();
+    soon("a request", stream.read_u8()).await.unwrap();
+    stream
+}
+
 /// The status of a request that loses its access while it waits, and whether the upstream got it.
 async fn outcome(wait: Wait, loss: Loss) -> (String, bool) {
     let (turns, arrived) = (Arc::new(Semaphore::new(0)), Arc::new(Mutex::new(Vec::new())));
@@ -167,7 +188,11 @@ async fn outcome(wait: Wait, loss: Loss) -> (String, bool) {
         ..settings()
     };
     let allowances = Arc::clone(&options.allowances);
-    let text = configuration(wait, &upstream.url(), if loss == Loss::Lease { "2s" } else { "10s" });
+    // The first target of a second attempt closes its connection without a response.
+    let dead = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url =
+        if wait == Wait::SecondAttempt { format!("http://{}", dead.local_addr().unwrap()) } else { upstream.url() };
+    let text = configuration(wait, &url, if loss == Loss::Lease { "2s" } else { "10s" });
     let mut cluster = Cluster::start_with(options, &text).await;
     let (header, key) = credential(&mut cluster, loss).await;
     // A request that is rejected for its length has its credential checked, and waits for nothing else.
@@ -187,6 +212,10 @@ async fn outcome(wait: Wait, loss: Loss) -> (String, bool) {
     let has_body = matches!(wait, Wait::BodyForCost | Wait::BodyForValidation);
     let mut held = begin(&cluster, &header, "held", has_body).await;
     until("the request", || cluster.gateway.status().in_flight > usize::from(is_behind_another)).await;
+    let first_attempt = match wait {
+        Wait::SecondAttempt => Some(first_attempt(&dead).await),
+        _ => None,
+    };
     // The only worker takes part in this, so it has run the request up to its wait.
     cluster.create_key("acme", None, &[]).await;
 
@@ -195,6 +224,12 @@ async fn outcome(wait: Wait, loss: Loss) -> (String, bool) {
     bank.follow(&cluster.state);
     let _refresher = bank.serve(allowances);
     turns.add_permits(1);
+    drop(first_attempt);
+    let address = upstream.address;
+    let _relay = AbortOnDropHandle::new(tokio::spawn(async move {
+        let (mut near, mut far) = (dead.accept().await?.0, TcpStream::connect(address).await?);
+        tokio::io::copy_bidirectional(&mut near, &mut far).await
+    }));
     if has_body {
         held.write_all(b"}").await.unwrap();
     }
@@ -238,4 +273,9 @@ async fn a_request_is_decided_again_after_another_has_filled_the_cache() {
 #[tokio::test]
 async fn a_request_is_decided_again_after_the_upstreams_queue() {
     assert_decided_again(Wait::UpstreamQueue).await;
+}
+
+#[tokio::test]
+async fn a_request_is_decided_again_before_its_second_attempt() {
+    assert_decided_again(Wait::SecondAttempt).await;
 }

@@ -74,6 +74,8 @@ const REASONS: &[(&str, &str, &str)] = &[
     ("the route has no cache", "An internal error: the route has no cache.", "Report it as a bug."),
     ("the route has no answer of its own", "An internal error: the route has neither an upstream nor a response.",
         "Report it as a bug."),
+    ("changed-while-waiting", "The request's route, or its caller's roles or attributes, changed while it waited.",
+        "Send the request again."),
     ("no-lease", "The node has lost contact with a majority.",
         "Run quoratectl cluster status, and restore the majority."),
     ("lease-ended", "The node lost contact with a majority while the request was in flight, so it could have missed a revocation.",

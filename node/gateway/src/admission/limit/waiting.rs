@@ -22,7 +22,7 @@ use crate::{
 };
 use access::problem::Rejection;
 use allowances::{TokenResult, outage::LocalDenial};
-use http::HeaderMap;
+use http::{HeaderMap, header::HOST};
 use smallvec::SmallVec;
 use std::{pin::pin, time::Duration};
 use tokio::time::Instant;
@@ -50,7 +50,7 @@ pub(crate) async fn wait(
     parts: &[SlotCharge],
 ) -> Result<ObtainedTokens, Rejection> {
     let (shared, limits, guard) = (&worker.shared, access.limits, access.guard.as_ref());
-    let mut recheck = Recheck::new(worker, facts, WaitingRequest { access, headers });
+    let mut recheck = Recheck::new(worker, facts, WaitingRequest { access, host: headers.get(HOST), headers });
     let (began_us, until) = (shared.clock.boot_us(), deadline(shared, limits.wait));
     let waiting = async {
         loop {
