@@ -6,9 +6,11 @@ use super::{HistoryFilter, ResourceId, ResourceVersion, Timeline, VersionChange,
 use std::{cell::LazyCell, collections::BTreeMap};
 
 /// What later revisions did to a resource that now looks as a revision left it.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct LaterChanges {
-    /// The revision that made the same change again after it had been undone, unless that one is rolled back too.
+    /// The later revisions that changed the resource, newest first.
+    pub(super) changed_in: Vec<u64>,
+    /// The newest of them that is not rolled back. The resource is as that revision decided.
     pub(super) repeated_in: Option<u64>,
     /// The last revision that deleted the resource while it was a disabled consumer.
     pub(super) deleted_disabled_in: Option<u64>,
@@ -16,13 +18,12 @@ pub(super) struct LaterChanges {
 
 /// The walk through one resource's versions, from the newest back.
 struct VersionWalk<'c> {
-    change: &'c VersionChange,
+    id: &'c ResourceId,
     /// The revisions from this one on are rolled back, or are those rollbacks.
     cancelled_from: u64,
-    /// The newest later revision that still counts.
-    writer: Option<u64>,
-    was_undone: bool,
-    deleted_disabled_in: Option<u64>,
+    /// Whether the revision created the resource, and it has existed ever since. Edits do not repeat a creation.
+    is_first_creation: bool,
+    found: LaterChanges,
 }
 
 impl Timeline<'_> {
@@ -47,40 +48,37 @@ impl Timeline<'_> {
                 }
             }
         }
-        let result = |change: &VersionChange| walks.get(&change.id).map(VersionWalk::result).unwrap_or_default();
+        let mut result = |change: &VersionChange| walks.remove(&change.id).map(VersionWalk::result).unwrap_or_default();
         changes.iter().map(|change| (*change, result(change))).collect()
     }
 }
 
 impl<'c> VersionWalk<'c> {
-    const fn new(change: &'c VersionChange) -> Self {
-        Self { change, cancelled_from: u64::MAX, writer: None, was_undone: false, deleted_disabled_in: None }
+    fn new(change: &'c VersionChange) -> Self {
+        let is_first_creation = change.before.value.is_none();
+        Self { id: &change.id, cancelled_from: u64::MAX, is_first_creation, found: LaterChanges::default() }
     }
 
     /// Takes the next older revision that touched the resource. `undone` is the revision that it rolled back.
     fn step(&mut self, later: u64, undone: Option<u64>, before: &ResourceVersion, after: &ResourceVersion) {
-        let VersionChange { id, before: original, after: changed } = self.change;
         // Enabling and disabling are no part of what a rollback writes.
-        if before.is_like(after, id) {
+        if before.is_like(after, self.id) {
             return;
         }
         if before.is_disabled() && after.value.is_none() {
-            self.deleted_disabled_in.get_or_insert(later);
+            self.found.deleted_disabled_in.get_or_insert(later);
         }
-        self.was_undone =
-            self.was_undone || (changed.value.is_none() && after.value.is_some()) || after.is_like(original, id);
-        if self.writer.is_none() && later < self.cancelled_from {
+        self.found.changed_in.push(later);
+        self.is_first_creation &= after.value.is_some();
+        if self.found.repeated_in.is_none() && later < self.cancelled_from {
             match undone {
                 Some(undone) => self.cancelled_from = undone,
-                None => self.writer = Some(later),
+                None => self.found.repeated_in = Some(later),
             }
         }
     }
 
-    fn result(&self) -> LaterChanges {
-        LaterChanges {
-            repeated_in: self.writer.filter(|_| self.was_undone),
-            deleted_disabled_in: self.deleted_disabled_in,
-        }
+    fn result(self) -> LaterChanges {
+        LaterChanges { repeated_in: self.found.repeated_in.filter(|_| !self.is_first_creation), ..self.found }
     }
 }

@@ -16,6 +16,9 @@ use crate::{
 use machine::{Name, owner::API, resource::Kind};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Maximum later revisions that one warning names.
+const NAMED_REVISIONS_MAX: usize = 8;
+
 /// What the planner needs to undo a revision.
 #[derive(Debug)]
 pub struct RollbackDraft {
@@ -59,8 +62,9 @@ impl Timeline<'_> {
     /// an owner.
     ///
     /// Resources are compared by content and owner, not by revision. So several revisions can be undone from the newest
-    /// backwards, and a rollback that is repeated changes nothing. A change that was undone and then made again belongs
-    /// to the later revision. `undone_by` gives the revision that a revision rolled back, if it is a rollback.
+    /// backwards, and a rollback that is repeated changes nothing. A change that was undone, even in part, and then
+    /// made again belongs to the later revision. Any other later change of a resource gets a warning. `undone_by` gives
+    /// the revision that a revision rolled back, if it is a rollback.
     ///
     /// # Errors
     /// [`RollbackError`].
@@ -72,15 +76,19 @@ impl Timeline<'_> {
     ) -> Result<RollbackDraft, RollbackError> {
         let changes = self.revision(revision, 0, usize::MAX).map_err(RollbackError::Unknown)?.changes;
         let (mut pending, mut disabled, mut repeated) = (Vec::new(), Vec::new(), Vec::new());
+        let mut overridden = Vec::new();
         for (change, later) in self.later_changes(revision, self.still_in_force(revision, &changes, acting)?, undone_by)
         {
-            let LaterChanges { repeated_in, deleted_disabled_in } = later;
+            let LaterChanges { changed_in, repeated_in, deleted_disabled_in } = later;
             // A file creates consumers enabled, which would admit their certificates and tokens again.
             let deleted_in = deleted_disabled_in.or(change.before.is_disabled().then_some(revision));
             match (deleted_in.filter(|_| change.after.value.is_none()), repeated_in) {
                 (Some(deleted_in), _) => disabled.push(stays_deleted(revision, deleted_in, &change.id)),
                 (None, Some(later)) => repeated.push(changed_again(revision, later, &change.id)),
-                (None, None) => pending.push(change),
+                (None, None) => {
+                    overridden.extend(changed_since(&changed_in).map(|message| place(revision, &change.id, message)));
+                    pending.push(change);
+                }
             }
         }
         if !repeated.is_empty() {
@@ -105,6 +113,7 @@ impl Timeline<'_> {
             resources.insert(id.clone(), resource);
         }
         warnings.extend(self.newer_secrets(revision, &resources));
+        warnings.extend(overridden);
         let removal = if created.is_empty() { Removal::Nothing } else { Removal::These(created) };
         Ok(RollbackDraft { file: ResourceFile::of(file_name(revision), resources, owners), removal, warnings })
     }
@@ -241,6 +250,18 @@ fn stays_deleted(revision: u64, deleted_in: u64, id: &ResourceId) -> Diagnostic 
 
 fn changed_again(revision: u64, later: u64, id: &ResourceId) -> Diagnostic {
     place(revision, id, format!("was changed again in revision {later}"))
+}
+
+/// Names the later revisions, newest first, whose result the rollback replaces. One may have taken access away on purpose.
+fn changed_since(later: &[u64]) -> Option<String> {
+    let named: Vec<_> = later.iter().take(NAMED_REVISIONS_MAX).map(u64::to_string).collect();
+    let more = if later.len() > named.len() { " and earlier ones" } else { "" };
+    (!later.is_empty()).then(|| {
+        format!(
+            "was also changed in revisions {}{more}: check that the rollback gives back nothing that they took away",
+            named.join(", ")
+        )
+    })
 }
 
 /// The client certificates that identify a consumer again. They may have been removed to lock their holder out.

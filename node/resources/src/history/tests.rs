@@ -275,12 +275,14 @@ fn an_earlier_rollback_does_not_restore_a_consumer_that_was_disabled_since() {
 #[test]
 fn a_change_that_was_undone_and_made_again_belongs_to_the_later_revision() {
     let (staff, reader) = ("consumers: { acme: { roles: [staff] } }", "consumers: { acme: { roles: [reader] } }");
+    let none = "consumers: { acme: {} }";
     let forbid = "policies: { stop: 'forbid(principal, action, resource);' }";
     // The first file is the start, the second is the revision, and the last has the same result as the second.
     for files in [
         [staff, reader, staff, reader].as_slice(),
         &[staff, "{}", staff, reader, "{}"],
         &[staff, "{}", reader, "{}"],
+        &["consumers: { acme: { roles: [staff, reader] } }", none, staff, none],
         &["{}", forbid, "{}", forbid],
     ] {
         let mut cluster = TestCluster::new();
@@ -302,4 +304,16 @@ fn a_rollback_that_is_repeated_after_an_earlier_one_is_rejected() {
     cluster.roll_back(lowered).unwrap();
     cluster.roll_back(raised).unwrap();
     assert!(matches!(cluster.roll_back(lowered), Err(RollbackError::Changed(_))));
+}
+
+#[test]
+fn a_rollback_that_is_repeated_after_its_own_rollback_names_the_later_revisions() {
+    let mut cluster = TestCluster::new();
+    let [_, removed] = ["[staff]", "[]"]
+        .map(|roles| cluster.apply(&format!("consumers: {{ acme: {{ roles: {roles} }} }}"), None, &Removal::Nothing));
+    assert_eq!(cluster.roll_back(removed).unwrap(), [""; 0]);
+    assert_eq!(cluster.roll_back(removed + 1).unwrap(), [""; 0]);
+    let warnings = cluster.roll_back(removed).unwrap();
+    let expected = format!("consumers.acme: was also changed in revisions {}, {}:", removed + 2, removed + 1);
+    assert!(matches!(warnings.as_slice(), [warning] if warning.contains(&expected)), "{warnings:?}");
 }
