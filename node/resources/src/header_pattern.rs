@@ -25,6 +25,16 @@ pub fn covers(listed: &str, name: &HeaderName) -> bool {
         && is_within_reach(prefix, name)
 }
 
+/// Like [`covers`], for a request rule's `remove`. An entry such as `X_User` guards against that spelling, so it leaves
+/// the real `X-User` alone.
+pub(crate) fn removes(listed: &str, name: &HeaderName) -> bool {
+    let is_hyphenated = |text: &[u8]| text.iter().all(|byte| *byte == b'-' || !byte.is_ascii_punctuation());
+    covers(listed, name) && {
+        let written = prefix(listed).unwrap_or(listed).as_bytes();
+        is_hyphenated(written) || !name.as_str().as_bytes().get(..written.len()).is_some_and(is_hyphenated)
+    }
+}
+
 /// Whether `name` differs from `listed` at most in its punctuation.
 #[inline]
 #[must_use]
@@ -41,6 +51,23 @@ fn is_within_reach(listed: &str, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::document::{HeaderAction, HeaderChanges};
+
+    #[test]
+    fn a_rule_that_removes_another_spelling_keeps_the_one_with_hyphens() {
+        for (listed, removed, kept) in [
+            ("x-a-b", vec!["x_a_b", "x-a.b"], vec!["x-a"]),
+            ("x_a_b", vec!["x.a.b", "x-a_b"], vec!["x-a-b"]),
+            ("x-a.b", vec!["x_a_b"], vec!["x-a-b"]),
+            ("x-a-*", vec!["x-a-b", "x_a_b"], vec!["x-ab"]),
+            ("x_*", vec!["x_a", "x.a-b"], vec!["x-a", "x-a_b"]),
+        ] {
+            let rules = HeaderChanges(vec![(listed.parse().unwrap(), HeaderAction::Remove)]);
+            for name in removed.iter().chain(&kept) {
+                assert_eq!(rules.displaces(&name.parse().unwrap()), removed.contains(name), "{listed} {name}");
+            }
+        }
+    }
 
     #[test]
     fn an_entry_covers_spellings_and_prefixes_but_no_reserved_header() {

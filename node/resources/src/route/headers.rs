@@ -117,7 +117,7 @@ impl HeaderChanges {
     /// header, or by a pattern.
     pub fn displaces(&self, name: &HeaderName) -> bool {
         self.0.iter().any(|(listed, action)| match action {
-            HeaderAction::Remove => header_pattern::covers(listed.as_str(), name) && listed != name,
+            HeaderAction::Remove => header_pattern::removes(listed.as_str(), name) && listed != name,
             HeaderAction::Set(_) | HeaderAction::SetIfAbsent(_) => {
                 header_pattern::is_spelling(listed.as_str(), name) && listed != name
             }
