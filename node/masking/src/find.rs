@@ -289,7 +289,11 @@ mod tests {
     #[test]
     fn groups_may_be_separated_by_any_space_or_dash() {
         let gaps = ["\u{a0}", "\u{202f}", "\u{2009}", "\u{3000}", "\u{2011}", "\u{2013}", "\u{2212}", "\u{200b}", "-"];
-        for gap in gaps.into_iter().chain(["  ", " \u{2013} ", "%C2%A0", "%E2%80%AF", r"\u00a0", r"\u202F"]) {
+        let references =
+            ["&nbsp;", "&#160;", "&#xA0;", "&#X00a0;", "&thinsp;", "&#8239;", "&#32;", "&ThinSpace;&ndash;&ThinSpace;"];
+        for gap in
+            gaps.into_iter().chain(references).chain(["  ", " \u{2013} ", "%C2%A0", "%E2%80%AF", r"\u00a0", r"\u202F"])
+        {
             for (kind, value) in
                 [(ValueKind::Iban, "GB82 WEST 1234 5698 7654 32"), (ValueKind::Card, "5500 0000 0000 0004")]
             {
@@ -300,6 +304,9 @@ mod tests {
                     assert_eq!(unfinished_from(&[kind], &format!("to: {}", &value[..cut])), 4, "{value} at {cut}");
                 }
             }
+        }
+        for other in ["&", "&amp;", "&#65;", "&#10;", "&#;", "&#xD800;", "&#000000160;", "&nbsp;&nbsp;&nbsp;&nbsp;"] {
+            assert_eq!(found(ValueKind::Card, &"5500 0000 0000 0004".replace(' ', other)), [""; 0], "{other}");
         }
         assert_eq!(found(ValueKind::Iban, "GB82 WEST 1234\r\n5698 7654 32").len(), 1);
         assert_eq!(found(ValueKind::Card, "5500\n0000\n0000\n0004 5500    0000 0000 0004"), [""; 0]);

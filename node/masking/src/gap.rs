@@ -1,12 +1,14 @@
-//! What separates the groups of a number. Typeset text has no-break spaces and dashes there, a query has `+`, and JSON
-//! within a string has escapes such as `\u00a0`.
+//! What separates the groups of a number. Typeset text has no-break spaces and dashes there, a query has `+`, JSON
+//! within a string has escapes such as `\u00a0`, and HTML has character references such as `&nbsp;`.
 
 /// Maximum separators between two groups, as in `4111 - 1111`.
 const SEPARATORS_MAX: usize = 3;
-/// The length of `\u00a0`. No separator is longer.
+/// The length of `\u00a0`.
 pub(crate) const ESCAPE_BYTES: usize = 6;
+/// Maximum length of a character reference, with its `&` and `;`. No separator is longer.
+const REFERENCE_BYTES_MAX: usize = 11;
 /// Maximum length of a gap.
-pub(crate) const GAP_BYTES_MAX: usize = SEPARATORS_MAX * ESCAPE_BYTES;
+pub(crate) const GAP_BYTES_MAX: usize = SEPARATORS_MAX * REFERENCE_BYTES_MAX;
 
 /// The offset after the separators at `at`, which is `at` if there are none. Tabs and line breaks count only if `wraps`:
 /// they also separate unrelated numbers, and a card number has only one check digit.
@@ -29,16 +31,19 @@ pub(crate) fn follows_escape(bytes: &[u8], at: usize) -> bool {
     })
 }
 
-/// Whether more text can turn the end of a text into an escape.
+/// Whether more text can turn the end of a text into an escape or a character reference.
 pub(crate) fn begins_escape(end: &[u8]) -> bool {
     match end {
         [b'\\'] => true,
         [b'\\', b'u', digits @ ..] => end.len() < ESCAPE_BYTES && digits.iter().all(u8::is_ascii_hexdigit),
+        [b'&', name @ ..] => {
+            end.len() < REFERENCE_BYTES_MAX && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'#')
+        }
         _ => false,
     }
 }
 
-/// The first character or escape, and its length.
+/// The first character, escape or character reference, and its length.
 fn first_char(bytes: &[u8]) -> Option<(char, usize)> {
     match bytes {
         [b'\\', b'n' | b'r' | b't', ..] => Some(('\n', 2)),
@@ -47,11 +52,28 @@ fn first_char(bytes: &[u8]) -> Option<(char, usize)> {
             hex::decode_to_slice(rest.get(..4)?, &mut unit).ok()?;
             Some((char::from_u32(u16::from_be_bytes(unit).into())?, ESCAPE_BYTES))
         }
+        [b'&', rest @ ..] => {
+            let length = rest.iter().take(REFERENCE_BYTES_MAX - 1).position(|byte| *byte == b';')?;
+            Some((referenced(rest.get(..length)?)?, length + 2))
+        }
         [byte, ..] if byte.is_ascii() => Some((char::from(*byte), 1)),
         _ => {
             let letter = bytes.get(..4).unwrap_or(bytes).utf8_chunks().next()?.valid().chars().next()?;
             Some((letter, letter.len_utf8()))
         }
+    }
+}
+
+/// The character for the text between `&` and `;`. Only separators are known by name, and all count as a space.
+fn referenced(name: &[u8]) -> Option<char> {
+    let number = |digits, radix| char::from_u32(u32::from_str_radix(str::from_utf8(digits).ok()?, radix).ok()?);
+    match name {
+        [b'#', b'x' | b'X', digits @ ..] => number(digits, 16),
+        [b'#', digits @ ..] => number(digits, 10),
+        b"nbsp" | b"ensp" | b"emsp" | b"emsp13" | b"emsp14" | b"numsp" | b"puncsp" | b"thinsp" | b"ThinSpace"
+        | b"hairsp" | b"hyphen" | b"dash" | b"ndash" | b"mdash" | b"horbar" | b"minus" | b"plus" | b"shy" | b"zwnj"
+        | b"zwj" | b"lrm" | b"rlm" | b"NoBreak" => Some(' '),
+        _ => None,
     }
 }
 
