@@ -13,7 +13,9 @@ use costs::Quantity;
 use http::{HeaderName, Method};
 use machine::{Name, resource::Kind};
 
-const FORWARDED_FOR: &str = "x-forwarded-for";
+/// The headers that the gateway sets, besides `X-Quorate-*`. `X-Forwarded-Host`, `-Proto` and `-Prefix` are left out: from
+/// a trusted proxy they pass unchanged and are fit to count by, and a resource file does not say whether there is one.
+const OF_GATEWAY: [&str; 3] = ["x-forwarded-for", "x-request-id", "traceparent"];
 
 impl ResourceSet {
     pub(super) fn check_supplied_headers(&self, findings: &mut Findings) {
@@ -137,7 +139,7 @@ fn supplied(header: &HeaderName, route: &Route, rules: &HeaderChanges) -> Option
         "a header rule"
     } else if route.forward_auth.as_ref().is_some_and(|service| service.supplies(header)) {
         "`copy_headers`"
-    } else if header.as_str().starts_with("x-quorate-") || header == FORWARDED_FOR {
+    } else if header.as_str().starts_with("x-quorate-") || OF_GATEWAY.contains(&header.as_str()) {
         "the gateway"
     } else {
         return None;

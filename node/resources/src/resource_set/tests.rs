@@ -58,7 +58,15 @@ fn an_option_that_reads_a_supplied_header_gets_a_warning() {
             assert_eq!(warns(&[&file], TEXT), is_warned, "{file}");
         }
     }
-    assert!(warns(&[&route("limits: [l]"), &limit.replace("X-User", "X-Quorate-Consumer")], TEXT));
+    for (header, is_warned) in [
+        ("X-Quorate-Consumer", true),
+        ("X-Forwarded-For", true),
+        ("X-Request-Id", true),
+        ("Traceparent", true),
+        ("X-Forwarded-Host", false),
+    ] {
+        assert_eq!(warns(&[&route("limits: [l]"), &limit.replace("X-User", header)], TEXT), is_warned, "{header}");
+    }
 }
 
 #[test]
