@@ -15,7 +15,7 @@ pub use request::ModelRequest;
 pub use usage_event::{UsageEventFilter, UsageRequest};
 
 use crate::{Decimal, PriceTable, ResponseScanner};
-use models::NamedModels;
+use models::{ModelRole, NamedModels};
 
 /// Bytes of text per token, for estimates. English has about four, and most other text fewer.
 const BYTES_PER_TOKEN: u64 = 3;
@@ -35,7 +35,7 @@ pub enum Preset {
 #[derive(Clone, Debug)]
 pub struct ModelCall {
     preset: Preset,
-    /// Whether the request runs no model, but reads or deletes what an earlier call has paid for.
+    /// Whether the request runs no model, but reads, stops or deletes what an earlier call has paid for.
     is_free: bool,
     models: NamedModels,
     /// The estimated input tokens.
@@ -151,15 +151,15 @@ impl ModelCall {
         let mut cost = Decimal::default();
         for (tokens, model) in self.preset.reported_tools(response.values()) {
             let prices = table.and_then(|table| match model {
-                Some(model) => self.models.of_further(table, model),
-                None => self.models.of_helpers(table),
+                Some(model) => self.models.of_further(table, model, Some(ModelRole::Helper)),
+                None => self.models.of_image_tool(table),
             });
             cost = cost.plus(tokens.priced(prices.as_ref().map(|prices| prices.as_slice())));
         }
         let Some(table) = table else { return cost.plus(tokens.priced(None)).rounded_up() };
         for step in Preset::reported_steps(response.values()) {
             let prices = match step.model {
-                Some(model) if step.is_further => self.models.of_further(table, model),
+                Some(model) if step.is_further => self.models.of_further(table, model, step.role),
                 None if step.is_further => self.models.highest(table),
                 model => self.models.of_serving(table, model.or(self.models.in_body.as_deref())),
             };

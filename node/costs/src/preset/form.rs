@@ -68,7 +68,7 @@ impl<'b> UploadPart<'b> {
             match header.to_ascii_lowercase().as_str() {
                 "content-disposition" if name.is_some() => return None,
                 "content-disposition" => {
-                    name = Some(parameter(value, "name")?.to_owned());
+                    name = Some(field_name(value)?);
                     is_text &= !value.to_ascii_lowercase().contains("filename");
                 }
                 "content-transfer-encoding" => is_text &= ["binary", "8bit", "7bit"].into_iter().any(value_is),
@@ -83,11 +83,36 @@ impl<'b> UploadPart<'b> {
     }
 }
 
+/// The name in a `Content-Disposition`. A quoted file name may contain `; name=`, which a parser that ignores quotes takes
+/// for the field's name. That is accepted only if neither reading can be a model.
+fn field_name(header: &str) -> Option<String> {
+    let (mut is_quoted, mut is_escaped, mut other_reading) = (false, false, None);
+    let mut masked = String::with_capacity(header.len());
+    for (at, letter) in header.char_indices() {
+        let is_hidden = is_quoted && letter == ';';
+        if is_hidden && other_reading.is_none() {
+            let rest = header.get(at + 1..)?;
+            other_reading = is_called(rest.split([';', '=']).next()?, "name").then_some(rest);
+        }
+        // `parameter` rejects a value with a quote in it.
+        masked.push(if is_hidden { '"' } else { letter });
+        is_quoted ^= letter == '"' && !is_escaped;
+        is_escaped = is_quoted && letter == '\\' && !is_escaped;
+    }
+    let name = parameter(&masked, "name")?;
+    let may_be_model = |text: &str| text.to_ascii_lowercase().contains("model") || text.contains(['\\', '%', '*', '?']);
+    (!other_reading.is_some_and(|other| may_be_model(other) || may_be_model(name))).then(|| name.to_owned())
+}
+
+/// Whether a parameter has this name, in the plain or the extended form.
+fn is_called(name: &str, wanted: &str) -> bool {
+    name.split('*').next().is_some_and(|name| name.trim().eq_ignore_ascii_case(wanted))
+}
+
 /// The value of a header's parameter. `None` if it is missing, repeated, escaped or in the extended form of RFC 8187.
 fn parameter<'h>(header: &'h str, wanted: &str) -> Option<&'h str> {
     let pairs = header.split(';').filter_map(|pair| pair.split_once('='));
-    let is_wanted = |name: &str| name.split('*').next().is_some_and(|name| name.trim().eq_ignore_ascii_case(wanted));
-    let (name, value) = only(pairs.filter(|(name, _)| is_wanted(name)))?;
+    let (name, value) = only(pairs.filter(|(name, _)| is_called(name, wanted)))?;
     let value = value.trim();
     let value = value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value);
     let is_plain = !name.contains('*') && !value.contains(['"', '\\', '%']) && value.trim() == value;

@@ -30,6 +30,8 @@ pub(super) struct NamedModels {
     pub(super) in_path: Option<String>,
     /// An empty name stands for a model that the provider chooses. Only `"*"` gives it a price.
     further: Vec<(String, ModelRole)>,
+    /// Whether each image tool names its model. `None` if the request has no such tool.
+    names_image_model: Option<bool>,
 }
 
 impl NamedModels {
@@ -50,7 +52,13 @@ impl NamedModels {
     /// Adds the further models of a body. Every repetition and spelling of a member counts, because parsers differ.
     pub(super) fn find_further(&mut self, preset: Preset, body: JsonSpan<'_>) -> Result<(), String> {
         for (name, value) in body.members() {
+            if name == "tools" && value.items().any(is_image_tool) {
+                self.names_image_model.get_or_insert(true);
+            }
             match plain(&name).as_str() {
+                "agent" if preset == Preset::Gemini && value.text != b"null" => {
+                    self.add(&value.string().ok_or("agent must be a string")?, ModelRole::Substitute)?;
+                }
                 // `"fallbacks": "default"` leaves the choice to the provider.
                 "fallbacks" if value.raw_string().is_some() => self.add("", ModelRole::Substitute)?,
                 "fallbacks" | "models" => {
@@ -91,6 +99,12 @@ impl NamedModels {
     ) -> Result<(), String> {
         let Some(levels) = levels.checked_sub(1) else { return Ok(()) };
         value.items().try_for_each(|item| self.search(preset, item, role, levels))?;
+        if role == Some(ModelRole::Helper) && is_image_tool(value) {
+            let mut models = value.members().filter(|(name, _)| name == "model").peekable();
+            if models.peek().is_none() || models.any(|(_, model)| model.text == b"null") {
+                self.names_image_model = Some(false);
+            }
+        }
         for (name, member) in value.members() {
             match (plain(&name).as_str(), role) {
                 ("model" | "modelname", Some(role)) if member.text != b"null" => {
@@ -106,36 +120,51 @@ impl NamedModels {
 
     /// The highest prices of all models, or `None` if one has no price.
     pub(super) fn highest(&self, table: &PriceTable) -> Option<ModelPrices> {
-        self.further.iter().try_fold(self.own(table)?, |so_far, (name, _)| Some(higher(so_far, listed(table, name)?)))
+        self.raised(self.own(table)?, table, |_, _| true)
     }
 
     /// The prices of tokens that the request's model or a substitute has used. `reported` is the model that the response
-    /// names, which can be a dated version of a requested one. If it matches none, the highest prices apply.
+    /// names. Only the request's own model is recognized in it: any substitute may be an alias of the reported model, so
+    /// a cheap one that matches proves nothing.
     pub(super) fn of_serving(&self, table: &PriceTable, reported: Option<&str>) -> Option<ModelPrices> {
-        let substitutes = self.further.iter().filter(|(_, role)| *role == ModelRole::Substitute);
-        let mut substitutes = substitutes.map(|(name, _)| name.as_str());
         // A path names a deployment, which the response does not.
-        let reported = reported.filter(|_| self.in_path.is_none());
-        let all = self.in_body.as_deref().into_iter().chain(substitutes.clone());
-        match reported.and_then(|reported| closest(all, reported)) {
-            Some(name) => listed(table, name),
-            None => substitutes.try_fold(self.own(table)?, |so_far, name| Some(higher(so_far, listed(table, name)?))),
+        let own = self.in_body.as_deref().filter(|_| self.in_path.is_none());
+        let served = own.filter(|own| reported.is_some_and(|name| name == *own || undated(name) == *own));
+        let may_have_served = |name: &str| served.is_none_or(|own| family(name) == family(own));
+        self.raised(self.own(table)?, table, |name, role| role == ModelRole::Substitute && may_have_served(name))
+    }
+
+    /// The prices of a step that the response attributes to a further model, in this role if that is known. A stored
+    /// conversation can run a model that the request does not name.
+    pub(super) fn of_further(
+        &self,
+        table: &PriceTable,
+        reported: &str,
+        role: Option<ModelRole>,
+    ) -> Option<ModelPrices> {
+        let of_reported = [reported, undated(reported)].into_iter().filter_map(|name| listed(table, name));
+        let least = of_reported.reduce(higher).or_else(|| self.own(table))?;
+        self.raised(least, table, |_, of| role.is_none_or(|role| role == of))
+    }
+
+    /// The prices of the image tool, whose model the response does not name. The provider chooses it unless the tool does.
+    pub(super) fn of_image_tool(&self, table: &PriceTable) -> Option<ModelPrices> {
+        if self.names_image_model == Some(true) {
+            return self.raised(ModelPrices::default(), table, |_, role| role == ModelRole::Helper);
         }
+        self.of_further(table, "", Some(ModelRole::Helper))
     }
 
-    /// The prices of a step that the response attributes to a further model. A stored conversation can run a model that
-    /// the request does not name.
-    pub(super) fn of_further(&self, table: &PriceTable, reported: &str) -> Option<ModelPrices> {
-        let named = closest(self.further.iter().map(|(name, _)| name.as_str()), reported);
-        let prices = [named.and_then(|name| listed(table, name)), listed(table, reported)];
-        prices.into_iter().flatten().reduce(higher).or_else(|| self.highest(table))
-    }
-
-    /// The prices of a tool whose model the response does not name: the highest of the request's helpers. Without any,
-    /// the provider has chosen the model.
-    pub(super) fn of_helpers(&self, table: &PriceTable) -> Option<ModelPrices> {
-        let helpers = self.further.iter().filter(|(_, role)| *role == ModelRole::Helper);
-        helpers.filter_map(|(name, _)| listed(table, name)).reduce(higher).or_else(|| self.of_further(table, ""))
+    /// Raises `least` to the prices of the further models that count. INVARIANT: further models enter a price only here,
+    /// so naming one more never lowers it.
+    fn raised(
+        &self,
+        least: ModelPrices,
+        table: &PriceTable,
+        counts: impl Fn(&str, ModelRole) -> bool,
+    ) -> Option<ModelPrices> {
+        let mut counted = self.further.iter().filter(|(name, role)| counts(name, *role));
+        counted.try_fold(least, |so_far, (name, _)| Some(higher(so_far, listed(table, name)?)))
     }
 
     /// If path and body name different models, the upstream may use either, so the higher prices apply.
@@ -147,9 +176,24 @@ impl NamedModels {
     }
 }
 
-/// The longest of the names with which `reported` begins.
-fn closest<'n>(names: impl Iterator<Item = &'n str>, reported: &str) -> Option<&'n str> {
-    names.filter(|name| !name.is_empty() && reported.starts_with(name)).max_by_key(|name| name.len())
+/// A model's name without a final date, such as `-2025-10-06`, `-20251006`, `@20251006` or `-1006`.
+fn undated(model: &str) -> &str {
+    let without = |shape: &str| {
+        let (name, date) = model.split_at_checked(model.len().checked_sub(shape.len())?)?;
+        let digits_as_zeros = date.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
+        digits_as_zeros.eq(shape.bytes()).then_some(name)
+    };
+    ["-0000-00-00", "-00000000", "@00000000", "-0000"].into_iter().find_map(without).unwrap_or(model)
+}
+
+/// A model's name without what a response may add or omit: a date, and a variant such as `:online`.
+fn family(model: &str) -> &str {
+    undated(model.split(':').next().unwrap_or(model))
+}
+
+fn is_image_tool(tool: JsonSpan<'_>) -> bool {
+    tool.members()
+        .any(|(name, kind)| plain(&name) == "type" && kind.string().is_some_and(|kind| kind == "image_generation"))
 }
 
 fn listed(table: &PriceTable, model: &str) -> Option<ModelPrices> {

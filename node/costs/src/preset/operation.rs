@@ -3,7 +3,7 @@
 
 use super::Preset;
 
-/// Operations that run within their request, or only stop or check work. They are accepted below any path.
+/// Operations that run within their request, or only check work. They are accepted below any path.
 const ACCEPTED: &[&str] = &[
     "completions",
     "responses",
@@ -28,14 +28,12 @@ const ACCEPTED: &[&str] = &[
     "transcriptions",
     "speech",
     "generations",
-    "cancel",
-    "pause",
-    "stop",
-    "archive",
-    "hangup",
-    "reject",
     "validate",
 ];
+/// Operations that only stop work. They are accepted below any path too.
+const STOPPING: &[&str] = &["cancel", "pause", "stop", "archive", "hangup", "reject"];
+/// Collections whose members have names that their owner chooses.
+const NAMED: &[&str] = &["projects", "locations", "publishers", "models", "endpoints", "engines", "deployments"];
 
 const BATCH: &str = "a batch does not report its usage, so it cannot be metered: send single requests";
 const SESSION: &str = "a session or run continues after its response, so it cannot be metered: send single requests";
@@ -43,23 +41,59 @@ const JOB: &str = "a job does not report its usage, so it cannot be metered: ask
 const CREDENTIAL: &str = "calls with a credential of the provider cannot be metered: send each call to this gateway";
 
 /// The segments of a path, without what servers may ignore: letter case, `_` and `-`, parameters and empty segments.
+/// The name of a project, model or deployment is left empty, so that it cannot pass for an operation.
 pub(super) struct OperationPath(Vec<String>);
 
 impl OperationPath {
     /// Reads a percent-decoded path.
-    pub(super) fn new(path: &str) -> Self {
-        let mut segments = Vec::new();
+    pub(super) fn new(path: &str, preset: Preset) -> Self {
+        // Each segment has the words between its colons.
+        let mut segments: Vec<Vec<String>> = Vec::new();
         // A proxy behind the gateway may decode the path before it looks for the query.
         for segment in path.split(['?', '#']).next().unwrap_or_default().split(['/', '\\']) {
             match segment.split(';').next().unwrap_or_default().trim() {
+                "" | "." => {}
                 ".." => drop(segments.pop()),
-                segment => segments.extend(segment.split(':').map(word).filter(|word| !word.is_empty())),
+                segment => segments.push(segment.split(':').map(word).collect()),
             }
         }
         // What precedes the API's version belongs to the upstream's address.
         let is_version = |word: &String| word.strip_prefix('v').is_some_and(|rest| rest.starts_with(char::is_numeric));
-        segments.drain(..segments.iter().position(is_version).unwrap_or(0));
-        Self(segments)
+        let version = segments.iter().position(|words| words.first().is_some_and(is_version));
+        segments.drain(..version.unwrap_or(0));
+        // Collections and names alternate after the version, or after Azure's `openai`. Elsewhere, a collection's word may
+        // itself be a name, or part of the upstream's address.
+        let is_azure = |words: &Vec<String>| matches!(words.as_slice(), [word] if word == "openai");
+        let root = version.map(|_| 0).or_else(|| segments.iter().position(is_azure));
+        let mut name_at = root.map(|root| root + 2);
+        let (mut words, mut is_named) = (Vec::new(), false);
+        let mut last_name = None;
+        for (at, segment) in segments.into_iter().enumerate() {
+            let mut rest = segment.into_iter();
+            let first = rest.next().unwrap_or_default();
+            let is_name = name_at == Some(at) && is_named;
+            is_named = rest.len() == 0
+                && NAMED.contains(&first.as_str())
+                && (first != "deployments" || preset != Preset::Anthropic);
+            if is_name {
+                (name_at, last_name) = (Some(at + 2), Some((words.len(), first)));
+                words.push(String::new());
+            } else if !first.is_empty() {
+                words.push(first);
+            }
+            words.extend(rest.filter(|word| !word.is_empty()));
+        }
+        // A write ends in its operation, so the last word is never taken for a name.
+        if let Some((_, name)) = last_name.filter(|(at, _)| at + 1 == words.len()) {
+            words.pop();
+            words.push(name);
+        }
+        Self(words)
+    }
+
+    /// Whether the operation only stops work.
+    pub(super) fn only_stops(&self) -> bool {
+        STOPPING.contains(&self.operation())
     }
 
     /// The last segment, or the part after Google's colon.
@@ -74,7 +108,7 @@ impl OperationPath {
 
     /// Why a write to this path cannot be metered, as a sentence for the client.
     pub(super) fn unmetered(&self, preset: Preset) -> Option<&'static str> {
-        if ACCEPTED.contains(&self.operation()) {
+        if ACCEPTED.contains(&self.operation()) || self.only_stops() {
             return None;
         }
         self.0.iter().rev().find_map(|segment| match segment.as_str() {

@@ -38,12 +38,12 @@ impl Preset {
     pub fn read(self, request: ModelRequest<'_>) -> Result<ModelCall, String> {
         let path = percent_decode_str(request.uri.path()).decode_utf8_lossy();
         let path = path.trim_end_matches('/');
-        let segments = OperationPath::new(path);
+        let segments = OperationPath::new(path, self);
         let operation = segments.operation();
         self.check_head(request)?;
         let mut call = ModelCall {
             preset: self,
-            is_free: only_reads(request),
+            is_free: runs_no_model(request, &segments),
             models: NamedModels::default(),
             prompt: 0,
             output: OutputBound::default(),
@@ -78,7 +78,10 @@ impl Preset {
             }
         }
         let only_counts = matches!(operation, "counttokens" | "inputtokens");
-        call.models.in_body = self.body_model(body)?;
+        call.models.in_body = self.body_model(body, "model")?;
+        if call.models.in_body.is_none() && self == Self::Gemini && operation == "interactions" {
+            call.models.in_body = self.body_model(body, "agent")?;
+        }
         if !only_counts {
             call.models.find_further(self, body)?;
         }
@@ -133,19 +136,23 @@ impl Preset {
         Some(path.rsplit_once('/')?.1.rsplit_once(':')?.0)
     }
 
-    fn body_model(self, body: JsonSpan<'_>) -> Result<Option<String>, String> {
-        let Some(value) = member(body, &["model"])? else { return Ok(None) };
+    fn body_model(self, body: JsonSpan<'_>, field: &str) -> Result<Option<String>, String> {
+        let Some(value) = member(body, &[field])? else { return Ok(None) };
         let model = value.string().filter(|model| model.len() <= VALUE_BYTES_MAX);
-        let model = model.ok_or_else(|| format!("model must be a string of at most {VALUE_BYTES_MAX} bytes"))?;
+        let model = model.ok_or_else(|| format!("{field} must be a string of at most {VALUE_BYTES_MAX} bytes"))?;
         let name = model.strip_prefix("models/").filter(|_| self == Self::Gemini);
         Ok(Some(name.unwrap_or(&model).to_owned()))
     }
 }
 
-/// Whether the upstream can only read or delete something for this request.
-fn only_reads(request: ModelRequest<'_>) -> bool {
-    (request.method.is_safe() || request.method == Method::DELETE)
-        && request.body.is_empty()
+/// Whether the upstream can only read, stop or delete something for this request.
+fn runs_no_model(request: ModelRequest<'_>, path: &OperationPath) -> bool {
+    let reads = (request.method.is_safe() || request.method == Method::DELETE) && request.body.is_empty();
+    // Some SDKs send an empty object in place of no body.
+    let stops = path.only_stops()
+        && matches!(request.body.trim_ascii(), b"" | b"{}")
+        && !query(request).any(|(name, _)| name == "model");
+    (reads || stops)
         && !METHOD_OVERRIDES.iter().any(|name| request.headers.contains_key(*name))
         && !query(request).any(|(name, _)| matches!(name.trim_start_matches('$'), "httpmethod" | "_method"))
 }

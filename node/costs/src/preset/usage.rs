@@ -1,6 +1,6 @@
 //! Where each provider reports usage and streams text. The names are those of the providers' SDKs.
 
-use super::{BYTES_PER_TOKEN, Preset, TokenCounts};
+use super::{BYTES_PER_TOKEN, Preset, TokenCounts, models::ModelRole};
 use crate::{Decimal, FoundValue, ValuePath, ValueScanner};
 use std::sync::LazyLock;
 
@@ -32,6 +32,8 @@ pub(super) struct ReportedStep<'v> {
     pub(super) model: Option<&'v str>,
     /// Whether it is the work of an advisor or a fallback, and not a turn of the conversation or its compaction.
     pub(super) is_further: bool,
+    /// The role of a further model, if the step's type tells it.
+    pub(super) role: Option<ModelRole>,
 }
 
 static OPENAI: LazyLock<UsageFields> = LazyLock::new(|| {
@@ -216,8 +218,14 @@ impl Preset {
                 cache_write: written - long_cache_write,
                 long_cache_write,
             };
-            let is_further = !matches!(text_of(found(&fields.kind)), Some("message" | "compaction"));
-            ReportedStep { tokens, model: text_of(found(&fields.model)), is_further }
+            let kind = text_of(found(&fields.kind));
+            let is_further = !matches!(kind, Some("message" | "compaction"));
+            let role = match kind {
+                Some("advisor_message") => Some(ModelRole::Helper),
+                Some("fallback_message") => Some(ModelRole::Substitute),
+                _ => None,
+            };
+            ReportedStep { tokens, model: text_of(found(&fields.model)), is_further, role }
         })
     }
 

@@ -32,6 +32,7 @@ fn every_model_that_a_request_names_needs_a_price() {
         (OpenAi, "/v1/responses", r#""tools":[{"type":"image_generation","model":"X"}]"#),
         (OpenAi, "/v1/responses", r#""input":[{"tools":[{"svg":{"model":"X"}}]}]"#),
         (Gemini, "/v1/models/cheap:batchEmbedContents", r#""requests":[{"model":"models/X"}]"#),
+        (Gemini, "/v1/interactions", r#""agent":"X""#),
         (Gemini, "/v1/interactions", r#""agent_config":{"model":"X"}"#),
         (
             Gemini,
@@ -51,6 +52,7 @@ fn every_model_that_a_request_names_needs_a_price() {
     }
     let chosen_by_provider = read(Anthropic, MESSAGES, r#"{"model":"cheap","fallbacks":"default"}"#).unwrap();
     assert_eq!(output_price(&chosen_by_provider), None);
+    assert_eq!(output_price(&read(Gemini, "/v1/interactions", r#"{"agent":"dear"}"#).unwrap()), Some(200));
     let many = json!({ "models": Vec::from_iter((0..33).map(|number| number.to_string())) });
     assert!(read(OpenAi, CHAT, &many.to_string()).unwrap_err().contains("32 further models"));
 }
@@ -84,6 +86,10 @@ fn each_step_is_charged_at_the_prices_of_its_own_model() {
         (fallback, served_by("cheap-2026"), 12),
         (fallback, served_by("dear"), 1200),
         (fallback, served_by("alias"), 1200),
+        (fallback, served_by("cheap-2025-10-06"), 12),
+        (fallback, served_by("cheap@20251006"), 12),
+        (fallback, served_by("cheap-pro-2025-10-06"), 1200),
+        (fallback, served_by("cheap-2"), 1200),
     ] {
         let call = read(Anthropic, MESSAGES, &format!(r#"{{"model":"cheap",{members}}}"#)).unwrap();
         let seen = scanned(Anthropic, &response);
@@ -100,6 +106,7 @@ fn the_tokens_of_image_tools_are_charged_besides_the_totals() {
     for (tools, response, tokens, money) in [
         (json!([{ "model": "dear" }]), image.clone(), 22, 12 + 1200),
         (json!([{ "model": "dear" }]), json!([{ "response": image }]), 22, 12 + 1200),
+        (json!([{ "type": "image_generation", "model": "dear" }]), image.clone(), 22, 12 + 1200),
         (json!([{}]), image, 22, 12 + 12),
         (json!([{}]), json!({ "usage": usage, "output": [svg, svg] }), 33, 12 + 2400),
     ] {
@@ -118,7 +125,9 @@ fn operations_with_unreported_work_are_rejected_in_every_spelling() {
         fine_tuning/jobs fine_tuning/jobs/j/resume fine_tuning/alpha/graders/run tunedModels tuningJobs \
         threads/runs threads/t/runs/r/submit_tool_outputs evals/e/runs agents/sessions/s/events agents/automations \
         sessions dreams triggers/t/executions videos videos/v/remix models/m:predictLongRunning \
-        fileSearchStores/s:importFile";
+        fileSearchStores/s:importFile projects/-/locations/-/tuningJobs/j/x projects/models/sessions/s/events \
+        threads/models/runs/r/submit_tool_outputs models/batches models/live:predictLongRunning \
+        projects/p/locations/projects/reasoningEngines/e:query deployments/d/realtime/calls";
     for (path, preset) in paths.split_whitespace().flat_map(|path| Preset::ALL.map(|preset| (path, preset))) {
         let respelled =
             [path.to_uppercase(), path.replace('_', "-"), path.replace('s', "%73"), path.replace('/', "//")];
@@ -131,6 +140,8 @@ fn operations_with_unreported_work_are_rejected_in_every_spelling() {
         }
     }
     assert!(read(Anthropic, "/v1/deployments/d/run", "").is_err());
+    assert!(read(OpenAi, "/models/fine_tuning/jobs", "{}").is_err());
+    assert!(read(OpenAi, "/openai/deployments/images/responses", r#"{"background":true}"#).is_err());
     assert!(send(&Method::GET, "/v1/realtime/client_secrets", ("x-http-method-override", "POST"), "").is_err());
 }
 
@@ -144,6 +155,9 @@ fn metered_and_free_operations_are_accepted() {
         "/v1/files",
         "/v1/audio/translations",
         "/openai/deployments/realtime/chat/completions",
+        "/openai/deployments/live/audio/translations",
+        "/openai/deployments/batches/images/edits",
+        "/v1/projects/dreams/locations/live/publishers/keys/models/videos:score",
         "/live/v1/score",
         "/",
     ] {
@@ -153,6 +167,23 @@ fn metered_and_free_operations_are_accepted() {
     for method in [Method::GET, Method::DELETE] {
         assert!(send(&method, "/v1/videos/v", ("accept", "*/*"), "").unwrap().is_free);
     }
+}
+
+#[test]
+fn cancelling_needs_no_price_unless_it_could_run_a_model() {
+    for (preset, uri) in [
+        (OpenAi, "/v1/batches/b/cancel"),
+        (Anthropic, "/v1/messages/batches/b/cancel"),
+        (Gemini, "/v1/batches/b:cancel"),
+    ] {
+        for body in ["", "{}"] {
+            let call = read(preset, uri, body).unwrap();
+            assert!(call.is_free && call.prices(&table()).is_some(), "{uri}");
+        }
+        assert!(!read(preset, uri, r#"{"model":"dear"}"#).unwrap().is_free);
+        assert!(!read(preset, &format!("{uri}?model=dear"), "").unwrap().is_free);
+    }
+    assert!(!read(OpenAi, "/v1/responses%3F/cancel", "").unwrap().is_free);
 }
 
 #[test]
@@ -170,6 +201,8 @@ fn an_upload_is_priced_by_the_model_in_its_form() {
         (part("name=model", "dear"), Some(200)),
         (cheap.clone() + &part("name=\"svg[model]\"", "dear"), Some(200)),
         (part("name=model", "unknown"), None),
+        (cheap.clone() + &part("name=\"file\"; filename=\"take; name=2.mp3\"", "x"), Some(2)),
+        (cheap.clone() + &part(r#"name="file"; filename="a \"model\"; 100%.mp3""#, "x"), Some(2)),
         (String::new(), None),
     ] {
         assert_eq!(output_price(&upload("boundary=\"b\"", &form(&parts)).unwrap()), expected, "{parts}");
@@ -177,6 +210,10 @@ fn an_upload_is_priced_by_the_model_in_its_form() {
     for hidden in [
         part("name=model", "dear"),
         part("name=MODEL", "dear"),
+        part(r#"name="a"; filename="b; name=model; c""#, "dear"),
+        part(r#"name="a"; filename="b\"; name="model""#, "dear"),
+        part(r#"name="a"; filename="b; name*=utf-8''%6dodel; c""#, "dear"),
+        part(r#"name="svg[model]"; note="b; name=a; c""#, "cheap"),
         part("name=\"mo\\del\"", "dear"),
         part("name=a; name*=utf-8''model", "dear"),
         part("name=a\r\n ; name=model", "dear"),
@@ -188,4 +225,52 @@ fn an_upload_is_priced_by_the_model_in_its_form() {
     }
     assert!(upload("boundary=b; boundary=c", &form(&cheap)).is_err());
     assert!(upload("boundary=b", &form(&part("name=model\r\nContent-Transfer-Encoding: base64", "ZGVhcg=="))).is_err());
+}
+
+const MODELS: &[&str] = &["m", "m-pro", "m-pro:online", "m-2025-10-06", "m-pro-2025-10-06", "best", "small"];
+
+proptest! {
+    #[test]
+    fn naming_a_further_model_never_lowers_the_cost(
+        listed in prop::collection::vec(prop::option::weighted(0.9, (0..200_u64, 0..200_u64)), MODELS.len() + 1),
+        (own, reported) in (prop::sample::select(MODELS), prop::sample::select(MODELS)),
+        added in prop::collection::vec((0..4_usize, prop::sample::select(MODELS)), 1..6),
+    ) {
+        let entries = MODELS.iter().chain(&["*"]).zip(listed);
+        let entries = entries.filter_map(|(name, of)| of.map(|of| ((*name).to_owned(), prices(&[of.0, of.1]))));
+        let table = PriceTable::new(entries.collect());
+        let usage = json!({ "input_tokens": 10, "output_tokens": 7 });
+        let step = |kind: &str| {
+            json!({ "usage": { "iterations": [{ "type": kind, "model": reported, "output_tokens": 7 }] } })
+        };
+        for (preset, response) in [
+            (OpenAi, json!({ "model": reported, "usage": usage })),
+            (OpenAi, json!({ "model": own, "usage": usage, "tool_usage": { "image_gen": usage } })),
+            (OpenAi, json!({ "model": own, "usage": usage, "svg_usage": { "model": reported, "output_tokens": 7 } })),
+            (Anthropic, step("message")),
+            (Anthropic, step("advisor_message")),
+            (Anthropic, step("fallback_message")),
+        ] {
+            let seen = scanned(preset, &response);
+            let mut body = json!({ "model": own, "fallbacks": [], "models": [], "tools": [{ "type": "image_generation" }] });
+            let (mut uri, mut before) = ("/v1/responses?a=b".to_owned(), 0);
+            for addition in [None].into_iter().chain(added.iter().map(Some)) {
+                match addition {
+                    None => {}
+                    Some((3, model)) => uri = format!("{uri}&model={model}"),
+                    Some((place, model)) => {
+                        let list = body[["fallbacks", "models", "tools"][*place]].as_array_mut().unwrap();
+                        list.push(json!({ "type": "image_generation", "model": model }));
+                    }
+                }
+                let call = read(preset, &uri, &body.to_string()).unwrap();
+                if call.prices(&table).is_none() {
+                    break;
+                }
+                let cost = call.cost(&seen, (true, true), 4096, Some(&table)).unwrap();
+                prop_assert!(cost >= before, "{uri} {body} {response}: {cost} after {before}");
+                before = cost;
+            }
+        }
+    }
 }
