@@ -78,6 +78,16 @@ impl KnownOptions {
     }
 }
 
+/// The entities in a section. A map in place of their list is reported, because nothing reads it.
+pub fn listed<'a>(draft: &mut Draft, owner: Lookup<'a>, section: &str) -> Vec<Lookup<'a>> {
+    let list = owner.get(section);
+    if list.is_map() && list.has_content() {
+        let message = format!("`{section}` is not a list, so nothing in it applies: write a list and import again");
+        draft.remark_once(draft.remark(RemarkKind::Exposed, list.line(), message));
+    }
+    list.maps()
+}
+
 /// Finds a plugin in a product's list.
 pub fn of_plugin(plugins: &'static [(&'static str, KnownOptions)], name: &str) -> Option<&'static KnownOptions> {
     plugins.iter().find(|(names, _)| names.split_whitespace().any(|own| own == name)).map(|(_, options)| options)

@@ -192,8 +192,11 @@ const UPSTREAM: KnownOptions = KnownOptions::plain(
 const NODE: KnownOptions = KnownOptions::plain("host port weight priority", "metadata", &[]);
 const WITH_PLUGINS: KnownOptions = KnownOptions::protective("plugins", "", &[]);
 
+const CORS_METADATA: KnownOptions = KnownOptions::protective("allow_origins", "", &[]);
+
 /// The sections that list entities.
-const SECTIONS: [(&str, KnownOptions); 8] = [
+const SECTIONS: [(&str, KnownOptions); 9] = [
+    ("plugins", KnownOptions::plain("", "stream", &[])),
     (
         "routes",
         KnownOptions::protective(
@@ -219,8 +222,15 @@ pub fn translated(name: &str) -> Option<&str> {
 
 /// Reports every option of the configuration that is unknown or has no equivalent.
 pub fn report(draft: &mut Draft, root: Lookup<'_>) {
+    for node in options::listed(draft, root, "plugin_metadata") {
+        let name = node.get("id").text().unwrap_or_default();
+        let is_protective = options::of_plugin(PLUGINS, &name).is_some_and(|known| known.is_protective);
+        let unread = KnownOptions { is_protective, ..KnownOptions::plain("", "", &[]) };
+        let known = if name == "cors" { CORS_METADATA } else { unread };
+        known.report(draft, &format!("plugin_metadata {name}"), node, &ENTITY);
+    }
     for (section, known) in &SECTIONS {
-        for node in root.get(section).maps() {
+        for node in options::listed(draft, root, section) {
             let name = node.either(&["name", "username", "id", "uri"]).text().unwrap_or_default();
             let subject = format!("{} {name}", section.trim_end_matches('s'));
             let subject = subject.trim_end();

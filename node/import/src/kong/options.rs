@@ -157,8 +157,15 @@ const CONSUMER: KnownOptions = KnownOptions::protective(
     &[],
 );
 
+/// An entity that only points to another.
+const REFERENCE: KnownOptions = KnownOptions::protective("name username", "custom_id", &[]);
+
 /// The entities that are listed in a section of the file, of a consumer or of an upstream.
-const SECTIONS: [(&str, KnownOptions); 8] = [
+const SECTIONS: [(&str, KnownOptions); 12] = [
+    ("consumer_group_consumers", KnownOptions::protective("consumer consumer_group", "", &[])),
+    ("keyauth_enc_credentials", KnownOptions::protective("consumer key ttl", "", &[])),
+    ("workspaces", KnownOptions::plain("", "name comment config meta", &[])),
+    ("parameters", KnownOptions::plain("", "key value", &[])),
     ("consumers", CONSUMER),
     ("consumer_groups", KnownOptions::protective("name consumers plugins", "", &[])),
     ("upstreams", UPSTREAM),
@@ -181,16 +188,39 @@ pub fn report(draft: &mut Draft, config: &Config<'_>) {
     let services = config.services.iter().map(|service| ("service", service.node, &SERVICE));
     let routes = config.routes.iter().map(|route| ("route", route.node, &ROUTE));
     for (kind, node, known) in services.chain(routes) {
-        known.report(draft, &subject(kind, node), node, &ENTITY);
+        report_entity(draft, &subject(kind, node), node, known);
         report_plugins(draft, node);
+    }
+    for owner in [root].into_iter().chain(config.services.iter().map(|service| service.node)) {
+        options::listed(draft, owner, "routes");
+    }
+    options::listed(draft, root, "services");
+    for (section, members) in [("consumers", "groups"), ("consumer_groups", "consumers")] {
+        for owner in root.get(section).maps() {
+            let subject = format!("{members} of {}", subject(section.trim_end_matches('s'), owner));
+            for node in options::listed(draft, owner, members) {
+                REFERENCE.report(draft, &subject, node, &ENTITY);
+            }
+        }
     }
     report_plugins(draft, root);
     for owner in [root].into_iter().chain(root.get("consumers").maps()).chain(root.get("upstreams").maps()) {
         for (section, known) in &SECTIONS {
-            for node in owner.get(section).maps() {
-                known.report(draft, &subject(section.trim_end_matches('s'), node), node, &ENTITY);
+            for node in options::listed(draft, owner, section) {
+                report_entity(draft, &subject(section.trim_end_matches('s'), node), node, known);
                 report_plugins(draft, node);
             }
+        }
+    }
+}
+
+/// Reports the options of an entity, and of its references to others.
+fn report_entity(draft: &mut Draft, subject: &str, node: Lookup<'_>, known: &KnownOptions) {
+    known.report(draft, subject, node, &ENTITY);
+    for field in ["service", "route", "consumer", "consumer_group", "upstream"] {
+        let reference = node.get(field);
+        if reference.is_map() {
+            REFERENCE.report(draft, &format!("{field} of {subject}"), reference, &ENTITY);
         }
     }
 }
@@ -199,7 +229,7 @@ fn report_plugins(draft: &mut Draft, owner: Lookup<'_>) {
     for node in listed_plugins(owner).into_iter().filter(|node| node.get("enabled").truth() != Some(false)) {
         let Some(name) = node.get("name").text() else { continue };
         let subject = format!("plugin {name}");
-        PLUGIN.report(draft, &subject, node, &ENTITY);
+        report_entity(draft, &subject, node, &PLUGIN);
         if let Some(known) = options::of_plugin(PLUGINS, &name) {
             known.report(draft, &subject, node.get("config"), &NOTHING);
         }

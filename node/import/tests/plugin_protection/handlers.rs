@@ -281,14 +281,19 @@ fn a_global_refusal_or_size_limit_is_not_replaced_by_that_of_a_route() {
 fn unknown_options_of_entities_are_reported() {
     let of_kong = "{ _info: { NOVEL }, services: [{ url: 'http://u', NOVEL, routes: [{ paths: [/a], NOVEL, \
         plugins: [{ name: prometheus, NOVEL }] }] }], upstreams: [{ name: u, NOVEL, targets: [{ target: a.test, NOVEL }], \
-        healthchecks: { NOVEL, active: { NOVEL, healthy: { NOVEL } } } }], consumer_groups: [{ name: g, NOVEL }], \
-        consumers: [{ username: a, NOVEL, acls: [{ group: g, NOVEL }], keyauth_credentials: [{ key: k, NOVEL }], \
+        healthchecks: { NOVEL, active: { NOVEL, healthy: { NOVEL } } } }], workspaces: [{ name: w, NOVEL }], \
+        consumer_groups: [{ name: g, NOVEL, consumers: [{ username: a, NOVEL }] }], parameters: [{ key: k, NOVEL }], \
+        consumer_group_consumers: [{ consumer: { id: a, NOVEL }, consumer_group: g, NOVEL }], \
+        keyauth_enc_credentials: [{ consumer: a, NOVEL }], routes: [{ paths: [/b], service: { name: s, NOVEL } }], \
+        consumers: [{ username: a, NOVEL, groups: [{ name: g, NOVEL }], \
+        acls: [{ group: g, NOVEL }], keyauth_credentials: [{ key: k, NOVEL }], \
         plugins: [{ name: rate-limiting, config: { minute: 1, NOVEL } }] }], jwt_secrets: [{ consumer: a, key: k, NOVEL }] }";
     let of_apisix = "{ routes: [{ uri: /a, NOVEL, timeout: { NOVEL }, upstream: { NOVEL, nodes: [{ host: a.test, NOVEL }], \
         tls: { NOVEL }, checks: { active: { NOVEL } } }, plugins: { multi-auth: { _meta: { NOVEL }, \
         auth_plugins: [{ key-auth: { NOVEL } }] } } }], services: [{ id: s, NOVEL }], upstreams: [{ id: u, NOVEL }], \
         consumers: [{ username: a, NOVEL, plugins: { key-auth: { key: k, NOVEL } } }], global_rules: [{ id: g, NOVEL }], \
-        plugin_configs: [{ id: p, NOVEL }], consumer_groups: [{ id: g, NOVEL }] }";
+        plugin_metadata: [{ id: cors, NOVEL }, { id: limit-count, NOVEL }, { id: http-logger, NOVEL }], \
+        plugins: [{ name: cors, NOVEL }], plugin_configs: [{ id: p, NOVEL }], consumer_groups: [{ id: g, NOVEL }] }";
     for (source, template) in [(Kong, of_kong), (Apisix, of_apisix)] {
         let count = template.matches("NOVEL").count();
         let text = (0..count).fold(template.to_owned(), |text, at| text.replacen("NOVEL", &format!("novel{at}: 1"), 1));
@@ -298,6 +303,18 @@ fn unknown_options_of_entities_are_reported() {
     let checked = "routes: [{ uri: /a, upstream: { nodes: { 'a.test:80': 1 }, checks: { active: { port: 81 } } } }]";
     let said = said(&imported(Apisix, checked));
     assert!(said.contains("`checks.active.port` is not imported") && said.contains("`http_statuses`"), "{said}");
+}
+
+#[test]
+fn a_map_in_place_of_a_list_of_entities_is_reported() {
+    for translation in [
+        apisix("", "global_rules: { plugins: { key-auth: {} } }"),
+        apisix("", "plugin_metadata: { cors: { allow_origins: { a: b } } }"),
+        kong("paths: [/a]", "consumers: [{ username: a, groups: { name: g } }]"),
+        kong("paths: [/a]", "routes: { paths: [/b] }"),
+    ] {
+        assert!(said(&translation).contains("is not a list"), "{}", said(&translation));
+    }
 }
 
 #[test]
