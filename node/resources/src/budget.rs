@@ -20,6 +20,7 @@ pub(crate) use ledger::{CostLedger, DocumentCost};
 use crate::{
     Diagnostic, Removal, ResourceFile, ResourceKind,
     document::Resource,
+    parse::path_of,
     resource_set::ResourceIndex,
     tree::{Value, YamlNode},
 };
@@ -96,7 +97,11 @@ impl WorkBudget {
             (bytes.saturating_sub(before.largest_part(key).0), std::cmp::Reverse(key), field)
         });
         let Some((_, std::cmp::Reverse((kind, name)), field)) = growth.max() else { return Ok(Self::default()) };
-        let remedy = match (kind, field) {
+        // Above the budget, the smallest addition is refused, and the cause is what the cluster stores.
+        let stored = before.largest().filter(|_| held > BYTES_MAX);
+        let stored = stored.map(|key| (before.largest_part(&key).1, key));
+        let cause = stored.as_ref().map_or((*kind, field), |(field, (kind, _))| (*kind, *field));
+        let remedy = match cause {
             (Kind::Route, "paths") => {
                 "each host has its own copy of each path, so use `*.domain`, `{name}` or `{*rest}`"
             }
@@ -107,12 +112,18 @@ impl WorkBudget {
                 "replace counted repetitions in patterns by maxLength, and share large schemas with nothing but a $ref"
             }
         };
-        let message = format!(
-            "the cluster's resources would exceed the compile budget of {} MiB (they use {} MiB now), and this is a \
-             main cause: {remedy}, or delete other resources",
-            BYTES_MAX >> 20,
-            held >> 20
-        );
+        let (budget, held) = (BYTES_MAX >> 20, held >> 20);
+        let message = match stored {
+            Some((field, (kind, name))) => format!(
+                "this adds to the cluster's resources, which already exceed the compile budget of {budget} MiB (they \
+                 use {held} MiB). The largest is {}: {remedy}, or delete it",
+                path_of(ResourceKind::Document(kind), &name, field)
+            ),
+            None => format!(
+                "the cluster's resources would exceed the compile budget of {budget} MiB (they use {held} MiB now), \
+                 and this is a main cause: {remedy}, or delete other resources"
+            ),
+        };
         Err(file.place(ResourceKind::Document(*kind), name, field, None, message))
     }
 

@@ -15,12 +15,16 @@ use machine::{
 use std::sync::{Arc, OnceLock};
 use validation::CompileBudget;
 
-/// The allowance of every route: about what its other compiled parts take.
-const ROUTE_BYTES: usize = 4 * 1024;
+/// The allowance of every route: enough for some dozen paths, or for two small expressions.
+const ROUTE_BYTES: usize = 16 * 1024;
+/// The allowance for each path. No path costs less, so removing one never raises the charge.
+const PATH_BYTES: usize = 200;
 /// The allowance for each byte of a route's hosts.
 const HOST_BYTES_PER_BYTE: usize = 32;
 /// Maximum allowance for a host. It is less than any host costs, so removing one never raises the charge.
 const HOST_BYTES_MAX: usize = 512;
+/// The allowance of every schema or API: enough for a few simple patterns.
+const DESCRIPTION_BYTES: usize = 32 * 1024;
 /// The allowance for each byte of a schema's or an API's JSON, for its requests and again for its responses.
 const DESCRIPTION_BYTES_PER_BYTE: usize = 128;
 
@@ -84,13 +88,20 @@ impl DocumentCost {
         let of_host = |(HostPattern::Exact(name) | HostPattern::Below(name)): &HostPattern| {
             (name.len() * HOST_BYTES_PER_BYTE).min(HOST_BYTES_MAX)
         };
-        let allowance = ROUTE_BYTES + route.hosts.iter().map(of_host).sum::<usize>();
-        let table_bytes = RouteTable::bytes_of(&route.hosts, &route.paths, &route.methods).saturating_sub(allowance);
+        let allowance = ROUTE_BYTES + route.paths.len() * PATH_BYTES + route.hosts.iter().map(of_host).sum::<usize>();
+        let mut used = RouteTable::bytes_of(&route.hosts, &route.paths, &route.methods);
+        let table_bytes = used.saturating_sub(allowance);
         let responses_of = match &route.validate {
             Some(RequestValidation { description, responses: Some(_), .. }) => Some(description.document().1.clone()),
             _ => None,
         };
-        let expressions = route.conditions.iter().flat_map(|all| all.expressions()).cloned().collect();
+        // The rest of the allowance pays for the smallest expressions.
+        let mut expressions = Vec::from_iter(route.conditions.iter().flat_map(|all| all.expressions()).cloned());
+        expressions.sort_by_key(WholeRegex::bytes);
+        expressions.retain(|expression| {
+            used += expression.bytes();
+            used > allowance
+        });
         Self::Route(Arc::new(RouteCost { table_bytes, expressions, responses_of }))
     }
 
@@ -152,6 +163,12 @@ impl CostLedger {
         (route.table_bytes, "paths").max((expressions, "match")).max((responses, "validate.responses"))
     }
 
+    /// The document with the largest part, of those that have been measured.
+    pub(super) fn largest(&self) -> Option<(Kind, Name)> {
+        let routes = self.routes.keys().map(|name| (Kind::Route, name.clone()));
+        routes.chain(self.descriptions.keys().cloned()).max_by_key(|key| self.largest_part(key).0)
+    }
+
     fn count(&mut self, route: &RouteCost, step: fn(usize, usize) -> usize) {
         self.route_bytes = step(self.route_bytes, route.table_bytes);
         for expression in &route.expressions {
@@ -185,6 +202,6 @@ impl DescriptionCost {
 
     fn charge(&self, measure: fn(&serde_json::Value) -> usize) -> usize {
         let bytes = serde_json::from_slice(&self.document.bytes).map_or(0, |description| measure(&description));
-        bytes.saturating_sub(self.document.bytes.len() * DESCRIPTION_BYTES_PER_BYTE)
+        bytes.saturating_sub(DESCRIPTION_BYTES + self.document.bytes.len() * DESCRIPTION_BYTES_PER_BYTE)
     }
 }

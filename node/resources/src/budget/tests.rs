@@ -175,3 +175,18 @@ fn routes_that_share_many_paths_are_compared_once() {
     assert_eq!(ties(50, STEPS_MAX), ties(1, STEPS_MAX));
     assert!(!ties(1, 1_000).1 && ties(1, 100).1);
 }
+
+#[test]
+fn above_the_budget_ordinary_resources_are_free_and_errors_name_the_largest() {
+    let mut registry = Registry::default();
+    for (name, paths) in [("a", 250), ("b", 256), ("c", 250)] {
+        store(&mut registry, Kind::Route, name, &wide(name, paths));
+    }
+    let paths = Vec::from_iter((0..12).map(|number| format!("/api/v1/things{number}/{{id}}")));
+    let route = json!({"paths": paths, "respond": {}, "match": {"params": {"id": {"regex": "[0-9]+"}}}});
+    let ordinary = json!({"routes": {"r": route}, "schemas": {"s": {"pattern": "^[a-z]+-[0-9]+$"}}});
+    assert_eq!(refusal(&registry, &ordinary, &Removal::Nothing), None);
+    let file = crate::parse("f", &json!({"routes": {"e": wide("e", 1)}}).to_string()).unwrap();
+    let error = WorkBudget::for_plan(Some(&charges(&registry)), &registry, &file, &Removal::Nothing).unwrap_err();
+    assert!(error.message.contains("The largest is routes.b.paths:"), "{error}");
+}
