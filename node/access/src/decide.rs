@@ -125,8 +125,17 @@ impl<'r> AccessRequest<'r> {
     #[inline]
     #[must_use]
     pub fn route_at<'c>(&self, compiled: &'c Compiled, path: &str) -> RouteMatch<'c> {
-        // Most lookups meet no condition, and then build no inputs.
-        let mut inputs = None;
+        self.route_with(compiled, path, &mut None)
+    }
+
+    /// Most lookups meet no condition, and then build no `inputs`.
+    #[inline]
+    pub(crate) fn route_with<'c>(
+        &self,
+        compiled: &'c Compiled,
+        path: &str,
+        inputs: &mut Option<ConditionInputs<'r>>,
+    ) -> RouteMatch<'c> {
         let check = |route: &'c ConditionalPath| route.check(path, inputs.get_or_insert_with(|| self.inputs()));
         compiled.table.find_by(&self.target.host, path, self.method, check)
     }

@@ -76,7 +76,8 @@ pub fn malformed(fault: Fault) -> Rejection {
 /// Finds the route.
 pub fn find(compiled: &Compiled, request: &AccessRequest<'_>) -> Result<usize, Rejection> {
     let target = request.target;
-    let found = request.route_at(compiled, &target.path);
+    let mut inputs = None;
+    let found = request.route_with(compiled, &target.path, &mut inputs);
     if let (RouteMatch::Nothing | RouteMatch::OtherMethods(_), Err(error)) =
         (&found, target.holds.check(Ambiguities::default()))
     {
@@ -86,6 +87,10 @@ pub fn find(compiled: &Compiled, request: &AccessRequest<'_>) -> Result<usize, R
         RouteMatch::Route(index) => Ok(index),
         RouteMatch::OtherMethods(methods) => {
             Err(Rejection::new(ProblemType::MethodNotAllowed, "other-methods").allowing(methods.into_iter()))
+        }
+        RouteMatch::Ambiguous(_) if inputs.as_ref().is_some_and(|inputs| inputs.readings.is_exhausted()) => {
+            Err(Rejection::new(ProblemType::BadRequest, "ambiguous-match")
+                .telling("the routes' conditions take too many steps: send a shorter query or shorter headers"))
         }
         RouteMatch::Ambiguous(condition) => Err(Rejection::new(ProblemType::BadRequest, "ambiguous-match")
             .telling(format!("{} is ambiguous: send it once, under exactly this name", condition.subject))),

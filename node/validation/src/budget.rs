@@ -4,7 +4,7 @@
 //! copy of its location, and a pattern of twenty bytes can take a megabyte. The memory is estimated before it is taken.
 //! Stored documents are compiled without a bound, so that they keep working whichever release accepted them.
 
-use crate::{ApiResponseRules, ApiRules, BodySchema, PATTERN_BYTES_MAX, SchemaError};
+use crate::{ApiResponseRules, ApiRules, BodySchema, PATTERN_BYTES_MAX, SchemaError, wide_pattern::KnownPatterns};
 use jsonschema::PatternCache;
 use jsonschema_regex::Search;
 use regex_syntax::{
@@ -114,6 +114,7 @@ pub(crate) struct CompileMeter {
     spent: Cell<usize>,
     /// All schemas of a document share their compiled patterns.
     pub(crate) patterns: PatternCache,
+    pub(crate) known_patterns: RefCell<KnownPatterns>,
     counted_patterns: RefCell<HashSet<String>>,
 }
 

@@ -96,3 +96,15 @@ fn a_body_that_takes_too_many_steps_is_rejected() {
     assert_eq!(wide.check(zeros(1_000).as_bytes()), Err(InvalidBody::Unreadable(Violation::too_complex())));
     assert_eq!(wide.check(zeros(10).as_bytes()), Ok(()), "the next body starts with its own steps");
 }
+
+#[test]
+fn long_locations_of_references_count_as_memory_of_violations() {
+    let (back, name) = (json!({"$ref": "#"}), format!("a|{}", "x".repeat(1_000)));
+    let schema = json!({"type": "object", "properties": {"a": back}, "patternProperties": {name: back}});
+    let compiled = BodySchema::compile(&schema).unwrap();
+    for (depth, values) in [(14, 0), (14, 100), (60, 30), (60, 1_500)] {
+        let body =
+            format!(r#"{{"z":{},"a":{}1{}}}"#, json!(vec![0; values]), r#"{"a":"#.repeat(depth), "}".repeat(depth));
+        assert!(checked(&compiled, &schema, &body).is_err());
+    }
+}

@@ -13,6 +13,7 @@ mod listing;
 mod metered;
 mod scan;
 mod violation;
+mod wide_pattern;
 
 pub use api::{ApiResponseRules, ApiRules, BodyRule, DescribedRequest, NotDescribed, UndescribedResponse};
 pub use budget::CompileBudget;
@@ -26,9 +27,11 @@ use jsonschema::{
     json::{JsonText, JsonTextNode},
 };
 use listing::ViolationsPerValue;
-use metered::{MeteredJson, RunLimits, STEP_BYTES};
+use metered::{ChargedPatterns, MeteredJson, RunLimits, STEP_BYTES};
 use scan::Extent;
 use serde_json::Value;
+use std::sync::Arc;
+use wide_pattern::WidePattern;
 
 /// Maximum violations reported to a client at once.
 const VIOLATIONS_MAX: usize = 5;
@@ -85,6 +88,7 @@ pub struct BodySchema {
     /// alternative.
     has_alternatives: bool,
     violations: ViolationsPerValue,
+    wide_patterns: Option<Arc<[Arc<WidePattern>]>>,
 }
 
 /// Why a schema cannot be used.
@@ -146,6 +150,7 @@ impl BodySchema {
             multiplies,
             has_alternatives: shape.has_alternatives,
             violations: ViolationsPerValue::of(schema),
+            wide_patterns: meter.known_patterns.borrow_mut().wide_in(schema),
         })
     }
 
@@ -168,6 +173,7 @@ impl BodySchema {
         let stack = RED_ZONE_BYTES + (extent.depth + 1) * self.nesting * FRAME_BYTES;
         let steps = STEPS_MIN.saturating_add((extent.values + body.len() / STEP_BYTES).saturating_mul(STEPS_PER_VALUE));
         let limits = RunLimits { steps, bytes: usize::MAX, violation_bytes: 0, copy_factor: 0 };
+        let _charged = self.wide_patterns.as_ref().map(ChargedPatterns::new);
         stacker::maybe_grow(stack, stack, || match limits.run(document.root(), |root| self.validator.is_valid(root)) {
             Ok(true) => Ok(()),
             Ok(false) => Err(InvalidBody::Mismatch(self.list(document.root(), (extent, body.len()), limits, reserve))),
@@ -189,7 +195,7 @@ impl BodySchema {
         let needed = self.violations.listing_bytes(extent, bytes, self.has_alternatives);
         let reserved = needed.filter(|needed| extent.values <= LISTED_VALUES_MAX && reserve(*needed));
         let several = reserved.and_then(|reserved| {
-            let limits = listing::limits(limits.steps, reserved, (extent, bytes), self.has_alternatives);
+            let limits = self.violations.limits(limits.steps, reserved, (extent, bytes), self.has_alternatives);
             let listed = limits.run(root, |root| {
                 self.validator.iter_errors(root).take(VIOLATIONS_MAX).map(|error| Violation::of(&error)).collect()
             });

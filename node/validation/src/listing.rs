@@ -17,6 +17,8 @@ const LISTING_BYTES_MAX: usize = 32 * 1024 * 1024;
 const VIOLATION_BYTES: usize = 320;
 /// Memory of a copied value or member name, without its text.
 const COPY_BYTES: usize = 80;
+/// A level of a body is assumed to pass one reference with a location up to this length, and all longer ones.
+const LOCATION_BYTES_MAX: usize = 256;
 
 /// The maximum number of violations that a schema finds in one value.
 #[derive(Debug)]
@@ -25,13 +27,19 @@ pub(crate) struct ViolationsPerValue {
     shallow: [usize; MULTIPLIED_DEPTH_MAX + 1],
     /// For deeper bodies. Recursion is not followed.
     deep: usize,
+    /// The length of the locations of the references that one level of a body passes.
+    reference_bytes: usize,
 }
 
 impl ViolationsPerValue {
     pub(crate) fn of(schema: &Value) -> Self {
         let mut counter = ViolationCounter { root: schema, unresolved: values_in(schema), known: HashMap::new() };
         let shallow = std::array::from_fn(|levels| counter.count(schema, Some(levels)));
-        Self { shallow, deep: counter.count(schema, None) }
+        let mut lengths = Vec::new();
+        reference_locations(schema, 0, &mut lengths);
+        let (long, short): (Vec<usize>, Vec<usize>) = lengths.into_iter().partition(|it| *it > LOCATION_BYTES_MAX);
+        let reference_bytes = long.into_iter().sum::<usize>() + short.into_iter().max().unwrap_or(0);
+        Self { shallow, deep: counter.count(schema, None), reference_bytes }
     }
 
     /// The memory that all violations of a body of `bytes` bytes may take, unless it exceeds [`LISTING_BYTES_MAX`].
@@ -40,21 +48,41 @@ impl ViolationsPerValue {
         // A value is copied for its own violations, and for those of each value around it.
         let copies = if has_alternatives { (extent.depth + 1) * (bytes + values * COPY_BYTES) } else { bytes };
         // Escapes can double the length of a pointer.
-        let once = extent.pointer_bytes.saturating_mul(2).saturating_add(values * VIOLATION_BYTES + copies);
+        let fixed = values.saturating_mul(self.violation_bytes(extent)).saturating_add(copies);
+        let once = extent.pointer_bytes.saturating_mul(2).saturating_add(fixed);
         let total = once.saturating_mul(*self.shallow.get(extent.depth).unwrap_or(&self.deep));
         (total <= LISTING_BYTES_MAX).then_some(total)
     }
+
+    /// The limits for listing the violations of a body of `bytes` bytes in `reserved` bytes of memory.
+    pub(crate) fn limits(
+        &self,
+        steps: usize,
+        reserved: usize,
+        (extent, bytes): (Extent, usize),
+        has_alternatives: bool,
+    ) -> RunLimits {
+        let copy_factor = if has_alternatives { 1 + extent.values * COPY_BYTES / bytes.max(1) } else { 0 };
+        let violation_bytes = self.violation_bytes(extent) + extent.longest_pointer;
+        RunLimits { steps, bytes: reserved, violation_bytes, copy_factor }
+    }
+
+    /// A violation holds the locations of all references that led to it, and so do those references.
+    const fn violation_bytes(&self, extent: Extent) -> usize {
+        VIOLATION_BYTES + 2 * (extent.depth + 1) * self.reference_bytes
+    }
 }
 
-/// The limits for listing the violations of a body of `bytes` bytes in `reserved` bytes of memory.
-pub(crate) fn limits(
-    steps: usize,
-    reserved: usize,
-    (extent, bytes): (Extent, usize),
-    has_alternatives: bool,
-) -> RunLimits {
-    let copy_factor = if has_alternatives { 1 + extent.values * COPY_BYTES / bytes.max(1) } else { 0 };
-    RunLimits { steps, bytes: reserved, violation_bytes: VIOLATION_BYTES + extent.longest_pointer, copy_factor }
+/// Adds the length of each reference's location in a schema whose own location has `bytes` bytes.
+fn reference_locations(schema: &Value, bytes: usize, lengths: &mut Vec<usize>) {
+    schema.as_array().into_iter().flatten().for_each(|item| reference_locations(item, bytes + 2, lengths));
+    for (name, value) in schema.as_object().into_iter().flatten() {
+        let bytes = bytes + 1 + name.len() + name.matches(['~', '/']).count();
+        if matches!(name.as_str(), "$ref" | "$dynamicRef" | "$recursiveRef") {
+            lengths.push(bytes);
+        }
+        reference_locations(value, bytes, lengths);
+    }
 }
 
 struct ViolationCounter<'s> {
@@ -116,7 +144,7 @@ impl<'s> ViolationCounter<'s> {
 }
 
 /// The items of an array, or the member values of an object.
-fn children(value: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn children(value: &Value) -> impl Iterator<Item = &Value> {
     let members = value.as_object().into_iter().flat_map(serde_json::Map::values);
     value.as_array().into_iter().flatten().chain(members)
 }

@@ -5,6 +5,7 @@
 //! [`MeteredJson`], which counts each access and each violation. The validator cannot be cancelled, so a run that
 //! exceeds its [`RunLimits`] is ended by unwinding. A run keeps its state on the stack, and changes nothing else.
 
+use crate::wide_pattern::{SHORT_TEXT_BYTES_MAX, WidePattern};
 use jsonschema::{
     JsonType,
     json::{Array, Json, JsonText, JsonTextNode, Node, NodeIdentity, Object},
@@ -13,8 +14,9 @@ use jsonschema_value::LazyInstance;
 use serde_json::Value;
 use std::{
     borrow::Cow,
-    cell::Cell,
+    cell::{Cell, RefCell},
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    sync::Arc,
 };
 
 /// Bytes of text that count as one step.
@@ -43,6 +45,23 @@ thread_local! {
     static BYTES_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
     /// [`RunLimits::violation_bytes`] and [`RunLimits::copy_factor`].
     static VIOLATION_COST: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
+    static WIDE_PATTERNS: RefCell<Option<Arc<[Arc<WidePattern>]>>> = const { RefCell::new(None) };
+}
+
+/// While this exists, the runs of this thread pay for searching each long text with these patterns.
+pub(crate) struct ChargedPatterns(());
+
+impl ChargedPatterns {
+    pub(crate) fn new(patterns: &Arc<[Arc<WidePattern>]>) -> Self {
+        WIDE_PATTERNS.set(Some(Arc::clone(patterns)));
+        Self(())
+    }
+}
+
+impl Drop for ChargedPatterns {
+    fn drop(&mut self) {
+        WIDE_PATTERNS.set(None);
+    }
 }
 
 impl RunLimits {
@@ -65,6 +84,20 @@ impl RunLimits {
 #[inline]
 fn spend(steps: usize) {
     STEPS_LEFT.set(STEPS_LEFT.get().checked_sub(steps).unwrap_or_else(|| stop()));
+}
+
+/// For a text that a pattern may be applied to.
+#[inline]
+fn spend_on_text(steps: usize, text: &str) {
+    spend(steps + text.len() / STEP_BYTES);
+    if text.len() > SHORT_TEXT_BYTES_MAX {
+        spend_on_patterns(text);
+    }
+}
+
+#[cold]
+fn spend_on_patterns(text: &str) {
+    WIDE_PATTERNS.with_borrow(|all| all.iter().flat_map(|all| all.iter()).for_each(|one| spend(one.steps(text))));
 }
 
 /// Unlike a panic, this prints nothing.
@@ -150,7 +183,7 @@ impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
 
     #[inline]
     fn as_string(&self) -> Option<Cow<'a, str>> {
-        self.read().as_string().inspect(|text| spend(text.len() / STEP_BYTES))
+        self.read().as_string().inspect(|text| spend_on_text(0, text))
     }
 
     #[inline]
@@ -246,7 +279,7 @@ impl<'a> Iterator for MeteredMembers<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let (name, value) = self.0.next()?;
-        spend(1 + name.len() / STEP_BYTES);
+        spend_on_text(1, &name);
         Some((name, Metered(value)))
     }
 }

@@ -245,3 +245,29 @@ fn without_memory_only_the_first_violation_is_listed() {
         assert!(matches!(checked, Err(InvalidBody::Mismatch(violations)) if violations.len() == listed));
     }
 }
+
+#[test]
+fn only_texts_that_are_hard_for_a_wide_pattern_take_too_many_steps() {
+    let wide = "a[ab]{1000}[cd]";
+    let schema = json!({"patternProperties": {wide: true}, "properties": {
+        "wide": {"pattern": wide},
+        "line": {"pattern": "^.{1,255}$"},
+        "text": {"pattern": "^[A-Z].{1,300}$"},
+        "mail": {"pattern": "^[^@]{1,64}@[a-z.]{1,255}\\.[a-z]{2,}$"},
+        "file": {"pattern": "^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$"},
+    }});
+    let schema = BodySchema::compile(&schema).unwrap();
+    let hard = String::from_iter((0..1_500_u32).map(|number| format!("{:b}", number.pow(2))));
+    let hard = hard.replace('1', "a").replace('0', "b");
+    for body in [json!({"wide": hard}), json!({hard: 1})] {
+        assert_eq!(wrong(&schema, &body.to_string()), [" size"]);
+    }
+    let honest = json!({
+        "wide": format!("a{}c", "b".repeat(1_000)),
+        "line": "é".repeat(255),
+        "text": "Größe".repeat(60),
+        "mail": "someone@mail.example",
+        "file": "Qab9".repeat(250_000),
+    });
+    assert_eq!(wrong(&schema, &honest.to_string()), Vec::<String>::new());
+}

@@ -4,6 +4,7 @@
 mod check;
 mod expression;
 mod readings;
+mod search_cost;
 #[cfg(test)]
 mod tests;
 

@@ -161,6 +161,8 @@ impl ConditionalPath {
     /// `None` if the readings disagree, or if the request has used up its steps.
     fn holds(&self, condition: &RouteCondition, path: &str, inputs: &ConditionInputs<'_>) -> Option<bool> {
         let (test, parts) = (&condition.test, inputs.readings.parts());
+        // Even finding the steps of a search can take time.
+        parts.spend(0)?;
         match &condition.subject {
             ConditionSubject::Header(name) => {
                 let Some(headers) = inputs.headers else { return Some(test.holds(None)) };
@@ -233,7 +235,7 @@ impl ValueTest {
 
     /// The steps of testing a value of this length.
     fn steps(&self, bytes: usize) -> usize {
-        TEST_STEPS + if let Self::Regex(regex) = self { bytes * regex.steps_per_byte() } else { bytes }
+        TEST_STEPS + if let Self::Regex(regex) = self { regex.steps(bytes) } else { bytes }
     }
 
     /// Tests each of the sorted values, and their absence if an upstream may see none. `None` if the results differ.

@@ -1,12 +1,14 @@
 //! The regular expressions of conditions. An expression of a few bytes can compile to a hundred kilobytes, so each one
 //! is charged to a [`WorkBudget`], and exists once in a process, however many routes, plans and views have it.
 
+use super::search_cost::{self, SearchCost};
 use crate::budget::WorkBudget;
 use regex_automata::{
     meta::{BuildError, Regex},
     nfa::thompson::WhichCaptures,
     util::syntax,
 };
+use regex_syntax::hir::Hir;
 use std::{
     collections::BTreeMap,
     fmt,
@@ -35,6 +37,7 @@ struct CompiledExpression {
     text: Arc<str>,
     anchored: Regex,
     bytes: usize,
+    search: SearchCost,
 }
 
 impl WholeRegex {
@@ -46,11 +49,13 @@ impl WholeRegex {
         }
         let unicode_bytes = if turns_on_unicode(text) { text.len() * UNICODE_BYTES_PER_BYTE } else { 0 };
         budget.spend_on_expression(FIXED_BYTES + unicode_bytes)?;
-        let anchored = compile(text);
+        let whole = parse(text)?;
+        let anchored = compile(&whole);
         let automata = anchored.as_ref().map_or_else(|(_, bytes)| *bytes, Regex::memory_usage);
         budget.spend_on_expression(automata)?;
         let (anchored, bytes) = (anchored.map_err(|(message, _)| message)?, FIXED_BYTES + unicode_bytes + automata);
-        let compiled = Arc::new(CompiledExpression { text: text.into(), anchored, bytes });
+        let compiled =
+            Arc::new(CompiledExpression { text: text.into(), anchored, bytes, search: SearchCost::of(&whole) });
         in_use().insert(Arc::clone(&compiled.text), Arc::downgrade(&compiled));
         Ok(Self(compiled))
     }
@@ -64,9 +69,15 @@ impl WholeRegex {
         self.0.bytes
     }
 
-    /// The steps for each byte of a value.
+    /// The steps for each byte of a value that a route lists.
     pub(super) fn steps_per_byte(&self) -> usize {
-        self.0.bytes / (2 * FIXED_BYTES) + 1
+        (FIXED_BYTES + self.0.anchored.memory_usage()) / (2 * FIXED_BYTES) + 1
+    }
+
+    /// The steps of searching a request's value of this length.
+    pub(super) fn steps(&self, bytes: usize) -> usize {
+        let explore = |whole: Hir| search_cost::explore(&whole, COMPILED_BYTES_MAX);
+        self.0.search.steps(bytes, || parse(self.text()).ok().and_then(explore).is_some())
     }
 
     pub(super) fn is_match(&self, value: &[u8]) -> bool {
@@ -78,26 +89,31 @@ fn in_use() -> MutexGuard<'static, ExpressionsByText> {
     IN_USE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// An error comes with the memory that the attempt took.
-fn compile(text: &str) -> Result<Regex, (String, usize)> {
+fn invalid(error: &dyn fmt::Display) -> String {
+    let error = error.to_string();
+    let cause = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
+    format!("invalid regular expression: {cause}")
+}
+
+/// Parses an expression, and anchors it.
+fn parse(text: &str) -> Result<Hir, String> {
     // Expressions match bytes, so that a value cannot escape `.*` with a line break or invalid UTF-8.
     let syntax = syntax::Config::new().unicode(false).utf8(false).dot_matches_new_line(true);
-    let invalid = |error: &dyn fmt::Display| {
-        let error = error.to_string();
-        let cause = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        (format!("invalid regular expression: {cause}"), 0)
-    };
     // Parsed alone first: `a)|(b` is invalid, but would be valid and unanchored inside the group.
     syntax::parse_with(text, &syntax).map_err(|error| invalid(&error))?;
-    let whole = syntax::parse_with(&format!(r"\A(?:{text})\z"), &syntax).map_err(|error| invalid(&error))?;
+    syntax::parse_with(&format!(r"\A(?:{text})\z"), &syntax).map_err(|error| invalid(&error))
+}
+
+/// An error comes with the memory that the attempt took.
+fn compile(whole: &Hir) -> Result<Regex, (String, usize)> {
     let failed = |error: BuildError| match error.size_limit() {
         Some(bytes) => ("the regular expression is too complex: use smaller repetition counts".to_owned(), bytes),
-        None => invalid(&error),
+        None => (invalid(&error), 0),
     };
     let build = |captures| {
         let config = Regex::config().utf8_empty(false).onepass(false).which_captures(captures);
         let config = config.nfa_size_limit(Some(COMPILED_BYTES_MAX)).hybrid_cache_capacity(COMPILED_BYTES_MAX);
-        Regex::builder().configure(config).build_from_hir(&whole).map_err(failed)
+        Regex::builder().configure(config).build_from_hir(whole).map_err(failed)
     };
     // Groups count against the size limit, as they do on nodes of older releases. They are not kept, because each
     // would multiply the memory of a search.

@@ -46,6 +46,11 @@ pub(super) struct ValueReadings {
 }
 
 impl RequestReadings {
+    /// Whether the conditions that were tested have used up the request's steps.
+    pub fn is_exhausted(&self) -> bool {
+        self.0.get().is_some_and(|parts| parts.steps.get() > STEPS_MAX)
+    }
+
     pub(super) fn parts(&self) -> &ParsedParts {
         self.0.get_or_init(Box::default)
     }
@@ -130,8 +135,9 @@ fn parse_query(query: &str) -> BTreeMap<Vec<u8>, ValueReadings> {
     for (number, pair) in query.split('&').enumerate().filter(|(_, pair)| !pair.is_empty()) {
         // Some upstreams also split at `;`, and Go ignores a pair that has one.
         let is_split = pair.contains(';');
-        for part in std::iter::once(pair).chain(is_split.then(|| pair.split(';')).into_iter().flatten()) {
-            let (key, value) = part.split_once('=').unwrap_or((part, ""));
+        let is_certain = !is_split && number < PARAMETERS_READ && splits(pair).count() == 1 && has_valid_escapes(pair);
+        let parts = std::iter::once(pair).chain(is_split.then(|| pair.split(';')).into_iter().flatten());
+        for (key, value) in parts.flat_map(splits) {
             let name = decoded(key.as_bytes());
             let own = lookup_name(&name);
             let (value, wide_value) = (decoded(value.as_bytes()), decoded_wide(value));
@@ -149,13 +155,32 @@ fn parse_query(query: &str) -> BTreeMap<Vec<u8>, ValueReadings> {
             }
             let readings = all.entry(own).or_default();
             add(readings);
-            if !is_split && number < PARAMETERS_READ {
+            if is_certain {
                 readings.certain.insert(name.into_owned());
             }
         }
     }
     all.values_mut().for_each(ValueReadings::complete);
     all
+}
+
+/// The ways to split a pair into its name and value. qs prefers the first `]=`, and its later releases also `%5D=`.
+fn splits(pair: &str) -> impl Iterator<Item = (&str, &str)> {
+    let after = |ends: &[&str]| {
+        let mut signs = pair.match_indices('=').map(|(at, _)| at);
+        signs.find(|at| pair.get(..*at).is_some_and(|name| ends.iter().any(|end| name.ends_with(end))))
+    };
+    let first = pair.split_once('=').unwrap_or((pair, ""));
+    let (plain, escaped) =
+        if first.1.contains('=') { (after(&["]"]), after(&["]", "%5D", "%5d"])) } else { (None, None) };
+    let others = plain.into_iter().chain(escaped.filter(|_| escaped != plain)).filter(move |at| *at != first.0.len());
+    std::iter::once(first).chain(others.filter_map(move |at| pair.get(..at).zip(pair.get(at + 1..))))
+}
+
+/// Go and Tomcat ignore a pair that has an invalid escape.
+fn has_valid_escapes(pair: &str) -> bool {
+    let starts_with_digits = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    pair.split('%').skip(1).all(starts_with_digits)
 }
 
 /// The name under which a condition looks for a parameter: `a_b` for `a[b]`, `a.b` and `A_B`.

@@ -59,6 +59,7 @@ fn found(compiled: &Compiled, request: &str) -> String {
     match compiled.table.find_by(host, path, &method.parse().unwrap(), |route| route.check(path, &inputs)) {
         RouteMatch::Route(index) => compiled.routes[index].name.to_string(),
         RouteMatch::OtherMethods(methods) => format!("only {methods:?}"),
+        RouteMatch::Ambiguous(_) if inputs.readings.is_exhausted() => "exhausted".to_owned(),
         RouteMatch::Ambiguous(_) => "ambiguous".to_owned(),
         RouteMatch::Nothing => "nothing".to_owned(),
     }
@@ -153,7 +154,7 @@ fn readings_that_disagree_are_ambiguous() {
             ("GET /b|x_mode:admin", "open"),
             ("GET /c|cookie:a=1|cookie:b=2", "cookie"),
             ("GET /q?the%5Fmode=%61d+min", "query"),
-            ("GET /q?the_mode=ad%20min%0A%FF%", "query"),
+            ("GET /q?the_mode=ad%20min%0A%FF", "query"),
             ("GET /q?the_mode=ad%2Bmin&a=1&a=2", "open"),
             ("GET /q?the_mode=x&the_mode=ad+min", "ambiguous"),
             ("GET /q?a=1;the_mode=ad+min", "ambiguous"),
@@ -386,6 +387,36 @@ fn a_request_is_parsed_once_for_all_routes_and_its_steps_are_bounded() {
     let cookie = format!("|cookie:c=1{}", "x".repeat(8_000));
     assert_found(
         &searching,
-        &[(&format!("GET /?v=b{cookie}"), "nothing"), (&format!("GET /?{values}{cookie}"), "ambiguous")],
+        &[(&format!("GET /?v=b{cookie}"), "nothing"), (&format!("GET /?{values}{cookie}"), "exhausted")],
     );
+}
+
+#[test]
+fn a_pair_may_be_split_elsewhere_or_ignored() {
+    let compiled = compiled(
+        "open: paths: ['/{*rest}']
+         value: paths: [/v], match: { query: { role: admin } }
+         present: paths: [/p], match: { query: { preview: { present: true } } }",
+    );
+    for request in ["v?role[x=y]=admin", "v?role%5Bx=y%5d=admin", "p?preview=1]=x", "p?preview=%zz", "p?preview=1%"] {
+        assert_found(&compiled, &[(&format!("GET /{request}"), "ambiguous")]);
+    }
+    assert_found(&compiled, &[("GET /p?preview=a==&b=%zz&c=]=", "present"), ("GET /v?role[x=y]=user", "open")]);
+}
+
+#[test]
+fn a_search_is_charged_by_what_a_value_can_make_it_cost() {
+    for (count, expression, bytes, expected) in [
+        (20, ".*a.{60}#", 2_000, "exhausted"),
+        (20, ".*a.{60}#", 200, "nothing"),
+        (20, "(.*; *)?city=(?u:(?i:münchen|köln|düsseldorf|nürnberg))-#(;.*)?", 8_000, "nothing"),
+        (256, "(?i)(.*; *)?tenant=customer-#-[0-9a-f]{32}(;.*)?", 8_000, "nothing"),
+    ] {
+        let route = |number: usize| {
+            let regex = expression.replace('#', &number.to_string());
+            format!("r{number}: paths: [/], match: {{ headers: {{ cookie: {{ regex: '{regex}' }} }} }}\n")
+        };
+        let compiled = compiled(&(0..count).map(route).collect::<String>());
+        assert_eq!(found(&compiled, &format!("GET /|cookie:{}", "x".repeat(bytes))), expected, "{expression}");
+    }
 }

@@ -1,0 +1,72 @@
+//! The steps of a search. A search takes one step for each byte if the whole DFA of its expression fits into the cache.
+//! Otherwise a value can force a new state with each byte, and each such state is as dear as the expression is long.
+
+use regex_automata::{
+    Anchored,
+    hybrid::dfa::DFA,
+    nfa::thompson::{self, WhichCaptures},
+    util::start,
+};
+use regex_syntax::hir::{Hir, HirKind};
+use std::{collections::HashSet, sync::OnceLock};
+
+/// The steps of following one position of an expression over one byte, without a DFA.
+const POSITION_STEPS: usize = 4;
+/// A search that takes at most this many steps at worst is not worth exploring the DFA for.
+const UNEXPLORED_STEPS_MAX: usize = 256;
+
+/// What the searches of one expression take. It does not depend on what a cache holds, so all nodes agree.
+pub(super) struct SearchCost {
+    positions: usize,
+    /// A search ends after the longest value that can match.
+    bytes_max: usize,
+    /// Exploring takes longer than compiling, so it waits for the first value that needs it.
+    has_small_dfa: OnceLock<bool>,
+}
+
+impl SearchCost {
+    pub(super) fn of(expression: &Hir) -> Self {
+        let bytes_max = expression.properties().maximum_len().unwrap_or(usize::MAX);
+        Self { positions: positions(expression), bytes_max, has_small_dfa: OnceLock::new() }
+    }
+
+    /// The steps for a value of this length. `has_small_dfa` is called at most once for an expression.
+    pub(super) fn steps(&self, bytes: usize, has_small_dfa: impl FnOnce() -> bool) -> usize {
+        let bytes = bytes.min(self.bytes_max);
+        let worst = bytes.saturating_mul(self.positions).saturating_mul(POSITION_STEPS);
+        if worst > UNEXPLORED_STEPS_MAX && *self.has_small_dfa.get_or_init(has_small_dfa) { bytes } else { worst }
+    }
+}
+
+/// The characters and classes of an expression, with counted repetitions written out.
+fn positions(expression: &Hir) -> usize {
+    match expression.kind() {
+        HirKind::Literal(literal) => literal.0.len(),
+        HirKind::Class(_) | HirKind::Look(_) | HirKind::Empty => 1,
+        HirKind::Repetition(repeated) => {
+            positions(&repeated.sub).saturating_mul(repeated.max.unwrap_or(repeated.min).max(1) as usize)
+        }
+        other => other.subs().iter().map(positions).fold(0, usize::saturating_add),
+    }
+}
+
+/// Visits all states of an anchored expression's DFA. `None` if they do not fit into `cache_bytes`.
+pub(super) fn explore(expression: &Hir, cache_bytes: usize) -> Option<()> {
+    let config = thompson::Config::new().utf8(false).which_captures(WhichCaptures::None);
+    let nfa = thompson::Compiler::new().configure(config).build_from_hir(expression).ok()?;
+    let config = DFA::config().cache_capacity(cache_bytes).minimum_cache_clear_count(Some(0));
+    let dfa = DFA::builder().configure(config).build_from_nfa(nfa).ok()?;
+    let mut cache = dfa.create_cache();
+    let bytes = Vec::from_iter(dfa.byte_classes().representatives(..).filter_map(|unit| unit.as_u8()));
+    let first = dfa.start_state(&mut cache, &start::Config::new().anchored(Anchored::Yes)).ok()?;
+    let (mut seen, mut open) = (HashSet::from([first]), vec![first]);
+    while let Some(state) = open.pop() {
+        for byte in &bytes {
+            let next = dfa.next_state(&mut cache, state, *byte).ok()?;
+            if seen.insert(next) {
+                open.push(next);
+            }
+        }
+    }
+    Some(())
+}
