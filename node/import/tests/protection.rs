@@ -274,12 +274,13 @@ http:
 }
 
 #[test]
-fn limits_by_a_header_that_an_earlier_plugin_replaced_are_reported() {
-    let is_evaded = |source, text: &str| {
-        let remarks = import::translate(source, "input.yaml", text, &|_: &str| Ok(Vec::new())).unwrap().remarks;
-        remarks.iter().any(|one| one.kind == import::RemarkKind::Exposed && one.message.contains("can evade"))
+fn limits_do_not_count_the_clients_copy_of_a_header_that_a_plugin_replaced() {
+    let is_replaced = |source, text: &str| {
+        let resources = import::translate(source, "input.yaml", text, &|_: &str| Ok(Vec::new())).unwrap().resources;
+        assert!(resources.contains("per: "), "{resources}");
+        !resources.contains("per: \"header:")
     };
-    for (other, header, evaded) in [
+    for (other, header, replaced) in [
         ("forward-auth: { uri: 'http://b.test', upstream_headers: [X-Tenant] }", "x_tenant", true),
         ("proxy-rewrite: { headers: { set: { X-Tenant: a } } }", "x_tenant", true),
         ("proxy-rewrite: { headers: { remove: [X-Tenant] } }", "x_tenant", true),
@@ -289,15 +290,15 @@ fn limits_by_a_header_that_an_earlier_plugin_replaced_are_reported() {
     ] {
         let plugins =
             format!("plugins: {{ {other}, limit-count: {{ count: 1, time_window: 1, key: http_{header} }} }}");
-        assert_eq!(is_evaded(ImportSource::Apisix, &apisix_with(&plugins)), evaded, "{plugins}");
+        assert_eq!(is_replaced(ImportSource::Apisix, &apisix_with(&plugins)), replaced, "{plugins}");
     }
-    for (other, header, evaded) in [
+    for (other, header, replaced) in [
         ("{ name: key-auth }", "X-Consumer-ID", true),
         ("{ name: request-transformer, config: { remove: { headers: [X-Tenant] } } }", "X-Tenant", false),
     ] {
         let limit = format!("{{ name: rate-limiting, config: {{ day: 1, limit_by: header, header_name: {header} }} }}");
         let text = kong_routes(&format!("{{ name: a, plugins: [{other}, {limit}] }}"));
-        assert_eq!(is_evaded(ImportSource::Kong, &text), evaded, "{other}");
+        assert_eq!(is_replaced(ImportSource::Kong, &text), replaced, "{other}");
     }
 }
 
