@@ -128,10 +128,10 @@ impl Preset {
         Ok(())
     }
 
-    /// The model in `/deployments/NAME/…` of Azure, or in `/models/NAME:OPERATION` of Google.
+    /// The model in `/deployments/NAME/…` of Azure, in the older `/engines/NAME/…`, or in `/models/NAME:OPERATION` of Google.
     fn path_model(self, path: &str) -> Option<&str> {
         if self == Self::OpenAi {
-            return path.rsplit_once("/deployments/")?.1.split('/').next();
+            return path.rsplit_once("/deployments/").or_else(|| path.rsplit_once("/engines/"))?.1.split('/').next();
         }
         Some(path.rsplit_once('/')?.1.rsplit_once(':')?.0)
     }
@@ -160,7 +160,10 @@ fn runs_no_model(request: ModelRequest<'_>, path: &OperationPath) -> bool {
 /// The decoded parameters of the query, with their names in lower case.
 fn query(request: ModelRequest<'_>) -> impl Iterator<Item = (String, String)> {
     let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let pairs = request.uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
+    let pairs = request.uri.query().unwrap_or_default().split('&');
+    // Some servers also split at `;`.
+    let parts = pairs.clone().filter(|pair| pair.contains(';')).flat_map(|pair| pair.split(';'));
+    let pairs = pairs.chain(parts).filter_map(|pair| pair.split_once('='));
     pairs.map(move |(name, value)| (decoded(name).to_ascii_lowercase(), decoded(value)))
 }
 
