@@ -60,6 +60,11 @@ impl Default for WorkBudget {
 }
 
 impl WorkBudget {
+    /// The budget for reading a stored document, which must load whichever release accepted it.
+    pub(crate) fn for_stored() -> Self {
+        Self { bytes_left: Some(usize::MAX), ..Self::default() }
+    }
+
     /// The budget for planning a change. `index` is that of `registry`, if there is one.
     ///
     /// # Errors

@@ -61,7 +61,7 @@ pub struct DocumentReader<'a> {
     /// `None` for stored documents, which have the contents of their files inlined.
     pub attached: Option<Attached<'a>>,
     pub places: Vec<Diagnostic>,
-    /// What reading may still take. One stored document is too small to exhaust a budget.
+    /// What reading may still take.
     pub budget: WorkBudget,
     /// The position of each field, keyed by its path. Used for errors that only show when the file is checked as a
     /// whole.
@@ -92,7 +92,7 @@ impl<'n> Fields<'n> {
 
 impl<'a> DocumentReader<'a> {
     pub fn new(file: &'a str) -> Self {
-        Self { file, attached: None, places: Vec::new(), budget: WorkBudget::default(), positions: HashMap::new() }
+        Self { file, attached: None, places: Vec::new(), budget: WorkBudget::for_stored(), positions: HashMap::new() }
     }
 
     /// Creates a reader for an operator's file, which may refer to other files.

@@ -3,6 +3,7 @@
 
 mod check;
 mod expression;
+mod folding;
 mod readings;
 mod search_cost;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The regular expressions of conditions. An expression of a few bytes can compile to a hundred kilobytes, so each one
 //! is charged to a [`WorkBudget`], and exists once in a process, however many routes, plans and views have it.
 
-use super::search_cost::{self, SearchCost};
+use super::{folding, search_cost::SearchCost};
 use crate::budget::WorkBudget;
 use regex_automata::{
     meta::{BuildError, Regex},
@@ -23,6 +23,9 @@ const FIXED_BYTES: usize = 4 * 1024;
 /// The charge for each byte of an expression that turns on Unicode. Its classes take long to build, even if few
 /// states remain of them.
 const UNICODE_BYTES_PER_BYTE: usize = 8 * 1024;
+
+/// The charge for the time of finding the other cases of one character of a class.
+const BYTES_PER_FOLDED_CHARACTER: usize = 4;
 
 /// The expressions that are in use. An expression removes itself when it is dropped.
 static IN_USE: Mutex<ExpressionsByText> = Mutex::new(BTreeMap::new());
@@ -49,13 +52,17 @@ impl WholeRegex {
         }
         let unicode_bytes = if turns_on_unicode(text) { text.len() * UNICODE_BYTES_PER_BYTE } else { 0 };
         budget.spend_on_expression(FIXED_BYTES + unicode_bytes)?;
+        if unicode_bytes > 0 {
+            budget.spend_on_expression(folding::characters(text).saturating_mul(BYTES_PER_FOLDED_CHARACTER))?;
+        }
         let whole = parse(text)?;
         let anchored = compile(&whole);
         let automata = anchored.as_ref().map_or_else(|(_, bytes)| *bytes, Regex::memory_usage);
         budget.spend_on_expression(automata)?;
         let (anchored, bytes) = (anchored.map_err(|(message, _)| message)?, FIXED_BYTES + unicode_bytes + automata);
-        let compiled =
-            Arc::new(CompiledExpression { text: text.into(), anchored, bytes, search: SearchCost::of(&whole) });
+        let (search, explored_bytes) = SearchCost::of(&whole, COMPILED_BYTES_MAX);
+        budget.spend_on_expression(explored_bytes)?;
+        let compiled = Arc::new(CompiledExpression { text: text.into(), anchored, bytes, search });
         in_use().insert(Arc::clone(&compiled.text), Arc::downgrade(&compiled));
         Ok(Self(compiled))
     }
@@ -76,8 +83,7 @@ impl WholeRegex {
 
     /// The steps of searching a request's value of this length.
     pub(super) fn steps(&self, bytes: usize) -> usize {
-        let explore = |whole: Hir| search_cost::explore(&whole, COMPILED_BYTES_MAX);
-        self.0.search.steps(bytes, || parse(self.text()).ok().and_then(explore).is_some())
+        self.0.search.steps(bytes)
     }
 
     pub(super) fn is_match(&self, value: &[u8]) -> bool {
@@ -160,6 +166,14 @@ impl fmt::Debug for WholeRegex {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn folding_the_case_of_wide_classes_is_charged_before_it_is_done() {
+        let wide = format!("(?ui){}", r"[\W]".repeat(100));
+        assert!(WholeRegex::new(&wide, &mut WorkBudget::default()).unwrap_err().contains("compile budget"));
+        assert_eq!(folding::characters("(?ui)köln[a-c]+"), 3);
+        assert_eq!(folding::characters(r"(?u)[\W]"), 0, "case matters");
+    }
 
     #[test]
     fn an_expression_exists_once_and_only_while_it_is_used() {

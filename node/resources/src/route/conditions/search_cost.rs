@@ -8,33 +8,37 @@ use regex_automata::{
     util::start,
 };
 use regex_syntax::hir::{Hir, HirKind};
-use std::{collections::HashSet, sync::OnceLock};
+use std::collections::HashSet;
 
 /// The steps of following one position of an expression over one byte, without a DFA.
-const POSITION_STEPS: usize = 4;
+const POSITION_STEPS: usize = 2;
 /// A search that takes at most this many steps at worst is not worth exploring the DFA for.
 const UNEXPLORED_STEPS_MAX: usize = 256;
 
 /// What the searches of one expression take. It does not depend on what a cache holds, so all nodes agree.
 pub(super) struct SearchCost {
-    positions: usize,
+    per_byte: usize,
     /// A search ends after the longest value that can match.
     bytes_max: usize,
-    /// Exploring takes longer than compiling, so it waits for the first value that needs it.
-    has_small_dfa: OnceLock<bool>,
 }
 
 impl SearchCost {
-    pub(super) fn of(expression: &Hir) -> Self {
+    /// Also returns the memory that exploring the DFA took. This is done now, so that no request pays for it.
+    pub(super) fn of(expression: &Hir, cache_bytes: usize) -> (Self, usize) {
         let bytes_max = expression.properties().maximum_len().unwrap_or(usize::MAX);
-        Self { positions: positions(expression), bytes_max, has_small_dfa: OnceLock::new() }
+        let worst = Self { per_byte: positions(expression).saturating_mul(POSITION_STEPS), bytes_max };
+        if worst.steps(bytes_max) <= UNEXPLORED_STEPS_MAX {
+            return (worst, 0);
+        }
+        match explore(expression, cache_bytes) {
+            Some(bytes) => (Self { per_byte: 1, bytes_max }, bytes),
+            None => (worst, cache_bytes),
+        }
     }
 
-    /// The steps for a value of this length. `has_small_dfa` is called at most once for an expression.
-    pub(super) fn steps(&self, bytes: usize, has_small_dfa: impl FnOnce() -> bool) -> usize {
-        let bytes = bytes.min(self.bytes_max);
-        let worst = bytes.saturating_mul(self.positions).saturating_mul(POSITION_STEPS);
-        if worst > UNEXPLORED_STEPS_MAX && *self.has_small_dfa.get_or_init(has_small_dfa) { bytes } else { worst }
+    /// The steps for a value of this length.
+    pub(super) fn steps(&self, bytes: usize) -> usize {
+        bytes.min(self.bytes_max).saturating_mul(self.per_byte)
     }
 }
 
@@ -50,8 +54,9 @@ fn positions(expression: &Hir) -> usize {
     }
 }
 
-/// Visits all states of an anchored expression's DFA. `None` if they do not fit into `cache_bytes`.
-pub(super) fn explore(expression: &Hir, cache_bytes: usize) -> Option<()> {
+/// Visits all states of an anchored expression's DFA, and returns their memory. `None` if they do not fit into
+/// `cache_bytes`.
+fn explore(expression: &Hir, cache_bytes: usize) -> Option<usize> {
     let config = thompson::Config::new().utf8(false).which_captures(WhichCaptures::None);
     let nfa = thompson::Compiler::new().configure(config).build_from_hir(expression).ok()?;
     let config = DFA::config().cache_capacity(cache_bytes).minimum_cache_clear_count(Some(0));
@@ -68,5 +73,5 @@ pub(super) fn explore(expression: &Hir, cache_bytes: usize) -> Option<()> {
             }
         }
     }
-    Some(())
+    Some(cache.memory_usage())
 }

@@ -1,0 +1,52 @@
+//! Counts the characters whose other cases are looked up when an expression with the flags `u` and `i` is parsed. A class
+//! of a few bytes can have a million, and leaves no trace of that time in its automaton.
+
+use regex_syntax::ast::{self, Ast, ClassSetItem, Flag, Visitor, parse::Parser};
+use std::convert::Infallible;
+
+/// A class whose size the syntax does not show counts as all of Unicode.
+const ALL_CHARACTERS: usize = 0x11_0000;
+
+/// An upper bound for an expression that turns on Unicode. 0 if it is invalid, or never ignores case.
+pub(super) fn characters(text: &str) -> usize {
+    let Ok(tree) = Parser::new().parse(text) else { return 0 };
+    let Ok(count) = ast::visit(&tree, FoldedCharacters::default());
+    count
+}
+
+#[derive(Default)]
+struct FoldedCharacters {
+    ignores_case: bool,
+    count: usize,
+}
+
+impl Visitor for FoldedCharacters {
+    type Output = usize;
+    type Err = Infallible;
+
+    fn finish(self) -> Result<usize, Infallible> {
+        Ok(if self.ignores_case { self.count } else { 0 })
+    }
+
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
+        let flags = match node {
+            Ast::Flags(set) => Some(&set.flags),
+            Ast::Group(group) => group.flags(),
+            _ => None,
+        };
+        self.ignores_case |= flags.is_some_and(|flags| flags.flag_state(Flag::CaseInsensitive) == Some(true));
+        self.count += if matches!(node, Ast::ClassUnicode(_)) { ALL_CHARACTERS } else { 0 };
+        Ok(())
+    }
+
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Infallible> {
+        self.count += match item {
+            ClassSetItem::Empty(_) | ClassSetItem::Literal(_) | ClassSetItem::Union(_) => 0,
+            ClassSetItem::Range(range) => (range.end.c as usize).saturating_sub(range.start.c as usize) + 1,
+            ClassSetItem::Ascii(_) | ClassSetItem::Unicode(_) | ClassSetItem::Perl(_) | ClassSetItem::Bracketed(_) => {
+                ALL_CHARACTERS
+            }
+        };
+        Ok(())
+    }
+}
