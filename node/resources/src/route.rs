@@ -555,7 +555,7 @@ impl CompiledRoute {
     #[must_use]
     pub fn has_guards_of(&self, other: &Self) -> bool {
         let forwards = |route: &Self| !matches!(route.upstream, Ok(None));
-        if self.index == other.index || !forwards(self) {
+        if (self.index == other.index && self.source.1 == other.source.1) || !forwards(self) {
             return true;
         }
         let own = &*self.source.1;

@@ -48,7 +48,7 @@ pub(crate) struct RoutedRequest<'s> {
     pub(crate) forwarded_key: Option<Box<ForwardedKey>>,
     /// The headers that `forward_auth` copies from its service's response.
     pub(crate) copied: Option<Box<HeaderMap>>,
-    /// The client's headers, if routes on its path have conditions on them.
+    /// The client's headers, if routes on its path test them or its route replaces some.
     arrived: Option<Box<HeaderMap>>,
 }
 
@@ -72,6 +72,8 @@ impl<'s> RoutedRequest<'s> {
         let rewritten = route.rewritten(&target.path, &spelled);
         let uri = target::upstream_uri(&parts.uri, rewritten.as_deref().unwrap_or(&spelled));
         let may_matter = snapshot.plan.has_cache && (route.cache.is_some() || !parts.method.is_safe());
+        let keeps_headers =
+            context.facts.vary.is_some() || !route.headers().request.is_empty() || state.auth_service.is_some();
         let mut routed = Self {
             access,
             pool: None,
@@ -82,7 +84,7 @@ impl<'s> RoutedRequest<'s> {
             public_url: None,
             forwarded_key: None,
             copied: None,
-            arrived: context.facts.vary.as_ref().map(|_| Box::new(parts.headers.clone())),
+            arrived: keeps_headers.then(|| Box::new(parts.headers.clone())),
         };
         if !matches!(route.upstream, Ok(None)) {
             let choice = || match route.split_by() {

@@ -145,7 +145,8 @@ impl<'r> Recheck<'r> {
             return Err(OUTDATED.into());
         }
         let Access { route, .. } = authorize::permit(worker, facts, &mut again, &snapshot, request)?;
-        let has_new_masks = ActiveMasks::of(view, route, identity.as_ref(), &request).exceeds(record.masks);
+        let mut masks = ActiveMasks::of(view, route, identity.as_ref(), &request).rules(route);
+        let has_new_masks = masks.any(|mask| !record.masks.rules(waiting.access.route).any(|first| first == mask));
         let identities = waiting.access.identity.as_ref().zip(identity.as_ref());
         if has_new_masks || identities.is_some_and(|(first, now)| misstates(first, now, waiting.access.route)) {
             return Err(OUTDATED.into());
@@ -192,7 +193,10 @@ fn can_stand_for(current: &CompiledRoute, first: &CompiledRoute, identity: Optio
     let is_equivalent = if current.name == first.name {
         let is_as_strict = current.authenticate.is_open() <= first.authenticate.is_open()
             && current.policies.is_some() >= first.policies.is_some();
-        has_same_destination || is_as_strict
+        // A fixed response is a usual way to block a path.
+        let still_forwards = !matches!(current.upstream, Ok(None));
+        (has_same_destination || (is_as_strict && still_forwards))
+            && current.forward_auth().is_none_or(|service| first.forward_auth() == Some(service))
     } else {
         has_same_destination && first.has_guards_of(current)
     };

@@ -38,9 +38,10 @@ pub(crate) fn complete(
     }
 }
 
-/// A copy of a response's `Vary`, if a rule of the route replaces or removes it.
+/// A copy of a response's `Vary`, if a rule or a mask of the route can replace or remove it.
 pub(crate) fn before_rules(route: &CompiledRoute, headers: &HeaderMap) -> Option<HeaderMap> {
-    let is_changed = route.headers().response.0.iter().any(|(name, _)| covers(name.as_str(), &header::VARY));
+    let is_changed = route.masks.is_some()
+        || route.headers().response.0.iter().any(|(name, _)| covers(name.as_str(), &header::VARY));
     is_changed.then(|| headers.get_all(header::VARY).iter().map(|value| (header::VARY, value.clone())).collect())
 }
 

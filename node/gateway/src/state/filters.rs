@@ -14,7 +14,7 @@ use masking::MaskRules;
 use policy::RoutePolicies;
 use resources::{
     compile::{CompiledRoute, DeprecationHeaders, RequestRules, RouteValidation},
-    document::{BodyForm, ValidationMode},
+    document::{BodyForm, Mask, ValidationMode},
     header_pattern,
 };
 use std::sync::Arc;
@@ -201,9 +201,10 @@ impl ActiveMasks {
         Self { bodies: all & rules.of_bodies(), all }
     }
 
-    /// Whether a mask applies here that does not in `other`.
-    pub(crate) const fn exceeds(self, other: Self) -> bool {
-        self.all & !other.all != 0
+    /// The settings of these masks of `route`.
+    pub(crate) fn rules(self, route: &CompiledRoute) -> impl Iterator<Item = &Mask> {
+        let is_active = move |index: u32| self.all.checked_shr(index).is_some_and(|bits| bits & 1 == 1);
+        (0..).zip(route.mask_settings()).filter(move |(index, _)| is_active(*index)).map(|(_, mask)| mask)
     }
 
     /// Masks the headers or trailers of a response.

@@ -42,6 +42,8 @@ enum Loss {
     RoleRemoved,
     OtherRoleRemoved,
     RouteReplaced,
+    RouteBlocked,
+    MaskAdded,
     PasswordRevoked,
     OpaqueTokenRevokedHere,
     OpaqueTokenRevokedAtIssuer,
@@ -49,7 +51,7 @@ enum Loss {
     Lease,
 }
 
-const LOSSES: [(Loss, &str); 12] = [
+const LOSSES: [(Loss, &str); 14] = [
     (Loss::Nothing, "200"),
     (Loss::KeyRevoked, "401"),
     (Loss::KeyExpired, "401"),
@@ -57,6 +59,8 @@ const LOSSES: [(Loss, &str); 12] = [
     (Loss::RoleRemoved, "403"),
     (Loss::OtherRoleRemoved, "503"),
     (Loss::RouteReplaced, "503"),
+    (Loss::RouteBlocked, "503"),
+    (Loss::MaskAdded, "503"),
     (Loss::PasswordRevoked, "401"),
     (Loss::OpaqueTokenRevokedHere, "401"),
     (Loss::OpaqueTokenRevokedAtIssuer, "401"),
@@ -85,7 +89,8 @@ schemas: {{ any: {{ type: object }} }}
 limits: {{ shared: {{ quota: 1000/day, per: route }}, own: {{ quota: 1000/day, per: route, scope: node }} }}
 issuers: {{ opaque: {{ issuer: '{ISSUER}', introspection: {{ url: '{ISSUER}/introspect', client_id: gateway, client_secret: 'env:IDP' }} }} }}
 policies: {{ readers: 'permit(principal in Role::\"reader\", action, resource);' }}
-routes: {{ r: {{ paths: [/x], upstream: u, authenticate: [api_key, basic, token], on_revoke: finish, {route} }} }}"
+routes: {{ r: {{ paths: [/x], upstream: u, authenticate: [api_key, basic, token], on_revoke: finish,
+  mask: [{{ headers: [X-A] }}], {route} }} }}"
     )
 }
 
@@ -119,6 +124,10 @@ async fn lose(cluster: &mut Cluster, loss: Loss, key: KeyId, issuer: &Issuer, le
         }
         Loss::RoleRemoved => cluster.apply("consumers: { acme: {} }").await,
         Loss::OtherRoleRemoved => cluster.apply("consumers: { acme: { roles: [reader] } }").await,
+        Loss::RouteBlocked => cluster.apply("routes: { r: { paths: [/x], respond: { status: 403 } } }").await,
+        Loss::MaskAdded => {
+            cluster.apply("routes: { r: { paths: [/x], upstream: u, mask: [{ headers: [X-B] }] } }").await;
+        }
         Loss::RouteReplaced => {
             let routes = "routes:
   r: { paths: [/moved], upstream: u }
