@@ -128,10 +128,13 @@ impl Preset {
         Ok(())
     }
 
-    /// The model in `/deployments/NAME/…` of Azure, in the older `/engines/NAME/…`, or in `/models/NAME:OPERATION` of Google.
+    /// The model in `/deployments/NAME/…` of Azure, in the older `/v1/engines/NAME/…`, or in `/models/NAME:OPERATION` of Google.
     fn path_model(self, path: &str) -> Option<&str> {
         if self == Self::OpenAi {
-            return path.rsplit_once("/deployments/").or_else(|| path.rsplit_once("/engines/"))?.1.split('/').next();
+            // Other servers have `/engines/v1/…`, which names no model.
+            let lower = path.to_ascii_lowercase();
+            let after = |marker: &str| path.get(lower.rfind(marker)? + marker.len()..);
+            return after("/deployments/").or_else(|| after("/v1/engines/"))?.split('/').next();
         }
         Some(path.rsplit_once('/')?.1.rsplit_once(':')?.0)
     }

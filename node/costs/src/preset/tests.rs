@@ -183,6 +183,8 @@ fn a_body_cannot_name_a_cheaper_model_than_the_path() {
         (OpenAi, "/openai/deployments/flash/chat/completions", r#"{"model":"pro"}"#, Some(9)),
         (OpenAi, "/openai/deployments/other/chat/completions", r#"{"model":"flash"}"#, None),
         (OpenAi, "/v1/engines/pro/completions", r#"{"model":"flash"}"#, Some(9)),
+        (OpenAi, "/engines/v1/chat/completions", r#"{"model":"flash"}"#, Some(1)),
+        (OpenAi, "/openai/Deployments/pro/chat/completions", r#"{"model":"flash"}"#, Some(9)),
         (OpenAi, "/v1/completions?x=1;model=other", r#"{"model":"flash"}"#, None),
         (OpenAi, CHAT, "{}", None),
     ] {
