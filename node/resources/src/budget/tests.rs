@@ -122,7 +122,7 @@ fn the_index_follows_the_charges_of_stored_documents() {
 fn reading_stops_at_the_expression_that_exceeds_the_budget() {
     let route = |number: usize| json!({"paths": ["/"], "respond": {}, "match": {"query": {"v": {"regex": format!("spent{number}.{{600}}")}}}});
     let read = |routes: serde_json::Map<String, Json>| {
-        let budget = WorkBudget { bytes_left: Some(500_000), ..WorkBudget::default() };
+        let budget = WorkBudget { bytes_left: Some(4_000_000), ..WorkBudget::default() };
         let mut reader = crate::read::DocumentReader::with_attached("f", &|_| Err(String::new()), budget);
         (reader.file(&crate::tree::from_json(json!({"routes": routes}))).len(), reader.places)
     };

@@ -50,11 +50,9 @@ impl WholeRegex {
         if let Some(known) = known {
             return Ok(Self(known));
         }
-        let unicode_bytes = if turns_on_unicode(text) { text.len() * UNICODE_BYTES_PER_BYTE } else { 0 };
-        budget.spend_on_expression(FIXED_BYTES + unicode_bytes)?;
-        if unicode_bytes > 0 {
-            budget.spend_on_expression(folding::characters(text).saturating_mul(BYTES_PER_FOLDED_CHARACTER))?;
-        }
+        let folded = folding::characters(text);
+        let unicode_bytes = if folded.is_some() { text.len() * UNICODE_BYTES_PER_BYTE } else { 0 };
+        budget.spend_on_expression(FIXED_BYTES + unicode_bytes + folded.unwrap_or(0) * BYTES_PER_FOLDED_CHARACTER)?;
         let whole = parse(text)?;
         let anchored = compile(&whole);
         let automata = anchored.as_ref().map_or_else(|(_, bytes)| *bytes, Regex::memory_usage);
@@ -129,10 +127,6 @@ fn compile(whole: &Hir) -> Result<Regex, (String, usize)> {
     build(WhichCaptures::Implicit)
 }
 
-fn turns_on_unicode(text: &str) -> bool {
-    text.split("(?").skip(1).any(|group| group.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'u'))
-}
-
 impl Drop for CompiledExpression {
     fn drop(&mut self) {
         let mut in_use = in_use();
@@ -169,10 +163,10 @@ mod tests {
 
     #[test]
     fn folding_the_case_of_wide_classes_is_charged_before_it_is_done() {
-        let wide = format!("(?ui){}", r"[\W]".repeat(100));
+        let wide = format!("(?x)( ?ui){}", r"[\W]".repeat(100));
         assert!(WholeRegex::new(&wide, &mut WorkBudget::default()).unwrap_err().contains("compile budget"));
-        assert_eq!(folding::characters("(?ui)köln[a-c]+"), 3);
-        assert_eq!(folding::characters(r"(?u)[\W]"), 0, "case matters");
+        assert_eq!(folding::characters("(?ui)köln[a-c]+"), Some(3));
+        assert_eq!(folding::characters(r"(?u)[\W]"), Some(0), "case matters");
     }
 
     #[test]

@@ -7,25 +7,26 @@ use std::convert::Infallible;
 /// A class whose size the syntax does not show counts as all of Unicode.
 const ALL_CHARACTERS: usize = 0x11_0000;
 
-/// An upper bound for an expression that turns on Unicode. 0 if it is invalid, or never ignores case.
-pub(super) fn characters(text: &str) -> usize {
-    let Ok(tree) = Parser::new().parse(text) else { return 0 };
+/// An upper bound, which is 0 if the expression never ignores case. `None` if it is invalid or never turns on Unicode.
+pub(super) fn characters(text: &str) -> Option<usize> {
+    let tree = Parser::new().parse(text).ok()?;
     let Ok(count) = ast::visit(&tree, FoldedCharacters::default());
     count
 }
 
 #[derive(Default)]
 struct FoldedCharacters {
+    has_unicode: bool,
     ignores_case: bool,
     count: usize,
 }
 
 impl Visitor for FoldedCharacters {
-    type Output = usize;
+    type Output = Option<usize>;
     type Err = Infallible;
 
-    fn finish(self) -> Result<usize, Infallible> {
-        Ok(if self.ignores_case { self.count } else { 0 })
+    fn finish(self) -> Result<Option<usize>, Infallible> {
+        Ok(self.has_unicode.then_some(if self.ignores_case { self.count } else { 0 }))
     }
 
     fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
@@ -34,7 +35,9 @@ impl Visitor for FoldedCharacters {
             Ast::Group(group) => group.flags(),
             _ => None,
         };
-        self.ignores_case |= flags.is_some_and(|flags| flags.flag_state(Flag::CaseInsensitive) == Some(true));
+        let is_on = |flag| flags.is_some_and(|flags| flags.flag_state(flag) == Some(true));
+        self.has_unicode |= is_on(Flag::Unicode);
+        self.ignores_case |= is_on(Flag::CaseInsensitive);
         self.count += if matches!(node, Ast::ClassUnicode(_)) { ALL_CHARACTERS } else { 0 };
         Ok(())
     }

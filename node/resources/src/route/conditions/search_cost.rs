@@ -15,6 +15,11 @@ const POSITION_STEPS: usize = 2;
 /// A search that takes at most this many steps at worst is not worth exploring the DFA for.
 const UNEXPLORED_STEPS_MAX: usize = 256;
 
+/// Maximum work of exploring one DFA, in transitions times positions. Beyond it, the DFA counts as large.
+const EXPLORING_STEPS_MAX: usize = 1_000_000;
+/// The steps of exploring that are charged as one byte.
+const EXPLORING_STEPS_PER_BYTE: usize = 4;
+
 /// What the searches of one expression take. It does not depend on what a cache holds, so all nodes agree.
 pub(super) struct SearchCost {
     per_byte: usize,
@@ -23,7 +28,7 @@ pub(super) struct SearchCost {
 }
 
 impl SearchCost {
-    /// Also returns the memory that exploring the DFA took. This is done now, so that no request pays for it.
+    /// Also returns the charge for exploring the DFA. This is done now, so that no request pays for it.
     pub(super) fn of(expression: &Hir, cache_bytes: usize) -> (Self, usize) {
         let bytes_max = expression.properties().maximum_len().unwrap_or(usize::MAX);
         let worst = Self { per_byte: positions(expression).saturating_mul(POSITION_STEPS), bytes_max };
@@ -32,7 +37,7 @@ impl SearchCost {
         }
         match explore(expression, cache_bytes) {
             Some(bytes) => (Self { per_byte: 1, bytes_max }, bytes),
-            None => (worst, cache_bytes),
+            None => (worst, cache_bytes.max(EXPLORING_STEPS_MAX / EXPLORING_STEPS_PER_BYTE)),
         }
     }
 
@@ -54,8 +59,8 @@ fn positions(expression: &Hir) -> usize {
     }
 }
 
-/// Visits all states of an anchored expression's DFA, and returns their memory. `None` if they do not fit into
-/// `cache_bytes`.
+/// Visits all states of an anchored expression's DFA, and returns the charge for that. `None` if they do not fit into
+/// `cache_bytes`, or take too long to build.
 fn explore(expression: &Hir, cache_bytes: usize) -> Option<usize> {
     let config = thompson::Config::new().utf8(false).which_captures(WhichCaptures::None);
     let nfa = thompson::Compiler::new().configure(config).build_from_hir(expression).ok()?;
@@ -65,7 +70,9 @@ fn explore(expression: &Hir, cache_bytes: usize) -> Option<usize> {
     let bytes = Vec::from_iter(dfa.byte_classes().representatives(..).filter_map(|unit| unit.as_u8()));
     let first = dfa.start_state(&mut cache, &start::Config::new().anchored(Anchored::Yes)).ok()?;
     let (mut seen, mut open) = (HashSet::from([first]), vec![first]);
+    let (state_steps, mut steps) = (bytes.len().saturating_mul(positions(expression)), 0_usize);
     while let Some(state) = open.pop() {
+        steps = steps.checked_add(state_steps).filter(|steps| *steps <= EXPLORING_STEPS_MAX)?;
         for byte in &bytes {
             let next = dfa.next_state(&mut cache, state, *byte).ok()?;
             if seen.insert(next) {
@@ -73,5 +80,5 @@ fn explore(expression: &Hir, cache_bytes: usize) -> Option<usize> {
             }
         }
     }
-    Some(cache.memory_usage())
+    Some(cache.memory_usage().max(steps / EXPLORING_STEPS_PER_BYTE))
 }
