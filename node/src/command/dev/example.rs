@@ -109,11 +109,11 @@ mod tests {
 
     #[test]
     fn the_example_is_valid_and_has_no_warnings() {
-        let own = Some("http://127.0.0.1:1");
-        for (upstream, next, count) in [(None, None, 5), (None, Some("http://127.0.0.1:2"), 7), (own, None, 7)] {
+        let own = "http://127.0.0.1:1";
+        for (upstream, next, count) in [(None, None, 5), (None, Some("http://127.0.0.1:2"), 7), (Some(own), None, 7)] {
             for amount in [None, Some("100/min"), Some("100/s")] {
                 let limit = amount.map(|amount| limit_field(amount).unwrap());
-                let text = ExampleOptions { upstream: upstream.map(str::to_owned), limit }.text(own.unwrap(), next);
+                let text = ExampleOptions { upstream: upstream.map(str::to_owned), limit }.text(own, next);
                 let file = resources::parse("example.yaml", &text).unwrap();
                 let plan = resources::plan(&machine::Registry::default(), &file, false).unwrap();
                 assert_eq!((plan.listing.len(), plan.warnings), (count + usize::from(amount.is_some()), Vec::new()));
