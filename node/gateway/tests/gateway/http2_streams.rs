@@ -195,6 +195,8 @@ async fn a_body_that_differs_from_its_declared_length_never_ends_at_the_upstream
 #[tokio::test]
 async fn a_short_response_that_gets_no_window_is_reset() {
     let mut with = settings();
+    // A proxy's connection has a longer idle timeout, so it is not closed at the same moment as the stream.
+    with.trusted_proxies = vec!["127.0.0.1/32".parse().unwrap()];
     with.caps.idle_timeout = Duration::from_millis(500);
     let ends = BothEnds::start_with(with, h2::client::Builder::new().initial_window_size(0)).await;
     let request = Request::get("http://api.test/needs-a-key").body(()).unwrap();
