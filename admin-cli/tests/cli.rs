@@ -126,10 +126,11 @@ async fn bench() -> (Bench, Node) {
     (bench, node)
 }
 
-/// An address without a listener.
-async fn unused_address() -> String {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap().to_string()
+/// An address without a listener. Its port stays bound, so the kernel gives it to no other test.
+fn unused_address() -> String {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    Box::leak(Box::new(socket)).local_addr().unwrap().to_string()
 }
 
 fn golden(name: &str, text: &str) {
@@ -321,7 +322,7 @@ async fn every_kind_of_failure_has_its_exit_code() {
         assert_eq!((&ran.error()["type"], &ran.error()["message"]), (&kind.into(), &"the reason".into()));
         assert_eq!(node.calls().len(), 1, "{kind} stands");
     }
-    bench.context(&[&unused_address().await]);
+    bench.context(&[&unused_address()]);
     let ran = bench.run("cluster status -o json").await;
     assert_eq!((ran.code, &ran.error()["type"]), (3, &"unreachable".into()));
     for line in ["frobnicate -o json", "keys create -o json", "keys rotate k1 --overlap soon -o json"] {
@@ -366,7 +367,7 @@ async fn no_leader_is_retried_until_the_timeout_and_then_reported() {
 async fn another_node_is_asked_when_one_is_gone() {
     let bench = Bench::new();
     let node = bench.node([]).await;
-    bench.context(&[&unused_address().await, &node.address]);
+    bench.context(&[&unused_address(), &node.address]);
     assert_eq!(bench.run("cluster status").await.code, 0);
     assert_eq!(bench.run("keys create --consumer acme").await.code, 0);
     bench.context(&["127.0.0.1:1"]);

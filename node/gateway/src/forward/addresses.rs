@@ -116,10 +116,17 @@ mod tests {
         (address, queued, listener)
     }
 
+    /// An address that is bound, and has no listener.
+    fn refusing() -> (SocketAddr, tokio::net::TcpSocket) {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        (socket.local_addr().unwrap(), socket)
+    }
+
     #[tokio::test]
     async fn a_silent_address_does_not_keep_the_next_one_waiting() {
         let (silent, _queued, _listener) = silent().await;
-        let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        let (refusing, _bound) = refusing();
         let answering = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let answers = answering.local_addr().unwrap();
         let addresses = ResolvedAddresses::default();
@@ -133,7 +140,7 @@ mod tests {
 
     #[tokio::test]
     async fn connect_fails_if_no_address_accepts() {
-        let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        let (refusing, _bound) = refusing();
         let addresses = ResolvedAddresses::default();
         assert_eq!(addresses.connect(vec![refusing; 2]).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
         assert!(addresses.connect(Vec::new()).await.is_err());

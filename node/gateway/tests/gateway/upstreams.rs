@@ -16,14 +16,13 @@ use tokio::{
 };
 
 /// The URL of a port without a listener.
-async fn dead() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
+fn dead() -> String {
+    format!("http://{}", crate::harness::refusing_address())
 }
 
 #[tokio::test]
 async fn an_upstream_that_is_down_is_unavailable() {
-    let cluster = Cluster::start(&resources(&dead().await)).await;
+    let cluster = Cluster::start(&resources(&dead())).await;
     let mut client = Client::connect(cluster.address()).await;
     for _ in 0..3 {
         assert_eq!(client.get("/open/x", "").await.problem(), "503 upstream-unavailable");
@@ -33,7 +32,7 @@ async fn an_upstream_that_is_down_is_unavailable() {
 #[tokio::test]
 async fn a_dead_target_is_skipped() {
     let upstream = Upstream::echo().await;
-    let text = resources(&upstream.url()).replace("targets: [", &format!("targets: ['{}', ", dead().await));
+    let text = resources(&upstream.url()).replace("targets: [", &format!("targets: ['{}', ", dead()));
     let cluster = Cluster::start(&text).await;
     let mut client = Client::connect(cluster.address()).await;
     for _ in 0..20 {
@@ -93,9 +92,7 @@ async fn requests_go_on_if_every_target_fails_its_checks() {
 #[tokio::test]
 async fn a_recovered_target_is_detected_without_a_request() {
     let other = Upstream::echo().await;
-    let gone = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = gone.local_addr().unwrap();
-    drop(gone);
+    let address = crate::harness::refusing_address();
     let text = resources(&other.url()).replace("targets: [", &format!("targets: ['http://{address}', "));
     let cluster = Cluster::start(&text).await;
     let away =
@@ -124,7 +121,7 @@ async fn removing_a_failing_health_check_brings_the_target_back() {
 
 #[tokio::test]
 async fn an_added_health_check_covers_a_target_that_has_recovered_before() {
-    let url = dead().await;
+    let url = dead();
     let unchecked = resources(&url);
     let mut cluster = Cluster::start(&unchecked).await;
     assert_eq!(ask(cluster.address(), get("/open/x", "")).await.problem(), "503 upstream-unavailable");
