@@ -164,6 +164,7 @@ impl CompileMeter {
         self.spend(PATTERN_BYTES + classes * CLASS_BYTES + pattern.len() * (4 * VALUE_BYTES + 8 * passes))?;
         // The validator reports an invalid pattern, with its location.
         let Ok(translated) = jsonschema_regex::to_rust_regex(pattern) else { return Ok(()) };
+        self.spend(crate::case_folding_bytes(&translated, true).unwrap_or(0))?;
         if matches!(jsonschema_regex::search_form(pattern, &translated), Some(Search::RepeatedClass(_))) {
             // The validator counts characters, and builds no automaton.
             return Ok(());
@@ -211,6 +212,13 @@ mod tests {
         for cheap in [r"^\p{L}{1,18}x$", r"^\w{1,18}N$"] {
             assert_eq!(check(cheap), Ok(()), "{cheap}");
         }
+    }
+
+    #[test]
+    fn folding_the_case_of_wide_classes_is_charged_before_it_is_done() {
+        let check = |pattern: String| CompileBudget::default().check_schema(&json!({"pattern": pattern}));
+        assert!(is_too_large(check(format!("(?i){}", r"[\x{0}-\x{10FFFF}]".repeat(100)))));
+        assert_eq!(check(format!("(?i){}", "[a-z]".repeat(100))), Ok(()));
     }
 
     #[test]

@@ -9,6 +9,7 @@
 
 mod api;
 mod budget;
+mod folding;
 mod listing;
 mod metered;
 mod scan;
@@ -17,6 +18,7 @@ mod wide_pattern;
 
 pub use api::{ApiResponseRules, ApiRules, BodyRule, DescribedRequest, NotDescribed, UndescribedResponse};
 pub use budget::CompileBudget;
+pub use folding::case_folding_bytes;
 pub use scan::{DEPTH_MAX, VALUES_MAX};
 pub use violation::{ParameterName, ParameterPlace, Violation};
 

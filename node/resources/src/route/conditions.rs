@@ -3,7 +3,6 @@
 
 mod check;
 mod expression;
-mod folding;
 mod readings;
 mod search_cost;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The regular expressions of conditions. An expression of a few bytes can compile to a hundred kilobytes, so each one
 //! is charged to a [`WorkBudget`], and exists once in a process, however many routes, plans and views have it.
 
-use super::{folding, search_cost::SearchCost};
+use super::search_cost::SearchCost;
 use crate::budget::WorkBudget;
 use regex_automata::{
     meta::{BuildError, Regex},
@@ -15,6 +15,7 @@ use std::{
     hash::{Hash, Hasher},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
+use validation::case_folding_bytes;
 
 /// Maximum bytes of an expression's automaton, and of its cache in each thread. Matching time grows with this size.
 const COMPILED_BYTES_MAX: usize = 64 * 1024;
@@ -23,9 +24,6 @@ const FIXED_BYTES: usize = 4 * 1024;
 /// The charge for each byte of an expression that turns on Unicode. Its classes take long to build, even if few
 /// states remain of them.
 const UNICODE_BYTES_PER_BYTE: usize = 8 * 1024;
-
-/// The charge for the time of finding the other cases of one character of a class.
-const BYTES_PER_FOLDED_CHARACTER: usize = 4;
 
 /// The expressions that are in use. An expression removes itself when it is dropped.
 static IN_USE: Mutex<ExpressionsByText> = Mutex::new(BTreeMap::new());
@@ -50,9 +48,9 @@ impl WholeRegex {
         if let Some(known) = known {
             return Ok(Self(known));
         }
-        let folded = folding::characters(text);
+        let folded = case_folding_bytes(text, false);
         let unicode_bytes = if folded.is_some() { text.len() * UNICODE_BYTES_PER_BYTE } else { 0 };
-        budget.spend_on_expression(FIXED_BYTES + unicode_bytes + folded.unwrap_or(0) * BYTES_PER_FOLDED_CHARACTER)?;
+        budget.spend_on_expression(FIXED_BYTES + unicode_bytes + folded.unwrap_or(0))?;
         let whole = parse(text)?;
         let anchored = compile(&whole);
         let automata = anchored.as_ref().map_or_else(|(_, bytes)| *bytes, Regex::memory_usage);
@@ -165,8 +163,8 @@ mod tests {
     fn folding_the_case_of_wide_classes_is_charged_before_it_is_done() {
         let wide = format!("(?x)( ?ui){}", r"[\W]".repeat(100));
         assert!(WholeRegex::new(&wide, &mut WorkBudget::default()).unwrap_err().contains("compile budget"));
-        assert_eq!(folding::characters("(?ui)köln[a-c]+"), Some(3));
-        assert_eq!(folding::characters(r"(?u)[\W]"), Some(0), "case matters");
+        assert_eq!(case_folding_bytes("(?ui)köln[a-c]+", false), Some(12));
+        assert_eq!(case_folding_bytes(r"(?u)[\W]", false), Some(0), "case matters");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Counts the characters whose other cases are looked up when an expression with the flags `u` and `i` is parsed. A class
+//! The charge for looking up the other cases of characters when a Unicode expression with the flag `i` is parsed. A class
 //! of a few bytes can have a million, and leaves no trace of that time in its automaton.
 
 use regex_syntax::ast::{self, Ast, ClassSetItem, Flag, Visitor, parse::Parser};
@@ -7,11 +7,16 @@ use std::convert::Infallible;
 /// A class whose size the syntax does not show counts as all of Unicode.
 const ALL_CHARACTERS: usize = 0x11_0000;
 
-/// An upper bound, which is 0 if the expression never ignores case. `None` if it is invalid or never turns on Unicode.
-pub(super) fn characters(text: &str) -> Option<usize> {
+/// The charge for the time of finding the other cases of one character.
+const BYTES_PER_CHARACTER: usize = 4;
+
+/// The charge in bytes, which is 0 if the expression never ignores case. `None` if it is invalid, or neither begins with
+/// Unicode on (`has_unicode`) nor turns it on.
+#[must_use]
+pub fn case_folding_bytes(text: &str, has_unicode: bool) -> Option<usize> {
     let tree = Parser::new().parse(text).ok()?;
-    let Ok(count) = ast::visit(&tree, FoldedCharacters::default());
-    count
+    let Ok(count) = ast::visit(&tree, FoldedCharacters { has_unicode, ..FoldedCharacters::default() });
+    Some(count? * BYTES_PER_CHARACTER)
 }
 
 #[derive(Default)]
