@@ -55,7 +55,9 @@ impl Preset {
         if let Some(reason) = segments.unmetered(self) {
             return Err(reason.into());
         }
-        call.models.in_path = self.path_model(path).map(str::to_owned);
+        let mut in_path = self.path_models(path).into_iter();
+        call.models.in_path = in_path.next().map(str::to_owned);
+        in_path.try_for_each(|model| call.models.add(model, ModelRole::Substitute))?;
         for (_, model) in query(request).filter(|(name, _)| name == "model") {
             call.models.add(&model, ModelRole::Substitute)?;
         }
@@ -112,15 +114,11 @@ impl Preset {
             return Ok(());
         }
         // Google's APIs share parameters that remove fields from a response, change its format, or change the method.
-        let hides_usage = |pair: &str| {
-            let pair = percent_decode_str(pair).decode_utf8_lossy().to_ascii_lowercase();
-            match pair.trim_start_matches('$').split_once('=') {
-                Some(("alt", format)) => !(format.starts_with("json") || format == "sse"),
-                Some((name, _)) => matches!(name, "fields" | "callback" | "httpmethod"),
-                None => false,
-            }
+        let hides_usage = |(name, value): (String, String)| match name.trim_start_matches('$') {
+            "alt" => !(value.to_ascii_lowercase().starts_with("json") || value.eq_ignore_ascii_case("sse")),
+            name => matches!(name, "fields" | "callback" | "httpmethod"),
         };
-        if request.uri.query().unwrap_or_default().split('&').any(hides_usage)
+        if query(request).any(hides_usage)
             || ["x-goog-fieldmask", "x-http-method-override"].iter().any(|name| request.headers.contains_key(*name))
         {
             return Err("the response must report its usage: omit field masks, method overrides and other formats");
@@ -128,15 +126,20 @@ impl Preset {
         Ok(())
     }
 
-    /// The model in `/deployments/NAME/…` of Azure, in the older `/v1/engines/NAME/…`, or in `/models/NAME:OPERATION` of Google.
-    fn path_model(self, path: &str) -> Option<&str> {
-        if self == Self::OpenAi {
-            // Other servers have `/engines/v1/…`, which names no model.
-            let lower = path.to_ascii_lowercase();
-            let after = |marker: &str| path.get(lower.rfind(marker)? + marker.len()..);
-            return after("/deployments/").or_else(|| after("/v1/engines/"))?.split('/').next();
+    /// The models in `/deployments/NAME/…` of Azure, in the older `/v1/engines/NAME/…`, or in `/models/NAME:OPERATION` of
+    /// Google. If a path names several, the upstream may use any.
+    fn path_models(self, path: &str) -> Vec<&str> {
+        if self != Self::OpenAi {
+            return Vec::from_iter(path.rsplit_once('/').and_then(|(_, last)| Some(last.rsplit_once(':')?.0)));
         }
-        Some(path.rsplit_once('/')?.1.rsplit_once(':')?.0)
+        let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+        let named = segments.windows(2).zip([""].iter().chain(&segments)).filter_map(|(pair, before)| {
+            let [collection, name] = *pair else { return None };
+            // Other servers have `/engines/v1/…` and `/engines/llama.cpp/v1/…`, which name no model.
+            let is_engine = collection.eq_ignore_ascii_case("engines") && before.eq_ignore_ascii_case("v1");
+            (is_engine || collection.eq_ignore_ascii_case("deployments")).then_some(name)
+        });
+        named.collect()
     }
 
     fn body_model(self, body: JsonSpan<'_>, field: &str) -> Result<Option<String>, String> {

@@ -74,6 +74,7 @@ fn requests_that_could_hide_their_cost_are_rejected() {
         (Gemini, "/v1beta/models/flash:batchGenerateContent", "{}", "single requests"),
         (Gemini, GENERATE, r#"{"generationConfig":{},"generation_config":{}}"#, "state it once"),
         (Gemini, "/m:generateContent?%24fields=candidates", "{}", "field masks"),
+        (Gemini, "/m:generateContent?a=1;fields=candidates", "{}", "field masks"),
         (Gemini, "/m:generateContent?alt=proto", "{}", "field masks"),
     ] {
         let error = read(preset, uri, body).unwrap_err();
@@ -183,6 +184,9 @@ fn a_body_cannot_name_a_cheaper_model_than_the_path() {
         (OpenAi, "/openai/deployments/flash/chat/completions", r#"{"model":"pro"}"#, Some(9)),
         (OpenAi, "/openai/deployments/other/chat/completions", r#"{"model":"flash"}"#, None),
         (OpenAi, "/v1/engines/pro/completions", r#"{"model":"flash"}"#, Some(9)),
+        (OpenAi, "/v1/engines/pro/deployments/flash/completions", "{}", Some(9)),
+        (OpenAi, "/deployments/pro/deployments/flash/completions", "{}", Some(9)),
+        (OpenAi, "/deployments/flash/deployments/pro/completions", "{}", Some(9)),
         (OpenAi, "/engines/v1/chat/completions", r#"{"model":"flash"}"#, Some(1)),
         (OpenAi, "/openai/Deployments/pro/chat/completions", r#"{"model":"flash"}"#, Some(9)),
         (OpenAi, "/v1/completions?x=1;model=other", r#"{"model":"flash"}"#, None),
