@@ -69,8 +69,9 @@ impl RouteFilters {
         let list = [
             route.compression().map(|_| Filter::Compress),
             route.deprecated.clone().map(Filter::Deprecation),
-            route.masks.clone().map(Filter::Mask),
+            // Nearer to the client than the masks, which could otherwise remove what it adds.
             VaryInput::of_responses(route).map(Filter::Vary),
+            route.masks.clone().map(Filter::Mask),
             (!route.headers().response.is_empty()).then_some(Filter::Headers),
             route.cors.is_some().then_some(Filter::Cors),
             RouteFirewall::of(route, rules).map(Filter::Firewall),

@@ -66,6 +66,15 @@ async fn a_response_that_depends_on_the_caller_varies_on_its_credential_or_is_pr
 }
 
 #[tokio::test]
+async fn a_mask_of_vary_does_not_hide_that_the_mask_depends_on_the_caller() {
+    let upstream = varying().await;
+    let (mut cluster, _service) = start(&upstream, "", "mask: [{ headers: [Vary], unless_roles: [billing] }]").await;
+    let key = cluster.create_key("acme", None, &[]).await.text().to_string();
+    let reply = ask(cluster.address(), with_headers("/", &key, &[("x-vary", "Accept")])).await;
+    assert!(reply.headers.get_all("vary").iter().any(|name| name == "x-api-key"), "{:?}", reply.headers);
+}
+
+#[tokio::test]
 async fn another_spelling_of_a_header_in_vary_selects_another_response() {
     let upstream = varying().await;
     let (cluster, _service) = start(&upstream, "", "authenticate: [none], cache: {}").await;
