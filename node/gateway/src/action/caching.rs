@@ -230,7 +230,7 @@ pub(crate) async fn find(
                 waits += 1;
                 context.enter(TracedStage::Cache);
                 let result = unless_cancelled(routed.access.guard.as_ref(), pin!(flights::ended(progress))).await?;
-                context.confirm(routed.waiting(headers)).await?;
+                context.confirm(routed.waiting_to_be_sent(headers)).await?;
                 match result {
                     FlightResult::Failed(problem, reason) => {
                         let replaced =

@@ -93,7 +93,7 @@ pub(crate) async fn forward(
         None => None,
     };
     if let Some(routed) = routed.filter(|_| has_waited || place.is_some() || found.is_some()) {
-        context.confirm(routed.waiting(head.headers)).await?;
+        context.confirm(routed.waiting_to_be_sent(head.headers)).await?;
     }
     if place.is_some() {
         // Time spent in the queue or on connecting does not count against the response timeout.
@@ -148,7 +148,7 @@ pub(crate) async fn forward(
             PoolCheckout::NoTarget => break,
         };
         if let Some(routed) = routed.filter(|_| !is_at_once) {
-            context.confirm(routed.waiting(head.headers)).await?;
+            context.confirm(routed.waiting_to_be_sent(head.headers)).await?;
         }
         // A request that cannot be resent must not be sent on a connection that the upstream is closing.
         if !retry.may_repeat() {

@@ -111,7 +111,12 @@ impl<'s> RoutedRequest<'s> {
     /// The request as it is decided again after a wait. `headers` are its headers, which a stage may have changed.
     pub(crate) fn waiting<'r>(&'r self, headers: &'r HeaderMap) -> WaitingRequest<'r> {
         let headers = self.arrived.as_deref().unwrap_or(headers);
-        WaitingRequest { access: &self.access, host: Some(&self.authority), headers }
+        WaitingRequest { access: &self.access, host: Some(&self.authority), headers, are_headers_changed: false }
+    }
+
+    /// Like [`Self::waiting`], once `headers` have been prepared for the upstream.
+    pub(crate) fn waiting_to_be_sent<'r>(&'r self, headers: &'r HeaderMap) -> WaitingRequest<'r> {
+        WaitingRequest { are_headers_changed: self.arrived.is_none(), ..self.waiting(headers) }
     }
 
     /// Rejects a body whose declared length is over the limit.

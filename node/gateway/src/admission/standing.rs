@@ -42,8 +42,10 @@ pub(crate) struct WaitingRequest<'r> {
     pub(crate) access: &'r AuthorizedRequest<'r>,
     /// The client's `Host` header.
     pub(crate) host: Option<&'r HeaderValue>,
-    /// Those headers that conditions test must be as the client sent them. The credential is not read again.
+    /// The credential is not read again from these.
     pub(crate) headers: &'r HeaderMap,
+    /// Whether `headers` are those for the upstream. No condition can be decided by them.
+    pub(crate) are_headers_changed: bool,
 }
 
 /// The checks of one request after one wait.
@@ -137,6 +139,9 @@ impl<'r> Recheck<'r> {
             None => None,
         };
         let target = isolation::target_of(&facts.uri, waiting.host).ok_or(OUTDATED)?;
+        if waiting.are_headers_changed && compiled.table.vary(&target.host, &target.path).is_some() {
+            return Err(OUTDATED.into());
+        }
         suspension::check_client(worker, facts, &again, &target, waiting.headers)?;
         let presented = identity.as_ref().map_or(Presented::Nothing, Presented::Proven);
         let request = AccessRequest { presented, ..facts.access_request(&target, waiting.headers) };

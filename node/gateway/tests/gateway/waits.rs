@@ -43,6 +43,7 @@ enum Loss {
     OtherRoleRemoved,
     RouteReplaced,
     RouteBlocked,
+    HeaderBlocked,
     MaskAdded,
     PasswordRevoked,
     OpaqueTokenRevokedHere,
@@ -51,7 +52,7 @@ enum Loss {
     Lease,
 }
 
-const LOSSES: [(Loss, &str); 14] = [
+const LOSSES: [(Loss, &str); 15] = [
     (Loss::Nothing, "200"),
     (Loss::KeyRevoked, "401"),
     (Loss::KeyExpired, "401"),
@@ -60,6 +61,7 @@ const LOSSES: [(Loss, &str); 14] = [
     (Loss::OtherRoleRemoved, "503"),
     (Loss::RouteReplaced, "503"),
     (Loss::RouteBlocked, "503"),
+    (Loss::HeaderBlocked, "503"),
     (Loss::MaskAdded, "503"),
     (Loss::PasswordRevoked, "401"),
     (Loss::OpaqueTokenRevokedHere, "401"),
@@ -125,6 +127,11 @@ async fn lose(cluster: &mut Cluster, loss: Loss, key: KeyId, issuer: &Issuer, le
         Loss::RoleRemoved => cluster.apply("consumers: { acme: {} }").await,
         Loss::OtherRoleRemoved => cluster.apply("consumers: { acme: { roles: [reader] } }").await,
         Loss::RouteBlocked => cluster.apply("routes: { r: { paths: [/x], respond: { status: 403 } } }").await,
+        Loss::HeaderBlocked => {
+            // The upstream never gets this header.
+            let block = "paths: [/x], match: { headers: { TE: { present: true } } }, respond: { status: 403 }";
+            cluster.apply(&format!("routes: {{ block: {{ {block} }} }}")).await;
+        }
         Loss::MaskAdded => {
             cluster.apply("routes: { r: { paths: [/x], upstream: u, mask: [{ headers: [X-B] }] } }").await;
         }
@@ -158,7 +165,7 @@ async fn begin(cluster: &Cluster, header: &str, name: &str, has_body: bool) -> T
         false => ("GET", "\r\n"),
     };
     let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
-    let request = format!("{method} /x HTTP/1.1\r\nhost: a\r\naccept: text/{name}\r\n{header}\r\n{body}");
+    let request = format!("{method} /x HTTP/1.1\r\nhost: a\r\nte: gzip\r\naccept: text/{name}\r\n{header}\r\n{body}");
     stream.write_all(request.as_bytes()).await.unwrap();
     stream
 }
