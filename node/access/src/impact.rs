@@ -23,6 +23,8 @@ use std::{
 const CONSUMERS_MAX: usize = 1_000;
 /// Maximum consumer and route pairs compared. Each costs on the order of 10 microseconds per method.
 const PAIRS_MAX: usize = 50_000;
+/// Maximum evaluations of a statement for a consumer and a method. Each costs on the order of a microsecond.
+const EVALUATIONS_MAX: usize = 5_000_000;
 /// Maximum differences reported.
 const DIFFERENCES_MAX: usize = 1_000;
 /// Maximum notes about routes whose conditions change.
@@ -72,7 +74,7 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
     let policies = changed_policies(before, after);
     let (changed, step) = changed_consumers(before, after, &mut impact.notes);
     let sample = LazyCell::new(|| sample(before, after, step, &changed));
-    let mut pairs = 0;
+    let (mut pairs, mut evaluations) = (0, 0);
     impact.notes.extend(weakened::issuers(before, after).take(NOTES_MAX));
     for (name, (old_route, new_route)) in routes(old, &new, !changed.is_empty()) {
         if stop() {
@@ -99,12 +101,14 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
         }
         let old_side = old_route.and_then(|route| RouteVersion::new(before, route));
         let new_side = new_route.and_then(|route| RouteVersion::new(after, route));
+        pairs += compared.len();
+        evaluations += compared.len() * old_side.iter().chain(&new_side).map(RouteVersion::evaluations).sum::<usize>();
+        if pairs > PAIRS_MAX || evaluations > EVALUATIONS_MAX {
+            impact.notes.push(format!("only routes before {name} were compared, by name: more would take too long"));
+            return impact;
+        }
         for (consumer, (was, is)) in compared {
-            pairs += 1;
-            if pairs > PAIRS_MAX {
-                impact
-                    .notes
-                    .push(format!("only routes before {name} were compared, by name: more would take too long"));
+            if stop() {
                 return impact;
             }
             let difference = compare(name, consumer, (old_side.as_ref(), *was), (new_side.as_ref(), *is), &policies);
@@ -288,6 +292,11 @@ impl RouteVersion {
         }
     }
 
+    /// The most evaluations of a statement that one consumer takes.
+    fn evaluations(&self) -> usize {
+        self.methods().len() * self.outlook.as_ref().map_or(0, PolicyOutlook::statements)
+    }
+
     /// Without the consumer, its caller can use only open routes.
     fn decide(&self, consumer: Option<&Consumer>, method: &str) -> (Outlook, Vec<String>) {
         let takes = self.document.methods.is_empty() || self.document.methods.iter().any(|one| one.as_str() == method);
@@ -437,6 +446,16 @@ routes:
             let impact = access_impact(&before, &after, || false);
             assert_eq!(impact.notes, [note]);
         }
+    }
+
+    #[test]
+    fn many_statements_for_many_consumers_are_not_compared() {
+        let consumers = (0..900).map(|number| format!("c{number}: {{}}")).collect::<Vec<_>>().join(", ");
+        let before = changed(&changed(&Registry::default(), BEFORE), &format!("consumers: {{ {consumers} }}"));
+        let statement = |number| format!("p{number}: 'permit(principal in Role::\"r{number}\", action, resource);'");
+        let policies = (0..1_200).map(statement).collect::<Vec<_>>().join(", ");
+        let impact = access_impact(&before, &changed(&before, &format!("policies: {{ {policies} }}")), || false);
+        assert!(impact.notes.iter().any(|note| note.ends_with("more would take too long")), "{:?}", impact.notes);
     }
 
     #[test]

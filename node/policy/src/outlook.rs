@@ -45,6 +45,13 @@ impl PolicyOutlook {
         Ok(Self { certain, may_permit, may_forbid })
     }
 
+    /// The number of statements, which bounds the work of [`Self::of`].
+    #[must_use]
+    pub fn statements(&self) -> usize {
+        let sets = [&self.certain, &self.may_permit, &self.may_forbid].into_iter().flat_map(|part| part.sets.iter());
+        sets.map(|set| set.cedar.num_of_policies()).sum()
+    }
+
     /// The outlook for a caller, and the policies that determine it.
     #[must_use]
     pub fn of(&self, principal: &Principal<'_>, method: &str) -> (Outlook, Vec<String>) {
