@@ -52,6 +52,14 @@ fn nginx_address_rules_end_at_the_first_all() {
 }
 
 #[test]
+fn revocation_checks_of_client_certificates_are_reported() {
+    for check in ["ssl_crl revoked.pem;", "ssl_ocsp on;"] {
+        let translation = nginx(&format!("ssl_verify_client on; {check}"), "");
+        assert!(translation.remarks.iter().any(|remark| remark.message.contains("revoked client")), "{check}");
+    }
+}
+
+#[test]
 fn nginx_directives_without_an_equivalent_are_closed_or_reported() {
     let ask = "location = /ask { internal; proxy_pass http://check; }";
     for (server, location, kind) in [

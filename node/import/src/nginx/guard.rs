@@ -72,6 +72,15 @@ pub fn certificates(scope: &BlockScope<'_>, route: &mut RouteDraft) {
                        [client_certificate]`, and add each certificate's identity to its consumer's `certificates`";
         route.guard.is_closed = true;
         route.remarks.push(remark(RemarkKind::Closed, verify, message));
+        let checks = ["ssl_crl", "ssl_ocsp"].into_iter().filter_map(|name| scope.nearest_one(name));
+        for check in checks.filter(|one| one.word(0) != "off") {
+            let message = format!(
+                "{}: revoked client certificates are rejected only if a list in the node setting \
+                 `gateway.tls.client_revoked` names them",
+                check.name
+            );
+            route.remarks.push(remark(RemarkKind::Closed, check, message));
+        }
     }
 }
 
