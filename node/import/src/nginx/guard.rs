@@ -76,7 +76,7 @@ pub fn certificates(scope: &BlockScope<'_>, route: &mut RouteDraft) {
         for check in checks.filter(|one| one.word(0) != "off") {
             let message = format!(
                 "{}: revoked client certificates are rejected only if a list in the node setting \
-                 `gateway.tls.client_revoked` names them",
+                 `gateway_tls.client_revoked` names them",
                 check.name
             );
             route.remarks.push(remark(RemarkKind::Closed, check, message));
