@@ -10,7 +10,7 @@ use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::whatif;
 use crate::written::Written;
-use proto::admin::cluster_client::ClusterClient;
+use proto::{OWNERS_LEVEL, admin::cluster_client::ClusterClient};
 use proto::admin::{
     ClockRequest, FinalizeUpgradeRequest, GetSettingsRequest, NodeStatus, PutSettingsRequest, StatusRequest,
     TransferLeaderRequest,
@@ -43,7 +43,6 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, 
 
 /// Checks that the cluster has the feature level for owners. Every node then knows them.
 pub async fn check_owners_level(session: &Session) -> Result<(), Failure> {
-    const OWNERS_LEVEL: u32 = 14;
     let call = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
     if session.client.read(call).await?.feature_level < OWNERS_LEVEL {
         let message = format!("this needs feature level {OWNERS_LEVEL}");
@@ -75,6 +74,8 @@ struct StatusData {
     cluster: String,
     feature_level: u32,
     feature_level_max: u32,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pending_features: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     admins_end: Option<String>,
     nodes: Vec<NodeStatus>,
@@ -153,6 +154,7 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         cluster: reply.cluster,
         feature_level: reply.feature_level,
         feature_level_max: reply.feature_level_max,
+        pending_features: reply.pending_features,
         admins_end: moment::text(reply.admins_end_ms),
         nodes: reply.nodes,
     };
@@ -250,10 +252,13 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         feature_level: u32,
+        enabled_features: Vec<String>,
         #[serde(flatten)]
         written: Written,
     }
-    session.confirm("After this, no node can be downgraded to the previous release. Continue?")?;
+    let status = session.client.read(async |channel| ClusterClient::new(channel).status(StatusRequest {}).await).await?;
+    let pending = listed("This enables:", &status.pending_features).map(|text| text + "\n").unwrap_or_default();
+    session.confirm(&format!("{pending}After this, no node can be downgraded to the previous release. Continue?"))?;
     let reply = session
         .client
         .write("quoratectl cluster status", async |channel, write| {
@@ -261,12 +266,17 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
         })
         .await?;
     let written = Written::from_answer(reply.result)?;
-    let people = vec![
-        Block::Text(format!("The cluster is at feature level {}.", reply.feature_level)),
-        Block::Text(written.sentence()),
-    ];
+    let level = format!("The cluster is at feature level {}.", reply.feature_level);
+    let texts = [Some(level), listed("It now has:", &reply.enabled_features), Some(written.sentence())];
+    let people = texts.into_iter().flatten().map(Block::Text).collect();
     let notices = written.notices();
-    Ok(CommandOutput::new(Data { feature_level: reply.feature_level, written }, people).with_notices(notices))
+    let data = Data { feature_level: reply.feature_level, enabled_features: reply.enabled_features, written };
+    Ok(CommandOutput::new(data, people).with_notices(notices))
+}
+
+/// A heading and its features, or `None` if there are none.
+fn listed(heading: &str, features: &[String]) -> Option<String> {
+    (!features.is_empty()).then(|| format!("{heading}\n  - {}", features.join("\n  - ")))
 }
 
 fn signed_ms(ms: i64) -> String {

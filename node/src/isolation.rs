@@ -8,7 +8,7 @@ pub mod order;
 use allowances::outage::{LocalLedger, OutageState};
 use clock::SystemClock;
 use journal::{IsolationJournal, OrderedPeriod};
-use machine::{Actor, Command, Outcome, ProposalRejection, RequestId, Wall, isolation::ISOLATION_LEVEL};
+use machine::{Feature, Actor, Command, Outcome, ProposalRejection, RequestId, Wall, };
 use metrics::{counter, gauge};
 use order::OrderReply;
 use parking_lot::Mutex;
@@ -181,7 +181,7 @@ impl IsolationKeeper {
     }
 
     fn may_report(&self) -> bool {
-        self.raft.lease().is_valid(SystemClock.boot_us()) && self.raft.view().registry.feature_level >= ISOLATION_LEVEL
+        self.raft.lease().is_valid(SystemClock.boot_us()) && self.raft.view().registry.has(Feature::Isolation)
     }
 
     /// Reports all local use and one ended period. Returns early if there is nothing to do now.

@@ -5,7 +5,7 @@
 
 use super::{random::Random, replica::TERMS, world::SECOND_US};
 use imbl::OrdMap;
-use machine::{
+use machine::{FEATURE_LEVEL_MAX, 
     At, Name, Tick, Wall,
     allowance::{Acquire, BucketId, Buckets, Served, Sharing},
     bucket::{Limit, Meter, WHOLE_RATE},
@@ -57,10 +57,8 @@ pub struct Crowd {
     pub disk_us: (u64, u64),
     /// The length of the measurement. The same traffic runs for half as long before it.
     pub seconds: u64,
-    /// Whether there are standing shares.
-    pub has_shares: bool,
-    /// Whether shares are sized by the nodes in use.
-    pub is_sticky: bool,
+    /// The cluster's feature level.
+    pub level: u32,
     /// Whether nodes ask for less when replies are slow.
     pub has_budget: bool,
 }
@@ -129,12 +127,7 @@ const fn at(now_us: u64) -> At {
 impl CrowdNode {
     fn new(id: u64, crowd: &Crowd) -> Self {
         let mut ledger = Ledger::new(id, id, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
-        if crowd.has_shares {
-            ledger.enforce_tenancy(0, 0);
-        }
-        if crowd.is_sticky {
-            ledger.enable_sticky_shares();
-        }
+        ledger.enforce_level(crowd.level, [], 0, 0);
         let ledger = if crowd.has_budget { ledger } else { ledger.without_budget() };
         Self { ledger, queues: BTreeMap::new(), waiting: 0, wake_us: u64::MAX }
     }
@@ -196,8 +189,7 @@ impl Crowd {
             item_us: 10,
             disk_us: (0, 0),
             seconds: 120,
-            has_shares: true,
-            is_sticky: true,
+            level: FEATURE_LEVEL_MAX,
             has_budget: true,
         }
     }
@@ -213,7 +205,7 @@ impl Crowd {
             per_second: 12 * callers,
             item_us: 250,
             seconds: 16,
-            has_shares: false,
+            level: 1,
             ..Self::light(3, 3)
         }
     }
@@ -221,7 +213,7 @@ impl Crowd {
     /// Callers that each send a single request, at the same leader.
     #[must_use]
     pub const fn new_callers(nodes: u64, per_second: u64) -> Self {
-        Self { nodes, spread: nodes, callers: u64::MAX / 2, per_second, has_shares: true, ..Self::busy(0) }
+        Self { nodes, spread: nodes, callers: u64::MAX / 2, per_second, level: FEATURE_LEVEL_MAX, ..Self::busy(0) }
     }
 
     /// Runs the traffic.
@@ -230,8 +222,7 @@ impl Crowd {
         let Ok(name) = Name::new("rate") else { return CrowdFigures::default() };
         let rule = Rule::Rate(self.rate);
         let limits = OrdMap::unit(name.clone(), Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) });
-        let members = if self.has_shares { u32::try_from(self.nodes).unwrap_or(0) } else { 0 };
-        let sharing = Sharing { members, tallies: true, is_sticky: self.is_sticky };
+        let sharing = Sharing::at_level(self.level, u32::try_from(self.nodes).unwrap_or(0));
         let mut nodes: BTreeMap<u64, CrowdNode> = (0..self.nodes).map(|id| (id, CrowdNode::new(id, self))).collect();
         let mut referee = Referee { rule, meters: BTreeMap::new(), figures: CrowdFigures::default() };
         let (mut buckets, mut random) = (Buckets::default(), Random::new(seed));

@@ -16,6 +16,7 @@ pub mod crowd;
 mod endings;
 pub mod figures;
 mod leader;
+pub mod levels;
 mod mischarged;
 pub mod mutation;
 mod node;

@@ -3,7 +3,7 @@
 use super::{mutation::Mutation, replica::Replica};
 use machine::{
     allowance::{Acquire, BucketId},
-    bucket::{Allowance, QuotaReport, Spent},
+    bucket::{Allowance, BucketReport, QuotaReport, Spent},
 };
 use std::sync::Arc;
 
@@ -47,21 +47,21 @@ impl Replica {
                 Arc::make_mut(stored).book(it.node, it.incarnation, Spent { allowance, spent: spent(it), close: true });
             }
         };
-        match (mutation, spent.of_quota()) {
+        match (mutation, spent.meaning()) {
             (Mutation::LateCloseByAnotherProcess, _) => close_unconfirmed(false, |it| it.spent),
-            (Mutation::AskingErasesUnconfirmed, Some(QuotaReport::WantsShare { .. })) => {
+            (Mutation::AskingErasesUnconfirmed, BucketReport::Quota(QuotaReport::WantsShare { .. })) => {
                 close_unconfirmed(true, |it| it.granted)
             }
-            (Mutation::ShareSizedByQuota, Some(QuotaReport::WantsShare { call, .. })) => {
+            (Mutation::ShareSizedByQuota, BucketReport::Quota(QuotaReport::WantsShare { call, .. })) => {
                 return Some(QuotaReport::WantsShare { target: u64::MAX, call }.into());
             }
-            (Mutation::ChargedTwice, Some(QuotaReport::Charge { tokens, .. })) => {
+            (Mutation::ChargedTwice, BucketReport::Quota(QuotaReport::Charge { tokens, .. })) => {
                 return Some(QuotaReport::Charge { number: self.applied as u64, tokens }.into());
             }
-            (Mutation::LostGrantNotVoided, Some(QuotaReport::Void { .. })) => return None,
-            (Mutation::ShareNeverReported, None) if !spent.close && recorded.is_some() => return None,
-            (Mutation::CloseIgnoresReservations, None) => {
-                return Some(spent.held().map_or(spent, |allowance| Spent { allowance, spent: 0, close: true }));
+            (Mutation::LostGrantNotVoided, BucketReport::Quota(QuotaReport::Void { .. })) => return None,
+            (Mutation::ShareNeverReported, BucketReport::Used { .. }) if recorded.is_some() => return None,
+            (Mutation::CloseIgnoresReservations, BucketReport::Held { allowance, .. }) => {
+                return Some(BucketReport::Closed { allowance, spent: 0 }.into());
             }
             _ => {}
         }

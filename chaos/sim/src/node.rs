@@ -83,7 +83,7 @@ pub enum Wake {
 #[derive(Clone, Debug)]
 pub struct Enforced {
     tenancy: u32,
-    tallies: bool,
+    level: u32,
     limits: OrdMap<Name, Limit>,
 }
 
@@ -192,12 +192,7 @@ impl Node {
         };
         let consensus = Consensus::start(id, voters, learners, Disk::default(), clock.local(0), id * 77_777);
         let limits = initial.limits.clone();
-        let mut ledger = Ledger::new(id, id * 1_000, PACE).with_lease(of_shares);
-        ledger.enable_holds();
-        if initial.tallies_from == 0 {
-            ledger.enable_tallies(&limits, 0);
-            ledger.enable_sticky_shares();
-        }
+        let ledger = Ledger::new(id, id * 1_000, PACE).with_lease(of_shares);
         Self {
             id,
             clock,
@@ -573,8 +568,7 @@ impl Node {
             }
             let delay_us = context.random.between(1, self.publish_us.max(1));
             let tenancy = self.replica.buckets.tenancies.get(&self.id).map_or(0, |tenancy| tenancy.number);
-            let tallies = self.replica.applied >= self.replica.tallies_from;
-            let state = Enforced { tenancy, tallies, limits: self.replica.limits.clone() };
+            let state = Enforced { tenancy, level: self.replica.level(), limits: self.replica.limits.clone() };
             context.later.push((delay_us, Wake::Published { process: self.process, index, report, state }));
         }
     }
@@ -587,10 +581,6 @@ impl Node {
             changed.for_each(|(name, limit)| self.ledger.limit_changed(name, Some(limit), now_us));
             self.limits = state.limits.clone();
         }
-        if state.tallies {
-            self.ledger.enable_tallies(&state.limits, now_us);
-            self.ledger.enable_sticky_shares();
-        }
         if context.mutation == Some(Mutation::LateCloseWhileSpendable) {
             for (id, slot) in &self.slots {
                 let ended = slot.held_standing().into_iter().filter(|held| held.tenancy < state.tenancy);
@@ -600,10 +590,8 @@ impl Node {
                 return;
             }
         }
-        if self.replica.has_shares {
-            let keeps = context.mutation == Some(Mutation::ShareOutlivesTenancy);
-            self.ledger.enforce_tenancy(if keeps { 0 } else { state.tenancy }, now_us);
-        }
+        let tenancy = if context.mutation == Some(Mutation::ShareOutlivesTenancy) { 0 } else { state.tenancy };
+        self.ledger.enforce_level(state.level, &state.limits, tenancy, now_us);
     }
 
     /// Handles the leader's recall of shares.

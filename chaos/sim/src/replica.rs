@@ -1,8 +1,8 @@
 //! The simulated state machine: the real buckets, with a minimal wrapper.
 
-use super::{mutation::Mutation, unsound::Memory};
+use super::{levels::RunLevels, mutation::Mutation, unsound::Memory};
 use imbl::{OrdMap, OrdSet};
-use machine::{
+use machine::{Feature, 
     At, Name, Tick,
     allowance::{Acquire, BucketId, Buckets, Served, Sharing},
     bucket::{AllowanceId, Limit, Terms},
@@ -55,10 +55,8 @@ pub struct Replica {
     pub members: OrdSet<NodeId>,
     /// Members that are leaving.
     pub leaving: OrdSet<NodeId>,
-    /// Whether the cluster's feature level supports standing shares.
-    pub has_shares: bool,
-    /// The entry from which quotas keep tallies. A later one than 0 stands for an upgrade.
-    pub tallies_from: usize,
+    /// The cluster's feature levels. See [`Replica::level`].
+    pub levels: RunLevels,
     /// Only with injected share bugs: see [`super::unsound`].
     pub(super) memory: Memory,
     /// Only with [`Mutation::DeltaReports`]: the sums that this bug adds up.
@@ -66,6 +64,9 @@ pub struct Replica {
     /// Only with [`Mutation::QuotaReturnsIntoNextWindow`]: the amounts of past windows' allowances.
     past: OrdMap<AllowanceId, u64>,
 }
+
+/// The entry that finalizes an upgrade.
+const UPGRADE_ENTRY: usize = 100;
 
 /// How long allowances last in the simulation.
 pub const TERMS: Terms = Terms { ttl_us: 2_000_000, margin_us: 1_000 };
@@ -81,12 +82,16 @@ impl Replica {
             buckets: Buckets::default(),
             members: members.iter().copied().collect(),
             leaving: OrdSet::new(),
-            has_shares: false,
-            tallies_from: usize::MAX,
+            levels: RunLevels::only(1),
             memory: Memory::default(),
             sums: OrdMap::new(),
             past: OrdMap::new(),
         }
+    }
+
+    /// The feature level after the entries applied so far.
+    pub const fn level(&self) -> u32 {
+        if self.applied < UPGRADE_ENTRY { self.levels.first } else { self.levels.last }
     }
 
     /// Applies the next entry.
@@ -158,20 +163,19 @@ impl Replica {
                 self.serve_soundly(&acquires)
             }
             Some(Mutation::QuotaReturnsIntoNextWindow) => self.returning_into_any_window(acquires),
-            Some(mutation) if self.has_shares => self.serve_shares(acquires, mutation),
+            Some(mutation) if Feature::Shares.is_at(self.level()) => self.serve_shares(acquires, mutation),
             _ => self.serve_soundly(acquires),
         }
     }
 
     /// The number of members among which buckets are shared.
     pub(super) fn sharers(&self) -> u32 {
-        let stays = |node: &&NodeId| self.has_shares && !self.leaving.contains(*node);
+        let stays = |node: &&NodeId| !self.leaving.contains(*node);
         u32::try_from(self.members.iter().filter(stays).count()).unwrap_or(u32::MAX)
     }
 
     pub(super) fn serve_soundly(&mut self, acquires: &[Acquire]) -> Served {
-        let is_upgraded = self.applied >= self.tallies_from;
-        let sharing = Sharing { members: self.sharers(), tallies: is_upgraded, is_sticky: is_upgraded };
+        let sharing = Sharing::at_level(self.level(), self.sharers());
         self.buckets.serve(&self.limits, self.at, TERMS, sharing, acquires)
     }
 

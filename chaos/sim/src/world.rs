@@ -1,6 +1,6 @@
 //! The scheduler: real time, the network and its faults, crashes and pauses, and clients, random and adversarial.
 
-use super::{
+use super::{levels::RunLevels, 
     Outcome,
     accounts::Account,
     adversary::Attack,
@@ -15,7 +15,7 @@ use super::{
     trace::Trace,
     worker::Request,
 };
-use machine::{
+use machine::{FEATURE_LEVEL_MAX, Feature, 
     Name,
     allowance::BucketId,
     limit::{Quota, Rate, Rule, Window},
@@ -158,13 +158,14 @@ impl World {
         let window_ends_ms = random.between(4_000, 9_000);
         let wall = Wall(1_795_348_800_000 + 60_000 - window_ends_ms);
         let mut initial = Replica::new(&limits, &all, wall);
-        initial.has_shares = is_about_quotas || is_about_shares || (by_chance && random.chance(500));
-        // Some runs stay below the feature level of tallies, and some are upgraded to it.
-        initial.tallies_from = match seed % 4 {
-            _ if is_about_quotas => 0,
-            1 if initial.has_shares => 100,
-            2 | 3 if initial.has_shares => 0,
-            _ => usize::MAX,
+        // The first level has only allowances, which shares would otherwise relieve of much of their work.
+        let has_shares = is_about_quotas || is_about_shares || (by_chance && random.chance(500));
+        initial.levels = match scenario {
+            Scenario::Quotas => RunLevels::of(seed, Feature::Tallies.level()),
+            Scenario::Costs => RunLevels::of(seed, Feature::Holds.level()),
+            _ if has_shares => RunLevels::of(seed, Feature::Shares.level()),
+            Scenario::Chance if seed % 8 == 7 => RunLevels { first: 1, last: FEATURE_LEVEL_MAX },
+            _ => RunLevels::only(1),
         };
         let mut nodes = BTreeMap::new();
         let extreme = random.chance(500);
@@ -243,7 +244,7 @@ impl World {
             learners,
             random,
         };
-        world.trace.is_tallied = initial.tallies_from == 0;
+        world.trace.is_tallied = Feature::Tallies.is_at(initial.levels.first);
         for id in all {
             world.schedule(id * 300, Event::Tick(id));
         }

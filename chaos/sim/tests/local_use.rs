@@ -3,16 +3,16 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-use machine::{
+use machine::{Feature, 
     Actor, At, Command, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
     allowance::{Acquire, BucketId, Part, Want},
     bucket::{Limit, Terms},
-    isolation::ISOLATION_LEVEL,
+    
     limit::{Quota, Rate, Rule, Window},
     member::{Member, MemberStanding},
 };
 use session::local_use::{LocalLedger, LocalTokens, SavedLocalUse};
-use sim::random::Random;
+use sim::{levels::RunLevels, random::Random};
 use std::sync::Arc;
 
 const NODES: u64 = 3;
@@ -78,10 +78,14 @@ fn each_broken_rule_is_noticed() {
 fn run(seed: u64, broken: Option<BrokenRule>) -> Result<u64, &'static str> {
     let mut random = Random::new(seed);
     let amount = random.between(30, 900);
-    let cluster = BookedState { state: first_state(amount), ..BookedState::default() };
+    let levels = RunLevels::of(seed / 2, Feature::Isolation.level());
+    let cluster = BookedState { state: first_state(amount, levels.first), ..BookedState::default() };
     let nodes = [(); 3].map(|()| LoneNode { known: cluster.clone(), ..LoneNode::default() });
     let mut run = OutageRun { random, broken, cluster, nodes, now_us: 0, granted: 0 };
-    for _ in 0..1_500 {
+    for step in 0..1_500 {
+        if step == 750 {
+            run.cluster.state.registry.feature_level = levels.last;
+        }
         run.step(seed.is_multiple_of(2))?;
     }
     for place in 0..3 {
@@ -223,10 +227,10 @@ fn available(state: &State) -> u64 {
     state.buckets.peek(&state.registry.limits, state.at, &bucket("quota")).unwrap().available()
 }
 
-fn first_state(amount: u64) -> State {
+fn first_state(amount: u64, level: u32) -> State {
     let mut state = State::default();
     let registry = &mut state.registry;
-    (registry.feature_level, registry.next_member) = (ISOLATION_LEVEL, NODES + 1);
+    (registry.feature_level, registry.next_member) = (level, NODES + 1);
     for (name, rule) in [("quota", Rule::Quota(Quota { amount, window: Window::Month })), ("rate", Rule::Rate(RATE))] {
         registry
             .limits
@@ -242,7 +246,7 @@ fn first_state(amount: u64) -> State {
             ops_address: String::new(),
             zone: None,
             version: String::new(),
-            feature_level_max: ISOLATION_LEVEL,
+            feature_level_max: machine::FEATURE_LEVEL_MAX,
             standing: MemberStanding::Learner,
             public_key: Vec::new(),
             joined_at: Wall(0),

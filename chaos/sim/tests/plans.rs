@@ -3,7 +3,7 @@
 //! acknowledged once every node enforces it. The checker computes the amounts from the writes, not from the state.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
-use machine::{
+use machine::{Feature, 
     Actor, At, Command, Entry, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
     adjustment::{AdjustmentAction, LimitAdjustment},
     allowance::{Acquire, AcquireReply, BucketId, Recall},
@@ -12,7 +12,7 @@ use machine::{
     consumer::ConsumerSpec,
     limit::{Quota, Rate, Rule, Window},
     member::MemberSpec,
-    plan::{ConsumerPart, LimitPlans, PLANS_LEVEL},
+    plan::{ConsumerPart, LimitPlans, },
     resource::Change,
     settings::Settings,
     token::TokenSpec,
@@ -22,7 +22,7 @@ use session::{
     lease::Lease,
     ledger::{Ledger, RefreshSettings, Slot, TokenResult, admit},
 };
-use sim::random::Random;
+use sim::{levels::RunLevels, random::Random};
 use std::{collections::BTreeMap, sync::Arc};
 
 const SECOND_US: u64 = 1_000_000;
@@ -64,6 +64,7 @@ struct PlanRun {
     retires: bool,
     /// Whether this run has crashes and lost messages.
     has_faults: bool,
+    levels: RunLevels,
     now_us: u64,
     state: State,
     nodes: Vec<PlanNode>,
@@ -138,7 +139,7 @@ fn member(number: u8) -> MemberSpec {
         ops_address: String::new(),
         zone: None,
         version: String::new(),
-        feature_level_max: PLANS_LEVEL,
+        feature_level_max: machine::FEATURE_LEVEL_MAX,
     }
 }
 
@@ -172,6 +173,7 @@ impl PlanRun {
             random: Random::new(seed),
             retires,
             has_faults: seed % 2 == 1,
+            levels: RunLevels::of(seed / 2, Feature::Plans.level()),
             now_us: 0,
             state: State::default(),
             nodes: (1..=3).map(|node| PlanNode::new(node, node)).collect(),
@@ -185,7 +187,7 @@ impl PlanRun {
         };
         let first = Initialize {
             cluster: [1; 16],
-            feature_level: PLANS_LEVEL,
+            feature_level: run.levels.first,
             settings: Settings::default(),
             authority_sha256: [2; 32],
             authority_pem: String::new(),
@@ -210,6 +212,9 @@ impl PlanRun {
     fn run(mut self) -> Result<(), String> {
         while self.now_us < BUSY_US + 12 * SECOND_US {
             self.now_us += STEP_US;
+            if self.now_us >= BUSY_US / 2 && self.state.registry.feature_level < self.levels.last {
+                self.write(Command::RaiseFeatureLevel { level: self.levels.last });
+            }
             if self.now_us.is_multiple_of(60 * SECOND_US) {
                 self.cleared = 0;
                 self.before.iter_mut().chain([&mut self.written]).for_each(|amounts| amounts.granted = 0);
@@ -318,10 +323,8 @@ impl PlanRun {
         if self.retires {
             node.ledger.enforce_subjects(&state.registry, state.at.wall, now_us);
         }
-        node.ledger.enable_holds();
-        node.ledger.enable_tallies(&state.registry.limits, now_us);
-        let tenancy = state.buckets.tenancies.get(&(place as u64 + 1));
-        node.ledger.enforce_tenancy(tenancy.map_or(0, |tenancy| tenancy.number), now_us);
+        let tenancy = state.buckets.tenancies.get(&(place as u64 + 1)).map_or(0, |tenancy| tenancy.number);
+        node.ledger.enforce_level(state.registry.feature_level, &state.registry.limits, tenancy, now_us);
         node.enforced = state.clone();
     }
 

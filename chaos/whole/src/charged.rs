@@ -23,7 +23,7 @@ pub struct AccountsRead {
 
 /// Reads the quotas in turn while the node leads. A cluster that starts at an old feature level promises no accounts.
 pub(super) async fn watch(seat: Arc<Seat>, handle: Handle) {
-    if seat.cluster.upgrades {
+    if !machine::Feature::Tallies.is_at(seat.cluster.first_level) {
         return;
     }
     for limit in QUOTAS.into_iter().cycle() {

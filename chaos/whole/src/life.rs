@@ -169,11 +169,11 @@ async fn ask(seat: &Arc<Seat>, handle: &Handle, command: Command) -> Option<Outc
     handle.propose(request, actor, command, Fence::None).await.ok().map(|written| written.outcome)
 }
 
-/// The maximum feature level of the release that a node runs in this incarnation: see [`super::plan::Plan::upgrades`].
+/// The maximum feature level of the release that a node runs in this incarnation: see [`super::plan::Plan::first_level`].
 /// Nodes that join later run the new release.
 fn level_of(seat: &Seat, incarnation: u64) -> u32 {
     let is_founder = seat.id == 1 || lock(&seat.cluster.founders).iter().any(|founder| founder.id == seat.id);
-    if seat.cluster.upgrades && is_founder && incarnation == 1 { 1 } else { machine::FEATURE_LEVEL_MAX }
+    if is_founder && incarnation == 1 { seat.cluster.first_level } else { machine::FEATURE_LEVEL_MAX }
 }
 
 fn spec(seat: &Seat, feature_level_max: u32) -> MemberSpec {

@@ -3,7 +3,7 @@
 mod mixed;
 
 use super::{Mutation, record::Figures, shape::Shape};
-use machine::{cap::MEMBERS_MAX, member::MemberStanding};
+use machine::{feature::older_levels, FEATURE_LEVEL_MAX, cap::MEMBERS_MAX, member::MemberStanding};
 use raft::{Profile, Timing};
 use sim::random::Random;
 use storage::fs::Loss;
@@ -38,8 +38,8 @@ pub(super) struct Plan {
     /// The number of nodes that may join later.
     pub(super) spares: u64,
     pub(super) voters: u8,
-    /// Whether the cluster starts on the first release and gets a rolling upgrade under load.
-    pub(super) upgrades: bool,
+    /// The level of the release on which the cluster starts. An older release gets a rolling upgrade under load.
+    pub(super) first_level: u32,
     pub(super) latency_ms: u64,
     pub(super) disk_us: u64,
     pub(super) publish_us: u64,
@@ -148,6 +148,7 @@ impl Plan {
         let clocks = (0..founders + spares).map(|_| (signed(&mut random, ppm_max), signed(&mut random, 200))).collect();
         let latency_ms = *random.pick(&[2, 5, 20, 60]).unwrap_or(&5);
         let profile = shape.profile(seed, mutation);
+        let older = older_levels(1).into_iter().cycle().nth(usize::try_from(seed / 4 % 1_000).unwrap_or(0));
         let mut plan = Self {
             shape,
             founders,
@@ -155,7 +156,7 @@ impl Plan {
             crowd: u32::try_from(founders.div_ceil(NODES_USUAL)).unwrap_or(1),
             spares,
             voters,
-            upgrades: seed % 4 == 2 && shape.is_hostile(),
+            first_level: older.filter(|_| seed % 4 == 2 && shape.is_hostile()).unwrap_or(FEATURE_LEVEL_MAX),
             latency_ms,
             disk_us: *random.pick(&[500, 2_000, 2_000, 20_000]).unwrap_or(&2_000),
             publish_us: *random.pick(&[100, 5_000, 30_000]).unwrap_or(&5_000),
@@ -180,7 +181,7 @@ impl Plan {
             plan.at(plan.work_ms / 3, Action::KillLeader);
         }
         plan.adversary(&mut random, mutation);
-        if plan.upgrades {
+        if plan.first_level < FEATURE_LEVEL_MAX {
             plan.upgrade();
         }
         if seed % 3 == 1 && shape.is_hostile() && mutation.is_none() {
@@ -243,7 +244,7 @@ impl Plan {
             self.at(at_ms, Action::Stop(node));
             self.at(at_ms + 100, Action::Start(node));
         }
-        // Finalizing is rejected while a node still runs the first release, so retry as an operator would.
+        // Finalizing is rejected while a node still runs the older release, so retry as an operator would.
         for eighth in 4..8 {
             self.at(eighth * self.work_ms / 8, Action::FinalizeUpgrade);
         }

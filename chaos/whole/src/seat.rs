@@ -104,8 +104,8 @@ pub(super) struct Cluster {
     pub(super) eligible: u64,
     /// See [`super::plan::Plan::crowd`].
     pub(super) crowd: u32,
-    /// See [`super::plan::Plan::upgrades`].
-    pub(super) upgrades: bool,
+    /// See [`super::plan::Plan::first_level`].
+    pub(super) first_level: u32,
     /// The maximum delay until the workers have a new View.
     pub(super) publish_us: u64,
     /// The maximum interval between a worker's requests.

@@ -95,7 +95,7 @@ impl World<'_> {
             voters: plan.voters,
             eligible: plan.eligible,
             crowd: plan.crowd,
-            upgrades: plan.upgrades,
+            first_level: plan.first_level,
             publish_us: plan.publish_us,
             idle_us: plan.idle_us,
         });

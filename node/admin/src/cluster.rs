@@ -1,7 +1,7 @@
 //! The cluster as a whole.
 
 use super::{Admin, ReadFrom, caller, join_tokens::check_level, operators::admins_end, write::Write};
-use machine::{
+use machine::{Feature, 
     Command, ProposalRejection, View, Wall,
     command::Precondition,
     member::{Member, MemberStanding},
@@ -25,6 +25,8 @@ use raft::{Observation, Observed};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
+const _: () = assert!(proto::OWNERS_LEVEL == Feature::Owners.level(), "quoratectl cannot read the table of features");
+
 /// Attempts for a write that must be redone, such as a settings change that conflicted with another one.
 const ATTEMPTS_MAX: usize = 8;
 
@@ -42,14 +44,16 @@ impl Cluster for Admin {
         let silent = if observation.is_none() { self.raft().silent_peers().await } else { Vec::new() };
         let registry = &view.registry;
         let local = self.raft().local();
-        let level_max = registry.members.values().filter(|member| !member.is_leaving());
+        let staying = registry.members.values().filter(|member| !member.is_leaving());
+        let level_max = staying.map(|member| member.feature_level_max).min().unwrap_or(0);
         Ok(Response::new(StatusReply {
             leader: observation.as_ref().map_or(0, |observation| observation.leader),
             term: observation.as_ref().map_or(local.term, |observation| observation.term),
             revision: registry.revision,
             cluster: hex::encode(registry.cluster),
             feature_level: registry.feature_level,
-            feature_level_max: level_max.map(|member| member.feature_level_max).min().unwrap_or(0),
+            feature_level_max: level_max,
+            pending_features: Feature::between(registry.feature_level, level_max).map(Feature::summary).collect(),
             nodes: registry
                 .members
                 .values()
@@ -200,8 +204,10 @@ impl Cluster for Admin {
         let caller = caller(&request)?;
         let write = Write::new(request.into_inner().write)?;
         let level = machine::FEATURE_LEVEL_MAX;
+        let before = self.read().await?.registry.feature_level;
         let done = self.write(&caller, &write, Command::RaiseFeatureLevel { level }).await?;
-        Ok(Response::new(FinalizeUpgradeReply { result: Some(done.result()), feature_level: level }))
+        let enabled_features = Feature::between(before, level).map(Feature::summary).collect();
+        Ok(Response::new(FinalizeUpgradeReply { result: Some(done.result()), feature_level: level, enabled_features }))
     }
 }
 

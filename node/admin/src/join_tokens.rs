@@ -1,8 +1,8 @@
 //! Lists and revokes join tokens.
 
 use super::{Admin, caller, cluster::now, write::Write};
-use machine::{
-    Command, POOLS_LEVEL, ProposalRejection, Registry,
+use machine::{Feature, 
+    Command,  ProposalRejection, Registry,
     outcome::ObjectKind,
     token::{StoredJoinToken, token_id},
 };
@@ -44,9 +44,7 @@ impl Admin {
 
 /// Rejects commands that nodes of the previous release could not read from the log.
 pub(super) fn check_level(registry: &Registry) -> Result<(), Problem> {
-    if registry.feature_level < POOLS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: POOLS_LEVEL }.into());
-    }
+    registry.require(Feature::Pools)?;
     Ok(())
 }
 

@@ -13,13 +13,13 @@ use super::{
     write::Write,
 };
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
-use machine::{
+use machine::{Feature, 
     At, Command, Name, ProposalRejection, Registry, State, Wall,
     adjustment::{AdjustmentAction, GRANT_ID_BYTES_MAX, LimitAdjustment},
     allowance::BucketId,
     cap::{LIMIT_TOKENS_MAX, SUBJECT_BYTES_MAX},
     limit::Window,
-    plan::{AmountSource, PLANS_LEVEL},
+    plan::{AmountSource, },
     resource::Kind,
     usage::{ReportPage, ReportedWindow},
 };
@@ -141,9 +141,7 @@ pub(super) fn source_text(source: AmountSource) -> String {
 
 /// Members of an older release could not read the entry, and keep no history.
 fn check_level(registry: &Registry) -> Result<(), Problem> {
-    if registry.feature_level < PLANS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: PLANS_LEVEL }.into());
-    }
+    registry.require(Feature::Plans)?;
     Ok(())
 }
 

@@ -2,10 +2,10 @@
 
 use super::{Admin, caller, cluster::role, write::Write};
 use futures::future::join_all;
-use machine::{
+use machine::{Feature, 
     Command, Registry, View,
     authority::Phase,
-    member::{KEY_HOLDERS_LEVEL, MemberStanding, NodeId},
+    member::{ MemberStanding, NodeId},
 };
 use pki::{
     enrol::{active_sha256, eligible},
@@ -88,7 +88,7 @@ impl Admin {
         let mut command = Command::SetStanding { id, standing };
         if standing == MemberStanding::Leaving {
             let key_holders = self.other_key_holders(&view, id).await?;
-            if !key_holders.is_empty() && view.registry.feature_level >= KEY_HOLDERS_LEVEL {
+            if !key_holders.is_empty() && view.registry.has(Feature::KeyHolders) {
                 command = Command::RemoveMember { id, key_holders };
             }
             notices = self.after_removal(&view.registry, id);

@@ -2,8 +2,8 @@
 //! signed externally, and registers it.
 
 use super::{Admin, caller, cluster::now, consumers::names, name, write::Write};
-use machine::{
-    Command, Name, ProposalRejection, RENEWAL_LEVEL, Registry, Wall,
+use machine::{Feature, 
+    Command, Name, ProposalRejection,  Registry, Wall,
     operator::{Operator, OperatorCertificate, Role},
     outcome::ObjectKind,
 };
@@ -142,10 +142,7 @@ impl Operators for Admin {
         let life = request.extensions().get::<OperatorLife>().copied();
         let request = request.into_inner();
         let write = Write::new(request.write)?;
-        if self.raft().view().registry.feature_level < RENEWAL_LEVEL {
-            // Older nodes cannot read the command, so it must not be in the log.
-            return Err(Problem::from(ProposalRejection::NeedsFeatureLevel { needed: RENEWAL_LEVEL }).into());
-        }
+        self.raft().view().registry.require(Feature::Renewal).map_err(Problem::from)?;
         let Some(OperatorLife::Renewable(life)) = life else {
             let message = format!("the access of operator {} expires with its certificate", caller.name);
             return Err(Problem::refused("fixed_end", message).hint("an admin can create another operator").into());

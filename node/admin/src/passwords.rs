@@ -3,8 +3,8 @@
 
 use super::{Admin, CallingOperator, provisioners::user_is_taken};
 use access::{credential::Credential, password};
-use machine::{
-    PASSWORDS_LEVEL, ProposalRejection,
+use machine::{Feature, 
+     ProposalRejection,
     key::{KeyId, SecretHash},
 };
 use pki::problem::Problem;
@@ -57,9 +57,7 @@ impl Admin {
     pub(super) fn check_user(&self, caller: &CallingOperator, id: KeyId, user: &str) -> Result<(), Problem> {
         password::check_user(user).map_err(Problem::invalid)?;
         let view = self.raft().view();
-        if view.registry.feature_level < PASSWORDS_LEVEL {
-            return Err(Problem::from(ProposalRejection::NeedsFeatureLevel { needed: PASSWORDS_LEVEL }));
-        }
+        view.registry.require(Feature::Passwords)?;
         match view.registry.key_of_user(user) {
             Some(other) if other.id != id && caller.check_key(&view.registry, other.id).is_err() => {
                 Err(user_is_taken())

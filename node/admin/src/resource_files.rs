@@ -12,8 +12,8 @@ use access::{
     AccessDifference, AccessImpact, ClientCertificate, Presented,
     explain::{AppliedLimit, Explanation, HypotheticalRequest},
 };
-use machine::{
-    Command, Name, ProposalRejection, Registry, SUSPENSIONS_LEVEL, View, cap,
+use machine::{Feature, 
+    Command, Name, ProposalRejection, Registry,  View, cap,
     outcome::ObjectKind,
     resource::{Change, Kind},
 };
@@ -437,9 +437,9 @@ impl Admin {
         let needed = plan.changes.iter().map(|change| match change {
             Change::PutDocument { kind, bytes, .. } => kind.feature_level().max(resources::fields_level(*kind, bytes)),
             Change::PutLimit { bytes, .. } => resources::fields_level(Kind::Limit, bytes),
-            Change::PutPlannedLimit { .. } => machine::plan::PLANS_LEVEL,
-            Change::PutSuspension { .. } => SUSPENSIONS_LEVEL,
-            Change::SetOwner { .. } => machine::owner::OWNERS_LEVEL,
+            Change::PutPlannedLimit { .. } => Feature::Plans.level(),
+            Change::PutSuspension { .. } => Feature::Suspensions.level(),
+            Change::SetOwner { .. } => Feature::Owners.level(),
             _ => 0,
         });
         match needed.max() {

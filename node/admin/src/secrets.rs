@@ -1,8 +1,8 @@
 //! Secrets that resources refer to. They are sealed here, before anything is proposed, and no call returns one.
 
 use super::{Admin, CallingOperator, caller, cluster::crossed, name, resource_files::ATTEMPTS_MAX, write::Write};
-use machine::{
-    Command, Name, ProposalRejection, SECRETS_LEVEL, View, cap::SECRET_BYTES_MAX, command::Precondition,
+use machine::{Feature, 
+    Command, Name, ProposalRejection,  View, cap::SECRET_BYTES_MAX, command::Precondition,
     outcome::ObjectKind, secret::SEALING_KEY_MARKER,
 };
 use pki::{enrol::sealing::SealingKeyError, problem::Problem, sealing::secrets_with_values};
@@ -26,10 +26,7 @@ impl Secrets for Admin {
             return Err(Problem::invalid(format!("a secret must have 1 to {SECRET_BYTES_MAX} bytes")).into());
         }
         let view = self.read().await?;
-        if view.registry.feature_level < SECRETS_LEVEL {
-            // Older nodes cannot exchange sealing keys.
-            return Err(Problem::from(ProposalRejection::NeedsFeatureLevel { needed: SECRETS_LEVEL }).into());
-        }
+        view.registry.require(Feature::Secrets).map_err(Problem::from)?;
         let key = self.registrar.key_to_seal_with(&view).await.map_err(no_key)?;
         let sealed = key.seal(&name, &value).map_err(|error| no_key(error.into()))?;
         let command = Command::SetSecret { name, key: key.id(), sealed, precondition: write.precondition() };

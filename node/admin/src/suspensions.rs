@@ -1,7 +1,7 @@
 //! Lists and lifts suspensions of callers.
 
 use super::{Admin, caller, write::Write};
-use machine::{Command, ProposalRejection, SUSPENSIONS_LEVEL};
+use machine::{Feature, Command, ProposalRejection, };
 use pki::problem::Problem;
 use proto::admin::{
     LiftSuspensionRequest, ListSuspensionsReply, ListSuspensionsRequest, Suspension, WriteResult,
@@ -36,10 +36,7 @@ impl Suspensions for Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let write = Write::new(request.write)?;
-        if self.raft().view().registry.feature_level < SUSPENSIONS_LEVEL {
-            // Members of an older release could not read the entry.
-            return Err(Problem::from(ProposalRejection::NeedsFeatureLevel { needed: SUSPENSIONS_LEVEL }).into());
-        }
+        self.raft().view().registry.require(Feature::Suspensions).map_err(Problem::from)?;
         let command = Command::LiftSuspension { id: request.id };
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }

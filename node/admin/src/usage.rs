@@ -3,9 +3,9 @@
 
 use super::{Admin, cluster::now, limits::source_text, name};
 use allowances::CallTokens;
-use machine::{
+use machine::{Feature, 
     Command, Name, ProposalRejection, Registry, Wall, adjustment::AdjustmentAction, allowance::BucketId,
-    bucket::TALLY_LEVEL, limit::Rule, member::NodeId, plan::AmountSource, resource::Kind,
+     limit::Rule, member::NodeId, plan::AmountSource, resource::Kind,
 };
 use pki::{ask::ask_members, problem::Problem};
 use proto::{
@@ -108,10 +108,7 @@ impl Admin {
         }
         let name = name(&request.name)?;
         let registry = &self.read().await?.registry;
-        if registry.feature_level < TALLY_LEVEL {
-            // Members of an older release could not read the entry.
-            return Err(ProposalRejection::NeedsFeatureLevel { needed: TALLY_LEVEL }.into());
-        }
+        registry.require(Feature::Tallies)?;
         let asked = LimitUsageRequest {
             name: request.name,
             subject: request.subject,

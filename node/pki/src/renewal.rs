@@ -10,7 +10,7 @@
 
 use super::{address_name, authority, certificate::Validity, outside::time, trust::ActiveCertificate};
 use crate::enrol::{Registrar, SignError, active_sha256};
-use machine::{View, authority::Phase, member::MemberStanding};
+use machine::{Feature, View, authority::Phase, member::MemberStanding};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
 
@@ -28,8 +28,6 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A voter that has just restarted may also not know of its vote yet. Far longer than either takes.
 const KEPT_WITHOUT_VOTE: Duration = Duration::from_secs(60);
 
-/// From this feature level on, every member that signs a node's certificate adds the node's address.
-const ADDRESSES_LEVEL: u32 = 14;
 
 /// Interval between reminders.
 const REMIND_MS: u64 = 60 * 60 * 1000;
@@ -151,7 +149,7 @@ async fn check(
 
 /// Whether a renewal would add the host of the node's address to its certificate.
 fn lacks_address(registrar: &Registrar, view: &View, address: &str) -> bool {
-    let authority = view.registry.active_authority().filter(|_| view.registry.feature_level >= ADDRESSES_LEVEL);
+    let authority = view.registry.active_authority().filter(|_| view.registry.has(Feature::NodeAddresses));
     let name = authority.and_then(|authority| address_name::of(address, &authority.certificate_pem));
     name.is_some_and(|name| !registrar.trust().shows_name(&name))
 }

@@ -39,7 +39,7 @@ use crate::{
     table::{RouteMatch, RouteTable},
 };
 use http::{HeaderValue, Method};
-use machine::{ENVIRONMENTS_LEVEL, Name, Registry, resource::Kind};
+use machine::{Feature,  Name, Registry, resource::Kind};
 use masking::MaskRules;
 use routes::RouteDependencies;
 use std::{
@@ -107,7 +107,7 @@ impl Compiled {
         let changes = next.index.follow(registry);
         next.follow_index(registry);
         next.defaults = defaults(registry, next.problems_of(Kind::Defaults));
-        next.separates_environments = registry.feature_level >= ENVIRONMENTS_LEVEL;
+        next.separates_environments = registry.has(Feature::Environments);
         next.compile_dependencies(registry, before, &changes.kinds);
         (next.issuers, next.issuer_revisions, next.introspections) =
             issuer::compile_all(registry, before, next.problems_of(Kind::Issuer));

@@ -109,8 +109,8 @@ impl FieldSpec {
         Self { needs_upstream: true, ..self }
     }
 
-    pub const fn since(self, level: u32) -> Self {
-        Self { level, ..self }
+    pub const fn since(self, feature: machine::Feature) -> Self {
+        Self { level: feature.level(), ..self }
     }
 
     fn spellings(&self) -> impl Iterator<Item = &'static str> {

@@ -52,7 +52,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use ::cache::CacheRules;
-use machine::{Name, cap};
+use machine::{Feature, Name, cap};
 use masking::MaskRules;
 use policy::{RoutePolicies, StatementGroup};
 use serde::Serialize;
@@ -87,7 +87,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
         )
         .or("any"),
         FieldSpec::new("match", Is::Table(&conditions::MATCH), "Further conditions that a request must meet.")
-            .since(conditions::MATCH_LEVEL),
+            .since(Feature::Conditions),
         FieldSpec::new(
             "allow_in_path",
             Is::List(&Is::Choice(&["encoded-slash", "semicolon", "empty-segment"])),
@@ -125,7 +125,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
         ),
         FieldSpec::new("key_set", Is::Name, "Publishes the cluster's public keys for this issuer."),
         FieldSpec::new("usage", Is::List(&Is::Name), "Responds with the caller's own use of these limits, as JSON.")
-            .since(machine::plan::PLANS_LEVEL),
+            .since(Feature::Plans),
         FieldSpec::new("mirror", Is::Table(&mirror::MIRROR), "A second upstream that gets copies of requests.")
             .upstream_only(),
         FieldSpec::new(

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
 
-use machine::{isolation::ISOLATION_LEVEL, resource::Kind};
+use machine::{Feature,  resource::Kind};
 use serde_json::{Value, json};
 use std::{
     fs,
@@ -159,9 +159,9 @@ fn new_names_are_stored_under_the_old_ones() {
 #[test]
 fn newer_fields_need_their_feature_level() {
     for (kind, document, level) in [
-        (Kind::Defaults, json!({ "isolated_max": "1h" }), ISOLATION_LEVEL),
-        (Kind::Route, json!({ "isolated_max": "1h" }), ISOLATION_LEVEL),
-        (Kind::Limit, json!({ "when_unavailable": "local" }), ISOLATION_LEVEL),
+        (Kind::Defaults, json!({ "isolated_max": "1h" }), Feature::Isolation.level()),
+        (Kind::Route, json!({ "isolated_max": "1h" }), Feature::Isolation.level()),
+        (Kind::Limit, json!({ "when_unavailable": "local" }), Feature::Isolation.level()),
         (Kind::Route, json!({ "rewrite": { "reverse": false } }), 12),
         (Kind::Route, json!({ "cost": { "preset": "openai" } }), 12),
         (Kind::Route, json!({ "cost": [{ "reserve": 1 }, { "default_max_tokens": 1 }] }), 12),

@@ -2,7 +2,7 @@
 //! none, and its nodes would go on spending the shares that an override gave them.
 
 use super::{propose, runner::LeaderJob};
-use machine::{Command, plan::PLANS_LEVEL};
+use machine::{Feature, Command, };
 use pki::enrol::Registrar;
 use raft::Fence;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(super) struct AdjustmentExpiry(pub(super) Registrar);
 
 impl LeaderJob for AdjustmentExpiry {
     const NAME: &'static str = "adjustment_expiry";
-    const LEVEL: u32 = PLANS_LEVEL;
+    const LEVEL: u32 = Feature::Plans.level();
 
     async fn lead(self) {
         loop {

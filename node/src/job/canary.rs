@@ -2,13 +2,13 @@
 //! measures the time until the revocation is enforced everywhere. Then every node must reject the key, and must have the
 //! same digest of the state after the revocation's log entry.
 //!
-//! Below [`CANARY_LEVEL`] there is no canary key. A log entry that changes nothing takes the place of the revocation.
+//! Without [`machine::Feature::Canary`] there is no canary key. A log entry that changes nothing takes the place of the revocation.
 
 use super::{propose, runner::LeaderJob};
 use access::credential::Credential;
 use bytes::Bytes;
 use gateway::GatewayHandle;
-use machine::{CANARY_LEVEL, Command};
+use machine::{Feature,  Command};
 use metrics::gauge;
 use pki::{ask::ask_members, enrol::Registrar};
 use proto::peer::{LookReply, LookRequest, targets_client::TargetsClient};
@@ -90,7 +90,7 @@ impl Canary {
         let key = Credential::generate()?;
         let text = key.text();
         let mut differing = Vec::new();
-        let revocation = if self.registrar.raft().view().registry.feature_level >= CANARY_LEVEL {
+        let revocation = if self.registrar.raft().view().registry.has(Feature::Canary) {
             let issued = self.write(Command::IssueCanary { id: key.id(), hash: key.hash() }).await?;
             differing = not_enforcing(&self.reports(&issued, &text).await, issued.index, true);
             Command::RevokeCanary { id: key.id() }

@@ -17,8 +17,8 @@ use crate::{http_client::OutboundClient, secrets::NodeSecrets};
 use gateway::SecretSource;
 use instant_acme::Account;
 use issuance::Issued;
-use machine::{
-    CERTIFICATES_LEVEL, Command, Name, Registry, View,
+use machine::{Feature, 
+     Command, Name, Registry, View,
     command::Precondition,
     resource::Kind,
     secret::{self, StoredSecret},
@@ -128,7 +128,7 @@ impl CertificateJob {
 
 impl LeaderJob for CertificateJob {
     const NAME: &'static str = "certificates";
-    const LEVEL: u32 = CERTIFICATES_LEVEL;
+    const LEVEL: u32 = Feature::Certificates.level();
 
     /// Orders certificates as they fall due. After a cancelled order, the next leader starts over.
     async fn lead(self) {

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use http::{Request, Uri, header};
 use http_body_util::Full;
 use jiff::Timestamp;
-use machine::{
-    Command, NOTES_LEVEL, Name, Registry, Wall,
+use machine::{Feature, 
+    Command,  Name, Registry, Wall,
     command::Precondition,
     key::{Key, KeyId, KeyOrigin},
     tree::Tree,
@@ -95,7 +95,7 @@ struct EndingKey<'a> {
 
 impl LeaderJob for KeyNotices {
     const NAME: &'static str = "key_notices";
-    const LEVEL: u32 = NOTES_LEVEL;
+    const LEVEL: u32 = Feature::Notes.level();
 
     async fn on_every_node(self) {
         // Start the counter at 0: Prometheus only detects an increase in a series that already exists.

@@ -8,7 +8,7 @@ use super::{
     runner::{LeaderJob, uncancelled},
 };
 use jiff::Timestamp;
-use machine::{Command, Name, Wall, plan::PLANS_LEVEL, usage::UsageNotice};
+use machine::{Feature, Command, Name, Wall,  usage::UsageNotice};
 use metrics::counter;
 use pki::{enrol::Registrar, sha256};
 use raft::Fence;
@@ -31,7 +31,7 @@ pub(super) struct UsageNotices {
 
 impl LeaderJob for UsageNotices {
     const NAME: &'static str = "usage_notices";
-    const LEVEL: u32 = PLANS_LEVEL;
+    const LEVEL: u32 = Feature::Plans.level();
 
     async fn on_every_node(self) {
         // Start the counter at 0: Prometheus only detects an increase in a series that already exists.

@@ -17,10 +17,10 @@ pub use session::{
 };
 
 use imbl::OrdMap;
-use machine::{
-    At, HOLDS_LEVEL, Name, SHARES_LEVEL, State,
+use machine::{ 
+    At,  Name,  State,
     allowance::{Acquire, AcquireReply, BucketId, Recall, Refill},
-    bucket::{Bucket, Incarnation, Limit, STICKY_LEVEL, TALLY_LEVEL},
+    bucket::{Bucket, Incarnation, Limit,  },
     member::NodeId,
     plan::TokenPlan,
 };
@@ -340,20 +340,9 @@ impl Allowances {
         self.outage.enforce(node, state);
         lock(&self.inner).ledger.enforce_subjects(&state.registry, state.at.wall, self.clock.boot_us());
         self.limits_changed(limits, &state.registry.limits);
-        if state.registry.feature_level >= HOLDS_LEVEL {
-            lock(&self.inner).ledger.enable_holds();
-        }
-        if state.registry.feature_level >= TALLY_LEVEL {
-            lock(&self.inner).ledger.enable_tallies(&state.registry.limits, self.clock.boot_us());
-        }
-        if state.registry.feature_level >= STICKY_LEVEL {
-            lock(&self.inner).ledger.enable_sticky_shares();
-        }
-        if state.registry.feature_level >= SHARES_LEVEL {
-            let number = state.buckets.tenancies.get(&node).map_or(0, |tenancy| tenancy.number);
-            let now_us = self.clock.boot_us();
-            lock(&self.inner).ledger.enforce_tenancy(number, now_us);
-        }
+        let tenancy = state.buckets.tenancies.get(&node).map_or(0, |tenancy| tenancy.number);
+        let (registry, now_us) = (&state.registry, self.clock.boot_us());
+        lock(&self.inner).ledger.enforce_level(registry.feature_level, &registry.limits, tenancy, now_us);
     }
 
     /// Makes a bucket follow the plan that a caller's token names, unless it has the plan of a newer token.

@@ -15,7 +15,7 @@
     reason = "an example that measures"
 )]
 
-use machine::{
+use machine::{Feature, 
     Actor, Command, Effects, Entry, Name, Outcome, Proposal, RequestId, State,
     allowance::{Acquire, AcquireReply, BucketId, Part, Want},
     bucket::{Bucket, Spent, Terms},
@@ -286,7 +286,7 @@ fn name(text: &str) -> Name {
 fn first() -> Initialize {
     Initialize {
         cluster: [1; 16],
-        feature_level: machine::SHARES_LEVEL,
+        feature_level: Feature::Shares.level(),
         settings: Settings::default(),
         authority_sha256: [1; 32],
         authority_pem: String::new(),
@@ -298,7 +298,7 @@ fn first() -> Initialize {
             ops_address: String::new(),
             zone: None,
             version: String::new(),
-            feature_level_max: machine::SHARES_LEVEL,
+            feature_level_max: Feature::Shares.level(),
         },
         public_key: Vec::new(),
         operator: name("root"),

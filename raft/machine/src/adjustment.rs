@@ -1,14 +1,14 @@
 //! What operators change for one subject of a limit: overrides, grants and resets. Adjustments are part of the
 //! registry, so a change is fenced like any other, and nodes see which subject it concerns.
 
-use crate::{
+use crate::{Feature, 
     allowance::{BucketId, Buckets},
     apply::Effect,
     cap::{BUCKETS_MAX, LIMIT_TOKENS_MAX, SUBJECT_BYTES_MAX},
     limit::Rule,
     name::Name,
     outcome::{Field, ObjectKind, ProposalRejection},
-    plan::{self, PLANS_LEVEL},
+    plan::{self, },
     registry::Registry,
     resource::Kind,
     time::{At, Wall},
@@ -376,9 +376,7 @@ fn check(
     consumer: Option<&Name>,
     action: &AdjustmentAction,
 ) -> Result<Rule, ProposalRejection> {
-    if registry.feature_level < PLANS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: PLANS_LEVEL });
-    }
+    registry.require(Feature::Plans)?;
     ProposalRejection::check_at_most(Field::LabelBytes, id.subject.len(), SUBJECT_BYTES_MAX)?;
     let limit = registry.document(Kind::Limit, &id.limit).and(registry.limits.get(&id.limit));
     let own = limit.ok_or_else(|| ProposalRejection::not_found(ObjectKind::Document(Kind::Limit), &id.limit))?.rule;

@@ -1,11 +1,11 @@
 //! The steps of applying a proposal, in order: advance the time, check the request id, authorize the actor, and
 //! dispatch the command. Each command is implemented in the file for its kind of object.
 
-use crate::{
-    HOLDS_LEVEL, SHARES_LEVEL, adjustment,
+use crate::{Feature, 
+      adjustment,
     allowance::{self, Acquire, BucketId, Served, Sharing},
     authority,
-    bucket::{QuotaReport, STICKY_LEVEL, Spent, TALLY_LEVEL, Terms},
+    bucket::{BucketReport, QuotaReport,  Spent,  Terms},
     canary,
     cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, EVICTED_PER_INSERT_MAX, SWEEP_PER_ENTRY_MAX},
     cluster,
@@ -240,20 +240,19 @@ impl State {
         if acquires.is_empty() {
             return Served::default();
         }
-        let level = self.registry.feature_level;
-        let sharing =
-            Sharing { members: self.sharers(), tallies: level >= TALLY_LEVEL, is_sticky: level >= STICKY_LEVEL };
+        let members = self.registry.members.values().filter(|member| !member.is_leaving()).count();
+        let sharing = Sharing::at_level(self.registry.feature_level, u32::try_from(members).unwrap_or(u32::MAX));
         let (at, registry) = (self.at, &self.registry);
         // Voiding a request records a session, which only members may have.
         let is_void = |(_, spent): &(BucketId, Spent)| {
-            sharing.tallies && matches!(spent.of_quota(), Some(QuotaReport::Void { .. }))
+            registry.has(Feature::Tallies) && matches!(spent.meaning(), BucketReport::Quota(QuotaReport::Void { .. }))
         };
         let may_have = |acquire: &Acquire| match registry.members.get(&acquire.node) {
             Some(member) => acquire.wants.is_empty() || !member.is_leaving(),
             None => acquire.wants.is_empty() && !acquire.reports.iter().any(is_void),
         };
-        let knows_holds = registry.feature_level >= HOLDS_LEVEL;
-        let is_known = |(_, spent): &(BucketId, Spent)| knows_holds || spent.held().is_none();
+        let knows_holds = registry.has(Feature::Holds);
+        let is_known = |(_, spent): &(BucketId, Spent)| knows_holds || !matches!(spent.meaning(), BucketReport::Held { .. });
         if acquires.iter().all(|acquire| may_have(acquire) && (knows_holds || acquire.reports.iter().all(is_known))) {
             return self.buckets.serve(registry, at, terms, sharing, acquires);
         }
@@ -270,15 +269,6 @@ impl State {
             })
             .collect();
         self.buckets.serve(registry, at, terms, sharing, &acquires)
-    }
-
-    /// The number of members among which buckets are shared; 0 below the feature level for standing shares.
-    fn sharers(&self) -> u32 {
-        if self.registry.feature_level < SHARES_LEVEL {
-            return 0;
-        }
-        let members = self.registry.members.values().filter(|member| !member.is_leaving()).count();
-        u32::try_from(members).unwrap_or(u32::MAX)
     }
 
     /// Continues the sweep for full buckets. It checks more buckets than this entry created, so they cannot pile up.

@@ -1,14 +1,14 @@
 //! The audit log: one entry per change. It is bounded and drops its oldest entries, so export what must be kept.
-//! From [`WHOLE_SUBJECTS_LEVEL`] on, a subject that does not fit continues in further entries with the same revision.
+//! With [`crate::Feature::WholeSubjects`], a subject that does not fit continues in further entries with the same revision.
 //! Entries keep their size limit, so the cap on their number still bounds the log's memory.
 //!
-//! From [`AUDIT_CHAIN_LEVEL`] on it is a hash chain: each entry carries the digest of the previous entry, and its own
+//! With [`crate::Feature::AuditChain`] it is a hash chain: each entry carries the digest of the previous entry, and its own
 //! digest covers that. The newest digest therefore covers the whole log: changing, adding or omitting an older entry
 //! produces a different one. The digest's input is fixed and described in `docs/audit.md`, so that other programs can
 //! verify it.
 
-use crate::{
-    AUDIT_CHAIN_LEVEL,
+use crate::{Feature, 
+    
     cap::{AUDIT_CHAINED_AT_ONCE_MAX, AUDIT_SUBJECT_BYTES_MAX, EVICTED_PER_INSERT_MAX},
     command::{Actor, Proposal},
     state::State,
@@ -19,8 +19,6 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
-/// The feature level from which a long subject continues in further entries, instead of being truncated.
-pub const WHOLE_SUBJECTS_LEVEL: u32 = 11;
 
 /// What separates the resources in a subject.
 pub(crate) const SEPARATOR: &str = ", ";
@@ -69,7 +67,7 @@ impl AuditEntry {
 impl State {
     /// Appends the entries for the change that created the current revision.
     pub(crate) fn record_change(&mut self, proposal: &Proposal, subject: &str, from_revision: Option<u64>) {
-        let is_whole = self.registry.feature_level >= WHOLE_SUBJECTS_LEVEL;
+        let is_whole = self.registry.has(Feature::WholeSubjects);
         let mut rest = subject;
         loop {
             let (part, later) = if is_whole { split(rest) } else { (rest, "") };
@@ -83,7 +81,7 @@ impl State {
 
     /// Appends an entry for the current revision. Called directly for changes that no proposal made.
     pub(crate) fn record(&mut self, actor: Actor, action: &str, subject: &str, from_revision: Option<u64>) {
-        let previous = (self.registry.feature_level >= AUDIT_CHAIN_LEVEL).then(|| self.newest_audit_digest());
+        let previous = (self.registry.has(Feature::AuditChain)).then(|| self.newest_audit_digest());
         let entry = AuditEntry {
             at: self.at.wall,
             actor,
@@ -123,7 +121,7 @@ impl State {
     /// chain is always kept, because the next one links to it.
     pub(crate) fn trim_audit(&mut self, most: usize) {
         let allowed = usize::try_from(self.registry.settings.audit_entries_max).unwrap_or(usize::MAX);
-        let kept = allowed.max(usize::from(self.registry.feature_level >= AUDIT_CHAIN_LEVEL));
+        let kept = allowed.max(usize::from(self.registry.has(Feature::AuditChain)));
         for _ in 0..self.audit.len().saturating_sub(kept).min(most) {
             let Some(oldest) = self.audit.get_min().map(|(number, _)| *number) else { return };
             self.audit.remove(&oldest);

@@ -1,5 +1,5 @@
 //! The records of plans, adjustments and the usage history, and their invariants. They exist only from
-//! [`crate::plan::PLANS_LEVEL`] on, so an earlier state has the same records as in the release that wrote it.
+//! [`crate::Feature::Plans`] on, so an earlier state has the same records as in the release that wrote it.
 
 use crate::{
     adjustment::{ADJUSTMENTS_MAX, Adjustment},

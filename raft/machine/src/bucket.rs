@@ -12,7 +12,7 @@ mod allowances;
 mod billing;
 mod hold;
 mod meter;
-mod quota_report;
+mod report;
 mod recent_grants;
 mod shares;
 mod sticky;
@@ -21,11 +21,12 @@ mod tally;
 pub use allowances::AllowanceList;
 pub use billing::BucketBilling;
 pub use meter::{Meter, MeterLevel};
-pub use quota_report::QuotaReport;
+pub(crate) use report::TAGGED_VALUE_MAX;
+pub use report::{BucketReport, QuotaReport};
 pub use shares::{Share, Shares, WHOLE_RATE};
-pub use sticky::{STICKY_LEVEL, TOKEN_FRACTIONS};
+pub use sticky::{ TOKEN_FRACTIONS};
 pub(crate) use tally::QuotaShareWanted;
-pub use tally::{QuotaTally, QuotaUse, StandingAllowance, TALLY_LEVEL};
+pub use tally::{QuotaTally, QuotaUse, StandingAllowance, };
 
 use crate::{
     allowance::Tenancies,

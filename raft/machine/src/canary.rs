@@ -4,8 +4,8 @@
 //! The key is stored apart from the keys of consumers, so it opens no route and appears in no listing. Its changes raise
 //! no revision and leave no audit entry: two entries a minute would push everything else out of the audit log.
 
-use crate::{
-    CANARY_LEVEL,
+use crate::{Feature, 
+    
     key::{KeyFields, KeyId, KeyOrigin, Secret, SecretHash},
     name::Name,
     outcome::{ObjectKind, ProposalRejection},
@@ -15,9 +15,7 @@ use crate::{
 
 /// Replaces the canary key with a new one.
 pub(crate) fn issue(registry: &mut Registry, now: Wall, id: KeyId, hash: SecretHash) -> Result<(), ProposalRejection> {
-    if registry.feature_level < CANARY_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: CANARY_LEVEL });
-    }
+    registry.require(Feature::Canary)?;
     let fields = KeyFields {
         id,
         // Never looked up: the key belongs to no consumer.

@@ -265,7 +265,7 @@ pub enum Command {
     },
     /// Gives an operator a new certificate. Earlier ones stay valid until they expire: see
     /// [`crate::operator::Operator::replaced`]. Only the operator itself may request it, and only from
-    /// [`crate::RENEWAL_LEVEL`] on.
+    /// [`crate::Feature::Renewal`] on.
     RenewOperator {
         /// The operator.
         name: Name,
@@ -276,7 +276,7 @@ pub enum Command {
         /// When the new certificate expires. The signing node gives it the same lifetime as the previous one.
         not_after: Wall,
     },
-    /// Stores a secret, sealed by the node that received the request. Only from [`crate::SECRETS_LEVEL`] on.
+    /// Stores a secret, sealed by the node that received the request. Only with [`crate::Feature::Secrets`].
     SetSecret {
         /// The secret's name.
         name: Name,
@@ -297,7 +297,7 @@ pub enum Command {
         /// The secret's expected revision.
         precondition: Precondition,
     },
-    /// Invalidates the responses that nodes have cached so far. Only from [`crate::PURGES_LEVEL`] on.
+    /// Invalidates the responses that nodes have cached so far. Only with [`crate::Feature::Purges`].
     PurgeCache {
         /// The route to purge.
         route: Name,
@@ -309,7 +309,7 @@ pub enum Command {
         /// See [`crate::suspension::Suspension::id`].
         id: u64,
     },
-    /// Creates a key that is presented as a user name and password. Only from [`crate::PASSWORDS_LEVEL`] on.
+    /// Creates a key that is presented as a user name and password. Only with [`crate::Feature::Passwords`].
     CreatePassword {
         /// The new key's random id, which is also the salt of the hash.
         id: KeyId,
@@ -324,7 +324,7 @@ pub enum Command {
         /// When the key expires; `None` for never.
         not_after: Option<Wall>,
     },
-    /// Stores the state of one of the cluster's internal tasks. Only from [`crate::NOTES_LEVEL`] on.
+    /// Stores the state of one of the cluster's internal tasks. Only with [`crate::Feature::Notes`].
     PutNote {
         /// The task's name.
         name: Name,
@@ -335,7 +335,7 @@ pub enum Command {
         precondition: Precondition,
     },
     /// Records an operator's login: an identity provider has identified the operator to the proposing node, which has
-    /// signed a certificate. Only from [`crate::LOGINS_LEVEL`] on.
+    /// signed a certificate. Only with [`crate::Feature::Logins`].
     LogInOperator {
         /// The operator's name.
         name: Name,
@@ -347,7 +347,7 @@ pub enum Command {
         not_after: Wall,
     },
     /// Rolls back a split: all of the route's requests go where they went before. Only from
-    /// [`crate::SPLIT_RETURNS_LEVEL`] on.
+    /// [`crate::Feature::SplitReturns`] on.
     ReturnSplit {
         /// The route.
         route: Name,
@@ -357,19 +357,19 @@ pub enum Command {
         evidence: SplitEvidence,
     },
     /// Creates a join token for a pool: nodes that never vote and that leave the cluster when they stop. Only from
-    /// [`crate::POOLS_LEVEL`] on.
+    /// [`crate::Feature::Pools`] on.
     CreatePoolToken {
         /// The token's keys and terms.
         spec: TokenSpec,
         /// The pool's maximum number of members.
         nodes_max: u32,
     },
-    /// Revokes a join token. Only from [`crate::POOLS_LEVEL`] on.
+    /// Revokes a join token. Only with [`crate::Feature::Pools`].
     RevokeJoinToken {
         /// The token's public key.
         token: [u8; 32],
     },
-    /// Replaces the [canary key](crate::Registry::canary). Only from [`crate::CANARY_LEVEL`] on.
+    /// Replaces the [canary key](crate::Registry::canary). Only with [`crate::Feature::Canary`].
     IssueCanary {
         /// The random id of the new key.
         id: KeyId,
@@ -381,7 +381,7 @@ pub enum Command {
         /// The id with which the key was issued.
         id: KeyId,
     },
-    /// Removes a member, unless that would lose the CA key. Only from [`crate::member::KEY_HOLDERS_LEVEL`] on.
+    /// Removes a member, unless that would lose the CA key. Only with [`crate::Feature::KeyHolders`].
     RemoveMember {
         /// The member to remove.
         id: NodeId,
@@ -397,28 +397,28 @@ pub enum Command {
         /// When it ended.
         ended: Wall,
     },
-    /// Makes the unconfirmed tokens of a quota available again. Only from [`crate::bucket::TALLY_LEVEL`] on.
+    /// Makes the unconfirmed tokens of a quota available again. Only with [`crate::Feature::Tallies`].
     ForgiveUnconfirmed {
         /// The quota and the subject.
         bucket: crate::allowance::BucketId,
         /// The subject as text, for the audit log.
         subject: String,
     },
-    /// Overrides, adds to or resets one subject's amount. Only from [`crate::plan::PLANS_LEVEL`] on.
+    /// Overrides, adds to or resets one subject's amount. Only with [`crate::Feature::Plans`].
     AdjustLimit(Box<crate::adjustment::LimitAdjustment>),
-    /// Forgets the notices of thresholds that the leader has delivered. Only from [`crate::plan::PLANS_LEVEL`] on.
+    /// Forgets the notices of thresholds that the leader has delivered. Only with [`crate::Feature::Plans`].
     ForgetUsageNotices {
         /// The number of the first notice that stays.
         below: u64,
     },
-    /// Creates, updates or deletes one consumer. Only from [`crate::owner::OWNERS_LEVEL`] on.
+    /// Creates, updates or deletes one consumer. Only with [`crate::Feature::Owners`].
     EditConsumer {
         /// The consumer.
         name: Name,
         /// What happens to it.
         edit: crate::consumer::ConsumerEdit,
     },
-    /// Creates an operator with [`Role::Provisioner`]. Only from [`crate::owner::OWNERS_LEVEL`] on.
+    /// Creates an operator with [`Role::Provisioner`]. Only with [`crate::Feature::Owners`].
     CreateProvisioner {
         /// Unique among all operators, including revoked ones.
         name: Name,
@@ -535,7 +535,7 @@ impl Command {
             | Self::ForgetUsageNotices { .. }
             | Self::RevokeCanary { .. }
             | Self::Nothing => Role::Admin,
-            // This role exists from `LOGINS_LEVEL` on. Before that, only admins qualify.
+            // This role exists with [`crate::Feature::Logins`]. Before that, only admins qualify.
             Self::RevokeOperator { .. }
             | Self::AddAuthority { .. }
             | Self::SetAuthorityPhase { .. }

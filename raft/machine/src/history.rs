@@ -1,10 +1,10 @@
-//! Past versions of resources, for rollbacks and for questions about past access. Kept from [`HISTORY_LEVEL`] on.
+//! Past versions of resources, for rollbacks and for questions about past access. Kept with [`crate::Feature::History`].
 //!
 //! Each change stores the values it replaced. The resources at a past time are the current ones with every later change
 //! undone. The history is bounded: the oldest changes are dropped, and earlier times can no longer be queried.
 
-use crate::{
-    HISTORY_LEVEL,
+use crate::{Feature, 
+    
     bucket::Limit,
     cap::{HISTORY_BYTES_MAX, HISTORY_CHANGE_BYTES_MAX, HISTORY_MAX},
     consumer::Consumer,
@@ -120,7 +120,7 @@ impl State {
         let begins = self.history.changes.is_empty();
         let is_same = registry.resources_revision == before.resources_revision
             && before.consumers.diff(&registry.consumers).next().is_none();
-        if registry.feature_level < HISTORY_LEVEL || !begins && is_same {
+        if !registry.has(Feature::History) || !begins && is_same {
             return;
         }
         let mut change = ReplacedResources { at, ..ReplacedResources::default() };

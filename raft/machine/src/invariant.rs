@@ -1,8 +1,8 @@
 //! The invariants that hold after every `apply`. Tests and simulations check them after each command. Records from a
 //! file or another node are checked once, before they become a state. A running node does not check them otherwise.
 
-use crate::{
-    AUDIT_CHAIN_LEVEL,
+use crate::{Feature, 
+    
     authority::Phase,
     cap::{
         AUDIT_ENTRIES_MAX, AUDIT_SUBJECT_BYTES_MAX, AUTHORITIES_MAX, BUCKETS_MAX, CERTIFICATE_BYTES_MAX,
@@ -238,7 +238,7 @@ fn audit(state: &State) -> Result<(), BrokenInvariant> {
     cap("the audit log is not too long", state.audit.len(), most)?;
     let first = state.next_audit.checked_sub(state.audit.len() as u64);
     rule("audit entries are counted", first.is_some(), &state.next_audit)?;
-    let may_continue = state.registry.feature_level >= crate::audit::WHOLE_SUBJECTS_LEVEL;
+    let may_continue = state.registry.has(Feature::WholeSubjects);
     let mut last_revision = 0;
     for ((number, entry), expected) in state.audit.iter().zip(first.unwrap_or(0)..) {
         rule("the audit log has no gap", *number == expected, number)?;
@@ -269,7 +269,7 @@ fn history(state: &State) -> Result<(), BrokenInvariant> {
 fn audit_chain(state: &State) -> Result<(), BrokenInvariant> {
     let mut newest = state.audit.iter().rev().map(|(number, entry)| (*number, entry));
     let Some((number, last)) = newest.next() else { return Ok(()) };
-    let is_chained = last.previous.is_some() == (state.registry.feature_level >= AUDIT_CHAIN_LEVEL);
+    let is_chained = last.previous.is_some() == (state.registry.has(Feature::AuditChain));
     rule("the newest audit entry is in the chain, if there is one", is_chained, &number)?;
     let is_linked = newest.next().is_none_or(|(before, entry)| last.previous == entry.digest(before));
     rule("an audit entry carries the digest of the one before it", is_linked, &number)

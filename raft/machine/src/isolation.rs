@@ -1,14 +1,12 @@
 //! What a node reports after it has served without the cluster: the quota use that it admitted locally, and the periods
 //! in which an operator made it serve all routes. Request ids make each report count once.
 
-use crate::{
+use crate::{Feature, 
     allowance::BucketId, apply::Effect, cap::SUBJECT_BYTES_MAX, outcome::ProposalRejection, registry::Registry,
     state::State, time::Wall,
 };
 use serde::{Deserialize, Serialize};
 
-/// The feature level that adds these reports, and the resource fields `when_unavailable` and `isolated_max`.
-pub const ISOLATION_LEVEL: u32 = 11;
 
 /// Maximum buckets in one report, which bounds the time to apply it. Further ones are ignored.
 pub const LOCAL_USES_MAX: usize = 2_048;
@@ -44,8 +42,6 @@ pub(crate) fn record(registry: &Registry, now: Wall, began: Wall, ended: Wall) -
 }
 
 const fn check_level(registry: &Registry) -> Result<(), ProposalRejection> {
-    if registry.feature_level < ISOLATION_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: ISOLATION_LEVEL });
-    }
+    registry.require(Feature::Isolation)?;
     Ok(())
 }

@@ -20,6 +20,7 @@ pub mod cap;
 mod cluster;
 pub mod command;
 pub mod consumer;
+pub mod feature;
 pub mod history;
 pub mod invariant;
 pub mod isolation;
@@ -55,6 +56,7 @@ pub mod usage;
 pub mod view;
 
 pub use command::{Actor, Command, Entry, Proposal};
+pub use feature::{FEATURE_LEVEL_MAX, Feature};
 pub use name::Name;
 pub use outcome::{Applied, Outcome, ProposalRejection};
 pub use record::{Record, RecordKey};
@@ -63,68 +65,3 @@ pub use request::RequestId;
 pub use state::{Effects, State};
 pub use time::{At, Tick, Wall};
 pub use view::View;
-
-/// The highest feature level (version of [`State::apply`]) that this release supports. A cluster uses it once every
-/// member supports it and an operator has raised the cluster's level.
-pub const FEATURE_LEVEL_MAX: u32 = 15;
-
-/// The feature level that adds standing shares of limits.
-pub const SHARES_LEVEL: u32 = 2;
-
-/// The feature level that lets operators renew their certificates.
-pub const RENEWAL_LEVEL: u32 = 3;
-
-/// The feature level that adds sealed secrets.
-pub const SECRETS_LEVEL: u32 = 4;
-
-/// The feature level that adds documents of [`resource::Kind::Schema`].
-pub const SCHEMAS_LEVEL: u32 = 5;
-
-/// The feature level that adds documents of [`resource::Kind::Api`].
-pub const APIS_LEVEL: u32 = 6;
-
-/// The feature level that lets nodes keep tokens for calls in flight past an allowance's expiry:
-/// [`bucket::Spent::hold`].
-pub const HOLDS_LEVEL: u32 = 7;
-
-/// The feature level that adds purging of cached responses.
-pub const PURGES_LEVEL: u32 = 7;
-
-/// The feature level that adds suspension of callers by documents of [`resource::Kind::Suspension`].
-pub const SUSPENSIONS_LEVEL: u32 = 7;
-
-/// The feature level that adds keys presented as a user name and password.
-pub const PASSWORDS_LEVEL: u32 = 7;
-
-/// The feature level that lets nodes eligible to vote set the cluster's own secrets: its token signing keys.
-pub const SIGNING_LEVEL: u32 = 8;
-
-/// The feature level that restricts callers to the routes of their environment.
-pub const ENVIRONMENTS_LEVEL: u32 = 8;
-
-/// The feature level that adds operator login through an identity provider, and [`operator::Role::Security`].
-pub const LOGINS_LEVEL: u32 = 8;
-
-/// The feature level that adds notes of the cluster's internal tasks.
-pub const NOTES_LEVEL: u32 = 8;
-
-/// The feature level that adds documents of [`resource::Kind::Certificate`].
-pub const CERTIFICATES_LEVEL: u32 = 8;
-
-/// The feature level that adds rollback of splits: [`split_return`].
-pub const SPLIT_RETURNS_LEVEL: u32 = 8;
-
-/// The feature level that makes the audit log a hash chain: [`audit`].
-pub const AUDIT_CHAIN_LEVEL: u32 = 9;
-
-/// The feature level that keeps past versions of resources: [`history`].
-pub const HISTORY_LEVEL: u32 = 9;
-
-/// The feature level that adds join tokens for pools of nodes, which leave the cluster when they stop.
-pub const POOLS_LEVEL: u32 = 9;
-
-/// The feature level that adds the canary key: [`Registry::canary`].
-pub const CANARY_LEVEL: u32 = 10;
-
-/// The feature level that keeps revocations of tokens past [`cap::TOKEN_LIFE_MAX_MS`]: [`revocation`].
-pub const LASTING_REVOCATIONS_LEVEL: u32 = 12;

@@ -133,7 +133,7 @@ pub enum Window {
     Day,
     /// From the first of a month to the first of the next.
     Month,
-    /// From Monday to Monday. Only from [`crate::plan::PLANS_LEVEL`] on.
+    /// From Monday to Monday. Only with [`crate::Feature::Plans`].
     Week,
     /// From this day of a month to the same day of the next. In a shorter month, the last day stands for it. Only the
     /// bucket of a subject with a billing day has this window, and never a limit.

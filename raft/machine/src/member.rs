@@ -1,7 +1,7 @@
 //! Members: the cluster's nodes, with their addresses and versions. Raft's own membership says which nodes vote; this
 //! module stores everything else about a node. A removed member's record stays until the node can hold no lease.
 
-use crate::{
+use crate::{Feature, 
     apply::Effect,
     cap::{MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, PUBLIC_KEY_BYTES_MAX},
     name::Name,
@@ -13,8 +13,6 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
-/// The feature level that adds [`crate::Command::RemoveMember`].
-pub const KEY_HOLDERS_LEVEL: u32 = 11;
 
 /// The id of a node. Never reused within a cluster.
 pub type NodeId = u64;
@@ -228,9 +226,7 @@ pub(crate) fn remove(
     id: NodeId,
     key_holders: &BTreeSet<NodeId>,
 ) -> Result<Effect, ProposalRejection> {
-    if registry.feature_level < KEY_HOLDERS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: KEY_HOLDERS_LEVEL });
-    }
+    registry.require(Feature::KeyHolders)?;
     let effect = set_standing(registry, id, MemberStanding::Leaving)?;
     let keeps_key =
         |member: &Arc<Member>| member.standing == MemberStanding::Eligible && key_holders.contains(&member.id);

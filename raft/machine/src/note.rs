@@ -1,8 +1,8 @@
 //! Notes: state that the cluster's internal tasks must keep across leader changes, such as which expiring keys were
 //! announced and which keys sign the cluster's tokens. Only nodes eligible to vote write notes. They are opaque here.
 
-use crate::{
-    NOTES_LEVEL,
+use crate::{Feature, 
+    
     apply::Effect,
     cap::{NOTE_BYTES_MAX, NOTES_MAX},
     command::Precondition,
@@ -30,9 +30,7 @@ pub(crate) fn put(
     bytes: &Arc<[u8]>,
     precondition: Precondition,
 ) -> Result<Effect, ProposalRejection> {
-    if registry.feature_level < NOTES_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: NOTES_LEVEL });
-    }
+    registry.require(Feature::Notes)?;
     ProposalRejection::check_at_most(Field::NoteBytes, bytes.len(), NOTE_BYTES_MAX)?;
     let before = registry.notes.get(name);
     precondition.check(ObjectKind::Note, before.map_or(0, |note| note.revision))?;

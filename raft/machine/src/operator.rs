@@ -1,7 +1,7 @@
 //! Operators: the people and programs that administer the cluster, identified by their client certificates.
 
-use crate::{
-    LOGINS_LEVEL, RENEWAL_LEVEL, SIGNING_LEVEL,
+use crate::{Feature, 
+      
     apply::Effect,
     cap::{CERTIFICATES_PER_OPERATOR_MAX, OPERATORS_MAX},
     command::{Actor, Command},
@@ -156,7 +156,7 @@ pub(crate) fn permit(
                 Command::CreateOperator { .. } | Command::PutNote { .. } | Command::LogInOperator { .. } => may_vote,
                 Command::IssueCanary { .. } | Command::RevokeCanary { .. } => may_vote,
                 // For the cluster's token signing keys.
-                Command::SetSecret { .. } => may_vote && registry.feature_level >= SIGNING_LEVEL,
+                Command::SetSecret { .. } => may_vote && registry.has(Feature::Signing),
                 command => command.is_for_nodes(),
             }
         }),
@@ -174,8 +174,8 @@ pub(crate) fn create(
     certificate_sha256: [u8; 32],
     not_after: Wall,
 ) -> Result<Effect, ProposalRejection> {
-    if role == Role::Security && registry.feature_level < LOGINS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: LOGINS_LEVEL });
+    if role == Role::Security && !registry.has(Feature::Logins) {
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::Logins.level() });
     }
     if role == Role::Provisioner {
         registry.check_owners_level()?;
@@ -213,9 +213,7 @@ pub(crate) fn renew(
     used: &[u8; 32],
     new: OperatorCertificate,
 ) -> Result<Effect, ProposalRejection> {
-    if registry.feature_level < RENEWAL_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: RENEWAL_LEVEL });
-    }
+    registry.require(Feature::Renewal)?;
     let operator =
         registry.operators.get(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Operator, name))?;
     if operator.end_of(used).is_none_or(|end| now >= end) {
@@ -257,9 +255,7 @@ pub(crate) fn log_in(
     role: Role,
     new: OperatorCertificate,
 ) -> Result<Effect, ProposalRejection> {
-    if registry.feature_level < LOGINS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: LOGINS_LEVEL });
-    }
+    registry.require(Feature::Logins)?;
     if let Some(holder) = registry.operators_by_certificate.get(&new.sha256) {
         return Err(ProposalRejection::already_exists(ObjectKind::Operator, holder));
     }

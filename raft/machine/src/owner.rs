@@ -1,9 +1,9 @@
-//! Owners of resources: the team or tool that manages a document or a consumer. Kept from [`OWNERS_LEVEL`] on.
+//! Owners of resources: the team or tool that manages a document or a consumer. Kept with [`crate::Feature::Owners`].
 //!
 //! The core only stores them. The node that plans a change decides whether it may touch another owner's resource. The
 //! one exception is the owner [`API`], which bounds what a [provisioner](crate::provisioner) may do.
 
-use crate::{
+use crate::{Feature, 
     name::Name,
     outcome::{ObjectKind, ProposalRejection},
     record::{Record, RecordKey},
@@ -13,8 +13,6 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The feature level that adds owners, edits of single consumers, and the role of provisioners.
-pub const OWNERS_LEVEL: u32 = 14;
 
 /// The owner of the consumers that are created one at a time, without a resource file.
 pub const API: &str = "api";
@@ -69,14 +67,12 @@ impl Registry {
         }
     }
 
-    /// Checks that the cluster has reached [`OWNERS_LEVEL`].
+    /// Checks that the cluster has reached [`crate::Feature::Owners`].
     ///
     /// # Errors
     /// It has not, so a member may be unable to read the commands of that level.
     pub const fn check_owners_level(&self) -> Result<(), ProposalRejection> {
-        if self.feature_level < OWNERS_LEVEL {
-            return Err(ProposalRejection::NeedsFeatureLevel { needed: OWNERS_LEVEL });
-        }
+        self.require(Feature::Owners)?;
         Ok(())
     }
 }

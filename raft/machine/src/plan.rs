@@ -4,9 +4,9 @@
 //! The amount is a function of the registry and the bucket's id, so it changes in the same log entry as the consumer.
 //! Only a plan that comes from a token is unknown here: nodes send it with their requests, as a [`TokenPlan`].
 
-use crate::{
+use crate::{Feature, 
     allowance::BucketId,
-    bucket::{Limit, Spent},
+    bucket::{BucketReport, Limit, Spent, TAGGED_VALUE_MAX},
     consumer::Consumer,
     key::KeyId,
     limit::{Rule, Window},
@@ -23,8 +23,6 @@ use std::{
     sync::Arc,
 };
 
-/// The feature level that adds plans, overrides, grants, resets, weekly windows and the usage history.
-pub const PLANS_LEVEL: u32 = 14;
 /// Plans of one limit. A price list has a handful; single customers get overrides.
 pub const PLANS_MAX: usize = 256;
 /// Closed windows that a quota keeps of each subject by default: a year, and the month to compare with.
@@ -94,7 +92,7 @@ pub struct SubjectLimit {
     /// Whether `plan` is certain. It is not if the consumer is deleted, or no token has been seen.
     pub(crate) knows_plan: bool,
     pub(crate) token_plan: Option<TokenPlan>,
-    /// Whether the cluster has reached [`PLANS_LEVEL`].
+    /// Whether the cluster has reached [`crate::Feature::Plans`].
     pub(crate) keeps_usage: bool,
     pub(crate) thresholds: u128,
     pub(crate) windows_kept: u8,
@@ -146,7 +144,7 @@ impl LimitSource for Registry {
     }
 
     fn keeps_usage(&self) -> bool {
-        self.feature_level >= PLANS_LEVEL
+        self.has(Feature::Plans)
     }
 
     fn consumer_name(&self, subject: &[u8]) -> Option<&Name> {
@@ -289,30 +287,17 @@ pub(crate) fn check_like(name: &Name, rule: &Rule, own: &Rule) -> Result<(), Pro
 }
 
 impl TokenPlan {
-    /// The tag of the report that carries it: see [`crate::bucket::QuotaReport`], which has the tags 1 to 3.
-    const TAG: u64 = 4 << 60;
-    const ID_MAX: u64 = (1 << 60) - 1;
-
     /// The id of a plan: 60 bits of the FNV-1a hash of its name. Unlike a position, it survives edits of the limit.
     #[must_use]
     pub fn id_of(plan: &Name) -> u64 {
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        (plan.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, step) & Self::ID_MAX).max(1)
-    }
-
-    /// The plan that a report carries, if any.
-    #[must_use]
-    pub const fn from_report(report: &Spent) -> Option<Self> {
-        if report.close || report.allowance & !Self::ID_MAX != Self::TAG {
-            return None;
-        }
-        Some(Self { id: report.allowance & Self::ID_MAX, issued: Wall(report.spent) })
+        (plan.as_str().bytes().fold(0xcbf2_9ce4_8422_2325, step) & TAGGED_VALUE_MAX).max(1)
     }
 
     /// The report that carries it.
     #[must_use]
-    pub const fn report(self) -> Spent {
-        Spent { allowance: Self::TAG | (self.id & Self::ID_MAX), spent: self.issued.0, close: false }
+    pub fn report(self) -> Spent {
+        BucketReport::Plan(self).into()
     }
 
     /// The plan of the newer token. `later` wins a tie.
@@ -331,8 +316,8 @@ pub(crate) fn put_limit(
     (rule, plans): (&Rule, Option<&Arc<LimitPlans>>),
 ) -> Result<bool, ProposalRejection> {
     let is_new_window = matches!(rule.window(), Some(Window::Week | Window::MonthFrom(_)));
-    if (plans.is_some() || is_new_window) && registry.feature_level < PLANS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: PLANS_LEVEL });
+    if (plans.is_some() || is_new_window) && !registry.has(Feature::Plans) {
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::Plans.level() });
     }
     check_like(name, rule, rule)?;
     plans.map_or(Ok(()), |plans| plans.check(name, rule))?;

@@ -2,8 +2,8 @@
 //! serves one requested before the route's purge. A purge therefore takes effect on a node as soon as its requests see
 //! it, even for responses still in flight.
 
-use crate::{
-    PURGES_LEVEL,
+use crate::{Feature, 
+    
     apply::Effect,
     cap::{LABEL_BYTES_MAX, PURGED_PATHS_MAX},
     name::Name,
@@ -40,9 +40,7 @@ pub(crate) fn purge(
     route: &Name,
     path: Option<&Arc<str>>,
 ) -> Result<Effect, ProposalRejection> {
-    if registry.feature_level < PURGES_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: PURGES_LEVEL });
-    }
+    registry.require(Feature::Purges)?;
     if registry.document(Kind::Route, route).is_none() {
         return Err(ProposalRejection::not_found(ObjectKind::Document(Kind::Route), route));
     }

@@ -1,8 +1,8 @@
 //! Named documents: routes, upstreams, policies and everything else that the data plane interprets. The core stores
 //! them as bytes with a revision. Their typed form lives in the node, so a new option never touches consensus.
 
-use crate::{
-    APIS_LEVEL, CERTIFICATES_LEVEL, SCHEMAS_LEVEL, SUSPENSIONS_LEVEL,
+use crate::{Feature, 
+       
     apply::Effect,
     bucket::Limit,
     cap::{API_BYTES_MAX, APPLY_BYTES_MAX, CHANGES_PER_APPLY_MAX, DOCUMENT_BYTES_MAX, DOCUMENTS_PER_KIND_MAX},
@@ -10,7 +10,7 @@ use crate::{
     limit::Rule,
     name::Name,
     outcome::{Field, ObjectKind, ProposalRejection},
-    owner::{self, OWNERS_LEVEL, Ownable},
+    owner::{self,  Ownable},
     registry::Registry,
     secret, suspension,
     time::{Tick, Wall},
@@ -88,10 +88,10 @@ impl Kind {
     #[must_use]
     pub const fn feature_level(self) -> u32 {
         match self {
-            Self::Schema => SCHEMAS_LEVEL,
-            Self::Api => APIS_LEVEL,
-            Self::Suspension => SUSPENSIONS_LEVEL,
-            Self::Certificate => CERTIFICATES_LEVEL,
+            Self::Schema => Feature::Schemas.level(),
+            Self::Api => Feature::Apis.level(),
+            Self::Suspension => Feature::Suspensions.level(),
+            Self::Certificate => Feature::Certificates.level(),
             _ => 0,
         }
     }
@@ -168,7 +168,7 @@ pub enum Change {
         /// How long a suspension lasts, in milliseconds.
         lasts_ms: u64,
     },
-    /// Like `PutLimit`, for a limit with plans or related settings. Only from [`crate::plan::PLANS_LEVEL`] on.
+    /// Like `PutLimit`, for a limit with plans or related settings. Only with [`crate::Feature::Plans`].
     PutPlannedLimit {
         /// Unique among limits.
         name: Name,
@@ -180,14 +180,14 @@ pub enum Change {
         /// The plans.
         plans: Arc<crate::plan::LimitPlans>,
     },
-    /// Sets the owner of a resource that exists. Only from [`OWNERS_LEVEL`] on.
+    /// Sets the owner of a resource that exists. Only with [`crate::Feature::Owners`].
     SetOwner {
         /// The resource.
         resource: Ownable,
         /// Its new owner; `None` for no owner.
         owner: Option<Name>,
     },
-    /// Changes nothing, and tells the audit log that the edits after it are a rollback. Only from [`OWNERS_LEVEL`] on.
+    /// Changes nothing, and tells the audit log that the edits after it are a rollback. Only with [`crate::Feature::Owners`].
     MarkRollback {
         /// The revision that they undo.
         revision: u64,
@@ -229,7 +229,7 @@ pub(crate) fn apply_all<'a>(
     changes: impl IntoIterator<Item = &'a Change>,
 ) -> Result<Effect, ProposalRejection> {
     let actual = registry.resources_revision;
-    let is_later = registry.feature_level >= OWNERS_LEVEL && (actual..registry.revision).contains(&validated_against);
+    let is_later = registry.has(Feature::Owners) && (actual..registry.revision).contains(&validated_against);
     if validated_against != actual && !is_later {
         return Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected: validated_against, actual });
     }
@@ -256,11 +256,11 @@ pub(crate) fn apply_all<'a>(
 }
 
 impl Registry {
-    /// The `validated_against` of changes that were planned against this registry. From [`OWNERS_LEVEL`] on it is the
+    /// The `validated_against` of changes that were planned against this registry. With [`crate::Feature::Owners`] it is the
     /// cluster's revision, which also covers the consumers that were edited one at a time.
     #[must_use]
     pub fn plan_revision(&self) -> u64 {
-        if self.feature_level < OWNERS_LEVEL {
+        if !self.has(Feature::Owners) {
             return self.resources_revision;
         }
         self.revision.max(self.resources_revision)

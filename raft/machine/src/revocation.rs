@@ -2,11 +2,11 @@
 //! its own record, see [`crate::key`].
 //!
 //! A revocation is kept until every credential it matches has expired. A signed token lives for at most
-//! [`TOKEN_LIFE_MAX_MS`], but an opaque token may never expire. From [`LASTING_REVOCATIONS_LEVEL`], a revocation that
+//! [`TOKEN_LIFE_MAX_MS`], but an opaque token may never expire. From [`crate::Feature::LastingRevocations`], a revocation that
 //! reaches that age therefore becomes permanent, unless it is of a single token whose expiry was given.
 
-use crate::{
-    LASTING_REVOCATIONS_LEVEL,
+use crate::{Feature, 
+    
     apply::Effect,
     cap::{
         CLOCK_SKEW_MAX_MS, REVOCATIONS_LASTING_MAX, REVOCATIONS_MAX, REVOCATIONS_RESERVED, REVOKED_TEXT_BYTES_MAX,
@@ -140,7 +140,7 @@ pub(crate) fn forget_ended(registry: &mut Registry, now: Wall, most: usize) {
         }
         registry.revocations_by_end.remove(&(end, what.clone()));
         if let Some(ended) = registry.revocations.remove(&what)
-            && registry.feature_level >= LASTING_REVOCATIONS_LEVEL
+            && registry.has(Feature::LastingRevocations)
             && ended.is_open_ended(&what)
         {
             keep(registry, what, ended);
@@ -264,8 +264,8 @@ mod tests {
 
     #[test]
     fn a_token_that_never_expires_stays_revoked() {
-        assert!(aged(LASTING_REVOCATIONS_LEVEL - 1, 0).revocations.is_empty());
-        let registry = aged(LASTING_REVOCATIONS_LEVEL, 0);
+        assert!(aged(Feature::LastingRevocations.level() - 1, 0).revocations.is_empty());
+        let registry = aged(Feature::LastingRevocations.level(), 0);
         assert_eq!(registry.revocations.len(), 2);
         assert!(is_revoked(&registry, "ann", "a", Some(9)) && !is_revoked(&registry, "ann", "a", Some(11)));
         assert!(is_revoked(&registry, "bob", "long", Some(9)) && is_revoked(&registry, "bob", "long", None));
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn a_subject_without_issue_times_is_accepted_again_until_it_is_revoked_again() {
-        let mut registry = aged(LASTING_REVOCATIONS_LEVEL, 0);
+        let mut registry = aged(Feature::LastingRevocations.level(), 0);
         assert!(!is_revoked(&registry, "ann", "a", None));
         revoke(&mut registry, Wall(500 * DAY), &subject("ann"), None, None).unwrap();
         assert!(is_revoked(&registry, "ann", "a", None));
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn too_many_old_revocations_are_merged_and_revive_no_token() {
-        let registry = aged(LASTING_REVOCATIONS_LEVEL, REVOCATIONS_LASTING_MAX + 100);
+        let registry = aged(Feature::LastingRevocations.level(), REVOCATIONS_LASTING_MAX + 100);
         assert_eq!(registry.revocations.len(), REVOCATIONS_LASTING_MAX);
         assert!(!registry.revocations.contains_key(&subject("ann")));
         assert!(is_revoked(&registry, "ann", "a", Some(9)) && is_revoked(&registry, "bob", "long", Some(9)));

@@ -1,8 +1,8 @@
 //! Secrets that resources refer to, such as upstream credentials. They are sealed before they are proposed, so the
 //! state holds only cipher text. The sealing key never enters the log, a snapshot or a backup.
 
-use crate::{
-    SECRETS_LEVEL,
+use crate::{Feature, 
+    
     apply::Effect,
     cap::{SEALED_BYTES_MAX, SECRETS_MAX},
     command::Precondition,
@@ -52,9 +52,7 @@ pub(crate) fn set(
     sealed: &Arc<[u8]>,
     precondition: Precondition,
 ) -> Result<Effect, ProposalRejection> {
-    if registry.feature_level < SECRETS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: SECRETS_LEVEL });
-    }
+    registry.require(Feature::Secrets)?;
     ProposalRejection::check_at_most(Field::SecretBytes, sealed.len(), SEALED_BYTES_MAX)?;
     let before = registry.secrets.get(name).map(|secret| secret.revision);
     precondition.check(ObjectKind::Secret, before.unwrap_or(0))?;

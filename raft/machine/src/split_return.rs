@@ -2,8 +2,8 @@
 //! they went before. The document is not modified, and the rollback lasts until the document changes. Applying the same
 //! file again therefore sends no requests to the failed upstream.
 
-use crate::{
-    SPLIT_RETURNS_LEVEL,
+use crate::{Feature, 
+    
     apply::Effect,
     command::Precondition,
     name::Name,
@@ -33,9 +33,7 @@ pub(crate) fn return_split(
     revision: u64,
     evidence: &SplitEvidence,
 ) -> Result<Effect, ProposalRejection> {
-    if registry.feature_level < SPLIT_RETURNS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: SPLIT_RETURNS_LEVEL });
-    }
+    registry.require(Feature::SplitReturns)?;
     let object = ObjectKind::Document(Kind::Route);
     let document = registry.document(Kind::Route, route).ok_or_else(|| ProposalRejection::not_found(object, route))?;
     Precondition::Revision(revision).check(object, document.revision)?;

@@ -1,8 +1,8 @@
 //! Join tokens. Each expires, and is valid for one node or for a pool of short-lived nodes. The cluster stores enough
 //! to recognise a token, but not enough to reconstruct it.
 
-use crate::{
-    POOLS_LEVEL,
+use crate::{Feature, 
+    
     apply::Effect,
     cap::{JOIN_TOKEN_KEPT_MS, JOIN_TOKENS_MAX},
     member::NodeId,
@@ -46,9 +46,7 @@ pub(crate) fn create_pool(
     spec: &TokenSpec,
     nodes_max: u32,
 ) -> Result<Effect, ProposalRejection> {
-    if registry.feature_level < POOLS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: POOLS_LEVEL });
-    }
+    registry.require(Feature::Pools)?;
     create(registry, now, &TokenSpec { learner: true, ..spec.clone() }, Some(nodes_max))
 }
 
@@ -73,9 +71,7 @@ pub(crate) fn create(
 
 /// Revokes a token, so that no more nodes can join with it. Nodes that already joined stay.
 pub(crate) fn revoke(registry: &mut Registry, key: &[u8; 32]) -> Result<Effect, ProposalRejection> {
-    if registry.feature_level < POOLS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: POOLS_LEVEL });
-    }
+    registry.require(Feature::Pools)?;
     match registry.join_tokens.remove(key) {
         Some(_) => Ok(Effect::changed(token_id(key), None)),
         None => Err(ProposalRejection::not_found(ObjectKind::JoinToken, &token_id(key))),

@@ -1,5 +1,5 @@
 //! The usage history: the closed windows of each quota and subject that had use, and the notices of thresholds that
-//! the leader has yet to deliver. Kept from [`crate::plan::PLANS_LEVEL`] on. It outlives limits and consumers.
+//! the leader has yet to deliver. Kept with [`crate::Feature::Plans`]. It outlives limits and consumers.
 //!
 //! A window closes lazily, when its bucket is next used or swept. [`report`] closes it on a copy, so readers never see
 //! the difference.

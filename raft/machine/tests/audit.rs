@@ -2,7 +2,7 @@
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 use crate::restore::{apply, at_level, name};
-use machine::{Actor, Command, State, audit::WHOLE_SUBJECTS_LEVEL, consumer::ConsumerSpec, resource::Change};
+use machine::{Feature, Actor, Command, State,  consumer::ConsumerSpec, resource::Change};
 
 /// Creates consumers in one change. Returns the state, and the whole subject.
 fn with_consumers(level: u32, count: usize) -> (State, String) {
@@ -23,20 +23,20 @@ fn subjects(state: &State) -> Vec<&str> {
 #[test]
 fn every_changed_resource_is_named_once() {
     for count in 1..100 {
-        let (state, whole) = with_consumers(WHOLE_SUBJECTS_LEVEL, count);
+        let (state, whole) = with_consumers(Feature::WholeSubjects.level(), count);
         assert_eq!(subjects(&state).join(", "), whole);
     }
 }
 
 #[test]
 fn a_large_change_keeps_the_log_within_its_cap() {
-    let (state, whole) = with_consumers(WHOLE_SUBJECTS_LEVEL, 2000);
+    let (state, whole) = with_consumers(Feature::WholeSubjects.level(), 2000);
     assert_eq!(state.audit.len() as u64, state.registry.settings.audit_entries_max);
     assert!(whole.ends_with(&subjects(&state).join(", ")));
 }
 
 #[test]
 fn earlier_levels_write_one_truncated_entry() {
-    let (state, whole) = with_consumers(WHOLE_SUBJECTS_LEVEL - 1, 100);
+    let (state, whole) = with_consumers(Feature::WholeSubjects.level() - 1, 100);
     assert_eq!(subjects(&state), [format!("{}…", whole.get(..509).unwrap())]);
 }

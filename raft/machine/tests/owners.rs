@@ -5,14 +5,14 @@ use crate::{
     property::first::START,
     restore::{apply, at_level, name},
 };
-use machine::{
+use machine::{Feature, 
     Actor, Command, Outcome, ProposalRejection, State, Wall,
     command::Precondition,
     consumer::{ConsumerEdit, ConsumerPatch, ConsumerSpec},
     invariant,
     key::{KeyId, SecretHash},
     operator::{OperatorCertificate, Role},
-    owner::{OWNERS_LEVEL, Ownable},
+    owner::{ Ownable},
     resource::{Change, Kind},
 };
 
@@ -70,7 +70,7 @@ fn provisioner() -> Command {
 
 #[test]
 fn a_consumer_is_created_once_and_updated_in_part() {
-    let state = &mut at_level(OWNERS_LEVEL);
+    let state = &mut at_level(Feature::Owners.level());
     run(state, "root", create("acme", "customer")).unwrap();
     assert!(state.registry.is_api_consumer(&name("acme")));
     run(state, "root", upgrade("acme")).unwrap();
@@ -92,7 +92,7 @@ fn a_consumer_is_created_once_and_updated_in_part() {
 #[test]
 fn the_history_keeps_replaced_owners_and_the_audit_log_names_a_rollback() {
     let replaced_owners = |state: &State| state.history.changes.get_max().unwrap().1.owners.clone();
-    let state = &mut at_level(OWNERS_LEVEL);
+    let state = &mut at_level(Feature::Owners.level());
     run(state, "root", create("acme", "customer")).unwrap();
     assert_eq!(replaced_owners(state), []);
     let undo = vec![Change::MarkRollback { revision: 12 }, Change::DeleteConsumer { name: name("acme") }];
@@ -102,14 +102,14 @@ fn the_history_keeps_replaced_owners_and_the_audit_log_names_a_rollback() {
     assert_eq!(subject, "rollback of 12, -consumer/acme");
     assert_eq!(machine::resource::rolled_back(subject), Some(12));
 
-    let earlier = &mut at_level(OWNERS_LEVEL - 1);
+    let earlier = &mut at_level(Feature::Owners.level() - 1);
     let marked = file(earlier, vec![Change::MarkRollback { revision: 12 }, put("acme")]);
-    assert_eq!(run(earlier, "root", marked), Err(ProposalRejection::NeedsFeatureLevel { needed: OWNERS_LEVEL }));
+    assert_eq!(run(earlier, "root", marked), Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::Owners.level() }));
 }
 
 #[test]
 fn sign_ups_do_not_disturb_a_planned_file() {
-    let state = &mut at_level(OWNERS_LEVEL);
+    let state = &mut at_level(Feature::Owners.level());
     let (planned, resources_revision) = (file(state, vec![put("ours")]), state.registry.resources_revision);
     run(state, "root", create("acme", "customer")).unwrap();
     run(state, "root", upgrade("acme")).unwrap();
@@ -119,7 +119,7 @@ fn sign_ups_do_not_disturb_a_planned_file() {
 
 #[test]
 fn a_planned_file_never_overwrites_a_consumer_that_was_edited_since() {
-    let state = &mut at_level(OWNERS_LEVEL);
+    let state = &mut at_level(Feature::Owners.level());
     for between in [create("acme", "customer"), upgrade("acme"), delete("acme")] {
         let planned = file(state, vec![put("acme")]);
         run(state, "root", between).unwrap();
@@ -131,7 +131,7 @@ fn a_planned_file_never_overwrites_a_consumer_that_was_edited_since() {
 
 #[test]
 fn an_owner_lives_as_long_as_its_resource() {
-    let state = &mut at_level(OWNERS_LEVEL);
+    let state = &mut at_level(Feature::Owners.level());
     let (kind, route) = (Kind::Route, name("orders"));
     let own = Change::SetOwner { resource: Ownable::Document(kind, route.clone()), owner: Some(name("shop")) };
     let orphan = file(state, vec![own.clone()]);
@@ -147,10 +147,10 @@ fn an_owner_lives_as_long_as_its_resource() {
 
 #[test]
 fn owners_and_provisioners_need_their_feature_level() {
-    let state = &mut at_level(OWNERS_LEVEL - 1);
+    let state = &mut at_level(Feature::Owners.level() - 1);
     let own = Change::SetOwner { resource: Ownable::Consumer(name("acme")), owner: Some(name("shop")) };
     for command in [create("acme", "customer"), provisioner(), file(state, vec![put("acme"), own])] {
-        assert_eq!(run(state, "root", command), Err(ProposalRejection::NeedsFeatureLevel { needed: OWNERS_LEVEL }));
+        assert_eq!(run(state, "root", command), Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::Owners.level() }));
     }
     let later = Command::ApplyResources { validated_against: state.registry.revision, changes: Vec::new() };
     assert!(matches!(run(state, "root", later), Err(ProposalRejection::Conflict { .. })));
@@ -158,7 +158,7 @@ fn owners_and_provisioners_need_their_feature_level() {
 
 #[test]
 fn a_provisioner_proposes_only_for_the_consumers_of_the_api() {
-    let state = &mut at_level(OWNERS_LEVEL);
+    let state = &mut at_level(Feature::Owners.level());
     for command in [file(state, vec![put("staff")]), key("staff", 1), provisioner()] {
         run(state, "root", command).unwrap();
     }

@@ -5,12 +5,12 @@ use crate::{
     property::first::{START, first},
     restore::{apply, at_level, name},
 };
-use machine::{
+use machine::{Feature, 
     Actor, At, Command, State, Tick, Wall,
     allowance::BucketId,
     command::{Initialize, Restore},
     limit::{Quota, Rule, Window},
-    plan::PLANS_LEVEL,
+    
     resource::Change,
     usage::ReportedWindow,
 };
@@ -45,7 +45,7 @@ fn weeks_end_on_monday_and_late_billing_days_move_to_the_last_day() {
 
 #[test]
 fn a_restore_keeps_the_use_of_windows_that_have_ended() {
-    let mut state = at_level(PLANS_LEVEL);
+    let mut state = at_level(Feature::Plans.level());
     let rule = Rule::Quota(Quota { amount: 10, window: Window::Minute });
     let changes = vec![Change::PutLimit { name: name("m"), bytes: b"{}".as_slice().into(), rule }];
     apply(&mut state, Actor::Operator(name("root")), Command::ApplyResources { validated_against: 0, changes });
@@ -55,7 +55,7 @@ fn a_restore_keeps_the_use_of_windows_that_have_ended() {
 
     state.at = At { tick: Tick(2), wall: end.plus_ms(10_000) };
     let mut first = Initialize { cluster: [8; 16], operator_certificate_sha256: [102; 32], ..first() };
-    first.member.feature_level_max = PLANS_LEVEL;
+    first.member.feature_level_max = Feature::Plans.level();
     apply(&mut state, Actor::Bootstrap, Command::Restore(Box::new(Restore { first, quotas_are_spent: false })));
     assert!(state.buckets.buckets.is_empty());
 
@@ -68,7 +68,7 @@ fn a_restore_keeps_the_use_of_windows_that_have_ended() {
 
 #[test]
 fn a_restore_takes_over_closed_windows_unless_they_confirm_less() {
-    let mut empty = at_level(PLANS_LEVEL);
+    let mut empty = at_level(Feature::Plans.level());
     let rule = Rule::Quota(Quota { amount: 100, window: Window::Minute });
     let changes = vec![Change::PutLimit { name: name("m"), bytes: b"{}".as_slice().into(), rule }];
     apply(&mut empty, Actor::Operator(name("root")), Command::ApplyResources { validated_against: 0, changes });
@@ -82,7 +82,7 @@ fn a_restore_takes_over_closed_windows_unless_they_confirm_less() {
     let restored = |mut state: State, later: &State| {
         state.at = At { tick: Tick(2), wall: end.plus_ms(10_000) };
         let mut first = Initialize { cluster: [8; 16], operator_certificate_sha256: [102; 32], ..first() };
-        first.member.feature_level_max = PLANS_LEVEL;
+        first.member.feature_level_max = Feature::Plans.level();
         apply(&mut state, Actor::Bootstrap, Command::Restore(Box::new(Restore { first, quotas_are_spent: false })));
         state.take_closed_windows(later, &id.limit);
         let state = State::from_records(state.records()).unwrap();

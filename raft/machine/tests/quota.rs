@@ -42,7 +42,7 @@ impl Plan {
             &self.limits,
             self.at,
             terms,
-            Sharing { members: 3, tallies: true, is_sticky: true },
+            Sharing::at_level(machine::FEATURE_LEVEL_MAX, 3),
             &[acquire],
         );
         assert!(self.bucket().check(self.buckets.next_allowance, self.at), "{:?}", self.bucket());

@@ -5,9 +5,9 @@ use crate::{
     property::first::first,
     restore::{apply, at_level, name},
 };
-use machine::{
+use machine::{Feature, 
     Actor, Command, Outcome, ProposalRejection, State,
-    member::{KEY_HOLDERS_LEVEL, MemberSpec, MemberStanding, NodeId},
+    member::{ MemberSpec, MemberStanding, NodeId},
     token::TokenSpec,
 };
 
@@ -39,7 +39,7 @@ fn removal(id: NodeId) -> Command {
 fn the_last_holder_stays_in_every_order() {
     for [one, two, last] in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
         for second in [removal(two), Command::SetStanding { id: two, standing: MemberStanding::Learner }] {
-            let mut state = cluster(KEY_HOLDERS_LEVEL);
+            let mut state = cluster(Feature::KeyHolders.level());
             ask(&mut state, removal(one)).unwrap();
             ask(&mut state, Command::ForgetMember { id: one }).unwrap();
             ask(&mut state, second).unwrap();
@@ -53,6 +53,6 @@ fn the_last_holder_stays_in_every_order() {
 
 #[test]
 fn the_command_waits_for_its_feature_level() {
-    let rejected = ask(&mut cluster(KEY_HOLDERS_LEVEL - 1), removal(1));
-    assert_eq!(rejected, Err(ProposalRejection::NeedsFeatureLevel { needed: KEY_HOLDERS_LEVEL }));
+    let rejected = ask(&mut cluster(Feature::KeyHolders.level() - 1), removal(1));
+    assert_eq!(rejected, Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::KeyHolders.level() }));
 }

@@ -37,7 +37,7 @@ impl Subject {
         let want = Want { parts: vec![Part { bucket: self.id.clone(), cost: 1 }], waiting, ahead: 0 };
         let reports = reports.iter().map(|report| (self.id.clone(), *report)).collect();
         let acquire = Acquire { node, incarnation: node, request: self.requests, reports, wants: vec![want] };
-        let sharing = Sharing { members: 30, tallies: true, is_sticky: self.is_sticky };
+        let sharing = Sharing::at_level(machine::Feature::StickyShares.level() - u32::from(!self.is_sticky), 30);
         let terms = Terms { ttl_us: 2_000_000, margin_us: 1_000 };
         let served = self.buckets.serve(&self.limits, AT, terms, sharing, &[acquire]);
         assert!(self.bucket().check(self.buckets.next_allowance, AT), "{:?}", self.bucket());

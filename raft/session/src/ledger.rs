@@ -16,7 +16,7 @@
 //! - a share is spent only under a valid lease, checked after reading the clock and before loading the share;
 //! - a share refills from when it *arrived*, slightly slower than its part of the rate;
 //! - when the node enforces a state that ends its tenancy or changes the limit, the share is removed before a lease
-//!   that requires that state takes effect ([`Ledger::enforce_tenancy`], [`Ledger::limit_changed`]);
+//!   that requires that state takes effect ([`Ledger::enforce_level`], [`Ledger::limit_changed`]);
 //! - a node reports that it holds no share only when no earlier request can still deliver one.
 //!
 //! A slot is checked only when due, not in every cycle, so the cost follows current use rather than recent use.
@@ -34,7 +34,7 @@ pub use slot::{HeldAllowance, HeldShare, Slot, TakenTokens, TokenResult, admit, 
 
 use crate::{lease::Lease, pacing::RequestBudget};
 use account::Account;
-use machine::{
+use machine::{Feature, 
     Name, Registry, Wall,
     allowance::{Acquire, BucketId, Part, Recall, Want},
     bucket::{AllowanceId, Incarnation, Limit, Spent},
@@ -324,13 +324,36 @@ impl Ledger {
         }
     }
 
+    /// Adopts the feature level of the state that the node now enforces, with that state's limits and the number of the
+    /// node's tenancy. Call it before a lease that requires that state takes effect.
+    pub fn enforce_level<'a>(
+        &mut self,
+        level: u32,
+        limits: impl IntoIterator<Item = (&'a Name, &'a Limit)>,
+        tenancy: u32,
+        now_us: u64,
+    ) {
+        if Feature::Holds.is_at(level) {
+            self.enable_holds();
+        }
+        if Feature::Tallies.is_at(level) {
+            self.enable_tallies(limits, now_us);
+        }
+        if Feature::StickyShares.is_at(level) {
+            self.enable_sticky_shares();
+        }
+        if Feature::Shares.is_at(level) {
+            self.enforce_tenancy(tenancy, now_us);
+        }
+    }
+
     /// Records the node's tenancy in the state it now enforces, and drops shares of earlier tenancies. The cluster has
     /// counted those as spent, because it considered their process dead or without a lease. A quota's share is only
     /// unconfirmed, so it is closed: the cluster then books what was spent and takes back the rest.
     ///
     /// Call it before a lease that requires that state takes effect, and only once the cluster supports standing
     /// shares. No share is requested before the first call.
-    pub fn enforce_tenancy(&mut self, number: u32, now_us: u64) {
+    fn enforce_tenancy(&mut self, number: u32, now_us: u64) {
         if self.tenancy.replace(number).is_none_or(|before| before == number) {
             return;
         }
@@ -345,9 +368,9 @@ impl Ledger {
         }
     }
 
-    /// Call it once the cluster supports [`machine::bucket::STICKY_LEVEL`]. Closes of shares then return fractions of a
+    /// Call it once the cluster supports [`machine::Feature::StickyShares`]. Closes of shares then return fractions of a
     /// token, so a dry share can be exchanged without loss.
-    pub fn enable_sticky_shares(&mut self) {
+    fn enable_sticky_shares(&mut self) {
         if !std::mem::replace(&mut self.returns_fractions, true) {
             self.accounts.values_mut().for_each(|account| account.returns_fractions = true);
         }

@@ -22,7 +22,7 @@ use futures::{
     future::BoxFuture,
     stream::{self, BoxStream, StreamExt},
 };
-use machine::{
+use machine::{Feature, 
     Actor, Proposal,
     allowance::{Acquire, Recall},
     member::{MemberSpec, NodeId},
@@ -88,7 +88,7 @@ fn permit(node: &Node, caller: AuthenticatedNode, proposal: &Proposal) -> Result
         let state = &node.applied().state;
         // An older release cannot read the entry. A learner must not fill the tables of requests and audit entries.
         let has_room = node.is_eligible(caller.node) || state.requests.len() < machine::cap::REQUESTS_MAX / 8;
-        if state.registry.feature_level < machine::isolation::ISOLATION_LEVEL || !has_room {
+        if !state.registry.has(Feature::Isolation) || !has_room {
             return Err(Status::permission_denied("the cluster cannot accept this report now"));
         }
         return caller.speaks_for(*actor);

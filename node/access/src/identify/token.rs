@@ -13,7 +13,7 @@ use crate::{
     traded::{ExchangeOrigin, ExchangeSource},
 };
 use http::{HeaderMap, HeaderName, header};
-use machine::{Name, View, Wall, key::KeyId, resource::Kind, revocation::RevocableToken};
+use machine::{Feature, Name, View, Wall, key::KeyId, resource::Kind, revocation::RevocableToken};
 use parking_lot::Mutex;
 use policy::ContextUse;
 use resources::compile::Compiled;
@@ -93,7 +93,7 @@ pub(super) fn identify<'r>(
         return Err(TokenError::Expired.into());
     }
     // Below this level, a revocation could be dropped while an opaque token is still active.
-    if rules.view.registry.feature_level < machine::LASTING_REVOCATIONS_LEVEL || matches!(scheme, Scheme::Saml) {
+    if !rules.view.registry.has(Feature::LastingRevocations) || matches!(scheme, Scheme::Saml) {
         known.token.check_life(now)?;
     }
     match (scheme, confirmation) {

@@ -19,7 +19,7 @@ use tokio::{task::JoinHandle, time::sleep};
 
 const TERMS: Terms = Terms { ttl_us: 20_000_000, margin_us: 1_000_000 };
 /// Quota accounts as at the newest feature level, without standing shares.
-const SHARING: Sharing = Sharing { members: 0, tallies: true, is_sticky: true };
+const SHARING: Sharing = Sharing::at_level(machine::FEATURE_LEVEL_MAX, 0);
 
 /// The cluster's buckets and limit definitions.
 #[derive(Clone, Default)]

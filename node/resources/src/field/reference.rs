@@ -6,8 +6,8 @@ const OPENING: &str = "\
 # Field reference
 
 Every field of a [resource file](resources.md). Durations and sizes use the
-[usual format](settings.md#durations-and-sizes). A secret is a [reference](upstreams.md#credentials-for-upstreams).
-A field with a feature level is rejected until the cluster's [upgrade](upgrade.md) to that level is finalized.
+[usual format](settings.md#durations-and-sizes). A secret is a [reference](secrets.md).
+During an upgrade, newer fields wait for their [feature level](upgrade.md#feature-levels).
 
 <!-- Generated from the field tables: UPDATE_EXPECTED=1 cargo test --workspace --test field_tables -->
 ";
@@ -33,9 +33,6 @@ fn row(field: &FieldSpec) -> String {
     }
     if let Some(alias) = field.alias {
         meaning += &format!(" Also accepted, and exported, as `{alias}`.");
-    }
-    if field.level > 0 {
-        meaning += &format!(" Feature level {}.", field.level);
     }
     format!("| `{}` | {} | {} | {meaning} |\n", field.name, describe(&field.shape), field.default)
 }

@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::{OwnerClaim, Removal, parse, plan_removing};
-use machine::{
+use machine::{Feature, 
     Actor, At, Command, Outcome, Proposal, RequestId, State,
     command::Precondition,
     operator::{Operator, Role},
-    owner::OWNERS_LEVEL,
+    
     resource::{Change, Kind},
 };
 use proptest::prelude::*;
@@ -21,7 +21,7 @@ impl TestCluster {
     /// A cluster with one operator, whose history has begun.
     fn new() -> Self {
         let mut state = State::default();
-        (state.registry.next_member, state.registry.feature_level) = (1, OWNERS_LEVEL);
+        (state.registry.next_member, state.registry.feature_level) = (1, Feature::Owners.level());
         state.registry.settings.audit_entries_max = 100;
         let operator = Operator {
             name: name("ada"),

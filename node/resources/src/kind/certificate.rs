@@ -1,6 +1,7 @@
 //! Certificates for the HTTPS listener. They are either uploaded, or ordered and renewed by the cluster itself (ACME,
 //! RFC 8555). The results of orders are in [`crate::acme`].
 
+use machine::Feature;
 use crate::{
     document::SecretReference,
     field::{FieldShape as Is, FieldSpec, FieldTable},
@@ -49,13 +50,13 @@ pub(crate) const ACME: FieldTable = FieldTable::new(
         FieldSpec::new("ca", Is::Text, "PEM certificates that a private CA's server must chain to."),
         FieldSpec::new("profile", Is::Text, "The kind of certificate, among those that the CA offers.")
             .or("the CA's choice")
-            .since(12),
+            .since(Feature::AcmeAccounts),
         FieldSpec::new(
             "external_account",
             Is::Table(&EXTERNAL_ACCOUNT),
             "For a CA that requires external account binding.",
         )
-        .since(12),
+        .since(Feature::AcmeAccounts),
     ],
 );
 

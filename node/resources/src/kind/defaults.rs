@@ -1,5 +1,6 @@
 //! The settings that routes inherit.
 
+use machine::Feature;
 use crate::{
     document::{CustomErrors, UnusualCallers, as_texts},
     field::{FieldShape as Is, FieldSpec, FieldTable},
@@ -27,7 +28,7 @@ pub(crate) const ISOLATED_FOR: FieldSpec = FieldSpec::new(
     "How long after its last lease a node follows `when_isolated: serve`, from `1s` to a year.",
 )
 .or("no bound")
-.since(machine::isolation::ISOLATION_LEVEL);
+.since(Feature::Isolation);
 pub(crate) const ON_REVOKE: FieldSpec = FieldSpec::new(
     "on_revoke",
     Is::Choice(&["cut", "finish"]),

@@ -12,7 +12,7 @@ use crate::{
     read::{DocumentReader, Fields, Path},
     tree::{Value, YamlNode},
 };
-use machine::{
+use machine::{Feature, 
     Name,
     cap::{CLOCK_SKEW_MAX_MS, KEY_SET_SOURCE_BYTES_MAX},
 };
@@ -41,7 +41,7 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
     "issuer",
     &[
         FieldSpec::new("issuer", Is::Text, "The exact `iss` of the tokens.").required(),
-        FieldSpec::new("issuer_claim", Is::Text, "The claim that holds `issuer`.").or("`iss`").since(13),
+        FieldSpec::new("issuer_claim", Is::Text, "The claim that holds `issuer`.").or("`iss`").since(Feature::IssuerOptions),
         FieldSpec::new(
             "jwks_url",
             Is::Text,
@@ -58,23 +58,23 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
             Is::Either(&[Is::Secret, Is::Table(&keys::SHARED_SECRET)]),
             "The secret with which the issuer signs tokens (HS256, HS384, HS512).",
         )
-        .since(13),
+        .since(Feature::IssuerOptions),
         FieldSpec::new(
             "public_keys",
             Is::List(&Is::Either(&[Is::Text, Is::Embedded])),
             "The issuer's public keys, each as PEM, a JSON Web Key or a JSON Web Key Set.",
         )
-        .since(13),
+        .since(Feature::IssuerOptions),
         FieldSpec::new("saml", Is::Text, "The PEM signing certificates of a SAML issuer."),
         FieldSpec::new(
             "audiences",
             Is::List(&Is::Text),
             "One must be in a token's `aud`. Required without `introspection` or `any_audience`.",
         ),
-        FieldSpec::new("any_audience", Is::Switch, "Does not check `aud`.").or("`false`").since(13),
+        FieldSpec::new("any_audience", Is::Switch, "Does not check `aud`.").or("`false`").since(Feature::IssuerOptions),
         FieldSpec::new("any_lifetime", Is::Switch, "Accepts tokens without `exp`, or that live longer than 400 days.")
             .or("`false`")
-            .since(13),
+            .since(Feature::IssuerOptions),
         FieldSpec::new(
             "algorithms",
             Is::List(&Is::Suggested(&[
@@ -97,7 +97,7 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
         )
         .or("`false`"),
         FieldSpec::new("consumer", Is::Text, "The claim that names a consumer."),
-        FieldSpec::new("as_consumer", Is::Name, "The consumer that every token of this issuer stands for.").since(13),
+        FieldSpec::new("as_consumer", Is::Name, "The consumer that every token of this issuer stands for.").since(Feature::IssuerOptions),
         FieldSpec::new("roles", Is::Text, "The claim that lists roles.").or("`roles`; none with `as_consumer`"),
         FieldSpec::new("scopes", Is::Text, "The claim that lists scopes.").or("`scope`, or else `scp`"),
         FieldSpec::new("clock_skew", Is::Duration, "How far the issuer's clock and the cluster's may differ.")

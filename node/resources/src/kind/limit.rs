@@ -10,11 +10,11 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use http::HeaderName;
-use machine::{
+use machine::{Feature, 
     Name,
     cap::LIMIT_TOKENS_MAX,
     limit::{Rate, Rule},
-    plan::{PLANS_LEVEL, WINDOWS_KEPT_MAX},
+    plan::{ WINDOWS_KEPT_MAX},
 };
 use plans::PlanSettings;
 use serde::{Serialize, Serializer, ser::SerializeMap};
@@ -80,36 +80,36 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
          exceeded.",
         )
         .or("`deny`")
-        .since(machine::isolation::ISOLATION_LEVEL),
+        .since(Feature::Isolation),
         FieldSpec::new(
             "plans",
             Is::Map(&Is::Either(&[Is::Choice(&[plans::UNLIMITED]), Is::Table(&plans::PLAN)])),
             "The amount of each plan, or `unlimited`. Callers without a listed plan get the limit's own amount.",
         )
-        .since(PLANS_LEVEL),
+        .since(Feature::Plans),
         FieldSpec::new("plan_by", Is::Text, "What names a caller's plan: a consumer's attribute, or `claim:NAME`.")
             .or("`plan`")
-            .since(PLANS_LEVEL),
+            .since(Feature::Plans),
         FieldSpec::new(
             "window_start",
             Is::Name,
             "For a monthly quota: the consumer's attribute that holds the day on which its months start.",
         )
         .or("the 1st")
-        .since(PLANS_LEVEL),
+        .since(Feature::Plans),
         FieldSpec::new(
             "notify_at",
             Is::List(&Is::Text),
             "For a quota: the percentages, such as `80%`, at which the webhook is notified.",
         )
-        .since(PLANS_LEVEL),
+        .since(Feature::Plans),
         FieldSpec::new(
             "keep_windows",
             Is::Integer(0, WINDOWS_KEPT_MAX as u64),
             "For a quota: how many closed windows of each subject are kept for reports.",
         )
         .or("13")
-        .since(PLANS_LEVEL),
+        .since(Feature::Plans),
     ],
 );
 

@@ -8,11 +8,9 @@ use crate::{
     header_pattern,
     kind::FILE,
 };
-use machine::resource::Kind;
+use machine::{Feature, resource::Kind};
 use serde_json::Value;
 
-/// From this feature level, no node is of a release that reads a pattern as an exact name.
-const PATTERNS_LEVEL: u32 = 11;
 
 /// What the texts of a field are.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -128,7 +126,7 @@ impl TextRole {
         let of_pattern = |text: &str| {
             match header_pattern::prefix(text) {
             None => literal(text, "write it once, at the end of a prefix, as in X-Debug-*"),
-            Some(_) => (level < PATTERNS_LEVEL).then(|| {
+            Some(_) => (!Feature::HeaderPatterns.is_at(level)).then(|| {
                 format!(
                     "on nodes of release 0.2 and earlier, {text:?} matches only a header of exactly this name: list the \
                      names too, until `quoratectl cluster finalize-upgrade` has run"

@@ -7,7 +7,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use http::{HeaderName, header};
-use machine::Name;
+use machine::{Feature, Name};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::fmt;
@@ -75,7 +75,7 @@ impl Authenticate {
             None => has_header(method),
         };
         let methods = document.get("authenticate").and_then(serde_json::Value::as_array);
-        if methods.is_some_and(|methods| methods.iter().any(is_new)) { 13 } else { 0 }
+        if methods.is_some_and(|methods| methods.iter().any(is_new)) { Feature::CredentialForms.level() } else { 0 }
     }
 
     pub(super) fn is_default(&self) -> bool {

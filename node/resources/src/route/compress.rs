@@ -1,5 +1,6 @@
 //! Which responses of a route the gateway compresses, and with which content codings.
 
+use machine::Feature;
 use crate::{
     document::as_texts,
     field::{FieldShape as Is, FieldSpec, FieldTable},
@@ -32,7 +33,7 @@ pub(crate) const FIELD: FieldSpec = FieldSpec::new(
     "Compresses responses for clients that accept it.",
 )
 .or("`false`")
-.since(13);
+.since(Feature::Responses);
 
 const COMPRESS: FieldTable = FieldTable::new(
     "compress",

@@ -12,6 +12,7 @@ pub use check::{ConditionInputs, ConditionOutcome, ConditionalPath};
 pub(crate) use expression::WholeRegex;
 pub use readings::{RequestReadings, is_alike};
 
+use machine::Feature;
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     pattern::PathPattern,
@@ -23,8 +24,6 @@ use http::HeaderName;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-/// The feature level that adds conditions, and prefixes that end inside a segment.
-pub(crate) const MATCH_LEVEL: u32 = 13;
 /// Maximum conditions per route.
 const CONDITIONS_MAX: usize = 16;
 /// Maximum bytes of a name, a value or a regular expression.
@@ -146,7 +145,7 @@ pub(crate) fn patterns_level(route: &serde_json::Value) -> u32 {
     let paths = route.get("paths").and_then(serde_json::Value::as_array).into_iter().flatten();
     let templates = ["/rewrite/path", "/redirect/to"].into_iter().filter_map(|pointer| route.pointer(pointer));
     let is_new = |text: &str| text.split_once("{*").is_some_and(|(before, _)| !before.ends_with('/'));
-    if paths.chain(templates).filter_map(serde_json::Value::as_str).any(is_new) { MATCH_LEVEL } else { 0 }
+    if paths.chain(templates).filter_map(serde_json::Value::as_str).any(is_new) { Feature::Conditions.level() } else { 0 }
 }
 
 impl ConditionSubject {

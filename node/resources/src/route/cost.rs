@@ -8,7 +8,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use costs::{Amount, Decimal, Preset, PriceTable, Quantity, Term, ValuePath};
-use machine::Name;
+use machine::{Feature, Name};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::str::FromStr;
@@ -31,14 +31,14 @@ pub(crate) const COST: FieldTable = FieldTable::new(
             Is::Choice(&["openai", "anthropic", "gemini"]),
             "Replaces `reserve`, `settle` and `model`.",
         )
-        .since(12),
+        .since(Feature::CostPresets),
         FieldSpec::new(
             "default_max_tokens",
             Is::Integer(1, COST_MAX.unsigned_abs()),
             "The output tokens that a preset reserves if a request states no maximum.",
         )
         .or("4096")
-        .since(12),
+        .since(Feature::CostPresets),
         FieldSpec::new(
             "reserve",
             Is::Either(&[Is::Numeric, Is::List(&Is::Numeric)]),

@@ -7,6 +7,7 @@ mod template;
 
 pub use template::ErrorValues;
 
+use machine::Feature;
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     read::{DocumentReader, Path},
@@ -57,7 +58,7 @@ pub(crate) const FIELD: FieldSpec = FieldSpec::new(
     "Custom responses for the gateway's own rejections, by problem type (such as `rate-limited`), by status, or \
      `default` for all.",
 )
-.since(13);
+.since(Feature::Responses);
 
 const ERROR: FieldTable = FieldTable::new(
     "errors",

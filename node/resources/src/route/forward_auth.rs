@@ -11,14 +11,14 @@ use crate::{
     tree::YamlNode,
 };
 use http::{HeaderName, uri::PathAndQuery};
-use machine::Name;
+use machine::{Feature, Name};
 use serde::Serialize;
 
 /// Maximum headers in `copy_headers`. Each is compared with every header of a request.
 const COPIED_MAX: usize = 32;
 
 pub(crate) const FIELD: FieldSpec =
-    FieldSpec::new("forward_auth", Is::Table(&FORWARD_AUTH), "A service that must also admit each request.").since(13);
+    FieldSpec::new("forward_auth", Is::Table(&FORWARD_AUTH), "A service that must also admit each request.").since(Feature::ForwardAuth);
 
 const FORWARD_AUTH: FieldTable = FieldTable::new(
     "forward_auth",

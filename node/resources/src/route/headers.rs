@@ -1,5 +1,6 @@
 //! `headers`: changes to the headers of requests and responses.
 
+use machine::Feature;
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     header_pattern,
@@ -16,8 +17,6 @@ use std::collections::BTreeMap;
 
 /// Maximum header changes per message. Each adds work to every request.
 const CHANGES_MAX: usize = 64;
-/// The feature level from which a rule may name `X-Forwarded-*`.
-const FORWARDED_LEVEL: u32 = 13;
 
 const VALUES: Is = Is::Map(&Is::Either(&[Is::Text, Is::Table(&HEADER_VALUE)]));
 
@@ -30,7 +29,7 @@ pub(crate) const FORWARD_KEY: FieldSpec = FieldSpec::new(
 )
 .or("`false`")
 .upstream_only()
-.since(13);
+.since(Feature::HeaderVariables);
 
 pub(crate) const HEADERS: FieldTable = FieldTable::new(
     "headers",
@@ -48,7 +47,7 @@ pub(crate) const HEADER_CHANGES: FieldTable = FieldTable::new(
     "header_changes",
     &[
         FieldSpec::new("set", VALUES, "Headers to set, with their values."),
-        FieldSpec::new("set_if_absent", VALUES, "Headers to set unless the message already has them.").since(13),
+        FieldSpec::new("set_if_absent", VALUES, "Headers to set unless the message already has them.").since(Feature::HeaderVariables),
         FieldSpec::new("remove", Is::List(&Is::Text), "Headers to remove. `X-Debug-*` matches by prefix."),
     ],
 );
@@ -301,7 +300,7 @@ pub(crate) fn names_level(route: &serde_json::Value) -> u32 {
     let removed = route.pointer("/headers/request/remove").and_then(serde_json::Value::as_array);
     let set = set.into_iter().flatten().map(|(name, _)| name.as_str());
     let removed = removed.into_iter().flatten().filter_map(serde_json::Value::as_str);
-    if set.chain(removed).any(is_forwarded) { FORWARDED_LEVEL } else { 0 }
+    if set.chain(removed).any(is_forwarded) { Feature::HeaderVariables.level() } else { 0 }
 }
 
 impl CompiledRoute {

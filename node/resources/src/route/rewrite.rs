@@ -1,5 +1,6 @@
 //! `rewrite`: the path that is sent to the upstream.
 
+use machine::Feature;
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     pattern::{PathPattern, split_prefix},
@@ -22,7 +23,7 @@ pub(crate) const REWRITE: FieldTable = FieldTable::new(
             "Whether to send `X-Forwarded-Prefix` and map URLs in response headers back.",
         )
         .or("`true`")
-        .since(12),
+        .since(Feature::ReverseRewrite),
     ],
 );
 

@@ -3,13 +3,13 @@
 //! Counts are copied, not buckets: a survivor's buckets follow rules, nodes and a clock that the backup does not know.
 
 use super::survivor::Survivor;
-use machine::{
+use machine::{Feature, 
     Name, State, Wall,
     allowance::BucketId,
     bucket::Bucket,
     cap::{BUCKETS_MAX, LIMIT_TOKENS_MAX},
     limit::{Quota, Rule},
-    plan::{LimitSource, PLANS_LEVEL},
+    plan::{LimitSource, },
     resource::Kind,
 };
 use resources::{
@@ -154,7 +154,7 @@ pub(super) fn install(quotas: &[RestoredQuota], state: &mut State) {
             let Some(subject) = subject.filter(|_| state.at.wall < count.earlier.window_end()) else { continue };
             let level = state.registry.feature_level;
             let bucket = Bucket::resumed(&subject.limit, state.at, count.used, count.unconfirmed, level);
-            let bucket = if level >= PLANS_LEVEL { bucket.continuing(&count.earlier, &subject) } else { bucket };
+            let bucket = if Feature::Plans.is_at(level) { bucket.continuing(&count.earlier, &subject) } else { bucket };
             state.buckets.buckets.insert(count.bucket.clone(), Arc::new(bucket));
         }
     }

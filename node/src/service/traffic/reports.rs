@@ -8,7 +8,7 @@ use crate::ops::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use console::{CounterReading, NoReport, NodeReport, ReportCursor, TrafficReport, TrafficReporter};
-use machine::member::Member;
+use machine::{Feature, member::Member};
 use parking_lot::Mutex;
 use pki::enrol::Registrar;
 use prost::Message;
@@ -23,8 +23,6 @@ use tonic::transport::Channel;
 
 /// The name under which a report is requested and returned. In a request, the cursor follows it.
 pub(super) const REPORT: &str = "traffic-report";
-/// Releases that support this feature level make reports. Older ones would render all their metrics for nothing.
-const REPORTS_LEVEL: u32 = 14;
 /// Timeout for each node. Shorter than the time between two samples.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum certificates in a report. Those that expire first are kept.
@@ -53,7 +51,7 @@ impl ReportCollector {
         let reports = members.iter().map(|member| {
             let (channel, after) = (channels.remove(&member.id), cursors.get(&member.id).copied().unwrap_or_default());
             async move {
-                let report = if member.id != self.registrar.node && member.feature_level_max < REPORTS_LEVEL {
+                let report = if member.id != self.registrar.node && !Feature::TrafficReports.is_at(member.feature_level_max) {
                     Err(NoReport::OlderRelease)
                 } else {
                     let asked = tokio::time::timeout(PATIENCE, self.ask(member, channel, after)).await;

@@ -5,7 +5,7 @@
 
 use super::{Acquire, BucketId, Grant, Recall, Tenancies, insert_shared, tenancy::Tenant};
 use crate::{
-    bucket::{AllowanceId, Bucket, Limit, QuotaReport, Spent, Terms},
+    bucket::{AllowanceId, Bucket, BucketReport, Limit, QuotaReport, Spent, Terms},
     cap::{
         ACQUIRES_PER_ENTRY_MAX, LIMIT_TOKENS_MAX, NO_ROOM_DUE_US, RECALLS_PER_ENTRY_MAX, REPORTS_PER_ACQUIRE_MAX,
         WAITING_MAX, WANTS_PER_ACQUIRE_MAX,
@@ -197,16 +197,15 @@ impl<'a> Allocator<'a> {
             MentionSource::Report(place) => {
                 if let Some(report) = self.reports.get_mut(place) {
                     report.entry = entry;
-                    if let (plan @ Some(_), Some(entry)) =
-                        (TokenPlan::from_report(&report.spent), self.entries.last_mut())
-                    {
-                        entry.token_plan = TokenPlan::newest(entry.token_plan, plan);
-                    }
-                    // A charge needs a stored bucket, as a want does.
-                    if let (Some(QuotaReport::Charge { .. }), Some(entry)) =
-                        (report.spent.of_quota(), self.entries.last_mut())
-                    {
-                        entry.is_wanted |= self.tallies;
+                    match (report.spent.meaning(), self.entries.last_mut()) {
+                        (BucketReport::Plan(plan), Some(entry)) => {
+                            entry.token_plan = TokenPlan::newest(entry.token_plan, Some(plan));
+                        }
+                        // A charge needs a stored bucket, as a want does.
+                        (BucketReport::Quota(QuotaReport::Charge { .. }), Some(entry)) => {
+                            entry.is_wanted |= self.tallies;
+                        }
+                        _ => {}
                     }
                 }
             }
@@ -292,40 +291,42 @@ impl<'a> Allocator<'a> {
             let Some(asked) = self.acquires.get(report.acquire) else { continue };
             let Some(entry) = self.entries.get_mut(report.entry) else { continue };
             let tenant = tenants.get(report.acquire).copied().unwrap_or_default();
-            let disowns = report.spent == Spent::NO_SHARE;
-            let of_quota = report.spent.of_quota().filter(|_| entry.tallies);
-            let quota_share = match of_quota {
-                Some(QuotaReport::WantsShare { target, call }) => Some((target, call)),
-                _ => None,
-            };
-            if (disowns || quota_share.is_some())
-                && tenant.may_disown
-                && let Some(allotment) = report.allotment(&mut self.allotments)
-            {
-                (allotment.is_light, allotment.quota_share) = (true, quota_share);
-            }
-            if let Some(report) = of_quota {
-                entry.book_quota(asked, report, at);
-                continue;
-            }
-            let Some(bucket) = &mut entry.bucket else { continue };
-            let (close, fraction) = if has_fractions { report.spent.split_fraction() } else { (report.spent, 0) };
-            if let Some(share) = bucket.shares().iter().find(|share| share.id == report.spent.allowance)
-                && let Some(allotment) = report.allotment(&mut self.allotments)
-            {
-                allotment.returned = Some(u64::from(share.burst).saturating_sub(close.spent));
-            }
-            let bucket = Arc::make_mut(bucket);
-            entry.is_changed |= match disowns {
-                true => tenant.may_disown && bucket.disown_share(asked.node),
-                false if report.spent.held().is_some() => {
-                    bucket.hold(asked.node, asked.incarnation, report.spent, at, terms)
+            let allotment = report.allotment(&mut self.allotments);
+            match report.spent.meaning() {
+                BucketReport::Used { allowance, .. } | BucketReport::Closed { allowance, .. } => {
+                    let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
+                    let (close, fraction) =
+                        if has_fractions { report.spent.split_fraction() } else { (report.spent, 0) };
+                    if let Some(share) = bucket.shares().iter().find(|share| share.id == allowance)
+                        && let Some(allotment) = allotment
+                    {
+                        allotment.returned = Some(u64::from(share.burst).saturating_sub(close.spent));
+                    }
+                    entry.is_changed |= bucket.book(asked.node, asked.incarnation, report.spent)
+                        || (tenant.holds && bucket.close_share_exactly(asked.node, close, fraction));
                 }
-                false => {
-                    bucket.book(asked.node, asked.incarnation, report.spent)
-                        || (tenant.holds && bucket.close_share_exactly(asked.node, close, fraction))
+                BucketReport::Held { allowance, kept } => {
+                    let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
+                    entry.is_changed |= bucket.hold((asked.node, asked.incarnation), allowance, kept, at, terms);
                 }
-            };
+                BucketReport::NoShare if tenant.may_disown => {
+                    if let Some(allotment) = allotment {
+                        (allotment.is_light, allotment.quota_share) = (true, None);
+                    }
+                    let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
+                    entry.is_changed |= bucket.disown_share(asked.node);
+                }
+                BucketReport::Quota(of_quota) if entry.tallies => {
+                    if let QuotaReport::WantsShare { target, call } = of_quota
+                        && let Some(allotment) = allotment.filter(|_| tenant.may_disown)
+                    {
+                        (allotment.is_light, allotment.quota_share) = (true, Some((target, call)));
+                    }
+                    entry.book_quota(asked, of_quota, at);
+                }
+                // A plan was read when its bucket was loaded.
+                BucketReport::NoShare | BucketReport::Quota(_) | BucketReport::Plan(_) => {}
+            }
         }
     }
 

@@ -6,8 +6,8 @@ use super::{
     allocator::{Allocator, Allotment},
     tenancy::Tenant,
 };
-use crate::{
-    bucket::{Allowance, AllowanceId, Bucket, Incarnation, QuotaReport, QuotaShareWanted, Share, ShareWanted, Terms},
+use crate::{Feature, 
+    bucket::{Allowance, AllowanceId, Bucket, BucketReport, Incarnation, QuotaReport, QuotaShareWanted, Share, ShareWanted, Terms},
     cap::{ACQUIRES_PER_ENTRY_MAX, BUCKETS_MAX, RECALLS_PER_ENTRY_MAX, REPORTS_PER_ACQUIRE_MAX, SHARES_MAX},
     limit::Rule,
     member::NodeId,
@@ -61,11 +61,23 @@ pub struct Served {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sharing {
     /// The number of nodes among which a bucket is divided into standing shares; 0 disables shares.
-    pub members: u32,
-    /// Whether quotas keep tallies: see [`crate::bucket::TALLY_LEVEL`].
-    pub tallies: bool,
-    /// Whether shares are sized by the nodes in use: see [`crate::bucket::STICKY_LEVEL`].
-    pub is_sticky: bool,
+    members: u32,
+    /// Whether quotas keep tallies.
+    tallies: bool,
+    /// Whether shares are sized by the nodes in use.
+    is_sticky: bool,
+}
+
+impl Sharing {
+    /// For a cluster at this feature level, with this many members that are not leaving.
+    #[must_use]
+    pub const fn at_level(level: u32, members: u32) -> Self {
+        Self {
+            members: if Feature::Shares.is_at(level) { members } else { 0 },
+            tallies: Feature::Tallies.is_at(level),
+            is_sticky: Feature::StickyShares.is_at(level),
+        }
+    }
 }
 
 impl Buckets {
@@ -194,8 +206,8 @@ impl Buckets {
 
     /// Marks abandoned requests as seen. One that is still on its way would otherwise get tokens that no process closes.
     fn skip_void_requests(&mut self, acquire: &Acquire) {
-        let void = acquire.reports.iter().filter_map(|(_, spent)| match spent.of_quota() {
-            Some(QuotaReport::Void { last, .. }) => Some(last),
+        let void = acquire.reports.iter().filter_map(|(_, spent)| match spent.meaning() {
+            BucketReport::Quota(QuotaReport::Void { last, .. }) => Some(last),
             _ => None,
         });
         if let Some(last) = void.max() {

@@ -1,9 +1,9 @@
 //! Reads and changes the accounts of one quota outside of the nodes' requests for tokens.
 
 use super::{BucketId, Buckets};
-use crate::{
+use crate::{Feature, 
     apply::Effect,
-    bucket::{Bucket, TALLY_LEVEL},
+    bucket::{Bucket, },
     cap::BUCKETS_MAX,
     limit::Window,
     outcome::{ObjectKind, ProposalRejection},
@@ -23,9 +23,7 @@ pub(crate) fn forgive_unconfirmed(
     id: &BucketId,
     subject: &str,
 ) -> Result<Effect, ProposalRejection> {
-    if registry.feature_level < TALLY_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: TALLY_LEVEL });
-    }
+    registry.require(Feature::Tallies)?;
     let tokens = buckets.forgive(&*registry, at, id);
     let missing = || ProposalRejection::not_found(ObjectKind::Document(Kind::Limit), &id.limit);
     let limit = registry.limits.get_mut(&id.limit).ok_or_else(missing)?;
@@ -76,7 +74,7 @@ impl Buckets {
     }
 
     /// Books what a node admitted without the cluster in the window that ends at `window_end`, even beyond the quota.
-    /// If that window has closed, only its history changes. Only from [`TALLY_LEVEL`] on.
+    /// If that window has closed, only its history changes. Only with [`crate::Feature::Tallies`].
     pub fn book_local(
         &mut self,
         limits: &impl LimitSource,
@@ -100,7 +98,7 @@ impl Buckets {
     }
 
     /// Makes a quota's unconfirmed tokens available, and returns their number. Only from
-    /// [`TALLY_LEVEL`] on.
+    /// [`crate::Feature::Tallies`] on.
     pub fn forgive(&mut self, limits: &impl LimitSource, at: At, id: &BucketId) -> u64 {
         let Some(mut current) = self.current_quota(limits, at, id) else { return 0 };
         let tokens = current.bucket.forgive();

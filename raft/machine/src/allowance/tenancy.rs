@@ -3,7 +3,7 @@
 
 use super::{Acquire, Buckets};
 use crate::{
-    bucket::{AllowanceId, Incarnation, QuotaReport, Share, Spent},
+    bucket::{BucketReport, Incarnation, QuotaReport, Share, Spent},
     member::NodeId,
 };
 use imbl::OrdMap;
@@ -31,21 +31,6 @@ impl Share {
     }
 }
 
-impl Spent {
-    /// A placeholder for the allowance id: see [`Spent::NO_SHARE`].
-    const ANY_SHARE: AllowanceId = u64::MAX;
-
-    /// Reports that the node holds no share of a bucket. A share still recorded for the node never reached it and is
-    /// removed. The same request's want for that bucket may be answered with a new share.
-    pub const NO_SHARE: Self = Self { allowance: Self::ANY_SHARE, spent: 0, close: true };
-
-    /// The report that closes a share with capacity `burst` and `level` tokens left.
-    #[must_use]
-    pub const fn share(share: AllowanceId, burst: u64, level: u64) -> Self {
-        Self { allowance: share, spent: burst.saturating_sub(level), close: true }
-    }
-}
-
 impl Buckets {
     /// Determines whether a request comes from the process that holds its node's tenancy, and whether it may disown
     /// shares. Disowning needs a request number above the last one, because an older request knows nothing of shares
@@ -54,8 +39,10 @@ impl Buckets {
     ///
     /// [`Buckets::sessions`] cannot be used for this, because a late message from a dead process resets it.
     pub(super) fn tenant(&mut self, acquire: &Acquire, tallies: bool) -> Tenant {
-        let wants_share = |spent: &Spent| {
-            *spent == Spent::NO_SHARE || (tallies && matches!(spent.of_quota(), Some(QuotaReport::WantsShare { .. })))
+        let wants_share = |spent: &Spent| match spent.meaning() {
+            BucketReport::NoShare => true,
+            BucketReport::Quota(QuotaReport::WantsShare { .. }) => tallies,
+            _ => false,
         };
         let says_so = !acquire.wants.is_empty() && acquire.reports.iter().any(|(_, spent)| wants_share(spent));
         let known = self.tenancies.get(&acquire.node).copied().unwrap_or_default();

@@ -7,35 +7,12 @@
 use super::{AllowanceId, Bucket, ShareWanted, Spent, Terms};
 use crate::{limit::Rule, member::NodeId, time::At};
 
-/// The feature level from which shares are sized by the nodes in use, and their closes return fractions of a token.
-pub const STICKY_LEVEL: u32 = 15;
 
 /// The most nodes that a sticky subject uses.
 const STICKY_NODES: u32 = 2;
 
 /// A fraction of a token is counted in this many parts.
 pub const TOKEN_FRACTIONS: u64 = 1 << 10;
-
-/// The close of a rate's share carries its fraction in these bits of `spent`, so that log entries keep their layout.
-const FRACTION_SHIFT: u32 = 48;
-
-impl Spent {
-    /// The `spent` of a close of a rate's share, of which `fraction` of one spent token has refilled.
-    #[must_use]
-    pub const fn less_fraction(spent: u64, fraction: u64) -> u64 {
-        spent | ((fraction % TOKEN_FRACTIONS) << FRACTION_SHIFT)
-    }
-
-    /// The report without its fraction, and the fraction.
-    pub(crate) const fn split_fraction(self) -> (Self, u64) {
-        match self.spent >> FRACTION_SHIFT {
-            fraction @ ..TOKEN_FRACTIONS => {
-                (Self { spent: self.spent ^ (fraction << FRACTION_SHIFT), ..self }, fraction)
-            }
-            _ => (self, 0),
-        }
-    }
-}
 
 impl Bucket {
     /// Like [`Bucket::close_share`], and also takes back a fraction of a token. Each recall and each exchange of a share

@@ -11,7 +11,7 @@
 //! yet (checked after every entry by the simulation).
 
 use super::{Allowance, AllowanceId, Bucket, Incarnation, Limit, Terms};
-use crate::{
+use crate::{Feature, 
     allowance::{Acquire, Tenancies},
     cap::{LIMIT_TOKENS_MAX, QUOTA_SHARE_PART},
     limit::Rule,
@@ -21,8 +21,6 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, LazyLock};
 
-/// The feature level from which quotas keep a [`QuotaTally`] and nodes send [`super::QuotaReport`]s.
-pub const TALLY_LEVEL: u32 = 11;
 
 /// Processes whose last charge one bucket remembers. The oldest is dropped first, so a crash loop cannot grow the list.
 const RECEIPTS_MAX: usize = 256;
@@ -97,7 +95,7 @@ pub(crate) struct QuotaShareWanted<'a> {
 }
 
 impl Bucket {
-    /// The bucket's tally; `None` for a rate, and for a quota that has not changed since [`TALLY_LEVEL`].
+    /// The bucket's tally; `None` for a rate, and for a quota that has not changed since [`crate::Feature::Tallies`].
     #[must_use]
     pub fn tally(&self) -> Option<&QuotaTally> {
         self.tally.as_deref()
@@ -140,12 +138,12 @@ impl Bucket {
         QuotaUse { used, held, unconfirmed, carried, forgiven }
     }
 
-    /// A quota's bucket that continues from known counts, in the window of `at`. Below [`TALLY_LEVEL`], the unconfirmed
+    /// A quota's bucket that continues from known counts, in the window of `at`. Without [`crate::Feature::Tallies`], the unconfirmed
     /// tokens count as used.
     #[must_use]
     pub fn resumed(limit: &Limit, at: At, used: u64, unconfirmed: u64, feature_level: u32) -> Self {
         let mut bucket = Self::full(&Limit { spent_until: Wall(0), ..*limit }, at);
-        if feature_level >= TALLY_LEVEL {
+        if Feature::Tallies.is_at(feature_level) {
             bucket.begin_tally();
         }
         bucket.overdraw(used, unconfirmed);

@@ -2,8 +2,8 @@
 //! no state: readers compare the expiry with the current time.
 
 use super::{ImportedKey, Key, KeyFields, KeyId, KeyOrigin, KeyOwner, KeyState, Secret, SecretHash};
-use crate::{
-    PASSWORDS_LEVEL,
+use crate::{Feature, 
+    
     apply::Effect,
     cap::{KEYS_MAX, KEYS_PER_IMPORT_MAX, LABEL_BYTES_MAX, LABELS_MAX},
     command::Precondition,
@@ -199,9 +199,7 @@ fn check_hash(registry: &Registry, hash: SecretHash) -> Result<(), ProposalRejec
 
 /// Rejects a user name that an unrevoked key already has, and any password below the required feature level.
 fn check_user(registry: &Registry, user: &str) -> Result<(), ProposalRejection> {
-    if registry.feature_level < PASSWORDS_LEVEL {
-        return Err(ProposalRejection::NeedsFeatureLevel { needed: PASSWORDS_LEVEL });
-    }
+    registry.require(Feature::Passwords)?;
     match registry.key_of_user(user) {
         Some(other) => Err(ProposalRejection::already_exists(ObjectKind::Key, &other.id)),
         None => Ok(()),

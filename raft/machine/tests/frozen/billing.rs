@@ -8,14 +8,14 @@ use bincode::{
     config::standard,
     serde::{decode_from_slice, encode_to_vec},
 };
-use machine::{
+use machine::{Feature, 
     Actor, At, Command, Entry, Record, RecordKey, State, Tick, Wall,
     adjustment::{AdjustmentAction, AdjustmentRejection, LimitAdjustment},
     allowance::{Acquire, BucketId, Part, Want},
     billing_record::{BillingKey, BillingRecord},
     bucket::{Spent, Terms},
     limit::{Quota, Rule, Window},
-    plan::{ConsumerPart, LimitPlans, PLANS_LEVEL, TokenPlan},
+    plan::{ConsumerPart, LimitPlans,  TokenPlan},
     resource::Change,
 };
 
@@ -89,7 +89,7 @@ pub(crate) fn record() -> Record {
 
 /// One record of each kind, in the order of the variants.
 pub(crate) fn records() -> Vec<BillingRecord> {
-    let (mut state, root) = (at_level(PLANS_LEVEL), || Actor::Operator(name("root")));
+    let (mut state, root) = (at_level(Feature::Plans.level()), || Actor::Operator(name("root")));
     apply(&mut state, root(), Command::ApplyResources { validated_against: 0, changes: vec![change()] });
     apply(&mut state, root(), adjust(actions().remove(0)));
     apply(&mut state, root(), adjust(actions().remove(2)));

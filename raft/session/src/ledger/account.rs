@@ -9,7 +9,7 @@ use super::{
 };
 use machine::{
     allowance::{BucketId, Want},
-    bucket::{AllowanceId, Spent},
+    bucket::{AllowanceId, BucketReport, Spent},
 };
 use quota::QuotaAccount;
 use std::{
@@ -455,22 +455,23 @@ impl Account {
         if let Some(quota) = &mut self.quota {
             quota.was_reported(report);
         }
-        if let Some(allowance) = report.held() {
-            self.in_flight.iter_mut().filter(|it| it.holding.allowance == allowance).for_each(|it| it.is_known = true);
-            self.hurries &= self.has_unreported_closes();
-        } else if report.close {
-            self.closes.retain(|(allowance, _)| *allowance != report.allowance);
-            self.hurries &= self.has_unreported_closes();
-        } else if let Some(holding) = self
-            .slot
-            .holdings
-            .load()
-            .iter()
-            .chain(self.slot.standing.load().iter())
-            .find(|holding| holding.allowance == report.allowance)
-        {
-            holding.reported.fetch_max(report.spent, Ordering::Relaxed);
+        match report.meaning() {
+            BucketReport::Used { allowance, spent } => {
+                let (holdings, standing) = (self.slot.holdings.load(), self.slot.standing.load());
+                if let Some(holding) = holdings.iter().chain(standing.iter()).find(|it| it.allowance == allowance) {
+                    holding.reported.fetch_max(spent, Ordering::Relaxed);
+                }
+                return;
+            }
+            BucketReport::Closed { allowance, .. } => self.closes.retain(|(closed, _)| *closed != allowance),
+            BucketReport::Held { allowance, .. } => {
+                let held = self.in_flight.iter_mut().filter(|it| it.holding.allowance == allowance);
+                held.for_each(|it| it.is_known = true);
+            }
+            BucketReport::NoShare => {}
+            BucketReport::Quota(_) | BucketReport::Plan(_) => return,
         }
+        self.hurries &= self.has_unreported_closes();
     }
 
     pub(super) fn hold(&mut self, allowance: AllowanceId, amount: u64, deadline_us: u64, now_us: u64) {

@@ -6,11 +6,11 @@
 //! (`chaos/sim/tests/plans.rs`).
 
 use super::{AcquireBuilder, Ledger, Slot};
-use machine::{
+use machine::{Feature, 
     Name, Registry, Wall,
     allowance::BucketId,
     cap::REPORTS_PER_ACQUIRE_MAX,
-    plan::{ConsumerPart, LimitSource, PLANS_LEVEL, SUBJECT_SEPARATOR, TokenPlan},
+    plan::{ConsumerPart, LimitSource,  SUBJECT_SEPARATOR, TokenPlan},
 };
 use std::{
     collections::BTreeSet,
@@ -59,7 +59,7 @@ impl Ledger {
     ///
     /// Call it before [`Ledger::limit_changed`], and before a lease that requires this state takes effect.
     pub fn enforce_subjects(&mut self, registry: &Registry, wall: Wall, now_us: u64) {
-        if registry.feature_level < PLANS_LEVEL {
+        if !registry.has(Feature::Plans) {
             return;
         }
         self.enforced.1 = wall;

@@ -24,9 +24,9 @@ impl Ledger {
         self
     }
 
-    /// Call it once the cluster has reached [`machine::bucket::TALLY_LEVEL`], with the limits that the node enforces.
+    /// Call it once the cluster has reached [`machine::Feature::Tallies`], with the limits that the node enforces.
     /// Shares of quotas from before are closed. Later calls do nothing: [`Ledger::limit_changed`] follows the limits.
-    pub fn enable_tallies<'a>(&mut self, limits: impl IntoIterator<Item = (&'a Name, &'a Limit)>, now_us: u64) {
+    pub(super) fn enable_tallies<'a>(&mut self, limits: impl IntoIterator<Item = (&'a Name, &'a Limit)>, now_us: u64) {
         if self.quotas.is_none() {
             self.quotas = Some(BTreeSet::new());
             for (name, limit) in limits.into_iter().filter(|(_, limit)| matches!(limit.rule, Rule::Quota(_))) {

@@ -64,7 +64,7 @@ pub fn reserve(parts: &[(Arc<Slot>, u64)], now_us: u64) -> Result<Reservations, 
 
 impl Ledger {
     /// Enables holds: from now on the cluster can keep tokens for calls in flight past an allowance's expiry.
-    pub fn enable_holds(&mut self) {
+    pub(super) fn enable_holds(&mut self) {
         if !std::mem::replace(&mut self.may_hold, true) {
             self.accounts.values_mut().for_each(|account| account.may_hold = true);
         }

@@ -1,5 +1,6 @@
 //! The grammar of upstreams.
 
+use machine::Feature;
 use crate::{
     document::{
         Balance, Credentials, HealthCheck, HealthProbe, HostHeader, Per, ProxyProtocol, RequestsMax, Upstream,
@@ -121,7 +122,7 @@ pub(crate) const HEALTH: FieldTable = FieldTable::new(
         FieldSpec::new("path", Is::Text, "Requests this path. Set exactly one of `path`, `tcp` and `grpc`."),
         FieldSpec::new("tcp", Is::Switch, "Only opens a connection."),
         FieldSpec::new("grpc", Is::Switch, "Calls the standard gRPC health service."),
-        FieldSpec::new("host", Is::Text, "The `Host` of the check's request.").since(12),
+        FieldSpec::new("host", Is::Text, "The `Host` of the check's request.").since(Feature::HealthCheckHost),
         FieldSpec::new("interval", Is::Duration, "The time between checks, from `100ms` to `1h`.").or("`2s`"),
         FieldSpec::new("timeout", Is::Duration, "How long a check may take.").or("`2s`"),
     ],

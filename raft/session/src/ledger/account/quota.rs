@@ -5,7 +5,7 @@
 use super::{Account, Holding, RefreshSettings, SHARE_CHECKS_PER_IDLE};
 use machine::{
     allowance::ShareGrant,
-    bucket::{AllowanceId, QuotaReport, Spent},
+    bucket::{AllowanceId, BucketReport, QuotaReport, Spent},
 };
 use std::sync::{Arc, atomic::Ordering};
 
@@ -233,6 +233,6 @@ impl QuotaAccount {
 
     pub(super) fn was_reported(&mut self, report: &Spent) {
         self.is_report_due = false;
-        self.pending.retain(|pending| Some(*pending) != report.of_quota());
+        self.pending.retain(|pending| BucketReport::Quota(*pending) != report.meaning());
     }
 }

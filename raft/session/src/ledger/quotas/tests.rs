@@ -57,7 +57,7 @@ impl OneNode {
             let Some(acquire) = self.ledger.collect(self.now_us) else { continue };
             let (request, at) = (acquire.request, At { tick: Tick(self.now_us), wall: Wall(self.now_us / 1_000) });
             let (terms, sharing) =
-                (Terms { ttl_us: 2 * SECOND_US, margin_us: 0 }, Sharing { members: 3, tallies: true, is_sticky: true });
+                (Terms { ttl_us: 2 * SECOND_US, margin_us: 0 }, Sharing::at_level(machine::FEATURE_LEVEL_MAX, 3));
             let served = self.state.buckets.serve(&self.state.registry.limits, at, terms, sharing, &[acquire]);
             self.ledger.accept(request, &served.answers[0], self.now_us);
             self.entries += 1;

@@ -1,0 +1,197 @@
+//! What a node tells a bucket, and how that travels as a [`Spent`]. No other file knows the layout.
+//!
+//! Log entries have only the three fields of a `Spent`. Allowance ids count up from 0, one per grant, and never reach the
+//! top four bits, which therefore mark the other kinds of report. A new kind takes a free tag, a variant of
+//! [`BucketReport`] and a feature level.
+
+use super::{AllowanceId, Spent, TOKEN_FRACTIONS};
+use crate::{plan::TokenPlan, time::Wall};
+
+const TAG_SHIFT: u32 = 60;
+/// The largest value beside a tag.
+pub(crate) const TAGGED_VALUE_MAX: u64 = (1 << TAG_SHIFT) - 1;
+const WANTS_SHARE: u64 = 1;
+const VOID: u64 = 2;
+const CHARGE: u64 = 3;
+const PLAN: u64 = 4;
+/// Marks a hold, whatever the other bits are.
+const HOLD: AllowanceId = 1 << 63;
+/// The close of a rate's share carries its fraction of a token in these bits of `spent`.
+const FRACTION_SHIFT: u32 = 48;
+
+/// The meaning of a [`Spent`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BucketReport {
+    /// The holder has spent this much of an allowance so far.
+    Used {
+        /// The allowance.
+        allowance: AllowanceId,
+        /// Tokens spent since the grant.
+        spent: u64,
+    },
+    /// The holder has permanently stopped spending an allowance or a share, and returns the remainder.
+    Closed {
+        /// The allowance or share. Only the bucket knows which it is.
+        allowance: AllowanceId,
+        /// Tokens spent since the grant, or [`Spent::NEVER_HELD`]. For a rate's share: see [`Spent::less_fraction`].
+        spent: u64,
+    },
+    /// The holder has stopped spending an allowance, but calls in flight still need it. The rest is returned. Ignored
+    /// without [`crate::Feature::Holds`].
+    Held {
+        /// The allowance.
+        allowance: AllowanceId,
+        /// Tokens spent, plus those that the calls have reserved.
+        kept: u64,
+    },
+    /// The node holds no share of the bucket. A share still recorded for the node never reached it and is removed. The
+    /// same request's want for that bucket may be answered with a new share.
+    NoShare,
+    /// Concerns a quota's tally.
+    Quota(QuotaReport),
+    /// The plan that the subject's token names.
+    Plan(TokenPlan),
+}
+
+/// A report about a quota. Ignored without [`crate::Feature::Tallies`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuotaReport {
+    /// The same request's want for this bucket may be served with a standing share.
+    WantsShare {
+        /// The tokens that the process wants to hold in total.
+        target: u64,
+        /// The cost of a recent call that overran its reservation, or 0. A share covers one such call if it can, so
+        /// that no other node admits a call on the same tokens.
+        call: u64,
+    },
+    /// The process has abandoned these requests, and will never spend what they were granted.
+    Void {
+        /// The number of the first request.
+        first: u64,
+        /// The number of the last request.
+        last: u64,
+    },
+    /// Use that no token covered. A process repeats one charge until it is acknowledged, and only then sends the next.
+    Charge {
+        /// Grows with each charge of the process.
+        number: u64,
+        /// The tokens used.
+        tokens: u64,
+    },
+}
+
+impl Spent {
+    /// The `spent` of a close for a recalled share that the process never received. A rate's share then returns
+    /// nothing, and a quota's standing allowance returns everything.
+    pub const NEVER_HELD: u64 = u64::MAX;
+
+    /// [`BucketReport::NoShare`].
+    pub const NO_SHARE: Self = Self { allowance: AllowanceId::MAX, spent: 0, close: true };
+
+    /// What the report means. INVARIANT: `Spent::from` gives the same bytes again (`every_report_has_one_meaning`).
+    #[must_use]
+    pub const fn meaning(self) -> BucketReport {
+        let Self { allowance, spent, close } = self;
+        let value = allowance & TAGGED_VALUE_MAX;
+        match (close, allowance >> TAG_SHIFT) {
+            (true, _) if allowance == Self::NO_SHARE.allowance && spent == 0 => BucketReport::NoShare,
+            (true, _) => BucketReport::Closed { allowance, spent },
+            (false, _) if allowance & HOLD != 0 => BucketReport::Held { allowance: allowance & !HOLD, kept: spent },
+            (false, WANTS_SHARE) => BucketReport::Quota(QuotaReport::WantsShare { target: spent, call: value }),
+            (false, VOID) => BucketReport::Quota(QuotaReport::Void { first: value, last: spent }),
+            (false, CHARGE) => BucketReport::Quota(QuotaReport::Charge { number: value, tokens: spent }),
+            (false, PLAN) => BucketReport::Plan(TokenPlan { id: value, issued: Wall(spent) }),
+            (false, _) => BucketReport::Used { allowance, spent },
+        }
+    }
+
+    /// [`BucketReport::Held`].
+    #[must_use]
+    pub fn hold(allowance: AllowanceId, kept: u64) -> Self {
+        BucketReport::Held { allowance, kept }.into()
+    }
+
+    /// The report that closes a share with capacity `burst` and `level` tokens left.
+    #[must_use]
+    pub const fn share(share: AllowanceId, burst: u64, level: u64) -> Self {
+        Self { allowance: share, spent: burst.saturating_sub(level), close: true }
+    }
+
+    /// The `spent` of a close of a rate's share, of which `fraction` of one spent token has refilled. Only with
+    /// [`crate::Feature::StickyShares`].
+    #[must_use]
+    pub const fn less_fraction(spent: u64, fraction: u64) -> u64 {
+        spent | ((fraction % TOKEN_FRACTIONS) << FRACTION_SHIFT)
+    }
+
+    /// The close of a rate's share without its fraction, and the fraction.
+    pub(crate) const fn split_fraction(self) -> (Self, u64) {
+        match self.spent >> FRACTION_SHIFT {
+            fraction @ ..TOKEN_FRACTIONS => {
+                (Self { spent: self.spent ^ (fraction << FRACTION_SHIFT), ..self }, fraction)
+            }
+            _ => (self, 0),
+        }
+    }
+}
+
+impl From<BucketReport> for Spent {
+    fn from(report: BucketReport) -> Self {
+        let tagged = |tag: u64, value: u64, spent| Self {
+            allowance: (tag << TAG_SHIFT) | value.min(TAGGED_VALUE_MAX),
+            spent,
+            close: false,
+        };
+        match report {
+            BucketReport::Used { allowance, spent } => Self { allowance, spent, close: false },
+            BucketReport::Closed { allowance, spent } => Self { allowance, spent, close: true },
+            BucketReport::Held { allowance, kept } => Self { allowance: allowance | HOLD, spent: kept, close: false },
+            BucketReport::NoShare => Self::NO_SHARE,
+            BucketReport::Quota(QuotaReport::WantsShare { target, call }) => tagged(WANTS_SHARE, call, target),
+            BucketReport::Quota(QuotaReport::Void { first, last }) => tagged(VOID, first, last),
+            BucketReport::Quota(QuotaReport::Charge { number, tokens }) => tagged(CHARGE, number, tokens),
+            BucketReport::Plan(plan) => tagged(PLAN, plan.id & TAGGED_VALUE_MAX, plan.issued.0),
+        }
+    }
+}
+
+impl From<QuotaReport> for Spent {
+    fn from(report: QuotaReport) -> Self {
+        BucketReport::Quota(report).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn bits() -> impl Strategy<Value = u64> {
+        let edges = prop_oneof![Just(0), Just(TAGGED_VALUE_MAX), 0..=TAGGED_VALUE_MAX];
+        (0..16_u64, edges).prop_map(|(tag, value)| (tag << TAG_SHIFT) | value)
+    }
+
+    proptest! {
+        #[test]
+        fn every_report_has_one_meaning(allowance in bits(), spent in bits(), close: bool) {
+            let report = Spent { allowance, spent, close };
+            prop_assert_eq!(Spent::from(report.meaning()), report);
+        }
+
+        #[test]
+        fn every_meaning_survives_its_encoding(id in 0..=TAGGED_VALUE_MAX, tokens: u64) {
+            for report in [
+                BucketReport::Used { allowance: id, spent: tokens },
+                BucketReport::Closed { allowance: id, spent: tokens },
+                BucketReport::Held { allowance: id, kept: tokens },
+                BucketReport::NoShare,
+                BucketReport::Quota(QuotaReport::WantsShare { target: tokens, call: id }),
+                BucketReport::Quota(QuotaReport::Void { first: id, last: tokens }),
+                BucketReport::Quota(QuotaReport::Charge { number: id, tokens }),
+                BucketReport::Plan(TokenPlan { id, issued: Wall(tokens) }),
+            ] {
+                prop_assert_eq!(Spent::from(report).meaning(), report);
+            }
+        }
+    }
+}

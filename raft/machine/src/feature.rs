@@ -1,0 +1,206 @@
+//! The one table of features and their levels, and the releases that introduced the levels.
+//!
+//! A *feature level* is a version of [`crate::State::apply`]. A cluster raises its level once every member supports the
+//! new one and an operator has finalized the upgrade. Code asks for a [`Feature`], never for a number. The tables of
+//! `docs/upgrade.md` are generated from this file, so its texts are Markdown.
+
+use crate::{ProposalRejection, Registry};
+
+/// A release that raised the feature level. Later commits of the same version keep that level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Release {
+    /// Its commit. `None` for the current release, until the next one freezes its files in `tests/releases`.
+    pub commit: Option<&'static str>,
+    /// The version that its programs report.
+    pub version: &'static str,
+    /// The highest level that it supports.
+    pub level: u32,
+}
+
+/// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
+/// (`a_new_level_needs_a_new_version`).
+const CURRENT: Release = Release { commit: None, version: "0.3.0", level: 15 };
+
+/// All releases, oldest first.
+pub const RELEASES: [Release; 9] = [
+    Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
+    Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
+    Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
+    Release { commit: Some("c11637f"), version: "0.2.0", level: 10 },
+    Release { commit: Some("d1db992"), version: "0.2.0", level: 12 },
+    Release { commit: Some("92c6f66"), version: "0.2.0", level: 13 },
+    Release { commit: Some("baaab13"), version: "0.2.0", level: 14 },
+    Release { commit: Some("ca172fa"), version: "0.2.0", level: 15 },
+    CURRENT,
+];
+
+/// The highest feature level that this release supports.
+pub const FEATURE_LEVEL_MAX: u32 = CURRENT.level;
+
+/// The levels of at least `least` that releases have had before the newest level.
+#[must_use]
+pub fn older_levels(least: u32) -> Vec<u32> {
+    RELEASES.iter().map(|release| release.level).filter(|level| (least..FEATURE_LEVEL_MAX).contains(level)).collect()
+}
+
+/// Declares [`Feature`]. A row has the level, what the feature enables, and what happens below its level if that is not
+/// a rejection.
+macro_rules! features {
+    ($($name:ident: $level:literal, $enables:literal $(, $below:literal)?;)+) => {
+        /// Something that a cluster has from a certain feature level on.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $(#[doc = concat!("From level ", $level, ".")] $name,)+
+        }
+
+        impl Feature {
+            /// All features, by level.
+            pub const ALL: &[Self] = &[$(Self::$name),+];
+
+            /// The first level that has it.
+            #[must_use]
+            pub const fn level(self) -> u32 {
+                match self {
+                    $(Self::$name => $level,)+
+                }
+            }
+
+            /// What it enables, and what happens below its level, in Markdown. The second is empty for a rejection.
+            #[must_use]
+            pub const fn descriptions(self) -> (&'static str, &'static str) {
+                match self {
+                    $(Self::$name => ($enables, concat!("" $(, $below)?)),)+
+                }
+            }
+        }
+    };
+}
+
+features! {
+    Shares: 2, "[Standing shares](guarantees.md#standing-shares)",
+        "A light caller needs a new allowance for each request.";
+    Renewal: 3, "Renewal of [operators' certificates](operators.md)", "They are not renewed.";
+    Secrets: 4, "[Secrets in the cluster](secrets.md)";
+    Schemas: 5, "[`schemas`](validation.md)";
+    Apis: 6, "[`apis`](validation.md#openapi-validation)";
+    Holds: 7, "[Reservations](costs.md) of long calls",
+        "A call that lasts longer than two seconds does not get its unused reservation back.";
+    Purges: 7, "Purging the [cache](cache.md)";
+    Suspensions: 7, "[Suspensions](suspensions.md)";
+    Passwords: 7, "[Passwords](authentication.md#user-names-and-passwords)";
+    Signing: 8, "[Tokens that the cluster signs](tokens.md#token-exchange)";
+    Environments: 8, "[Separate environments](policies.md#staging-and-production)",
+        "`env` separates nothing. Before you finalize, check which callers it would lock out, with \
+         `quoratectl policies test`.";
+    Logins: 8, "[Operator logins](operators.md#single-sign-on), and the role `security`";
+    Notes: 8, "The [key notice webhook](keys.md#expiry-notices)";
+    Certificates: 8, "[`certificates`](certificates.md)";
+    SplitReturns: 8, "[Automatic rollback](routes.md#canary-releases) of splits";
+    AuditChain: 9, "The hash chain of the [audit log](audit.md)",
+        "The chain starts when you finalize. Up to the newest 100,000 existing entries become part of it.";
+    History: 9, "[History and rollback](history.md)", "The history starts when you finalize.";
+    Pools: 9, "[Pools](scale.md#autoscaling) of nodes";
+    Canary: 10, "The [canary key](alerts.md#quoratecanarylate)", "The leader times an empty log entry instead.";
+    Tallies: 11, "[Quota accounts](guarantees.md#quota-accounts)",
+        "After a restore, tokens that the old nodes held count as used.";
+    Isolation: 11, "[`isolated_max` and `when_unavailable`](outages.md)",
+        "After `quorate serve-isolated`, its audit entry and the booking of quota use wait until you finalize.";
+    WholeSubjects: 11, "Complete subjects in the audit log", "Subjects are cut at 512 bytes, and end in `…`.";
+    KeyHolders: 11, "The check that concurrent removals leave a [holder of the CA key](operate.md#members)",
+        "Remove one member at a time.";
+    HeaderPatterns: 11, "[Patterns in header names](headers.md#names-and-patterns) on every node",
+        "`apply` warns, because a node of an older release reads a pattern as an exact name.";
+    LastingRevocations: 12, "Permanent [revocations of tokens](tokens.md#revocation)",
+        "Revocations expire. An introspected token is rejected 399 days after its `iat`, so that it cannot outlive one.";
+    CostPresets: 12, "[Cost presets](costs.md)";
+    AcmeAccounts: 12, "ACME's `profile` and `external_account`";
+    HealthCheckHost: 12, "The `host` of a health check";
+    ReverseRewrite: 12, "`reverse` of a rewrite";
+    Conditions: 13, "[`match`](routes.md#conditions), and prefixes such as `/admin{*rest}`";
+    Responses: 13, "[`compress` and `errors`](responses.md)";
+    ForwardAuth: 13, "[`forward_auth`](forward-auth.md)";
+    HeaderVariables: 13, "`forward_key`, and [header rules](headers.md) with variables, `set_if_absent` or `X-Forwarded-*`";
+    IssuerOptions: 13, "`shared_secret`, `public_keys`, and [tokens without the usual claims](tokens.md#tokens-without-the-usual-claims)";
+    CredentialForms: 13, "Tokens in other headers, and `all` without `client_certificate`";
+    Plans: 14, "[Plans, overrides, grants, resets, weekly quotas and the usage history](billing.md)",
+        "A restore of such a backup leaves later use out of the usage history, with a `WARNING`.";
+    Owners: 14, "[Owners](owners.md), [sign-ups](sign-ups.md), and `rollback of N` in the audit log",
+        "A rollback looks like any other `resources.apply`. The rest is rejected.";
+    NodeAddresses: 14, "A node's address in its certificate",
+        "Call the [admin API](admin-api.md) by the name `node.quorate.internal`.";
+    TrafficReports: 14, "The traffic of every node in the graphs of the [console](console.md)",
+        "A node counts once its own release supports this level.";
+    StickyShares: 15, "[Shares sized by the nodes that a caller uses](internals/limits.md#the-size-of-a-share)",
+        "A share of a rate is `1/n` of it for n nodes, even if the caller stays on one node.";
+}
+
+impl Feature {
+    /// Whether a cluster at `level` has it.
+    #[must_use]
+    pub const fn is_at(self, level: u32) -> bool {
+        level >= self.level()
+    }
+
+    /// The features that raising the level from `from` to `to` enables.
+    pub fn between(from: u32, to: u32) -> impl Iterator<Item = Self> {
+        Self::ALL.iter().copied().filter(move |feature| feature.is_at(to) && !feature.is_at(from))
+    }
+
+    /// What it enables, without links.
+    #[must_use]
+    pub fn summary(self) -> String {
+        let mut parts = self.descriptions().0.split("](");
+        let first = parts.next().unwrap_or_default();
+        let rest = parts.map(|part| part.split_once(')').map_or(part, |(_, text)| text));
+        std::iter::once(first).chain(rest).collect::<String>().replace('[', "")
+    }
+}
+
+impl Registry {
+    /// Whether the cluster has reached the level of a feature.
+    #[must_use]
+    pub const fn has(&self, feature: Feature) -> bool {
+        feature.is_at(self.feature_level)
+    }
+
+    /// Checks that the cluster has a feature. A node must check this before it proposes a command of that feature,
+    /// because members of an older release could not read the entry.
+    ///
+    /// # Errors
+    /// If the cluster is below its level.
+    pub const fn require(&self, feature: Feature) -> Result<(), ProposalRejection> {
+        if self.has(feature) { Ok(()) } else { Err(ProposalRejection::NeedsFeatureLevel { needed: feature.level() }) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every version that users have, with its level. Add a row for a new version, and never change one.
+    const PUBLISHED: [(&str, u32); 1] = [("0.3.0", 15)];
+
+    #[test]
+    fn a_new_level_needs_a_new_version() {
+        assert_eq!(CURRENT.version, env!("CARGO_PKG_VERSION"));
+        let since: Vec<_> = RELEASES.iter().filter(|it| !["0.1.0", "0.2.0"].contains(&it.version)).collect();
+        assert_eq!(since.iter().map(|it| (it.version, it.level)).collect::<Vec<_>>(), PUBLISHED);
+        let number = |it: &Release| it.version.split('.').map(|part| part.parse().unwrap()).collect::<Vec<u32>>();
+        assert!(since.is_sorted_by(|one, next| number(one) < number(next) && one.level <= next.level));
+    }
+
+    #[test]
+    fn every_level_has_a_feature_and_every_feature_a_release() {
+        let mut levels: Vec<u32> = Feature::ALL.iter().map(|feature| feature.level()).collect();
+        levels.dedup();
+        assert_eq!(levels, Vec::from_iter(2..=FEATURE_LEVEL_MAX));
+    }
+
+    #[test]
+    fn an_upgrade_names_what_it_enables_in_plain_text() {
+        let enabled: Vec<String> = Feature::between(13, 14).map(Feature::summary).collect();
+        assert_eq!(enabled.len(), 4);
+        assert_eq!(enabled[1], "Owners, sign-ups, and `rollback of N` in the audit log");
+        assert_eq!(Feature::between(15, 15).count(), 0);
+    }
+}
