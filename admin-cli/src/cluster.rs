@@ -257,7 +257,10 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
         written: Written,
     }
     let status = session.client.read(async |channel| ClusterClient::new(channel).status(StatusRequest {}).await).await?;
-    let pending = listed("This enables:", &status.pending_features).map(|text| text + "\n").unwrap_or_default();
+    let pending = match status.pending_features.as_slice() {
+        [] => String::new(),
+        features => format!("This enables: {}. ", features.join("; ")),
+    };
     session.confirm(&format!("{pending}After this, no node can be downgraded to the previous release. Continue?"))?;
     let reply = session
         .client
@@ -267,16 +270,11 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
         .await?;
     let written = Written::from_answer(reply.result)?;
     let level = format!("The cluster is at feature level {}.", reply.feature_level);
-    let texts = [Some(level), listed("It now has:", &reply.enabled_features), Some(written.sentence())];
-    let people = texts.into_iter().flatten().map(Block::Text).collect();
+    let enabled = reply.enabled_features.iter().map(|feature| format!("Enabled: {feature}"));
+    let people = [level].into_iter().chain(enabled).chain([written.sentence()]).map(Block::Text).collect();
     let notices = written.notices();
     let data = Data { feature_level: reply.feature_level, enabled_features: reply.enabled_features, written };
     Ok(CommandOutput::new(data, people).with_notices(notices))
-}
-
-/// A heading and its features, or `None` if there are none.
-fn listed(heading: &str, features: &[String]) -> Option<String> {
-    (!features.is_empty()).then(|| format!("{heading}\n  - {}", features.join("\n  - ")))
 }
 
 fn signed_ms(ms: i64) -> String {

@@ -18,6 +18,9 @@ pub mod describe;
 /// certificates.
 pub const MEMBERSHIP_LABEL: &[u8] = b"quorate membership statement 1\0";
 
+/// The feature level of owners and provisioners. `quoratectl` checks it, because older nodes would ignore their fields.
+pub const OWNERS_LEVEL: u32 = 14;
+
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
 impl Method {

@@ -129,6 +129,6 @@ impl Cluster for Node {
     async fn finalize_upgrade(&self, request: Request<FinalizeUpgradeRequest>) -> Answer<FinalizeUpgradeReply> {
         let request = request.into_inner();
         let result = Some(self.write("cluster.finalize_upgrade", &request.write, &request).await?);
-        Ok(Response::new(FinalizeUpgradeReply { result, feature_level: 2 }))
+        Ok(Response::new(FinalizeUpgradeReply { result, feature_level: 2, enabled_features: vec!["Standing shares".into()] }))
     }
 }
