@@ -45,14 +45,19 @@ thread_local! {
     static BYTES_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
     /// [`RunLimits::violation_bytes`] and [`RunLimits::copy_factor`].
     static VIOLATION_COST: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
+    /// The positions of all of [`WIDE_PATTERNS`].
+    static WIDE_POSITIONS: Cell<usize> = const { Cell::new(0) };
+    /// The steps that searches of short texts may still take at worst, before such texts are tried as well.
+    static UNTRIED_STEPS_LEFT: Cell<usize> = const { Cell::new(0) };
     static WIDE_PATTERNS: RefCell<Option<Arc<[Arc<WidePattern>]>>> = const { RefCell::new(None) };
 }
 
-/// While this exists, the runs of this thread pay for searching each long text with these patterns.
+/// While this exists, the runs of this thread pay for searching texts with these patterns.
 pub(crate) struct ChargedPatterns(());
 
 impl ChargedPatterns {
     pub(crate) fn new(patterns: &Arc<[Arc<WidePattern>]>) -> Self {
+        WIDE_POSITIONS.set(patterns.iter().map(|one| one.positions).fold(0, usize::saturating_add));
         WIDE_PATTERNS.set(Some(Arc::clone(patterns)));
         Self(())
     }
@@ -60,6 +65,7 @@ impl ChargedPatterns {
 
 impl Drop for ChargedPatterns {
     fn drop(&mut self) {
+        WIDE_POSITIONS.set(0);
         WIDE_PATTERNS.set(None);
     }
 }
@@ -72,6 +78,7 @@ impl RunLimits {
         validate: impl FnOnce(Metered<JsonTextNode<'b>>) -> T,
     ) -> Result<T, LimitExceeded> {
         STEPS_LEFT.set(self.steps);
+        UNTRIED_STEPS_LEFT.set(self.steps);
         BYTES_LEFT.set(self.bytes);
         VIOLATION_COST.set((self.violation_bytes, self.copy_factor));
         let result = catch_unwind(AssertUnwindSafe(|| validate(Metered(root))));
@@ -90,13 +97,16 @@ fn spend(steps: usize) {
 #[inline]
 fn spend_on_text(steps: usize, text: &str) {
     spend(steps + text.len() / STEP_BYTES);
-    if text.len() > SHORT_TEXT_BYTES_MAX {
+    if WIDE_POSITIONS.get() > 0 {
         spend_on_patterns(text);
     }
 }
 
-#[cold]
 fn spend_on_patterns(text: &str) {
+    let untried = UNTRIED_STEPS_LEFT.get().checked_sub(text.len().saturating_mul(WIDE_POSITIONS.get()));
+    if let Some(left) = untried.filter(|_| text.len() <= SHORT_TEXT_BYTES_MAX) {
+        return UNTRIED_STEPS_LEFT.set(left);
+    }
     WIDE_PATTERNS.with_borrow(|all| all.iter().flat_map(|all| all.iter()).for_each(|one| spend(one.steps(text))));
 }
 
@@ -154,8 +164,12 @@ impl<'a> Metered<JsonTextNode<'a>> {
 
     /// For an access that reads all of the value's text.
     fn read_all(&self) -> &JsonTextNode<'a> {
-        spend(1 + text_bytes(&self.0.lazy_value()) / STEP_BYTES);
+        spend(1 + self.text_steps());
         &self.0
+    }
+
+    fn text_steps(&self) -> usize {
+        text_bytes(&self.0.lazy_value()) / STEP_BYTES
     }
 }
 
@@ -188,7 +202,7 @@ impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
 
     #[inline]
     fn as_number(&self) -> Option<Self::Number> {
-        self.read().as_number()
+        self.read().as_number().inspect(|_| spend(self.text_steps()))
     }
 
     #[inline]
@@ -224,7 +238,9 @@ impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
 
     #[inline]
     fn equals_value(&self, expected: &Value) -> bool {
-        self.read().equals_value(expected)
+        // Comparing an array or object ends with the expected one, which the schema bounds.
+        let is_scalar = self.0.is_string() || self.0.is_number();
+        if is_scalar { self.read_all() } else { self.read() }.equals_value(expected)
     }
 
     fn to_value(&self) -> Cow<'a, Value> {

@@ -247,6 +247,16 @@ fn without_memory_only_the_first_violation_is_listed() {
 }
 
 #[test]
+fn each_reading_of_a_long_scalar_is_charged_by_its_length() {
+    let (number, text) = (format!("1.{}", "1".repeat(24_000)), format!("\"{}\"", "\\n".repeat(30_000)));
+    let bounds = json!({"minimum": 0, "maximum": 9, "exclusiveMinimum": -1, "exclusiveMaximum": 10});
+    for (one, body) in [(bounds, number), (json!({"not": {"const": "a"}}), text)] {
+        let schema = BodySchema::compile(&json!({"allOf": vec![one; 1_900]})).unwrap();
+        assert_eq!(wrong(&schema, &body), [" size"]);
+    }
+}
+
+#[test]
 fn only_texts_that_are_hard_for_a_wide_pattern_take_too_many_steps() {
     let wide = "a[ab]{1000}[cd]";
     let schema = json!({"patternProperties": {wide: true}, "properties": {
@@ -259,6 +269,11 @@ fn only_texts_that_are_hard_for_a_wide_pattern_take_too_many_steps() {
     let schema = BodySchema::compile(&schema).unwrap();
     let hard = String::from_iter((0..1_500_u32).map(|number| format!("{:b}", number.pow(2))));
     let hard = hard.replace('1', "a").replace('0', "b");
+    let pieces = Vec::from_iter(hard.as_bytes().chunks(256).map(|piece| str::from_utf8(piece).unwrap()));
+    let each = BodySchema::compile(&json!({"items": {"not": {"pattern": "a(?:[ab]?){1500}[ab]{20}c"}}})).unwrap();
+    assert_eq!(wrong(&each, &json!(pieces).to_string()), [" size"], "short texts add up");
+    let mails = BodySchema::compile(&json!({"items": {"pattern": "^[^@]{1,64}@[a-z.]{1,255}$"}})).unwrap();
+    assert_eq!(wrong(&mails, &json!(vec!["someone@mail.example"; 2_000]).to_string()), Vec::<String>::new());
     for body in [json!({"wide": hard}), json!({hard: 1})] {
         assert_eq!(wrong(&schema, &body.to_string()), [" size"]);
     }

@@ -20,7 +20,7 @@ use std::{
 
 /// A pattern with at most this many positions takes no more steps for a byte than a body may take.
 const NARROW_POSITIONS_MAX: usize = 64;
-/// Texts up to this length are not tried.
+/// Texts up to this length are tried only once a body has many of them.
 pub(crate) const SHORT_TEXT_BYTES_MAX: usize = 256;
 /// Maximum memory for the states of one trial.
 const CACHE_BYTES: usize = 512 * 1024;
@@ -31,7 +31,7 @@ const STATE_BYTES: usize = 64;
 #[derive(Debug)]
 pub(crate) struct WidePattern {
     searched: String,
-    positions: usize,
+    pub(crate) positions: usize,
     /// Built for the first long text.
     dfa: OnceLock<Option<Box<DFA>>>,
 }
