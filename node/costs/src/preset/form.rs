@@ -13,6 +13,8 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 
 const MALFORMED: &str = "the form determines the cost of the request, so it must be well-formed multipart/form-data";
 const AMBIGUOUS: &str = "model determines the cost of the request: state it once, in this spelling, as a text field";
+const SUBSTITUTES: &str = "an upload with substitutes for its model cannot be metered: omit fallbacks and models";
+const DEFERRED: &str = "a call that does not report its usage cannot be metered: omit background and deferred";
 
 /// One part of a form.
 struct UploadPart<'b> {
@@ -35,6 +37,12 @@ pub(super) fn read_models(headers: &HeaderMap, body: &[u8], models: &mut NamedMo
         let part = body.get(from + delimiter.len()..to).and_then(UploadPart::read).ok_or(MALFORMED)?;
         from = to;
         let name = part.name.to_ascii_lowercase();
+        let is_on = ["true", "1", "yes", "on"].iter().any(|on| part.content.trim_ascii().eq_ignore_ascii_case(on.as_bytes()));
+        match name.split(['[', '.']).next().unwrap_or_default() {
+            "fallbacks" | "models" => return Err(SUBSTITUTES.into()),
+            "background" | "deferred" if is_on => return Err(DEFERRED.into()),
+            _ => {}
+        }
         let is_own = name == "model" || name.starts_with("model[");
         if !is_own && !name.ends_with("[model]") {
             continue;
@@ -100,7 +108,7 @@ fn field_name(header: &str) -> Option<String> {
         is_escaped = is_quoted && letter == '\\' && !is_escaped;
     }
     let name = parameter(&masked, "name")?;
-    let may_be_model = |text: &str| text.to_ascii_lowercase().contains("model") || text.contains(['\\', '%', '*', '?']);
+    let may_be_model = |text: &str| ["model", "fallbacks"].iter().any(|word| text.to_ascii_lowercase().contains(word)) || text.contains(['\\', '%', '*', '?']);
     (!other_reading.is_some_and(|other| may_be_model(other) || may_be_model(name))).then(|| name.to_owned())
 }
 

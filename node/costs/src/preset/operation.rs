@@ -3,7 +3,7 @@
 
 use super::Preset;
 
-/// Operations that run within their request, or only check work. They are accepted below any path.
+/// Operations that run within their request, or only check work. They are accepted below any path but [`LASTING`].
 const ACCEPTED: &[&str] = &[
     "completions",
     "responses",
@@ -30,7 +30,9 @@ const ACCEPTED: &[&str] = &[
     "generations",
     "validate",
 ];
-/// Operations that only stop work. They are accepted below any path too.
+/// Collections in which even those operations start or feed work that outlasts the response.
+const LASTING: &[&str] = &["batches", "realtime", "sessions", "runs", "videos"];
+/// Operations that only stop work. They are accepted below any path.
 const STOPPING: &[&str] = &["cancel", "pause", "stop", "archive", "hangup", "reject"];
 /// Collections whose members have names that their owner chooses.
 const NAMED: &[&str] = &["projects", "locations", "publishers", "models", "endpoints", "engines", "deployments"];
@@ -108,7 +110,8 @@ impl OperationPath {
 
     /// Why a write to this path cannot be metered, as a sentence for the client.
     pub(super) fn unmetered(&self, preset: Preset) -> Option<&'static str> {
-        if ACCEPTED.contains(&self.operation()) || self.only_stops() {
+        let is_lasting = self.0.iter().any(|segment| LASTING.contains(&segment.as_str()));
+        if (ACCEPTED.contains(&self.operation()) && !is_lasting) || self.only_stops() {
             return None;
         }
         self.0.iter().rev().find_map(|segment| match segment.as_str() {

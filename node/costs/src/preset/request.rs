@@ -128,18 +128,20 @@ impl Preset {
 
     /// The models in `/deployments/NAME/…` of Azure, in the older `/v1/engines/NAME/…`, or in `/models/NAME:OPERATION` of
     /// Google. If a path names several, the upstream may use any.
-    fn path_models(self, path: &str) -> Vec<&str> {
+    fn path_models<'p>(self, path: &'p str) -> Vec<&'p str> {
         if self != Self::OpenAi {
             return Vec::from_iter(path.rsplit_once('/').and_then(|(_, last)| Some(last.rsplit_once(':')?.0)));
         }
-        let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+        let segments: Vec<&str> = path.split(['/', '\\']).filter(|segment| !segment.is_empty()).collect();
         let named = segments.windows(2).zip([""].iter().chain(&segments)).filter_map(|(pair, before)| {
             let [collection, name] = *pair else { return None };
             // Other servers have `/engines/v1/…` and `/engines/llama.cpp/v1/…`, which name no model.
             let is_engine = collection.eq_ignore_ascii_case("engines") && before.eq_ignore_ascii_case("v1");
             (is_engine || collection.eq_ignore_ascii_case("deployments")).then_some(name)
         });
-        named.collect()
+        // The upstream may end a name at a parameter, or at a query that decoding has revealed.
+        let cut = |name: &'p str| name.split_once([';', '?', '#']).map(|(start, _)| start);
+        named.flat_map(|name| [Some(name), cut(name)]).flatten().collect()
     }
 
     fn body_model(self, body: JsonSpan<'_>, field: &str) -> Result<Option<String>, String> {

@@ -53,6 +53,9 @@ fn every_model_that_a_request_names_needs_a_price() {
     let chosen_by_provider = read(Anthropic, MESSAGES, r#"{"model":"cheap","fallbacks":"default"}"#).unwrap();
     assert_eq!(output_price(&chosen_by_provider), None);
     assert_eq!(output_price(&read(Gemini, "/v1/interactions", r#"{"agent":"dear"}"#).unwrap()), Some(200));
+    let deep = format!(r#"{{"model":"cheap","tools":{}{{"model":"dear"}}{}}}"#, "[".repeat(12), "]".repeat(12));
+    assert!(read(OpenAi, CHAT, &deep).unwrap_err().contains("12 levels"));
+    assert_eq!(output_price(&read(OpenAi, "/deployments/dear;a/completions", "{}").unwrap()), None);
     let many = json!({ "models": Vec::from_iter((0..33).map(|number| number.to_string())) });
     assert!(read(OpenAi, CHAT, &many.to_string()).unwrap_err().contains("32 further models"));
 }
@@ -127,7 +130,8 @@ fn operations_with_unreported_work_are_rejected_in_every_spelling() {
         sessions dreams triggers/t/executions videos videos/v/remix models/m:predictLongRunning \
         fileSearchStores/s:importFile projects/-/locations/-/tuningJobs/j/x projects/models/sessions/s/events \
         threads/models/runs/r/submit_tool_outputs models/batches models/live:predictLongRunning \
-        projects/p/locations/projects/reasoningEngines/e:query deployments/d/realtime/calls";
+        projects/p/locations/projects/reasoningEngines/e:query deployments/d/realtime/calls \
+        videos/generations sessions/s/messages threads/t/runs/r/messages";
     for (path, preset) in paths.split_whitespace().flat_map(|path| Preset::ALL.map(|preset| (path, preset))) {
         let respelled =
             [path.to_uppercase(), path.replace('_', "-"), path.replace('s', "%73"), path.replace('/', "//")];
@@ -210,6 +214,9 @@ fn an_upload_is_priced_by_the_model_in_its_form() {
     for hidden in [
         part("name=model", "dear"),
         part("name=MODEL", "dear"),
+        part("name=\"fallbacks[]\"", "dear"),
+        part("name=models", "[\"dear\"]"),
+        part("name=background", "true"),
         part(r#"name="a"; filename="b; name=model; c""#, "dear"),
         part(r#"name="a"; filename="b\"; name="model""#, "dear"),
         part(r#"name="a"; filename="b; name*=utf-8''%6dodel; c""#, "dear"),
