@@ -337,6 +337,8 @@ fn the_smallest_traefik_body_limit_applies() {
 fn a_header_that_traefik_overwrote_does_not_come_from_the_client() {
     let translation = traefik_pair("PathPrefix(`/a`)", "s", "headers: { customRequestHeaders: { X-Api-Key: tulip } }");
     assert!(translation.resources.contains("remove: [X-Api-Key]"), "{}", translation.resources);
+    let translation = traefik_pair("PathPrefix(`/a`)", "s", "basicAuth: { users: ['a:b'], headerField: X-Who }");
+    assert!(translation.resources.contains("remove: [X-Who]"), "{}", translation.resources);
 }
 
 #[test]

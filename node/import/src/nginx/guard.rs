@@ -81,6 +81,10 @@ pub fn certificates(scope: &BlockScope<'_>, route: &mut RouteDraft) {
             );
             route.remarks.push(remark(RemarkKind::Closed, check, message));
         }
+        if let Some(depth) = scope.nearest_one("ssl_verify_depth") {
+            let message = "ssl_verify_depth: the length of a client's certificate chain cannot be limited";
+            route.remarks.push(remark(RemarkKind::Closed, depth, message));
+        }
     }
 }
 

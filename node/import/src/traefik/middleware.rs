@@ -228,6 +228,12 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
                 middleware.say(draft, RemarkKind::Changed, &format!("rateLimit: {}", limit::BEFORE_LOGIN));
             }
             middleware.close(draft, route, UnsupportedFeature::BasicAuthentication.as_str());
+            if let Some(name) = config.any_case("headerField").text().filter(|name| !name.is_empty()) {
+                route.request_headers.remove(&name);
+                let message = "headerField: the header is removed, so that no client can name a user in it: set it with \
+                               `{ from: consumer }` once the route authenticates";
+                middleware.say(draft, RemarkKind::Changed, message);
+            }
         }
         "retry" | "circuitbreaker" => {
             let message = "settings are not imported: failing targets are ejected automatically, and the upstream's \
