@@ -236,10 +236,10 @@ impl ForwardedKey {
             CredentialLocation::Elsewhere(name) => name.clone(),
             CredentialLocation::Nowhere => return None,
         };
-        let changed = route.headers().request.0.iter().map(|(name, _)| name);
+        let rules = &route.headers().request;
+        let has_rule = rules.displaces(&name) || rules.0.iter().any(|(listed, _)| *listed == name);
         let copied = route.forward_auth().into_iter().flat_map(|service| &service.copy_headers);
-        let mut taken = changed.chain(copied).chain(&upstream.remove_headers);
-        if taken.any(|other| covers(other.as_str(), &name)) {
+        if has_rule || copied.chain(&upstream.remove_headers).any(|other| covers(other.as_str(), &name)) {
             return None;
         }
         let mut value = headers.get(&name)?.clone();

@@ -2,7 +2,7 @@
 
 use super::{
     buffer::BodyBuffer,
-    headers::{clean_trailers, remove_listed},
+    headers::{ProtectedHeaders, clean_trailers},
 };
 use crate::{
     client::{
@@ -17,7 +17,6 @@ use access::{
     target,
 };
 use bytes::Bytes;
-use http::HeaderName;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use std::{
     pin::Pin,
@@ -99,7 +98,7 @@ struct StreamingUpload {
     /// Set if `bytes_max` applies to each gRPC message instead of the whole body.
     messages: Option<MessageSizes>,
     /// The headers that the route supplies or removes, and that the client must not send as trailers.
-    protected: Option<Arc<[HeaderName]>>,
+    protected: Option<Arc<ProtectedHeaders>>,
 }
 
 /// The result of trying to buffer a whole body.
@@ -136,7 +135,7 @@ impl UploadBody {
         bytes_max: u64,
         client: (Arc<ConnectionUploads>, Option<Arc<Stream>>),
         guard: Option<RevocationGuard>,
-        protected: Option<Arc<[HeaderName]>>,
+        protected: Option<Arc<ProtectedHeaders>>,
     ) -> Self {
         let buffer = BodyBuffer::default();
         let incoming = Some(incoming);
@@ -381,7 +380,7 @@ impl StreamingUpload {
         };
         if let Some(trailers) = frame.trailers_mut() {
             clean_trailers(trailers);
-            remove_listed(trailers, self.protected.as_deref().unwrap_or_default());
+            self.protected.iter().for_each(|protected| protected.remove_from(trailers));
             self.upload.state.store(RECEIVED, Ordering::Relaxed);
             return Poll::Ready(Some(Ok(frame)));
         }

@@ -89,6 +89,20 @@ fn is_kept(name: &HeaderName) -> bool {
     ) || claims::is_of_proxies(name)
 }
 
+/// The request headers that a route supplies, removes or checks. A client must not send them as trailers either.
+pub(crate) struct ProtectedHeaders {
+    /// Names and patterns.
+    pub(crate) listed: Vec<HeaderName>,
+    pub(crate) rules: resources::document::HeaderChanges,
+}
+
+impl ProtectedHeaders {
+    pub(crate) fn remove_from(&self, trailers: &mut HeaderMap) {
+        remove_listed(trailers, &self.listed);
+        remove_where(trailers, |name| self.rules.replaces(name));
+    }
+}
+
 /// Removes the headers that a list stands for, in every spelling and by its patterns: see [`header_pattern`].
 pub(crate) fn remove_listed(headers: &mut HeaderMap, list: &[HeaderName]) {
     if !list.is_empty() {

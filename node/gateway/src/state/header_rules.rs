@@ -1,18 +1,19 @@
 //! The request headers that a route supplies, removes or checks. `action/header_rules.rs` writes them.
 
 use super::vary::ComputedHeader;
+use crate::forward::headers::ProtectedHeaders;
 use access::API_KEY;
 use http::{HeaderName, header};
 use resources::{
     compile::CompiledRoute,
-    document::{Credentials, HeaderAction, Method, RequestVariable},
+    document::{Credentials, Method, RequestVariable},
 };
 use std::sync::Arc;
 
 /// The names of the headers with which a route tells its upstream about a request or its caller.
 pub(crate) struct CallerHeaders {
-    /// Those that a client must not send as trailers, as names or patterns. `None` if there are none.
-    pub(crate) protected: Option<Arc<[HeaderName]>>,
+    /// Those that a client must not send as trailers. `None` if there are none.
+    pub(crate) protected: Option<Arc<ProtectedHeaders>>,
     /// Those that are part of the cache key, as names or patterns.
     pub(crate) keyed: Box<[HeaderName]>,
     /// Those of the route's own choice that carry credentials. Another spelling would pass unchecked.
@@ -27,9 +28,7 @@ impl CallerHeaders {
         let copied = || route.forward_auth().into_iter().flat_map(|service| &service.copy_headers);
         let mut credentials = credential_headers(route);
         credentials.retain(|name| *name != API_KEY && *name != header::AUTHORIZATION);
-        let replaced = rules.0.iter().filter(|(_, action)| !matches!(action, HeaderAction::SetIfAbsent(_)));
-        let mut protected: Vec<HeaderName> =
-            replaced.map(|(name, _)| name).chain(copied()).chain(&credentials).cloned().collect();
+        let mut protected: Vec<HeaderName> = copied().chain(&credentials).cloned().collect();
         for upstream in route.upstream.iter().flatten().chain(route.split.iter().map(|(upstream, _)| upstream)) {
             protected.extend(upstream.remove_headers.iter().cloned());
             protected.extend(upstream.credentials.as_ref().map(Credentials::header));
@@ -38,7 +37,7 @@ impl CallerHeaders {
         let varying =
             rules.0.iter().filter(|(_, action)| action.variables().any(|one| *one != RequestVariable::RequestId));
         Self {
-            protected: (!protected.is_empty()).then(|| protected.into()),
+            protected: (!protected.is_empty() || !rules.is_empty()).then(|| Arc::new(ProtectedHeaders { listed: protected, rules: rules.clone() })),
             keyed: varying.map(|(name, _)| name).chain(copied()).cloned().collect(),
             credentials: credentials.into(),
             computed: ComputedHeader::all_of(route),

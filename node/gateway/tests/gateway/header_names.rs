@@ -50,6 +50,8 @@ async fn no_spelling_of_a_controlled_header_passes_as_a_header_or_trailer() {
         ("", "headers: { request: { set: { X-Auth-Role: a } } }", all.as_slice()),
         ("", "headers: { request: { remove: [X-Auth-Role] } }", &all),
         ("", "headers: { request: { remove: ['X-Auth-*'] } }", &all),
+        ("", "headers: { request: { remove: [X_Auth_Role, X_Sum] } }", &twins),
+        ("", "headers: { request: { set_if_absent: { X-Auth-Role: a } } }", &twins),
         ("", "forward_auth: { upstream: s, copy_headers: ['X-Auth-*'] }", &all),
         ("remove_headers: [X-Auth-Role]", "", &all),
         ("remove_headers: ['X-Auth-*']", "", &all),

@@ -168,7 +168,8 @@ async fn computed_headers_separate_even_shared_responses() {
 #[tokio::test]
 async fn a_forwarded_key_reaches_only_the_upstream() {
     let ((upstream, mut requests), (mirror, mut copies)) = (reporting().await, reporting().await);
-    let options = "forward_key: true, cache: {}, mirror: { upstream: m }, headers: { request: { set: { X-C: { from: consumer } } } }";
+    let options = "forward_key: true, cache: {}, mirror: { upstream: m },
+        headers: { request: { set: { X-C: { from: consumer } }, remove: [X_Api_Key] } }";
     let text = file(&upstream.url(), options)
         .replace("upstreams: {", &format!("upstreams: {{ m: {{ targets: ['{}'] }},", mirror.url()));
     let mut cluster = Cluster::start(&text).await;

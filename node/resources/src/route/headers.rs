@@ -123,6 +123,12 @@ impl HeaderChanges {
         })
     }
 
+    /// Whether a client's header of this name does not arrive as it was sent.
+    pub fn replaces(&self, name: &HeaderName) -> bool {
+        self.displaces(name)
+            || self.0.iter().any(|(listed, action)| listed == name && !matches!(action, HeaderAction::SetIfAbsent(_)))
+    }
+
     /// Whether `remove` lists a response header, by its name or by a pattern.
     pub fn removes(&self, name: &HeaderName) -> bool {
         self.removed()
