@@ -201,6 +201,7 @@ fn can_stand_for(current: &CompiledRoute, first: &CompiledRoute, identity: Optio
         // A fixed response is a usual way to block a path.
         let still_forwards = !matches!(current.upstream, Ok(None));
         (has_same_destination || (is_as_strict && still_forwards))
+            && current.cuts_on_revoke <= first.cuts_on_revoke
             && current.forward_auth().is_none_or(|service| first.forward_auth() == Some(service))
     } else {
         has_same_destination && first.has_guards_of(current)
@@ -208,13 +209,15 @@ fn can_stand_for(current: &CompiledRoute, first: &CompiledRoute, identity: Optio
     is_identified && is_equivalent
 }
 
-/// Whether an upstream could be told of a role or an attribute that the caller no longer has.
+/// Whether an upstream or an authorization service could be told of a role or an attribute that the caller no longer has.
 fn misstates(first: &Identity, now: &Identity, route: &CompiledRoute) -> bool {
     let roles = now.roles();
     let has_other_attributes = match (&first.caller, &now.caller) {
         (Caller::Consumer(first), Caller::Consumer(now)) => first.attributes != now.attributes,
         _ => false,
     };
+    let has_variables = route.headers().request.has_variables()
+        || route.forward_auth().is_some_and(|service| service.headers.has_variables());
     !first.roles().iter().all(|role| roles.contains(role))
-        || (has_other_attributes && route.headers().request.has_variables())
+        || (has_other_attributes && has_variables)
 }

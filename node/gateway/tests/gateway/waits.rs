@@ -44,6 +44,7 @@ enum Loss {
     RouteReplaced,
     RouteBlocked,
     HeaderBlocked,
+    FinishWithdrawn,
     MaskAdded,
     PasswordRevoked,
     OpaqueTokenRevokedHere,
@@ -52,7 +53,7 @@ enum Loss {
     Lease,
 }
 
-const LOSSES: [(Loss, &str); 15] = [
+const LOSSES: [(Loss, &str); 16] = [
     (Loss::Nothing, "200"),
     (Loss::KeyRevoked, "401"),
     (Loss::KeyExpired, "401"),
@@ -62,6 +63,7 @@ const LOSSES: [(Loss, &str); 15] = [
     (Loss::RouteReplaced, "503"),
     (Loss::RouteBlocked, "503"),
     (Loss::HeaderBlocked, "503"),
+    (Loss::FinishWithdrawn, "503"),
     (Loss::MaskAdded, "503"),
     (Loss::PasswordRevoked, "401"),
     (Loss::OpaqueTokenRevokedHere, "401"),
@@ -132,8 +134,9 @@ async fn lose(cluster: &mut Cluster, loss: Loss, key: KeyId, issuer: &Issuer, le
             let block = "paths: [/x], match: { headers: { TE: { present: true } } }, respond: { status: 403 }";
             cluster.apply(&format!("routes: {{ block: {{ {block} }} }}")).await;
         }
+        Loss::FinishWithdrawn => cluster.apply("routes: { r: { paths: [/x], upstream: u } }").await,
         Loss::MaskAdded => {
-            cluster.apply("routes: { r: { paths: [/x], upstream: u, mask: [{ headers: [X-B] }] } }").await;
+            cluster.apply("routes: { r: { paths: [/x], upstream: u, on_revoke: finish, mask: [{ headers: [X-B] }] } }").await;
         }
         Loss::RouteReplaced => {
             let routes = "routes:
