@@ -56,7 +56,7 @@ impl CertificateStore {
             Ok(clients) => self.clients = clients,
             Err(error) => errors.push(error),
         }
-        gauge!("quorate_gateway_certificates_unusable").set(u32::try_from(errors.len()).unwrap_or(u32::MAX));
+        gauge!(metric_names::GATEWAY_CERTIFICATES_UNUSABLE).set(u32::try_from(errors.len()).unwrap_or(u32::MAX));
         errors
     }
 

@@ -53,7 +53,7 @@ impl IsolationKeeper {
         }
         // Register the counters at 0, or alerts would miss their first increment.
         for name in ["when_isolated", "when_unavailable", "serve_isolated"] {
-            counter!("quorate_opt_out_requests_total", "opt_out" => name).increment(0);
+            counter!(metric_names::OPT_OUT_REQUESTS_TOTAL, "opt_out" => name).increment(0);
         }
         let (folder, journal) = (folder.to_owned(), Mutex::new(journal));
         Ok(Arc::new(Self { raft, outage, folder, journal, writing: Mutex::default() }))
@@ -103,7 +103,7 @@ impl IsolationKeeper {
                     ledger.sweep(state, wall, SystemClock.boot_us());
                     ledger.unbooked()
                 });
-                gauge!("quorate_limit_unbooked_tokens").set(u32::try_from(unbooked).unwrap_or(u32::MAX));
+                gauge!(metric_names::LIMIT_UNBOOKED_TOKENS).set(u32::try_from(unbooked).unwrap_or(u32::MAX));
             }
             if self.outage.with_ledger(|ledger, _| ledger.must_save() || (is_due && ledger.has_changed())) {
                 let began = Instant::now();
@@ -126,7 +126,7 @@ impl IsolationKeeper {
             };
             self.outage.set_removed(is_removed);
             let serves_all = self.outage.serves_all(&self.raft.lease());
-            gauge!("quorate_serve_isolated").set(u8::from(serves_all));
+            gauge!(metric_names::SERVE_ISOLATED).set(u8::from(serves_all));
             let has_ended = journal.open_period().filter(|_| !serves_all).is_some_and(|period| {
                 (period.is_open, period.ends) = (false, period.ends.min(local.at.wall));
                 tracing::info!("serve-isolated has ended");

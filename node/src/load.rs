@@ -25,7 +25,7 @@ pub(crate) async fn measure(workers: usize, clock: SystemClock) {
             samples.pop_front();
         }
         if let (Some(first), Some(last)) = (samples.front(), samples.back()) {
-            metrics::gauge!("quorate_nodes_wanted").set(nodes_wanted(*first, *last, processors));
+            metrics::gauge!(metric_names::NODES_WANTED).set(nodes_wanted(*first, *last, processors));
         }
     }
 }

@@ -38,7 +38,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 pub fn serve(listener: TcpListener, condition: Arc<Condition>, proxy_protocol: bool) -> JoinHandle<()> {
     tokio::spawn(async move {
         let connections = ConnectionLimiter::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
-        let meter = ConnectionMeter::new("ops", "connections");
+        let meter = ConnectionMeter::new("ops", reasons::Reason::Connections);
         loop {
             let (stream, client) = match listener.accept().await {
                 Ok((stream, peer)) => (stream, ClientKey::at(peer.ip())),

@@ -259,10 +259,10 @@ async fn append(
         return None;
     }
     if !proposals.is_empty() {
-        metrics::histogram!("quorate_raft_entry_proposals").record(count(proposals.len()));
+        metrics::histogram!(metric_names::RAFT_ENTRY_PROPOSALS).record(count(proposals.len()));
     }
     if !acquires.is_empty() {
-        metrics::histogram!("quorate_raft_entry_acquires").record(count(acquires.len()));
+        metrics::histogram!(metric_names::RAFT_ENTRY_ACQUIRES).record(count(acquires.len()));
     }
     // The timestamp is taken after the last proposal and the last report have arrived. Entries are appended in
     // timestamp order.
@@ -278,7 +278,7 @@ async fn append(
             leads.recall(std::mem::take(&mut done.recalls));
         }
         answer(answers, askers, written);
-        metrics::histogram!("quorate_raft_commit_seconds").record(began.elapsed().as_secs_f64());
+        metrics::histogram!(metric_names::RAFT_COMMIT_SECONDS).record(began.elapsed().as_secs_f64());
         served
     }))
 }

@@ -37,7 +37,7 @@ impl Disk {
             }
         };
         #[expect(clippy::cast_precision_loss, reason = "a gauge")]
-        metrics::gauge!("quorate_disk_free_bytes").set(free as f64);
+        metrics::gauge!(metric_names::DISK_FREE_BYTES).set(free as f64);
         let low = free < self.low_bytes || self.is_short();
         if self.low.swap(low, Ordering::Relaxed) != low {
             if low {

@@ -105,7 +105,7 @@ impl Node {
             Err(ProposeError::Unknown) => "unknown",
             Err(_) => "failed",
         };
-        metrics::counter!("quorate_raft_proposals_total", "action" => action, "result" => result).increment(1);
+        metrics::counter!(metric_names::RAFT_PROPOSALS_TOTAL, "action" => action, "result" => result).increment(1);
         written
     }
 

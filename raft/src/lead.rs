@@ -132,7 +132,7 @@ impl Node {
             committed.fence_lost = states.is_none();
             committed.fence =
                 states.unwrap_or_else(|| members.iter().map(|member| (*member, FenceState::Pending)).collect());
-            metrics::histogram!("quorate_raft_fence_seconds").record(began.elapsed().as_secs_f64());
+            metrics::histogram!(metric_names::RAFT_FENCE_SECONDS).record(began.elapsed().as_secs_f64());
         }
         Ok(committed)
     }

@@ -82,7 +82,7 @@ pub(crate) async fn checkpoint(node: &Arc<Node>) -> Result<(), StateStoreError> 
     let Ok(written) = written else { return Ok(()) };
     let records = written?;
     if records > 0 {
-        metrics::histogram!("quorate_raft_checkpoint_seconds").record(began.elapsed().as_secs_f64());
+        metrics::histogram!(metric_names::RAFT_CHECKPOINT_SECONDS).record(began.elapsed().as_secs_f64());
         tracing::debug!(records, "checkpoint");
     }
     Ok(())
@@ -105,7 +105,7 @@ async fn snapshot_if_due(node: &Arc<Node>, gathered: &mut UnsavedChanges) {
     let written = state_store.blocking().run(move || state_store.order(&applied)).await;
     match written {
         Ok(Ok(held)) => {
-            metrics::histogram!("quorate_raft_snapshot_seconds").record(began.elapsed().as_secs_f64());
+            metrics::histogram!(metric_names::RAFT_SNAPSHOT_SECONDS).record(began.elapsed().as_secs_f64());
             tracing::debug!(index = held.stored.index, bytes = held.stored.bytes, "snapshot");
             if node.engine.snapshot().await.is_err() {
                 tracing::debug!("raft has stopped: the log is not compacted");
@@ -125,34 +125,34 @@ fn gauge(node: &Node) {
         (RaftRole::Candidate, "candidate"),
         (RaftRole::Learner, "learner"),
     ] {
-        metrics::gauge!("quorate_raft_role", "role" => label).set(if local.role == role { 1.0 } else { 0.0 });
+        metrics::gauge!(metric_names::RAFT_ROLE, "role" => label).set(if local.role == role { 1.0 } else { 0.0 });
     }
-    metrics::gauge!("quorate_raft_voters").set(node.raft_status().voters.len() as f64);
-    metrics::gauge!("quorate_raft_term").set(local.term as f64);
-    metrics::gauge!("quorate_raft_last_index").set(local.last_index as f64);
-    metrics::gauge!("quorate_raft_commit_index").set(local.committed as f64);
-    metrics::gauge!("quorate_raft_applied_index").set(local.applied as f64);
-    metrics::gauge!("quorate_raft_enforced_index").set(local.enforced as f64);
-    metrics::gauge!("quorate_raft_lag").set(local.last_index.saturating_sub(local.enforced) as f64);
-    metrics::gauge!("quorate_feature_level").set(node.applied().state.registry.feature_level);
-    metrics::gauge!("quorate_raft_failed").set(if local.failed.is_some() { 1.0 } else { 0.0 });
-    metrics::gauge!("quorate_lease_remaining_seconds").set(local.authority_ms as f64 / 1000.0);
+    metrics::gauge!(metric_names::RAFT_VOTERS).set(node.raft_status().voters.len() as f64);
+    metrics::gauge!(metric_names::RAFT_TERM).set(local.term as f64);
+    metrics::gauge!(metric_names::RAFT_LAST_INDEX).set(local.last_index as f64);
+    metrics::gauge!(metric_names::RAFT_COMMIT_INDEX).set(local.committed as f64);
+    metrics::gauge!(metric_names::RAFT_APPLIED_INDEX).set(local.applied as f64);
+    metrics::gauge!(metric_names::RAFT_ENFORCED_INDEX).set(local.enforced as f64);
+    metrics::gauge!(metric_names::RAFT_LAG).set(local.last_index.saturating_sub(local.enforced) as f64);
+    metrics::gauge!(metric_names::FEATURE_LEVEL).set(node.applied().state.registry.feature_level);
+    metrics::gauge!(metric_names::RAFT_FAILED).set(if local.failed.is_some() { 1.0 } else { 0.0 });
+    metrics::gauge!(metric_names::LEASE_REMAINING_SECONDS).set(local.authority_ms as f64 / 1000.0);
     let offset_ms = node.clock.utc_ms() as f64 - node.time().wall.0 as f64;
-    metrics::gauge!("quorate_clock_offset_seconds").set(if node.time() == At::default() {
+    metrics::gauge!(metric_names::CLOCK_OFFSET_SECONDS).set(if node.time() == At::default() {
         0.0
     } else {
         offset_ms / 1000.0
     });
-    metrics::gauge!("quorate_disk_low").set(if local.disk_low { 1.0 } else { 0.0 });
+    metrics::gauge!(metric_names::DISK_LOW).set(if local.disk_low { 1.0 } else { 0.0 });
 }
 
 /// Sets the gauges of the node's limits, and returns how long to wait before the next time.
 #[expect(clippy::cast_precision_loss, reason = "gauges are floats")]
 fn gauge_limits(node: &Node) -> Duration {
     let holds = node.allowances().holds();
-    metrics::gauge!("quorate_limit_slots").set(holds.slots as f64);
-    metrics::gauge!("quorate_limit_waiting").set(holds.waiting as f64);
-    metrics::gauge!("quorate_limit_stranded_tokens").set(holds.tokens as f64);
-    metrics::gauge!("quorate_limit_shares").set(holds.shares as f64);
+    metrics::gauge!(metric_names::LIMIT_SLOTS).set(holds.slots as f64);
+    metrics::gauge!(metric_names::LIMIT_WAITING).set(holds.waiting as f64);
+    metrics::gauge!(metric_names::LIMIT_STRANDED_TOKENS).set(holds.tokens as f64);
+    metrics::gauge!(metric_names::LIMIT_SHARES).set(holds.shares as f64);
     LIMIT_GAUGES_PAUSE_PER_SLOT.saturating_mul(u32::try_from(holds.slots).unwrap_or(u32::MAX))
 }

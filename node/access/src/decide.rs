@@ -1,5 +1,6 @@
 //! The access decision for one request.
 
+use reasons::Reason;
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
     identify::{self, ClientCertificate, CredentialLocation, Identity, KeyCache, Presented, TokenCache, reason},
@@ -207,14 +208,14 @@ pub fn decide<'s>(
     };
     denied.route = Some(index);
     let Some(route) = compiled.routes.get(index) else {
-        return Err(denied.because(Rejection::new(ProblemType::NoRoute, "unknown route")));
+        return Err(denied.because(Rejection::new(ProblemType::NoRoute, Reason::UnknownRoute)));
     };
     if !rules.has_lease && !route.serves_isolated {
         return Err(denied.into());
     }
     // An exchange moves its credential into a header, which a condition may test. Only an exchange accepts assertions.
     if rules.is_exchange && !matches!(route.destination(), Destination::Exchange(_)) {
-        let rejection = Rejection::new(ProblemType::BadRequest, "ambiguous-match");
+        let rejection = Rejection::new(ProblemType::BadRequest, Reason::AmbiguousMatch);
         return Err(denied.because(rejection.telling("the credential in the form selects another route")));
     }
     let readings = match readings::find(compiled, &request, index) {
@@ -223,7 +224,7 @@ pub fn decide<'s>(
     };
     if route.upstream.is_err() {
         return Err(
-            denied.because(Rejection::new(ProblemType::RouteUnavailable, "a document that it needs cannot be read"))
+            denied.because(Rejection::new(ProblemType::RouteUnavailable, Reason::UnreadableDocument))
         );
     }
 
@@ -254,7 +255,7 @@ pub fn decide<'s>(
     let permitted = if is_permitted {
         readings::authorize(rules.view, compiled, rules.cache, route, readings, identity.as_ref(), &facts)
     } else {
-        Err(Rejection::new(ProblemType::Forbidden, "not-permitted"))
+        Err(Rejection::new(ProblemType::Forbidden, Reason::NotPermitted))
     };
     match permitted {
         Ok(()) => Ok(Access { route, identity, credential, policy: denied.policy }),
@@ -266,7 +267,7 @@ pub fn decide<'s>(
 }
 
 /// A node without a lease cannot know whether its state is still current.
-const ISOLATED: Rejection = Rejection::new(ProblemType::Isolated, "no-lease");
+const ISOLATED: Rejection = Rejection::new(ProblemType::Isolated, Reason::NoLease);
 
 impl Denied {
     fn because(mut self, rejection: Rejection) -> Box<Self> {

@@ -16,6 +16,7 @@ pub use spare::remove_spare_credentials;
 pub use subprotocol::remove_subprotocol_token;
 pub use token::{ASSERTION_SCHEME, KnownToken, TokenCache};
 
+use reasons::Reason;
 use crate::{
     decide::{AccessRequest, Rules},
     pending::{PendingCredential, ResolvedCredentials},
@@ -96,23 +97,23 @@ pub trait ProvenCredential: fmt::Debug + Send + Sync {
 pub(crate) mod reason {
     use tokens::TokenError;
 
-    pub(crate) const NONE: &str = "no-credential";
-    pub(crate) const SEVERAL: &str = "several-credentials";
-    pub(crate) const MISTYPED: &str = "mistyped-key";
-    pub(crate) const UNKNOWN: &str = "unknown-key";
-    pub(crate) const WRONG_SECRET: &str = "wrong-secret";
-    pub(crate) const REVOKED: &str = "revoked-key";
-    pub(crate) const EXPIRED: &str = "expired-key";
-    pub(crate) const DISABLED: &str = "disabled-consumer";
-    pub(crate) const PROOF: &str = "dpop-proof";
-    pub(crate) const REPLAYED_PROOF: &str = "dpop-proof-replayed";
-    pub(crate) const REVOKED_TOKEN: &str = "revoked-token";
-    pub(crate) const REVOKED_CERTIFICATE: &str = "revoked-certificate";
-    pub(crate) const EXPIRED_CERTIFICATE: &str = "expired-certificate";
-    pub(crate) const UNKNOWN_CERTIFICATE: &str = "unknown-certificate";
-    pub(crate) const MALFORMED_BASIC: &str = "malformed-basic";
-    pub(crate) const UNKNOWN_USER: &str = "unknown-user";
-    pub(crate) const PENDING: &str = "pending-credential";
+    pub(crate) const NONE: Reason = Reason::NoCredential;
+    pub(crate) const SEVERAL: Reason = Reason::SeveralCredentials;
+    pub(crate) const MISTYPED: Reason = Reason::MistypedKey;
+    pub(crate) const UNKNOWN: Reason = Reason::UnknownKey;
+    pub(crate) const WRONG_SECRET: Reason = Reason::WrongSecret;
+    pub(crate) const REVOKED: Reason = Reason::RevokedKey;
+    pub(crate) const EXPIRED: Reason = Reason::ExpiredKey;
+    pub(crate) const DISABLED: Reason = Reason::DisabledConsumer;
+    pub(crate) const PROOF: Reason = Reason::DpopProof;
+    pub(crate) const REPLAYED_PROOF: Reason = Reason::DpopProofReplayed;
+    pub(crate) const REVOKED_TOKEN: Reason = Reason::RevokedToken;
+    pub(crate) const REVOKED_CERTIFICATE: Reason = Reason::RevokedCertificate;
+    pub(crate) const EXPIRED_CERTIFICATE: Reason = Reason::ExpiredCertificate;
+    pub(crate) const UNKNOWN_CERTIFICATE: Reason = Reason::UnknownCertificate;
+    pub(crate) const MALFORMED_BASIC: Reason = Reason::MalformedBasic;
+    pub(crate) const UNKNOWN_USER: Reason = Reason::UnknownUser;
+    pub(crate) const PENDING: Reason = Reason::PendingCredential;
 
     /// The reasons that indicate a guessed or forged credential.
     pub(crate) const GUESSES: [&str; 12] = [
@@ -135,7 +136,7 @@ pub(crate) mod reason {
 #[derive(Debug)]
 pub(crate) struct Unidentified {
     /// One of [`reason`], or the reason of a token error.
-    reason: &'static str,
+    reason: Reason,
     /// The token error, if a token was presented.
     pub(crate) token: Option<TokenError>,
     /// A credential that must be resolved first.
@@ -253,7 +254,7 @@ impl Unidentified {
 }
 
 impl From<&'static str> for Unidentified {
-    fn from(reason: &'static str) -> Self {
+    fn from(reason: Reason) -> Self {
         Self { reason, token: None, pending: None }
     }
 }

@@ -1,6 +1,7 @@
 //! Rejections: the error responses that the gateway itself sends. They are `application/problem+json` (RFC 9457) with a
 //! stable `type`, and never reveal internals or whether a key exists.
 
+use reasons::Reason;
 use crate::identify::reason;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -82,7 +83,7 @@ pub struct Rejection {
     /// The authentication challenge, for 401.
     challenge: Challenge,
     /// A one-word reason, only for the access log and metrics.
-    pub reason: &'static str,
+    pub reason: Reason,
 }
 
 /// The `Authorization` schemes that a route accepts.
@@ -199,7 +200,7 @@ impl ProblemType {
 impl Rejection {
     /// `reason` is for operators; the client sees the problem's name and title.
     #[must_use]
-    pub const fn new(problem: ProblemType, reason: &'static str) -> Self {
+    pub const fn new(problem: ProblemType, reason: Reason) -> Self {
         // Where `Retry-After` is sent, the default is 1 s: another node may serve at once, and this one as soon as a
         // majority responds.
         let (detail, challenge) = (Cow::Borrowed(""), Challenge::Bearer);

@@ -2,6 +2,7 @@
 //! permits them. If it does, every possible interpretation is authorized as well. Otherwise `/admin%2Fkeys` could reach
 //! an upstream that decodes it through the route `/{*rest}`, bypassing the route `/admin/{*rest}`.
 
+use reasons::Reason;
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
     decide::AccessRequest,
@@ -136,10 +137,10 @@ pub(crate) fn authorize(
         let is_permitted = (route.authenticate.is_open() || identity.is_some_and(|it| it.is_accepted_on(route)))
             && authorize::is_permitted(view, cache, route, identity, &RequestFacts { path: &path, ..*facts }).0;
         if !is_permitted {
-            return Err(Rejection::new(ProblemType::Forbidden, "not-permitted-as-read"));
+            return Err(Rejection::new(ProblemType::Forbidden, Reason::NotPermittedAsRead));
         }
         if !own.has_guards_of(route) {
-            return Err(Rejection::new(ProblemType::Forbidden, "guarded-as-read"));
+            return Err(Rejection::new(ProblemType::Forbidden, Reason::GuardedAsRead));
         }
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! Determines the request target and its route. A request is reduced to one host, one path and one method. Ambiguous
 //! requests are rejected before any other stage sees them.
 
+use reasons::Reason;
 use crate::{
     AccessRequest,
     fields::FieldsSeen,
@@ -51,7 +52,7 @@ pub fn read<'r>(parts: &'r Parts, seen: FieldsSeen, limits: HeadLimits) -> Resul
         check_expectation(&parts.headers)?;
     }
     if parts.method == Method::TRACE || parts.method == Method::CONNECT {
-        return Err(Rejection::new(ProblemType::MethodNotAllowed, "method"));
+        return Err(Rejection::new(ProblemType::MethodNotAllowed, Reason::Method));
     }
     let Canonical { path, holds } = path::canonical(parts.uri.path()).map_err(rejected_path)?;
     let (authority, host) = authority(parts)?;
@@ -60,7 +61,7 @@ pub fn read<'r>(parts: &'r Parts, seen: FieldsSeen, limits: HeadLimits) -> Resul
 
 /// The rejection for an invalid path.
 pub fn rejected_path(error: PathError) -> Rejection {
-    Rejection::new(ProblemType::BadRequest, "path").telling(error.to_string())
+    Rejection::new(ProblemType::BadRequest, Reason::Path).telling(error.to_string())
 }
 
 /// The rejection for a malformed message.
@@ -86,15 +87,15 @@ pub fn find(compiled: &Compiled, request: &AccessRequest<'_>) -> Result<usize, R
     match found {
         RouteMatch::Route(index) => Ok(index),
         RouteMatch::OtherMethods(methods) => {
-            Err(Rejection::new(ProblemType::MethodNotAllowed, "other-methods").allowing(methods.into_iter()))
+            Err(Rejection::new(ProblemType::MethodNotAllowed, Reason::OtherMethods).allowing(methods.into_iter()))
         }
         RouteMatch::Ambiguous(_) if inputs.as_ref().is_some_and(|inputs| inputs.readings.is_exhausted()) => {
-            Err(Rejection::new(ProblemType::BadRequest, "ambiguous-match")
+            Err(Rejection::new(ProblemType::BadRequest, Reason::AmbiguousMatch)
                 .telling("the routes' conditions take too many steps: send a shorter query or shorter headers"))
         }
-        RouteMatch::Ambiguous(condition) => Err(Rejection::new(ProblemType::BadRequest, "ambiguous-match")
+        RouteMatch::Ambiguous(condition) => Err(Rejection::new(ProblemType::BadRequest, Reason::AmbiguousMatch)
             .telling(format!("{} is ambiguous: send it once, under exactly this name", condition.subject))),
-        RouteMatch::Nothing => Err(Rejection::new(ProblemType::NoRoute, "no-match")),
+        RouteMatch::Nothing => Err(Rejection::new(ProblemType::NoRoute, Reason::NoMatch)),
     }
 }
 
@@ -146,14 +147,14 @@ pub fn upstream_uri(uri: &Uri, path: &str) -> Option<Uri> {
 fn check_size(parts: &Parts, fields: usize, limits: HeadLimits) -> Result<(), Rejection> {
     let too_large = |reason| Err(Rejection::new(ProblemType::HeadersTooLarge, reason));
     if parts.headers.len() > limits.fields_max {
-        return too_large("too-many-fields");
+        return too_large(Reason::TooManyFields);
     }
     let target = parts.uri.path_and_query().map_or(0, |target| target.as_str().len());
     if target > limits.bytes_max {
         return Err(malformed(Fault::TargetTooLong));
     }
     if target + fields > limits.bytes_max {
-        return too_large("fields-too-long");
+        return too_large(Reason::FieldsTooLong);
     }
     Ok(())
 }
@@ -167,13 +168,13 @@ fn check_framing(headers: &HeaderMap) -> Result<(), Rejection> {
         (None, _) => {}
         (Some(one), None) if one.as_bytes().trim_ascii().eq_ignore_ascii_case(b"chunked") => {
             if headers.contains_key(header::CONTENT_LENGTH) {
-                return bad("framing", "both Transfer-Encoding and Content-Length are given");
+                return bad(Reason::Framing, "both Transfer-Encoding and Content-Length are given");
             }
         }
-        _ => return bad("framing", "the only supported transfer encoding is chunked, given once"),
+        _ => return bad(Reason::Framing, "the only supported transfer encoding is chunked, given once"),
     }
     if headers.get_all(header::CONTENT_LENGTH).iter().count() > 1 {
-        return bad("framing", "Content-Length is given twice");
+        return bad(Reason::Framing, "Content-Length is given twice");
     }
     Ok(())
 }
@@ -206,12 +207,12 @@ fn check_expectation(headers: &HeaderMap) -> Result<(), Rejection> {
     if headers.get_all(header::EXPECT).iter().all(is_known) {
         return Ok(());
     }
-    Err(Rejection::new(ProblemType::ExpectationFailed, "expect")
+    Err(Rejection::new(ProblemType::ExpectationFailed, Reason::Expect)
         .telling("the only supported Expect value is 100-continue"))
 }
 
 fn authority(parts: &Parts) -> Result<(HeaderValue, Cow<'_, str>), Rejection> {
-    let bad = |detail: &'static str| Rejection::new(ProblemType::BadRequest, "host").telling(detail);
+    let bad = |detail: &'static str| Rejection::new(ProblemType::BadRequest, Reason::Host).telling(detail);
     let mut hosts = parts.headers.get_all(header::HOST).iter();
     let field = hosts.next();
     if hosts.next().is_some() {

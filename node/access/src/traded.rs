@@ -7,6 +7,7 @@ mod inherited;
 pub(crate) use inherited::ExchangeOrigin;
 pub use inherited::inherit_claims;
 
+use reasons::Reason;
 use crate::{
     identify::{Caller, CredentialRef, Identity},
     problem::{ProblemType, Rejection},
@@ -63,7 +64,7 @@ pub fn exchange_claims(
 ) -> Result<Claims, Rejection> {
     let refused = |reason, detail: &'static str| Rejection::new(ProblemType::BadRequest, reason).telling(detail);
     let sources = sources(identity, issuer)
-        .ok_or_else(|| refused("untradable-credential", "this credential cannot be exchanged"))?;
+        .ok_or_else(|| refused(Reason::UntradableCredential, "this credential cannot be exchanged"))?;
     // An earlier exchange may have narrowed the audience. Audiences of another issuer count if this one shares any.
     let is_shared = |held: &Value| issuer.audiences.iter().any(|one| lists(held, one));
     let earlier = sources.iter().filter(|source| {
@@ -74,12 +75,12 @@ pub fn exchange_claims(
         permitted.retain(|one| lists(held, one));
     }
     if permitted.is_empty() || wish.audiences.iter().any(|wanted| !permitted.contains(wanted)) {
-        return Err(refused("exchange-audience", "invalid_target: there are no tokens for this audience"));
+        return Err(refused(Reason::ExchangeAudience, "invalid_target: there are no tokens for this audience"));
     }
     let held = identity.scopes();
     let scope = match &wish.scope {
         Some(wanted) if wanted.split(' ').any(|one| !held.contains(&one)) => {
-            return Err(refused("exchange-scope", "invalid_scope: the credential does not have this scope"));
+            return Err(refused(Reason::ExchangeScope, "invalid_scope: the credential does not have this scope"));
         }
         Some(wanted) => wanted.clone(),
         None => held.join(" "),

@@ -53,7 +53,7 @@ impl Cluster for Admin {
             cluster: hex::encode(registry.cluster),
             feature_level: registry.feature_level,
             feature_level_max: level_max,
-            pending_features: Feature::between(registry.feature_level, level_max).map(Feature::summary).collect(),
+            pending_features: features(registry.feature_level, level_max),
             nodes: registry
                 .members
                 .values()
@@ -206,9 +206,14 @@ impl Cluster for Admin {
         let level = machine::FEATURE_LEVEL_MAX;
         let before = self.read().await?.registry.feature_level;
         let done = self.write(&caller, &write, Command::RaiseFeatureLevel { level }).await?;
-        let enabled_features = Feature::between(before, level).map(Feature::summary).collect();
+        let enabled_features = features(before, level);
         Ok(Response::new(FinalizeUpgradeReply { result: Some(done.result()), feature_level: level, enabled_features }))
     }
+}
+
+/// What raising the feature level from `from` to `to` enables, in plain text.
+fn features(from: u32, to: u32) -> Vec<String> {
+    Feature::between(from, to).map(|feature| units::markdown::plain(feature.descriptions().0)).collect()
 }
 
 /// The error for a write that conflicted with concurrent changes on every attempt.

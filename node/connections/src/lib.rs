@@ -5,6 +5,7 @@
 //!
 //! Accepting connections and timing them out is left to the listeners.
 
+use reasons::Reason;
 use parking_lot::Mutex;
 pub mod client_network;
 mod id_map;
@@ -188,18 +189,18 @@ pub struct ConnectionMeter {
 
 impl ConnectionMeter {
     /// `reason` names the limit that was reached.
-    pub fn new(listener: &'static str, reason: &'static str) -> Self {
+    pub fn new(listener: &'static str, reason: Reason) -> Self {
         Self {
             full: refused(listener, reason),
-            client_full: refused(listener, "address"),
-            closed: counter!("quorate_connections_evicted_total", "listener" => listener, "reason" => reason),
+            client_full: refused(listener, Reason::Address),
+            closed: counter!(metric_names::CONNECTIONS_EVICTED_TOTAL, "listener" => listener, "reason" => reason),
         }
     }
 }
 
 /// The counter of connections that a listener has rejected.
-pub fn refused(listener: &'static str, reason: &'static str) -> Counter {
-    counter!("quorate_connections_refused_total", "listener" => listener, "reason" => reason)
+pub fn refused(listener: &'static str, reason: Reason) -> Counter {
+    counter!(metric_names::CONNECTIONS_REFUSED_TOTAL, "listener" => listener, "reason" => reason)
 }
 
 /// Bounds a set of connections.

@@ -68,7 +68,7 @@ impl fmt::Debug for ConsoleTls {
 /// Accepts connections until the task is aborted.
 pub(crate) async fn serve(listener: TcpListener, tls: Option<ConsoleTls>, console: Console) {
     let limiter = ConnectionLimiter::new(CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX);
-    let meter = ConnectionMeter::new("console", "connections");
+    let meter = ConnectionMeter::new("console", reasons::Reason::Connections);
     // The cookie name includes the port: browsers do not separate cookies by port, and the nodes of `quorate dev` share
     // an address.
     let port = listener.local_addr().map_or(0, |address| address.port());

@@ -25,6 +25,7 @@ pub(crate) use context::FilterContext;
 pub(crate) use firewall::export_rules_metric;
 pub(crate) use mask::find_mask_keys;
 
+use reasons::Reason;
 use crate::{
     forward::{UploadBody, headers::remove_where},
     message::ResponseContent,
@@ -72,7 +73,7 @@ impl RouteFilters {
         &self,
         mut cx: FilterContext<'_>,
         response: &mut Response<ResponseContent>,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Reason> {
         for filter in self.list.iter().rev() {
             match filter {
                 Filter::Meter => meter::check(&mut cx, response).await?,
@@ -99,7 +100,7 @@ impl RouteFilters {
         &self,
         mut cx: FilterContext<'_>,
         response: &mut Response<FilteredBody>,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Reason> {
         let origin = response.body().origin;
         for filter in self.list.iter().rev().filter(|filter| filter.changes(origin)) {
             match filter {

@@ -30,6 +30,7 @@ pub(crate) use pool::UpstreamPool;
 pub use throttle::UpstreamLoad;
 pub(crate) use upstream_body::UpstreamBody;
 
+use reasons::Reason;
 use crate::io::memory::PooledBuffer;
 use deadline::Watch;
 use http::{HeaderMap, Method, Response, Uri, request::Parts};
@@ -38,7 +39,7 @@ use std::{task::Poll, time::Duration};
 use strict_http::http1::response::FieldLines;
 
 /// The reason for a request that was sent and got no response within its timeout.
-pub(crate) const NO_ANSWER_IN_TIME: &str = "no-answer-in-time";
+pub(crate) const NO_ANSWER_IN_TIME: Reason = Reason::NoAnswerInTime;
 
 /// A request head in HTTP/1.1 form. Sending does not consume it, so it can be resent.
 pub(crate) struct UpstreamHead<'r> {

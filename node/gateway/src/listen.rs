@@ -16,6 +16,7 @@ mod wire;
 pub use crate::tls::{CertificateError, Certificates, ClientAuthorities, Expiry, ServerCertificate, server_config};
 pub use proxy_protocol::skip_proxy_header;
 
+use reasons::Reason;
 use crate::{
     io::{
         client_socket::{ClientListener, ClientSocket},
@@ -243,8 +244,8 @@ async fn secured(
     place.state.set(ConnectionPhase::Started);
     let challenges = shared.challenges.load().tls();
     let handshake = accept_tls(Arc::clone(&tls.config), challenges, CoalescedWriter(stream));
-    let failed = |reason: &'static str, error: &dyn fmt::Display| {
-        counter!("quorate_tls_handshakes_failed_total", "reason" => reason).increment(1);
+    let failed = |reason: Reason, error: &dyn fmt::Display| {
+        counter!(metric_names::TLS_HANDSHAKES_FAILED_TOTAL, "reason" => reason.code()).increment(1);
         tracing::debug!(%peer, reason, %error, "the TLS handshake with a client failed");
     };
     let stream = patiently(place, patience, "handshake", handshake).await?;
@@ -256,7 +257,7 @@ async fn secured(
     }
     let (_, session) = stream.get_ref();
     let identity = tls.identity(session, shared.clock.time().wall);
-    let identity = identity.map_err(|error| failed("expired-certificate", &error)).ok()?;
+    let identity = identity.map_err(|error| failed(Reason::ExpiredCertificate, &error)).ok()?;
     let protocol = if session.alpn_protocol() == Some(b"h2") { Protocol::Http2 } else { Protocol::Http1 };
     let shown = tls.shown(session.server_name(), identity);
     // Boxed, because the stream is large and moved several times.

@@ -119,7 +119,7 @@ impl WorkerTls {
     }
 
     fn measure(&self, before: Option<&Self>) {
-        let expiry = |certificate: String| gauge!("quorate_gateway_certificate_expiry_timestamp_seconds", "certificate" => certificate);
+        let expiry = |certificate: String| gauge!(metric_names::GATEWAY_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS, "certificate" => certificate);
         // A removed certificate must not raise an expiry alert: set its gauge to infinity.
         for gone in before.iter().flat_map(|before| before.expiries()) {
             expiry(gone.certificate).set(f64::INFINITY);
@@ -128,7 +128,7 @@ impl WorkerTls {
         // value wins.
         for one in self.expiries().into_iter().rev() {
             let seconds = u32::try_from(one.not_after_ms / 1000).unwrap_or(u32::MAX);
-            gauge!("quorate_gateway_certificate_lifetime_seconds", "certificate" => one.certificate.clone())
+            gauge!(metric_names::GATEWAY_CERTIFICATE_LIFETIME_SECONDS, "certificate" => one.certificate.clone())
                 .set(u32::try_from(one.lifetime_ms / 1000).unwrap_or(u32::MAX));
             expiry(one.certificate).set(seconds);
         }

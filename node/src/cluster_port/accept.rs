@@ -3,6 +3,7 @@
 //! Connections without a certificate have a small pool of their own and a short lifetime: they only serve joins and
 //! logins. `ConnectionLimiter` decides which connection is evicted for which.
 
+use reasons::Reason;
 use super::{ConnectedPeer, PeerCertificate};
 use connections::{
     ClientKey, ConnectionLimiter, ConnectionMeter, ConnectionPermit, ConnectionPhase, ConnectionState,
@@ -161,7 +162,7 @@ struct Pool {
 }
 
 impl Pool {
-    fn new(max: usize, per_client_max: usize, reason: &'static str) -> Self {
+    fn new(max: usize, per_client_max: usize, reason: Reason) -> Self {
         Self { limiter: ConnectionLimiter::new(max, per_client_max), meter: ConnectionMeter::new("cluster", reason) }
     }
 
@@ -173,11 +174,11 @@ impl Pool {
 impl Admission {
     fn new() -> Self {
         Self {
-            strangers: Pool::new(HANDSHAKES_MAX, HANDSHAKES_MAX, "handshakes"),
-            acquaintances: Pool::new(HANDSHAKES_MAX, HANDSHAKES_MAX, "handshakes"),
+            strangers: Pool::new(HANDSHAKES_MAX, HANDSHAKES_MAX, Reason::Handshakes),
+            acquaintances: Pool::new(HANDSHAKES_MAX, HANDSHAKES_MAX, Reason::Handshakes),
             known: Mutex::default(),
-            certified: Pool::new(CERTIFIED_MAX, CERTIFIED_PER_CLIENT_MAX, "connections"),
-            anonymous: Pool::new(ANONYMOUS_MAX, ANONYMOUS_PER_CLIENT_MAX, "anonymous"),
+            certified: Pool::new(CERTIFIED_MAX, CERTIFIED_PER_CLIENT_MAX, Reason::Connections),
+            anonymous: Pool::new(ANONYMOUS_MAX, ANONYMOUS_PER_CLIENT_MAX, Reason::Anonymous),
             logged: Mutex::default(),
         }
     }

@@ -107,7 +107,7 @@ impl LeaderJob for ScheduledBackups {
     /// Checks the location, so that an unusable one is found before this node becomes the leader.
     async fn on_every_node(self) {
         // Start the counter at 0: Prometheus only detects an increase in a series that already exists.
-        counter!("quorate_backup_failures_total").increment(0);
+        counter!(metric_names::BACKUP_FAILURES_TOTAL).increment(0);
         let mut failures = self.failures.lock().await;
         if let Err(error) = self.check().await {
             self.failed(&error, &mut failures);
@@ -191,7 +191,7 @@ impl ScheduledBackups {
 
     /// Counts a failure. Only the first of consecutive failures is logged.
     fn failed(&self, error: &BackupError, failures: &mut u32) {
-        counter!("quorate_backup_failures_total").increment(1);
+        counter!(metric_names::BACKUP_FAILURES_TOTAL).increment(1);
         if *failures == 0 {
             match &self.store {
                 BackupStore::Folder(folder) => tracing::warn!(
@@ -212,8 +212,8 @@ impl ScheduledBackups {
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are doubles; these numbers stay far below 2^53")]
 fn report(made_ms: u64, bytes: u64) {
-    gauge!("quorate_backup_last_success_timestamp_seconds").set((made_ms / 1000) as f64);
-    gauge!("quorate_backup_last_success_bytes").set(bytes as f64);
+    gauge!(metric_names::BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS).set((made_ms / 1000) as f64);
+    gauge!(metric_names::BACKUP_LAST_SUCCESS_BYTES).set(bytes as f64);
 }
 
 /// Runs file I/O on a blocking thread: the folder may be on a network file system.

@@ -52,8 +52,8 @@ struct CanaryGauges;
 
 impl Drop for CanaryGauges {
     fn drop(&mut self) {
-        gauge!("quorate_canary_seconds").set(0.0);
-        gauge!("quorate_states_differing").set(0.0);
+        gauge!(metric_names::CANARY_SECONDS).set(0.0);
+        gauge!(metric_names::STATES_DIFFERING).set(0.0);
     }
 }
 
@@ -75,7 +75,7 @@ impl LeaderJob for Canary {
     }
 
     async fn on_every_node(self) {
-        gauge!("quorate_canary_last_success_timestamp_seconds").set(0.0);
+        gauge!(metric_names::CANARY_LAST_SUCCESS_TIMESTAMP_SECONDS).set(0.0);
         drop(CanaryGauges);
     }
 }
@@ -101,7 +101,7 @@ impl Canary {
         // If another leader has replaced the key meanwhile, this fails, and the round blames no node.
         let began = Instant::now();
         let revoked = self.write(revocation).await?;
-        gauge!("quorate_canary_seconds").set(began.elapsed().as_secs_f64());
+        gauge!(metric_names::CANARY_SECONDS).set(began.elapsed().as_secs_f64());
 
         let began = Instant::now();
         let reports = self.reports(&revoked, &text).await;
@@ -109,7 +109,7 @@ impl Canary {
         differing.extend(with_another_digest(&reports));
         differing.sort_unstable();
         differing.dedup();
-        gauge!("quorate_states_differing").set(u32::try_from(differing.len()).unwrap_or(u32::MAX));
+        gauge!(metric_names::STATES_DIFFERING).set(u32::try_from(differing.len()).unwrap_or(u32::MAX));
         if !differing.is_empty() {
             tracing::error!(
                 index = revoked.index,
@@ -118,7 +118,7 @@ impl Canary {
             );
         }
         if revoked.fence.iter().all(|(_, state)| *state != FenceState::Pending) {
-            gauge!("quorate_canary_last_success_timestamp_seconds").set(seconds(self.registrar.now_ms()));
+            gauge!(metric_names::CANARY_LAST_SUCCESS_TIMESTAMP_SECONDS).set(seconds(self.registrar.now_ms()));
         }
         Ok(began.elapsed())
     }

@@ -152,7 +152,7 @@ impl LeaderJob for CertificateJob {
     async fn on_every_node(self) {
         // Start the counters at 0: Prometheus only detects an increase in a series that already exists.
         for result in ["issued", "failed"] {
-            counter!("quorate_certificate_orders_total", "result" => result).increment(0);
+            counter!(metric_names::CERTIFICATE_ORDERS_TOTAL, "result" => result).increment(0);
         }
         let mut shown = BTreeSet::new();
         loop {
@@ -421,7 +421,7 @@ impl CertificateOrders {
     async fn note_outcome(&mut self, due: &DueOrder, outcome: Result<(), OrderError>) {
         let name = &due.name;
         let result = if outcome.is_ok() { "issued" } else { "failed" };
-        counter!("quorate_certificate_orders_total", "result" => result).increment(1);
+        counter!(metric_names::CERTIFICATE_ORDERS_TOTAL, "result" => result).increment(1);
         let Err(error) = outcome else {
             tracing::info!(certificate = %name, renewed = due.replaces.is_some(), "a certificate has been issued");
             return self.note_failure(name, None).await;
@@ -524,7 +524,7 @@ impl CertificateOrders {
 /// Sets the failure gauges, and clears those in `shown` that have ended. Returns the certificates that fail now.
 fn show_failures(registry: &Registry, shown: &BTreeSet<Name>) -> BTreeSet<Name> {
     let show = |name: &Name, failures: u32| {
-        gauge!("quorate_certificate_order_failures", "certificate" => name.to_string()).set(failures);
+        gauge!(metric_names::CERTIFICATE_ORDER_FAILURES, "certificate" => name.to_string()).set(failures);
     };
     let mut failed = acme::failed_orders(registry);
     let is_current = |name: &Name, failed: &FailedOrder| {

@@ -179,7 +179,7 @@ impl IssuerKeys {
             // Create both series on the first fetch, so that alerts see the first failure.
             for (label, is_so) in [("failed", failed), ("done", !failed)] {
                 let fetches =
-                    counter!("quorate_issuer_key_fetches_total", "issuer" => name.to_string(), "result" => label);
+                    counter!(metric_names::ISSUER_KEY_FETCHES_TOTAL, "issuer" => name.to_string(), "result" => label);
                 fetches.increment(u64::from(is_so));
             }
             if !failed {
@@ -234,7 +234,7 @@ impl IssuerKeys {
 /// Sets the gauge for when this node last fetched an issuer's keys, in seconds since 1970. 0 if it has not fetched them
 /// as the current leader.
 fn show_fetched(issuer: &Name, at: u64) {
-    gauge!("quorate_issuer_keys_fetched_timestamp_seconds", "issuer" => issuer.to_string()).set(at as f64);
+    gauge!(metric_names::ISSUER_KEYS_FETCHED_TIMESTAMP_SECONDS, "issuer" => issuer.to_string()).set(at as f64);
 }
 
 impl Fetched {

@@ -99,7 +99,7 @@ impl LeaderJob for KeyNotices {
 
     async fn on_every_node(self) {
         // Start the counter at 0: Prometheus only detects an increase in a series that already exists.
-        counter!("quorate_key_notices_total", "result" => "failed").increment(0);
+        counter!(metric_names::KEY_NOTICES_TOTAL, "result" => "failed").increment(0);
     }
 
     /// Sends notices as they fall due.
@@ -130,7 +130,7 @@ impl LeaderJob for KeyNotices {
             let notices = self.clone();
             let delivery = uncancelled(async move {
                 notices.send(&view.registry, &due.keys).await?;
-                counter!("quorate_key_notices_total", "result" => "sent").increment(1);
+                counter!(metric_names::KEY_NOTICES_TOTAL, "result" => "sent").increment(1);
                 notices.note(last, revision).await;
                 Ok::<(), String>(())
             });
@@ -220,7 +220,7 @@ impl KeyNotices {
 
     /// Counts a failure and returns the backoff. Only the first of consecutive failures is logged.
     fn failed(&mut self, error: &str) -> Duration {
-        counter!("quorate_key_notices_total", "result" => "failed").increment(1);
+        counter!(metric_names::KEY_NOTICES_TOTAL, "result" => "failed").increment(1);
         if self.failures == 0 {
             // Only the host: the path of a webhook is often its secret.
             tracing::warn!(host = self.url.host(), %error, "a key expiry notice could not be sent: retrying");

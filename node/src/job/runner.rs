@@ -97,7 +97,7 @@ async fn watch_leadership(raft: raft::Handle, publish: watch::Sender<Option<Caug
 
 async fn supervise<J: LeaderJob>(job: J, mut leading: watch::Receiver<Option<CaughtUpTerm>>) {
     // Start the counter at 0: Prometheus only detects an increase in a series that already exists.
-    let failures = counter!("quorate_leader_job_failures_total", "job_name" => J::NAME);
+    let failures = counter!(metric_names::LEADER_JOB_FAILURES_TOTAL, "job_name" => J::NAME);
     failures.increment(0);
     let term_of = |now: &Option<CaughtUpTerm>| now.filter(|now| now.feature_level >= J::LEVEL).map(|now| now.term);
     let mut backoff = RESTART;

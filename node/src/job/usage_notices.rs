@@ -35,7 +35,7 @@ impl LeaderJob for UsageNotices {
 
     async fn on_every_node(self) {
         // Start the counter at 0: Prometheus only detects an increase in a series that already exists.
-        counter!("quorate_usage_notices_total", "result" => "failed").increment(0);
+        counter!(metric_names::USAGE_NOTICES_TOTAL, "result" => "failed").increment(0);
     }
 
     async fn lead(self) {
@@ -49,7 +49,7 @@ impl LeaderJob for UsageNotices {
             match uncancelled(async move { notices.deliver().await }).await {
                 Ok(()) => backoff = None,
                 Err(error) => {
-                    counter!("quorate_usage_notices_total", "result" => "failed").increment(1);
+                    counter!(metric_names::USAGE_NOTICES_TOTAL, "result" => "failed").increment(1);
                     if backoff.is_none() {
                         tracing::warn!(%error, "a usage notice could not be delivered: retrying");
                     }
@@ -78,7 +78,7 @@ impl UsageNotices {
             let (id, body) = message(&cluster, notice);
             sent = self.webhook.post(&id, body).await;
             if sent.is_ok() {
-                counter!("quorate_usage_notices_total", "result" => "sent").increment(1);
+                counter!(metric_names::USAGE_NOTICES_TOTAL, "result" => "sent").increment(1);
                 below = number.saturating_add(1);
             }
         }

@@ -143,14 +143,14 @@ impl Condition {
     #[must_use]
     pub fn metrics(&self) -> String {
         let Some(recorder) = &self.recorder else { return String::new() };
-        ::metrics::gauge!("quorate_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
-        ::metrics::gauge!("quorate_ready").set(if self.ready().is_ok() { 1.0 } else { 0.0 });
+        ::metrics::gauge!(metric_names::BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+        ::metrics::gauge!(metric_names::READY).set(if self.ready().is_ok() { 1.0 } else { 0.0 });
         if let Some(shown) = self.trust.get().and_then(|trust| trust.shown().ok()) {
-            ::metrics::gauge!("quorate_certificate_expiry_timestamp_seconds")
+            ::metrics::gauge!(metric_names::CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS)
                 .set(metrics::number(shown.not_after_ms / 1000));
         }
         if let Some(end) = self.raft.get().and_then(|raft| admins_end(&raft.view().registry)) {
-            ::metrics::gauge!("quorate_admin_access_expiry_timestamp_seconds").set(metrics::number(end.0 / 1000));
+            ::metrics::gauge!(metric_names::ADMIN_ACCESS_EXPIRY_TIMESTAMP_SECONDS).set(metrics::number(end.0 / 1000));
         }
         recorder.render()
     }

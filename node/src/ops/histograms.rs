@@ -28,9 +28,9 @@ const SUM_SCALE: f64 = 1e6;
 /// The counters and gauges that consoles read every few seconds. They have an exporter of their own, so that a reading
 /// does not render the six counters that even an idle route has.
 const WATCHED: [&str; 3] = [
-    "quorate_route_errors_total",
-    "quorate_gateway_certificate_expiry_timestamp_seconds",
-    "quorate_issuer_keys_fetched_timestamp_seconds",
+    metric_names::ROUTE_ERRORS_TOTAL,
+    metric_names::GATEWAY_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS,
+    metric_names::ISSUER_KEYS_FETCHED_TIMESTAMP_SECONDS,
 ];
 
 /// The process's recorder. It delegates everything except histograms to the exporter.

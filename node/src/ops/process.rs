@@ -7,13 +7,13 @@ pub(super) fn render(text: &mut String) {
     let process = metrics_process::collector::collect();
     let number = |value: Option<u64>| value.map(super::metrics::number);
     for (name, kind, value) in [
-        ("process_cpu_seconds_total", "counter", process.cpu_seconds_total),
-        ("process_resident_memory_bytes", "gauge", number(process.resident_memory_bytes)),
-        ("process_virtual_memory_bytes", "gauge", number(process.virtual_memory_bytes)),
-        ("process_open_fds", "gauge", number(process.open_fds)),
-        ("process_max_fds", "gauge", number(process.max_fds)),
-        ("process_start_time_seconds", "gauge", number(process.start_time_seconds)),
-        ("process_threads", "gauge", number(process.threads)),
+        (metric_names::PROCESS_CPU_SECONDS_TOTAL, "counter", process.cpu_seconds_total),
+        (metric_names::PROCESS_RESIDENT_MEMORY_BYTES, "gauge", number(process.resident_memory_bytes)),
+        (metric_names::PROCESS_VIRTUAL_MEMORY_BYTES, "gauge", number(process.virtual_memory_bytes)),
+        (metric_names::PROCESS_OPEN_FDS, "gauge", number(process.open_fds)),
+        (metric_names::PROCESS_MAX_FDS, "gauge", number(process.max_fds)),
+        (metric_names::PROCESS_START_TIME_SECONDS, "gauge", number(process.start_time_seconds)),
+        (metric_names::PROCESS_THREADS, "gauge", number(process.threads)),
     ] {
         if let Some(value) = value {
             let _ = writeln!(text, "# TYPE {name} {kind}\n{name} {value}\n");

@@ -38,7 +38,7 @@ impl CacheInvalidation {
                 StoredAnswersClient::new(channel).outdate(request.clone()).await.map(drop)
             });
             for _ in replies.await.iter().filter(|(_, reply)| reply.is_none()) {
-                counter!("quorate_cache_invalidations_lost_total").increment(count);
+                counter!(metric_names::CACHE_INVALIDATIONS_LOST_TOTAL).increment(count);
             }
         }
     }

@@ -3,7 +3,6 @@
 //! sure to know their reasons.
 
 mod advice;
-mod reasons;
 
 use crate::service::upstream_health::UpstreamHealth;
 use access::credential::without_secrets;

@@ -1,5 +1,7 @@
 //! The reasons for rejecting a token. They are for operators and never shown to clients.
 
+use reasons::Reason;
+
 /// Why a token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
@@ -101,36 +103,36 @@ pub enum TokenError {
 impl TokenError {
     /// The reason in the access log. It is stable and contains nothing from the token.
     #[must_use]
-    pub const fn reason(&self) -> &'static str {
+    pub const fn reason(&self) -> Reason {
         match self {
-            Self::TooLong => "token-too-long",
-            Self::Malformed => "malformed-token",
-            Self::Encrypted => "encrypted-token",
-            Self::Header => "token-header",
-            Self::Claims => "token-claims",
-            Self::DuplicateMember => "duplicate-member",
-            Self::Unsigned => "unsigned-token",
-            Self::SharedSecret => "shared-secret-algorithm",
-            Self::SecretUnavailable => "shared-secret-unavailable",
-            Self::UnknownAlgorithm => "unknown-algorithm",
-            Self::AlgorithmNotAllowed => "algorithm-not-allowed",
-            Self::Extension => "unknown-extension",
-            Self::EmbeddedKey => "embedded-key",
-            Self::OtherType => "other-token-type",
-            Self::ClaimType(_) | Self::MappedClaimType => "claim-type",
-            Self::ClaimMissing(_) => "claim-missing",
-            Self::UnknownIssuer => "unknown-issuer",
-            Self::Audience => "other-audience",
-            Self::Expired => "expired-token",
-            Self::NotYetValid => "token-not-yet-valid",
-            Self::LivesTooLong => "token-lives-too-long",
-            Self::UnknownKey => "unknown-signing-key",
-            Self::KeyAlgorithm => "algorithm-of-another-key",
-            Self::Signature => "wrong-signature",
-            Self::Inactive => "inactive-token",
-            Self::Opaque => "opaque-token",
-            Self::NotBound => "token-not-bound",
-            Self::Unbound => "unbound-token",
+            Self::TooLong => Reason::TokenTooLong,
+            Self::Malformed => Reason::MalformedToken,
+            Self::Encrypted => Reason::EncryptedToken,
+            Self::Header => Reason::TokenHeader,
+            Self::Claims => Reason::TokenClaims,
+            Self::DuplicateMember => Reason::DuplicateMember,
+            Self::Unsigned => Reason::UnsignedToken,
+            Self::SharedSecret => Reason::SharedSecretAlgorithm,
+            Self::SecretUnavailable => Reason::SharedSecretUnavailable,
+            Self::UnknownAlgorithm => Reason::UnknownAlgorithm,
+            Self::AlgorithmNotAllowed => Reason::AlgorithmNotAllowed,
+            Self::Extension => Reason::UnknownExtension,
+            Self::EmbeddedKey => Reason::EmbeddedKey,
+            Self::OtherType => Reason::OtherTokenType,
+            Self::ClaimType(_) | Self::MappedClaimType => Reason::ClaimType,
+            Self::ClaimMissing(_) => Reason::ClaimMissing,
+            Self::UnknownIssuer => Reason::UnknownIssuer,
+            Self::Audience => Reason::OtherAudience,
+            Self::Expired => Reason::ExpiredToken,
+            Self::NotYetValid => Reason::TokenNotYetValid,
+            Self::LivesTooLong => Reason::TokenLivesTooLong,
+            Self::UnknownKey => Reason::UnknownSigningKey,
+            Self::KeyAlgorithm => Reason::AlgorithmOfAnotherKey,
+            Self::Signature => Reason::WrongSignature,
+            Self::Inactive => Reason::InactiveToken,
+            Self::Opaque => Reason::OpaqueToken,
+            Self::NotBound => Reason::TokenNotBound,
+            Self::Unbound => Reason::UnboundToken,
         }
     }
 }

@@ -5,6 +5,7 @@
 //! year of exactly 365 days as in Prometheus, and errors that say what to write.
 
 pub mod credentials;
+pub mod markdown;
 pub mod text;
 pub mod text_file;
 

@@ -137,13 +137,13 @@ impl Allowances {
     ) -> Self {
         // Register the counters at 0, or alerts would miss their first increment.
         for result in ["admitted", "refused", "dry"] {
-            metrics::counter!("quorate_limit_waits_total", "result" => result).increment(0);
+            metrics::counter!(metric_names::LIMIT_WAITS_TOTAL, "result" => result).increment(0);
         }
-        metrics::counter!("quorate_limit_slots_refused_total").increment(0);
-        metrics::counter!("quorate_limit_grants_total").increment(0);
-        metrics::counter!("quorate_limit_granted_tokens_total").increment(0);
-        metrics::counter!("quorate_limit_shares_granted_total").increment(0);
-        metrics::counter!("quorate_limit_shares_recalled_total").increment(0);
+        metrics::counter!(metric_names::LIMIT_SLOTS_REFUSED_TOTAL).increment(0);
+        metrics::counter!(metric_names::LIMIT_GRANTS_TOTAL).increment(0);
+        metrics::counter!(metric_names::LIMIT_GRANTED_TOKENS_TOTAL).increment(0);
+        metrics::counter!(metric_names::LIMIT_SHARES_GRANTED_TOTAL).increment(0);
+        metrics::counter!(metric_names::LIMIT_SHARES_RECALLED_TOTAL).increment(0);
         let wanted = Arc::new(Notify::new());
         let wake = Arc::clone(&wanted);
         let inner = AllowancesState {
@@ -182,7 +182,7 @@ impl Allowances {
         let before = inner.ledger.len();
         if before >= self.caps.slots && inner.ledger.find(id).is_none() {
             drop(inner);
-            metrics::counter!("quorate_limit_slots_refused_total").increment(1);
+            metrics::counter!(metric_names::LIMIT_SLOTS_REFUSED_TOTAL).increment(1);
             return None;
         }
         let slot = inner.ledger.slot(id, burst, now_us);
@@ -229,8 +229,8 @@ impl Allowances {
             Err(TokenResult::Refused { .. }) => "refused",
             Err(TokenResult::Dry) => "dry",
         };
-        metrics::counter!("quorate_limit_waits_total", "result" => result).increment(1);
-        metrics::histogram!("quorate_limit_wait_seconds").record(began.elapsed().as_secs_f64());
+        metrics::counter!(metric_names::LIMIT_WAITS_TOTAL, "result" => result).increment(1);
+        metrics::histogram!(metric_names::LIMIT_WAIT_SECONDS).record(began.elapsed().as_secs_f64());
         waited
     }
 
@@ -295,10 +295,10 @@ impl Allowances {
         let in_shares =
             answer.shares.iter().filter(|it| matches!(it.refill, Refill::Reported { .. })).map(|it| it.level);
         let tokens = answer.grants.iter().map(|grant| grant.amount).chain(in_shares).fold(0, u64::saturating_add);
-        metrics::counter!("quorate_limit_grants_total")
+        metrics::counter!(metric_names::LIMIT_GRANTS_TOTAL)
             .increment(answer.grants.iter().filter(|grant| grant.amount > 0).count() as u64);
-        metrics::counter!("quorate_limit_shares_granted_total").increment(answer.shares.len() as u64);
-        metrics::counter!("quorate_limit_granted_tokens_total").increment(tokens);
+        metrics::counter!(metric_names::LIMIT_SHARES_GRANTED_TOTAL).increment(answer.shares.len() as u64);
+        metrics::counter!(metric_names::LIMIT_GRANTED_TOKENS_TOTAL).increment(tokens);
         true
     }
 
@@ -362,7 +362,7 @@ impl Allowances {
     /// Returns recalled standing shares, because requests are waiting for their tokens.
     pub fn recall(&self, recalls: &[Recall], now_us: u64) {
         lock(&self.inner).ledger.recall(recalls, now_us);
-        metrics::counter!("quorate_limit_shares_recalled_total").increment(recalls.len() as u64);
+        metrics::counter!(metric_names::LIMIT_SHARES_RECALLED_TOTAL).increment(recalls.len() as u64);
         self.wanted.notify_one();
     }
 

@@ -145,15 +145,6 @@ impl Feature {
     pub fn between(from: u32, to: u32) -> impl Iterator<Item = Self> {
         Self::ALL.iter().copied().filter(move |feature| feature.is_at(to) && !feature.is_at(from))
     }
-
-    /// What it enables, without links.
-    #[must_use]
-    pub fn summary(self) -> String {
-        let mut parts = self.descriptions().0.split("](");
-        let first = parts.next().unwrap_or_default();
-        let rest = parts.map(|part| part.split_once(')').map_or(part, |(_, text)| text));
-        std::iter::once(first).chain(rest).collect::<String>().replace('[', "")
-    }
 }
 
 impl Registry {
@@ -197,10 +188,8 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_names_what_it_enables_in_plain_text() {
-        let enabled: Vec<String> = Feature::between(13, 14).map(Feature::summary).collect();
-        assert_eq!(enabled.len(), 4);
-        assert_eq!(enabled[1], "Owners, sign-ups, and `rollback of N` in the audit log");
+    fn an_upgrade_enables_the_features_above_its_first_level() {
+        assert_eq!(Vec::from_iter(Feature::between(4, 6)), [Feature::Schemas, Feature::Apis]);
         assert_eq!(Feature::between(15, 15).count(), 0);
     }
 }

@@ -3,6 +3,7 @@
 //! learn whether the key exists, is revoked, has expired or belongs to a disabled consumer. The access log records the
 //! reason.
 
+use reasons::Reason;
 use super::{API_KEY, Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, reason};
 use crate::{
     credential::{self, Credential, Malformed},
@@ -68,7 +69,7 @@ fn find(
     cache: Option<&Mutex<KeyCache>>,
     text: &str,
     now: impl FnOnce() -> Wall,
-) -> Result<Identity, &'static str> {
+) -> Result<Identity, Reason> {
     let registry = &view.registry;
     // Hash before the lookup, so that timing does not reveal whether the id exists.
     let (id, shown) = match Credential::parse(text) {
@@ -107,7 +108,7 @@ pub(super) fn check(
     key: &Key,
     shown: Option<&SecretHash>,
     now: impl FnOnce() -> Wall,
-) -> Result<Identity, &'static str> {
+) -> Result<Identity, Reason> {
     let secret = valid_secret(key, shown, now)?;
     match view.registry.consumers.get(key.consumer()) {
         Some(consumer) if consumer.enabled => {
@@ -126,7 +127,7 @@ pub fn accepts_canary(view: &View, text: &str, now: Wall) -> bool {
 }
 
 /// The secret of `key` that was presented, unless the key is revoked or the secret has expired.
-fn valid_secret(key: &Key, shown: Option<&SecretHash>, now: impl FnOnce() -> Wall) -> Result<Secret, &'static str> {
+fn valid_secret(key: &Key, shown: Option<&SecretHash>, now: impl FnOnce() -> Wall) -> Result<Secret, Reason> {
     let mut fitting = key.secrets().filter(|secret| shown.is_none_or(|shown| credential::same(shown, &secret.hash)));
     let Some(secret) = fitting.next() else { return Err(reason::WRONG_SECRET) };
     if key.revoked_at().is_some() {
@@ -142,7 +143,7 @@ fn valid_secret(key: &Key, shown: Option<&SecretHash>, now: impl FnOnce() -> Wal
 fn in_headers<'h, 'p>(
     headers: &'h HeaderMap,
     places: impl IntoIterator<Item = &'p KeyHeader>,
-) -> Result<(Cow<'h, str>, CredentialLocation<'p>), &'static str> {
+) -> Result<(Cow<'h, str>, CredentialLocation<'p>), Reason> {
     for place in places {
         let mut values = headers.get_all(&place.name).iter();
         let Some(value) = values.next() else { continue };

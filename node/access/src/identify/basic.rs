@@ -2,6 +2,7 @@
 //! a key of a consumer, looked up by user name. If a password's hash is not cached, the caller of [`crate::decide()`]
 //! must compute it.
 
+use reasons::Reason;
 use super::{CredentialLocation, Identity, Presented, Unidentified, api_key, reason};
 use crate::{
     decide::Rules,
@@ -59,7 +60,7 @@ pub(super) fn names_user(headers: &HeaderMap, registry: &machine::Registry) -> b
 }
 
 /// The decoded `user:password`.
-fn authorization(headers: &HeaderMap) -> Result<Zeroizing<Vec<u8>>, &'static str> {
+fn authorization(headers: &HeaderMap) -> Result<Zeroizing<Vec<u8>>, Reason> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
     let value = values.next().ok_or(reason::NONE)?.as_bytes();
     if values.next().is_some() {

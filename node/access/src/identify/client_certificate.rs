@@ -1,6 +1,7 @@
 //! Client certificates as identities: a consumer lists the names or fingerprints of its certificates. The TLS handshake
 //! has already verified that the certificate chains to a trusted CA and that the client holds its key.
 
+use reasons::Reason;
 use super::{Caller, CredentialRef, Identity, ProvenCredential, Unidentified, reason};
 use crate::decide::Rules;
 use machine::{Name, View, Wall};
@@ -109,7 +110,7 @@ impl ProvenCredential for ListedCertificate {
 }
 
 /// Checks that a certificate is still valid for a consumer.
-fn check(view: &View, certificate: &ClientCertificate, consumer: &Name, now: Wall) -> Result<Caller, &'static str> {
+fn check(view: &View, certificate: &ClientCertificate, consumer: &Name, now: Wall) -> Result<Caller, Reason> {
     if view.registry.is_certificate_revoked(&certificate.sha256) {
         return Err(reason::REVOKED_CERTIFICATE);
     }

@@ -1,6 +1,7 @@
 //! A token that is offered as the WebSocket subprotocol `bearer.TOKEN`. A web page can set no other header of a
 //! handshake, and a token in the URL would reach logs.
 
+use reasons::Reason;
 use super::reason;
 use http::{HeaderMap, HeaderValue, header};
 use resources::{compile::CompiledRoute, document::Method};
@@ -8,7 +9,7 @@ use resources::{compile::CompiledRoute, document::Method};
 const PREFIX: &[u8] = b"bearer.";
 
 /// The token that an upgrade request offers.
-pub(super) fn token(headers: &HeaderMap) -> Result<&str, &'static str> {
+pub(super) fn token(headers: &HeaderMap) -> Result<&str, Reason> {
     let mut tokens = offered(headers).filter_map(|one| one.strip_prefix(PREFIX));
     let token =
         tokens.next().filter(|token| !token.is_empty() && headers.contains_key(header::UPGRADE)).ok_or(reason::NONE)?;

@@ -1,6 +1,7 @@
 //! The traffic page: the cluster's requests, failures and latency, as graphs and by route and reason. The overview and
 //! a route's page show the same graphs.
 
+use reasons::Reason;
 use super::{PageContent, Visit};
 use crate::{
     NoReport,
@@ -90,29 +91,29 @@ pub(super) fn errors(counts: &RequestCounts) -> Html {
 
 /// Describes an error in words. `docs/reasons.md` has all reason codes.
 pub(super) fn in_words(error: &CountedError<'_>) -> &'static str {
-    match (error.class(), error.reason) {
+    match (error.class(), Reason::find(error.reason, error.status.parse().ok())) {
         (ErrorClass::Abandoned, _) => "The client disconnected before the response",
-        (_, "") => "Returned by the upstream, or by a fixed response",
-        (_, "grpc-error") => "The upstream ended the gRPC call with a server error",
-        (_, "connect-refused") => "The connection to the upstream failed",
-        (_, "connect-timeout") => "The connection to the upstream timed out",
-        (_, "no-target") => "The upstream has no target",
-        (_, "tls-not-accepted") => "The TLS handshake with the upstream failed",
-        (_, "closed-at-once" | "closed-without-answer") => "The upstream closed the connection without a response",
-        (_, "no-answer-in-time") => "The upstream did not respond in time",
-        (_, "upstream-saturated" | "connections-busy") => "The upstream is at its concurrency limit",
-        (_, "no-lease" | "isolated-max") => "The node has lost contact with the cluster",
-        (_, "no-allowance") => "The cluster did not confirm a limit in time",
-        (_, "no-match") => "No route matches",
-        (_, "not-permitted") => "No policy permits the request",
-        (_, "firewall") => "The firewall denied the request",
-        (_, "used-up") => "A rate limit or quota is used up",
-        (_, reason) if reason.starts_with("suspended-") => "The caller is suspended",
-        (_, "answer-broke-off" | "answer-stood-still") => "The upstream did not finish its response",
-        (_, reason) if reason.starts_with("answer-") => "The upstream's response is invalid",
-        (ErrorClass::Failed, reason) if reason.starts_with("forward-auth-") => "The authorization service failed",
+        _ if error.reason.is_empty() => "Returned by the upstream, or by a fixed response",
+        (_, Some(Reason::GrpcError)) => "The upstream ended the gRPC call with a server error",
+        (_, Some(Reason::ConnectRefused)) => "The connection to the upstream failed",
+        (_, Some(Reason::ConnectTimeout)) => "The connection to the upstream timed out",
+        (_, Some(Reason::NoTarget)) => "The upstream has no target",
+        (_, Some(Reason::TlsNotAccepted)) => "The TLS handshake with the upstream failed",
+        (_, Some(Reason::ClosedAtOnce | Reason::ClosedWithoutAnswer)) => "The upstream closed the connection without a response",
+        (_, Some(Reason::NoAnswerInTime)) => "The upstream did not respond in time",
+        (_, Some(Reason::UpstreamSaturated | Reason::ConnectionsBusy)) => "The upstream is at its concurrency limit",
+        (_, Some(Reason::NoLease | Reason::IsolatedMax)) => "The node has lost contact with the cluster",
+        (_, Some(Reason::NoAllowance)) => "The cluster did not confirm a limit in time",
+        (_, Some(Reason::NoMatch)) => "No route matches",
+        (_, Some(Reason::NotPermitted)) => "No policy permits the request",
+        (_, Some(Reason::Firewall)) => "The firewall denied the request",
+        (_, Some(Reason::UsedUp)) => "A rate limit or quota is used up",
+        (_, Some(Reason::SuspendedAddress | Reason::SuspendedCredential | Reason::SuspendedKey | Reason::SuspendedConsumer | Reason::SuspendedSubject)) => "The caller is suspended",
+        (_, Some(Reason::AnswerBrokeOff | Reason::AnswerStoodStill)) => "The upstream did not finish its response",
+        (_, Some(reason)) if reason.is_of_response() => "The upstream's response is invalid",
+        (ErrorClass::Failed, Some(Reason::ForwardAuthStatus | Reason::ForwardAuthTimeout | Reason::ForwardAuthUnreachable)) => "The authorization service failed",
         (ErrorClass::Failed, _) => "The gateway could not serve the request",
-        (_, "no-credential") => "The request has no credential",
+        (_, Some(Reason::NoCredential)) => "The request has no credential",
         _ if error.status == "401" => "The credential is not accepted",
         _ => "The gateway rejected the request",
     }

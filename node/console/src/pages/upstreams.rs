@@ -1,5 +1,6 @@
 //! The upstreams page: the health of each target as every node sees it, and why unhealthy targets get no requests.
 
+use reasons::Reason;
 use super::{
     PageContent, Visit,
     attention::{Concern, Urgency},
@@ -148,12 +149,14 @@ fn reasons(seen: &TargetReports) -> String {
 
 /// Describes a reason in words. Logs and metrics use the reason code itself.
 fn in_words(reason: &str) -> &str {
-    match reason {
-        "connect-refused" => "the connection is refused",
-        "connect-timeout" => "the connection timed out",
-        _ if reason.starts_with("check-") => "its health check fails",
-        _ if reason.contains("timeout") || reason == "no-answer-in-time" => "no response in time",
-        _ if reason.contains("tls") => "the TLS handshake fails",
+    match Reason::find(reason, None) {
+        Some(Reason::ConnectRefused) => "the connection is refused",
+        Some(Reason::ConnectTimeout) => "the connection timed out",
+        Some(Reason::CheckTimeout | Reason::CheckNotAnswered | Reason::CheckStatus | Reason::CheckRequest) => {
+            "its health check fails"
+        }
+        Some(Reason::NoAnswerInTime) => "no response in time",
+        Some(Reason::TlsNotAccepted | Reason::NoTls) => "the TLS handshake fails",
         _ => "the request failed",
     }
 }

@@ -18,6 +18,7 @@ mod audience;
 mod filling;
 mod refresh;
 
+use reasons::Reason;
 use crate::{
     action::{header_rules::ForwardedKey, routed::RoutedRequest},
     admission::trace_notes::TracedStage,
@@ -140,7 +141,7 @@ pub(crate) async fn find(
     let (own, shared) = audience::keys(&cache.keys, &question, is_masked);
     let CacheLookup { route, pool, target, forwarded_key, method, uri, headers, .. } = question;
     let Some(rules) = &route.cache else {
-        return Err(Rejection::new(ProblemType::RouteUnavailable, "the route has no cache"));
+        return Err(Rejection::new(ProblemType::RouteUnavailable, Reason::NoCache));
     };
     let wishes = RequestDirectives::of(headers);
     let view = &context.record.snapshot.view;
@@ -212,7 +213,7 @@ pub(crate) async fn find(
             None => (own, None),
         };
         if wishes.only_if_cached {
-            let nothing = Rejection::new(ProblemType::UpstreamTimeout, "only-if-cached");
+            let nothing = Rejection::new(ProblemType::UpstreamTimeout, Reason::OnlyIfCached);
             return Err(nothing.telling("the response is not cached, and the request says only-if-cached"));
         }
         // A range of an uncached response is of no use to other requests.
@@ -329,7 +330,7 @@ impl CacheFetch {
             && let Some(replaced) = serve_stale_on_error(context, stale, self.conditions.as_ref(), now_ms)
         {
             if let Some(fetching) = &self.fetching {
-                fetching.tell(FetchProgress::Failed(ProblemType::UpstreamUnavailable { sent: true }, "server-error"));
+                fetching.tell(FetchProgress::Failed(ProblemType::UpstreamUnavailable { sent: true }, Reason::ServerError));
             }
             return replaced;
         }
@@ -447,7 +448,7 @@ enum StoreResult {
     /// The response will be stored once its body has arrived.
     Stored(Box<CachedResponse>, Box<Response<ResponseContent>>),
     /// Not stored, with a one-word reason. The reason is empty if storing was ruled out before the fetch.
-    Nothing(&'static str, Box<Response<ResponseContent>>),
+    Nothing(Reason, Box<Response<ResponseContent>>),
 }
 
 /// Reads a response to its end and stores it.

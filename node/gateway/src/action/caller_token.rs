@@ -1,5 +1,6 @@
 //! The header that identifies the caller to an upstream, with a token signed by the cluster.
 
+use reasons::Reason;
 use crate::{forward::UpstreamPool, request::context::RequestContext};
 use access::{
     Identity,
@@ -26,8 +27,8 @@ pub(crate) fn write(
     let worker = &context.connection.worker;
     let unavailable = |reason| Rejection::new(ProblemType::IdentityUnavailable, reason);
     let mut issuers = context.record.snapshot.plan.compiled.issuers.iter();
-    let issuer = issuers.find(|issuer| issuer.settings.name == *name).ok_or(unavailable("no-signing-key"))?;
-    let keys = worker.shared.signing_keys.load_full().ok_or(unavailable("no-signing-key"))?;
+    let issuer = issuers.find(|issuer| issuer.settings.name == *name).ok_or(unavailable(Reason::NoSigningKey))?;
+    let keys = worker.shared.signing_keys.load_full().ok_or(unavailable(Reason::NoSigningKey))?;
     let now = worker.shared.clock.time().wall;
     let token = worker.caller_tokens.lock().token(
         identity,
@@ -37,6 +38,6 @@ pub(crate) fn write(
         &context.record.snapshot.view,
         now,
     );
-    headers.insert(IDENTITY, token.map_err(|_| unavailable("token-not-signed"))?);
+    headers.insert(IDENTITY, token.map_err(|_| unavailable(Reason::TokenNotSigned))?);
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Applies a route's header rules with the values of one request, and keeps the key that a route forwards. Response
 //! rules are only filled in here: `filter.rs` applies them.
 
+use reasons::Reason;
 use crate::{
     action::routed::RoutedRequest, admission::authorize::AuthorizedRequest, forward::headers,
     request::context::RequestContext,
@@ -112,7 +113,7 @@ impl RequestValues<'_> {
             Some(())
         });
         // Omitting a header could lift a restriction that it carries.
-        left.get().map(|_| filled).ok_or(Rejection::new(ProblemType::HeadersTooLarge, "header-values-too-long"))
+        left.get().map(|_| filled).ok_or(Rejection::new(ProblemType::HeadersTooLarge, Reason::HeaderValuesTooLong))
     }
 
     /// Appends the value of a variable, or returns `None` if the request has none.

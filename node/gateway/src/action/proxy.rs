@@ -1,6 +1,7 @@
 //! Forwards a request and returns the response: connection choice, timeouts and error reporting. `forward/retry.rs`
 //! decides whether a request is sent again.
 
+use reasons::Reason;
 use crate::{
     action::{mirror::MirroredRequest, routed::RoutedRequest},
     admission::{limit::LimitsPassed, trace_notes::TracedStage},
@@ -77,7 +78,7 @@ pub(crate) async fn forward(
     if let Some(upload) = context.upload.as_ref().filter(|_| !(context.facts.is_grpc && may_share)) {
         let waiting = buffer::buffer_body(body, &watch, pool, context.facts.counted_client(), response_timeout);
         if let Err(refused) = waiting.await {
-            let broken = || upload.rejection().unwrap_or(Rejection::new(ProblemType::BadRequest, "body-broke-off"));
+            let broken = || upload.rejection().unwrap_or(Rejection::new(ProblemType::BadRequest, Reason::BodyBrokeOff));
             return Err(refused.unwrap_or_else(broken));
         }
         watch.rearm(response_timeout);
@@ -321,7 +322,7 @@ fn not_connected(context: &mut RequestContext, pool: &UpstreamPool, error: &Conn
 }
 
 /// Records that a target accepted a request and did not respond.
-fn no_answer(worker: &Worker, pool: &UpstreamPool, target: usize, reason: &'static str) {
+fn no_answer(worker: &Worker, pool: &UpstreamPool, target: usize, reason: Reason) {
     pool.meter.unanswered();
     pool.note_failure(target);
     if pool.targets().unanswered(target, reason, worker.shared.clock.boot_us()) {

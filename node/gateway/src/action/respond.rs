@@ -1,5 +1,6 @@
 //! Responses of routes that have no upstream: fixed responses and redirects.
 
+use reasons::Reason;
 use crate::{
     forward::headers::FORWARDED_PROTO,
     request::{connection::Connection, response_body::ResponseBody},
@@ -34,7 +35,7 @@ pub(crate) fn to_https(
     uri: &Uri,
     port: NonZeroU16,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    let no_host = Rejection::new(ProblemType::BadRequest, "host");
+    let no_host = Rejection::new(ProblemType::BadRequest, Reason::Host);
     if target.host.is_empty() {
         return Err(no_host);
     }
@@ -77,7 +78,7 @@ pub(crate) fn answer(
             let location =
                 route.location(redirect, &target.host, &target.path, &path::forwarded(uri.path()), uri.query());
             let location = location.and_then(|location| HeaderValue::try_from(location).ok());
-            let unwritable = Rejection::new(ProblemType::BadRequest, "redirect-target");
+            let unwritable = Rejection::new(ProblemType::BadRequest, Reason::RedirectTarget);
             *response.status_mut() = redirect.status;
             response.headers_mut().insert(header::LOCATION, location.ok_or(unwritable)?);
         }
@@ -87,7 +88,7 @@ pub(crate) fn answer(
         | Destination::Exchange(_)
         | Destination::KeySet(_)
         | Destination::Usage(_) => {
-            return Err(Rejection::new(ProblemType::RouteUnavailable, "the route has no answer of its own"));
+            return Err(Rejection::new(ProblemType::RouteUnavailable, Reason::NoOwnAnswer));
         }
     }
     Ok(response)

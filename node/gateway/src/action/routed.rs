@@ -1,5 +1,6 @@
 //! An authorized request and where it goes: its upstream, its URL there, and the bound on its body.
 
+use reasons::Reason;
 use crate::{
     action::{
         caching::{CacheLookup, CacheTarget},
@@ -78,7 +79,7 @@ impl<'s> RoutedRequest<'s> {
             access,
             pool: None,
             authority: target.authority.clone(),
-            uri: uri.ok_or(Rejection::new(ProblemType::BadRequest, "path"))?,
+            uri: uri.ok_or(Rejection::new(ProblemType::BadRequest, Reason::Path))?,
             bytes_max: route.body_bytes_max.unwrap_or(shared.settings.caps.body_bytes_max),
             cache_target: may_matter.then(|| Box::new(CacheTarget::new(shared, target, &parts.uri))),
             public_url: None,
@@ -127,7 +128,7 @@ impl<'s> RoutedRequest<'s> {
         if declared.or(incoming.size_hint().exact()).is_some_and(|length| length > bytes_max) {
             let detail = format!("the maximum is {bytes_max} bytes");
             return Err(
-                Rejection::new(ProblemType::RequestTooLarge, "Content-Length is over the limit").telling(detail)
+                Rejection::new(ProblemType::RequestTooLarge, Reason::DeclaredLengthOverLimit).telling(detail)
             );
         }
         Ok(())

@@ -5,6 +5,7 @@
 //! then moved into a header and the request runs through its stages again, so the same methods, policies, limits and
 //! revocations apply as on any other route.
 
+use reasons::Reason;
 use crate::{
     client::client_body::ClientBody,
     forward::headers,
@@ -65,7 +66,7 @@ pub(crate) async fn read(
     let body = reading.ok().and_then(Result::ok).ok_or_else(|| malformed("the form is too long, or timed out"))?;
     let body = Zeroizing::new(body.to_bytes().to_vec());
     if context.record.route().and_then(|route| route.body_bytes_max).is_some_and(|most| body.len() as u64 > most) {
-        return Err(Rejection::new(ProblemType::RequestTooLarge, "over-its-limit"));
+        return Err(Rejection::new(ProblemType::RequestTooLarge, Reason::OverItsLimit));
     }
     let form = ExchangeForm::read(&body)?;
 
@@ -103,7 +104,7 @@ pub(crate) fn answer(
     let issuer = |name: &Name| {
         let mut issuers = context.record.snapshot.plan.compiled.issuers.iter();
         let issuer = issuers.find(|issuer| issuer.settings.name == *name).filter(|issuer| !issuer.keys.is_empty());
-        issuer.ok_or(Rejection::new(ProblemType::IdentityUnavailable, "no-signing-key"))
+        issuer.ok_or(Rejection::new(ProblemType::IdentityUnavailable, Reason::NoSigningKey))
     };
     match route.destination() {
         Destination::Exchange(exchange) => {
@@ -131,7 +132,7 @@ fn give(
     let (wish, identity) = context.facts.exchange.as_deref().zip(identity).ok_or_else(missing)?;
     let worker = &context.connection.worker;
     let keys = worker.shared.signing_keys.load_full();
-    let keys = keys.ok_or(Rejection::new(ProblemType::IdentityUnavailable, "no-signing-key"))?;
+    let keys = keys.ok_or(Rejection::new(ProblemType::IdentityUnavailable, Reason::NoSigningKey))?;
     let id = headers::hex_id([worker.random.next(), worker.random.next()]);
     let id = str::from_utf8(&id).unwrap_or_default();
     let now = worker.shared.clock.time().wall;
@@ -142,10 +143,10 @@ fn give(
     let token = keys.sign("at+jwt", &claims, now.0);
     let token = token.map_err(|error| match error {
         SigningError::TooLong => {
-            Rejection::new(ProblemType::BadRequest, "exchange-too-long").telling(format!("invalid_request: {error}"))
+            Rejection::new(ProblemType::BadRequest, Reason::ExchangeTooLong).telling(format!("invalid_request: {error}"))
         }
         SigningError::Malformed | SigningError::Crypto => {
-            Rejection::new(ProblemType::IdentityUnavailable, "token-not-signed")
+            Rejection::new(ProblemType::IdentityUnavailable, Reason::TokenNotSigned)
         }
     })?;
     let expires_in = claims.get("exp").and_then(serde_json::Value::as_u64).unwrap_or(0).saturating_sub(now.0 / 1000);
@@ -239,7 +240,7 @@ impl ExchangeForm {
 }
 
 fn malformed(detail: &'static str) -> Rejection {
-    Rejection::new(ProblemType::BadRequest, "exchange-request").telling(format!("invalid_request: {detail}"))
+    Rejection::new(ProblemType::BadRequest, Reason::ExchangeRequest).telling(format!("invalid_request: {detail}"))
 }
 
 #[cfg(test)]

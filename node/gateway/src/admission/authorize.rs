@@ -1,5 +1,6 @@
 //! Routing, authentication and authorization, followed by the check for a suspended caller.
 
+use reasons::Reason;
 use super::{facts::AdmissionFacts, isolation, record::AccessRecord, suspension};
 use crate::{
     client::in_flight::RevocationGuard,
@@ -20,7 +21,7 @@ use resources::{compile::CompiledRoute, document::Destination, subject::SubjectI
 
 /// The rejection for a route that this release cannot serve.
 pub(crate) const UNREADABLE: Rejection =
-    Rejection::new(ProblemType::RouteUnavailable, "a document that it needs cannot be read");
+    Rejection::new(ProblemType::RouteUnavailable, Reason::UnreadableDocument);
 
 /// A request that the policies allowed.
 pub(crate) struct AuthorizedRequest<'s> {

@@ -8,6 +8,7 @@
 
 pub(crate) mod model;
 
+use reasons::Reason;
 use super::record::AccessRecord;
 use crate::{
     admission::limit::HeldCost,
@@ -158,7 +159,7 @@ impl LimitCost {
         let prices = self.prices(scanner)?;
         let tokens = self.told.reserve.maximum(prices.as_deref(), stated).map_err(|term| {
             let detail = format!("the request must state its maximum cost: {term}, a number above zero");
-            Rejection::new(ProblemType::InvalidBody, "no-cost").telling(detail)
+            Rejection::new(ProblemType::InvalidBody, Reason::NoCost).telling(detail)
         })?;
         Ok((tokens, prices))
     }
@@ -177,7 +178,7 @@ impl LimitCost {
 }
 
 fn no_price() -> Rejection {
-    Rejection::new(ProblemType::InvalidBody, "no-price")
+    Rejection::new(ProblemType::InvalidBody, Reason::NoPrice)
         .telling("there is no price for this model, or for another that the request names")
 }
 
@@ -419,7 +420,7 @@ pub(crate) fn may_have_reached(record: &AccessRecord) -> bool {
         && match record.problem {
             Some(ProblemType::Overloaded | ProblemType::UpstreamUnavailable { sent: false }) => false,
             // A timeout with any other reason is a connect timeout.
-            Some(ProblemType::UpstreamTimeout) => record.reason == NO_ANSWER_IN_TIME,
+            Some(ProblemType::UpstreamTimeout) => record.reason == Some(NO_ANSWER_IN_TIME),
             _ => true,
         }
 }

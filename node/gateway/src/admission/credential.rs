@@ -1,5 +1,6 @@
 //! Waits for a credential that cannot be checked synchronously. `state/resolve.rs` runs and bounds the checks.
 
+use reasons::Reason;
 use super::{facts::AdmissionFacts, record::AccessRecord};
 use crate::{
     admission::trace_notes::TracedStage,
@@ -29,7 +30,7 @@ pub(crate) async fn resolve(
     checks: &mut u8,
 ) -> Result<(), Rejection> {
     if *checks >= CHECKS_MAX {
-        return Err(Rejection::new(ProblemType::Overloaded, "credential-rounds"));
+        return Err(Rejection::new(ProblemType::Overloaded, Reason::CredentialRounds));
     }
     *checks += 1;
     let mut settled = begin(&worker.shared, &record.snapshot.view, facts.counted_client(), pending)?;
@@ -37,7 +38,7 @@ pub(crate) async fn resolve(
     let resolved = match timeout(WAIT_MAX, settled.wait_for(Option::is_some)).await {
         Ok(Ok(outcome)) => outcome.clone().unwrap_or(Ok(())),
         // The worker that ran the check has stopped, or the queue is too long.
-        Ok(Err(_)) | Err(_) => Err(overloaded("credential-check-late")),
+        Ok(Err(_)) | Err(_) => Err(overloaded(Reason::CredentialCheckLate)),
     };
     record.leave(worker);
     resolved

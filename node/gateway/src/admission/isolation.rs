@@ -1,6 +1,7 @@
 //! Requests on a node without a lease. After a short fault they wait for the next lease. After a long one they are served
 //! only where the operator has opted out of a guarantee, and each opt-out is recorded.
 
+use reasons::Reason;
 use crate::{
     admission::{facts::AdmissionFacts, record::AccessRecord},
     state::worker::{Shared, Worker},
@@ -53,14 +54,14 @@ pub(crate) fn opt_out(shared: &Shared, view: &View, route: &CompiledRoute) -> Re
     let (outage, lease) = (shared.settings.allowances.outage(), &shared.settings.lease);
     let state_age = || Duration::from_millis(shared.clock.time().wall.0.saturating_sub(view.at.wall.0));
     if outage.is_removed() {
-        Err(Rejection::new(ProblemType::Isolated, "removed"))
+        Err(Rejection::new(ProblemType::Isolated, Reason::Removed))
     } else if route.serves_isolated && route.isolated_max.is_none_or(|max| outage.isolated_for(lease, state_age) < max)
     {
         Ok(OptOuts { when_isolated: true, ..OptOuts::default() })
     } else if outage.serves_all(lease) {
         Ok(OptOuts { serve_isolated: true, ..OptOuts::default() })
     } else {
-        Err(Rejection::new(ProblemType::Isolated, if route.serves_isolated { "isolated-max" } else { "no-lease" }))
+        Err(Rejection::new(ProblemType::Isolated, if route.serves_isolated { Reason::IsolatedMax } else { Reason::NoLease }))
     }
 }
 

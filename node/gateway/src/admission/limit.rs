@@ -20,6 +20,7 @@ pub(crate) use amounts::{CallerAmounts, amount_of};
 pub(crate) use messages::MessageLimits;
 pub(crate) use metered::HeldCost;
 
+use reasons::Reason;
 use crate::{
     admission::{authorize::AuthorizedRequest, facts::AdmissionFacts, record::AccessRecord},
     state::{
@@ -149,7 +150,7 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
     let was_asked = !matches!(spent, ChargeResult::Unfit { .. });
     let retry_us = if let ChargeResult::UsedUp { retry_us, .. } = spent { Some(retry_us) } else { None };
     let (place, rejection) = match spent {
-        ChargeResult::Admitted => (0, Rejection::new(ProblemType::LimitUnavailable, "admitted")),
+        ChargeResult::Admitted => (0, Rejection::new(ProblemType::LimitUnavailable, Reason::Admitted)),
         ChargeResult::Unfit { place, cost } => {
             limits.meter(place, |meter| &meter.refused);
             (place, metered::unfit(limits, &limited.amounts, place, cost))
@@ -161,11 +162,11 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
         ChargeResult::Dry(parts) => {
             let place = limits.dry(&parts, worker.shared.clock.boot_us());
             limits.meter(place, |meter| &meter.unavailable);
-            (place, Rejection::new(ProblemType::LimitUnavailable, "no-allowance"))
+            (place, Rejection::new(ProblemType::LimitUnavailable, Reason::NoAllowance))
         }
         ChargeResult::Crowded { place } => {
             limits.meter(place, |meter| &meter.unavailable);
-            (place, Rejection::new(ProblemType::LimitUnavailable, "too-many-buckets"))
+            (place, Rejection::new(ProblemType::LimitUnavailable, Reason::TooManyBuckets))
         }
     };
     attempt.settle(false);

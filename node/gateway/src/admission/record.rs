@@ -1,6 +1,7 @@
 //! What was decided about a request, what it holds, and how it ended. The stages fill the record in, and the access log,
 //! the metrics and the trace are written from it.
 
+use reasons::Reason;
 use super::{
     cost::{self, MeteredCall, Metering},
     isolation::OptOuts,
@@ -52,7 +53,7 @@ pub(crate) struct AccessRecord {
     pub(crate) grpc_status: u8,
     pub(crate) problem: Option<ProblemType>,
     /// Why the request was rejected, for operators.
-    pub(crate) reason: &'static str,
+    pub(crate) reason: Option<Reason>,
     pub(crate) limited: LimitState,
     /// The validation failure of a request that passed in report mode, or empty if there was none.
     pub(crate) reported: &'static str,
@@ -110,7 +111,7 @@ impl AccessRecord {
             status: 0,
             grpc_status: 0,
             problem: None,
-            reason: "",
+            reason: None,
             limited: LimitState::default(),
             reported: "",
             cached: None,

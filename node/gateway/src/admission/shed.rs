@@ -1,5 +1,6 @@
 //! Load shedding at the start of a request. `state/overload.rs` measures the load.
 
+use reasons::Reason;
 use super::{facts::AdmissionFacts, record::AccessRecord};
 use crate::state::worker::Worker;
 use access::problem::{ProblemType, Rejection};
@@ -11,18 +12,18 @@ pub(crate) fn shed(worker: &Worker, facts: &AdmissionFacts, record: &mut AccessR
     let caps = &shared.settings.caps;
     let in_flight = shared.in_flight.load(Ordering::Relaxed);
     let reason = if in_flight > caps.requests_max {
-        "requests-in-flight"
+        Reason::RequestsInFlight
     } else if worker.is_late.load(Ordering::Relaxed) {
-        "worker-late"
+        Reason::WorkerLate
     } else if shared.overload.is_short_of_memory() {
-        "memory"
+        Reason::Memory
     } else if in_flight <= caps.requests_per_address_max / 2 {
         // Under low load requests are not counted per client, so a client can exceed its cap by at most half.
         return Ok(());
     } else {
         match facts.counted_client() {
             Some(client) if !shared.client_requests.enter(client, caps.requests_per_address_max) => {
-                "requests-of-client"
+                Reason::RequestsOfClient
             }
             client => {
                 record.counted = client;

@@ -4,6 +4,7 @@
 //! cannot be completed at once is waited for, and never counts as passed. A forwarded request runs while its
 //! credential is valid and its node could learn of a revocation: see [`check_running`].
 
+use reasons::Reason;
 use super::{
     authorize::{self, AuthorizedRequest, Unauthorized},
     credential,
@@ -34,7 +35,7 @@ use tokio::time::Instant;
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CREDENTIAL_ENDED: Rejection = Cancellation::CredentialEnded.rejection();
 /// The request might be permitted, but not in the way that it was prepared. Its client can send it again.
-const OUTDATED: Rejection = Rejection::new(ProblemType::RouteUnavailable, "changed-while-waiting");
+const OUTDATED: Rejection = Rejection::new(ProblemType::RouteUnavailable, Reason::ChangedWhileWaiting);
 
 /// An authorized request that may have to wait before it is forwarded.
 #[derive(Clone, Copy)]

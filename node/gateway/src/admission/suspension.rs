@@ -5,6 +5,7 @@
 //! alone (`state/rejections.rs`), then by the cluster, as tokens of a limit. The core suspends a caller when its bucket is empty:
 //! see [`machine::suspension`].
 
+use reasons::Reason;
 use crate::{
     admission::{facts::AdmissionFacts, record::AccessRecord},
     state::{rejections::RejectedRequest, worker::Worker},
@@ -65,14 +66,14 @@ pub(crate) fn check_client(
     {
         let networks = rule(record, suspension).map(|rule| rule.document.except.networks.as_slice());
         if !networks.unwrap_or_default().iter().any(|network| network.contains(&facts.client.to_canonical())) {
-            refuse(worker, record, suspension, route, "suspended-address")?;
+            refuse(worker, record, suspension, route, Reason::SuspendedAddress)?;
         }
     }
     if registry.suspends_credentials()
         && let Some(credential) = compiled.suspensions.credential(headers)
         && let Some(suspension) = registry.suspension(&Suspended::Credential(credential))
     {
-        refuse(worker, record, suspension, route, "suspended-credential")?;
+        refuse(worker, record, suspension, route, Reason::SuspendedCredential)?;
     }
     Ok(())
 }
@@ -90,7 +91,7 @@ pub(crate) fn check_caller(worker: &Worker, record: &AccessRecord) -> Result<(),
     let key = record.key.map(Suspended::Key);
     let consumer = record.consumer.clone().map(Suspended::Consumer);
     let subject = record.subject.clone().map(Suspended::Subject);
-    for (who, reason) in [(key, "suspended-key"), (consumer, "suspended-consumer"), (subject, "suspended-subject")] {
+    for (who, reason) in [(key, Reason::SuspendedKey), (consumer, Reason::SuspendedConsumer), (subject, Reason::SuspendedSubject)] {
         if let Some(suspension) = who.and_then(|who| registry.suspension(&who)) {
             refuse(worker, record, suspension, route, reason)?;
         }
@@ -105,7 +106,7 @@ fn refuse<'r>(
     record: &'r AccessRecord,
     suspension: &Suspension,
     route: impl Fn() -> Option<&'r machine::Name>,
-    reason: &'static str,
+    reason: Reason,
 ) -> Result<(), Rejection> {
     let now = worker.shared.clock.time().wall;
     let left_ms = suspension.until.0.saturating_sub(now.0);
@@ -227,7 +228,7 @@ fn tell(worker: &Worker, rule: &Arc<CompiledSuspension>, refused: RejectedReques
 
 #[cold]
 fn uncounted() {
-    counter!("quorate_suspension_uncounted_total").increment(1);
+    counter!(metric_names::SUSPENSION_UNCOUNTED_TOTAL).increment(1);
 }
 
 /// Logs the suspensions added since `before`. Each is logged by the node that saw the last rejection.
@@ -244,7 +245,7 @@ pub(crate) fn announce(before: &Registry, after: &Registry, node: NodeId, now: W
             // A token's subject may hold line breaks and escape sequences.
             let caller = who.to_string().escape_debug().to_string();
             tracing::warn!(id = new.id, kind = who.kind(), %caller, rule = %new.rule, seconds, "a caller is suspended");
-            counter!("quorate_suspensions_total", "suspension" => new.rule.to_string()).increment(1);
+            counter!(metric_names::SUSPENSIONS_TOTAL, "suspension" => new.rule.to_string()).increment(1);
         }
     }
 }
@@ -253,5 +254,5 @@ pub(crate) fn announce(before: &Registry, after: &Registry, node: NodeId, now: W
 /// out here.
 pub(crate) fn show(registry: &Registry, now: Wall) {
     let lasting = registry.suspensions.values().filter(|suspension| suspension.until > now).count();
-    gauge!("quorate_suspended_callers").set(u32::try_from(lasting).unwrap_or(u32::MAX));
+    gauge!(metric_names::SUSPENDED_CALLERS).set(u32::try_from(lasting).unwrap_or(u32::MAX));
 }

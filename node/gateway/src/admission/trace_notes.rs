@@ -1,5 +1,6 @@
 //! The stages that a sampled request has passed. `request/traces.rs` turns them into a trace.
 
+use reasons::Reason;
 use crate::{
     admission::record::AccessRecord,
     forward::headers::{SpanPlace, Trace},
@@ -47,7 +48,7 @@ pub(crate) struct StageNotes {
     pub(crate) upstream: Option<Name>,
     pub(crate) target: Option<Arc<str>>,
     pub(crate) status: Option<StatusCode>,
-    pub(crate) failure: Option<&'static str>,
+    pub(crate) failure: Option<Reason>,
 }
 
 impl TraceNotes {

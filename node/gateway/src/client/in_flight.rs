@@ -11,6 +11,7 @@
 //! A cancelled request is woken. If it has not ended after 100 ms, its connection is closed, because a request whose
 //! client reads nothing is blocked on the socket and would not notice.
 
+use reasons::Reason;
 use crate::client::key_use::KeyUses;
 use access::{
     CredentialRef, KnownToken, ResolvedCredentials,
@@ -90,8 +91,8 @@ impl Cancellation {
     /// The response to a request that has none yet. Its reason is also the one that the access log gives.
     pub(crate) const fn rejection(self) -> Rejection {
         match self {
-            Self::CredentialEnded => Rejection::new(ProblemType::Unauthenticated, "credential-ended"),
-            Self::LeaseEnded => Rejection::new(ProblemType::Isolated, "lease-ended"),
+            Self::CredentialEnded => Rejection::new(ProblemType::Unauthenticated, Reason::CredentialEnded),
+            Self::LeaseEnded => Rejection::new(ProblemType::Isolated, Reason::LeaseEnded),
         }
     }
 }
@@ -197,7 +198,7 @@ impl RequestsInFlight {
         drop(list);
         wakers.into_iter().for_each(Waker::wake);
         if cancelled > before {
-            counter!("quorate_requests_cut_total").increment((cancelled - before) as u64);
+            counter!(metric_names::REQUESTS_CUT_TOTAL).increment((cancelled - before) as u64);
         }
     }
 

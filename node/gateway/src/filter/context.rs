@@ -1,6 +1,7 @@
 //! What a filter may know and do: the route, facts about the request, the node's budgets and the log record. It cannot
 //! reach the client's connection or the limits.
 
+use reasons::Reason;
 use crate::{
     admission::{cost::Metering, trace_notes::TracedStage},
     forward::{UploadBody, upstream_body::ContentError},
@@ -100,7 +101,7 @@ impl<'c> FilterContext<'c> {
     }
 
     /// Closes the span, with the reason of a failure.
-    pub(super) fn leave(&mut self, failure: Option<&'static str>) {
+    pub(super) fn leave(&mut self, failure: Option<Reason>) {
         match failure {
             Some(reason) => self.request.leave_failed(reason),
             None => self.request.leave(),
@@ -108,12 +109,12 @@ impl<'c> FilterContext<'c> {
     }
 
     /// Logs why a response lost its body.
-    pub(super) const fn log_reason(&mut self, reason: &'static str) {
-        self.request.record.reason = reason;
+    pub(super) const fn log_reason(&mut self, reason: Reason) {
+        self.request.record.reason = Some(reason);
     }
 
     /// Logs why validation would have rejected the request.
-    pub(super) const fn log_invalid(&mut self, reason: &'static str) {
+    pub(super) const fn log_invalid(&mut self, reason: Reason) {
         self.request.record.reported = reason;
     }
 

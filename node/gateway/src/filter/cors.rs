@@ -1,6 +1,7 @@
 //! CORS (<https://fetch.spec.whatwg.org/#http-cors-protocol>): which origins may read a route's responses, including
 //! rejections, and the responses to preflight requests.
 
+use reasons::Reason;
 use crate::{
     message::add_vary,
     request::{context::RequestContext, response_body::ResponseBody},
@@ -27,7 +28,7 @@ const UPSTREAM_CORS_HEADERS: [HeaderName; 6] = [
     header::ACCESS_CONTROL_MAX_AGE,
 ];
 /// The access log's reason for responding to a request that presented no credential.
-const PREFLIGHT: &str = "preflight";
+const PREFLIGHT: Reason = Reason::Preflight;
 
 /// Responds to a preflight request if the route of the actual request has `cors`. A preflight carries no credential.
 pub(crate) fn preflight(
@@ -45,7 +46,7 @@ pub(crate) fn preflight(
     let request = AccessRequest { method: &method, ..context.facts.access_request(target, &parts.headers) };
     let (index, cors) = policy(&plan.compiled, request.announced_route(&plan.compiled, &origin))?;
     context.record.route = Some(index);
-    context.record.reason = PREFLIGHT;
+    context.record.reason = Some(PREFLIGHT);
     context.record.admit(&context.connection.worker);
 
     let mut response = Response::new(ResponseBody::text(Bytes::new()));

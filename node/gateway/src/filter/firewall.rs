@@ -4,6 +4,7 @@
 //! A short request is searched on its worker, a long one on a blocking thread. The client never learns which rule
 //! matched. The access log records the rules and where they matched, without the values.
 
+use reasons::Reason;
 use super::{FilterContext, context::compute};
 use crate::{
     admission::trace_notes::TracedStage,
@@ -52,9 +53,9 @@ struct SentRequest {
 /// Exports the node's rule set as a metric. Nodes with the same rules have the same digest.
 pub(crate) fn export_rules_metric(rules: &FirewallRules, before: Option<&FirewallRules>) {
     if let Some(before) = before {
-        gauge!("quorate_firewall_rules", "digest" => before.digest().to_owned()).set(0.0);
+        gauge!(metric_names::FIREWALL_RULES, "digest" => before.digest().to_owned()).set(0.0);
     }
-    gauge!("quorate_firewall_rules", "digest" => rules.digest().to_owned()).set(rules.len() as f64);
+    gauge!(metric_names::FIREWALL_RULES, "digest" => rules.digest().to_owned()).set(rules.len() as f64);
 }
 
 impl RouteFirewall {
@@ -142,10 +143,10 @@ async fn search_request(
 fn check_readable(headers: &HeaderMap) -> Result<(), Rejection> {
     let reject = |reason, detail| Err(Rejection::new(ProblemType::UnsupportedMediaType, reason).telling(detail));
     if media::is_coded(headers) {
-        return reject("compressed", "the body must not be compressed");
+        return reject(Reason::Compressed, "the body must not be compressed");
     }
     if !charset::declared(headers).is_some_and(encoding_rs::Encoding::is_ascii_compatible) {
-        return reject("charset", "the character set of the body is not supported: use UTF-8");
+        return reject(Reason::Charset, "the character set of the body is not supported: use UTF-8");
     }
     Ok(())
 }
@@ -158,7 +159,7 @@ pub(super) async fn check(
     cx: &mut FilterContext<'_>,
     firewall: &Arc<RouteFirewall>,
     response: &mut Response<ResponseContent>,
-) -> Result<(), &'static str> {
+) -> Result<(), Reason> {
     if !firewall.responses || response.body().is_end_stream() || !is_text(response.headers()) {
         return Ok(());
     }
@@ -174,11 +175,11 @@ async fn search_response(
     cx: &mut FilterContext<'_>,
     firewall: &Arc<RouteFirewall>,
     response: &mut Response<ResponseContent>,
-) -> Result<(), &'static str> {
+) -> Result<(), Reason> {
     let is_fragment = response.status() == StatusCode::PARTIAL_CONTENT
         && response.headers().get(header::CONTENT_RANGE).is_none_or(media::is_in_bytes);
     if is_fragment && (!firewall.reports || media::is_coded(response.headers())) {
-        return Err("answer-partial");
+        return Err(Reason::AnswerPartial);
     }
     let body = read_text(cx, response).await.map_err(ContentError::reason)?;
     let (status, headers, length) = (response.status().as_u16(), response.headers().clone(), body.len());
@@ -190,7 +191,7 @@ async fn search_response(
     };
     let verdict = search(cx.shared(), firewall, length, run_search).await;
     let judged = verdict.and_then(|verdict| judge(cx, &verdict, true));
-    judged.map_err(|fault| if fault.problem == ProblemType::Forbidden { "answer-firewall" } else { fault.reason })
+    judged.map_err(|fault| if fault.problem == ProblemType::Forbidden { Reason::AnswerFirewall } else { fault.reason })
 }
 
 /// The start of a response in UTF-8. The response keeps its character set, which a document may also name inside.
@@ -216,10 +217,10 @@ fn is_text(headers: &HeaderMap) -> bool {
     !headers.contains_key(header::CONTENT_TYPE) || headers.get_all(header::CONTENT_TYPE).iter().any(is_one)
 }
 
-fn count(cx: &FilterContext<'_>, firewall: &RouteFirewall, reason: &'static str) {
+fn count(cx: &FilterContext<'_>, firewall: &RouteFirewall, reason: Reason) {
     let route = cx.route.name.to_string();
     let mode = if firewall.reports { "report" } else { "block" };
-    counter!("quorate_firewall_denied_total", "route" => route, "mode" => mode, "reason" => reason).increment(1);
+    counter!(metric_names::FIREWALL_DENIED_TOTAL, "route" => route, "mode" => mode, "reason" => reason.code()).increment(1);
 }
 
 /// Runs a search over `length` bytes: inline if they are few, otherwise on a blocking thread.
@@ -237,7 +238,7 @@ async fn search(
         let end_us = clock.boot_us().saturating_add(SEARCH_US_MAX);
         run_search(&firewall, &|| clock.boot_us() > end_us)
     });
-    searching.await.ok_or(Rejection::new(ProblemType::Overloaded, "search-failed"))
+    searching.await.ok_or(Rejection::new(ProblemType::Overloaded, Reason::SearchFailed))
 }
 
 /// Records the matched rules for the access log and turns the outcome into a result.
@@ -261,12 +262,12 @@ fn judge(cx: &mut FilterContext<'_>, verdict: &SearchResult, is_answer: bool) ->
     }
     match verdict.outcome {
         SearchOutcome::Passed => Ok(()),
-        SearchOutcome::Denied => Err(Rejection::new(ProblemType::Forbidden, "firewall")),
+        SearchOutcome::Denied => Err(Rejection::new(ProblemType::Forbidden, Reason::Firewall)),
         SearchOutcome::OverBudget if verdict.cost <= COST_MAX => {
-            Err(Rejection::new(ProblemType::Overloaded, "search-timeout"))
+            Err(Rejection::new(ProblemType::Overloaded, Reason::SearchTimeout))
         }
         SearchOutcome::OverBudget | SearchOutcome::TooManyValues => {
-            let rejection = Rejection::new(ProblemType::RequestTooLarge, "too-much-to-search");
+            let rejection = Rejection::new(ProblemType::RequestTooLarge, Reason::TooMuchToSearch);
             Err(rejection.telling("the request is too large to inspect: send fewer or shorter values"))
         }
     }

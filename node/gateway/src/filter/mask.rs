@@ -1,6 +1,7 @@
 //! Filters a response on its way to the client by the route's masks that apply to the caller. A response that cannot be
 //! parsed is stopped: where a mask applies, nothing passes uninspected.
 
+use reasons::Reason;
 use super::{FilterContext, context::TranslatedForm};
 use crate::{
     forward::upstream_body::ContentError,
@@ -59,7 +60,7 @@ pub(super) fn change(
     cx: &mut FilterContext<'_>,
     rules: &Arc<MaskRules>,
     response: &mut Response<FilteredBody>,
-) -> Result<(), &'static str> {
+) -> Result<(), Reason> {
     if cx.masks().bodies != 0 && mask_body(cx, rules, response).is_none() {
         let reason = ContentError::Unmaskable.reason();
         // A client that gets 502 for a write that succeeded sends it again.

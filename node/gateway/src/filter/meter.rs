@@ -1,5 +1,6 @@
 //! Makes a response readable for a cost that is settled from its body. The metering itself is in [`crate::admission::cost`].
 
+use reasons::Reason;
 use super::FilterContext;
 use crate::{
     forward::{UploadBody, upstream_body::ContentError},
@@ -20,7 +21,7 @@ pub(crate) fn request(cx: &mut FilterContext<'_>, head: &mut Parts, body: &mut U
     let Some(changed) = cx.metering().and_then(|mut call| call.body_asking_for_usage()) else { return Ok(()) };
     message::remove_body_headers(&mut head.headers);
     head.headers.insert(header::CONTENT_LENGTH, changed.len().into());
-    if body.replace(changed) { Ok(()) } else { Err(Rejection::new(ProblemType::Overloaded, "bodies-held")) }
+    if body.replace(changed) { Ok(()) } else { Err(Rejection::new(ProblemType::Overloaded, Reason::BodiesHeld)) }
 }
 
 /// Decodes a response. JSON that is about to become a form is metered now, because a form cannot be.
@@ -30,7 +31,7 @@ pub(crate) fn request(cx: &mut FilterContext<'_>, head: &mut Parts, body: &mut U
 pub(super) async fn check(
     cx: &mut FilterContext<'_>,
     response: &mut Response<ResponseContent>,
-) -> Result<(), &'static str> {
+) -> Result<(), Reason> {
     // A response that cannot be decoded states no cost, and is charged its reservation.
     if cx.decode(response).is_err()
         || cx.route.translation() != Some(BodyForm::Json)

@@ -1,6 +1,7 @@
 //! Translates bodies on routes with `translate`: from JSON clients to upstreams that read URL-encoded forms, or the
 //! reverse. The whole body is buffered, and both it and its translation count against the node's buffer budget.
 
+use reasons::Reason;
 use super::{
     FilterContext,
     context::{TranslatedForm, compute},
@@ -23,8 +24,8 @@ use resources::document::BodyForm;
 
 /// Maximum size of a body that is translated on its worker.
 const SHORT_BYTES_MAX: usize = 16 * 1024;
-const NOT_TRANSLATABLE: &str = "answer-not-translatable";
-const TOO_LONG: &str = "answer-too-long-to-translate";
+const NOT_TRANSLATABLE: Reason = Reason::AnswerNotTranslatable;
+const TOO_LONG: Reason = Reason::AnswerTooLongToTranslate;
 
 /// Translates a request body. A body that is not in the client-side format passes unchanged.
 ///
@@ -43,9 +44,9 @@ pub(crate) async fn request(
     cx.set_stage(Stage::Validate);
     let text = cx.read_whole(body).await??;
     let overloaded = |reason| Rejection::new(ProblemType::Overloaded, reason);
-    let translated = convert(cx, text, upstream).await.ok_or(overloaded("check-failed"))?.map_err(rejection)?;
+    let translated = convert(cx, text, upstream).await.ok_or(overloaded(Reason::CheckFailed))?.map_err(rejection)?;
     describe(&mut parts.headers, upstream, translated.len());
-    if body.replace(translated.into()) { Ok(()) } else { Err(overloaded("bodies-held")) }
+    if body.replace(translated.into()) { Ok(()) } else { Err(overloaded(Reason::BodiesHeld)) }
 }
 
 /// Translates a response.
@@ -56,7 +57,7 @@ pub(super) async fn check(
     cx: &FilterContext<'_>,
     upstream: BodyForm,
     response: &mut Response<ResponseContent>,
-) -> Result<(), &'static str> {
+) -> Result<(), Reason> {
     if media::body_form(response.headers()) != Some(upstream) || cx.decode(response).is_err() {
         return Ok(());
     }
@@ -73,7 +74,7 @@ pub(super) async fn check(
     if upstream == BodyForm::Form && is_no_form {
         return Err(NOT_TRANSLATABLE);
     }
-    let translated = convert(cx, text, upstream.other()).await.ok_or("check-failed")?;
+    let translated = convert(cx, text, upstream.other()).await.ok_or(Reason::CheckFailed)?;
     let translated = translated.map_err(|error| if error.is_of_size() { TOO_LONG } else { NOT_TRANSLATABLE })?;
     describe(response.headers_mut(), upstream.other(), translated.len());
     response.headers_mut().remove(header::ETAG);
@@ -91,9 +92,9 @@ async fn convert(cx: &FilterContext<'_>, text: Bytes, to: BodyForm) -> Option<Re
 
 fn rejection(error: FormError) -> Rejection {
     let rejection = if error.is_of_size() {
-        Rejection::new(ProblemType::RequestTooLarge, "too-long-to-translate")
+        Rejection::new(ProblemType::RequestTooLarge, Reason::TooLongToTranslate)
     } else {
-        Rejection::new(ProblemType::InvalidBody, "not-translatable")
+        Rejection::new(ProblemType::InvalidBody, Reason::NotTranslatable)
     };
     rejection.telling(error.to_string())
 }

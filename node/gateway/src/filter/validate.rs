@@ -9,6 +9,7 @@ mod answer;
 
 pub(super) use answer::{check_answer, observe};
 
+use reasons::Reason;
 use super::{FilterContext, context::compute};
 use crate::{
     admission::trace_notes::TracedStage,
@@ -89,10 +90,10 @@ fn described(
         Err(NotDescribed::Method(_)) if parts.method == Method::OPTIONS && !has_body => return Ok(None),
         Err(NotDescribed::Method(methods)) => {
             let methods: Vec<Method> = methods.iter().filter_map(|method| method.parse().ok()).collect();
-            return Err(Rejection::new(ProblemType::MethodNotAllowed, "not-in-api").allowing(methods.iter()));
+            return Err(Rejection::new(ProblemType::MethodNotAllowed, Reason::NotInApi).allowing(methods.iter()));
         }
         Err(NotDescribed::Path) => {
-            return Err(Rejection::new(ProblemType::NoRoute, "not-in-api").telling("the API has no such path"));
+            return Err(Rejection::new(ProblemType::NoRoute, Reason::NotInApi).telling("the API has no such path"));
         }
     };
     // The upstream does not get the headers that `Connection` names, so they count as missing.
@@ -103,7 +104,7 @@ fn described(
     };
     request
         .check_parameters(parts.uri.query().unwrap_or_default(), fields)
-        .map_err(|violations| rejection(ProblemType::InvalidParameter, "parameter", &violations))?;
+        .map_err(|violations| rejection(ProblemType::InvalidParameter, Reason::Parameter, &violations))?;
     if !has_body {
         return if request.needs_body() { Err(no_body()) } else { Ok(None) };
     }
@@ -114,15 +115,15 @@ fn described(
         }
         BodyRule::Unchecked if has_ambiguous_type(&parts.headers) => {
             let told = "Content-Type must be one media type, in ASCII";
-            Err(Rejection::new(ProblemType::UnsupportedMediaType, "media-type").telling(told))
+            Err(Rejection::new(ProblemType::UnsupportedMediaType, Reason::MediaType).telling(told))
         }
         BodyRule::Unchecked => Ok(None),
         BodyRule::None => {
-            Err(Rejection::new(ProblemType::InvalidBody, "unwanted-body").telling("the request must not have a body"))
+            Err(Rejection::new(ProblemType::InvalidBody, Reason::UnwantedBody).telling("the request must not have a body"))
         }
         BodyRule::Other(media) => {
             let told = format!("the body must be {}", media.join(" or "));
-            Err(Rejection::new(ProblemType::UnsupportedMediaType, "media-type").telling(told))
+            Err(Rejection::new(ProblemType::UnsupportedMediaType, Reason::MediaType).telling(told))
         }
     }
 }
@@ -131,7 +132,7 @@ fn described(
 fn judge(cx: &mut FilterContext<'_>, validation: &RouteValidation, fault: Rejection) -> Result<(), Rejection> {
     let route = cx.route.name.to_string();
     let mode = if validation.reports { "report" } else { "block" };
-    counter!("quorate_invalid_requests_total", "route" => route, "mode" => mode, "reason" => fault.reason).increment(1);
+    counter!(metric_names::INVALID_REQUESTS_TOTAL, "route" => route, "mode" => mode, "reason" => fault.reason.code()).increment(1);
     if !validation.reports {
         return Err(fault);
     }
@@ -152,14 +153,14 @@ async fn check(
 async fn check_request(cx: &FilterContext<'_>, schema: Arc<BodySchema>, body: Bytes) -> Result<(), Rejection> {
     let checked = check(cx.shared(), cx.held(), schema, body)
         .await
-        .ok_or(Rejection::new(ProblemType::Overloaded, "check-failed"))?;
+        .ok_or(Rejection::new(ProblemType::Overloaded, Reason::CheckFailed))?;
     checked.map_err(|invalid| match invalid {
-        InvalidBody::Unreadable(violation) => rejection(ProblemType::InvalidBody, "unreadable", &[violation]),
-        InvalidBody::Mismatch(violations) => rejection(ProblemType::InvalidBody, "schema", &violations),
+        InvalidBody::Unreadable(violation) => rejection(ProblemType::InvalidBody, Reason::Unreadable, &[violation]),
+        InvalidBody::Mismatch(violations) => rejection(ProblemType::InvalidBody, Reason::Schema, &violations),
     })
 }
 
-fn rejection(problem: ProblemType, reason: &'static str, violations: &[Violation]) -> Rejection {
+fn rejection(problem: ProblemType, reason: Reason, violations: &[Violation]) -> Rejection {
     let rejection = Rejection::new(problem, reason);
     match serde_json::to_value(violations) {
         Ok(errors) if !violations.is_empty() => rejection.listing(errors),
@@ -168,18 +169,18 @@ fn rejection(problem: ProblemType, reason: &'static str, violations: &[Violation
 }
 
 fn no_body() -> Rejection {
-    Rejection::new(ProblemType::InvalidBody, "no-body").telling("a body is required")
+    Rejection::new(ProblemType::InvalidBody, Reason::NoBody).telling("a body is required")
 }
 
 /// Rejects a body that the upstream could parse as something other than the JSON that is validated.
 fn check_json(headers: &HeaderMap) -> Result<(), Rejection> {
     let refuse = |reason, detail| Err(Rejection::new(ProblemType::UnsupportedMediaType, reason).telling(detail));
     if media::is_coded(headers) {
-        return refuse("compressed", "the body must not be compressed");
+        return refuse(Reason::Compressed, "the body must not be compressed");
     }
     match media_type(headers) {
         (media, true) if is_json(&media) => Ok(()),
-        _ => refuse("not-json", "the body must be application/json, in UTF-8"),
+        _ => refuse(Reason::NotJson, "the body must be application/json, in UTF-8"),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Streams a request body one frame at a time, only as fast as the upstream takes it.
 
+use reasons::Reason;
 use super::{
     buffer::BodyBuffer,
     headers::{ProtectedHeaders, clean_trailers},
@@ -61,10 +62,10 @@ impl Upload {
     /// The rejection to send if forwarding failed because of the request body.
     pub(crate) fn rejection(&self) -> Option<Rejection> {
         match self.state.load(Ordering::Relaxed) {
-            TOO_LARGE => Some(Rejection::new(ProblemType::RequestTooLarge, "over-its-limit")),
+            TOO_LARGE => Some(Rejection::new(ProblemType::RequestTooLarge, Reason::OverItsLimit)),
             BROKEN => Some(match self.fault.get() {
                 Some(fault) => target::malformed(*fault),
-                None => Rejection::new(ProblemType::BadRequest, "body-broke-off"),
+                None => Rejection::new(ProblemType::BadRequest, Reason::BodyBrokeOff),
             }),
             _ => None,
         }

@@ -2,6 +2,7 @@
 //! slow client ties up no connection, and the request goes out in one piece. A body that pauses or is long is streamed,
 //! provided that its client does not already hold too many connections with uploads.
 
+use reasons::Reason;
 use super::{body::UploadBody, deadline::Watch, pool::UpstreamPool};
 use access::problem::{ProblemType, Rejection};
 use bytes::{Bytes, BytesMut};
@@ -147,7 +148,7 @@ pub(crate) fn buffer_body(
                 return Poll::Ready(Ok(()));
             }
             if began.elapsed() > patience {
-                return Poll::Ready(Err(Some(Rejection::new(ProblemType::Overloaded, "uploads-of-client"))));
+                return Poll::Ready(Err(Some(Rejection::new(ProblemType::Overloaded, Reason::UploadsOfClient))));
             }
             seen = bytes;
             watch.rearm(PAUSE);

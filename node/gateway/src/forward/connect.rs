@@ -1,5 +1,6 @@
 //! Opens a connection to a target: TCP (`addresses` picks the address), TLS if the target uses it, then HTTP.
 
+use reasons::Reason;
 use super::{
     addresses::ResolvedAddresses,
     http1::{Http1Connection, UpstreamStream},
@@ -28,7 +29,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct ConnectError {
     pub(crate) target: usize,
     pub(crate) timed_out: bool,
-    pub(crate) reason: &'static str,
+    pub(crate) reason: Reason,
 }
 
 /// Options for a new connection.
@@ -67,11 +68,11 @@ async fn connect_within(
     match timeout(at_most, establish(permit, options)).await {
         Ok(Ok(pooled)) => Ok(pooled),
         Ok(Err(reason)) => Err(error(false, reason)),
-        Err(_) => Err(error(true, "connect-timeout")),
+        Err(_) => Err(error(true, Reason::ConnectTimeout)),
     }
 }
 
-async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConnection, &'static str> {
+async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConnection, Reason> {
     let ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client } = options;
     let pool = Arc::clone(permit.pool());
     // Concurrent requests share the connection that the first of them opens.
@@ -83,7 +84,7 @@ async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConn
         return Ok(PooledConnection::sharing(permit, sender, true));
     }
     let target: Option<&CompiledTarget> = pool.upstream().targets.get(permit.target());
-    let (target, addresses) = target.zip(pool.targets().addresses(permit.target())).ok_or("no-target")?;
+    let (target, addresses) = target.zip(pool.targets().addresses(permit.target())).ok_or(Reason::NoTarget)?;
     let mut stream = reach(target, addresses, may_be_link_local).await?;
     if let Some(version) = pool.upstream().proxy_protocol {
         proxy_protocol::introduce(&mut stream.0, version, Some(client)).await?;
@@ -98,7 +99,7 @@ async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConn
     };
     // As with other credentials: if the certificate is missing, nothing is sent.
     if pool.upstream().client_identity.as_ref().is_some_and(|identity| !identity.is_known()) {
-        return Err("no-client-certificate");
+        return Err(Reason::NoClientCertificate);
     }
     let stream = secure(target, if may_share { &tls.http2_config } else { &tls.config }, stream).await?;
     match stream.get_ref().1.alpn_protocol() {
@@ -117,7 +118,7 @@ async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConn
 }
 
 /// Starts HTTP/2 on a connection, and makes it available to other requests.
-async fn share<S>(permit: Permit, stream: S, options: ConnectOptions) -> Result<PooledConnection, &'static str>
+async fn share<S>(permit: Permit, stream: S, options: ConnectOptions) -> Result<PooledConnection, Reason>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -137,10 +138,10 @@ pub(super) async fn reach(
     target: &CompiledTarget,
     addresses: &ResolvedAddresses,
     may_be_link_local: bool,
-) -> Result<CoalescedWriter<TcpStream>, &'static str> {
+) -> Result<CoalescedWriter<TcpStream>, Reason> {
     let refused = |error: io::Error| {
         tracing::debug!(target = %target.text, %error, "cannot connect");
-        "connect-refused"
+        Reason::ConnectRefused
     };
     let mut found = addresses.look_up(&target.host, target.port).await.map_err(refused)?;
     // Checked here, not only when a file is applied: the owner of a name can point it elsewhere at any time.
@@ -148,7 +149,7 @@ pub(super) async fn reach(
         found.retain(|address| !is_link_local(address.ip()));
         if found.is_empty() {
             tracing::warn!(target = %target.text, "the target is link-local or a metadata service: refused, unless gateway.link_local_upstreams is true");
-            return Err("link-local-target");
+            return Err(Reason::LinkLocalTarget);
         }
     }
     let stream = addresses.connect(found).await.map_err(refused)?;
@@ -165,14 +166,14 @@ pub(super) async fn secure<S>(
     target: &CompiledTarget,
     config: &Arc<ClientConfig>,
     stream: S,
-) -> Result<TlsStream<S>, &'static str>
+) -> Result<TlsStream<S>, Reason>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let tls = target.tls.as_ref().ok_or("no-tls")?;
+    let tls = target.tls.as_ref().ok_or(Reason::NoTls)?;
     let connector = TlsConnector::from(Arc::clone(config));
     connector.connect(tls.name.clone(), stream).await.map_err(|error| {
         tracing::warn!(target = %target.text, %error, "the TLS handshake with the target failed");
-        "tls-not-accepted"
+        Reason::TlsNotAccepted
     })
 }

@@ -4,6 +4,7 @@
 //! are not used to probe it: the node connects to it or runs the check, and only then sends requests again, with a slow
 //! start. If no target is healthy, requests try them anyway, since the check itself may be at fault.
 
+use reasons::Reason;
 use super::{
     addresses::ResolvedAddresses,
     connect,
@@ -101,7 +102,7 @@ pub(crate) struct TargetHealth {
     /// When the target last recovered; 0 if it has never been skipped.
     back_since_us: AtomicU64,
     /// Why the target is skipped, and since when on the boot clock.
-    away: Mutex<Option<(&'static str, u64)>>,
+    away: Mutex<Option<(Reason, u64)>>,
 }
 
 /// A target as this node sees it.
@@ -112,7 +113,7 @@ pub struct TargetStatus {
     /// `https://10.0.0.5:8443`
     pub target: Arc<str>,
     /// If the target is skipped: a one-word reason, and how long it has been skipped.
-    pub away: Option<(&'static str, Duration)>,
+    pub away: Option<(Reason, Duration)>,
 }
 
 impl NodeTargets {
@@ -254,12 +255,12 @@ impl UpstreamTargets {
     }
 
     /// Records a failed connection to a target. Returns true if the target is newly skipped.
-    pub(crate) fn unreachable(&self, target: usize, reason: &'static str, now_us: u64) -> bool {
+    pub(crate) fn unreachable(&self, target: usize, reason: Reason, now_us: u64) -> bool {
         self.targets.get(target).is_some_and(|health| self.pass_over(health, target, reason, now_us))
     }
 
     /// Records that a target accepted a request and did not respond. Returns true if the target is newly skipped.
-    pub(crate) fn unanswered(&self, target: usize, reason: &'static str, now_us: u64) -> bool {
+    pub(crate) fn unanswered(&self, target: usize, reason: Reason, now_us: u64) -> bool {
         let Some(health) = self.targets.get(target) else { return false };
         let in_a_row = health.unanswered.fetch_add(1, Relaxed).saturating_add(1);
         let is_enough = in_a_row >= UNANSWERED_MAX || health.failures.load(Relaxed) > 0;
@@ -279,7 +280,7 @@ impl UpstreamTargets {
         }
     }
 
-    fn pass_over(&self, health: &TargetHealth, target: usize, reason: &'static str, now_us: u64) -> bool {
+    fn pass_over(&self, health: &TargetHealth, target: usize, reason: Reason, now_us: u64) -> bool {
         if health.fails_requests.swap(true, AcqRel) {
             return false;
         }
@@ -290,7 +291,7 @@ impl UpstreamTargets {
     }
 
     /// Records the result of a check, and schedules the next one.
-    pub(crate) fn checked(&self, target: usize, outcome: Result<(), &'static str>, now_us: u64) {
+    pub(crate) fn checked(&self, target: usize, outcome: Result<(), Reason>, now_us: u64) {
         let Some(health) = self.targets.get(target) else { return };
         let interval = self.upstream.health.as_ref().map(|check| check.interval);
         let next_us = match (interval, outcome) {
@@ -319,7 +320,7 @@ impl UpstreamTargets {
         }
     }
 
-    fn note_failure(&self, health: &TargetHealth, target: usize, reason: &'static str, now_us: u64) {
+    fn note_failure(&self, health: &TargetHealth, target: usize, reason: Reason, now_us: u64) {
         health.away.lock().get_or_insert((reason, now_us));
         self.count();
         tracing::warn!(upstream = %self.upstream.name, target = self.text(target), reason, "a target is ejected");
@@ -347,7 +348,7 @@ impl UpstreamTargets {
     fn set_gauges(&self, well: usize, away: usize) {
         for (state, count) in [("well", well), ("passed_over", away)] {
             let count = u32::try_from(count).unwrap_or(u32::MAX);
-            gauge!("quorate_upstream_targets", "upstream" => self.upstream.name.to_string(), "state" => state)
+            gauge!(metric_names::UPSTREAM_TARGETS, "upstream" => self.upstream.name.to_string(), "state" => state)
                 .set(count);
         }
     }
@@ -363,16 +364,16 @@ fn return_delay_us(failures: u32) -> u64 {
     RETURN_MIN_US.saturating_mul(1_u64.checked_shl(failures).unwrap_or(u64::MAX)).min(RETURN_MAX_US)
 }
 
-pub(crate) async fn check(of: &UpstreamTargets, index: usize, may_be_link_local: bool) -> Result<(), &'static str> {
+pub(crate) async fn check(of: &UpstreamTargets, index: usize, may_be_link_local: bool) -> Result<(), Reason> {
     let settings = of.upstream.health.as_ref();
-    let (target, addresses) = of.upstream.targets.get(index).zip(of.addresses(index)).ok_or("no-target")?;
+    let (target, addresses) = of.upstream.targets.get(index).zip(of.addresses(index)).ok_or(Reason::NoTarget)?;
     let probe = settings.map_or(&CompiledProbe::Tcp, |check| &check.probe);
     let protocol = of.upstream.protocol;
     let mut headers = HeaderMap::new();
     headers.insert(header::USER_AGENT, USER_AGENT);
     headers.insert(header::HOST, settings.and_then(|check| check.host.as_ref()).unwrap_or(&target.authority).clone());
     if let (Some(credential), CompiledProbe::Get(_) | CompiledProbe::Grpc) = (&of.credential, probe) {
-        credential.write(&mut headers).map_err(|_| "no-credential")?;
+        credential.write(&mut headers).map_err(|_| Reason::NoUpstreamCredential)?;
     }
     let asking = async {
         let mut stream = connect::reach(target, addresses, may_be_link_local).await?;
@@ -386,7 +387,7 @@ pub(crate) async fn check(of: &UpstreamTargets, index: usize, may_be_link_local:
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         ask(stream, target, probe, headers, is_http2 || protocol == UpstreamProtocol::Http2).await
     };
-    timeout(settings.map_or(RETURN_TIMEOUT, |check| check.timeout), asking).await.unwrap_or(Err("check-timeout"))
+    timeout(settings.map_or(RETURN_TIMEOUT, |check| check.timeout), asking).await.unwrap_or(Err(Reason::CheckTimeout))
 }
 
 /// Sends the health probe. For a TCP probe, accepting the connection is enough.
@@ -396,7 +397,7 @@ async fn ask<S>(
     probe: &CompiledProbe,
     headers: HeaderMap,
     is_http2: bool,
-) -> Result<(), &'static str>
+) -> Result<(), Reason>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -408,20 +409,20 @@ where
             .header(header::TE, "trailers")
             .body(Full::new(Bytes::from_static(GRPC_HEALTH_REQUEST))),
     };
-    let mut request = request.map_err(|_| "check-request")?;
+    let mut request = request.map_err(|_| Reason::CheckRequest)?;
     request.headers_mut().extend(headers);
     if is_http2 || matches!(probe, CompiledProbe::Grpc) {
         let scheme = if target.tls.is_some() { "https" } else { "http" };
         let host = request.headers_mut().remove(header::HOST);
         let authority = host.as_ref().and_then(|host| host.to_str().ok()).unwrap_or_default();
         let address = format!("{scheme}://{authority}{}", request.uri());
-        *request.uri_mut() = address.parse().map_err(|_| "check-request")?;
+        *request.uri_mut() = address.parse().map_err(|_| Reason::CheckRequest)?;
         let opened = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
-        let (mut sender, connection) = opened.map_err(|_| "closed-at-once")?;
+        let (mut sender, connection) = opened.map_err(|_| Reason::ClosedAtOnce)?;
         return judge(sender.send_request(request), connection, probe).await;
     }
     request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|_| "closed-at-once")?;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|_| Reason::ClosedAtOnce)?;
     judge(sender.send_request(request), connection, probe).await
 }
 
@@ -430,16 +431,16 @@ async fn judge(
     answer: impl Future<Output = hyper::Result<Response<Incoming>>>,
     connection: impl Future,
     probe: &CompiledProbe,
-) -> Result<(), &'static str> {
+) -> Result<(), Reason> {
     let mut judging = pin!(async {
-        let answer = answer.await.map_err(|_| "check-not-answered")?;
+        let answer = answer.await.map_err(|_| Reason::CheckNotAnswered)?;
         if !answer.status().is_success() && !answer.status().is_redirection() {
-            return Err("check-status");
+            return Err(Reason::CheckStatus);
         }
         if matches!(probe, CompiledProbe::Grpc) {
             let body = Limited::new(answer.into_body(), GRPC_ANSWER_BYTES_MAX).collect().await;
-            let message = body.map_err(|_| "check-not-answered")?.to_bytes();
-            return if *message == *GRPC_SERVING { Ok(()) } else { Err("check-status") };
+            let message = body.map_err(|_| Reason::CheckNotAnswered)?.to_bytes();
+            return if *message == *GRPC_SERVING { Ok(()) } else { Err(Reason::CheckStatus) };
         }
         Ok(())
     });

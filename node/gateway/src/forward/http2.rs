@@ -6,6 +6,7 @@
 
 mod upload;
 
+use reasons::Reason;
 use super::{UpstreamHead, body::UploadBody, http1::BrokenResponse, pool::SendFailure};
 use crate::io::{
     gathered_writer::GatheredWriter,
@@ -282,7 +283,7 @@ impl Drop for StreamSender {
 
 /// Starts HTTP/2 on a connection, and waits up to `patience` for the upstream's stream limit. The connection closes when
 /// its last sender is dropped.
-pub(super) async fn handshake<S>(stream: S, patience: Duration) -> Result<SharedSender, &'static str>
+pub(super) async fn handshake<S>(stream: S, patience: Duration) -> Result<SharedSender, Reason>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -297,14 +298,14 @@ where
         .enable_push(false)
         .handshake(stream.share())
         .await
-        .map_err(|_| "closed-at-once")?;
+        .map_err(|_| Reason::ClosedAtOnce)?;
     let (streams, is_closed, writes) = (AtomicUsize::new(STREAMS_MAX), AtomicBool::new(false), AtomicU64::new(0));
     let link = Arc::new(Http2Link { requests, streams, is_closed, writes, is_used: AtomicBool::new(false) });
     let (tell, told) = oneshot::channel();
     tokio::spawn(drive(Box::new(connection), stream, Arc::downgrade(&link), tell));
     // A server that is slow to accept the connection has not failed: requests wait for it under their own timeout.
     if let Ok(Err(_)) = timeout(patience, told).await {
-        return Err("closed-at-once");
+        return Err(Reason::ClosedAtOnce);
     }
     Ok(SharedSender(link))
 }

@@ -26,15 +26,15 @@ impl UpstreamMeter {
         let answers = ANSWERS_FROM_START.map(|status| (status, Self::requests(upstream, status_label(status))));
         Self {
             upstream: of(),
-            duration: histogram!("quorate_upstream_duration_seconds", "upstream" => of(), "worker" => worker.clone()),
-            in_flight: gauge!("quorate_upstream_requests_in_flight", "upstream" => of(), "worker" => worker),
+            duration: histogram!(metric_names::UPSTREAM_DURATION_SECONDS, "upstream" => of(), "worker" => worker.clone()),
+            in_flight: gauge!(metric_names::UPSTREAM_REQUESTS_IN_FLIGHT, "upstream" => of(), "worker" => worker),
             unanswered: Self::requests(upstream, "none".to_owned()),
             answers: Mutex::new(answers.into()),
         }
     }
 
     pub(crate) fn requests(upstream: &str, status: String) -> Counter {
-        counter!("quorate_upstream_requests_total", "upstream" => upstream.to_owned(), "status" => status)
+        counter!(metric_names::UPSTREAM_REQUESTS_TOTAL, "upstream" => upstream.to_owned(), "status" => status)
     }
 
     /// Records a response that began `latency_us` after its request was sent.

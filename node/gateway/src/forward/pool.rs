@@ -5,6 +5,7 @@ mod connection;
 
 pub(crate) use connection::{Permit, PooledConnection, SendFailure};
 
+use reasons::Reason;
 use super::{
     balance::{self, ErrorRate, TargetLoad},
     health::UpstreamTargets,
@@ -121,7 +122,7 @@ pub(crate) enum PoolCheckout {
     /// There is capacity for a new connection.
     Connect(Permit),
     /// All allowed connections are busy, or this client holds too many of them. Carries a one-word reason.
-    Full(&'static str),
+    Full(Reason),
     NoTarget,
 }
 
@@ -134,13 +135,13 @@ impl UpstreamPool {
             ..PooledTarget::default()
         });
         let name = upstream.name.to_string();
-        let connects = |outcome: &'static str| counter!("quorate_upstream_connects_total", "upstream" => name.clone(), "outcome" => outcome);
+        let connects = |outcome: &'static str| counter!(metric_names::UPSTREAM_CONNECTS_TOTAL, "upstream" => name.clone(), "outcome" => outcome);
         let can_share = upstream.protocol != UpstreamProtocol::Http1;
         let handshakes = if can_share { upstream.targets.len() } else { 0 };
         Self {
             connected: connects("connected"),
             refused: connects("failed"),
-            repeated: counter!("quorate_upstream_repeats_total", "upstream" => name.clone()),
+            repeated: counter!(metric_names::UPSTREAM_REPEATS_TOTAL, "upstream" => name.clone()),
             meter: UpstreamMeter::new(&name, worker),
             handshakes: (0..handshakes).map(|_| Handshakes::default()).collect(),
             state: Mutex::new(PoolState { targets: pooled.collect(), turn: 0, retry_budget: RetryBudget::FULL }),
@@ -214,18 +215,18 @@ impl UpstreamPool {
             let Some(target) = state.targets.get_mut(index) else { break };
             let free = target.free(connections_max);
             if free == 0 {
-                full = full.or(Some("connections-busy"));
+                full = full.or(Some(Reason::ConnectionsBusy));
                 continue;
             }
             if !target.may_hold_more(client, free.saturating_mul(HELD_PER_FREE)) {
-                full = Some("connections-of-client");
+                full = Some(Reason::ConnectionsOfClient);
                 continue;
             }
             let has_room = target.open() < connections_max;
             let shared = if may_share && has_room && !fresh { target.shared.find(now_us, IDLE_MAX_US) } else { None };
             let idle = if shared.is_some() || (fresh && has_room) { None } else { target.take_idle(now_us) };
             if idle.is_none() && !has_room {
-                full = full.or(Some("connections-busy"));
+                full = full.or(Some(Reason::ConnectionsBusy));
                 continue;
             }
             let turn = target.turn.max(earliest);

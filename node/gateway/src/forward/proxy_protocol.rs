@@ -1,6 +1,7 @@
 //! The PROXY protocol towards upstreams that want it. A connection starts with the client's address, so it serves only
 //! one client connection, like a connection that a client has authenticated.
 
+use reasons::Reason;
 use proxy_header::{ProxiedAddress, ProxyHeader};
 use resources::document::ProxyProtocol;
 use std::net::{IpAddr, SocketAddr};
@@ -11,8 +12,8 @@ pub(super) async fn introduce(
     stream: &mut TcpStream,
     version: ProxyProtocol,
     client: Option<IpAddr>,
-) -> Result<(), &'static str> {
-    let target = stream.peer_addr().map_err(|_| "closed-at-once")?;
+) -> Result<(), Reason> {
+    let target = stream.peer_addr().map_err(|_| Reason::ClosedAtOnce)?;
     let header =
         client.map_or_else(ProxyHeader::with_local, |client| ProxyHeader::with_address(addresses(client, target)));
     let mut bytes = Vec::new();
@@ -20,8 +21,8 @@ pub(super) async fn introduce(
         ProxyProtocol::V1 => header.encode_v1(&mut bytes),
         ProxyProtocol::V2 => header.encode_v2(&mut bytes),
     };
-    written.map_err(|_| "proxy-header")?;
-    stream.write_all(&bytes).await.map_err(|_| "closed-at-once")
+    written.map_err(|_| Reason::ProxyHeader)?;
+    stream.write_all(&bytes).await.map_err(|_| Reason::ClosedAtOnce)
 }
 
 /// Maps both addresses to one family, as the protocol requires. The client's port is 0, since it is unknown behind

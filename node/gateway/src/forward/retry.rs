@@ -6,6 +6,7 @@
 //! idle connection that the upstream has just closed is not a failure. Any other resend after a missing response counts
 //! against the [`RetryBudget`].
 
+use reasons::Reason;
 use super::{
     connect::ConnectError,
     pool::{TargetSet, UpstreamPool},
@@ -25,7 +26,7 @@ const REQUESTS_PER_RETRY: u32 = 5;
 /// Maximum retries that can be saved up, for when a target dies with requests in flight.
 const RETRIES_SAVED_MAX: u32 = 100;
 /// The reason for a request whose connection closed before a response began.
-pub(crate) const CLOSED_WITHOUT_ANSWER: &str = "closed-without-answer";
+pub(crate) const CLOSED_WITHOUT_ANSWER: Reason = Reason::ClosedWithoutAnswer;
 
 /// The attempts that one request has made.
 pub(crate) struct RetryState {
@@ -41,7 +42,7 @@ pub(crate) struct RetryState {
     tried: Option<Box<TargetSet>>,
     /// The last failure. Smaller than a whole `Rejection`, which matters because it lives as long as the request waits.
     problem: ProblemType,
-    reason: &'static str,
+    reason: Reason,
 }
 
 impl RetryState {
@@ -53,7 +54,7 @@ impl RetryState {
             refusals: 0,
             tried: None,
             problem: ProblemType::UpstreamUnavailable { sent: false },
-            reason: "no-target",
+            reason: Reason::NoTarget,
         }
     }
 

@@ -10,6 +10,7 @@ mod adaptive;
 mod probe;
 mod waiting;
 
+use reasons::Reason;
 use crate::options::GatewayClock;
 use access::problem::{ProblemType, Rejection};
 use adaptive::AdaptiveLimit;
@@ -36,7 +37,7 @@ use waiting::{EnqueueResult, ThrottleQueue};
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
 const PATIENCE_MAX: Duration = Duration::from_secs(2);
 /// The one-word reason for rejections.
-const REASON: &str = "upstream-saturated";
+const REASON: Reason = Reason::UpstreamSaturated;
 
 /// The concurrency limiter for one upstream, shared by all workers of a node.
 pub(crate) struct Throttle {
@@ -100,9 +101,9 @@ impl Throttle {
         };
         let name = upstream.name.to_string();
         let rejections = Priority::NAMED.map(
-            |(priority, _)| counter!("quorate_upstream_shed_total", "upstream" => name.clone(), "priority" => priority),
+            |(priority, _)| counter!(metric_names::UPSTREAM_SHED_TOTAL, "upstream" => name.clone(), "priority" => priority),
         );
-        let limit = gauge!("quorate_upstream_requests_max", "upstream" => name);
+        let limit = gauge!(metric_names::UPSTREAM_REQUESTS_MAX, "upstream" => name);
         let (room, waiting) = (ThrottleQueue::default(), HashMap::new());
         let state = ThrottleState { adaptive, fixed, room, waiting };
         limit.set(u32::try_from(state.limit()).unwrap_or(u32::MAX));

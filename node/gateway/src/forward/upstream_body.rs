@@ -1,6 +1,7 @@
 //! The body of an upstream response. It owns its connection, returns it to the pool at the end, and closes it if
 //! dropped earlier.
 
+use reasons::Reason;
 use super::{deadline::Watch, http1::UpgradedConnection, pool::PooledConnection};
 use crate::io::pipe::SplicePipe;
 use bytes::Bytes;
@@ -132,14 +133,14 @@ pub(crate) enum ContentError {
 
 impl ContentError {
     /// The reason in the access log.
-    pub(crate) const fn reason(self) -> &'static str {
+    pub(crate) const fn reason(self) -> Reason {
         match self {
-            Self::Upstream => "answer-broke-off",
-            Self::Standstill => "answer-stood-still",
-            Self::Undecodable => "answer-not-decodable",
-            Self::Unmaskable => "answer-not-maskable",
-            Self::NoRoom => "bodies-held",
-            Self::Overrun => "reservation-used-up",
+            Self::Upstream => Reason::AnswerBrokeOff,
+            Self::Standstill => Reason::AnswerStoodStill,
+            Self::Undecodable => Reason::AnswerNotDecodable,
+            Self::Unmaskable => Reason::AnswerNotMaskable,
+            Self::NoRoom => Reason::BodiesHeld,
+            Self::Overrun => Reason::ReservationUsedUp,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Accepts client connections within the node's limits, which apply to all its listeners together. The `connections`
 //! crate decides which connections are evicted.
 
+use reasons::Reason;
 use super::{
     encrypted, patiently, plain,
     proxy_protocol::{self, ProxyProtocolError},
@@ -49,12 +50,12 @@ impl ConnectionAdmission {
     pub(crate) fn new(worker: Arc<Worker>, tls: Option<Arc<ArcSwap<WorkerTls>>>) -> Self {
         let listener = if tls.is_some() { "tls" } else { "plain" };
         Self {
-            open: gauge!("quorate_connections", "listener" => listener),
-            connections: ConnectionMeter::new(listener, "connections"),
-            memory: refused(listener, "memory"),
-            unproxied: refused(listener, "proxy-header"),
+            open: gauge!(metric_names::CONNECTIONS, "listener" => listener),
+            connections: ConnectionMeter::new(listener, Reason::Connections),
+            memory: refused(listener, Reason::NoMemoryForConnections),
+            unproxied: refused(listener, Reason::NoProxyHeader),
             worker,
-            tls: tls.map(|tls| (tls, ConnectionMeter::new(listener, "handshakes"))),
+            tls: tls.map(|tls| (tls, ConnectionMeter::new(listener, Reason::Handshakes))),
         }
     }
 

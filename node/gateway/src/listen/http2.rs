@@ -153,7 +153,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountedFrames<S> {
             *heard_at = Instant::now();
             let come = buf.filled().get(before..).unwrap_or_default();
             if frames.count(come, || connection.worker.shared.clock.boot_us()).is_err() {
-                counter!("quorate_http2_floods_total").increment(1);
+                counter!(metric_names::HTTP2_FLOODS_TOTAL).increment(1);
                 return Poll::Ready(Err(io::Error::other("too many HTTP/2 frames that carry no request")));
             }
             let unchanged = trailers.push(come, changed);

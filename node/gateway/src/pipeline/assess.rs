@@ -1,5 +1,6 @@
 //! Computes the maximum cost of a metered call before it is charged, and reads its body if the cost depends on it.
 
+use reasons::Reason;
 use crate::{
     action::routed::RoutedRequest,
     admission::cost::{model::ModelMetering, note},
@@ -49,7 +50,7 @@ async fn assess_body(
 ) -> Result<UploadBody, Rejection> {
     if (costs.preset.is_some() || !costs.of_request.is_empty()) && media::is_coded(headers) {
         let detail = "the body determines the cost of the request, so it must not be compressed";
-        return Err(Rejection::new(ProblemType::UnsupportedMediaType, "compressed").telling(detail));
+        return Err(Rejection::new(ProblemType::UnsupportedMediaType, Reason::Compressed).telling(detail));
     }
     // A prompt with a photo is larger than the usual default.
     let default = if costs.preset.is_some() { CHECKED_BYTES_MAX } else { CHECKED_BYTES_DEFAULT };
@@ -65,7 +66,7 @@ async fn assess_body(
         _ => RequestFormat::Other,
     };
     let scanner = costs::scan_request(&costs.of_request, format, &bytes)
-        .map_err(|detail| Rejection::new(ProblemType::InvalidBody, "no-cost").telling(detail))?;
+        .map_err(|detail| Rejection::new(ProblemType::InvalidBody, Reason::NoCost).telling(detail))?;
     let model =
         costs.preset.map(|preset| ModelMetering::of(preset, &context.facts.method, (&routed.uri, headers), &bytes));
     note(&mut context.record, costs, headers, Some(&scanner), model.transpose()?, bytes.len() as u64)?;

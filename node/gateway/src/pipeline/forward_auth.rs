@@ -4,6 +4,7 @@
 //! The stage follows the limits, so that they protect the service too. It precedes the filters and the cache, so that a
 //! refused caller learns nothing from either.
 
+use reasons::Reason;
 use super::outgoing;
 use crate::{
     action::{
@@ -39,9 +40,9 @@ use std::{pin::pin, sync::Arc};
 
 /// Maximum bytes of the service's response body that are read. A refusal with a longer body is relayed without it.
 const BODY_BYTES_MAX: u64 = 64 * 1024;
-const DENIED: &str = "forward-auth-denied";
-const TIMED_OUT: &str = "forward-auth-timeout";
-const UNREACHABLE: &str = "forward-auth-unreachable";
+const DENIED: Reason = Reason::ForwardAuthDenied;
+const TIMED_OUT: Reason = Reason::ForwardAuthTimeout;
+const UNREACHABLE: Reason = Reason::ForwardAuthUnreachable;
 
 /// The headers that describe the client's request, by the names that Traefik and the usual nginx setup use.
 static DESCRIBING: [(HeaderName, RequestVariable); 4] = [
@@ -148,7 +149,7 @@ fn describe(
     for (name, variable) in &DESCRIBING {
         let mut text = Vec::new();
         RequestValues { context, routed, headers, path }.write(variable, &mut text);
-        let value = HeaderValue::from_bytes(&text).map_err(|_| Rejection::new(ProblemType::BadRequest, "path"))?;
+        let value = HeaderValue::from_bytes(&text).map_err(|_| Rejection::new(ProblemType::BadRequest, Reason::Path))?;
         headers.insert(name, value);
     }
     headers::remove_listed(headers, &pool.upstream().remove_headers);
@@ -193,7 +194,7 @@ async fn ask(
     let mut response = answer.response.map(ResponseContent::upstream);
     // A 304 would tell the client that its cached copy is still valid.
     if !(200..500).contains(&response.status().as_u16()) || response.status() == StatusCode::NOT_MODIFIED {
-        return Err(unavailable("forward-auth-status"));
+        return Err(unavailable(Reason::ForwardAuthStatus));
     }
     headers::clean_answer(&mut response).map_err(|_| unavailable(UNREACHABLE))?;
     let held = HeldBytes::new(&context.connection.worker.shared.held_bodies, context.facts.counted_client());
@@ -205,7 +206,7 @@ async fn ask(
     Ok(response)
 }
 
-fn unavailable(reason: &'static str) -> Rejection {
+fn unavailable(reason: Reason) -> Rejection {
     Rejection::new(ProblemType::UpstreamUnavailable { sent: false }, reason)
         .telling("the authorization service is unavailable")
 }
@@ -222,7 +223,7 @@ fn end_wait(context: &mut RequestContext) {
 
 /// Turns the service's refusal into the response for the client.
 fn relay(context: &mut RequestContext, refusal: Response<ResponseContent>) -> Response<ResponseBody> {
-    context.record.reason = DENIED;
+    context.record.reason = Some(DENIED);
     context.leaves_unread = context.is_uploading();
     if context.facts.is_grpc {
         let problem = match refusal.status() {

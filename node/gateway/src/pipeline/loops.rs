@@ -5,6 +5,7 @@
 //! pass. Proxies on the way must not remove it. A client that sends the name itself only gets its own requests
 //! rejected.
 
+use reasons::Reason;
 use access::{
     CDN_LOOP,
     problem::{ProblemType, Rejection},
@@ -26,7 +27,7 @@ pub(crate) fn check(headers: &HeaderMap, own: Option<&HeaderValue>) -> Result<()
         return Ok(());
     }
     let detail = "the upstream of a route leads back to this gateway";
-    Err(Rejection::new(ProblemType::LoopDetected, "upstream-leads-back").telling(detail))
+    Err(Rejection::new(ProblemType::LoopDetected, Reason::UpstreamLeadsBack).telling(detail))
 }
 
 #[cfg(test)]

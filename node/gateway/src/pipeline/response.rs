@@ -1,6 +1,7 @@
 //! Builds the response for the client. Proxied, cached, fixed, upgraded and rejected responses all leave through
 //! [`finish`], which applies the route's filters and adds the gateway's own headers.
 
+use reasons::Reason;
 use crate::{
     action::{
         caching::{self, CacheFetch},
@@ -51,7 +52,7 @@ pub(crate) async fn checked(
     if response.status().as_u16() < 400 {
         return Err(unavailable(reason));
     }
-    context.record.reason = reason;
+    context.record.reason = Some(reason);
     message::drop_body(&mut response);
     Ok(response)
 }
@@ -128,7 +129,7 @@ fn note_for_split(
     }
 }
 
-fn unavailable(reason: &'static str) -> Rejection {
+fn unavailable(reason: Reason) -> Rejection {
     Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason)
 }
 
@@ -189,7 +190,7 @@ pub(crate) fn of_rejection(
         &rejection,
     );
     context.record.problem = Some(rejection.problem);
-    context.record.reason = rejection.reason;
+    context.record.reason = Some(rejection.reason);
     context.leaves_unread = context.is_uploading();
     if context.facts.is_grpc {
         grpc::reject(rejection, context.facts.request_id())
@@ -211,15 +212,15 @@ pub(crate) fn of_upgrade(
 ) -> Result<Response<ResponseBody>, Rejection> {
     note_for_split(context, routed, Ok(answer.response.status()), false);
     if !wants_websocket {
-        return Err(unavailable("the upstream changed the protocol unasked"));
+        return Err(unavailable(Reason::UnaskedUpgrade));
     }
     context.guard = routed.access.guard.take();
     let (head, body) = answer.response.into_parts();
     // An upstream that only relays a status still speaks HTTP, and would take unchecked requests from the tunnel.
     if !head.headers.get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket")) {
-        return Err(unavailable("websocket-not-accepted"));
+        return Err(unavailable(Reason::WebsocketNotAccepted));
     }
-    let (upstream, idle_timeout) = body.into_upgraded().ok_or(unavailable("upgrade-broke-off"))?;
+    let (upstream, idle_timeout) = body.into_upgraded().ok_or(unavailable(Reason::UpgradeBrokeOff))?;
     let mut response = Response::from_parts(head, ());
     headers::clean_answer(&mut response).map_err(unavailable)?;
     match &context.upgrade {

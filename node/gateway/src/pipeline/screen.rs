@@ -1,5 +1,6 @@
 //! The first stage: parses the request target, and rejects or serves requests before the caller is identified.
 
+use reasons::Reason;
 use crate::{
     action::respond,
     admission::{shed::shed, suspension},
@@ -52,7 +53,7 @@ pub(crate) fn screen<'r>(
     }
     suspension::check_client(worker, facts, record, &target, &parts.headers)?;
     if connection.tls.as_ref().is_some_and(|tls| tls.is_misdirected(&target.host)) {
-        return Err(Rejection::new(ProblemType::Misdirected, "the connection was made for another host"));
+        return Err(Rejection::new(ProblemType::Misdirected, Reason::OtherHost));
     }
     if seen.cdn_loop {
         loops::check(&parts.headers, record.snapshot.plan.compiled.cdn_name.as_ref())?;

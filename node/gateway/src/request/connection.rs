@@ -204,7 +204,7 @@ pub(crate) struct ConnectionActivity {
 
 /// Counts a connection or stream that is closed because its client stalled.
 pub(crate) fn end_stalled(what: &'static str) {
-    counter!("quorate_clients_stalled_total", "waiting_for" => what).increment(1);
+    counter!(metric_names::CLIENTS_STALLED_TOTAL, "waiting_for" => what).increment(1);
 }
 
 /// Which protocol a connection speaks.

@@ -1,6 +1,7 @@
 //! One request on its connection: its facts, its record, and the state of its transport. It is recorded when it ends,
 //! whatever the outcome.
 
+use reasons::Reason;
 use super::{
     grpc, record, traces,
     tunnel::{NegotiatedUpgrade, StreamUpgrade},
@@ -162,12 +163,12 @@ impl Drop for RequestContext {
     fn drop(&mut self) {
         let now_us = self.connection.worker.shared.clock.boot_us();
         self.record.settle(&self.connection.worker, now_us);
-        if !self.record.finished && self.record.reason.is_empty() {
+        if !self.record.finished && self.record.reason.is_none() {
             // A response that its client does not read is not polled, so it is dropped instead.
             if let Some(cancellation) = self.cancellation() {
-                self.record.reason = cancellation.rejection().reason;
+                self.record.reason = Some(cancellation.rejection().reason);
             } else if self.connection.is_abandoned() || self.stream.as_deref().is_some_and(Stream::is_abandoned) {
-                self.record.reason = "client-stalled";
+                self.record.reason = Some(Reason::ClientStalled);
             }
         }
         record::record(self, now_us);

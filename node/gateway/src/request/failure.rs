@@ -1,5 +1,6 @@
 //! Decides which requests count as failed, and describes them for the worker's record (`state/failures.rs`).
 
+use reasons::Reason;
 use super::{context::RequestContext, log_line::scrubbed_path};
 use crate::{
     admission::record::AccessRecord,
@@ -19,7 +20,7 @@ const METHOD_BYTES_MAX: usize = 32;
 /// Whether a request that has ended may be a failure. This is all that a successful request pays for the record.
 #[inline]
 pub(super) const fn is_suspect(record: &AccessRecord) -> bool {
-    record.status >= 400 || !record.finished || !record.reason.is_empty() || record.grpc_status != 0
+    record.status >= 400 || !record.finished || record.reason.is_some() || record.grpc_status != 0
 }
 
 /// Adds a request to the worker's record if it failed.
@@ -53,19 +54,18 @@ pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
 }
 
 /// Why a request failed, or `None` if it did not. An upstream's 4xx is its regular response.
-fn reason(context: &RequestContext) -> Option<&'static str> {
+fn reason(context: &RequestContext) -> Option<Reason> {
     let record = &context.record;
     let is_fixed = || record.route().is_some_and(|route| matches!(route.destination(), Destination::Respond(_)));
     match record.reason {
-        "preflight" => None,
-        "" if record.status >= 500 && is_fixed() => Some("fixed-error"),
-        "" if record.grpc_status != 0 => Some("grpc-error"),
-        "" if record.status >= 500 => Some("upstream-error"),
-        "" if !record.finished => Some("client-left"),
+        Some(Reason::Preflight) => None,
+        None if record.status >= 500 && is_fixed() => Some(Reason::FixedError),
+        None if record.grpc_status != 0 => Some(Reason::GrpcError),
+        None if record.status >= 500 => Some(Reason::UpstreamError),
+        None if !record.finished => Some(Reason::ClientLeft),
         // A gRPC client treats every HTTP error as a failed call.
-        "" if context.facts.is_grpc && !is_fixed() => Some("upstream-error"),
-        "" => None,
-        reason => Some(reason),
+        None if context.facts.is_grpc && !is_fixed() => Some(Reason::UpstreamError),
+        reason => reason,
     }
 }
 

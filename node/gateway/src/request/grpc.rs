@@ -67,7 +67,7 @@ pub(crate) fn closing_trailers(context: &mut RequestContext, error: ContentError
         }
         _ => return None,
     };
-    context.record.reason = reason;
+    context.record.reason = Some(reason);
     let message = HeaderValue::from_str(message).ok()?;
     Some(HeaderMap::from_iter([(STATUS, HeaderValue::from(status(problem))), (MESSAGE, message)]))
 }

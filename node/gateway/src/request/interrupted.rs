@@ -21,7 +21,7 @@ pub(crate) fn interrupted(mut context: Box<RequestContext>, content: &mut Respon
     let Some(model) = call.and_then(|call| call.model.as_mut()) else { return };
     model.is_interrupted = true;
     // With a reason, the gateway or the upstream has ended the response.
-    let Some(runtime) = tokio::runtime::Handle::try_current().ok().filter(|_| context.record.reason.is_empty()) else {
+    let Some(runtime) = tokio::runtime::Handle::try_current().ok().filter(|_| context.record.reason.is_none()) else {
         return;
     };
     let mut content = std::mem::take(content);

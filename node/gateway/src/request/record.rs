@@ -1,6 +1,7 @@
 //! Records each request as one access log line and a few metrics, including rejected requests and those whose client
 //! disconnected. A record contains no secret, no query and no client header.
 
+use reasons::Reason;
 use super::{context::RequestContext, failure, log_line, traces};
 use crate::{
     forward::meter::{CLIENT_CLOSED, seconds},
@@ -28,14 +29,14 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
     }
     meter.count(context.record.status, context.record.is_admitted(), now_us.saturating_sub(context.record.began_us));
     // An upstream's body can also fail after a good status was sent.
-    if context.record.status >= 400 || context.record.reason.starts_with("answer-") {
+    if context.record.status >= 400 || context.record.reason.is_some_and(reasons::Reason::is_of_response) {
         meter.count_error(context.record.status, context.record.reason);
     } else if is_grpc_server_error(context.record.grpc_status) {
-        meter.count_error(context.record.status, "grpc-error");
+        meter.count_error(context.record.status, Reason::GrpcError);
     }
     worker.stages.count(context);
     for name in context.record.opt_outs.names().filter(|_| context.record.is_admitted()) {
-        metrics::counter!("quorate_opt_out_requests_total", "opt_out" => name).increment(1);
+        metrics::counter!(metric_names::OPT_OUT_REQUESTS_TOTAL, "opt_out" => name).increment(1);
     }
     if let Some(mut lines) = worker.log.lines() {
         log_line::write(&mut lines, context, now_us);

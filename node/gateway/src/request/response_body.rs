@@ -1,6 +1,7 @@
 //! Streams a response body one frame at a time, only as fast as the client takes it. The body owns the request's
 //! context, so the request is recorded when the body ends.
 
+use reasons::Reason;
 use crate::{
     client::{in_flight::Cancellation, stream::Stream},
     forward::{
@@ -93,9 +94,9 @@ impl ResponseBody {
         self.fail(BodyError::Cancelled, cancellation.rejection().reason)
     }
 
-    fn fail(&mut self, error: BodyError, reason: &'static str) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    fn fail(&mut self, error: BodyError, reason: Reason) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if let Some(context) = &mut self.context {
-            context.record.reason = reason;
+            context.record.reason = Some(reason);
         }
         Poll::Ready(Some(Err(error)))
     }
@@ -108,7 +109,7 @@ impl Drop for ResponseBody {
         let record = &mut context.record;
         // An HTTP/2 upstream may end its stream after the last byte. A client that has the declared length need not wait.
         record.finished =
-            record.reason.is_empty() && record.bytes_out > 0 && self.content.size_hint().exact() == Some(0);
+            record.reason.is_none() && record.bytes_out > 0 && self.content.size_hint().exact() == Some(0);
         if record.call.is_some() {
             crate::request::interrupted::interrupted(context, self.content.as_mut());
         }

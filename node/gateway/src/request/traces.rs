@@ -4,6 +4,7 @@
 //!
 //! An unsampled request costs one comparison, plus a check for `None` wherever a stage begins or ends.
 
+use reasons::Reason;
 use crate::{
     admission::trace_notes::{StageNotes, TraceNotes, TracedStage},
     forward::headers::{self, Trace},
@@ -43,7 +44,7 @@ impl RequestContext {
     }
 
     /// Ends the running stage as failed, with this reason.
-    pub(crate) fn leave_failed(&mut self, reason: &'static str) {
+    pub(crate) fn leave_failed(&mut self, reason: Reason) {
         if let Some(last) = self.record.trace.as_mut().and_then(|notes| notes.last()) {
             last.failure = Some(reason);
         }
@@ -81,7 +82,7 @@ pub(crate) fn finish(context: &mut RequestContext, now_us: u64) {
     if let Ok(room) = options.queue.try_reserve() {
         room.send(told(context, *notes, now_us));
     } else {
-        counter!("quorate_telemetry_dropped_total", "signal" => "traces").increment(1);
+        counter!(metric_names::TELEMETRY_DROPPED_TOTAL, "signal" => "traces").increment(1);
     }
 }
 
@@ -200,7 +201,7 @@ fn of_stage(
     context: &RequestContext,
     stage: &StageNotes,
     method: &str,
-    failure: Option<&'static str>,
+    failure: Option<Reason>,
 ) -> Vec<(&'static str, SpanValue)> {
     let mut all = Vec::new();
     if stage.stage == TracedStage::Upstream {

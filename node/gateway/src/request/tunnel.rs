@@ -9,6 +9,7 @@ mod stream;
 
 pub(crate) use stream::{StreamUpgrade, carry_stream};
 
+use reasons::Reason;
 use crate::{
     admission::limit::MessageLimits, client::in_flight::Cancellation, forward::UpgradedConnection,
     request::context::RequestContext, state::worker::Worker,
@@ -108,7 +109,7 @@ impl Tunnel {
         cx: &mut Context<'_>,
     ) -> Poll<()> {
         if let Poll::Ready(cancellation) = self.context.poll_cancelled(cx) {
-            self.context.record.reason = cancellation.rejection().reason;
+            self.context.record.reason = Some(cancellation.rejection().reason);
             let code = match cancellation {
                 Cancellation::CredentialEnded => POLICY_VIOLATION,
                 Cancellation::LeaseEnded => TRY_AGAIN_LATER,
@@ -121,7 +122,7 @@ impl Tunnel {
         let limits = self.context.record.messages.as_deref_mut().map(|limits| (limits, &**worker));
         let came = poll_pass(&mut self.to_upstream, Pin::new(&mut client), Pin::new(&mut self.upstream), limits, cx);
         if self.to_upstream.is_refused {
-            self.context.record.reason = "messages-limited";
+            self.context.record.reason = Some(Reason::MessagesLimited);
             self.close_gracefully(client, POLICY_VIOLATION, cx);
             return Poll::Ready(());
         }
@@ -139,7 +140,7 @@ impl Tunnel {
         let moved = self.to_client.bytes.wrapping_add(self.to_upstream.bytes);
         while self.timer.as_mut().poll(cx).is_ready() {
             if moved == self.moved {
-                self.context.record.reason = "idle";
+                self.context.record.reason = Some(Reason::Idle);
                 self.close_gracefully(client, GOING_AWAY, cx);
                 return Poll::Ready(());
             }

@@ -1,5 +1,6 @@
 //! Connects a request's body to its context, and buffers it for the stages that read it whole.
 
+use reasons::Reason;
 use crate::{
     client::{
         client_body::ClientBody,
@@ -44,12 +45,12 @@ pub(crate) async fn read_whole(
     let held = HeldBytes::new(&context.connection.worker.shared.held_bodies, context.facts.counted_client());
     match unless_cancelled(guard, pin!(body.read_whole(bytes_max, held))).await? {
         Ok(WholeBody::Read(bytes)) => Ok(Ok(bytes)),
-        Ok(WholeBody::Long) => Ok(Err(Rejection::new(ProblemType::RequestTooLarge, "too-long-to-check")
+        Ok(WholeBody::Long) => Ok(Err(Rejection::new(ProblemType::RequestTooLarge, Reason::TooLongToCheck)
             .telling(format!("the maximum is {bytes_max} bytes")))),
-        Ok(WholeBody::NoRoom) => Ok(Err(Rejection::new(ProblemType::Overloaded, "bodies-held"))),
+        Ok(WholeBody::NoRoom) => Ok(Err(Rejection::new(ProblemType::Overloaded, Reason::BodiesHeld))),
         Err(_) => {
             let rejection = context.upload.as_ref().and_then(|upload| upload.rejection());
-            Err(rejection.unwrap_or(Rejection::new(ProblemType::BadRequest, "body-broke-off")))
+            Err(rejection.unwrap_or(Rejection::new(ProblemType::BadRequest, Reason::BodyBrokeOff)))
         }
     }
 }

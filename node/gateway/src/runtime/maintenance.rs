@@ -88,7 +88,7 @@ fn let_go(worker: &Worker, count: u64) {
     }
     if worker.index == 0 {
         let in_flight = worker.shared.in_flight.load(Ordering::Relaxed);
-        gauge!("quorate_requests_in_flight").set(u32::try_from(in_flight).unwrap_or(u32::MAX));
+        gauge!(metric_names::REQUESTS_IN_FLIGHT).set(u32::try_from(in_flight).unwrap_or(u32::MAX));
         let published = worker.shared.published.load();
         published.limits.sweep(worker);
         // Gets the current plan, building it if no request has needed it yet.

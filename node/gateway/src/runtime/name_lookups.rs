@@ -75,7 +75,7 @@ async fn follow(shared: Arc<Shared>, resolver: Arc<TokioResolver>, question: Dns
         let mut wait = ttl.clamp(TTL_MIN, TTL_MAX);
         if let Some(error) = failure {
             tracing::warn!(name = question.1, error, "the DNS lookup for an upstream failed: the last result is kept");
-            counter!("quorate_dns_failures_total", "name" => question.1.clone()).increment(1);
+            counter!(metric_names::DNS_FAILURES_TOTAL, "name" => question.1.clone()).increment(1);
             wait = wait.min(retry);
             retry = (retry * 2).min(RETRY_MAX);
         } else {

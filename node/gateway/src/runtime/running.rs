@@ -324,7 +324,7 @@ impl GatewayHandle {
         Box::pin(async move {
             let _turn = running.turn.lock().await;
             let shared = &running.shared;
-            gauge!("quorate_firewall_reload_failed").set(f64::from(u8::from(rules.is_err())));
+            gauge!(metric_names::FIREWALL_RELOAD_FAILED).set(f64::from(u8::from(rules.is_err())));
             let rules = match rules {
                 Ok(rules) => rules,
                 Err(problem) => {
@@ -628,8 +628,8 @@ fn note(compiled: &Compiled) {
     for unreadable in &compiled.unreadable {
         tracing::error!(document = %unreadable, "this release cannot read a document: requests to the routes that need it are rejected");
     }
-    gauge!("quorate_resources_unreadable").set(u32::try_from(compiled.unreadable.len()).unwrap_or(u32::MAX));
-    gauge!("quorate_routes").set(u32::try_from(compiled.routes.len()).unwrap_or(u32::MAX));
+    gauge!(metric_names::RESOURCES_UNREADABLE).set(u32::try_from(compiled.unreadable.len()).unwrap_or(u32::MAX));
+    gauge!(metric_names::ROUTES).set(u32::try_from(compiled.routes.len()).unwrap_or(u32::MAX));
 }
 
 #[cfg(test)]

@@ -163,7 +163,7 @@ pub(crate) fn check(worker: &Worker) {
                 "traffic"
             }
         };
-        counter!("quorate_unusual_callers_total", "kind" => kind).increment(1);
+        counter!(metric_names::UNUSUAL_CALLERS_TOTAL, "kind" => kind).increment(1);
     }
 }
 

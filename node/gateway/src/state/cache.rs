@@ -79,9 +79,9 @@ impl NodeCache {
         drop(removed);
         for usage in self.store.read().usage() {
             let route = usage.route.to_string();
-            gauge!("quorate_cache_bytes", "route" => route.clone()).set(as_f64(usage.bytes));
-            gauge!("quorate_cache_responses", "route" => route.clone()).set(as_f64(usage.responses));
-            counter!("quorate_cache_evictions_total", "route" => route).absolute(usage.evicted);
+            gauge!(metric_names::CACHE_BYTES, "route" => route.clone()).set(as_f64(usage.bytes));
+            gauge!(metric_names::CACHE_RESPONSES, "route" => route.clone()).set(as_f64(usage.responses));
+            counter!(metric_names::CACHE_EVICTIONS_TOTAL, "route" => route).absolute(usage.evicted);
         }
     }
 

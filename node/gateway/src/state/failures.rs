@@ -6,6 +6,7 @@
 
 mod fair;
 
+use reasons::Reason;
 use access::Stage;
 use connections::client_network::client_network;
 use fair::FairList;
@@ -62,7 +63,7 @@ pub struct RequestFailure {
     /// The problem type of the gateway's own error response, or empty.
     pub problem: &'static str,
     /// A code of `docs/reasons.md`.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// The upstream that the request was meant for, if it got that far.
     pub upstream: Option<Name>,
     /// The target that was tried last.

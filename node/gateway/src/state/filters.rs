@@ -1,5 +1,6 @@
 //! The list of filters to which a route compiles, and what they need of the stages around them. `filter.rs` runs it.
 
+use reasons::Reason;
 use super::vary::VaryInput;
 use crate::state::limit::costs::RouteCosts;
 
@@ -153,10 +154,10 @@ impl RouteFirewall {
     ) -> Option<Result<Arc<Self>, Rejection>> {
         let firewall = route.firewall()?;
         let unavailable = |reason| Rejection::new(ProblemType::RouteUnavailable, reason);
-        let Some(rules) = rules else { return Some(Err(unavailable("no-firewall-rules"))) };
+        let Some(rules) = rules else { return Some(Err(unavailable(Reason::NoFirewallRules))) };
         let exclusions = firewall.exclude.iter().map(|exclusion| exclusion.compiled()).collect::<Result<Vec<_>, _>>();
         // The exclusions were validated when they were applied, but a later release may accept more than this one.
-        let Ok(exclusions) = exclusions else { return Some(Err(unavailable("firewall-exclusions"))) };
+        let Ok(exclusions) = exclusions else { return Some(Err(unavailable(Reason::FirewallExclusions))) };
         let reports = firewall.mode == ValidationMode::Report;
         let mode = if reports { FirewallMode::Report } else { FirewallMode::Block };
         Some(Ok(Arc::new(Self {

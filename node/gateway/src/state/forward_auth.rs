@@ -23,7 +23,7 @@ impl AuthService {
         mut pools: impl Iterator<Item = &'p Arc<UpstreamPool>>,
     ) -> Option<Box<Self>> {
         let (settings, name) = (route.forward_auth()?, route.name.to_string());
-        let checks = |outcome: &'static str| counter!("quorate_forward_auth_requests_total", "route" => name.clone(), "outcome" => outcome);
+        let checks = |outcome: &'static str| counter!(metric_names::FORWARD_AUTH_REQUESTS_TOTAL, "route" => name.clone(), "outcome" => outcome);
         Some(Box::new(Self {
             pool: pools.find(|pool| pool.upstream().name == settings.upstream).cloned(),
             uri: settings.path.as_deref().unwrap_or("/").parse().ok(),

@@ -95,7 +95,7 @@ impl LogWriter {
                     .map_err(|source| GatewayStartError::AccessLog { path: path.clone(), source })?,
             ),
         };
-        let dropped = counter!("quorate_access_log_dropped_total");
+        let dropped = counter!(metric_names::ACCESS_LOG_DROPPED_TOTAL);
         let buffers: Vec<Arc<LogBuffer>> = (0..workers)
             .map(|_| Arc::new(LogBuffer { lines: sink.is_some().then(Mutex::default), dropped: dropped.clone() }))
             .collect();

@@ -2,6 +2,7 @@
 //! contention on one series would cost more than the rest of the recording. Label values are bounded: route names,
 //! known status codes, worker indices.
 
+use reasons::Reason;
 use crate::{
     forward::meter::{seconds, status_label},
     state::cache::CacheUse,
@@ -28,7 +29,7 @@ impl RouteMeter {
     /// Unrouted requests use the empty name, which no route can have.
     pub(crate) fn new(route: &str, worker: usize) -> Self {
         let duration =
-            histogram!("quorate_request_duration_seconds", "route" => route.to_owned(), "worker" => worker.to_string());
+            histogram!(metric_names::REQUEST_DURATION_SECONDS, "route" => route.to_owned(), "worker" => worker.to_string());
         let requests =
             REQUESTS_FROM_START.map(|(status, admitted)| (status, admitted, Self::requests(route, status, admitted)));
         Self { route: route.to_owned(), requests: Mutex::new(requests.into()), duration, errors: Mutex::default() }
@@ -36,7 +37,7 @@ impl RouteMeter {
 
     fn requests(route: &str, status: u16, admitted: bool) -> Counter {
         counter!(
-            "quorate_requests_total",
+            metric_names::REQUESTS_TOTAL,
             "route" => route.to_owned(),
             "status" => status_label(status),
             "decision" => decision(admitted),
@@ -56,7 +57,7 @@ impl RouteMeter {
     }
 
     /// Counts a response with a status of 400 or more, or one that failed after its status was sent.
-    pub(crate) fn count_error(&self, status: u16, reason: &'static str) {
+    pub(crate) fn count_error(&self, status: u16, reason: Reason) {
         let mut errors = self.errors.lock();
         if let Some((_, _, counter)) = errors.iter().find(|(of, why, _)| *of == status && *why == reason) {
             counter.increment(1);
@@ -68,7 +69,7 @@ impl RouteMeter {
             _ if status < 500 => "4xx".to_owned(),
             _ => "5xx".to_owned(),
         };
-        let counter = counter!("quorate_route_errors_total", "route" => self.route.clone(), "status" => label, "reason" => reason);
+        let counter = counter!(metric_names::ROUTE_ERRORS_TOTAL, "route" => self.route.clone(), "status" => label, "reason" => reason.code());
         counter.increment(1);
         errors.push((status, reason, counter));
     }
@@ -80,7 +81,7 @@ pub(crate) struct CacheMeter([(CacheUse, Counter); 5]);
 impl CacheMeter {
     pub(crate) fn new(route: &str) -> Self {
         let uses = [CacheUse::Hit, CacheUse::Stale, CacheUse::Revalidated, CacheUse::Miss, CacheUse::Bypass];
-        let of = |used: CacheUse| counter!("quorate_cache_requests_total", "route" => route.to_owned(), "result" => used.name());
+        let of = |used: CacheUse| counter!(metric_names::CACHE_REQUESTS_TOTAL, "route" => route.to_owned(), "result" => used.name());
         Self(uses.map(|used| (used, of(used))))
     }
 
@@ -104,9 +105,9 @@ impl LimitMeter {
         let mode = if is_enforced { "enforce" } else { "shadow" };
         let of = || limit.to_owned();
         Self {
-            refused: counter!("quorate_limit_refusals_total", "limit" => of(), "mode" => mode),
-            unavailable: counter!("quorate_limit_unavailable_total", "limit" => of(), "mode" => mode),
-            overflowed: counter!("quorate_limit_overflows_total", "limit" => of()),
+            refused: counter!(metric_names::LIMIT_REFUSALS_TOTAL, "limit" => of(), "mode" => mode),
+            unavailable: counter!(metric_names::LIMIT_UNAVAILABLE_TOTAL, "limit" => of(), "mode" => mode),
+            overflowed: counter!(metric_names::LIMIT_OVERFLOWS_TOTAL, "limit" => of()),
         }
     }
 }
@@ -122,9 +123,9 @@ pub(crate) struct CostMeter {
 impl CostMeter {
     pub(crate) fn new(limit: &str) -> Self {
         let counters = [
-            counter!("quorate_cost_charged_total", "limit" => limit.to_owned()),
-            counter!("quorate_cost_returned_total", "limit" => limit.to_owned()),
-            counter!("quorate_cost_owed_total", "limit" => limit.to_owned()),
+            counter!(metric_names::COST_CHARGED_TOTAL, "limit" => limit.to_owned()),
+            counter!(metric_names::COST_RETURNED_TOTAL, "limit" => limit.to_owned()),
+            counter!(metric_names::COST_OWED_TOTAL, "limit" => limit.to_owned()),
         ];
         Self { sums: Default::default(), counters }
     }
@@ -166,38 +167,38 @@ pub(crate) struct StageMeters {
 /// Creates at zero the counters that alerts and dashboards query, with their most common labels.
 fn register_zero_counters() {
     for (problem, reason) in [
-        ("unauthenticated", "no-credential"),
-        ("unauthenticated", "unknown-key"),
-        ("unauthenticated", "wrong-secret"),
-        ("forbidden", "not-permitted"),
-        ("overloaded", "requests-in-flight"),
-        ("upstream-unavailable", "connect-refused"),
-        ("upstream-timeout", "no-answer-in-time"),
+        ("unauthenticated", Reason::NoCredential),
+        ("unauthenticated", Reason::UnknownKey),
+        ("unauthenticated", Reason::WrongSecret),
+        ("forbidden", Reason::NotPermitted),
+        ("overloaded", Reason::RequestsInFlight),
+        ("upstream-unavailable", Reason::ConnectRefused),
+        ("upstream-timeout", Reason::NoAnswerInTime),
     ] {
-        counter!("quorate_refusals_total", "problem" => problem, "reason" => reason).increment(0);
+        counter!(metric_names::REFUSALS_TOTAL, "problem" => problem, "reason" => reason.code()).increment(0);
     }
     for waiting_for in ["handshake", "head", "body", "answer"] {
-        counter!("quorate_clients_stalled_total", "waiting_for" => waiting_for).increment(0);
+        counter!(metric_names::CLIENTS_STALLED_TOTAL, "waiting_for" => waiting_for).increment(0);
     }
     for kind in ["network", "traffic"] {
-        counter!("quorate_unusual_callers_total", "kind" => kind).increment(0);
+        counter!(metric_names::UNUSUAL_CALLERS_TOTAL, "kind" => kind).increment(0);
     }
     for (kind, result) in [("password", "done"), ("token", "done"), ("token", "failed")] {
-        counter!("quorate_credential_checks_total", "kind" => kind, "result" => result).increment(0);
+        counter!(metric_names::CREDENTIAL_CHECKS_TOTAL, "kind" => kind, "result" => result).increment(0);
     }
     for signal in ["traces", "metrics", "logs"] {
-        counter!("quorate_telemetry_dropped_total", "signal" => signal).increment(0);
+        counter!(metric_names::TELEMETRY_DROPPED_TOTAL, "signal" => signal).increment(0);
     }
-    counter!("quorate_requests_cut_total").increment(0);
-    counter!("quorate_http2_floods_total").increment(0);
-    counter!("quorate_suspension_uncounted_total").increment(0);
+    counter!(metric_names::REQUESTS_CUT_TOTAL).increment(0);
+    counter!(metric_names::HTTP2_FLOODS_TOTAL).increment(0);
+    counter!(metric_names::SUSPENSION_UNCOUNTED_TOTAL).increment(0);
 }
 
 impl StageMeters {
     pub(crate) fn new(worker: usize) -> Self {
         register_zero_counters();
-        let stage = |stage: &'static str| histogram!("quorate_stage_duration_seconds", "stage" => stage, "worker" => worker.to_string());
-        let bytes = |direction: &'static str| counter!("quorate_body_bytes_total", "direction" => direction);
+        let stage = |stage: &'static str| histogram!(metric_names::STAGE_DURATION_SECONDS, "stage" => stage, "worker" => worker.to_string());
+        let bytes = |direction: &'static str| counter!(metric_names::BODY_BYTES_TOTAL, "direction" => direction);
         Self {
             decide: stage("decide"),
             limit: stage("limit"),
@@ -208,13 +209,13 @@ impl StageMeters {
         }
     }
 
-    pub(crate) fn refuse(&self, problem: &'static str, reason: &'static str) {
+    pub(crate) fn refuse(&self, problem: &'static str, reason: Reason) {
         let mut rejections = self.rejections.lock();
         if let Some((_, _, counter)) = rejections.iter().find(|(of, why, _)| *of == problem && *why == reason) {
             counter.increment(1);
             return;
         }
-        let counter = counter!("quorate_refusals_total", "problem" => problem, "reason" => reason);
+        let counter = counter!(metric_names::REFUSALS_TOTAL, "problem" => problem, "reason" => reason.code());
         counter.increment(1);
         rejections.push((problem, reason, counter));
     }

@@ -18,7 +18,7 @@ pub(crate) struct Mirror {
 impl Mirror {
     pub(crate) fn new(route: &CompiledRoute, pool: Arc<UpstreamPool>, percent: u32) -> Self {
         let route = route.name.to_string();
-        let copies = |outcome: &'static str| counter!("quorate_mirrored_requests_total", "route" => route.clone(), "outcome" => outcome);
+        let copies = |outcome: &'static str| counter!(metric_names::MIRRORED_REQUESTS_TOTAL, "route" => route.clone(), "outcome" => outcome);
         Self { pool, percent, answered: copies("answered"), failed: copies("failed"), left_out: copies("left-out") }
     }
 

@@ -8,6 +8,7 @@ mod memory;
 pub(crate) use clients::ClientRequests;
 pub use memory::memory_default;
 
+use reasons::Reason;
 use super::worker::{Shared, Worker};
 use crate::options::ClientCaps;
 use access::problem::{ProblemType, Rejection};
@@ -56,13 +57,13 @@ pub(crate) fn shed_for_upstream(worker: &Worker, busy: impl FnOnce() -> usize) -
     if in_flight < most || busy().saturating_mul(shared.settings.workers.max(1)) < most {
         return Ok(());
     }
-    Err(Rejection::new(ProblemType::Overloaded, "requests-of-upstream"))
+    Err(Rejection::new(ProblemType::Overloaded, Reason::RequestsOfUpstream))
 }
 
 /// Measures how late a timer of the worker fires, until the worker ends. The timer queues behind all runnable tasks, as
 /// a new request does, so its lag is how long a new request waits.
 pub(crate) async fn probe(worker: Arc<Worker>) {
-    let meter = histogram!("quorate_worker_lag_seconds", "worker" => worker.index.to_string());
+    let meter = histogram!(metric_names::WORKER_LAG_SECONDS, "worker" => worker.index.to_string());
     let shared = &worker.shared;
     let lag_max = shared.settings.caps.lag_max;
     let mut lateness = Lateness::default();
@@ -89,8 +90,8 @@ pub(crate) async fn probe(worker: Arc<Worker>) {
 fn check_memory(memory: &MemoryMeter, shared: &Shared, caps: &ClientCaps) {
     let Some(used) = memory.used() else { return };
     let is_short = used > caps.memory_bytes_max;
-    gauge!("quorate_memory_bytes").set(whole(used));
-    gauge!("quorate_memory_max_bytes").set(whole(caps.memory_bytes_max));
+    gauge!(metric_names::MEMORY_BYTES).set(whole(used));
+    gauge!(metric_names::MEMORY_MAX_BYTES).set(whole(caps.memory_bytes_max));
     if is_short != shared.overload.memory.swap(is_short, Ordering::Relaxed) {
         tracing::warn!(used, memory_max = caps.memory_bytes_max, shedding = is_short, "overload");
     }

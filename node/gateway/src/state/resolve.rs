@@ -9,6 +9,7 @@ mod recheck;
 
 pub(crate) use recheck::TokenRechecks;
 
+use reasons::Reason;
 use crate::{
     io::secret,
     state::{overload::ClientRequests, worker::Shared},
@@ -111,10 +112,10 @@ impl ResolverQueue {
             return Ok((check.result.clone(), None));
         }
         if under_way.len() >= self.under_way_max {
-            return Err(overloaded("credential-checks"));
+            return Err(overloaded(Reason::CredentialChecks));
         }
         if client.is_some_and(|client| !self.clients.enter(client, self.under_way_max / CLIENT_SHARE)) {
-            return Err(overloaded("credential-checks-of-client"));
+            return Err(overloaded(Reason::CredentialChecksOfClient));
         }
         let (settle, settled) = watch::channel(None);
         // The scan is bounded by the queue, and costs far less than the check.
@@ -183,7 +184,7 @@ impl Drop for ResolverPermit {
 impl ResolverPermit {
     async fn find_out(&self) -> Result<(), Rejection> {
         let queue = self.shared.resolver.queue(&self.pending);
-        let stopping = |_| overloaded("stopping");
+        let stopping = |_| overloaded(Reason::Stopping);
         let permit = queue.start(&self.turn).await.map_err(stopping)?;
         match &*self.pending {
             PendingCredential::SigningKeys => {
@@ -206,7 +207,7 @@ impl ResolverPermit {
                     drop(permit);
                     hash
                 });
-                let hash = hashing.await.ok().flatten().ok_or_else(|| overloaded("password-hash"))?;
+                let hash = hashing.await.ok().flatten().ok_or_else(|| overloaded(Reason::PasswordHash))?;
                 self.shared.resolver.known.record_password_hash(check, hash);
                 count("password", "done");
                 Ok(())
@@ -264,7 +265,7 @@ impl ResolverPermit {
                     );
                 }
                 count("token", "failed");
-                Err(Rejection::new(ProblemType::IdentityUnavailable, "issuer-silent"))
+                Err(Rejection::new(ProblemType::IdentityUnavailable, Reason::IssuerSilent))
             }
         }
     }
@@ -273,7 +274,7 @@ impl ResolverPermit {
     async fn read_assertion(&self, question: &TokenQuestion, certificates: Arc<str>) -> Result<(), Rejection> {
         let (token, now) = (question.token.clone(), self.shared.clock.time().wall);
         let reading = tokio::task::spawn_blocking(move || saml::read(&token, &certificates, now.0));
-        let read = reading.await.map_err(|_| overloaded("stopping"))?;
+        let read = reading.await.map_err(|_| overloaded(Reason::Stopping))?;
         let issuer = &question.introspection.issuer.settings.name;
         let answer = read.map(|claims| serde_json::Value::Object(claims).to_string()).unwrap_or_else(|error| {
             tracing::info!(%issuer, %error, "rejected a SAML assertion");
@@ -298,10 +299,10 @@ impl ResolverPermit {
 }
 
 fn count(kind: &'static str, result: &'static str) {
-    counter!("quorate_credential_checks_total", "kind" => kind, "result" => result).increment(1);
+    counter!(metric_names::CREDENTIAL_CHECKS_TOTAL, "kind" => kind, "result" => result).increment(1);
 }
 
-pub(crate) const fn overloaded(reason: &'static str) -> Rejection {
+pub(crate) const fn overloaded(reason: Reason) -> Rejection {
     Rejection::new(ProblemType::Overloaded, reason)
 }
 

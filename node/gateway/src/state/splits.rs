@@ -15,7 +15,7 @@ use std::sync::{
 
 /// Exports how many splits have been rolled back. Also called at startup, because rollbacks may have happened earlier.
 pub(crate) fn export_returns_metric(registry: &Registry) {
-    gauge!("quorate_split_returns").set(u32::try_from(registry.split_returns.len()).unwrap_or(u32::MAX));
+    gauge!(metric_names::SPLIT_RETURNS).set(u32::try_from(registry.split_returns.len()).unwrap_or(u32::MAX));
 }
 
 /// The request counts of a split, by part.

@@ -84,7 +84,7 @@ impl ListenerCertificates {
             sources.kept.insert(name.clone(), kept);
         }
         let unusable = sources.kept.values().filter(|kept| kept.problem.is_some()).count();
-        gauge!("quorate_cluster_certificates_unusable").set(u32::try_from(unusable).unwrap_or(u32::MAX));
+        gauge!(metric_names::CLUSTER_CERTIFICATES_UNUSABLE).set(u32::try_from(unusable).unwrap_or(u32::MAX));
         if !self.tls.load().shows(&sources.chosen(now))
             && let Err(error) = self.show(&sources, now)
         {

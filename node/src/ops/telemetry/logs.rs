@@ -64,7 +64,7 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             Level::TRACE => (SeverityNumber::Trace, "TRACE"),
         };
         let Ok(room) = self.0.try_reserve() else {
-            metrics::counter!("quorate_telemetry_dropped_total", "signal" => "logs").increment(1);
+            metrics::counter!(metric_names::TELEMETRY_DROPPED_TOTAL, "signal" => "logs").increment(1);
             return;
         };
         let mut told = EventFields::default();

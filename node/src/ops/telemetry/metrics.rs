@@ -20,7 +20,7 @@ use opentelemetry_proto::tonic::{
 };
 
 /// The metric whose series get exemplars.
-const REQUEST_DURATION: &str = "quorate_request_duration_seconds";
+const REQUEST_DURATION: &str = metric_names::REQUEST_DURATION_SECONDS;
 
 /// Converts a metrics text, in as many exports as its size needs. Counters started at `began_ms` and
 /// are read at `now_ms`.

@@ -1,6 +1,7 @@
-//! Puts a failed request into words: the general ones of [`super::reasons`], or exact ones where the record has more.
+//! Puts a failed request into words: the general ones of its [`Reason`], or exact ones where the record has more.
 
-use super::reasons;
+use reasons::Reason;
+use units::markdown::plain;
 use machine::{limit::Rule, plan::AmountSource};
 use proto::admin::{FailedRequest, RejectingLimit};
 use resources::document::amount_text;
@@ -32,12 +33,14 @@ const GRPC_STATUSES: [&str; 17] = [
 /// Sets the cause, the remedy and the command. `rule` is the caller's amount of the request's limit, if it has one.
 /// `origin` looks up the scheme and host of its URL.
 pub(super) fn add(request: &mut FailedRequest, rule: Option<Rule>, origin: impl FnOnce() -> String) {
-    let (cause, remedy) = reasons::words(&request.reason, request.status);
-    (request.cause, request.remedy) = (cause.to_owned(), remedy.to_owned());
-    match (request.reason.as_str(), request.limit.as_ref().zip(rule)) {
-        ("used-up", Some((limit, rule))) => (request.cause, request.remedy, request.command) = used_up(limit, rule),
-        ("upstream-error", _) => request.cause = format!("The upstream itself responded with {}.", request.status),
-        ("grpc-error", _) => {
+    let reason = Reason::find(&request.reason, Some(request.status));
+    let words = reason.map(|reason| (reason.description().cause, reason.description().remedy));
+    let (cause, remedy) = words.unwrap_or(("This reason has no description.", "Ask a node of the newest release."));
+    (request.cause, request.remedy) = (plain(cause), plain(remedy));
+    match (reason, request.limit.as_ref().zip(rule)) {
+        (Some(Reason::UsedUp), Some((limit, rule))) => (request.cause, request.remedy, request.command) = used_up(limit, rule),
+        (Some(Reason::UpstreamError), _) => request.cause = format!("The upstream itself responded with {}.", request.status),
+        (Some(Reason::GrpcError), _) => {
             if let Some(name) = GRPC_STATUSES.get(request.grpc_status as usize) {
                 request.cause = format!("The upstream ended the gRPC call with {name}.");
             }

@@ -103,7 +103,7 @@ async fn own(after: ReportCursor) -> Option<TrafficReport> {
 
 fn reading(metrics: &Metrics) -> CounterReading {
     let mut reading = counters(&metrics.render_watched());
-    metrics.each_histogram("quorate_request_duration_seconds", |labels, buckets| {
+    metrics.each_histogram(metric_names::REQUEST_DURATION_SECONDS, |labels, buckets| {
         // Route names contain no quotes.
         let route = labels.strip_prefix("route=\"").and_then(|rest| rest.split('"').next());
         if let Some(route) = route.filter(|_| buckets.iter().any(|count| *count > 0)) {
@@ -121,14 +121,14 @@ fn counters(text: &str) -> CounterReading {
         let MetricLine::Sample(MetricSample { name, labels, value }) = line else { continue };
         let label = |wanted: &str| labels.iter().find(|(name, _)| name == wanted).map_or("", |(_, value)| value);
         match name {
-            "quorate_route_errors_total" => {
+            metric_names::ROUTE_ERRORS_TOTAL => {
                 let counts = reading.routes.entry(label("route").to_owned()).or_default();
                 counts.add_errors(label("status"), label("reason"), value as u64);
             }
-            "quorate_gateway_certificate_expiry_timestamp_seconds" if value.is_finite() => {
+            metric_names::GATEWAY_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS if value.is_finite() => {
                 certificates.push(((value * 1e3) as u64, label("certificate").to_owned()));
             }
-            "quorate_issuer_keys_fetched_timestamp_seconds" if value > 0.0 => {
+            metric_names::ISSUER_KEYS_FETCHED_TIMESTAMP_SECONDS if value > 0.0 => {
                 reading.gauges.issuers.insert(label("issuer").to_owned(), (value * 1e3) as u64);
             }
             _ => {}

@@ -1,6 +1,8 @@
 //! The ways in which a message can be malformed, with the texts that operators and clients see. The sibling files
 //! detect them.
 
+use reasons::Reason;
+
 /// Why a message is not passed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
@@ -69,27 +71,27 @@ impl Fault {
     ];
 
     /// A one-word reason for the access log and the metrics.
-    pub const fn reason(self) -> &'static str {
+    pub const fn reason(self) -> Reason {
         match self {
-            Self::LineEnd => "line-end",
-            Self::ControlByte => "control-byte",
-            Self::FoldedLine => "folded-line",
-            Self::RequestLine => "request-line",
-            Self::Method => "method",
-            Self::Target => "target",
-            Self::Version => "http-version",
-            Self::FieldName => "field-name",
-            Self::FieldValue => "field-value",
-            Self::ContentLength => "content-length",
-            Self::TransferEncoding => "transfer-encoding",
-            Self::TwoLengths => "two-lengths",
-            Self::TooManyFields => "too-many-fields",
-            Self::HeadTooLong => "fields-too-long",
-            Self::TargetTooLong => "target-too-long",
-            Self::ChunkSize => "chunk-size",
-            Self::ChunkExtension => "chunk-extension",
-            Self::ChunkEnd => "chunk-end",
-            Self::Trailer => "trailer",
+            Self::LineEnd => Reason::LineEnd,
+            Self::ControlByte => Reason::ControlByte,
+            Self::FoldedLine => Reason::FoldedLine,
+            Self::RequestLine => Reason::RequestLine,
+            Self::Method => Reason::Method,
+            Self::Target => Reason::Target,
+            Self::Version => Reason::HttpVersion,
+            Self::FieldName => Reason::FieldName,
+            Self::FieldValue => Reason::FieldValue,
+            Self::ContentLength => Reason::ContentLength,
+            Self::TransferEncoding => Reason::TransferEncoding,
+            Self::TwoLengths => Reason::TwoLengths,
+            Self::TooManyFields => Reason::TooManyFields,
+            Self::HeadTooLong => Reason::FieldsTooLong,
+            Self::TargetTooLong => Reason::TargetTooLong,
+            Self::ChunkSize => Reason::ChunkSize,
+            Self::ChunkExtension => Reason::ChunkExtension,
+            Self::ChunkEnd => Reason::ChunkEnd,
+            Self::Trailer => Reason::Trailer,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Calls on a route whose cost is a preset. What a request and a response cost is in [`costs::Preset`]. This module
 //! makes sure that the gateway sees the usage, even if the client does not ask for it or does not wait for it.
 
+use reasons::Reason;
 use super::{CallCost, Metering, TermPrices, no_price};
 use crate::state::limit::costs::LimitCost;
 use access::problem::{ProblemType, Rejection};
@@ -27,7 +28,7 @@ impl ModelMetering {
     ) -> Result<Box<Self>, Rejection> {
         let call = preset
             .read(ModelRequest { method, uri, headers, body })
-            .map_err(|detail| Rejection::new(ProblemType::InvalidBody, "no-cost").telling(detail))?;
+            .map_err(|detail| Rejection::new(ProblemType::InvalidBody, Reason::NoCost).telling(detail))?;
         let body = call.usage_request.is_some().then(|| body.clone());
         Ok(Box::new(Self { call, body, is_interrupted: false }))
     }

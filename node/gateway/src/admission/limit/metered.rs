@@ -1,6 +1,7 @@
 //! Limits for metered calls. A call reserves its maximum cost against all limits or none, and settles when it ends
 //! ([`crate::admission::cost`]). Limits for which the call has a fixed cost are settled immediately.
 
+use reasons::Reason;
 use super::{
     Attempt, CallerAmounts, ChargeResult, LimitState, SlotCharges, refuse,
     waiting::{self, NoTokens, ObtainedTokens},
@@ -228,7 +229,7 @@ fn decide(
 
 /// The rejection of a call that reserves more than a limit's full capacity.
 pub(super) fn unfit(limits: &RouteLimits, amounts: &CallerAmounts, place: usize, cost: u64) -> Rejection {
-    let rejection = Rejection::new(ProblemType::RateLimited, "over-the-limit").without_retry();
+    let rejection = Rejection::new(ProblemType::RateLimited, Reason::OverTheLimit).without_retry();
     let Some(limit) = limits.enforced.get(place).map(|limit| &limit.node.compiled) else { return rejection };
     let (name, most) = (&limit.name, amounts.at(place, limit).rule.burst());
     let what = if matches!(limit.rule, Rule::Rate(_)) { "at once" } else { "in a window" };

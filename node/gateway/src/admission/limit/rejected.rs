@@ -1,5 +1,6 @@
 //! Describes the limit that rejected a request, while the request's headers and token are still at hand.
 
+use reasons::Reason;
 use super::Attempt;
 use crate::state::{failures::LimitRejection, limit::fields};
 use access::problem::{ProblemType, Rejection};
@@ -11,7 +12,7 @@ use std::slice;
 /// The rejection by the enforced limit at `place`, which admits the request in `retry_us`. A quota says when that is.
 pub(super) fn used_up(attempt: &Attempt<'_>, place: usize, retry_us: u64) -> Rejection {
     let limits = attempt.limits;
-    let rejection = Rejection::new(ProblemType::RateLimited, "used-up").retrying_after(fields::seconds(retry_us));
+    let rejection = Rejection::new(ProblemType::RateLimited, Reason::UsedUp).retrying_after(fields::seconds(retry_us));
     if !limits.enforced.get(place).is_some_and(|limit| matches!(limit.node.compiled.rule, Rule::Quota(_))) {
         return rejection;
     }

@@ -1,6 +1,7 @@
 //! Validates upstream responses against the API description. In report mode a response streams through and is checked
 //! after its last byte. In block mode the whole response is buffered and checked first.
 
+use reasons::Reason;
 use super::{SHORT_BYTES_MAX, check, check_json};
 use crate::{
     filter::FilterContext,
@@ -28,7 +29,7 @@ enum ExpectedResponse {
     /// The body must match this schema.
     Json(Arc<BodySchema>),
     /// The response is invalid, for this one-word reason.
-    Nothing(&'static str),
+    Nothing(Reason),
 }
 
 /// Identifies a response in the log and the metrics.
@@ -79,7 +80,7 @@ pub(crate) async fn check_answer(
     cx: &FilterContext<'_>,
     validation: &RouteValidation,
     answer: &mut Response<ResponseContent>,
-) -> Result<(), &'static str> {
+) -> Result<(), Reason> {
     if validation.answers.as_ref().is_none_or(|answers| answers.reports) {
         return Ok(());
     }
@@ -89,22 +90,22 @@ pub(crate) async fn check_answer(
         ExpectedResponse::Json(schema) => schema,
         ExpectedResponse::Nothing(reason) => {
             place.tell(reason, None);
-            return Err("answer-not-in-api");
+            return Err(Reason::AnswerNotInApi);
         }
     };
     let (body, is_whole) =
         answer.body_mut().peek(validation.bytes_max, cx.held()).await.map_err(ContentError::reason)?;
     if !is_whole {
-        place.tell("too-long-to-check", None);
-        return Err("answer-too-long-to-check");
+        place.tell(Reason::TooLongToCheck, None);
+        return Err(Reason::AnswerTooLongToCheck);
     }
     match check(&place.shared, cx.held(), schema, body).await {
         Some(Ok(())) => Ok(()),
         Some(Err(invalid)) => {
-            place.tell("schema", Some(&invalid));
-            Err("answer-not-in-api")
+            place.tell(Reason::Schema, Some(&invalid));
+            Err(Reason::AnswerNotInApi)
         }
-        None => Err("check-failed"),
+        None => Err(Reason::CheckFailed),
     }
 }
 
@@ -133,15 +134,15 @@ fn expected<B: AsMut<ResponseContent>>(
     let (media, _) = media_type(answer.headers());
     let has_body = !answer.body_mut().as_mut().is_end_stream();
     let expected = match described.answer(&answers.rules, status.as_u16(), &media) {
-        Err(_) => ExpectedResponse::Nothing("status"),
+        Err(_) => ExpectedResponse::Nothing(Reason::Status),
         Ok(_) if cx.method() == Method::HEAD => ExpectedResponse::Anything,
-        Ok(BodyRule::Json(_) | BodyRule::Other(_)) if !has_body => ExpectedResponse::Nothing("no-body"),
-        Ok(BodyRule::Json(_)) if cx.decode(answer).is_err() => ExpectedResponse::Nothing("compressed"),
+        Ok(BodyRule::Json(_) | BodyRule::Other(_)) if !has_body => ExpectedResponse::Nothing(Reason::NoBody),
+        Ok(BodyRule::Json(_)) if cx.decode(answer).is_err() => ExpectedResponse::Nothing(Reason::Compressed),
         Ok(BodyRule::Json(schema)) => match check_json(answer.headers()) {
             Ok(()) => ExpectedResponse::Json(Arc::clone(schema)),
             Err(rejection) => ExpectedResponse::Nothing(rejection.reason),
         },
-        Ok(BodyRule::Other(_)) => ExpectedResponse::Nothing("media-type"),
+        Ok(BodyRule::Other(_)) => ExpectedResponse::Nothing(Reason::MediaType),
         Ok(BodyRule::None | BodyRule::Unchecked) => ExpectedResponse::Anything,
     };
     Some((place, expected))
@@ -163,11 +164,11 @@ impl ResponseCheck {
     /// Buffers the next chunk as the upstream sent it. Returns `None` if the check needs no more of the response.
     fn see(mut self, data: &[u8], is_last: bool) -> Option<Self> {
         if self.body.len() + data.len() > self.bytes_max {
-            self.place.tell("too-long-to-check", None);
+            self.place.tell(Reason::TooLongToCheck, None);
             return None;
         }
         if !self.held.grow(data.len()) {
-            self.place.tell("bodies-held", None);
+            self.place.tell(Reason::BodiesHeld, None);
             return None;
         }
         self.body.extend_from_slice(data);
@@ -184,13 +185,13 @@ impl ResponseCheck {
         let body = Bytes::from(body);
         if body.len() <= SHORT_BYTES_MAX {
             if let Err(invalid) = schema.check_within(&body, |bytes| held.grow(bytes)) {
-                place.tell("schema", Some(&invalid));
+                place.tell(Reason::Schema, Some(&invalid));
             }
             return;
         }
         tokio::spawn(async move {
             if let Some(Err(invalid)) = check(&place.shared, held, schema, body).await {
-                place.tell("schema", Some(&invalid));
+                place.tell(Reason::Schema, Some(&invalid));
             }
         });
     }
@@ -198,9 +199,9 @@ impl ResponseCheck {
 
 impl ResponseLabels {
     /// Counts an invalid response, and logs it unless another was logged within the last second.
-    fn tell(&self, reason: &'static str, invalid: Option<&InvalidBody>) {
+    fn tell(&self, reason: Reason, invalid: Option<&InvalidBody>) {
         let Self { shared, route, method, path, status, mode } = self;
-        counter!("quorate_invalid_responses_total", "route" => route.clone(), "mode" => *mode, "reason" => reason)
+        counter!(metric_names::INVALID_RESPONSES_TOTAL, "route" => route.clone(), "mode" => *mode, "reason" => reason.code())
             .increment(1);
         let now_us = shared.clock.boot_us();
         let told_us = shared.invalid_response_logged_us.load(Ordering::Relaxed);

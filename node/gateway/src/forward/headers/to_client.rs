@@ -1,5 +1,6 @@
 //! Response headers: which of the upstream's are passed to the client, and which the gateway adds to every response.
 
+use reasons::Reason;
 use super::{KEY_EXPIRES, NODE, Names, OwnFields, REQUEST_ID, is_hop_by_hop, named_by_connection, remove, trailers};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header};
 use jiff::Timestamp;
@@ -50,7 +51,7 @@ fn is_reserved_or_hop_by_hop(name: &[u8]) -> bool {
 /// Cleans an upstream's response head for the client, or returns why it cannot be passed on.
 ///
 /// Repeated lengths are reduced to one: the client frames the body by the headers it gets, not the way the gateway did.
-pub(crate) fn clean_answer<B>(response: &mut Response<B>) -> Result<(), &'static str> {
+pub(crate) fn clean_answer<B>(response: &mut Response<B>) -> Result<(), Reason> {
     // Each hop uses its own HTTP version (RFC 9112, 2.3), and hyper would use this one towards the client.
     *response.version_mut() = Version::HTTP_11;
     let has_length = response.status() != StatusCode::NO_CONTENT;
@@ -70,7 +71,7 @@ pub(crate) fn clean_answer<B>(response: &mut Response<B>) -> Result<(), &'static
                 codings += 1;
                 if codings > 1 || !value.as_bytes().trim_ascii().eq_ignore_ascii_case(b"chunked") {
                     // No other coding was requested, and the client would get it undecoded and unannounced.
-                    return Err("answer-transfer-encoding");
+                    return Err(Reason::AnswerTransferEncoding);
                 }
             }
             header::TRAILER => has_trailer = true,
@@ -85,7 +86,7 @@ pub(crate) fn clean_answer<B>(response: &mut Response<B>) -> Result<(), &'static
     if codings > 0 || !has_length {
         headers.remove(header::CONTENT_LENGTH);
     } else if lengths > 0 && !is_plain {
-        let length = repeated_length(headers).ok_or("answer-content-length")?;
+        let length = repeated_length(headers).ok_or(Reason::AnswerContentLength)?;
         headers.insert(header::CONTENT_LENGTH, length);
     }
     if has_trailer {

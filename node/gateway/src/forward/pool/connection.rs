@@ -1,6 +1,7 @@
 //! A checked-out connection, with one interface for both HTTP versions: begin a request, read its response, return the
 //! connection.
 
+use reasons::Reason;
 use super::{Idle, UpstreamPool};
 use crate::forward::{
     PinnedConnections, UpstreamHead,
@@ -56,7 +57,7 @@ pub(crate) enum SendFailure {
     /// Part of the request may have been sent.
     Broken,
     /// The response cannot be parsed. Carries a one-word reason.
-    Malformed(&'static str),
+    Malformed(Reason),
     TimedOut,
 }
 

@@ -2,6 +2,7 @@
 //! converts that into the equivalent HTTP/1.1 request, which passes the usual stages, and checks the upstream's
 //! response against a key of its own.
 
+use reasons::Reason;
 use super::{GRACEFUL_CLOSE_TIMEOUT, NegotiatedUpgrade, Tunnel, write_upgrade};
 use crate::{
     io::{
@@ -56,7 +57,7 @@ impl StreamUpgrade {
         let headers = response.headers_mut();
         if headers.remove(header::SEC_WEBSOCKET_ACCEPT).is_none_or(|accept| accept != self.accept) {
             let problem = ProblemType::UpstreamUnavailable { sent: true };
-            return Err(Rejection::new(problem, "websocket-not-accepted"));
+            return Err(Rejection::new(problem, Reason::WebsocketNotAccepted));
         }
         headers.remove(header::CONTENT_LENGTH);
         *response.status_mut() = StatusCode::OK;

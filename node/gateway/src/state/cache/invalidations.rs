@@ -40,7 +40,7 @@ impl InvalidationQueue {
             return;
         }
         if waiting.len() >= WAITING_MAX || length > URL_BYTES_MAX {
-            counter!("quorate_cache_invalidations_lost_total").increment(1);
+            counter!(metric_names::CACHE_INVALIDATIONS_LOST_TOTAL).increment(1);
             return;
         }
         waiting.push(url);

@@ -1,5 +1,7 @@
 //! The ways in which a response can be malformed, with the texts that operators see. The sibling files detect them.
 
+use reasons::Reason;
+
 /// Why a response is not passed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum ResponseFault {
@@ -31,14 +33,14 @@ pub enum ResponseFault {
 
 impl ResponseFault {
     /// A one-word reason for the access log.
-    pub const fn reason(self) -> &'static str {
+    pub const fn reason(self) -> Reason {
         match self {
-            Self::LineEnd => "answer-line-end",
-            Self::ControlByte => "answer-control-byte",
-            Self::StatusLine | Self::Field | Self::Chunk => "answer-malformed",
-            Self::ContentLength => "answer-content-length",
-            Self::TransferEncoding => "answer-transfer-encoding",
-            Self::TooMuch => "answer-head-too-large",
+            Self::LineEnd => Reason::AnswerLineEnd,
+            Self::ControlByte => Reason::AnswerControlByte,
+            Self::StatusLine | Self::Field | Self::Chunk => Reason::AnswerMalformed,
+            Self::ContentLength => Reason::AnswerContentLength,
+            Self::TransferEncoding => Reason::AnswerTransferEncoding,
+            Self::TooMuch => Reason::AnswerHeadTooLarge,
         }
     }
 }

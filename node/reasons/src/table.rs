@@ -1,0 +1,533 @@
+//! Every reason, under its heading in `docs/reasons.md`: its code, the statuses that a client may get, its cause and its
+//! remedy. Codes are stable across releases. The texts are Markdown.
+
+reasons! {
+    "Request syntax" {
+        LineEnd: "line-end", "400",
+            "A line ends with a bare CR or LF.", "End lines with CR LF.";
+        ControlByte: "control-byte", "400",
+            "The head has NUL or another control character except tab.", "Remove or encode it.";
+        FoldedLine: "folded-line", "400",
+            "A line begins with white space.", "Send each header on one line.";
+        RequestLine: "request-line", "400",
+            "The first line is not a method, a target and a version separated by single spaces. One empty line before it is tolerated.",
+            "Check that the client does not speak TLS to the plain port.";
+        Method: "method", "400, 405",
+            "The method is not an upper-case word (letters, digits, `-`, `_`) of at most 32 characters, also in HTTP/2. 405: it is `CONNECT` or `TRACE`.",
+            "Use another method.";
+        Target: "target", "400",
+            "A fragment; `<`, `>` or a backtick in the path; a scheme other than `http` and `https`; no path. In HTTP/2 only the last applies, and anything after `#` is dropped.",
+            "Percent-encode the path.";
+        HttpVersion: "http-version", "400",
+            "The version is neither HTTP/1.1 nor HTTP/1.0.", "Use one of them, or HTTP/2.";
+        FieldName: "field-name", "400",
+            "A header name is not a token, is longer than 256 characters, or has a space before the colon. Also in HTTP/2.",
+            "Correct the name.";
+        FieldValue: "field-value", "400",
+            "An HTTP/2 header value begins or ends with white space.", "Trim the value.";
+        ContentLength: "content-length", "400",
+            "`Content-Length` is repeated, or is not 1 to 18 digits without a sign or list.", "Send one length.";
+        TransferEncoding: "transfer-encoding", "400",
+            "`Transfer-Encoding` is not a single `chunked` (in any case), or is sent in HTTP/1.0.",
+            "Send `chunked` or a length.";
+        TwoLengths: "two-lengths", "400",
+            "`Content-Length` and `Transfer-Encoding` are both present.", "Send one of them, once.";
+        Framing: "framing", "400",
+            "`Content-Length` or `Transfer-Encoding` is invalid, or both are present.", "Send one of them, once.";
+        HeaderValuesTooLong: "header-values-too-long", "431",
+            "The [variables](headers.md#variables) in the route's header rules add more than 64 KiB to a message.",
+            "Send shorter values, or use fewer variables.";
+        TooManyFields: "too-many-fields", "431",
+            "There are more headers than `headers_max`.", "Send fewer, or raise the setting.";
+        FieldsTooLong: "fields-too-long", "431",
+            "The headers exceed `header_bytes_max`.", "Shorten cookies and tokens, or raise the setting.";
+        TargetTooLong: "target-too-long", "414",
+            "The target exceeds `header_bytes_max`, or 65,534 bytes.", "Move the data into the body.";
+        ChunkSize: "chunk-size", "400",
+            "A chunk size is not 1 to 15 hexadecimal digits without white space.", "Correct the chunked encoding.";
+        ChunkExtension: "chunk-extension", "400",
+            "Chunk extensions have control characters or bytes outside ASCII, or exceed 8 KiB in one body.",
+            "Omit the extensions.";
+        ChunkEnd: "chunk-end", "400",
+            "A chunk's length differs from its declared size.", "Correct the chunked encoding.";
+        Trailer: "trailer", "400",
+            "A trailer would be invalid as a header, or there are more than 32 or 8 KiB of them.",
+            "Correct or omit the trailers.";
+        Host: "host", "400",
+            "The host is missing, repeated, has a user name or an invalid port, or differs from the target's. HTTP/1.0 may omit it.",
+            "Send one valid `Host`.";
+        Expect: "expect", "417",
+            "`Expect` is not `100-continue`.", "Omit the header.";
+        Path: "path", "400",
+            "The path has a dot segment, an invalid escape, or [ambiguous syntax](http.md#ambiguous-paths).",
+            "Normalize the path, or allow the syntax on the route.";
+        OverItsLimit: "over-its-limit", "413",
+            "The body or a gRPC message exceeds `body_bytes_max`.", "Send less, or raise the route's limit.";
+        DeclaredLengthOverLimit: "Content-Length is over the limit", "413",
+            "The declared length of the body exceeds `body_bytes_max`.", "Send less, or raise the route's limit.";
+        BodyBrokeOff: "body-broke-off", "400",
+            "The client did not send the whole body.", "Check the client and its network.";
+        ClientStalled: "client-stalled", "-",
+            "The client stopped sending or reading.", "Check the client, `idle_timeout` and `body_rate_min`.";
+    }
+    "Routing" {
+        NoMatch: "no-match", "404",
+            "No route matches the request.", "Check the route's `hosts`, `paths` and `match`.";
+        AmbiguousMatch: "ambiguous-match", "400",
+            "A header or query parameter that a route tests is [repeated or spelled differently](routes.md#ambiguous-values).",
+            "Send it once, under its exact name.";
+        OtherMethods: "other-methods", "405",
+            "The path has routes only for other methods.", "Use a method from `Allow`.";
+        OtherHost: "the connection was made for another host", "421",
+            "The host does not match the connection's TLS server name.", "Open a connection for that host.";
+        UpstreamLeadsBack: "upstream-leads-back", "508",
+            "The request passed the cluster [three times](http.md#loop-detection).",
+            "Correct the upstream's targets or their DNS names.";
+        RedirectTarget: "redirect-target", "400",
+            "No valid `Location` can be built from the request.", "Check the route's `redirect`.";
+        Preflight: "preflight", "-",
+            "Not an error: the gateway responded to a CORS preflight.", "None.";
+        UnreadableDocument: "a document that it needs cannot be read", "503",
+            "A newer release wrote the route or a resource that it uses.", "[Upgrade](upgrade.md) this node.";
+        UnknownRoute: "unknown route", "404, 503",
+            "An internal error: the matched route is unknown.", "Report it as a bug.";
+        NoCache: "the route has no cache", "404, 503",
+            "An internal error: the route has no cache.", "Report it as a bug.";
+        NoOwnAnswer: "the route has no answer of its own", "404, 503",
+            "An internal error: the route has neither an upstream nor a response.", "Report it as a bug.";
+        ChangedWhileWaiting: "changed-while-waiting", "503",
+            "The request's route, or its caller's roles or attributes, changed while it waited.",
+            "Send the request again.";
+        NoLease: "no-lease", "503",
+            "The node has lost contact with a majority.",
+            "Run `quoratectl cluster status`, and see [outages](outages.md).";
+        LeaseEnded: "lease-ended", "503, -",
+            "The node lost contact with a majority while the request was in flight, so it could have missed a revocation.",
+            "Restore the majority. The upstream may have received the request.";
+        IsolatedMax: "isolated-max", "503",
+            "The node has served without the cluster for the route's `isolated_max`.",
+            "Restore the majority, or raise `isolated_max`.";
+        Removed: "removed", "503",
+            "The node was removed from the cluster.", "Take it out of the load balancer.";
+    }
+    "Keys, passwords and certificates" {
+        NoCredential: "no-credential", "401",
+            "The request has no credential that the route accepts.",
+            "Send one that the route lists in `authenticate`.";
+        SeveralCredentials: "several-credentials", "401",
+            "The header or subprotocol with the credential is repeated.", "Send it once.";
+        MistypedKey: "mistyped-key", "401",
+            "The key's format or checksum is wrong.", "Copy the key again.";
+        UnknownKey: "unknown-key", "401",
+            "The cluster has no such key.", "Check that the key is for this cluster.";
+        WrongSecret: "wrong-secret", "401",
+            "The secret or password does not match.", "Use the current one: the key may have been rotated.";
+        RevokedKey: "revoked-key", "401",
+            "The key was revoked.", "Create a new key.";
+        ExpiredKey: "expired-key", "401",
+            "The key has expired.", "Create a new key.";
+        DisabledConsumer: "disabled-consumer", "401",
+            "The consumer is disabled.", "Enable it, if it should have access.";
+        MalformedBasic: "malformed-basic", "401",
+            "The Basic credential cannot be decoded.", "Send `USER:PASSWORD` in Base64.";
+        UnknownUser: "unknown-user", "401",
+            "No key has this user name.", "Create one with `keys create --basic-user`.";
+        UnknownCertificate: "unknown-certificate", "401",
+            "No consumer lists the client certificate.", "Add it to a consumer's `certificates`.";
+        RevokedCertificate: "revoked-certificate", "401",
+            "The client certificate was revoked.", "Issue a new certificate.";
+        ExpiredCertificate: "expired-certificate", "401",
+            "The client certificate has expired.", "Issue a new certificate.";
+        CredentialEnded: "credential-ended", "401, -",
+            "The credential became invalid while the request was in flight.",
+            "Use a valid one. `on_revoke: finish` lets requests complete.";
+        PendingCredential: "pending-credential", "401",
+            "The credential needs a password hash or an introspection that has not been done.",
+            "Send the request again.";
+    }
+    "Tokens" {
+        TokenTooLong: "token-too-long", "401",
+            "The token exceeds the maximum length.", "Have the issuer include fewer claims.";
+        MalformedToken: "malformed-token", "401",
+            "The token is not three parts of base64url without padding.",
+            "Send a signed JWT, or configure [introspection](tokens.md#token-introspection).";
+        EncryptedToken: "encrypted-token", "401",
+            "The token is encrypted.", "Have the issuer sign it without encryption.";
+        TokenHeader: "token-header", "401",
+            "The token's header is not a valid JSON object.", "Correct the issuer.";
+        TokenClaims: "token-claims", "401",
+            "The token's claims are not a valid JSON object.", "Correct the issuer.";
+        DuplicateMember: "duplicate-member", "401",
+            "The token's header or claims repeat a member.", "Correct the issuer.";
+        UnsignedToken: "unsigned-token", "401",
+            "The token is not signed: its `alg` is `none`.", "Have the issuer sign its tokens.";
+        SharedSecretAlgorithm: "shared-secret-algorithm", "401",
+            "The token is signed with a shared secret, and names no issuer that has `shared_secret`.",
+            "Have the issuer sign with a private key, or set `shared_secret`.";
+        UnknownAlgorithm: "unknown-algorithm", "401",
+            "The token's `alg` is missing or unknown.", "Have the issuer sign with a supported algorithm.";
+        SharedSecretUnavailable: "shared-secret-unavailable", "503",
+            "The node cannot read the issuer's shared secret, or the secret is too short.",
+            "Correct the secret: the node's log has the cause.";
+        AlgorithmNotAllowed: "algorithm-not-allowed", "401",
+            "`alg` is not among the issuer's `algorithms`.", "Add it there.";
+        AlgorithmOfAnotherKey: "algorithm-of-another-key", "401",
+            "The key that the token names is for another algorithm.", "Correct the issuer's key set.";
+        UnknownExtension: "unknown-extension", "401",
+            "The header has `crit`, `b64` or `zip`.", "Turn the extension off at the issuer.";
+        EmbeddedKey: "embedded-key", "401",
+            "The token carries its own key.", "Sign with a key that the issuer publishes.";
+        OtherTokenType: "other-token-type", "401",
+            "`typ` names another kind of token.", "Send an access token.";
+        ClaimMissing: "claim-missing", "401",
+            "The token lacks a required claim.", "Check the claims that the issuer's settings name.";
+        ClaimType: "claim-type", "401",
+            "A claim of the token has the wrong type.", "Check the claims that the issuer's settings name.";
+        UnknownIssuer: "unknown-issuer", "401",
+            "`iss` is not a trusted issuer.", "Add it under `issuers`.";
+        OtherAudience: "other-audience", "401",
+            "`aud` names none of the issuer's `audiences`.", "Request a token for this gateway, or add the audience.";
+        ExpiredToken: "expired-token", "401",
+            "The token has expired.", "Get a new token.";
+        RevokedToken: "revoked-token", "401",
+            "The token was revoked in this cluster.", "Get a new token.";
+        InactiveToken: "inactive-token", "401",
+            "The issuer reports the token as inactive.", "Get a new token.";
+        TokenNotYetValid: "token-not-yet-valid", "401",
+            "`nbf` or `iat` is in the future.", "Synchronize the clocks, or raise `clock_skew`.";
+        TokenLivesTooLong: "token-lives-too-long", "401",
+            "The token is valid for more than 400 days.", "Have the issuer shorten its lifetime.";
+        UnknownSigningKey: "unknown-signing-key", "401",
+            "The issuer's fetched keys do not include the token's key.",
+            "Check that the leader can fetch the issuer's keys.";
+        WrongSignature: "wrong-signature", "401",
+            "The signature is wrong.", "Get a new token.";
+        OpaqueToken: "opaque-token", "401",
+            "The token needs introspection, which `explain` does not perform.",
+            "Send a real request, and read the access log.";
+        TokenNotBound: "token-not-bound", "401",
+            "The token is bound to a key or certificate, and the client did not prove possession.",
+            "Send the DPoP proof or client certificate.";
+        UnboundToken: "unbound-token", "401",
+            "The issuer's `bound_tokens` requires a bound token.", "Request a bound token.";
+        DpopProof: "dpop-proof", "401",
+            "The DPoP proof is invalid.", "Sign a new proof for each request.";
+        DpopProofReplayed: "dpop-proof-replayed", "401",
+            "The DPoP proof was used before.", "Sign a new proof for each request.";
+        IssuerSilent: "issuer-silent", "503",
+            "Introspection at the issuer failed.", "Check the issuer. The node's log has the error.";
+        ExchangeRequest: "exchange-request", "400",
+            "The [exchange](tokens.md#token-exchange) request is invalid.", "See `detail` in the response.";
+        ExchangeAudience: "exchange-audience", "400",
+            "The caller may not have the requested audience.", "Request one that the route and the credential allow.";
+        ExchangeScope: "exchange-scope", "400",
+            "The caller may not have the requested scope.", "Request one that the route and the credential allow.";
+        ExchangeTooLong: "exchange-too-long", "400",
+            "The new token would exceed 16 KiB.", "Request fewer scopes, or carry fewer claims.";
+        UntradableCredential: "untradable-credential", "400",
+            "This credential cannot be exchanged.", "Exchange an API key, a token or a SAML assertion.";
+        NoSigningKey: "no-signing-key", "503",
+            "The node has no signing key for the cluster's own issuer.",
+            "Retry. If it persists, read the logs of this node and the leader.";
+        TokenNotSigned: "token-not-signed", "503",
+            "The node could not sign the token.", "Retry. If it persists, read the logs of this node and the leader.";
+    }
+    "Policies, limits and suspensions" {
+        NotPermitted: "not-permitted", "403",
+            "No policy permits the request, or one forbids it.", "`quoratectl explain` names the policies.";
+        NotPermittedAsRead: "not-permitted-as-read", "403",
+            "Another reading of the ambiguous path is not permitted.",
+            "Send the plain path, or give both routes the same policies and guards.";
+        GuardedAsRead: "guarded-as-read", "403",
+            "Another reading of the ambiguous path matches a route with more guards.",
+            "Send the plain path, or give both routes the same policies and guards.";
+        ForwardAuthDenied: "forward-auth-denied", "3xx, 4xx",
+            "The route's [authorization service](forward-auth.md) refused the request.", "See the service's log.";
+        ForwardAuthStatus: "forward-auth-status", "503",
+            "The authorization service responded with a 5xx, 1xx or 304.",
+            "Check the service and `forward_auth.path`.";
+        ForwardAuthTimeout: "forward-auth-timeout", "503",
+            "The authorization service did not accept a connection or respond within its upstream's timeouts.",
+            "Check the service, or raise the timeouts.";
+        ForwardAuthUnreachable: "forward-auth-unreachable", "503",
+            "The authorization service has no reachable target, or its response was broken.",
+            "Check the service and its upstream's `targets`.";
+        UsedUp: "used-up", "429",
+            "The limit in the log's `limit` field is used up.", "Wait for `Retry-After`, or raise the limit.";
+        OverTheLimit: "over-the-limit", "429",
+            "The call reserves more than the limit's whole capacity.",
+            "Lower the call's maximum, or raise the burst or quota.";
+        NoAllowance: "no-allowance", "503",
+            "The cluster granted the node no tokens in time.",
+            "Check the cluster, and see [outages](outages.md#short-faults).";
+        TooManyBuckets: "too-many-buckets", "503",
+            "The node tracks its maximum number of buckets.", "Set `max_subjects` on limits with many subjects.";
+        Admitted: "admitted", "503",
+            "An internal error.", "Report it as a bug.";
+        MessagesLimited: "messages-limited", "-",
+            "A WebSocket was closed because a message exceeded a limit.", "Send fewer messages, or raise the limit.";
+        NoCost: "no-cost", "400",
+            "The [cost](costs.md) of the call cannot be read from the request.", "See `detail` in the response.";
+        NoPrice: "no-price", "400",
+            "The route has no price for the model.", "Add the model to the prices.";
+        ReservationUsedUp: "reservation-used-up", "-",
+            "A streamed response was cut off at its reservation.", "Reserve more.";
+        SuspendedAddress: "suspended-address", "429",
+            "The client's address is suspended after too many rejections.",
+            "Wait for `Retry-After`, or run `quoratectl suspensions lift`.";
+        SuspendedCredential: "suspended-credential", "429",
+            "The credential is suspended after too many rejections.",
+            "Wait for `Retry-After`, or run `quoratectl suspensions lift`.";
+        SuspendedKey: "suspended-key", "429",
+            "The key is suspended after too many rejections.",
+            "Wait for `Retry-After`, or run `quoratectl suspensions lift`.";
+        SuspendedConsumer: "suspended-consumer", "429",
+            "The consumer is suspended after too many rejections.",
+            "Wait for `Retry-After`, or run `quoratectl suspensions lift`.";
+        SuspendedSubject: "suspended-subject", "429",
+            "The token's subject is suspended after too many rejections.",
+            "Wait for `Retry-After`, or run `quoratectl suspensions lift`.";
+    }
+    "Request content" {
+        Firewall: "firewall", "403",
+            "The [firewall](firewall.md) denied the request.",
+            "The log's `firewall` field names the rules. Exclude false positives.";
+        TooMuchToSearch: "too-much-to-search", "413",
+            "The request exceeds a [bound of the firewall](firewall.md#bounds).", "Send fewer or shorter values.";
+        NoFirewallRules: "no-firewall-rules", "503",
+            "The route has `firewall`, and the node has no rules.", "Set `gateway.firewall_rules`.";
+        FirewallExclusions: "firewall-exclusions", "503",
+            "This release cannot read the route's exclusions.", "Upgrade this node.";
+        Compressed: "compressed", "415",
+            "A filter or cost must read a body that is compressed.", "Send it without `Content-Encoding`.";
+        Charset: "charset", "415",
+            "The firewall cannot read the body's character set.", "Send UTF-8.";
+        NotJson: "not-json", "415",
+            "The body is not UTF-8 JSON.", "Correct `Content-Type`.";
+        MediaType: "media-type", "415",
+            "The API does not list the body's media type.", "Correct `Content-Type`.";
+        NotInApi: "not-in-api", "404, 405",
+            "The API has no such path or method.", "Correct the request or the OpenAPI document.";
+        Parameter: "parameter", "400",
+            "A parameter violates its schema.", "Ask the client for the field `errors` of the response.";
+        Schema: "schema", "400",
+            "The body violates its schema.", "Ask the client for the field `errors` of the response.";
+        Unreadable: "unreadable", "400",
+            "The body cannot be parsed.", "Ask the client for the field `errors` of the response.";
+        NoBody: "no-body", "400",
+            "A required body is missing.", "Correct the request.";
+        UnwantedBody: "unwanted-body", "400",
+            "The operation takes no body.", "Correct the request.";
+        TooLongToCheck: "too-long-to-check", "413",
+            "The body is too long to buffer for validation.", "Send less, or raise the route's `body_bytes_max`.";
+        TooLongToTranslate: "too-long-to-translate", "413",
+            "The body or its translation is too long.", "Send less, or raise the route's `body_bytes_max`.";
+        NotTranslatable: "not-translatable", "400",
+            "The body cannot be converted between JSON and a form.", "See `detail` in the response.";
+    }
+    "Overload" {
+        RequestsInFlight: "requests-in-flight", "503",
+            "`requests_max` requests are in flight.", "Look for a slow upstream, add nodes, or raise the setting.";
+        RequestsOfClient: "requests-of-client", "503",
+            "One client has `requests_per_address_max` requests in flight.",
+            "If that client is a proxy, list it in `trusted_proxies`.";
+        WorkerLate: "worker-late", "503",
+            "A worker's event loop lagged by more than `lag_max` in four consecutive checks, at least 50 ms apart.",
+            "Add CPU or nodes.";
+        RequestsOfUpstream: "requests-of-upstream", "503",
+            "One upstream has four times as many requests in flight as the node has free slots. This keeps it from starving the others.",
+            "Check that upstream.";
+        Memory: "memory", "503",
+            "The process uses more than `memory_max`. New connections are closed too.", "Add memory or nodes.";
+        UpstreamSaturated: "upstream-saturated", "503",
+            "The upstream is at its [concurrency limit](upstreams.md#concurrency-limits).",
+            "Scale the upstream, or raise its `requests_max`.";
+        ConnectionsBusy: "connections-busy", "503",
+            "All of a worker's connections to the upstream are busy.", "Raise the upstream's `connections_max`.";
+        ConnectionsOfClient: "connections-of-client", "503",
+            "The client holds too many connections to the upstream.",
+            "Lower its concurrency, or raise `connections_max`.";
+        UploadsOfClient: "uploads-of-client", "503",
+            "The client's uploads hold too many connections to the upstream.",
+            "Lower its concurrency, or raise `connections_max`.";
+        BodiesHeld: "bodies-held", "503, 502",
+            "The node's budget for buffered bodies is full. 502 if the body is a response.",
+            "Add nodes, or buffer smaller bodies.";
+        CredentialChecks: "credential-checks", "503",
+            "64 password checks or 1,024 introspections are pending.", "Retry, and look for password guessing.";
+        CredentialChecksOfClient: "credential-checks-of-client", "503",
+            "16 password checks or 256 introspections are pending for this client.",
+            "Retry, and look for password guessing.";
+        CredentialCheckLate: "credential-check-late", "503",
+            "A password check or introspection took more than 5 s.", "Check the node's CPU and the issuer.";
+        CredentialRounds: "credential-rounds", "503",
+            "The request needed more than four such checks.", "List fewer issuers with introspection on the route.";
+        SearchTimeout: "search-timeout", "503",
+            "The firewall needed more than 2 s.", "Add CPU or nodes.";
+        PasswordHash: "password-hash", "503",
+            "The task that hashes the password failed.", "Retry. If it persists, report it with the node's log.";
+        SearchFailed: "search-failed", "503",
+            "The firewall's task failed.", "Retry. If it persists, report it with the node's log.";
+        CheckFailed: "check-failed", "503",
+            "The task that validates or translates the body failed.",
+            "Retry. If it persists, report it with the node's log.";
+        Stopping: "stopping", "503",
+            "The node stopped during a credential check.", "Retry on another node.";
+    }
+    "Upstreams" {
+        NoTarget: "no-target", "503",
+            "The upstream has no target to try.", "Check its targets and their DNS records.";
+        ConnectRefused: "connect-refused", "503",
+            "The target's name did not resolve, or the connection failed.",
+            "Check the target. `log_level = \"debug\"` logs the error.";
+        ConnectTimeout: "connect-timeout", "504",
+            "No connection was established within `connect_timeout`.", "Check the network and packet filters.";
+        LinkLocalTarget: "link-local-target", "503",
+            "The target is a link-local or cloud metadata address.",
+            "Correct the target, or set `gateway.link_local_upstreams`.";
+        TlsNotAccepted: "tls-not-accepted", "503",
+            "The TLS handshake with the target failed.",
+            "Check its certificate and name. The node's log has the error.";
+        NoUpstreamCredential: "no-credential", "503",
+            "The node cannot read the [upstream's credential](secrets.md).", "Set the secret, file or variable.";
+        NoClientCertificate: "no-client-certificate", "503",
+            "The node cannot read its client certificate for the upstream.", "Set the secret, file or variable.";
+        ClosedAtOnce: "closed-at-once", "503",
+            "The target accepted the connection, and closed it or failed the HTTP/2 handshake.",
+            "Check the upstream's `protocol`, `proxy_protocol` and URL scheme.";
+        ProxyHeader: "proxy-header", "503",
+            "An internal error occurred while preparing the PROXY header.", "Report it as a bug.";
+        NoTls: "no-tls", "503",
+            "An internal error occurred while preparing TLS for the upstream.", "Report it as a bug.";
+        ClosedWithoutAnswer: "closed-without-answer", "502, 503",
+            "The target closed the connection or refused the stream without a response.",
+            "Check the upstream for crashes and restarts.";
+        NoAnswerInTime: "no-answer-in-time", "504",
+            "No response began within `response_timeout`.", "Check the upstream, or raise the timeout.";
+        WebsocketNotAccepted: "websocket-not-accepted", "502",
+            "The upstream's WebSocket handshake was invalid.", "Check the upstream's WebSocket support.";
+        UpgradeBrokeOff: "upgrade-broke-off", "502",
+            "The upstream's connection was lost during the WebSocket handshake.",
+            "Check the upstream's WebSocket support.";
+        UnaskedUpgrade: "the upstream changed the protocol unasked", "502",
+            "The upstream responded with 101 to a request that asked for no WebSocket.", "Correct the upstream.";
+        Idle: "idle", "-",
+            "A WebSocket carried no data for `idle_timeout`.", "Send pings, or raise the timeout.";
+        OnlyIfCached: "only-if-cached", "504",
+            "The request has `Cache-Control: only-if-cached`, and the response is not cached.", "Omit the directive.";
+        ServerError: "server-error", "502",
+            "The request waited for another request's cache fetch, which got a 5xx.", "Check the upstream.";
+        CheckTimeout: "check-timeout", "-",
+            "A health check timed out.", "Check the target and the check's timeout.";
+        CheckNotAnswered: "check-not-answered", "-",
+            "A health check got no complete response.", "Check the target and the check's timeout.";
+        CheckStatus: "check-status", "-",
+            "A health check got an unexpected status, or gRPC did not report `SERVING`.",
+            "Check the target and the check's path.";
+        CheckRequest: "check-request", "-",
+            "The health check request could not be built.", "Correct the upstream's `health`.";
+    }
+    "Upstream responses" {
+        AnswerLineEnd: "answer-line-end", "502",
+            "The head of the response has a bare LF or CR.", "Correct the upstream.";
+        AnswerControlByte: "answer-control-byte", "502",
+            "The head of the response has a control character.", "Correct the upstream.";
+        AnswerContentLength: "answer-content-length", "502",
+            "`Content-Length` is not a number, or has several values that differ.", "Correct the upstream.";
+        AnswerTransferEncoding: "answer-transfer-encoding", "502",
+            "The transfer coding is not `chunked`.", "Correct the upstream.";
+        AnswerHeadTooLarge: "answer-head-too-large", "502",
+            "The head has more than 128 KiB or 1,000 headers, or follows more than 32 interim responses.",
+            "Send fewer headers.";
+        AnswerMalformed: "answer-malformed", "502",
+            "The status line, a header or a chunk is invalid.", "Check the upstream's `protocol` and URL scheme.";
+        AnswerBrokeOff: "answer-broke-off", "502, -",
+            "The upstream did not send the whole body.", "Check the upstream for crashes and restarts.";
+        AnswerStoodStill: "answer-stood-still", "502, -",
+            "The upstream sent no body data for its `idle_timeout`. A gRPC call ends with `DEADLINE_EXCEEDED`.",
+            "Have streams send heartbeats, or raise the timeout.";
+        AnswerNotDecodable: "answer-not-decodable", "502, -",
+            "The content coding or character set is unknown, or the body is corrupt or decodes to too much.",
+            "Send an uncompressed UTF-8 body.";
+        AnswerNotMaskable: "answer-not-maskable", "502, -",
+            "The route's mask cannot read the body.", "Serve such content on a route without a mask.";
+        AnswerPartial: "answer-partial", "502",
+            "The response firewall got a byte range.", "Serve ranges on another route.";
+        AnswerFirewall: "answer-firewall", "502",
+            "The firewall found a leak in the response.", "The log's `firewall` field names the rules.";
+        AnswerNotInApi: "answer-not-in-api", "502",
+            "The response does not match the API.", "`quorate_invalid_responses_total` has the detailed reason.";
+        AnswerTooLongToCheck: "answer-too-long-to-check", "502",
+            "The response is too long to validate.", "Send less, or serve it on another route.";
+        AnswerTooLongToTranslate: "answer-too-long-to-translate", "502",
+            "The response is too long to translate.", "Send less, or serve it on another route.";
+        AnswerNotTranslatable: "answer-not-translatable", "502",
+            "The response cannot be converted between JSON and a form.",
+            "Correct the upstream's body or `Content-Type`.";
+        Status: "status", "-",
+            "Only in `quorate_invalid_responses_total`: the API does not list the status. That metric's other reasons mean the same as for [requests](#request-content).",
+            "Add the status to the OpenAPI document.";
+    }
+    "Failures without a rejection" {
+        UpstreamError: "upstream-error", "5xx",
+            "The upstream itself responded with a 5xx, or with any HTTP error to a gRPC call.",
+            "Search the upstream's log for the request id.";
+        GrpcError: "grpc-error", "200",
+            "The upstream ended the gRPC call with a status other than `OK`.",
+            "Search the upstream's log for the request id.";
+        FixedError: "fixed-error", "5xx",
+            "The route's `respond` sets this status.", "Change the route, if it should serve again.";
+        ClientLeft: "client-left", "499, -",
+            "The client disconnected before the response was complete.",
+            "Compare the duration with the client's timeout.";
+    }
+    "Connections" {
+        Connections: "connections", "-",
+            "The port has its maximum of connections.", "Add nodes, or raise `connections_max`.";
+        Address: "address", "-",
+            "One address or certificate has its maximum of connections.",
+            "If it is a proxy, list it in `trusted_proxies`.";
+        Handshakes: "handshakes", "-",
+            "The maximum of TLS handshakes is in progress.", "Look for a flood, or raise `handshakes_max`.";
+        Anonymous: "anonymous", "-",
+            "The cluster port has too many connections without a certificate.",
+            "Let only nodes and operators reach that port.";
+        NoMemoryForConnections: "memory", "-",
+            "The process uses more than `memory_max`.", "Add memory or nodes.";
+        NoProxyHeader: "proxy-header", "-",
+            "A trusted proxy sent no valid PROXY header.",
+            "Enable the [PROXY protocol](connections.md#proxy-protocol) on every trusted proxy.";
+    }
+    "TLS handshakes" {
+        Closed: "closed", "-",
+            "The client disconnected.", "None if it is a TCP health check.";
+        NotUnderstood: "not-understood", "-",
+            "The client does not speak TLS.", "Use `https://`.";
+        NothingInCommon: "nothing-in-common", "-",
+            "The client supports no accepted TLS version, cipher or protocol.", "Use TLS 1.2 or later, with ECDHE.";
+        RefusedByClient: "refused-by-client", "-",
+            "The client does not trust the gateway's certificate.", "Check the certificate's names, chain and expiry.";
+        NoCertificate: "no-certificate", "-",
+            "A client certificate is required, and none was sent.", "Configure the client's certificate.";
+        UnknownAuthority: "unknown-authority", "-",
+            "The certificate does not chain to `client_ca`.", "Send the intermediates, or add the CA.";
+        TlsExpiredCertificate: "expired-certificate", "-",
+            "The certificate or a CA in its chain has expired.", "Check the clocks, or issue a new certificate.";
+        CertificateNotYetValid: "certificate-not-yet-valid", "-",
+            "The certificate or a CA in its chain is not valid yet.", "Check the clocks, or issue a new certificate.";
+        TlsRevokedCertificate: "revoked-certificate", "-",
+            "The certificate or a CA in its chain is on a revocation list.", "Issue a new certificate.";
+        NoRevocationList: "no-revocation-list", "-",
+            "No usable revocation list covers the certificate.", "Add its CA's list to `client_revoked`.";
+        WrongPurpose: "wrong-purpose", "-",
+            "The certificate is not for client authentication.", "Issue one with that key usage.";
+        TlsWrongSignature: "wrong-signature", "-",
+            "The certificate has a wrong signature.", "Issue a new certificate.";
+        TlsAlgorithmNotAllowed: "algorithm-not-allowed", "-",
+            "The certificate uses an unsupported algorithm.", "Issue a new certificate.";
+        MalformedCertificate: "malformed-certificate", "-",
+            "The certificate has an invalid encoding.", "Issue a new certificate.";
+        InvalidCertificate: "invalid-certificate", "-",
+            "The certificate breaks a rule of X.509.", "Issue a new certificate.";
+    }
+}
