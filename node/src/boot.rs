@@ -23,7 +23,7 @@ use crate::{
     ops::telemetry::Telemetry,
     secrets,
     service::{
-        cache_invalidation::CacheInvalidation, logins::OperatorLogins, upstream_health::UpstreamHealth, web_console,
+        cache_invalidation::CacheInvalidation, key_uses::KeyUseReader, logins::OperatorLogins, local_gateway::LocalGateway, web_console,
     },
 };
 use clock::SystemClock;
@@ -33,7 +33,7 @@ use departure::FinalMembership;
 use gateway::listen::{CertificateError, server_config};
 use gateway_settings::{NodeClock, gateway_settings};
 use machine::{Outcome, command::Initialize};
-use pki::{
+use pki::{question::LookAdapter, 
     PkiError, authority,
     certificate::{CertificateSubject, speaker},
     dial::dialer,
@@ -54,7 +54,7 @@ use proto::{
         firewall_server::FirewallServer, logins_server::LoginsServer, requests_server::RequestsServer,
         traffic_server::TrafficServer, upstreams_server::UpstreamsServer,
     },
-    peer::{key_uses_server::KeyUsesServer, stored_answers_server::StoredAnswersServer, targets_server::TargetsServer},
+    peer::{key_uses_server::KeyUsesServer, nodes_server::NodesServer, stored_answers_server::StoredAnswersServer, targets_server::TargetsServer},
 };
 use publishing::Publishing;
 use signals::{ShutdownReason, Signals};
@@ -172,7 +172,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
 
     let publishing = Publishing::new(prepared.trust.clone());
     let consensus = begin_consensus(&settings, &prepared, timing, &publishing, bound.cluster).await?;
-    let Consensus { raft, registrar, issuers, targets, answers, port, console } = consensus;
+    let Consensus { raft, registrar, issuers, local, answers, port, console } = consensus;
     condition.has_raft(raft.clone());
     let isolation = IsolationKeeper::open(prepared.directory.path(), &prepared.identity, raft.clone())?;
     tasks.add(tokio::spawn(Arc::clone(&isolation).keep()));
@@ -184,7 +184,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     tasks.add(endorse::start(registrar.clone()));
     tasks.add(renewal::start(registrar.clone()));
     let unknown_key = issuers.unknown_key();
-    let _jobs = job::start(&settings, &prepared.identity, &registrar, issuers, &targets);
+    let _jobs = job::start(&settings, &prepared.identity, &registrar, issuers, &local);
     let keys = MemberKeys::told(&prepared.identity.peers, prepared.identity.peers_revision);
     let finding = moved::find(settings.peers.clone(), raft.clone(), prepared.trust.clone(), keys);
     tasks.add(tokio::spawn(finding));
@@ -198,7 +198,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     let (gateway, ended) = match begun {
         Ok(Ok(gateway)) => {
             condition.has_gateway(gateway.clone());
-            targets.has_gateway(gateway.clone());
+            local.set_running(gateway.clone());
             let [http, https] =
                 [gateway.addresses().plain, gateway.addresses().tls].map(|one| one.map(tracing::field::display));
             tracing::info!(http, https, "the gateway is accepting requests");
@@ -357,7 +357,7 @@ struct Consensus {
     raft: raft::Handle,
     registrar: Registrar,
     issuers: IssuerKeys,
-    targets: UpstreamHealth,
+    local: LocalGateway,
     answers: CacheInvalidation,
     port: ClusterPort,
     console: Option<Console>,
@@ -395,14 +395,14 @@ async fn begin_consensus(
     let link_local = settings.gateway.link_local_upstreams;
     let allows = admin::NodeCapabilities { link_local_upstreams: link_local, firewall: prepared.firewall.is_some() };
     let issuers = IssuerKeys::new(registrar.clone(), link_local);
-    let targets = UpstreamHealth::new(registrar.clone());
+    let local = LocalGateway::new(registrar.clone());
     let answers = CacheInvalidation::default();
     let logins = OperatorLogins::new(registrar.clone(), settings.operator_login.clone(), link_local);
-    let services = routes(&raft, &registrar, &issuers, &targets, logins, allows)
+    let services = routes(&raft, &registrar, &issuers, &local, logins, allows)
         .add_service(StoredAnswersServer::new(answers.clone()));
     let console = settings.console.as_ref().map(|listener| {
-        let near = Routes::new(UpstreamsServer::new(targets.clone()));
-        let near = admin::add_local_services(near, &registrar, allows, Arc::new(targets.key_uses()));
+        let near = Routes::new(UpstreamsServer::new(local.clone()));
+        let near = admin::add_local_services(near, &registrar, allows, Arc::new(KeyUseReader::new(local.clone())));
         web_console::start(&settings.name, listener, &registrar, &gate, [&services, &near])
     });
     let services = services.add_service(web_console::SignIn::server(console.clone(), settings.name.clone()));
@@ -419,7 +419,7 @@ async fn begin_consensus(
         version = env!("CARGO_PKG_VERSION"),
         "the node has started"
     );
-    Ok(Consensus { raft, registrar, issuers, targets, answers, port, console })
+    Ok(Consensus { raft, registrar, issuers, local, answers, port, console })
 }
 
 /// The schedule for snapshots and checkpoints. Fault injection can shorten it, so that a test of a few minutes sees
@@ -446,7 +446,7 @@ pub(crate) fn routes(
     raft: &raft::Handle,
     registrar: &Registrar,
     issuers: &IssuerKeys,
-    targets: &UpstreamHealth,
+    local: &LocalGateway,
     logins: OperatorLogins,
     allows: admin::NodeCapabilities,
 ) -> Routes {
@@ -455,14 +455,15 @@ pub(crate) fn routes(
         .add_service(services.leader)
         .add_service(EnrolService::server(registrar.clone()))
         .add_service(issuers.server())
-        .add_service(TargetsServer::new(targets.clone()))
-        .add_service(TrafficServer::new(targets.clone()))
-        .add_service(RequestsServer::new(targets.clone()))
-        .add_service(FirewallServer::new(targets.clone()))
-        .add_service(UpstreamsServer::new(targets.clone()))
-        .add_service(KeyUsesServer::new(targets.key_uses()))
+        .add_service(NodesServer::new(local.clone()))
+        .add_service(TargetsServer::new(LookAdapter(local.clone())))
+        .add_service(TrafficServer::new(local.clone()))
+        .add_service(RequestsServer::new(local.clone()))
+        .add_service(FirewallServer::new(local.clone()))
+        .add_service(UpstreamsServer::new(local.clone()))
+        .add_service(KeyUsesServer::new(KeyUseReader::new(local.clone())))
         .add_service(LoginsServer::new(logins));
-    admin::add_services(routes, registrar, allows, Arc::new(targets.key_uses()))
+    admin::add_services(routes, registrar, allows, Arc::new(KeyUseReader::new(local.clone())))
 }
 
 /// Joins consensus, waits until this node has every acknowledged write or is alone, then starts the gateway.

@@ -11,7 +11,7 @@ mod runner;
 pub mod split_rollback;
 mod usage_notices;
 
-use crate::{config::NodeConfig, http_client::OutboundClient, service::upstream_health::UpstreamHealth};
+use crate::{config::NodeConfig, http_client::OutboundClient, service::local_gateway::LocalGateway};
 use machine::{Actor, Command, Outcome, RequestId, Wall};
 use pki::{enrol::Registrar, identity::NodeIdentity};
 use raft::{CommittedWrite, Fence};
@@ -23,7 +23,7 @@ pub(crate) fn start(
     identity: &NodeIdentity,
     registrar: &Registrar,
     issuers: issuers::IssuerKeys,
-    health: &UpstreamHealth,
+    local: &LocalGateway,
 ) -> JobRunner {
     let (raft, client) = (registrar.raft(), OutboundClient::new(settings.gateway.link_local_upstreams));
     let mut jobs = JobRunner::new(raft.clone());
@@ -34,8 +34,8 @@ pub(crate) fn start(
     jobs.add(Some(adjustments::AdjustmentExpiry(registrar.clone())));
     jobs.add(Some(certificates::CertificateJob::new(registrar.clone(), client, &settings.gateway.secret_files)));
     jobs.add(Some(issuers));
-    jobs.add(Some(split_rollback::SplitReturns::new(registrar.clone(), health.clone())));
-    jobs.add(Some(health.canary()));
+    jobs.add(Some(split_rollback::SplitReturns::new(registrar.clone(), local.clone())));
+    jobs.add(Some(canary::Canary::new(local.clone())));
     jobs
 }
 

@@ -3,8 +3,9 @@
 pub mod cache_invalidation;
 pub(crate) mod failed_requests;
 pub mod key_uses;
+pub mod local_gateway;
 pub mod logins;
 mod route_policies;
 pub(crate) mod traffic;
-pub mod upstream_health;
+mod upstream_health;
 pub(crate) mod web_console;

@@ -2,7 +2,7 @@
 //! against the other resources or waits for a job, so its cost does not grow with their number.
 
 use super::{Admin, CallingOperator, caller, name, owners, usage, write::Write};
-use machine::{
+use machine::{Feature, 
     Command, Name, Registry, cap,
     consumer::{Consumer, ConsumerEdit, ConsumerPatch, ConsumerSpec},
     outcome::ObjectKind,
@@ -121,7 +121,7 @@ impl Admin {
         let write = &write.step(&format!("{} consumer {name}", verb(&edit)));
         let view = self.read().await?;
         // Members of an older release could not read the entry.
-        view.registry.check_owners_level()?;
+        view.registry.require(Feature::Owners)?;
         if !self.is_retry(write) {
             check(caller, &view.registry, &name, &edit)?;
         }

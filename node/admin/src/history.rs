@@ -8,7 +8,7 @@ use super::{
     resource_files::{object, place, reply, resource_change},
     write::Write,
 };
-use machine::{View, audit::AuditEntry, resource::Change};
+use machine::{Feature, View, audit::AuditEntry, resource::Change};
 use pki::problem::Problem;
 use proto::admin::{
     ApplyReply, ExportReply, ExportRevisionRequest, GetRevisionRequest, ListHistoryReply, ListHistoryRequest,
@@ -97,7 +97,7 @@ impl History for Admin {
                 self.check_keeps_keys(&view, &plan)?;
             }
             // Members of an older release could not read the mark.
-            let is_marked = !plan.changes.is_empty() && view.registry.check_owners_level().is_ok();
+            let is_marked = !plan.changes.is_empty() && view.registry.require(Feature::Owners).is_ok();
             let mark = is_marked.then_some(Change::MarkRollback { revision: request.revision });
             Ok((mark.into_iter().chain(plan.changes.iter().cloned()).collect(), plan))
         };

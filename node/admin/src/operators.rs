@@ -36,7 +36,7 @@ impl Operators for Admin {
         let roles = names("allowed_roles", &request.allowed_roles)?;
         if role == Role::Provisioner {
             // Members of an older release could not read the entry.
-            self.read().await?.registry.check_owners_level().map_err(Problem::from)?;
+            self.read().await?.registry.require(Feature::Owners).map_err(Problem::from)?;
         } else if !roles.is_empty() {
             return Err(only_provisioners(&name, role).into());
         }

@@ -2,7 +2,7 @@
 //! file may change.
 
 use super::name;
-use machine::{Name, Registry, owner::API};
+use machine::{Feature, Name, Registry, owner::API};
 use pki::problem::Problem;
 use proto::admin::ApplyRequest;
 use resources::{OwnerClaim, ResourceKind};
@@ -26,7 +26,7 @@ pub(super) fn claim(request: &ApplyRequest, registry: &Registry) -> Result<Owner
         return Err(Problem::invalid(format!("the resources of the owner {API} are never pruned"))
             .hint("delete a consumer with `quoratectl consumers delete NAME`"));
     }
-    match registry.check_owners_level() {
+    match registry.require(Feature::Owners) {
         Err(_) if request.owner_is_optional => Ok(OwnerClaim::NONE),
         Err(too_low) if owner.is_some() => Err(too_low.into()),
         _ => Ok(OwnerClaim::As { owner, take_over }),

@@ -10,7 +10,7 @@ use machine::{Feature,
 use pki::{ask::ask_members, problem::Problem};
 use proto::{
     admin::{LimitUsageReply, LimitUsageRequest, Outstanding, ResetLimitRequest},
-    peer::{LookReply, LookRequest, targets_client::TargetsClient},
+    peer::{CallsReport, CallsRequest},
 };
 use resources::{
     document::{LimitDocument, Resource, Scope, amount_text},
@@ -137,10 +137,8 @@ impl Admin {
 
     async fn calls_of(&self, channel: Option<Channel>, id: &BucketId) -> Result<CallTokens, Status> {
         let Some(channel) = channel else { return Ok(self.raft().allowances().calls(id)) };
-        let request =
-            LookRequest { limit: id.limit.to_string(), subject: id.subject.to_vec().into(), ..LookRequest::default() };
-        let LookReply { reserved, owed, unreported, .. } =
-            TargetsClient::new(channel).look(request).await?.into_inner();
+        let request = CallsRequest { limit: id.limit.to_string(), subject: id.subject.to_vec().into() };
+        let CallsReport { reserved, owed, unreported } = pki::question::ask(channel, request).await?;
         Ok(CallTokens { reserved, owed, unreported })
     }
 }

@@ -193,14 +193,14 @@ impl ConnectionMeter {
         Self {
             full: refused(listener, reason),
             client_full: refused(listener, Reason::Address),
-            closed: counter!(metric_names::CONNECTIONS_EVICTED_TOTAL, "listener" => listener, "reason" => reason),
+            closed: counter!(metric_names::CONNECTIONS_EVICTED_TOTAL, "listener" => listener, "reason" => reason.code()),
         }
     }
 }
 
 /// The counter of connections that a listener has rejected.
 pub fn refused(listener: &'static str, reason: Reason) -> Counter {
-    counter!(metric_names::CONNECTIONS_REFUSED_TOTAL, "listener" => listener, "reason" => reason)
+    counter!(metric_names::CONNECTIONS_REFUSED_TOTAL, "listener" => listener, "reason" => reason.code())
 }
 
 /// Bounds a set of connections.

@@ -37,6 +37,7 @@ pub mod outside;
 pub mod pending;
 pub mod pinned;
 pub mod problem;
+pub mod question;
 pub mod renewal;
 pub mod sealing;
 pub mod store;

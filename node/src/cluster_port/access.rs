@@ -47,6 +47,14 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::IssuersRefreshKeys
         | Method::StoredAnswersOutdate
         | Method::KeyUsesReport
+        | Method::NodesTargets
+        | Method::NodesSplits
+        | Method::NodesFirewall
+        | Method::NodesCalls
+        | Method::NodesMetrics
+        | Method::NodesCanary
+        | Method::NodesFailures
+        | Method::NodesTraffic
         | Method::TargetsLook => MethodAccess::Member,
         // Raft checks the command: a learner may only report what it has served without the cluster.
         Method::LeaderPropose => MethodAccess::Member,

@@ -10,7 +10,7 @@ use crate::{
     boot,
     job::issuers::IssuerKeys,
     service::{
-        cache_invalidation::CacheInvalidation, logins::OperatorLogins, upstream_health::UpstreamHealth, web_console,
+        cache_invalidation::CacheInvalidation, logins::OperatorLogins, local_gateway::LocalGateway, web_console,
     },
 };
 use bytes::{Buf, BufMut};
@@ -195,7 +195,7 @@ impl Port {
         let gate = Gate::new(raft.clone(), &identity, keys);
         let issuers = IssuerKeys::new(registrar.clone(), false);
         let (targets, logins) =
-            (UpstreamHealth::new(registrar.clone()), OperatorLogins::new(registrar.clone(), None, false));
+            (LocalGateway::new(registrar.clone()), OperatorLogins::new(registrar.clone(), None, false));
         let services = boot::routes(&raft, &registrar, &issuers, &targets, logins, Default::default());
         let services = services
             .add_service(web_console::SignIn::server(None, name("n1")))

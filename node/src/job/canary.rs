@@ -5,17 +5,17 @@
 //! Without [`machine::Feature::Canary`] there is no canary key. A log entry that changes nothing takes the place of the revocation.
 
 use super::{propose, runner::LeaderJob};
+use crate::service::local_gateway::LocalGateway;
 use access::credential::Credential;
 use bytes::Bytes;
-use gateway::GatewayHandle;
 use machine::{Feature,  Command};
 use metrics::gauge;
-use pki::{ask::ask_members, enrol::Registrar};
-use proto::peer::{LookReply, LookRequest, targets_client::TargetsClient};
+use pki::{ask::ask_members, question::ask};
+use proto::peer::{CanaryRequest, CanaryState};
 use raft::{CommittedWrite, Fence, FenceState};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, OnceLock},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::{Instant, sleep, sleep_until};
@@ -31,11 +31,10 @@ const FENCE: Duration = Duration::from_secs(15);
 /// How long a node may take for its report, for which it reads its whole state.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs the rounds while this node leads, and reports on this node to the leader.
+/// Runs the rounds while this node leads.
 #[derive(Clone)]
 pub struct Canary {
-    registrar: Registrar,
-    gateway: Arc<OnceLock<GatewayHandle>>,
+    local: LocalGateway,
 }
 
 /// One node's report after a write of the canary.
@@ -44,7 +43,7 @@ struct CanaryReport {
     node: Arc<str>,
     /// Whether the node's gateway runs, and its session has told the leader that it enforces the write.
     claims_to_enforce: bool,
-    reply: LookReply,
+    reply: CanaryState,
 }
 
 /// Resets the gauges that only the leader reports, when it is dropped.
@@ -81,8 +80,8 @@ impl LeaderJob for Canary {
 }
 
 impl Canary {
-    pub(crate) const fn new(registrar: Registrar, gateway: Arc<OnceLock<GatewayHandle>>) -> Self {
-        Self { registrar, gateway }
+    pub(crate) const fn new(local: LocalGateway) -> Self {
+        Self { local }
     }
 
     /// Issues and revokes a key, and sets the metrics. Returns how long the nodes took to report their digests.
@@ -90,7 +89,7 @@ impl Canary {
         let key = Credential::generate()?;
         let text = key.text();
         let mut differing = Vec::new();
-        let revocation = if self.registrar.raft().view().registry.has(Feature::Canary) {
+        let revocation = if self.local.registrar.raft().view().registry.has(Feature::Canary) {
             let issued = self.write(Command::IssueCanary { id: key.id(), hash: key.hash() }).await?;
             differing = not_enforcing(&self.reports(&issued, &text).await, issued.index, true);
             Command::RevokeCanary { id: key.id() }
@@ -118,22 +117,22 @@ impl Canary {
             );
         }
         if revoked.fence.iter().all(|(_, state)| *state != FenceState::Pending) {
-            gauge!(metric_names::CANARY_LAST_SUCCESS_TIMESTAMP_SECONDS).set(seconds(self.registrar.now_ms()));
+            gauge!(metric_names::CANARY_LAST_SUCCESS_TIMESTAMP_SECONDS).set(seconds(self.local.registrar.now_ms()));
         }
         Ok(began.elapsed())
     }
 
     /// Proposes a command and waits for its fence.
     async fn write(&self, command: Command) -> anyhow::Result<CommittedWrite> {
-        propose(&self.registrar, command, Fence::Within(FENCE)).await
+        propose(&self.local.registrar, command, Fence::Within(FENCE)).await
     }
 
     /// The reports of all nodes that respond in time.
     async fn reports(&self, written: &CommittedWrite, key: &str) -> Vec<CanaryReport> {
-        let replies = ask_members(&self.registrar, REPORT_TIMEOUT, |channel| async move {
-            let Some(channel) = channel else { return Ok(self.own_report(written.index, key).await) };
-            let request = LookRequest { canary: written.index, canary_key: key.to_owned(), ..LookRequest::default() };
-            Ok(TargetsClient::new(channel).look(request).await?.into_inner())
+        let replies = ask_members(&self.local.registrar, REPORT_TIMEOUT, |channel| async move {
+            let request = CanaryRequest { index: written.index, key: key.to_owned() };
+            let Some(channel) = channel else { return Ok(self.local.own_canary(request).await) };
+            ask(channel, request).await
         });
         let reports = replies.await.into_iter().filter_map(|(member, reply)| {
             let reply = reply?;
@@ -142,22 +141,11 @@ impl Canary {
         });
         reports.collect()
     }
-
-    /// This node's report on the log entry `index` and the canary key `key`.
-    pub(crate) async fn own_report(&self, index: u64, key: &str) -> LookReply {
-        let gateway = self.gateway.get();
-        let decides_by = gateway.map_or(0, GatewayHandle::decides_by);
-        let accepts_canary = gateway.is_some_and(|gateway| gateway.accepts_canary(key));
-        let raft = self.registrar.raft().clone();
-        let digest = tokio::task::spawn_blocking(move || raft.proof(index)).await.ok().and_then(Result::ok).flatten();
-        let state_digest = digest.map(|digest| Bytes::copy_from_slice(&digest)).unwrap_or_default();
-        LookReply { decides_by, accepts_canary, state_digest, ..LookReply::default() }
-    }
 }
 
 /// The nodes that claim to enforce the log entry `index`, although their gateway has an older view or gets the key wrong.
 fn not_enforcing(reports: &[CanaryReport], index: u64, is_key_valid: bool) -> Vec<Arc<str>> {
-    let is_wrong = |reply: &LookReply| reply.decides_by < index || reply.accepts_canary != is_key_valid;
+    let is_wrong = |reply: &CanaryState| reply.decides_by < index || reply.accepts_key != is_key_valid;
     let wrong = reports.iter().filter(|report| report.claims_to_enforce && is_wrong(&report.reply));
     wrong.map(|report| Arc::clone(&report.node)).collect()
 }
@@ -182,8 +170,8 @@ fn seconds(ms: u64) -> f64 {
 mod tests {
     use super::*;
 
-    fn report(node: &str, decides_by: u64, accepts_canary: bool, digest: &'static str) -> CanaryReport {
-        let reply = LookReply { decides_by, accepts_canary, state_digest: digest.into(), ..LookReply::default() };
+    fn report(node: &str, decides_by: u64, accepts_key: bool, digest: &'static str) -> CanaryReport {
+        let reply = CanaryState { decides_by, accepts_key, state_digest: digest.into() };
         CanaryReport { node: node.into(), claims_to_enforce: true, reply }
     }
 

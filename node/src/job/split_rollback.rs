@@ -5,7 +5,7 @@
 mod judge;
 
 use super::{propose, runner::LeaderJob};
-use crate::service::upstream_health::UpstreamHealth;
+use crate::service::local_gateway::LocalGateway;
 use gateway::SplitStatus;
 use judge::{OutcomeCounts, SplitWindow};
 use machine::{Feature, Command, Name,  split_return::SplitEvidence};
@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct SplitReturns {
     registrar: Registrar,
-    health: UpstreamHealth,
+    local: LocalGateway,
 }
 
 /// One part of a split: route, revision of its last change, and upstream.
@@ -30,8 +30,8 @@ type SplitPart = (String, u64, String);
 impl SplitReturns {
     /// Creates the job without starting it.
     #[must_use]
-    pub const fn new(registrar: Registrar, health: UpstreamHealth) -> Self {
-        Self { registrar, health }
+    pub const fn new(registrar: Registrar, local: LocalGateway) -> Self {
+        Self { registrar, local }
     }
 
     async fn roll_back_split(&self, split: &SplitStatus, evidence: SplitEvidence) {
@@ -58,12 +58,12 @@ impl LeaderJob for SplitReturns {
             let view = self.registrar.raft().view();
             let registry = &view.registry;
             // This node's gateway knows which splits to monitor. Usually there are none.
-            let splits = self.health.own_splits();
+            let splits = self.local.running().map(gateway::GatewayHandle::splits).unwrap_or_default();
             if splits.is_empty() {
                 seen.clear();
                 continue;
             }
-            let replies = self.health.look_at_all().await;
+            let replies = self.local.ask_all(proto::peer::SplitsRequest {}, LocalGateway::own_splits).await;
             seen.retain(|(route, revision, upstream), _| {
                 splits
                     .iter()

@@ -4,18 +4,18 @@
 
 mod advice;
 
-use crate::service::upstream_health::UpstreamHealth;
+use crate::service::local_gateway::LocalGateway;
 use access::credential::without_secrets;
 use gateway::{FailureFilter, FailureReport, LimitRejection, RequestFailure};
 use machine::{Name, Registry, outcome::ObjectKind, resource::Kind};
-use pki::{ask::ask_members, problem::Problem};
+use pki::{ask::ask_members, problem::Problem, question::ask};
 use prost::Message as _;
 use proto::{
     admin::{
         FailedRequest, FailuresReply, ListFailuresRequest, NodeFailureRecord, RejectingLimit, ShowFailureRequest,
         requests_server::Requests,
     },
-    peer::{FailureSearch, LookRequest, targets_client::TargetsClient},
+    peer::FailureSearch,
 };
 use resources::{document::Resource, resource_set};
 use std::{cmp::Reverse, time::Duration};
@@ -33,7 +33,7 @@ const SAME_ID_MAX: u32 = 20;
 const ID_BYTES_MAX: usize = 128;
 
 #[tonic::async_trait]
-impl Requests for UpstreamHealth {
+impl Requests for LocalGateway {
     async fn show(&self, request: Request<ShowFailureRequest>) -> Result<Response<FailuresReply>, Status> {
         let ShowFailureRequest { request_id, consumer } = request.into_inner();
         let (request_id, consumer) = (checked_id(&request_id)?, checked_name("consumer", consumer)?);
@@ -99,7 +99,7 @@ fn check_exist(registry: &Registry, search: &FailureSearch) -> Result<(), Proble
     }
 }
 
-impl UpstreamHealth {
+impl LocalGateway {
     async fn search_all(&self, search: &FailureSearch) -> FailuresReply {
         let mut all = FailuresReply::default();
         for (member, reply) in ask_members(&self.registrar, PATIENCE, |channel| self.search_one(channel, search)).await
@@ -117,8 +117,7 @@ impl UpstreamHealth {
 
     async fn search_one(&self, channel: Option<Channel>, search: &FailureSearch) -> Result<FailuresReply, Status> {
         let Some(channel) = channel else { return Ok(self.own_failures(search)) };
-        let request = LookRequest { failures: Some(search.clone()), ..LookRequest::default() };
-        match TargetsClient::new(channel).look(request).await?.into_inner().failures {
+        match ask(channel, search.clone()).await?.encoded {
             Some(encoded) => FailuresReply::decode(encoded).map_err(|error| Status::internal(error.to_string())),
             None => Ok(not_searched("earlier-release", "runs an earlier release, which keeps no record")),
         }
@@ -126,7 +125,7 @@ impl UpstreamHealth {
 
     /// This node's part of a reply, without its id and name.
     pub(super) fn own_failures(&self, search: &FailureSearch) -> FailuresReply {
-        let Some(gateway) = self.gateway.get() else {
+        let Some(gateway) = self.running() else {
             return not_searched("starting", "is starting, and has lost its earlier record");
         };
         let FailureSearch { request_id, route, consumer, count_max } = search;

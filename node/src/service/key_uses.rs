@@ -1,16 +1,17 @@
 //! Reports when key secrets were last presented to any node. The node that receives the query asks the others. Uses are
 //! neither replicated nor persisted, so each node only knows those since its last start.
 
+use crate::service::local_gateway::LocalGateway;
 use admin::{KeyUseSource, NodeKeyUse};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use gateway::{GatewayHandle, KeyUseReport};
+use gateway::{ KeyUseReport};
 use machine::key::SecretHash;
-use pki::{ask::ask_members, enrol::Registrar};
+use pki::{ask::ask_members, };
 use proto::peer::{KeyUsesReply, KeyUsesRequest, SecretUse, key_uses_client::KeyUsesClient, key_uses_server::KeyUses};
 use std::{
     fmt,
-    sync::{Arc, OnceLock},
+    
     time::Duration,
 };
 use tonic::{Request, Response, Status, transport::Channel};
@@ -23,17 +24,16 @@ const SECRETS_MAX: usize = 16;
 /// Queries the gateways of all nodes. Clones share state.
 #[derive(Clone)]
 pub struct KeyUseReader {
-    registrar: Registrar,
-    gateway: Arc<OnceLock<GatewayHandle>>,
+    local: LocalGateway,
 }
 
 impl KeyUseReader {
-    pub(crate) const fn new(registrar: Registrar, gateway: Arc<OnceLock<GatewayHandle>>) -> Self {
-        Self { registrar, gateway }
+    pub(crate) const fn new(local: LocalGateway) -> Self {
+        Self { local }
     }
 
     fn own(&self, secrets: &[SecretHash]) -> Result<KeyUseReport, Status> {
-        let gateway = self.gateway.get().ok_or_else(|| Status::unavailable("the gateway is not running yet"))?;
+        let gateway = self.local.running().ok_or_else(|| Status::unavailable("the gateway is not running yet"))?;
         Ok(gateway.key_uses(secrets))
     }
 

@@ -8,13 +8,13 @@ use crate::{
         samples::{MetricLine, MetricSample, read},
         start_metrics,
     },
-    service::upstream_health::UpstreamHealth,
+    service::local_gateway::LocalGateway,
 };
 use machine::allowance::BucketId;
-use pki::ask::ask_members;
+use pki::{ask::ask_members, question::ask};
 use proto::{
     admin::{MetricValue, NodeTraffic, TrafficReply, TrafficRequest, UsedBucket, traffic_server::Traffic},
-    peer::{CountedValue, LookRequest, targets_client::TargetsClient},
+    peer::{CountedValue, MetricsRequest},
 };
 use std::{
     collections::{BTreeMap, HashMap},
@@ -29,11 +29,6 @@ const BUCKETS_MAX: usize = 100;
 
 /// This node's values for these metrics, summed over all workers.
 pub(crate) async fn own(metrics: Vec<String>) -> Vec<CountedValue> {
-    if let [name, cursor] = metrics.as_slice()
-        && name == reports::REPORT
-    {
-        return reports::respond(cursor).await;
-    }
     crate::ops::render_apart(move || sums(&metrics)).await.unwrap_or_default()
 }
 
@@ -58,10 +53,7 @@ fn sums(metrics: &[String]) -> Vec<CountedValue> {
 async fn values_of(channel: Option<Channel>, metrics: &[String]) -> Result<Vec<MetricValue>, Status> {
     let values = match channel {
         None => own(metrics.to_vec()).await,
-        Some(channel) => {
-            let request = LookRequest { metrics: metrics.to_vec(), ..LookRequest::default() };
-            TargetsClient::new(channel).look(request).await?.into_inner().values
-        }
+        Some(channel) => ask(channel, MetricsRequest { metrics: metrics.to_vec() }).await?.values,
     };
     let same = |CountedValue { metric, labels, value }| MetricValue { metric, labels, value };
     Ok(values.into_iter().map(same).collect())
@@ -78,7 +70,7 @@ fn subject(id: &BucketId) -> String {
 }
 
 #[tonic::async_trait]
-impl Traffic for UpstreamHealth {
+impl Traffic for LocalGateway {
     async fn count(&self, request: Request<TrafficRequest>) -> Result<Response<TrafficReply>, Status> {
         let TrafficRequest { metrics, buckets } = request.into_inner();
         let raft = self.registrar.raft().clone();

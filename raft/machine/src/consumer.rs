@@ -4,7 +4,7 @@ mod labels;
 
 pub use labels::{ConsumerAttributes, ConsumerRoles};
 
-use crate::{
+use crate::{Feature, 
     apply::Effect,
     cap::{CONSUMERS_MAX, LABEL_BYTES_MAX, LABELS_MAX},
     command::Precondition,
@@ -168,7 +168,7 @@ impl ConsumerSpec {
 /// changes a certificate, which is all that the compiled resources hold of a consumer. Watched by
 /// `sign_ups_do_not_disturb_a_planned_file`.
 pub(crate) fn edit(registry: &mut Registry, name: &Name, edit: &ConsumerEdit) -> Result<Effect, ProposalRejection> {
-    registry.check_owners_level()?;
+    registry.require(Feature::Owners)?;
     let before = registry.consumers.get(name).cloned();
     let expect = |precondition: &Precondition| {
         let consumer = before.as_ref().ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;

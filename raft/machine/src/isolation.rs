@@ -26,7 +26,7 @@ pub struct LocalUse {
 
 /// Charges local use to its quotas.
 pub(crate) fn book(state: &mut State, uses: &[LocalUse]) -> Result<(), ProposalRejection> {
-    check_level(&state.registry)?;
+    state.registry.require(Feature::Isolation)?;
     for one in uses.iter().take(LOCAL_USES_MAX).filter(|one| one.bucket.subject.len() <= SUBJECT_BYTES_MAX) {
         let LocalUse { bucket, window_end, used, unconfirmed } = one;
         state.buckets.book_local(&state.registry, state.at, bucket, *window_end, *used, *unconfirmed);
@@ -36,12 +36,7 @@ pub(crate) fn book(state: &mut State, uses: &[LocalUse]) -> Result<(), ProposalR
 
 /// Describes a period of `quorate serve-isolated` for the audit log.
 pub(crate) fn record(registry: &Registry, now: Wall, began: Wall, ended: Wall) -> Result<Effect, ProposalRejection> {
-    check_level(registry)?;
+    registry.require(Feature::Isolation)?;
     let (lasted_s, ago_s) = (ended.0.saturating_sub(began.0).div_ceil(1000), now.0.saturating_sub(ended.0) / 1000);
     Ok(Effect::changed(format!("all routes for {lasted_s} s, until {ago_s} s before this entry"), None))
-}
-
-const fn check_level(registry: &Registry) -> Result<(), ProposalRejection> {
-    registry.require(Feature::Isolation)?;
-    Ok(())
 }

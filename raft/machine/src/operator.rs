@@ -178,7 +178,7 @@ pub(crate) fn create(
         return Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::Logins.level() });
     }
     if role == Role::Provisioner {
-        registry.check_owners_level()?;
+        registry.require(Feature::Owners)?;
     }
     if registry.operators.contains_key(name) {
         return Err(ProposalRejection::already_exists(ObjectKind::Operator, name));

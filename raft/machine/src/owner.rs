@@ -66,15 +66,6 @@ impl Registry {
             Ownable::Document(kind, name) => self.document(*kind, name).is_some(),
         }
     }
-
-    /// Checks that the cluster has reached [`crate::Feature::Owners`].
-    ///
-    /// # Errors
-    /// It has not, so a member may be unable to read the commands of that level.
-    pub const fn check_owners_level(&self) -> Result<(), ProposalRejection> {
-        self.require(Feature::Owners)?;
-        Ok(())
-    }
 }
 
 /// Sets or removes the owner of an existing resource. Returns `false` if nothing changed. The resource keeps its
@@ -84,7 +75,7 @@ pub(crate) fn set(
     resource: &Ownable,
     owner: Option<&Name>,
 ) -> Result<bool, ProposalRejection> {
-    registry.check_owners_level()?;
+    registry.require(Feature::Owners)?;
     if !registry.has_resource(resource) {
         return Err(match resource {
             Ownable::Consumer(name) => ProposalRejection::not_found(ObjectKind::Consumer, name),

@@ -320,7 +320,7 @@ impl Change {
                 suspension::put_rule(registry, now, name, bytes, rule, *lasts_ms)
             }
             Self::SetOwner { resource, owner } => owner::set(registry, resource, owner.as_ref()),
-            Self::MarkRollback { .. } => registry.check_owners_level().map(|()| true),
+            Self::MarkRollback { .. } => registry.require(Feature::Owners).map(|()| true),
         }
     }
 

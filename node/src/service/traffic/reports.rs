@@ -1,18 +1,17 @@
-//! The traffic reports for consoles: reads this node's counters, and asks the other nodes for theirs. A report travels
-//! as one value of a request for metrics, because a value for each series would be megabytes with thousands of routes.
+//! The traffic reports for consoles: reads this node's counters, and asks the other nodes for theirs. A report is one
+//! message, because a value for each series would be megabytes with thousands of routes.
 
 use crate::ops::{
     Metrics, render_apart,
     samples::{MetricLine, MetricSample, read},
     start_metrics,
 };
-use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use console::{CounterReading, NoReport, NodeReport, ReportCursor, TrafficReport, TrafficReporter};
 use machine::{Feature, member::Member};
 use parking_lot::Mutex;
-use pki::enrol::Registrar;
+use pki::{enrol::Registrar, question::ask};
 use prost::Message;
-use proto::peer::{CountedValue, LookRequest, targets_client::TargetsClient};
+use proto::peer::TrafficSince;
 use std::{
     collections::BTreeMap,
     hash::{BuildHasher as _, RandomState},
@@ -21,8 +20,6 @@ use std::{
 };
 use tonic::transport::Channel;
 
-/// The name under which a report is requested and returned. In a request, the cursor follows it.
-pub(super) const REPORT: &str = "traffic-report";
 /// Timeout for each node. Shorter than the time between two samples.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum certificates in a report. Those that expire first are kept.
@@ -76,27 +73,17 @@ impl ReportCollector {
             Some(channel) => channel,
             None => self.registrar.dial(member).await.map_err(|_| NoReport::Unreachable)?,
         };
-        let request = LookRequest { metrics: vec![REPORT.to_owned(), encode(&after)], ..LookRequest::default() };
-        let reply = TargetsClient::new(channel.clone()).look(request).await.map_err(|_| NoReport::Unreachable)?;
+        let since = TrafficSince { cursor: after.encode_to_vec().into() };
+        let summary = ask(channel.clone(), since).await.map_err(|_| NoReport::Unreachable)?;
         self.channels.lock().insert(member.id, channel);
-        let text = reply.into_inner().values.pop().and_then(|mut value| value.labels.remove(REPORT));
-        let text = text.ok_or(NoReport::OlderRelease)?;
-        tokio::task::spawn_blocking(move || decode(&text)).await.ok().flatten().ok_or(NoReport::Unreachable)
+        let encoded = summary.encoded.ok_or(NoReport::OlderRelease)?;
+        let decoding = tokio::task::spawn_blocking(move || TrafficReport::decode(encoded).ok());
+        decoding.await.ok().flatten().ok_or(NoReport::Unreachable)
     }
 }
 
-/// Responds to another node's request for a report.
-pub(super) async fn respond(cursor: &str) -> Vec<CountedValue> {
-    let report = own(decode(cursor).unwrap_or_default()).await;
-    let value = |report: TrafficReport| CountedValue {
-        metric: REPORT.to_owned(),
-        labels: [(REPORT.to_owned(), encode(&report))].into(),
-        value: 0.0,
-    };
-    report.map(value).into_iter().collect()
-}
-
-async fn own(after: ReportCursor) -> Option<TrafficReport> {
+/// This node's report since a cursor.
+pub(crate) async fn own(after: ReportCursor) -> Option<TrafficReport> {
     let metrics = start_metrics()?;
     render_apart(move || REPORTER.lock().report(after, metrics.uptime_ms(), || reading(&metrics))).await
 }
@@ -138,14 +125,6 @@ fn counters(text: &str) -> CounterReading {
     reading.gauges.certificates =
         certificates.into_iter().take(CERTIFICATES_MAX).map(|(at, name)| (name, at)).collect();
     reading
-}
-
-fn encode(message: &impl Message) -> String {
-    BASE64.encode(message.encode_to_vec())
-}
-
-fn decode<T: Message + Default>(text: &str) -> Option<T> {
-    T::decode(BASE64.decode(text).ok()?.as_slice()).ok()
 }
 
 #[cfg(test)]

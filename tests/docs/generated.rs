@@ -1,0 +1,65 @@
+//! The tables of the manual that follow from tables in the code. `UPDATE_EXPECTED=1` rewrites them. The text around them
+//! is written by hand.
+
+use machine::{Feature, feature::RELEASES};
+use std::{collections::BTreeSet, fs, path::Path};
+
+/// Compares the rows of the last table under each heading with `rows`, which are pairs of a heading and a row.
+fn assert_current(page: &str, rows: &[(&str, String)]) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
+    let committed = fs::read_to_string(&path).unwrap();
+    let mut lines: Vec<&str> = committed.lines().collect();
+    for heading in rows.iter().map(|(heading, _)| *heading).collect::<BTreeSet<_>>() {
+        let start = lines.iter().position(|line| line.strip_prefix("## ") == Some(heading)).expect(heading) + 1;
+        let end = lines[start..].iter().position(|line| line.starts_with("## ")).map_or(lines.len(), |at| start + at);
+        let first = lines[..end].iter().rposition(|line| line.starts_with("| ---")).expect("a table") + 1;
+        assert!(first > start, "{page} has no table under {heading}");
+        let count = lines[first..].iter().take_while(|line| line.starts_with('|')).count();
+        lines.splice(first..first + count, rows.iter().filter(|(of, _)| *of == heading).map(|(_, row)| row.as_str()));
+    }
+    let expected = lines.join("\n") + "\n";
+    if std::env::var_os("UPDATE_EXPECTED").is_some() {
+        fs::write(&path, expected).unwrap();
+    } else {
+        assert!(committed == expected, "docs/{page} is outdated: set UPDATE_EXPECTED=1");
+    }
+}
+
+fn row(cells: &[&str]) -> String {
+    format!("| {} |", cells.join(" | ")).replace("|  |", "| |")
+}
+
+#[test]
+fn the_page_of_reasons_is_current() {
+    let rows = reasons::Reason::ALL.iter().map(|reason| {
+        let words = reason.description();
+        (words.section, row(&[&format!("`{reason}`"), words.status, words.cause, words.remedy]))
+    });
+    assert_current("reasons.md", &Vec::from_iter(rows));
+}
+
+#[test]
+fn the_page_of_metrics_is_current() {
+    let rows = metric_names::ALL.iter().map(|metric| {
+        let labels = Vec::from_iter(metric.labels.iter().map(|label| format!("`{label}`"))).join(", ");
+        (metric.section, row(&[&format!("`{}`", metric.name), &labels, metric.meaning]))
+    });
+    assert_current("metrics.md", &Vec::from_iter(rows));
+}
+
+#[test]
+fn the_lists_of_releases_and_features_are_current() {
+    let releases = RELEASES.iter().map(|release| {
+        let commit = release.commit.map_or_else(|| "later commits".to_owned(), |commit| format!("`{commit}`"));
+        ("Compatibility", row(&[&commit, release.version, &release.level.to_string()]))
+    });
+    let features = Feature::ALL.iter().map(|feature| {
+        let (enables, below) = feature.descriptions();
+        let first = RELEASES.iter().find(|release| feature.is_at(release.level)).unwrap();
+        // Only from 0.3.0 on does a version identify a release.
+        let by_commit = first.commit.filter(|_| ["0.1.0", "0.2.0"].contains(&first.version));
+        let first = by_commit.map_or_else(|| first.version.to_owned(), |commit| format!("`{commit}`"));
+        ("Feature levels", row(&[&feature.level().to_string(), &first, enables, below]))
+    });
+    assert_current("upgrade.md", &Vec::from_iter(releases.chain(features)));
+}
