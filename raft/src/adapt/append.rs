@@ -1,16 +1,8 @@
 //! One stream of append requests to a peer: its requests, its responses, and how it ends.
 //!
-//! Successive streams to a peer share one state inside openraft, from which each pulls its requests. An abandoned
-//! stream must therefore stop pulling. The connection can keep the body of a call long after the call has failed (a
-//! partitioned peer reads nothing), and every request that the old body pulls is missing from the new stream. openraft
-//! then sees a stream that ends without having sent anything, and adopts its last replication command, even one that it
-//! finished long ago. If the entries of that command have been purged, it finds none and sends the peer empty requests
-//! indefinitely, while newer commands wait. Hence three rules:
-//!
-//! - the request stream is dropped together with the response stream, even if the connection still holds the body;
-//! - a stream ends without an error only when every request has a response;
-//! - a stream whose requests stay empty although the peer lacks entries ends with an error: openraft then reads the
-//!   peer's progress and issues a new command.
+//! - The request stream is dropped together with the response stream. The connection can keep the body of a call long
+//!   after the call has failed, because a partitioned peer reads nothing.
+//! - A stream ends without an error only when every request has a response.
 
 use crate::{
     adapt::followers::Followers,
@@ -36,10 +28,6 @@ use std::{
 use tokio::time::Instant;
 use tonic::Status;
 
-/// Number of consecutive requests, with the same previous entry, that could carry entries but are empty before the
-/// stream counts as stuck. A single one is normal: occasionally a commit overtakes its entries in openraft's channels.
-const EMPTY_REQUESTS_MAX: u32 = 3;
-
 /// The lowest rate at which a peer is assumed to receive, even over a link between sites or when short of CPU. A peer
 /// does not count as silent while it may still be receiving. Otherwise an entry of several megabytes would be resent
 /// again and again, and no later entry would ever be committed.
@@ -56,30 +44,8 @@ pub(super) enum StreamFailure {
     Garbled(CodecError),
     /// The peer closed the stream with this many responses outstanding.
     Unanswered(usize),
-    /// The requests are empty although the peer lacks entries.
-    Hollow,
     /// A response has no request, or names an entry that its request does not.
     Unasked,
-}
-
-/// Detects repeated empty requests while there are committed entries to send.
-#[derive(Default)]
-struct EmptyAppendDetector {
-    before: Option<LogId>,
-    repeats: u32,
-}
-
-impl EmptyAppendDetector {
-    /// Records `request`, and returns whether the stream is stuck sending empty requests.
-    fn see(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        if !request.entries.is_empty() || request.leader_commit <= request.prev_log_id {
-            *self = Self::default();
-            return false;
-        }
-        self.repeats = if self.before == request.prev_log_id { self.repeats.saturating_add(1) } else { 1 };
-        self.before = request.prev_log_id;
-        self.repeats >= EMPTY_REQUESTS_MAX
-    }
 }
 
 /// State shared by both directions of the stream.
@@ -175,7 +141,6 @@ where
         let requests = Mutex::new(Some(requests));
         let shared = Arc::new(AppendState { requests, unanswered: Mutex::default(), stopped: Mutex::new(None) });
         let appends = Self { shared: Arc::clone(&shared), stall, peer, followers };
-        let mut hollowness = EmptyAppendDetector::default();
         let messages = stream::poll_fn(move |context| {
             let mut requests = lock(&shared.requests);
             let Some(open) = requests.as_mut() else { return Poll::Ready(None) };
@@ -185,12 +150,7 @@ where
                 *requests = None;
                 return Poll::Ready(None);
             };
-            let encoded = if hollowness.see(&request) {
-                Err(StreamFailure::Hollow)
-            } else {
-                SentAppend::encode(&request, asked_at)
-            };
-            Poll::Ready(match encoded {
+            Poll::Ready(match SentAppend::encode(&request, asked_at) {
                 Ok((sent, message)) => {
                     lock(&shared.unanswered).push_back(sent);
                     Some(message)

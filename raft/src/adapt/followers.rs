@@ -1,9 +1,8 @@
 //! Tracks when each peer last accepted this node as its leader. The recorded time is when a request was created, and it
 //! is recorded only when the response to that exact request arrives.
 //!
-//! openraft tracks this too, but attributes a response to the newest request that it could belong to: a request without
-//! entries counts as acknowledged together with the one before it. A response that was sent before another leader was
-//! elected, and is read late (the process was paused, or the network was slow), can therefore confirm a deposed leader.
+//! openraft tracks this too. Leases rest on this second check, which does not depend on how openraft matches responses to
+//! requests: a response that is read late, after a pause or on a slow network, must never confirm a deposed leader.
 
 use super::quiet::QuietLearners;
 use machine::member::NodeId;

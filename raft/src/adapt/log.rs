@@ -313,7 +313,8 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         self.read(start, end, READ_BYTES_MAX).await
     }
 
-    /// Reads in chunks, so that applying a long log does not hold all of it in memory.
+    /// Reads in chunks, which bounds each read from the disk. It does not bound memory: openraft reads up to 1,024 entries
+    /// ahead of the state machine, whatever their size.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<LogEntry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,

@@ -207,9 +207,6 @@ impl PeerClient {
                 Unreachable::from_string(what).into()
             }
             StreamFailure::Unasked => Unreachable::from_string("the peer's response does not match the request").into(),
-            StreamFailure::Hollow => RPCError::Network(NetworkError::from_string(
-                "the entries for this peer are no longer in the log; its progress is read again",
-            )),
         }
     }
 

@@ -74,14 +74,6 @@ async fn a_stream_that_ends_before_the_last_response_is_an_error() {
 }
 
 #[tokio::test]
-async fn repeated_empty_requests_to_a_lagging_peer_end_the_stream() {
-    let hollow: Vec<_> = (0..50).map(|_| request(13, 883, 0)).collect();
-    let (sent, matched, end) = run(hollow, vec![answer(13), answer(13)]);
-    assert_eq!((sent, matched), (2, vec![13, 13]));
-    assert!(matches!(end, Some(StreamFailure::Hollow)), "{end:?}");
-}
-
-#[tokio::test]
 async fn commit_only_requests_do_not_end_the_stream() {
     // All entries have been sent and the commit index advances. Then, twice, a commit is announced before its entry has
     // been read.
