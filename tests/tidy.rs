@@ -157,7 +157,9 @@ fn every_test_file_is_compiled() {
         // Cargo finds the files in a crate's `tests` folder, unless `main.rs` is there.
         let is_program = folder.ends_with("tests") && !sources.contains_key(&folder.join("main.rs"));
         let is_named = |text: &String| text.contains(&format!("/{name}.rs\"]"));
+        let manifest = fs::read_to_string(root().join(folder).join("../Cargo.toml")).unwrap_or_default();
         is_program
+            || manifest.contains(&format!("\"tests/{name}.rs\""))
             || ["main", "lib", "tidy"].contains(&name)
             || parents.iter().filter_map(|parent| sources.get(parent)).any(declares)
             || sources.values().any(is_named)
@@ -165,6 +167,25 @@ fn every_test_file_is_compiled() {
     let tests = sources.iter().filter(|(_, text)| text.contains("#[test]") || text.contains("#[tokio::test"));
     let orphans: Vec<&PathBuf> = tests.map(|(path, _)| path).filter(|path| !is_declared(path)).collect();
     assert!(orphans.is_empty(), "no module list names these files, so their tests never run: {orphans:#?}");
+}
+
+/// A reason cannot be a literal, because of its type. The macros of `metrics` accept any text.
+#[test]
+fn every_metric_and_reason_is_declared_and_used() {
+    let is_product = |path: &Path| ["node", "raft", "storage"].iter().any(|folder| path.starts_with(folder));
+    let is_table = |path: &Path| path.starts_with("node/reasons") || path.starts_with("node/metric-names");
+    let sources = sources();
+    let product = sources.iter().filter(|(path, _)| is_product(path) && !is_table(path) && !path.ends_with("tests.rs"));
+    let code: String = product.filter_map(|(_, text)| text.split("#[cfg(test)]\nmod tests {").next()).collect();
+    for kind in ["counter!(", "gauge!(", "histogram!("] {
+        let literal = code.split(kind).skip(1).find(|rest| rest.trim_start().starts_with('"'));
+        assert_eq!(literal.and_then(|rest| rest.trim_start().lines().next()), None, "declare it in node/metric-names");
+    }
+    for (file, prefix) in [("node/metric-names/src/lib.rs", "metric_names::"), ("node/reasons/src/table.rs", "Reason::")] {
+        let declared = sources[Path::new(file)].lines().filter_map(|line| Some(line.trim().split_once(": \"")?.0));
+        let unused: Vec<&str> = declared.filter(|name| !holds_word(&code, &format!("{prefix}{name}"))).collect();
+        assert!(unused.is_empty(), "{file} declares what no code names: {unused:?}");
+    }
 }
 
 #[test]

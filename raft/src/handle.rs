@@ -1,6 +1,7 @@
 //! The handle through which the rest of the gateway uses consensus. Every method works on any node: operations that
 //! need the leader are forwarded to it.
 
+use futures::future::BoxFuture;
 use crate::{
     adapt::server::RaftService,
     digest::Digest,
@@ -179,14 +180,15 @@ impl std::fmt::Debug for Handle {
     }
 }
 
+// The futures are boxed. Otherwise every crate that awaits one analyses and instantiates openraft's nested futures again.
 impl Handle {
     /// Creates a new cluster with this node as its only voter. Repeating the call with the same values does nothing. On
     /// the data of another cluster it is rejected.
     ///
     /// # Errors
     /// [`ProposeError`]. A rejection is returned as an outcome, not as an error.
-    pub async fn bootstrap(&self, initialize: Initialize) -> Result<Outcome, ProposeError> {
-        self.node.bootstrap(initialize).await
+    pub fn bootstrap(&self, initialize: Initialize) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
+        Box::pin(self.node.bootstrap(initialize))
     }
 
     /// The newest View that this node has applied.
@@ -218,8 +220,8 @@ impl Handle {
     ///
     /// # Errors
     /// [`ReadError`].
-    pub async fn usage(&self, id: &BucketId) -> Result<Usage, ReadError> {
-        self.node.usage(id).await
+    pub fn usage<'a>(&'a self, id: &'a BucketId) -> BoxFuture<'a, Result<Usage, ReadError>> {
+        Box::pin(self.node.usage(id))
     }
 
     /// Like [`Handle::usage`], according to this node's applied state. It needs no leader.
@@ -271,22 +273,22 @@ impl Handle {
     ///
     /// # Errors
     /// [`ProposeError`].
-    pub async fn propose(
+    pub fn propose(
         &self,
         request: RequestId,
         actor: Actor,
         command: Command,
         fence: Fence,
-    ) -> Result<CommittedWrite, ProposeError> {
-        self.node.propose(request, actor, command, fence).await
+    ) -> BoxFuture<'_, Result<CommittedWrite, ProposeError>> {
+        Box::pin(self.node.propose(request, actor, command, fence))
     }
 
     /// A linearizable read: a View that includes every write acknowledged by any node before this call.
     ///
     /// # Errors
     /// [`ReadError`].
-    pub async fn read(&self) -> Result<Arc<View>, ReadError> {
-        self.node.read().await
+    pub fn read(&self) -> BoxFuture<'_, Result<Arc<View>, ReadError>> {
+        Box::pin(self.node.read())
     }
 
     /// Whether this node's applied state holds the outcome of a request. After a [`Handle::read`], that state includes
@@ -300,8 +302,8 @@ impl Handle {
     ///
     /// # Errors
     /// [`ReadError`].
-    pub async fn observe(&self) -> Result<Observation, ReadError> {
-        self.node.observe().await
+    pub fn observe(&self) -> BoxFuture<'_, Result<Observation, ReadError>> {
+        Box::pin(self.node.observe())
     }
 
     /// The voters, according to this node's log.
@@ -312,13 +314,13 @@ impl Handle {
 
     /// Resolves within about two election timeouts when this node reaches too few voters to elect a leader. Never
     /// resolves while there is a leader.
-    pub async fn majority_lost(&self) -> NoMajority {
-        self.node.majority_lost().await
+    pub fn majority_lost(&self) -> BoxFuture<'_, NoMajority> {
+        Box::pin(self.node.majority_lost())
     }
 
     /// Members that currently do not respond to this node.
-    pub async fn silent_peers(&self) -> Vec<NodeId> {
-        self.node.silent_peers().await
+    pub fn silent_peers(&self) -> BoxFuture<'_, Vec<NodeId>> {
+        Box::pin(self.node.silent_peers())
     }
 
     /// This node's own status.
@@ -331,8 +333,8 @@ impl Handle {
     ///
     /// # Errors
     /// [`TransferError`].
-    pub async fn transfer_leader(&self, to: Option<NodeId>) -> Result<NodeId, TransferError> {
-        self.node.transfer_leader(to).await
+    pub fn transfer_leader(&self, to: Option<NodeId>) -> BoxFuture<'_, Result<NodeId, TransferError>> {
+        Box::pin(self.node.transfer_leader(to))
     }
 
     /// Rejects a node that this one must not follow or vote for. The Raft service repeats this check for each message.
@@ -353,8 +355,8 @@ impl Handle {
     ///
     /// # Errors
     /// [`ReadError`].
-    pub async fn snapshot(&self) -> Result<Backup, ReadError> {
-        self.node.snapshot().await
+    pub fn snapshot(&self) -> BoxFuture<'_, Result<Backup, ReadError>> {
+        Box::pin(self.node.snapshot())
     }
 
     /// Up to `limit` audit entries from this node's applied state, starting at number `from`. After a [`Handle::read`],
@@ -399,8 +401,8 @@ impl Handle {
     }
 
     /// Resolves with the reason when Raft has failed on this node. The process must then exit so that it is restarted.
-    pub async fn failed(&self) -> String {
-        self.node.failed().await
+    pub fn failed(&self) -> BoxFuture<'_, String> {
+        Box::pin(self.node.failed())
     }
 
     /// Records that a member has been authenticated at this address. It is dialed there until the registry has a new
@@ -417,8 +419,8 @@ impl Handle {
 
     /// Transfers leadership, gives up this node's lease, writes a checkpoint, and stops all tasks. Workers must have
     /// been drained first. Completes within seconds and never fails.
-    pub async fn stop(&self) {
-        self.node.stop(false).await;
+    pub fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move { self.node.stop(false).await; })
     }
 
     /// Whether this node joined with a pool's token. Such a node leaves the cluster when it stops.
@@ -429,8 +431,8 @@ impl Handle {
 
     /// Stops like [`Handle::stop`], and asks the cluster to remove this node. Returns whether it was removed, in which
     /// case the node's data is no longer usable.
-    pub async fn leave(&self) -> bool {
-        self.node.stop(true).await
+    pub fn leave(&self) -> BoxFuture<'_, bool> {
+        Box::pin(self.node.stop(true))
     }
 
     pub(crate) async fn start(start: Start) -> Result<Self, StartError> {

@@ -122,6 +122,6 @@ pub enum StartError {
 ///
 /// # Errors
 /// [`StartError`]: nothing has been changed, and nothing is running.
-pub async fn start(start: Start) -> Result<Handle, StartError> {
-    Handle::start(start).await
+pub fn start(start: Start) -> futures::future::BoxFuture<'static, Result<Handle, StartError>> {
+    Box::pin(Handle::start(start))
 }

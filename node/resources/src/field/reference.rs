@@ -9,7 +9,7 @@ Every field of a [resource file](resources.md). Durations and sizes use the
 [usual format](settings.md#durations-and-sizes). A secret is a [reference](secrets.md).
 During an upgrade, newer fields wait for their [feature level](upgrade.md#feature-levels).
 
-<!-- Generated from the field tables: UPDATE_EXPECTED=1 cargo test --workspace --test field_tables -->
+<!-- Generated from the field tables: UPDATE_EXPECTED=1 cargo test --workspace --test documents field_tables -->
 ";
 
 /// The reference of all fields, as a Markdown page.

@@ -1,0 +1,7 @@
+//! The seeded simulations of limits and leases.
+
+mod crowd;
+mod figures;
+mod local_use;
+mod plans;
+mod seeds;

@@ -1,0 +1,8 @@
+//! Black-box tests of the importers.
+
+mod ordered_rules;
+mod plugin_protection;
+mod protection;
+mod saved_files;
+mod settings;
+mod untrusted;

@@ -1,0 +1,5 @@
+//! Black-box tests of resource files and their field tables.
+
+mod authentication;
+mod field_tables;
+mod resource_files;

@@ -1,0 +1,7 @@
+//! Black-box tests of the log, checkpoints and snapshots.
+
+mod checkpoint;
+mod frozen;
+mod log;
+mod log_model;
+mod snapshot;
