@@ -1,33 +1,54 @@
-//! The build script of both programs: says for `--version` which commit they are made from.
+//! The build script of both programs: gives an optimised build a version that sorts, and names its commit.
 //!
-//! Where the sources have no git directory, as in an archive, `QUORATE_COMMIT` says it; without either the version stands alone. So it does in
-//! builds that are not optimised: with each commit they would be compiled again.
+//! The commit with the tag `v0.3.0` builds `0.3.0`. Any other builds `0.3.0+TIME.gCOMMIT`, with the time of the commit
+//! in UTC. Sources without a git directory get both from `QUORATE_COMMIT` and `QUORATE_COMMIT_TIME`. Builds that are not
+//! optimised do not ask git, because they would be compiled again with each commit.
 
 use std::{env, process::Command};
 
 /// Fixed: git's own choice grows with the number of objects in a clone, and the same sources must make the same programs.
 const LETTERS: usize = 12;
+/// The letters of the commit in a version.
+const VERSION_LETTERS: usize = 7;
 
 #[allow(clippy::print_stdout, reason = "how a build script talks to cargo")]
-fn main() {
-    println!("cargo::rerun-if-env-changed=QUORATE_COMMIT");
-    let mut commit = env::var("QUORATE_COMMIT").ok();
+fn main() -> Result<(), String> {
+    let given = |name: &str| {
+        println!("cargo::rerun-if-env-changed={name}");
+        env::var(name).ok().filter(|text| !text.is_empty())
+    };
+    let (mut commit, mut time) = (given("QUORATE_COMMIT"), given("QUORATE_COMMIT_TIME"));
+    let mut version = env::var("CARGO_PKG_VERSION").unwrap_or_default();
+    let mut is_tagged = false;
     if commit.is_none() && env::var("PROFILE").is_ok_and(|profile| profile == "release") {
         commit = git(&["rev-parse", "HEAD"]);
-        // Each commit and each checkout adds a line to it.
-        if let Some(log) = git(&["rev-parse", "--path-format=absolute", "--git-path", "logs/HEAD"]) {
-            println!("cargo::rerun-if-changed={log}");
+        time = git(&["log", "-1", "--no-show-signature", "--format=%cd", "--date=format-local:%Y%m%d%H%M%S"]);
+        is_tagged = git(&["tag", "--points-at", "HEAD", &format!("v{version}")]).is_some_and(|tags| !tags.is_empty());
+        // Each commit and each checkout adds a line to the first.
+        for path in ["logs/HEAD", "refs/tags"] {
+            if let Some(path) = git(&["rev-parse", "--path-format=absolute", "--git-path", path]) {
+                println!("cargo::rerun-if-changed={path}");
+            }
         }
     }
-    let version = env::var("CARGO_PKG_VERSION").unwrap_or_default();
-    let commit = commit.filter(|commit| !commit.is_empty());
-    let commit =
-        commit.map_or_else(String::new, |commit| format!(" ({})", commit.chars().take(LETTERS).collect::<String>()));
-    println!("cargo::rustc-env=QUORATE_VERSION={version}{commit}");
+    let commit: String = commit.unwrap_or_default().chars().take(LETTERS).collect();
+    let time = time.unwrap_or_else(|| "0".to_owned());
+    if !commit.bytes().all(|byte| byte.is_ascii_alphanumeric()) || !time.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err("QUORATE_COMMIT must be a commit's hash, and QUORATE_COMMIT_TIME its time as YYYYMMDDhhmmss".into());
+    }
+    if !commit.is_empty() && !is_tagged {
+        version = format!("{version}+{time}.g{commit:.VERSION_LETTERS$}");
+    }
+    let in_parentheses = if commit.is_empty() { String::new() } else { format!(" ({commit})") };
+    println!("cargo::rustc-env=QUORATE_BUILD_COMMIT={commit}");
+    println!("cargo::rustc-env=QUORATE_BUILD_VERSION={version}");
+    println!("cargo::rustc-env=QUORATE_VERSION={version}{in_parentheses}");
+    Ok(())
 }
 
 /// What git says, if there is a git directory.
 fn git(arguments: &[&str]) -> Option<String> {
-    let said = Command::new("git").args(arguments).output().ok().filter(|said| said.status.success())?;
+    let said =
+        Command::new("git").args(arguments).env("TZ", "UTC").output().ok().filter(|said| said.status.success())?;
     Some(String::from_utf8(said.stdout).ok()?.trim().to_owned())
 }

@@ -181,7 +181,9 @@ fn every_metric_and_reason_is_declared_and_used() {
         let literal = code.split(kind).skip(1).find(|rest| rest.trim_start().starts_with('"'));
         assert_eq!(literal.and_then(|rest| rest.trim_start().lines().next()), None, "declare it in node/metric-names");
     }
-    for (file, prefix) in [("node/metric-names/src/lib.rs", "metric_names::"), ("node/reasons/src/table.rs", "Reason::")] {
+    for (file, prefix) in
+        [("node/metric-names/src/lib.rs", "metric_names::"), ("node/reasons/src/table.rs", "Reason::")]
+    {
         let declared = sources[Path::new(file)].lines().filter_map(|line| Some(line.trim().split_once(": \"")?.0));
         let unused: Vec<&str> = declared.filter(|name| !holds_word(&code, &format!("{prefix}{name}"))).collect();
         assert!(unused.is_empty(), "{file} declares what no code names: {unused:?}");

@@ -10,11 +10,11 @@ use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::whatif;
 use crate::written::Written;
-use proto::{OWNERS_LEVEL, admin::cluster_client::ClusterClient};
 use proto::admin::{
     ClockRequest, FinalizeUpgradeRequest, GetSettingsRequest, NodeStatus, PutSettingsRequest, StatusRequest,
     TransferLeaderRequest,
 };
+use proto::{OWNERS_LEVEL, admin::cluster_client::ClusterClient};
 use serde::Serialize;
 
 /// `cluster status` warns this long before the last admin certificate expires.
@@ -256,7 +256,8 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
         #[serde(flatten)]
         written: Written,
     }
-    let status = session.client.read(async |channel| ClusterClient::new(channel).status(StatusRequest {}).await).await?;
+    let status =
+        session.client.read(async |channel| ClusterClient::new(channel).status(StatusRequest {}).await).await?;
     let pending = match status.pending_features.as_slice() {
         [] => String::new(),
         features => format!("This enables: {}. ", features.join("; ")),

@@ -175,6 +175,11 @@ pub enum AdminCommand {
         /// Shell to generate the script for.
         shell: Shell,
     },
+    /// Write a man page for each command.
+    Man {
+        /// Folder for the pages. It is created if necessary.
+        folder: std::path::PathBuf,
+    },
 }
 
 /// `top`.

@@ -82,6 +82,13 @@ fn run(line: CommandLine, printer: Printer) -> Result<(), Failure> {
         clap_complete::generate(shell, &mut CommandLine::command(), "quoratectl", &mut script);
         return printer.raw(&String::from_utf8_lossy(&script));
     }
+    if let AdminCommand::Man { folder } = command {
+        let written =
+            std::fs::create_dir_all(&folder).and_then(|()| clap_mangen::generate_to(CommandLine::command(), &folder));
+        return written.map_err(|error| {
+            Failure::usage(format!("cannot write man pages into {}: {error}", folder.display()), "name another folder")
+        });
+    }
     if let AdminCommand::Snapshot(SnapshotVerb::Inspect { file }) = command {
         return snapshot::inspect(&file, printer);
     }
@@ -156,6 +163,7 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
         AdminCommand::Top(top) => return top::run(session, top).await,
         // Handled in `run`, because these need no cluster or no certificate.
         AdminCommand::Completions { .. }
+        | AdminCommand::Man { .. }
         | AdminCommand::Login
         | AdminCommand::Snapshot(SnapshotVerb::Inspect { .. }) => return Ok(()),
     };

@@ -23,7 +23,8 @@ use crate::{
     ops::telemetry::Telemetry,
     secrets,
     service::{
-        cache_invalidation::CacheInvalidation, key_uses::KeyUseReader, logins::OperatorLogins, local_gateway::LocalGateway, web_console,
+        cache_invalidation::CacheInvalidation, key_uses::KeyUseReader, local_gateway::LocalGateway,
+        logins::OperatorLogins, web_console,
     },
 };
 use clock::SystemClock;
@@ -33,7 +34,7 @@ use departure::FinalMembership;
 use gateway::listen::{CertificateError, server_config};
 use gateway_settings::{NodeClock, gateway_settings};
 use machine::{Outcome, command::Initialize};
-use pki::{question::LookAdapter, 
+use pki::{
     PkiError, authority,
     certificate::{CertificateSubject, speaker},
     dial::dialer,
@@ -45,6 +46,7 @@ use pki::{question::LookAdapter,
     },
     identity::NodeIdentity,
     members::MemberKeys,
+    question::LookAdapter,
     renewal,
     store::Store,
     trust::Trust,
@@ -54,7 +56,10 @@ use proto::{
         firewall_server::FirewallServer, logins_server::LoginsServer, requests_server::RequestsServer,
         traffic_server::TrafficServer, upstreams_server::UpstreamsServer,
     },
-    peer::{key_uses_server::KeyUsesServer, nodes_server::NodesServer, stored_answers_server::StoredAnswersServer, targets_server::TargetsServer},
+    peer::{
+        key_uses_server::KeyUsesServer, nodes_server::NodesServer, stored_answers_server::StoredAnswersServer,
+        targets_server::TargetsServer,
+    },
 };
 use publishing::Publishing;
 use signals::{ShutdownReason, Signals};
@@ -416,7 +421,7 @@ async fn begin_consensus(
         name = %identity.name,
         cluster = %hex::encode(identity.cluster),
         %address,
-        version = env!("CARGO_PKG_VERSION"),
+        version = env!("QUORATE_BUILD_VERSION"),
         "the node has started"
     );
     Ok(Consensus { raft, registrar, issuers, local, answers, port, console })

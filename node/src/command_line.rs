@@ -57,6 +57,16 @@ pub enum NodeCommand {
     /// Create an operator from a voter's machine, when no admin has access.
     #[command(subcommand)]
     Operators(LocalOperatorsVerb),
+    /// Print a shell completion script.
+    Completions {
+        /// Shell to generate the script for.
+        shell: clap_complete::Shell,
+    },
+    /// Write a man page for each command.
+    Man {
+        /// Folder for the pages. It is created if necessary.
+        folder: PathBuf,
+    },
 }
 
 /// `quorate operators`.

@@ -205,7 +205,7 @@ impl NodeConfig {
             gateway_tls_address: advertised(self.gateway.tls.as_ref().map(|tls| &tls.listener)),
             ops_address: advertised(self.ops.as_ref()),
             zone: self.zone.clone(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: env!("QUORATE_BUILD_VERSION").to_owned(),
             feature_level_max: machine::FEATURE_LEVEL_MAX,
         }
     }

@@ -8,7 +8,7 @@ pub mod order;
 use allowances::outage::{LocalLedger, OutageState};
 use clock::SystemClock;
 use journal::{IsolationJournal, OrderedPeriod};
-use machine::{Feature, Actor, Command, Outcome, ProposalRejection, RequestId, Wall, };
+use machine::{Actor, Command, Feature, Outcome, ProposalRejection, RequestId, Wall};
 use metrics::{counter, gauge};
 use order::OrderReply;
 use parking_lot::Mutex;

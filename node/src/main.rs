@@ -1,6 +1,6 @@
 //! The program `quorate`: parses the command line and dispatches. The commands are implemented in the library.
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use clock::SystemClock;
 use quorate::{
     boot,
@@ -46,6 +46,14 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
     let clock = SystemClock;
     match command {
         NodeCommand::Dev(options) => runtime()?.block_on(dev::run(&options))?,
+        NodeCommand::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut NodeCommandLine::command(), "quorate", &mut script);
+            print(&String::from_utf8_lossy(&script))?;
+        }
+        NodeCommand::Man { folder } => std::fs::create_dir_all(&folder)
+            .and_then(|()| clap_mangen::generate_to(NodeCommandLine::command(), &folder))
+            .map_err(|error| anyhow::anyhow!("cannot write man pages into {}: {error}", folder.display()))?,
         NodeCommand::Init(options) => print(&begin(*options, clock)?)?,
         NodeCommand::Join(options) => {
             let command_line::JoinArgs { config, settings, joining, certificate, csr_out, output } = *options;

@@ -1,7 +1,6 @@
 //! The handle through which the rest of the gateway uses consensus. Every method works on any node: operations that
 //! need the leader are forwarded to it.
 
-use futures::future::BoxFuture;
 use crate::{
     adapt::server::RaftService,
     digest::Digest,
@@ -16,6 +15,7 @@ use crate::{
 };
 use allowances::Allowances;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use machine::{
     Actor, At, Command, Outcome, RequestId, View, Wall,
     allowance::BucketId,
@@ -420,7 +420,9 @@ impl Handle {
     /// Transfers leadership, gives up this node's lease, writes a checkpoint, and stops all tasks. Workers must have
     /// been drained first. Completes within seconds and never fails.
     pub fn stop(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move { self.node.stop(false).await; })
+        Box::pin(async move {
+            self.node.stop(false).await;
+        })
     }
 
     /// Whether this node joined with a pool's token. Such a node leaves the cluster when it stops.

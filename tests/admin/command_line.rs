@@ -21,6 +21,23 @@ fn both_programs_print_version_and_help() {
     }
 }
 
+#[test]
+fn both_programs_write_completions_and_a_man_page_for_each_command() {
+    let folder = tempfile::tempdir().unwrap();
+    for (program, page, word) in [
+        (programs::quorate(), "quorate-snapshot-restore.1", "serve-isolated"),
+        (programs::quoratectl(), "quoratectl-keys-create.1", "finalize-upgrade"),
+    ] {
+        let pages = folder.path().join("man1");
+        assert!(Command::new(program).arg("man").arg(&pages).status().unwrap().success());
+        assert!(std::fs::read_to_string(pages.join(page)).unwrap().contains(".SH OPTIONS"));
+        let script = Command::new(program).args(["completions", "bash"]).output().unwrap().stdout;
+        assert!(String::from_utf8(script).unwrap().contains(word));
+        let failed = Command::new(program).arg("man").arg(pages.join(page)).output().unwrap();
+        assert!(!failed.status.success() && String::from_utf8_lossy(&failed.stderr).contains(page));
+    }
+}
+
 /// Runs the build script of both programs the way cargo does. The test binaries cannot be used for this: they are debug
 /// builds, whose version omits the commit.
 #[test]
@@ -32,7 +49,9 @@ fn the_version_of_a_release_build_includes_its_commit() {
     assert!(Command::new(rustc).args(["--edition", "2024", "-o"]).arg(&script).arg(source).status().unwrap().success());
     let git = |arguments: &[&str]| {
         let identity = ["-c", "user.name=a", "-c", "user.email=a@b.example"];
-        let said = Command::new("git").current_dir(folder.path()).args(identity).args(arguments).output().unwrap();
+        let mut git = Command::new("git");
+        git.current_dir(folder.path()).env("GIT_COMMITTER_DATE", "2027-01-02T03:04:05+01:00");
+        let said = git.args(identity).args(arguments).output().unwrap();
         assert!(said.status.success(), "{said:?}");
         String::from_utf8(said.stdout).unwrap().trim().to_owned()
     };
@@ -45,11 +64,15 @@ fn the_version_of_a_release_build_includes_its_commit() {
         (version.to_owned(), said.contains("rerun-if-changed"))
     };
     assert_eq!(version("release", None), ("1.2.3".to_owned(), false));
-    assert_eq!(version("release", Some("0123456789abcdef")).0, "1.2.3 (0123456789ab)");
+    assert_eq!(version("release", Some("0123456789abcdef")).0, "1.2.3+0.g0123456 (0123456789ab)");
     git(&["init", "--quiet"]);
     git(&["commit", "--quiet", "--allow-empty", "--message", "first"]);
     let commit = git(&["rev-parse", "HEAD"]);
-    assert_eq!(version("release", None), (format!("1.2.3 ({})", &commit[..12]), true));
+    assert_eq!(version("release", None), (format!("1.2.3+20270102020405.g{commit:.7} ({commit:.12})"), true));
+    git(&["tag", "v1.2.2"]);
+    assert!(version("release", None).0.starts_with("1.2.3+"));
+    git(&["tag", "v1.2.3"]);
+    assert_eq!(version("release", None).0, format!("1.2.3 ({commit:.12})"));
     assert_eq!(version("debug", None), ("1.2.3".to_owned(), false));
 }
 

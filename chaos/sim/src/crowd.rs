@@ -5,8 +5,8 @@
 
 use super::{random::Random, replica::TERMS, world::SECOND_US};
 use imbl::OrdMap;
-use machine::{FEATURE_LEVEL_MAX, 
-    At, Name, Tick, Wall,
+use machine::{
+    At, FEATURE_LEVEL_MAX, Name, Tick, Wall,
     allowance::{Acquire, BucketId, Buckets, Served, Sharing},
     bucket::{Limit, Meter, WHOLE_RATE},
     cap::SWEEP_PER_ENTRY_MAX,
@@ -199,15 +199,7 @@ impl Crowd {
     #[must_use]
     pub const fn busy(callers: u64) -> Self {
         let rate = Rate { tokens: 1_000, period_us: SECOND_US, burst: 1_000 };
-        Self {
-            callers,
-            rate,
-            per_second: 12 * callers,
-            item_us: 250,
-            seconds: 16,
-            level: 1,
-            ..Self::light(3, 3)
-        }
+        Self { callers, rate, per_second: 12 * callers, item_us: 250, seconds: 16, level: 1, ..Self::light(3, 3) }
     }
 
     /// Callers that each send a single request, at the same leader.

@@ -2,8 +2,8 @@
 
 use super::{levels::RunLevels, mutation::Mutation, unsound::Memory};
 use imbl::{OrdMap, OrdSet};
-use machine::{Feature, 
-    At, Name, Tick,
+use machine::{
+    At, Feature, Name, Tick,
     allowance::{Acquire, BucketId, Buckets, Served, Sharing},
     bucket::{AllowanceId, Limit, Terms},
     limit::Rule,

@@ -1,10 +1,11 @@
 //! The scheduler: real time, the network and its faults, crashes and pauses, and clients, random and adversarial.
 
-use super::{levels::RunLevels, 
+use super::{
     Outcome,
     accounts::Account,
     adversary::Attack,
     endings::Ending,
+    levels::RunLevels,
     mutation::Mutation,
     node::{Context, LocalClock, Node, Packet, Wake},
     quotas,
@@ -15,8 +16,8 @@ use super::{levels::RunLevels,
     trace::Trace,
     worker::Request,
 };
-use machine::{FEATURE_LEVEL_MAX, Feature, 
-    Name,
+use machine::{
+    FEATURE_LEVEL_MAX, Feature, Name,
     allowance::BucketId,
     limit::{Quota, Rate, Rule, Window},
     member::NodeId,

@@ -3,11 +3,10 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-use machine::{Feature, 
-    Actor, At, Command, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
+use machine::{
+    Actor, At, Command, Feature, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
     allowance::{Acquire, BucketId, Part, Want},
     bucket::{Limit, Terms},
-    
     limit::{Quota, Rate, Rule, Window},
     member::{Member, MemberStanding},
 };

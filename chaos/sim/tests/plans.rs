@@ -3,8 +3,8 @@
 //! acknowledged once every node enforces it. The checker computes the amounts from the writes, not from the state.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
-use machine::{Feature, 
-    Actor, At, Command, Entry, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
+use machine::{
+    Actor, At, Command, Entry, Feature, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
     adjustment::{AdjustmentAction, LimitAdjustment},
     allowance::{Acquire, AcquireReply, BucketId, Recall},
     bucket::Terms,
@@ -12,7 +12,7 @@ use machine::{Feature,
     consumer::ConsumerSpec,
     limit::{Quota, Rate, Rule, Window},
     member::MemberSpec,
-    plan::{ConsumerPart, LimitPlans, },
+    plan::{ConsumerPart, LimitPlans},
     resource::Change,
     settings::Settings,
     token::TokenSpec,

@@ -3,7 +3,7 @@
 mod mixed;
 
 use super::{Mutation, record::Figures, shape::Shape};
-use machine::{feature::older_levels, FEATURE_LEVEL_MAX, cap::MEMBERS_MAX, member::MemberStanding};
+use machine::{FEATURE_LEVEL_MAX, cap::MEMBERS_MAX, feature::older_levels, member::MemberStanding};
 use raft::{Profile, Timing};
 use sim::random::Random;
 use storage::fs::Loss;

@@ -1,9 +1,8 @@
 //! The access decision for one request.
 
-use reasons::Reason;
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
-    identify::{self, ClientCertificate, CredentialLocation, Identity, KeyCache, Presented, TokenCache, reason},
+    identify::{self, ClientCertificate, CredentialLocation, Identity, KeyCache, Presented, TokenCache},
     pending::{PendingCredential, ResolvedCredentials},
     problem::{ProblemType, Rejection},
     readings,
@@ -13,6 +12,7 @@ use http::{HeaderMap, Method};
 use machine::{View, Wall};
 use parking_lot::Mutex;
 use policy::PolicyDecision;
+use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
     document::Destination,
@@ -223,14 +223,12 @@ pub fn decide<'s>(
         Err(error) => return Err(denied.because(target::rejected_path(error))),
     };
     if route.upstream.is_err() {
-        return Err(
-            denied.because(Rejection::new(ProblemType::RouteUnavailable, Reason::UnreadableDocument))
-        );
+        return Err(denied.because(Rejection::new(ProblemType::RouteUnavailable, Reason::UnreadableDocument)));
     }
 
     denied.stage = Stage::Identify;
     if request.certificate.is_some_and(|shown| rules.view.registry.is_certificate_revoked(&shown.sha256)) {
-        return Err(denied.because(Rejection::new(ProblemType::Unauthenticated, reason::REVOKED_CERTIFICATE)));
+        return Err(denied.because(Rejection::new(ProblemType::Unauthenticated, Reason::RevokedCertificate)));
     }
     let (identity, credential) = match identify::identify(&rules, route, &request, now) {
         Ok(identified) => identified,

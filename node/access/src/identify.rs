@@ -16,7 +16,6 @@ pub use spare::remove_spare_credentials;
 pub use subprotocol::remove_subprotocol_token;
 pub use token::{ASSERTION_SCHEME, KnownToken, TokenCache};
 
-use reasons::Reason;
 use crate::{
     decide::{AccessRequest, Rules},
     pending::{PendingCredential, ResolvedCredentials},
@@ -28,6 +27,7 @@ use machine::{
     consumer::Consumer,
     key::{Key, KeyId, KeyOrigin, Secret},
 };
+use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
     document::Method,
@@ -93,44 +93,21 @@ pub trait ProvenCredential: fmt::Debug + Send + Sync {
     fn still_holds(&self, view: &View, now: Wall) -> bool;
 }
 
-/// Reasons for failed identification, as reported to operators. Token failures use [`TokenError::reason`].
-pub(crate) mod reason {
-    use tokens::TokenError;
-
-    pub(crate) const NONE: Reason = Reason::NoCredential;
-    pub(crate) const SEVERAL: Reason = Reason::SeveralCredentials;
-    pub(crate) const MISTYPED: Reason = Reason::MistypedKey;
-    pub(crate) const UNKNOWN: Reason = Reason::UnknownKey;
-    pub(crate) const WRONG_SECRET: Reason = Reason::WrongSecret;
-    pub(crate) const REVOKED: Reason = Reason::RevokedKey;
-    pub(crate) const EXPIRED: Reason = Reason::ExpiredKey;
-    pub(crate) const DISABLED: Reason = Reason::DisabledConsumer;
-    pub(crate) const PROOF: Reason = Reason::DpopProof;
-    pub(crate) const REPLAYED_PROOF: Reason = Reason::DpopProofReplayed;
-    pub(crate) const REVOKED_TOKEN: Reason = Reason::RevokedToken;
-    pub(crate) const REVOKED_CERTIFICATE: Reason = Reason::RevokedCertificate;
-    pub(crate) const EXPIRED_CERTIFICATE: Reason = Reason::ExpiredCertificate;
-    pub(crate) const UNKNOWN_CERTIFICATE: Reason = Reason::UnknownCertificate;
-    pub(crate) const MALFORMED_BASIC: Reason = Reason::MalformedBasic;
-    pub(crate) const UNKNOWN_USER: Reason = Reason::UnknownUser;
-    pub(crate) const PENDING: Reason = Reason::PendingCredential;
-
-    /// The reasons that indicate a guessed or forged credential.
-    pub(crate) const GUESSES: [&str; 12] = [
-        MISTYPED,
-        UNKNOWN,
-        UNKNOWN_USER,
-        WRONG_SECRET,
-        TokenError::Malformed.reason(),
-        TokenError::Header.reason(),
-        TokenError::Claims.reason(),
-        TokenError::Unsigned.reason(),
-        TokenError::SharedSecret.reason(),
-        TokenError::EmbeddedKey.reason(),
-        TokenError::Signature.reason(),
-        TokenError::Inactive.reason(),
-    ];
-}
+/// The reasons that indicate a guessed or forged credential.
+pub(crate) const GUESSES: [Reason; 12] = [
+    Reason::MistypedKey,
+    Reason::UnknownKey,
+    Reason::UnknownUser,
+    Reason::WrongSecret,
+    TokenError::Malformed.reason(),
+    TokenError::Header.reason(),
+    TokenError::Claims.reason(),
+    TokenError::Unsigned.reason(),
+    TokenError::SharedSecret.reason(),
+    TokenError::EmbeddedKey.reason(),
+    TokenError::Signature.reason(),
+    TokenError::Inactive.reason(),
+];
 
 /// A failure to identify the caller.
 #[derive(Debug)]
@@ -187,7 +164,7 @@ pub(crate) fn identify<'r>(
     if route.authenticate.is_open() {
         return Ok((None, CredentialLocation::Nowhere));
     }
-    let mut refused = Unidentified::from(reason::NONE);
+    let mut refused = Unidentified::from(Reason::NoCredential);
     if let Presented::Proven(identity) = request.presented {
         let accepted = identity.is_accepted_on(route).then(|| (Some(identity.clone()), CredentialLocation::Nowhere));
         return accepted.ok_or(refused);
@@ -227,16 +204,16 @@ fn identify_by<'r>(
 
 impl Unidentified {
     fn pending(pending: PendingCredential) -> Self {
-        Self { reason: reason::PENDING, token: None, pending: Some(Box::new(pending)) }
+        Self { reason: Reason::PendingCredential, token: None, pending: Some(Box::new(pending)) }
     }
 
     /// Ranks errors by how informative they are. From lowest to highest: no credential, not a credential of this kind,
     /// another issuer's token, an invalid credential of this kind, a credential that may still prove valid.
     fn weight(&self) -> u8 {
         match (self.reason, self.token) {
-            (reason::PENDING, _) => 4,
-            (reason::NONE, _) => 0,
-            (reason::UNKNOWN | reason::UNKNOWN_CERTIFICATE, _) | (_, Some(TokenError::Malformed)) => 1,
+            (Reason::PendingCredential, _) => 4,
+            (Reason::NoCredential, _) => 0,
+            (Reason::UnknownKey | Reason::UnknownCertificate, _) | (_, Some(TokenError::Malformed)) => 1,
             (_, Some(TokenError::UnknownIssuer | TokenError::SharedSecret)) => 2,
             _ => 3,
         }
@@ -253,7 +230,7 @@ impl Unidentified {
     }
 }
 
-impl From<&'static str> for Unidentified {
+impl From<Reason> for Unidentified {
     fn from(reason: Reason) -> Self {
         Self { reason, token: None, pending: None }
     }

@@ -1,10 +1,9 @@
 //! Rejections: the error responses that the gateway itself sends. They are `application/problem+json` (RFC 9457) with a
 //! stable `type`, and never reveal internals or whether a key exists.
 
-use reasons::Reason;
-use crate::identify::reason;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
+use reasons::Reason;
 use resources::{
     compile::Compiled,
     document::{Authenticate, CustomError, ErrorValues, Method},
@@ -277,14 +276,14 @@ impl Rejection {
     #[must_use]
     pub fn is_credential_rejected(&self) -> bool {
         let is_unauthenticated = self.problem == ProblemType::Unauthenticated;
-        is_unauthenticated && ![reason::NONE, reason::SEVERAL].contains(&self.reason)
+        is_unauthenticated && ![Reason::NoCredential, Reason::SeveralCredentials].contains(&self.reason)
     }
 
     /// Whether the credential may have been guessed or forged. Expired or revoked credentials were once valid, and
     /// those of another issuer are valid elsewhere, so neither counts.
     #[must_use]
     pub fn may_be_guessed(&self) -> bool {
-        self.problem == ProblemType::Unauthenticated && reason::GUESSES.contains(&self.reason)
+        self.problem == ProblemType::Unauthenticated && crate::identify::GUESSES.contains(&self.reason)
     }
 
     /// Builds the response, without the headers that every response carries. `custom` replaces its status or body.
@@ -301,8 +300,8 @@ impl Rejection {
             ProblemType::Unauthenticated => {
                 // RFC 6750, 3.1: no error code if no credential was presented. For DPoP, see RFC 9449, 7.1.
                 let challenge = match self.reason {
-                    reason::NONE => "Bearer",
-                    reason::PROOF | reason::REPLAYED_PROOF => "DPoP error=\"invalid_dpop_proof\"",
+                    Reason::NoCredential => "Bearer",
+                    Reason::DpopProof | Reason::DpopProofReplayed => "DPoP error=\"invalid_dpop_proof\"",
                     _ => "Bearer error=\"invalid_token\"",
                 };
                 if self.challenge != Challenge::Basic {

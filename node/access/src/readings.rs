@@ -2,13 +2,13 @@
 //! permits them. If it does, every possible interpretation is authorized as well. Otherwise `/admin%2Fkeys` could reach
 //! an upstream that decodes it through the route `/{*rest}`, bypassing the route `/admin/{*rest}`.
 
-use reasons::Reason;
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
     decide::AccessRequest,
     identify::Identity,
     problem::{ProblemType, Rejection},
 };
+use reasons::Reason;
 
 use machine::View;
 use parking_lot::Mutex;

@@ -1,13 +1,13 @@
 //! Determines the request target and its route. A request is reduced to one host, one path and one method. Ambiguous
 //! requests are rejected before any other stage sees them.
 
-use reasons::Reason;
 use crate::{
     AccessRequest,
     fields::FieldsSeen,
     problem::{ProblemType, Rejection},
 };
 use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request::Parts, uri::Authority};
+use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
     table::RouteMatch,
@@ -353,7 +353,7 @@ mod tests {
             let (parts, ()) = request.body(()).unwrap().into_parts();
             read(&parts, FieldsSeen::of(&parts.headers), HeadLimits { fields_max: 96, bytes_max: 32 * 1024 })
                 .map(|_| ())
-                .map_err(|rejection| rejection.reason)
+                .map_err(|rejection| rejection.reason.code())
         };
         assert_eq!(of("GET", "http://a/x?y", "b"), Ok(()));
         assert_eq!(of("get", "http://a/x?y", "b"), Err("method"));

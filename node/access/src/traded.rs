@@ -7,7 +7,6 @@ mod inherited;
 pub(crate) use inherited::ExchangeOrigin;
 pub use inherited::inherit_claims;
 
-use reasons::Reason;
 use crate::{
     identify::{Caller, CredentialRef, Identity},
     problem::{ProblemType, Rejection},
@@ -19,6 +18,7 @@ use machine::{
     resource::Kind,
     revocation::RevocableToken,
 };
+use reasons::Reason;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};

@@ -1,8 +1,8 @@
 //! The cluster as a whole.
 
 use super::{Admin, ReadFrom, caller, join_tokens::check_level, operators::admins_end, write::Write};
-use machine::{Feature, 
-    Command, ProposalRejection, View, Wall,
+use machine::{
+    Command, Feature, ProposalRejection, View, Wall,
     command::Precondition,
     member::{Member, MemberStanding},
     outcome::ObjectKind,

@@ -2,8 +2,8 @@
 //! against the other resources or waits for a job, so its cost does not grow with their number.
 
 use super::{Admin, CallingOperator, caller, name, owners, usage, write::Write};
-use machine::{Feature, 
-    Command, Name, Registry, cap,
+use machine::{
+    Command, Feature, Name, Registry, cap,
     consumer::{Consumer, ConsumerEdit, ConsumerPatch, ConsumerSpec},
     outcome::ObjectKind,
     owner::{API, Ownable},

@@ -1,8 +1,8 @@
 //! Lists and revokes join tokens.
 
 use super::{Admin, caller, cluster::now, write::Write};
-use machine::{Feature, 
-    Command,  ProposalRejection, Registry,
+use machine::{
+    Command, Feature, Registry,
     outcome::ObjectKind,
     token::{StoredJoinToken, token_id},
 };

@@ -13,13 +13,13 @@ use super::{
     write::Write,
 };
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
-use machine::{Feature, 
-    At, Command, Name, ProposalRejection, Registry, State, Wall,
+use machine::{
+    At, Command, Feature, Name, Registry, State, Wall,
     adjustment::{AdjustmentAction, GRANT_ID_BYTES_MAX, LimitAdjustment},
     allowance::BucketId,
     cap::{LIMIT_TOKENS_MAX, SUBJECT_BYTES_MAX},
     limit::Window,
-    plan::{AmountSource, },
+    plan::AmountSource,
     resource::Kind,
     usage::{ReportPage, ReportedWindow},
 };

@@ -2,10 +2,10 @@
 
 use super::{Admin, caller, cluster::role, write::Write};
 use futures::future::join_all;
-use machine::{Feature, 
-    Command, Registry, View,
+use machine::{
+    Command, Feature, Registry, View,
     authority::Phase,
-    member::{ MemberStanding, NodeId},
+    member::{MemberStanding, NodeId},
 };
 use pki::{
     enrol::{active_sha256, eligible},

@@ -2,8 +2,8 @@
 //! signed externally, and registers it.
 
 use super::{Admin, caller, cluster::now, consumers::names, name, write::Write};
-use machine::{Feature, 
-    Command, Name, ProposalRejection,  Registry, Wall,
+use machine::{
+    Command, Feature, Name, ProposalRejection, Registry, Wall,
     operator::{Operator, OperatorCertificate, Role},
     outcome::ObjectKind,
 };

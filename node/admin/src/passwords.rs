@@ -3,8 +3,8 @@
 
 use super::{Admin, CallingOperator, provisioners::user_is_taken};
 use access::{credential::Credential, password};
-use machine::{Feature, 
-     ProposalRejection,
+use machine::{
+    Feature,
     key::{KeyId, SecretHash},
 };
 use pki::problem::Problem;

@@ -12,8 +12,8 @@ use access::{
     AccessDifference, AccessImpact, ClientCertificate, Presented,
     explain::{AppliedLimit, Explanation, HypotheticalRequest},
 };
-use machine::{Feature, 
-    Command, Name, ProposalRejection, Registry,  View, cap,
+use machine::{
+    Command, Feature, Name, ProposalRejection, Registry, View, cap,
     outcome::ObjectKind,
     resource::{Change, Kind},
 };

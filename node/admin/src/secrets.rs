@@ -1,9 +1,9 @@
 //! Secrets that resources refer to. They are sealed here, before anything is proposed, and no call returns one.
 
 use super::{Admin, CallingOperator, caller, cluster::crossed, name, resource_files::ATTEMPTS_MAX, write::Write};
-use machine::{Feature, 
-    Command, Name, ProposalRejection,  View, cap::SECRET_BYTES_MAX, command::Precondition,
-    outcome::ObjectKind, secret::SEALING_KEY_MARKER,
+use machine::{
+    Command, Feature, Name, View, cap::SECRET_BYTES_MAX, command::Precondition, outcome::ObjectKind,
+    secret::SEALING_KEY_MARKER,
 };
 use pki::{enrol::sealing::SealingKeyError, problem::Problem, sealing::secrets_with_values};
 use proto::admin::{

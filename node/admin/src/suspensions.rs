@@ -1,7 +1,7 @@
 //! Lists and lifts suspensions of callers.
 
 use super::{Admin, caller, write::Write};
-use machine::{Feature, Command, ProposalRejection, };
+use machine::{Command, Feature};
 use pki::problem::Problem;
 use proto::admin::{
     LiftSuspensionRequest, ListSuspensionsReply, ListSuspensionsRequest, Suspension, WriteResult,

@@ -3,9 +3,9 @@
 
 use super::{Admin, cluster::now, limits::source_text, name};
 use allowances::CallTokens;
-use machine::{Feature, 
-    Command, Name, ProposalRejection, Registry, Wall, adjustment::AdjustmentAction, allowance::BucketId,
-     limit::Rule, member::NodeId, plan::AmountSource, resource::Kind,
+use machine::{
+    Command, Feature, Name, Registry, Wall, adjustment::AdjustmentAction, allowance::BucketId, limit::Rule,
+    member::NodeId, plan::AmountSource, resource::Kind,
 };
 use pki::{ask::ask_members, problem::Problem};
 use proto::{

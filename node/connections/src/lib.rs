@@ -5,8 +5,8 @@
 //!
 //! Accepting connections and timing them out is left to the listeners.
 
-use reasons::Reason;
 use parking_lot::Mutex;
+use reasons::Reason;
 pub mod client_network;
 mod id_map;
 

@@ -14,7 +14,7 @@ struct Open {
 
 fn admit(limiter: &Arc<ConnectionLimiter>, address: &str, phase: ConnectionPhase) -> Option<Open> {
     let state = Arc::<ConnectionState>::default();
-    let permit = limiter.admit(Some(client(address)), &state, &ConnectionMeter::new("test", "connections"))?;
+    let permit = limiter.admit(Some(client(address)), &state, &ConnectionMeter::new("test", Reason::Connections))?;
     state.set(phase);
     Some(Open { state, _permit: permit })
 }
@@ -81,7 +81,7 @@ fn a_client_at_its_cap_evicts_its_own_connections() {
 #[test]
 fn connections_of_proxies_are_not_counted_together() {
     let limiter = ConnectionLimiter::new(4, 1);
-    let meter = ConnectionMeter::new("test", "connections");
+    let meter = ConnectionMeter::new("test", Reason::Connections);
     let admit_proxy = || {
         let state = Arc::<ConnectionState>::default();
         limiter.admit(None, &state, &meter).map(|permit| Open { state, _permit: permit })

@@ -202,7 +202,10 @@ impl RequestCounts {
 
     /// Requests that the policies denied. Their callers had a valid credential.
     pub(crate) fn denied(&self) -> u64 {
-        self.each_error().filter(|error| error.reason == reasons::Reason::NotPermitted.code()).map(|error| error.count).sum()
+        self.each_error()
+            .filter(|error| error.reason == reasons::Reason::NotPermitted.code())
+            .map(|error| error.count)
+            .sum()
     }
 
     pub(crate) fn count(&self, class: ErrorClass) -> u64 {

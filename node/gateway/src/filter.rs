@@ -25,7 +25,6 @@ pub(crate) use context::FilterContext;
 pub(crate) use firewall::export_rules_metric;
 pub(crate) use mask::find_mask_keys;
 
-use reasons::Reason;
 use crate::{
     forward::{UploadBody, headers::remove_where},
     message::ResponseContent,
@@ -34,6 +33,7 @@ use crate::{
 };
 use access::problem::Rejection;
 use http::{HeaderMap, HeaderValue, Response, request::Parts};
+use reasons::Reason;
 
 impl RouteFilters {
     /// Checks and changes a request. `host` is the host as the client sent it, and `is_grpc` says whether the request

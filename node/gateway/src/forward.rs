@@ -30,11 +30,11 @@ pub(crate) use pool::UpstreamPool;
 pub use throttle::UpstreamLoad;
 pub(crate) use upstream_body::UpstreamBody;
 
-use reasons::Reason;
 use crate::io::memory::PooledBuffer;
 use deadline::Watch;
 use http::{HeaderMap, Method, Response, Uri, request::Parts};
 use pool::{PooledConnection, SendFailure};
+use reasons::Reason;
 use std::{task::Poll, time::Duration};
 use strict_http::http1::response::FieldLines;
 

@@ -16,7 +16,6 @@ mod wire;
 pub use crate::tls::{CertificateError, Certificates, ClientAuthorities, Expiry, ServerCertificate, server_config};
 pub use proxy_protocol::skip_proxy_header;
 
-use reasons::Reason;
 use crate::{
     io::{
         client_socket::{ClientListener, ClientSocket},
@@ -33,6 +32,7 @@ use bytes::BytesMut;
 use connections::{ConnectionPermit, ConnectionPhase, FIRST_BYTES_TIMEOUT};
 use futures::future::BoxFuture;
 use metrics::counter;
+use reasons::Reason;
 use rustls::{ServerConfig, server::Acceptor};
 #[cfg(target_os = "linux")]
 use socket2::SockFilter;
@@ -246,7 +246,7 @@ async fn secured(
     let handshake = accept_tls(Arc::clone(&tls.config), challenges, CoalescedWriter(stream));
     let failed = |reason: Reason, error: &dyn fmt::Display| {
         counter!(metric_names::TLS_HANDSHAKES_FAILED_TOTAL, "reason" => reason.code()).increment(1);
-        tracing::debug!(%peer, reason, %error, "the TLS handshake with a client failed");
+        tracing::debug!(%peer, reason = reason.code(), %error, "the TLS handshake with a client failed");
     };
     let stream = patiently(place, patience, "handshake", handshake).await?;
     let mut stream = stream.map_err(|error| failed(tls::failure_reason(&error), &error)).ok()?;

@@ -224,8 +224,8 @@ metrics! {
             "How long this node may still admit requests without hearing from the leader; 0 on an isolated node.";
     }
     "The node" {
-        BUILD_INFO: "quorate_build_info", ["version"],
-            "Always 1. The label gives the running release.";
+        BUILD_INFO: "quorate_build_info", ["version", "commit"],
+            "Always 1. The labels identify the [build](upgrade.md#versions). `commit` is empty in an unoptimised one.";
         LEADER_JOB_FAILURES_TOTAL: "quorate_leader_job_failures_total", ["job_name"],
             "Leader jobs that ended unexpectedly and were restarted: `adjustment_expiry`, `backup`, `canary`, `certificates`, `issuer_keys`, `key_notices`, `split_rollback` or `usage_notices`. Any increase is a bug: see the log.";
         CANARY_SECONDS: "quorate_canary_seconds", [],

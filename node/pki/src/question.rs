@@ -108,8 +108,11 @@ impl<N: Nodes> Targets for LookAdapter<N> {
             reply.failures = self.0.failures(Request::new(search)).await?.into_inner().encoded;
         } else if canary != 0 {
             let state = self.0.canary(Request::new(CanaryRequest { index: canary, key: canary_key })).await?;
-            CanaryState { decides_by: reply.decides_by, state_digest: reply.state_digest, accepts_key: reply.accepts_canary } =
-                state.into_inner();
+            CanaryState {
+                decides_by: reply.decides_by,
+                state_digest: reply.state_digest,
+                accepts_key: reply.accepts_canary,
+            } = state.into_inner();
         } else if let [name, cursor] = metrics.as_slice()
             && name == TRAFFIC
         {
@@ -126,8 +129,11 @@ impl<N: Nodes> Targets for LookAdapter<N> {
             TargetsReport { targets: reply.targets, loads: reply.loads } =
                 self.0.targets(Request::new(TargetsRequest {})).await?.into_inner();
             reply.splits = self.0.splits(Request::new(SplitsRequest {})).await?.into_inner().splits;
-            FirewallReport { rules: reply.firewall_rules, digest: reply.firewall_digest, problem: reply.firewall_problem } =
-                self.0.firewall(Request::new(FirewallRequest {})).await?.into_inner();
+            FirewallReport {
+                rules: reply.firewall_rules,
+                digest: reply.firewall_digest,
+                problem: reply.firewall_problem,
+            } = self.0.firewall(Request::new(FirewallRequest {})).await?.into_inner();
         }
         Ok(Response::new(reply))
     }
@@ -136,8 +142,13 @@ impl<N: Nodes> Targets for LookAdapter<N> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proto::peer::{SplitCounts, TargetHealth, UpstreamLoad, nodes_server::NodesServer, targets_server::TargetsServer};
-    use tonic::{service::Routes, transport::{Server, server::TcpIncoming}};
+    use proto::peer::{
+        SplitCounts, TargetHealth, UpstreamLoad, nodes_server::NodesServer, targets_server::TargetsServer,
+    };
+    use tonic::{
+        service::Routes,
+        transport::{Server, server::TcpIncoming},
+    };
 
     /// Every report has values of its own, and repeats its request.
     #[derive(Clone)]
@@ -148,7 +159,8 @@ mod tests {
     #[tonic::async_trait]
     impl Nodes for Echo {
         async fn targets(&self, _: Request<TargetsRequest>) -> Answer<TargetsReport> {
-            let (target, load) = (TargetHealth { away_ms: 1, ..<_>::default() }, UpstreamLoad { refused: 2, ..<_>::default() });
+            let (target, load) =
+                (TargetHealth { away_ms: 1, ..<_>::default() }, UpstreamLoad { refused: 2, ..<_>::default() });
             Ok(Response::new(TargetsReport { targets: vec![target], loads: vec![load] }))
         }
 
@@ -166,7 +178,8 @@ mod tests {
         }
 
         async fn metrics(&self, request: Request<MetricsRequest>) -> Answer<MetricsReport> {
-            let values = request.into_inner().metrics.into_iter().map(|metric| CountedValue { metric, ..<_>::default() });
+            let values =
+                request.into_inner().metrics.into_iter().map(|metric| CountedValue { metric, ..<_>::default() });
             Ok(Response::new(MetricsReport { values: values.collect() }))
         }
 

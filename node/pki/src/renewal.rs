@@ -28,7 +28,6 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A voter that has just restarted may also not know of its vote yet. Far longer than either takes.
 const KEPT_WITHOUT_VOTE: Duration = Duration::from_secs(60);
 
-
 /// Interval between reminders.
 const REMIND_MS: u64 = 60 * 60 * 1000;
 

@@ -61,7 +61,8 @@ impl Reason {
     pub fn find(code: &str, status: Option<u32>) -> Option<Self> {
         let mut sharing = Self::ALL.iter().copied().filter(|reason| reason.code() == code);
         let status = status.map(|status| status.to_string());
-        let has_status = |reason: &Self| reason.description().status.split(", ").any(|one| Some(one) == status.as_deref());
+        let has_status =
+            |reason: &Self| reason.description().status.split(", ").any(|one| Some(one) == status.as_deref());
         sharing.clone().find(has_status).or_else(|| sharing.next())
     }
 
@@ -106,7 +107,10 @@ mod tests {
     fn every_reason_has_a_cause_and_a_remedy_in_sentences() {
         for reason in Reason::ALL {
             let ReasonDescription { cause, remedy, .. } = reason.description();
-            assert!(cause.ends_with('.') && remedy.ends_with('.') && !format!("{cause}{remedy}").contains('|'), "{reason}");
+            assert!(
+                cause.ends_with('.') && remedy.ends_with('.') && !format!("{cause}{remedy}").contains('|'),
+                "{reason}"
+            );
         }
     }
 }

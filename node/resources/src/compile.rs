@@ -39,7 +39,7 @@ use crate::{
     table::{RouteMatch, RouteTable},
 };
 use http::{HeaderValue, Method};
-use machine::{Feature,  Name, Registry, resource::Kind};
+use machine::{Feature, Name, Registry, resource::Kind};
 use masking::MaskRules;
 use routes::RouteDependencies;
 use std::{

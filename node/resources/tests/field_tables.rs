@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
 
-use machine::{Feature,  resource::Kind};
+use machine::{Feature, resource::Kind};
 use serde_json::{Value, json};
 use std::{
     fs,

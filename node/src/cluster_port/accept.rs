@@ -3,7 +3,6 @@
 //! Connections without a certificate have a small pool of their own and a short lifetime: they only serve joins and
 //! logins. `ConnectionLimiter` decides which connection is evicted for which.
 
-use reasons::Reason;
 use super::{ConnectedPeer, PeerCertificate};
 use connections::{
     ClientKey, ConnectionLimiter, ConnectionMeter, ConnectionPermit, ConnectionPhase, ConnectionState,
@@ -16,6 +15,7 @@ use pki::{
     sha256,
     trust::{Trust, sponsors},
 };
+use reasons::Reason;
 use rustls_pki_types::CertificateDer;
 use std::{
     collections::HashMap,

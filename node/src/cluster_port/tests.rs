@@ -10,7 +10,7 @@ use crate::{
     boot,
     job::issuers::IssuerKeys,
     service::{
-        cache_invalidation::CacheInvalidation, logins::OperatorLogins, local_gateway::LocalGateway, web_console,
+        cache_invalidation::CacheInvalidation, local_gateway::LocalGateway, logins::OperatorLogins, web_console,
     },
 };
 use bytes::{Buf, BufMut};

@@ -2,7 +2,7 @@
 //! none, and its nodes would go on spending the shares that an override gave them.
 
 use super::{propose, runner::LeaderJob};
-use machine::{Feature, Command, };
+use machine::{Command, Feature};
 use pki::enrol::Registrar;
 use raft::Fence;
 use std::time::Duration;

@@ -8,16 +8,12 @@ use super::{propose, runner::LeaderJob};
 use crate::service::local_gateway::LocalGateway;
 use access::credential::Credential;
 use bytes::Bytes;
-use machine::{Feature,  Command};
+use machine::{Command, Feature};
 use metrics::gauge;
 use pki::{ask::ask_members, question::ask};
 use proto::peer::{CanaryRequest, CanaryState};
 use raft::{CommittedWrite, Fence, FenceState};
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The delay of the first round, in which the nodes renew their leases with the new leader.

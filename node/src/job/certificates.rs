@@ -17,8 +17,8 @@ use crate::{http_client::OutboundClient, secrets::NodeSecrets};
 use gateway::SecretSource;
 use instant_acme::Account;
 use issuance::Issued;
-use machine::{Feature, 
-     Command, Name, Registry, View,
+use machine::{
+    Command, Feature, Name, Registry, View,
     command::Precondition,
     resource::Kind,
     secret::{self, StoredSecret},

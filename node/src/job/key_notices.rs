@@ -18,8 +18,8 @@ use bytes::Bytes;
 use http::{Request, Uri, header};
 use http_body_util::Full;
 use jiff::Timestamp;
-use machine::{Feature, 
-    Command,  Name, Registry, Wall,
+use machine::{
+    Command, Feature, Name, Registry, Wall,
     command::Precondition,
     key::{Key, KeyId, KeyOrigin},
     tree::Tree,

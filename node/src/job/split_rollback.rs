@@ -8,7 +8,7 @@ use super::{propose, runner::LeaderJob};
 use crate::service::local_gateway::LocalGateway;
 use gateway::SplitStatus;
 use judge::{OutcomeCounts, SplitWindow};
-use machine::{Feature, Command, Name,  split_return::SplitEvidence};
+use machine::{Command, Feature, Name, split_return::SplitEvidence};
 use pki::enrol::Registrar;
 use raft::Fence;
 use std::{collections::HashMap, time::Duration};

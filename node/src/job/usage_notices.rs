@@ -8,7 +8,7 @@ use super::{
     runner::{LeaderJob, uncancelled},
 };
 use jiff::Timestamp;
-use machine::{Feature, Command, Name, Wall,  usage::UsageNotice};
+use machine::{Command, Feature, Name, Wall, usage::UsageNotice};
 use metrics::counter;
 use pki::{enrol::Registrar, sha256};
 use raft::Fence;

@@ -143,7 +143,7 @@ impl Condition {
     #[must_use]
     pub fn metrics(&self) -> String {
         let Some(recorder) = &self.recorder else { return String::new() };
-        ::metrics::gauge!(metric_names::BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+        ::metrics::gauge!(metric_names::BUILD_INFO, "version" => env!("QUORATE_BUILD_VERSION"), "commit" => env!("QUORATE_BUILD_COMMIT")).set(1.0);
         ::metrics::gauge!(metric_names::READY).set(if self.ready().is_ok() { 1.0 } else { 0.0 });
         if let Some(shown) = self.trust.get().and_then(|trust| trust.shown().ok()) {
             ::metrics::gauge!(metric_names::CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS)
@@ -183,7 +183,8 @@ impl Condition {
         let mut status = json!({
             "name": self.name,
             "zone": self.zone,
-            "version": env!("CARGO_PKG_VERSION"),
+            "version": env!("QUORATE_BUILD_VERSION"),
+            "commit": env!("QUORATE_BUILD_COMMIT"),
             "data_dir": self.data_dir,
             "ready": ready.is_ok(),
             "not_ready": ready.err().map(NotReady::as_str),

@@ -73,7 +73,7 @@ impl Telemetry {
         let resource = Resource {
             attributes: vec![
                 attribute("service.name", text(&settings.service_name)),
-                attribute("service.version", text(env!("CARGO_PKG_VERSION"))),
+                attribute("service.version", text(env!("QUORATE_BUILD_VERSION"))),
                 attribute("service.instance.id", text(node)),
             ],
             ..Resource::default()

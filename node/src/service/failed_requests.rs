@@ -168,7 +168,7 @@ fn described(failure: &RequestFailure, report: &FailureReport, registry: &Regist
         grpc_status: failure.grpc_status.into(),
         stage: failure.stage.name().to_owned(),
         problem: failure.problem.to_owned(),
-        reason: failure.reason.to_owned(),
+        reason: failure.reason.to_string(),
         upstream: name(&failure.upstream),
         target: failure.target.as_deref().unwrap_or_default().to_owned(),
         limit: failure.limit.as_deref().map(|limit| rejecting_limit(limit, report)),

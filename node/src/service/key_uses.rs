@@ -5,15 +5,11 @@ use crate::service::local_gateway::LocalGateway;
 use admin::{KeyUseSource, NodeKeyUse};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use gateway::{ KeyUseReport};
+use gateway::KeyUseReport;
 use machine::key::SecretHash;
-use pki::{ask::ask_members, };
+use pki::ask::ask_members;
 use proto::peer::{KeyUsesReply, KeyUsesRequest, SecretUse, key_uses_client::KeyUsesClient, key_uses_server::KeyUses};
-use std::{
-    fmt,
-    
-    time::Duration,
-};
+use std::{fmt, time::Duration};
 use tonic::{Request, Response, Status, transport::Channel};
 
 /// Timeout for each node. A slower node is reported as unknown.
@@ -56,7 +52,7 @@ impl KeyUseSource for KeyUseReader {
     fn ask(&self, secrets: Vec<SecretHash>) -> BoxFuture<'static, Vec<NodeKeyUse>> {
         let this = self.clone();
         Box::pin(async move {
-            let reports = ask_members(&this.registrar, PATIENCE, |channel| this.of(channel, &secrets)).await;
+            let reports = ask_members(&this.local.registrar, PATIENCE, |channel| this.of(channel, &secrets)).await;
             let nodes = reports.into_iter().map(|(member, report)| {
                 let report = report.filter(|report| report.used.len() == secrets.len());
                 let known = report.map(|report| (report.known, report.used));

@@ -5,12 +5,17 @@ use crate::service::traffic;
 use bytes::Bytes;
 use gateway::{FirewallStatus, GatewayHandle, SplitStatus, TargetStatus};
 use machine::{Name, allowance::BucketId, member::Member};
-use pki::{ask::ask_members, enrol::Registrar, problem::Problem, question::{NodeQuestion, ask}};
+use pki::{
+    ask::ask_members,
+    enrol::Registrar,
+    problem::Problem,
+    question::{NodeQuestion, ask},
+};
 use prost::Message as _;
 use proto::peer::{
-    CallsReport, CallsRequest, CanaryRequest, CanaryState, FailureSearch, FailuresReport, FirewallReport, FirewallRequest,
-    MetricsReport, MetricsRequest, SplitCounts, SplitsReport, SplitsRequest, TargetHealth, TargetsReport, TargetsRequest,
-    TrafficSince, TrafficSummary, UpstreamLoad, nodes_server::Nodes,
+    CallsReport, CallsRequest, CanaryRequest, CanaryState, FailureSearch, FailuresReport, FirewallReport,
+    FirewallRequest, MetricsReport, MetricsRequest, SplitCounts, SplitsReport, SplitsRequest, TargetHealth,
+    TargetsReport, TargetsRequest, TrafficSince, TrafficSummary, UpstreamLoad, nodes_server::Nodes,
 };
 use std::{
     sync::{Arc, OnceLock},
@@ -143,7 +148,8 @@ impl Nodes for LocalGateway {
 
     async fn traffic(&self, request: Request<TrafficSince>) -> Result<Response<TrafficSummary>, Status> {
         let cursor = prost::Message::decode(request.into_inner().cursor).unwrap_or_default();
-        let report = traffic::reports::own(cursor).await.ok_or_else(|| Status::unavailable("no metrics are recorded"))?;
+        let report =
+            traffic::reports::own(cursor).await.ok_or_else(|| Status::unavailable("no metrics are recorded"))?;
         Ok(Response::new(TrafficSummary { encoded: Some(report.encode_to_vec().into()) }))
     }
 }

@@ -91,7 +91,7 @@ mod tests {
             Ok(token) => {
                 format!("{} until +{}s", token.subject.unwrap_or_default(), (token.refused_from.0 - NOW.0) / 1000)
             }
-            Err(error) => error.reason().to_owned(),
+            Err(error) => error.reason().to_string(),
         }
     }
 

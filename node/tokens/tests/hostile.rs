@@ -323,7 +323,7 @@ fn hostile_tokens_are_refused_each_for_its_reason() {
     let mut wrong = String::new();
     let mut table = String::new();
     for Case { what, token, reason } in cases {
-        let told = world.judge(&token).map_or_else(|error| error.reason(), |()| "accepted");
+        let told = world.judge(&token).map_or_else(|error| error.reason().code(), |()| "accepted");
         if told != reason {
             writeln!(wrong, "{what}: {told}, not {reason}").unwrap();
         }

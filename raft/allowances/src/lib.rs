@@ -17,10 +17,10 @@ pub use session::{
 };
 
 use imbl::OrdMap;
-use machine::{ 
-    At,  Name,  State,
+use machine::{
+    At, Name, State,
     allowance::{Acquire, AcquireReply, BucketId, Recall, Refill},
-    bucket::{Bucket, Incarnation, Limit,  },
+    bucket::{Bucket, Incarnation, Limit},
     member::NodeId,
     plan::TokenPlan,
 };

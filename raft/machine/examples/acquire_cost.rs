@@ -15,8 +15,8 @@
     reason = "an example that measures"
 )]
 
-use machine::{Feature, 
-    Actor, Command, Effects, Entry, Name, Outcome, Proposal, RequestId, State,
+use machine::{
+    Actor, Command, Effects, Entry, Feature, Name, Outcome, Proposal, RequestId, State,
     allowance::{Acquire, AcquireReply, BucketId, Part, Want},
     bucket::{Bucket, Spent, Terms},
     command::Initialize,

@@ -1,14 +1,15 @@
 //! What operators change for one subject of a limit: overrides, grants and resets. Adjustments are part of the
 //! registry, so a change is fenced like any other, and nodes see which subject it concerns.
 
-use crate::{Feature, 
+use crate::{
+    Feature,
     allowance::{BucketId, Buckets},
     apply::Effect,
     cap::{BUCKETS_MAX, LIMIT_TOKENS_MAX, SUBJECT_BYTES_MAX},
     limit::Rule,
     name::Name,
     outcome::{Field, ObjectKind, ProposalRejection},
-    plan::{self, },
+    plan::{self},
     registry::Registry,
     resource::Kind,
     time::{At, Wall},

@@ -1,11 +1,11 @@
 //! The steps of applying a proposal, in order: advance the time, check the request id, authorize the actor, and
 //! dispatch the command. Each command is implemented in the file for its kind of object.
 
-use crate::{Feature, 
-      adjustment,
+use crate::{
+    Feature, adjustment,
     allowance::{self, Acquire, BucketId, Served, Sharing},
     authority,
-    bucket::{BucketReport, QuotaReport,  Spent,  Terms},
+    bucket::{BucketReport, QuotaReport, Spent, Terms},
     canary,
     cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, EVICTED_PER_INSERT_MAX, SWEEP_PER_ENTRY_MAX},
     cluster,
@@ -252,7 +252,8 @@ impl State {
             None => acquire.wants.is_empty() && !acquire.reports.iter().any(is_void),
         };
         let knows_holds = registry.has(Feature::Holds);
-        let is_known = |(_, spent): &(BucketId, Spent)| knows_holds || !matches!(spent.meaning(), BucketReport::Held { .. });
+        let is_known =
+            |(_, spent): &(BucketId, Spent)| knows_holds || !matches!(spent.meaning(), BucketReport::Held { .. });
         if acquires.iter().all(|acquire| may_have(acquire) && (knows_holds || acquire.reports.iter().all(is_known))) {
             return self.buckets.serve(registry, at, terms, sharing, acquires);
         }

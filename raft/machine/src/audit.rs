@@ -7,8 +7,8 @@
 //! produces a different one. The digest's input is fixed and described in `docs/audit.md`, so that other programs can
 //! verify it.
 
-use crate::{Feature, 
-    
+use crate::{
+    Feature,
     cap::{AUDIT_CHAINED_AT_ONCE_MAX, AUDIT_SUBJECT_BYTES_MAX, EVICTED_PER_INSERT_MAX},
     command::{Actor, Proposal},
     state::State,
@@ -18,7 +18,6 @@ use crate::{Feature,
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
-
 
 /// What separates the resources in a subject.
 pub(crate) const SEPARATOR: &str = ", ";

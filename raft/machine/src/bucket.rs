@@ -12,8 +12,8 @@ mod allowances;
 mod billing;
 mod hold;
 mod meter;
-mod report;
 mod recent_grants;
+mod report;
 mod shares;
 mod sticky;
 mod tally;
@@ -24,9 +24,9 @@ pub use meter::{Meter, MeterLevel};
 pub(crate) use report::TAGGED_VALUE_MAX;
 pub use report::{BucketReport, QuotaReport};
 pub use shares::{Share, Shares, WHOLE_RATE};
-pub use sticky::{ TOKEN_FRACTIONS};
+pub use sticky::TOKEN_FRACTIONS;
 pub(crate) use tally::QuotaShareWanted;
-pub use tally::{QuotaTally, QuotaUse, StandingAllowance, };
+pub use tally::{QuotaTally, QuotaUse, StandingAllowance};
 
 use crate::{
     allowance::Tenancies,

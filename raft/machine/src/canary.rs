@@ -4,8 +4,8 @@
 //! The key is stored apart from the keys of consumers, so it opens no route and appears in no listing. Its changes raise
 //! no revision and leave no audit entry: two entries a minute would push everything else out of the audit log.
 
-use crate::{Feature, 
-    
+use crate::{
+    Feature,
     key::{KeyFields, KeyId, KeyOrigin, Secret, SecretHash},
     name::Name,
     outcome::{ObjectKind, ProposalRejection},

@@ -4,7 +4,8 @@ mod labels;
 
 pub use labels::{ConsumerAttributes, ConsumerRoles};
 
-use crate::{Feature, 
+use crate::{
+    Feature,
     apply::Effect,
     cap::{CONSUMERS_MAX, LABEL_BYTES_MAX, LABELS_MAX},
     command::Precondition,

@@ -3,8 +3,8 @@
 //! Each change stores the values it replaced. The resources at a past time are the current ones with every later change
 //! undone. The history is bounded: the oldest changes are dropped, and earlier times can no longer be queried.
 
-use crate::{Feature, 
-    
+use crate::{
+    Feature,
     bucket::Limit,
     cap::{HISTORY_BYTES_MAX, HISTORY_CHANGE_BYTES_MAX, HISTORY_MAX},
     consumer::Consumer,

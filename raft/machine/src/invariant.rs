@@ -1,8 +1,8 @@
 //! The invariants that hold after every `apply`. Tests and simulations check them after each command. Records from a
 //! file or another node are checked once, before they become a state. A running node does not check them otherwise.
 
-use crate::{Feature, 
-    
+use crate::{
+    Feature,
     authority::Phase,
     cap::{
         AUDIT_ENTRIES_MAX, AUDIT_SUBJECT_BYTES_MAX, AUTHORITIES_MAX, BUCKETS_MAX, CERTIFICATE_BYTES_MAX,

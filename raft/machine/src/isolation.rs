@@ -1,12 +1,11 @@
 //! What a node reports after it has served without the cluster: the quota use that it admitted locally, and the periods
 //! in which an operator made it serve all routes. Request ids make each report count once.
 
-use crate::{Feature, 
-    allowance::BucketId, apply::Effect, cap::SUBJECT_BYTES_MAX, outcome::ProposalRejection, registry::Registry,
-    state::State, time::Wall,
+use crate::{
+    Feature, allowance::BucketId, apply::Effect, cap::SUBJECT_BYTES_MAX, outcome::ProposalRejection,
+    registry::Registry, state::State, time::Wall,
 };
 use serde::{Deserialize, Serialize};
-
 
 /// Maximum buckets in one report, which bounds the time to apply it. Further ones are ignored.
 pub const LOCAL_USES_MAX: usize = 2_048;

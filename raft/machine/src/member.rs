@@ -1,7 +1,8 @@
 //! Members: the cluster's nodes, with their addresses and versions. Raft's own membership says which nodes vote; this
 //! module stores everything else about a node. A removed member's record stays until the node can hold no lease.
 
-use crate::{Feature, 
+use crate::{
+    Feature,
     apply::Effect,
     cap::{MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, PUBLIC_KEY_BYTES_MAX},
     name::Name,
@@ -12,7 +13,6 @@ use crate::{Feature,
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
-
 
 /// The id of a node. Never reused within a cluster.
 pub type NodeId = u64;

@@ -1,8 +1,8 @@
 //! Notes: state that the cluster's internal tasks must keep across leader changes, such as which expiring keys were
 //! announced and which keys sign the cluster's tokens. Only nodes eligible to vote write notes. They are opaque here.
 
-use crate::{Feature, 
-    
+use crate::{
+    Feature,
     apply::Effect,
     cap::{NOTE_BYTES_MAX, NOTES_MAX},
     command::Precondition,

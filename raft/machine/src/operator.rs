@@ -1,7 +1,7 @@
 //! Operators: the people and programs that administer the cluster, identified by their client certificates.
 
-use crate::{Feature, 
-      
+use crate::{
+    Feature,
     apply::Effect,
     cap::{CERTIFICATES_PER_OPERATOR_MAX, OPERATORS_MAX},
     command::{Actor, Command},

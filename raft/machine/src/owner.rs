@@ -3,7 +3,8 @@
 //! The core only stores them. The node that plans a change decides whether it may touch another owner's resource. The
 //! one exception is the owner [`API`], which bounds what a [provisioner](crate::provisioner) may do.
 
-use crate::{Feature, 
+use crate::{
+    Feature,
     name::Name,
     outcome::{ObjectKind, ProposalRejection},
     record::{Record, RecordKey},
@@ -12,7 +13,6 @@ use crate::{Feature,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
-
 
 /// The owner of the consumers that are created one at a time, without a resource file.
 pub const API: &str = "api";

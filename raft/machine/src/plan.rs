@@ -4,7 +4,8 @@
 //! The amount is a function of the registry and the bucket's id, so it changes in the same log entry as the consumer.
 //! Only a plan that comes from a token is unknown here: nodes send it with their requests, as a [`TokenPlan`].
 
-use crate::{Feature, 
+use crate::{
+    Feature,
     allowance::BucketId,
     bucket::{BucketReport, Limit, Spent, TAGGED_VALUE_MAX},
     consumer::Consumer,

@@ -2,8 +2,8 @@
 //! serves one requested before the route's purge. A purge therefore takes effect on a node as soon as its requests see
 //! it, even for responses still in flight.
 
-use crate::{Feature, 
-    
+use crate::{
+    Feature,
     apply::Effect,
     cap::{LABEL_BYTES_MAX, PURGED_PATHS_MAX},
     name::Name,

@@ -1,8 +1,8 @@
 //! Named documents: routes, upstreams, policies and everything else that the data plane interprets. The core stores
 //! them as bytes with a revision. Their typed form lives in the node, so a new option never touches consensus.
 
-use crate::{Feature, 
-       
+use crate::{
+    Feature,
     apply::Effect,
     bucket::Limit,
     cap::{API_BYTES_MAX, APPLY_BYTES_MAX, CHANGES_PER_APPLY_MAX, DOCUMENT_BYTES_MAX, DOCUMENTS_PER_KIND_MAX},
@@ -10,7 +10,7 @@ use crate::{Feature,
     limit::Rule,
     name::Name,
     outcome::{Field, ObjectKind, ProposalRejection},
-    owner::{self,  Ownable},
+    owner::{self, Ownable},
     registry::Registry,
     secret, suspension,
     time::{Tick, Wall},

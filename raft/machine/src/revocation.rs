@@ -5,8 +5,8 @@
 //! [`TOKEN_LIFE_MAX_MS`], but an opaque token may never expire. From [`crate::Feature::LastingRevocations`], a revocation that
 //! reaches that age therefore becomes permanent, unless it is of a single token whose expiry was given.
 
-use crate::{Feature, 
-    
+use crate::{
+    Feature,
     apply::Effect,
     cap::{
         CLOCK_SKEW_MAX_MS, REVOCATIONS_LASTING_MAX, REVOCATIONS_MAX, REVOCATIONS_RESERVED, REVOKED_TEXT_BYTES_MAX,

@@ -1,8 +1,8 @@
 //! Secrets that resources refer to, such as upstream credentials. They are sealed before they are proposed, so the
 //! state holds only cipher text. The sealing key never enters the log, a snapshot or a backup.
 
-use crate::{Feature, 
-    
+use crate::{
+    Feature,
     apply::Effect,
     cap::{SEALED_BYTES_MAX, SECRETS_MAX},
     command::Precondition,

@@ -2,8 +2,8 @@
 //! they went before. The document is not modified, and the rollback lasts until the document changes. Applying the same
 //! file again therefore sends no requests to the failed upstream.
 
-use crate::{Feature, 
-    
+use crate::{
+    Feature,
     apply::Effect,
     command::Precondition,
     name::Name,

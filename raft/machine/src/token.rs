@@ -1,8 +1,8 @@
 //! Join tokens. Each expires, and is valid for one node or for a pool of short-lived nodes. The cluster stores enough
 //! to recognise a token, but not enough to reconstruct it.
 
-use crate::{Feature, 
-    
+use crate::{
+    Feature,
     apply::Effect,
     cap::{JOIN_TOKEN_KEPT_MS, JOIN_TOKENS_MAX},
     member::NodeId,

@@ -2,7 +2,7 @@
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 use crate::restore::{apply, at_level, name};
-use machine::{Feature, Actor, Command, State,  consumer::ConsumerSpec, resource::Change};
+use machine::{Actor, Command, Feature, State, consumer::ConsumerSpec, resource::Change};
 
 /// Creates consumers in one change. Returns the state, and the whole subject.
 fn with_consumers(level: u32, count: usize) -> (State, String) {

@@ -5,14 +5,14 @@ use crate::{
     property::first::START,
     restore::{apply, at_level, name},
 };
-use machine::{Feature, 
-    Actor, Command, Outcome, ProposalRejection, State, Wall,
+use machine::{
+    Actor, Command, Feature, Outcome, ProposalRejection, State, Wall,
     command::Precondition,
     consumer::{ConsumerEdit, ConsumerPatch, ConsumerSpec},
     invariant,
     key::{KeyId, SecretHash},
     operator::{OperatorCertificate, Role},
-    owner::{ Ownable},
+    owner::Ownable,
     resource::{Change, Kind},
 };
 
@@ -104,7 +104,10 @@ fn the_history_keeps_replaced_owners_and_the_audit_log_names_a_rollback() {
 
     let earlier = &mut at_level(Feature::Owners.level() - 1);
     let marked = file(earlier, vec![Change::MarkRollback { revision: 12 }, put("acme")]);
-    assert_eq!(run(earlier, "root", marked), Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::Owners.level() }));
+    assert_eq!(
+        run(earlier, "root", marked),
+        Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::Owners.level() })
+    );
 }
 
 #[test]
@@ -150,7 +153,10 @@ fn owners_and_provisioners_need_their_feature_level() {
     let state = &mut at_level(Feature::Owners.level() - 1);
     let own = Change::SetOwner { resource: Ownable::Consumer(name("acme")), owner: Some(name("shop")) };
     for command in [create("acme", "customer"), provisioner(), file(state, vec![put("acme"), own])] {
-        assert_eq!(run(state, "root", command), Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::Owners.level() }));
+        assert_eq!(
+            run(state, "root", command),
+            Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::Owners.level() })
+        );
     }
     let later = Command::ApplyResources { validated_against: state.registry.revision, changes: Vec::new() };
     assert!(matches!(run(state, "root", later), Err(ProposalRejection::Conflict { .. })));

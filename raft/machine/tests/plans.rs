@@ -5,12 +5,11 @@ use crate::{
     property::first::{START, first},
     restore::{apply, at_level, name},
 };
-use machine::{Feature, 
-    Actor, At, Command, State, Tick, Wall,
+use machine::{
+    Actor, At, Command, Feature, State, Tick, Wall,
     allowance::BucketId,
     command::{Initialize, Restore},
     limit::{Quota, Rule, Window},
-    
     resource::Change,
     usage::ReportedWindow,
 };

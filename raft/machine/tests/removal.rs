@@ -5,9 +5,9 @@ use crate::{
     property::first::first,
     restore::{apply, at_level, name},
 };
-use machine::{Feature, 
-    Actor, Command, Outcome, ProposalRejection, State,
-    member::{ MemberSpec, MemberStanding, NodeId},
+use machine::{
+    Actor, Command, Feature, Outcome, ProposalRejection, State,
+    member::{MemberSpec, MemberStanding, NodeId},
     token::TokenSpec,
 };
 

@@ -34,8 +34,8 @@ pub use slot::{HeldAllowance, HeldShare, Slot, TakenTokens, TokenResult, admit, 
 
 use crate::{lease::Lease, pacing::RequestBudget};
 use account::Account;
-use machine::{Feature, 
-    Name, Registry, Wall,
+use machine::{
+    Feature, Name, Registry, Wall,
     allowance::{Acquire, BucketId, Part, Recall, Want},
     bucket::{AllowanceId, Incarnation, Limit, Spent},
     cap::{REPORTS_PER_ACQUIRE_MAX, WANTS_PER_ACQUIRE_MAX},

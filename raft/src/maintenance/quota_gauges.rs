@@ -40,7 +40,8 @@ impl QuotaGauges {
         let next = quotas().map(|name| (name.clone(), (0, 0))).collect();
         for (name, (held, unconfirmed)) in std::mem::replace(&mut self.sums, next) {
             metrics::gauge!(metric_names::QUOTA_HELD_TOKENS, "limit" => name.to_string()).set(held as f64);
-            metrics::gauge!(metric_names::QUOTA_UNCONFIRMED_TOKENS, "limit" => name.to_string()).set(unconfirmed as f64);
+            metrics::gauge!(metric_names::QUOTA_UNCONFIRMED_TOKENS, "limit" => name.to_string())
+                .set(unconfirmed as f64);
         }
     }
 }

@@ -88,7 +88,8 @@ impl RequestQueue {
         self.pending.send_if_modified(|pending| {
             let of_it = pending.take_if(|pending| pending.acquire.request == request);
             if let Some(pending) = &of_it {
-                metrics::histogram!(metric_names::LIMIT_ACQUIRE_SECONDS).record(pending.written.elapsed().as_secs_f64());
+                metrics::histogram!(metric_names::LIMIT_ACQUIRE_SECONDS)
+                    .record(pending.written.elapsed().as_secs_f64());
             }
             of_it.is_some()
         });

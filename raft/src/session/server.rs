@@ -22,8 +22,8 @@ use futures::{
     future::BoxFuture,
     stream::{self, BoxStream, StreamExt},
 };
-use machine::{Feature, 
-    Actor, Proposal,
+use machine::{
+    Actor, Feature, Proposal,
     allowance::{Acquire, Recall},
     member::{MemberSpec, NodeId},
 };

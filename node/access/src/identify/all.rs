@@ -1,9 +1,10 @@
 //! Two methods that must both succeed. The first identifies the caller. The identity keeps both credentials, so the end
 //! of either one ends the request.
 
-use super::{CredentialLocation, CredentialRef, Identity, Presented, Unidentified, api_key, identify_by, reason};
+use super::{CredentialLocation, CredentialRef, Identity, Presented, Unidentified, api_key, identify_by};
 use crate::decide::{AccessRequest, Rules};
 use machine::Wall;
+use reasons::Reason;
 use resources::{document::Method, key_header::KeyHeader};
 
 /// Identifies the caller. The location is that of the key or password, if there is one.
@@ -14,10 +15,10 @@ pub(super) fn identify<'r>(
     request: &AccessRequest<'_>,
     now: &dyn Fn() -> Wall,
 ) -> Result<(Identity, CredentialLocation<'r>), Unidentified> {
-    let [first, second] = methods else { return Err(reason::NONE.into()) };
+    let [first, second] = methods else { return Err(Reason::NoCredential.into()) };
     let by = |method: &'r Method, other: &Method| match (method, request.presented) {
         (_, Presented::Several(each)) => {
-            let mut refused = Unidentified::from(reason::NONE);
+            let mut refused = Unidentified::from(Reason::NoCredential);
             for presented in each {
                 match identify_by(method, rules, key_headers, &AccessRequest { presented: *presented, ..*request }, now)
                 {

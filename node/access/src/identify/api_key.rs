@@ -3,8 +3,7 @@
 //! learn whether the key exists, is revoked, has expired or belongs to a disabled consumer. The access log records the
 //! reason.
 
-use reasons::Reason;
-use super::{API_KEY, Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, reason};
+use super::{API_KEY, Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified};
 use crate::{
     credential::{self, Credential, Malformed},
     recent::RecentMap,
@@ -15,6 +14,7 @@ use machine::{
     key::{Key, KeyId, KeyOrigin, Secret, SecretHash},
 };
 use parking_lot::Mutex;
+use reasons::Reason;
 use resources::key_header::KeyHeader;
 use std::{borrow::Cow, sync::Arc};
 
@@ -53,9 +53,9 @@ pub(super) fn identify<'p>(
         Presented::Text(text) => find(view, cache, text, now),
         Presented::Id(id) => {
             let key = view.registry.keys.get(&id).filter(|key| key.origin != KeyOrigin::Password);
-            key.ok_or(reason::UNKNOWN).and_then(|key| check(view, key, None, now))
+            key.ok_or(Reason::UnknownKey).and_then(|key| check(view, key, None, now))
         }
-        Presented::Several(_) | Presented::Proven(_) | Presented::Nothing => Err(reason::NONE),
+        Presented::Several(_) | Presented::Proven(_) | Presented::Nothing => Err(Reason::NoCredential),
     };
     Ok((found?, CredentialLocation::Nowhere))
 }
@@ -74,9 +74,9 @@ fn find(
     // Hash before the lookup, so that timing does not reveal whether the id exists.
     let (id, shown) = match Credential::parse(text) {
         Ok(credential) => (Some(credential.id()), credential.hash()),
-        Err(Malformed::Mistyped) => return Err(reason::MISTYPED),
+        Err(Malformed::Mistyped) => return Err(Reason::MistypedKey),
         // If no keys were imported, foreign tokens need not be hashed.
-        Err(Malformed::Foreign) if registry.keys_by_hash.is_empty() => return Err(reason::UNKNOWN),
+        Err(Malformed::Foreign) if registry.keys_by_hash.is_empty() => return Err(Reason::UnknownKey),
         Err(Malformed::Foreign) => (None, credential::hash_of_text(text)),
     };
     let mut cache = cache.map(Mutex::lock);
@@ -84,7 +84,7 @@ fn find(
         return check(view, key, Some(&shown), now);
     }
     let key = id.map_or_else(|| registry.key_of_hash(&shown), |id| registry.keys.get(&id));
-    let key = key.filter(|key| is_named(key, id)).ok_or(reason::UNKNOWN)?;
+    let key = key.filter(|key| is_named(key, id)).ok_or(Reason::UnknownKey)?;
     let identity = check(view, key, Some(&shown), now)?;
     // Only accepted keys are cached, so a stranger cannot evict any.
     if let Some(cache) = &mut cache {
@@ -115,7 +115,7 @@ pub(super) fn check(
             let credential = CredentialRef::Key { key: key.clone(), shown: secret };
             Ok(Identity { caller: Caller::Consumer(Arc::clone(consumer)), credential })
         }
-        _ => Err(reason::DISABLED),
+        _ => Err(Reason::DisabledConsumer),
     }
 }
 
@@ -129,12 +129,12 @@ pub fn accepts_canary(view: &View, text: &str, now: Wall) -> bool {
 /// The secret of `key` that was presented, unless the key is revoked or the secret has expired.
 fn valid_secret(key: &Key, shown: Option<&SecretHash>, now: impl FnOnce() -> Wall) -> Result<Secret, Reason> {
     let mut fitting = key.secrets().filter(|secret| shown.is_none_or(|shown| credential::same(shown, &secret.hash)));
-    let Some(secret) = fitting.next() else { return Err(reason::WRONG_SECRET) };
+    let Some(secret) = fitting.next() else { return Err(Reason::WrongSecret) };
     if key.revoked_at().is_some() {
-        return Err(reason::REVOKED);
+        return Err(Reason::RevokedKey);
     }
     if secret.not_after.is_some() && secret.has_ended(now()) {
-        return Err(reason::EXPIRED);
+        return Err(Reason::ExpiredKey);
     }
     Ok(secret)
 }
@@ -148,16 +148,16 @@ fn in_headers<'h, 'p>(
         let mut values = headers.get_all(&place.name).iter();
         let Some(value) = values.next() else { continue };
         if values.next().is_some() {
-            return Err(reason::SEVERAL);
+            return Err(Reason::SeveralCredentials);
         }
         let Some(text) = place.credential(value.as_bytes()) else { continue };
         return match text.len() {
-            0 => Err(reason::NONE),
+            0 => Err(Reason::NoCredential),
             1..=CREDENTIAL_BYTES_MAX => Ok((text, place_of(&place.name))),
-            _ => Err(reason::UNKNOWN),
+            _ => Err(Reason::UnknownKey),
         };
     }
-    Err(reason::NONE)
+    Err(Reason::NoCredential)
 }
 
 fn place_of(name: &HeaderName) -> CredentialLocation<'_> {
@@ -217,7 +217,7 @@ mod tests {
                 assert_eq!(caller.caller.name(), "acme");
                 "accepted"
             }
-            Err(reason) => reason,
+            Err(reason) => reason.code(),
         }
     }
 
@@ -226,12 +226,12 @@ mod tests {
         let credential = Credential::generate().unwrap();
         let view = view(vec![key(credential.id(), credential.hash(), Some(Wall(100)))], true);
         assert_eq!(told(&view, &credential.text(), 99), "accepted");
-        assert_eq!(told(&view, &credential.text(), 100), reason::EXPIRED);
+        assert_eq!(told(&view, &credential.text(), 100), Reason::ExpiredKey.code());
         let other = Credential::generate_for(credential.id()).unwrap();
-        assert_eq!(told(&view, &other.text(), 99), reason::WRONG_SECRET);
-        assert_eq!(told(&view, &Credential::generate().unwrap().text(), 99), reason::UNKNOWN);
-        assert_eq!(told(&view, &credential.text()[..40], 99), reason::MISTYPED);
-        assert_eq!(told(&view, "something else", 99), reason::UNKNOWN);
+        assert_eq!(told(&view, &other.text(), 99), Reason::WrongSecret.code());
+        assert_eq!(told(&view, &Credential::generate().unwrap().text(), 99), Reason::UnknownKey.code());
+        assert_eq!(told(&view, &credential.text()[..40], 99), Reason::MistypedKey.code());
+        assert_eq!(told(&view, "something else", 99), Reason::UnknownKey.code());
     }
 
     #[test]
@@ -242,7 +242,7 @@ mod tests {
         key.previous = Some(Box::new(Secret { hash: before.hash(), not_after: Some(Wall(100)) }));
         let view = view(vec![key], true);
         assert_eq!(told(&view, &before.text(), 99), "accepted");
-        assert_eq!(told(&view, &before.text(), 100), reason::EXPIRED);
+        assert_eq!(told(&view, &before.text(), 100), Reason::ExpiredKey.code());
         assert_eq!(told(&view, &after.text(), 1_000), "accepted");
     }
 
@@ -251,9 +251,9 @@ mod tests {
         let credential = Credential::generate().unwrap();
         let mut revoked = key(credential.id(), credential.hash(), None);
         revoked.revoked_at = Some(Wall(5));
-        assert_eq!(told(&view(vec![revoked], true), &credential.text(), 1), reason::REVOKED);
+        assert_eq!(told(&view(vec![revoked], true), &credential.text(), 1), Reason::RevokedKey.code());
         let fine = key(credential.id(), credential.hash(), None);
-        assert_eq!(told(&view(vec![fine], false), &credential.text(), 1), reason::DISABLED);
+        assert_eq!(told(&view(vec![fine], false), &credential.text(), 1), Reason::DisabledConsumer.code());
     }
 
     #[test]
@@ -265,7 +265,7 @@ mod tests {
         view.registry.canary = Some(fields.clone().into());
         assert!(accepts_canary(&view, &text, Wall(1)));
         assert!(!accepts_canary(&view, &Credential::generate_for(credential.id()).unwrap().text(), Wall(1)));
-        assert_eq!(told(&view, &text, 1), reason::UNKNOWN);
+        assert_eq!(told(&view, &text, 1), Reason::UnknownKey.code());
         view.registry.canary = Some(KeyFields { revoked_at: Some(Wall(1)), ..fields }.into());
         assert!(!accepts_canary(&view, &text, Wall(1)));
     }
@@ -276,7 +276,7 @@ mod tests {
         imported.origin = KeyOrigin::Imported;
         let view = view(vec![imported], true);
         assert_eq!(told(&view, "legacy-key", 1), "accepted");
-        assert_eq!(told(&view, "legacy-kez", 1), reason::UNKNOWN);
+        assert_eq!(told(&view, "legacy-kez", 1), Reason::UnknownKey.code());
     }
 
     #[test]
@@ -290,8 +290,8 @@ mod tests {
         for _ in 0..2 {
             assert_eq!([told(&enabled, &issued.text(), 99), told(&enabled, "legacy-key", 99)], ["accepted"; 2]);
         }
-        assert_eq!(told(&enabled, &issued.text(), 100), reason::EXPIRED);
-        assert_eq!(told(&disabled, "legacy-key", 99), reason::DISABLED);
+        assert_eq!(told(&enabled, &issued.text(), 100), Reason::ExpiredKey.code());
+        assert_eq!(told(&disabled, "legacy-key", 99), Reason::DisabledConsumer.code());
 
         // A cached key does not match its secret under another id, or in the other format.
         let twin = Credential::generate().unwrap();
@@ -299,7 +299,7 @@ mod tests {
             let same_secret = key(issued.id(), hash, None);
             cache.lock().0.insert(hash, same_secret.into(), 1);
         }
-        assert_eq!([told(&enabled, &twin.text(), 99), told(&enabled, "foreign", 99)], [reason::UNKNOWN; 2]);
+        assert_eq!([told(&enabled, &twin.text(), 99), told(&enabled, "foreign", 99)], [Reason::UnknownKey.code(); 2]);
     }
 
     #[test]
@@ -311,16 +311,19 @@ mod tests {
             }
             match in_headers(&headers, &KeyHeader::defaults()) {
                 Ok((text, place)) => format!("{text} {place:?}"),
-                Err(reason) => reason.to_owned(),
+                Err(reason) => reason.to_string(),
             }
         };
         assert_eq!(shown(&[("x-api-key", " k ")]), "k ApiKey");
         assert_eq!(shown(&[("authorization", "bEaReR k")]), "k Authorization");
         assert_eq!(shown(&[("x-api-key", "k"), ("authorization", "Bearer b")]), "k ApiKey");
-        assert_eq!(shown(&[("authorization", "Basic k")]), reason::NONE);
-        assert_eq!(shown(&[("authorization", "Bearer ")]), reason::NONE);
-        assert_eq!(shown(&[("x-api-key", "a"), ("x-api-key", "b")]), reason::SEVERAL);
-        assert_eq!(shown(&[("authorization", "Bearer a"), ("authorization", "Bearer b")]), reason::SEVERAL);
-        assert_eq!(shown(&[]), reason::NONE);
+        assert_eq!(shown(&[("authorization", "Basic k")]), Reason::NoCredential.code());
+        assert_eq!(shown(&[("authorization", "Bearer ")]), Reason::NoCredential.code());
+        assert_eq!(shown(&[("x-api-key", "a"), ("x-api-key", "b")]), Reason::SeveralCredentials.code());
+        assert_eq!(
+            shown(&[("authorization", "Bearer a"), ("authorization", "Bearer b")]),
+            Reason::SeveralCredentials.code()
+        );
+        assert_eq!(shown(&[]), Reason::NoCredential.code());
     }
 }

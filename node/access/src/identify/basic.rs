@@ -2,8 +2,7 @@
 //! a key of a consumer, looked up by user name. If a password's hash is not cached, the caller of [`crate::decide()`]
 //! must compute it.
 
-use reasons::Reason;
-use super::{CredentialLocation, Identity, Presented, Unidentified, api_key, reason};
+use super::{CredentialLocation, Identity, Presented, Unidentified, api_key};
 use crate::{
     decide::Rules,
     password,
@@ -12,6 +11,7 @@ use crate::{
 use data_encoding::BASE64;
 use http::{HeaderMap, header};
 use machine::{Wall, key::KeyOrigin};
+use reasons::Reason;
 use std::str;
 use zeroize::Zeroizing;
 
@@ -28,26 +28,27 @@ pub(super) fn identify(
     let headers = match presented {
         Presented::Headers(headers) => headers,
         Presented::Id(id) => {
-            let key = registry.keys.get(&id).filter(|key| key.origin == KeyOrigin::Password).ok_or(reason::UNKNOWN)?;
+            let key =
+                registry.keys.get(&id).filter(|key| key.origin == KeyOrigin::Password).ok_or(Reason::UnknownKey)?;
             return Ok((api_key::check(rules.view, key, None, now)?, CredentialLocation::Nowhere));
         }
         Presented::Text(_) | Presented::Several(_) | Presented::Proven(_) | Presented::Nothing => {
-            return Err(reason::NONE.into());
+            return Err(Reason::NoCredential.into());
         }
     };
     let shown = authorization(headers)?;
-    let colon = shown.iter().position(|byte| *byte == b':').ok_or(reason::MALFORMED_BASIC)?;
+    let colon = shown.iter().position(|byte| *byte == b':').ok_or(Reason::MalformedBasic)?;
     let (user, password) = shown.split_at(colon);
     let password = password.strip_prefix(b":").unwrap_or_default();
     // A user name that is not UTF-8 matches no user, but the password is still hashed as usual.
     let key = str::from_utf8(user).ok().and_then(|user| registry.key_of_user(user));
-    let resolved = rules.resolved.ok_or(reason::UNKNOWN_USER)?;
+    let resolved = rules.resolved.ok_or(Reason::UnknownUser)?;
     let digest = resolved.digest(&shown);
     let Some(hash) = resolved.hash_of(&digest, key) else {
         let check = PasswordCheck::new(key.cloned(), Zeroizing::new(password.to_vec()), digest);
         return Err(Unidentified::pending(PendingCredential::Password(check)));
     };
-    let key = key.ok_or(reason::UNKNOWN_USER)?;
+    let key = key.ok_or(Reason::UnknownUser)?;
     Ok((api_key::check(rules.view, key, Some(&hash), now)?, CredentialLocation::Authorization))
 }
 
@@ -62,16 +63,16 @@ pub(super) fn names_user(headers: &HeaderMap, registry: &machine::Registry) -> b
 /// The decoded `user:password`.
 fn authorization(headers: &HeaderMap) -> Result<Zeroizing<Vec<u8>>, Reason> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
-    let value = values.next().ok_or(reason::NONE)?.as_bytes();
+    let value = values.next().ok_or(Reason::NoCredential)?.as_bytes();
     if values.next().is_some() {
-        return Err(reason::SEVERAL);
+        return Err(Reason::SeveralCredentials);
     }
     let encoded = match value.split_at_checked(6) {
         Some((scheme, encoded)) if scheme.eq_ignore_ascii_case(b"basic ") => encoded.trim_ascii(),
-        _ => return Err(reason::NONE),
+        _ => return Err(Reason::NoCredential),
     };
     if encoded.len() > BASE64.encode_len(SHOWN_BYTES_MAX) {
-        return Err(reason::MALFORMED_BASIC);
+        return Err(Reason::MalformedBasic);
     }
-    BASE64.decode(encoded).map(Zeroizing::new).map_err(|_| reason::MALFORMED_BASIC)
+    BASE64.decode(encoded).map(Zeroizing::new).map_err(|_| Reason::MalformedBasic)
 }

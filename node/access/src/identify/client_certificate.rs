@@ -1,10 +1,10 @@
 //! Client certificates as identities: a consumer lists the names or fingerprints of its certificates. The TLS handshake
 //! has already verified that the certificate chains to a trusted CA and that the client holds its key.
 
-use reasons::Reason;
-use super::{Caller, CredentialRef, Identity, ProvenCredential, Unidentified, reason};
+use super::{Caller, CredentialRef, Identity, ProvenCredential, Unidentified};
 use crate::decide::Rules;
 use machine::{Name, View, Wall};
+use reasons::Reason;
 use resources::document::Method;
 use sha2::{Digest, Sha256};
 use std::{iter, sync::Arc};
@@ -80,9 +80,9 @@ pub(super) fn identify(
     shown: Option<&Arc<ClientCertificate>>,
     now: impl Fn() -> Wall,
 ) -> Result<Identity, Unidentified> {
-    let shown = shown.ok_or(reason::NONE)?;
+    let shown = shown.ok_or(Reason::NoCredential)?;
     let names = &rules.compiled.consumers_by_certificate;
-    let consumer = shown.names.iter().find_map(|name| names.get(name.as_str())).ok_or(reason::UNKNOWN_CERTIFICATE)?;
+    let consumer = shown.names.iter().find_map(|name| names.get(name.as_str())).ok_or(Reason::UnknownCertificate)?;
     let caller = check(rules.view, shown, consumer, now())?;
     let listed = ListedCertificate { certificate: Arc::clone(shown), consumer: consumer.clone() };
     Ok(Identity { caller, credential: CredentialRef::Other(Arc::new(listed)) })
@@ -112,16 +112,16 @@ impl ProvenCredential for ListedCertificate {
 /// Checks that a certificate is still valid for a consumer.
 fn check(view: &View, certificate: &ClientCertificate, consumer: &Name, now: Wall) -> Result<Caller, Reason> {
     if view.registry.is_certificate_revoked(&certificate.sha256) {
-        return Err(reason::REVOKED_CERTIFICATE);
+        return Err(Reason::RevokedCertificate);
     }
     if now >= certificate.not_after {
-        return Err(reason::EXPIRED_CERTIFICATE);
+        return Err(Reason::ExpiredCertificate);
     }
     match view.registry.consumers.get(consumer) {
         Some(consumer) if !certificate.names.iter().any(|name| consumer.certificates.contains(name)) => {
-            Err(reason::UNKNOWN_CERTIFICATE)
+            Err(Reason::UnknownCertificate)
         }
         Some(consumer) if consumer.enabled => Ok(Caller::Consumer(Arc::clone(consumer))),
-        _ => Err(reason::DISABLED),
+        _ => Err(Reason::DisabledConsumer),
     }
 }

@@ -1,9 +1,8 @@
 //! A token that is offered as the WebSocket subprotocol `bearer.TOKEN`. A web page can set no other header of a
 //! handshake, and a token in the URL would reach logs.
 
-use reasons::Reason;
-use super::reason;
 use http::{HeaderMap, HeaderValue, header};
+use reasons::Reason;
 use resources::{compile::CompiledRoute, document::Method};
 
 const PREFIX: &[u8] = b"bearer.";
@@ -11,9 +10,15 @@ const PREFIX: &[u8] = b"bearer.";
 /// The token that an upgrade request offers.
 pub(super) fn token(headers: &HeaderMap) -> Result<&str, Reason> {
     let mut tokens = offered(headers).filter_map(|one| one.strip_prefix(PREFIX));
-    let token =
-        tokens.next().filter(|token| !token.is_empty() && headers.contains_key(header::UPGRADE)).ok_or(reason::NONE)?;
-    if tokens.next().is_some() { Err(reason::SEVERAL) } else { str::from_utf8(token).map_err(|_| reason::NONE) }
+    let token = tokens
+        .next()
+        .filter(|token| !token.is_empty() && headers.contains_key(header::UPGRADE))
+        .ok_or(Reason::NoCredential)?;
+    if tokens.next().is_some() {
+        Err(Reason::SeveralCredentials)
+    } else {
+        str::from_utf8(token).map_err(|_| Reason::NoCredential)
+    }
 }
 
 /// Removes tokens from the subprotocols of an upgrade request, if its route accepts tokens. With `keeps_token`, the

@@ -2,9 +2,7 @@
 //! `Authorization: DPoP` with a proof that the client holds the key that the token is bound to (RFC 9449). A cached
 //! token costs one hash and a revocation check; its signature is not verified again.
 
-use super::{
-    Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, introspected, reason, subprotocol,
-};
+use super::{Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, introspected, subprotocol};
 use crate::{
     decide::{AccessRequest, Rules},
     fingerprint::Fingerprint,
@@ -16,6 +14,7 @@ use http::{HeaderMap, HeaderName, header};
 use machine::{Feature, Name, View, Wall, key::KeyId, resource::Kind, revocation::RevocableToken};
 use parking_lot::Mutex;
 use policy::ContextUse;
+use reasons::Reason;
 use resources::compile::Compiled;
 use std::{
     str,
@@ -82,7 +81,7 @@ pub(super) fn identify<'r>(
         }
         (Presented::Text(text), _) => (Scheme::Bearer, text, CredentialLocation::Nowhere),
         (Presented::Id(_) | Presented::Several(_) | Presented::Proven(_) | Presented::Nothing, _) => {
-            return Err(reason::NONE.into());
+            return Err(Reason::NoCredential.into());
         }
     };
     let issuers = rules.compiled.issuers.iter().filter(|issuer| only.is_none_or(|only| issuer.settings.name == *only));
@@ -102,10 +101,10 @@ pub(super) fn identify<'r>(
             certificate::check(bound_to, request.certificate.map(|certificate| &certificate.sha256))?;
         }
         (Scheme::Dpop, Some(bound_to)) => check_proof(rules, request, text, bound_to, now)?,
-        (Scheme::Dpop, None) => return Err(reason::PROOF.into()),
+        (Scheme::Dpop, None) => return Err(Reason::DpopProof.into()),
     }
     if known.is_revoked(rules.view, now) {
-        return Err(reason::REVOKED_TOKEN.into());
+        return Err(Reason::RevokedToken.into());
     }
     let caller = caller(rules.view, &known)?;
     let names_consumer = caller.consumer().is_some();
@@ -133,10 +132,10 @@ fn check_proof(
     bound_to: &Confirmation,
     now: Wall,
 ) -> Result<(), Unidentified> {
-    let Presented::Headers(headers) = request.presented else { return Err(reason::PROOF.into()) };
+    let Presented::Headers(headers) = request.presented else { return Err(Reason::DpopProof.into()) };
     let mut proofs = headers.get_all("dpop").iter();
     let (Some(Ok(proof)), None) = (proofs.next().map(|proof| proof.to_str()), proofs.next()) else {
-        return Err(reason::PROOF.into());
+        return Err(Reason::DpopProof.into());
     };
     let url = format!(
         "{}://{}{}",
@@ -145,9 +144,9 @@ fn check_proof(
         request.target.path
     );
     let proven = dpop::Request { method: request.method.as_str(), url: &url, token };
-    let proof = dpop::check(proof, &proven, bound_to, now).map_err(|_| reason::PROOF)?;
+    let proof = dpop::check(proof, &proven, bound_to, now).map_err(|_| Reason::DpopProof)?;
     let is_first = rules.proofs.is_some_and(|proofs| proofs.lock().admit(proof, now));
-    if is_first { Ok(()) } else { Err(reason::REPLAYED_PROOF.into()) }
+    if is_first { Ok(()) } else { Err(Reason::DpopProofReplayed.into()) }
 }
 
 /// The token after `Bearer` or `DPoP`, or else in a WebSocket subprotocol.
@@ -155,18 +154,18 @@ fn authorization(headers: &HeaderMap, is_exchange: bool) -> Result<(Scheme, &str
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
     let Some(value) = values.next() else { return Ok((Scheme::Bearer, subprotocol::token(headers)?)) };
     if values.next().is_some() {
-        return Err(reason::SEVERAL.into());
+        return Err(Reason::SeveralCredentials.into());
     }
     let value = str::from_utf8(value.as_bytes()).map_err(|_| TokenError::Malformed)?;
-    let (scheme, token) = value.split_once(' ').ok_or(reason::NONE)?;
+    let (scheme, token) = value.split_once(' ').ok_or(Reason::NoCredential)?;
     let scheme = match scheme {
         _ if scheme.eq_ignore_ascii_case("bearer") => Scheme::Bearer,
         _ if scheme.eq_ignore_ascii_case("dpop") => Scheme::Dpop,
         _ if is_exchange && scheme == ASSERTION_SCHEME => Scheme::Saml,
-        _ => return Err(reason::NONE.into()),
+        _ => return Err(Reason::NoCredential.into()),
     };
     match token.trim() {
-        "" => Err(reason::NONE.into()),
+        "" => Err(Reason::NoCredential.into()),
         token => Ok((scheme, token)),
     }
 }
@@ -174,13 +173,13 @@ fn authorization(headers: &HeaderMap, is_exchange: bool) -> Result<(Scheme, &str
 /// The token in a header of its own, where `Bearer` is optional.
 fn in_header<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Result<&'h str, Unidentified> {
     let mut values = headers.get_all(name).iter();
-    let value = values.next().ok_or(reason::NONE)?.to_str().map_err(|_| TokenError::Malformed)?;
+    let value = values.next().ok_or(Reason::NoCredential)?.to_str().map_err(|_| TokenError::Malformed)?;
     if values.next().is_some() {
-        return Err(reason::SEVERAL.into());
+        return Err(Reason::SeveralCredentials.into());
     }
     let after_scheme = value.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     match after_scheme.map_or(value, |(_, token)| token).trim() {
-        "" => Err(reason::NONE.into()),
+        "" => Err(Reason::NoCredential.into()),
         token => Ok(token),
     }
 }
@@ -237,8 +236,8 @@ fn known<'r>(
 fn caller(view: &View, known: &KnownToken) -> Result<Caller, Unidentified> {
     match known.consumer.as_ref().and_then(|name| view.registry.consumers.get(name)) {
         Some(consumer) if consumer.enabled => Ok(Caller::Consumer(Arc::clone(consumer))),
-        Some(_) => Err(reason::DISABLED.into()),
-        None if known.token.needs_consumer => Err(reason::DISABLED.into()),
+        Some(_) => Err(Reason::DisabledConsumer.into()),
+        None if known.token.needs_consumer => Err(Reason::DisabledConsumer.into()),
         None => {
             let subject = known.subject.as_ref().ok_or(TokenError::ClaimMissing("sub"))?;
             Ok(Caller::Subject(Arc::clone(subject)))

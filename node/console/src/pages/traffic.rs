@@ -1,7 +1,6 @@
 //! The traffic page: the cluster's requests, failures and latency, as graphs and by route and reason. The overview and
 //! a route's page show the same graphs.
 
-use reasons::Reason;
 use super::{PageContent, Visit};
 use crate::{
     NoReport,
@@ -13,6 +12,7 @@ use crate::{
     parts::{badge, code, count, empty, link, section, span, table, table_with_caption},
     report::{CountedError, ErrorClass, RequestCounts},
 };
+use reasons::Reason;
 use std::cmp::Reverse;
 
 /// Maximum rows in a table. The rest is available in the metrics.
@@ -99,7 +99,9 @@ pub(super) fn in_words(error: &CountedError<'_>) -> &'static str {
         (_, Some(Reason::ConnectTimeout)) => "The connection to the upstream timed out",
         (_, Some(Reason::NoTarget)) => "The upstream has no target",
         (_, Some(Reason::TlsNotAccepted)) => "The TLS handshake with the upstream failed",
-        (_, Some(Reason::ClosedAtOnce | Reason::ClosedWithoutAnswer)) => "The upstream closed the connection without a response",
+        (_, Some(Reason::ClosedAtOnce | Reason::ClosedWithoutAnswer)) => {
+            "The upstream closed the connection without a response"
+        }
         (_, Some(Reason::NoAnswerInTime)) => "The upstream did not respond in time",
         (_, Some(Reason::UpstreamSaturated | Reason::ConnectionsBusy)) => "The upstream is at its concurrency limit",
         (_, Some(Reason::NoLease | Reason::IsolatedMax)) => "The node has lost contact with the cluster",
@@ -108,10 +110,22 @@ pub(super) fn in_words(error: &CountedError<'_>) -> &'static str {
         (_, Some(Reason::NotPermitted)) => "No policy permits the request",
         (_, Some(Reason::Firewall)) => "The firewall denied the request",
         (_, Some(Reason::UsedUp)) => "A rate limit or quota is used up",
-        (_, Some(Reason::SuspendedAddress | Reason::SuspendedCredential | Reason::SuspendedKey | Reason::SuspendedConsumer | Reason::SuspendedSubject)) => "The caller is suspended",
+        (
+            _,
+            Some(
+                Reason::SuspendedAddress
+                | Reason::SuspendedCredential
+                | Reason::SuspendedKey
+                | Reason::SuspendedConsumer
+                | Reason::SuspendedSubject,
+            ),
+        ) => "The caller is suspended",
         (_, Some(Reason::AnswerBrokeOff | Reason::AnswerStoodStill)) => "The upstream did not finish its response",
         (_, Some(reason)) if reason.is_of_response() => "The upstream's response is invalid",
-        (ErrorClass::Failed, Some(Reason::ForwardAuthStatus | Reason::ForwardAuthTimeout | Reason::ForwardAuthUnreachable)) => "The authorization service failed",
+        (
+            ErrorClass::Failed,
+            Some(Reason::ForwardAuthStatus | Reason::ForwardAuthTimeout | Reason::ForwardAuthUnreachable),
+        ) => "The authorization service failed",
         (ErrorClass::Failed, _) => "The gateway could not serve the request",
         (_, Some(Reason::NoCredential)) => "The request has no credential",
         _ if error.status == "401" => "The credential is not accepted",

@@ -1,6 +1,5 @@
 //! The upstreams page: the health of each target as every node sees it, and why unhealthy targets get no requests.
 
-use reasons::Reason;
 use super::{
     PageContent, Visit,
     attention::{Concern, Urgency},
@@ -13,6 +12,7 @@ use crate::{
     parts::{badge, code, empty, link, section, span, table, table_with_caption},
 };
 use proto::admin::UpstreamHealthReply;
+use reasons::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum targets in a table. Ejected ones come first.

@@ -37,7 +37,8 @@ pub(super) fn read_models(headers: &HeaderMap, body: &[u8], models: &mut NamedMo
         let part = body.get(from + delimiter.len()..to).and_then(UploadPart::read).ok_or(MALFORMED)?;
         from = to;
         let name = part.name.to_ascii_lowercase();
-        let is_on = ["true", "1", "yes", "on"].iter().any(|on| part.content.trim_ascii().eq_ignore_ascii_case(on.as_bytes()));
+        let is_on =
+            ["true", "1", "yes", "on"].iter().any(|on| part.content.trim_ascii().eq_ignore_ascii_case(on.as_bytes()));
         match name.split(['[', '.']).next().unwrap_or_default() {
             "fallbacks" | "models" => return Err(SUBSTITUTES.into()),
             "background" | "deferred" if is_on => return Err(DEFERRED.into()),
@@ -108,7 +109,10 @@ fn field_name(header: &str) -> Option<String> {
         is_escaped = is_quoted && letter == '\\' && !is_escaped;
     }
     let name = parameter(&masked, "name")?;
-    let may_be_model = |text: &str| ["model", "fallbacks"].iter().any(|word| text.to_ascii_lowercase().contains(word)) || text.contains(['\\', '%', '*', '?']);
+    let may_be_model = |text: &str| {
+        ["model", "fallbacks"].iter().any(|word| text.to_ascii_lowercase().contains(word))
+            || text.contains(['\\', '%', '*', '?'])
+    };
     (!other_reading.is_some_and(|other| may_be_model(other) || may_be_model(name))).then(|| name.to_owned())
 }
 

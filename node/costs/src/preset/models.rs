@@ -99,7 +99,11 @@ impl NamedModels {
     ) -> Result<(), String> {
         let Some(levels) = levels.checked_sub(1) else {
             let is_nested = value.is_array() || value.is_object();
-            return if is_nested { Err(format!("messages and tools may be nested {LEVELS_MAX} levels deep")) } else { Ok(()) };
+            return if is_nested {
+                Err(format!("messages and tools may be nested {LEVELS_MAX} levels deep"))
+            } else {
+                Ok(())
+            };
         };
         value.items().try_for_each(|item| self.search(preset, item, role, levels))?;
         if role == Some(ModelRole::Helper) && is_image_tool(value) {

@@ -18,7 +18,6 @@ mod audience;
 mod filling;
 mod refresh;
 
-use reasons::Reason;
 use crate::{
     action::{header_rules::ForwardedKey, routed::RoutedRequest},
     admission::trace_notes::TracedStage,
@@ -49,6 +48,7 @@ use cache::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri, header};
 use http_body::Body as _;
 use machine::Name;
+use reasons::Reason;
 use resources::compile::CompiledRoute;
 use std::{pin::pin, sync::Arc};
 use strict_http::path;
@@ -330,7 +330,8 @@ impl CacheFetch {
             && let Some(replaced) = serve_stale_on_error(context, stale, self.conditions.as_ref(), now_ms)
         {
             if let Some(fetching) = &self.fetching {
-                fetching.tell(FetchProgress::Failed(ProblemType::UpstreamUnavailable { sent: true }, Reason::ServerError));
+                fetching
+                    .tell(FetchProgress::Failed(ProblemType::UpstreamUnavailable { sent: true }, Reason::ServerError));
             }
             return replaced;
         }
@@ -448,7 +449,7 @@ enum StoreResult {
     /// The response will be stored once its body has arrived.
     Stored(Box<CachedResponse>, Box<Response<ResponseContent>>),
     /// Not stored, with a one-word reason. The reason is empty if storing was ruled out before the fetch.
-    Nothing(Reason, Box<Response<ResponseContent>>),
+    Nothing(&'static str, Box<Response<ResponseContent>>),
 }
 
 /// Reads a response to its end and stores it.

@@ -1,12 +1,12 @@
 //! The header that identifies the caller to an upstream, with a token signed by the cluster.
 
-use reasons::Reason;
 use crate::{forward::UpstreamPool, request::context::RequestContext};
 use access::{
     Identity,
     problem::{ProblemType, Rejection},
 };
 use http::{HeaderMap, HeaderName};
+use reasons::Reason;
 
 /// The header that carries the token. Client headers with such names never reach an upstream.
 const IDENTITY: HeaderName = HeaderName::from_static("x-quorate-identity");

@@ -1,7 +1,6 @@
 //! Applies a route's header rules with the values of one request, and keeps the key that a route forwards. Response
 //! rules are only filled in here: `filter.rs` applies them.
 
-use reasons::Reason;
 use crate::{
     action::routed::RoutedRequest, admission::authorize::AuthorizedRequest, forward::headers,
     request::context::RequestContext,
@@ -13,6 +12,7 @@ use access::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use machine::key::{KeyId, KeyOrigin};
+use reasons::Reason;
 use resources::{
     compile::CompiledUpstream,
     document::{HeaderChanges, RequestVariable},

@@ -1,7 +1,6 @@
 //! Forwards a request and returns the response: connection choice, timeouts and error reporting. `forward/retry.rs`
 //! decides whether a request is sent again.
 
-use reasons::Reason;
 use crate::{
     action::{mirror::MirroredRequest, routed::RoutedRequest},
     admission::{limit::LimitsPassed, trace_notes::TracedStage},
@@ -25,6 +24,7 @@ use crate::{
 };
 use access::problem::{ProblemType, Rejection};
 use http::{Response, header};
+use reasons::Reason;
 use std::{sync::Arc, time::Duration};
 use strict_http::http1::response::FieldLines;
 use tokio::time::Instant;

@@ -1,6 +1,5 @@
 //! Responses of routes that have no upstream: fixed responses and redirects.
 
-use reasons::Reason;
 use crate::{
     forward::headers::FORWARDED_PROTO,
     request::{connection::Connection, response_body::ResponseBody},
@@ -11,6 +10,7 @@ use access::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
+use reasons::Reason;
 use resources::{compile::CompiledRoute, document::Destination};
 use std::num::NonZeroU16;
 use strict_http::path;

@@ -1,6 +1,5 @@
 //! An authorized request and where it goes: its upstream, its URL there, and the bound on its body.
 
-use reasons::Reason;
 use crate::{
     action::{
         caching::{CacheLookup, CacheTarget},
@@ -24,6 +23,7 @@ use access::{
 };
 use http::{HeaderMap, HeaderValue, Method, Uri, header, request::Parts};
 use http_body::Body as _;
+use reasons::Reason;
 use resources::{
     document::{Balance, Per, UpstreamProtocol},
     subject::{self, SubjectInputs},
@@ -127,9 +127,7 @@ impl<'s> RoutedRequest<'s> {
         let declared = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
         if declared.or(incoming.size_hint().exact()).is_some_and(|length| length > bytes_max) {
             let detail = format!("the maximum is {bytes_max} bytes");
-            return Err(
-                Rejection::new(ProblemType::RequestTooLarge, Reason::DeclaredLengthOverLimit).telling(detail)
-            );
+            return Err(Rejection::new(ProblemType::RequestTooLarge, Reason::DeclaredLengthOverLimit).telling(detail));
         }
         Ok(())
     }

@@ -5,7 +5,6 @@
 //! then moved into a header and the request runs through its stages again, so the same methods, policies, limits and
 //! revocations apply as on any other route.
 
-use reasons::Reason;
 use crate::{
     client::client_body::ClientBody,
     forward::headers,
@@ -21,6 +20,7 @@ use http::{HeaderValue, Response, header, request::Parts};
 use http_body_util::{BodyExt, Limited};
 use machine::{Name, Registry};
 use percent_encoding::percent_decode_str;
+use reasons::Reason;
 use resources::{
     SIGNING_SECRET,
     compile::CompiledRoute,
@@ -142,9 +142,8 @@ fn give(
     inherit_claims(&mut claims, identity, &issuer.settings, &snapshot.view, &snapshot.plan.compiled);
     let token = keys.sign("at+jwt", &claims, now.0);
     let token = token.map_err(|error| match error {
-        SigningError::TooLong => {
-            Rejection::new(ProblemType::BadRequest, Reason::ExchangeTooLong).telling(format!("invalid_request: {error}"))
-        }
+        SigningError::TooLong => Rejection::new(ProblemType::BadRequest, Reason::ExchangeTooLong)
+            .telling(format!("invalid_request: {error}")),
         SigningError::Malformed | SigningError::Crypto => {
             Rejection::new(ProblemType::IdentityUnavailable, Reason::TokenNotSigned)
         }

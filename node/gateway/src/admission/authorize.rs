@@ -1,6 +1,5 @@
 //! Routing, authentication and authorization, followed by the check for a suspended caller.
 
-use reasons::Reason;
 use super::{facts::AdmissionFacts, isolation, record::AccessRecord, suspension};
 use crate::{
     client::in_flight::RevocationGuard,
@@ -17,11 +16,11 @@ use access::{
 };
 use http::HeaderMap;
 use machine::suspension::Suspended;
+use reasons::Reason;
 use resources::{compile::CompiledRoute, document::Destination, subject::SubjectInputs};
 
 /// The rejection for a route that this release cannot serve.
-pub(crate) const UNREADABLE: Rejection =
-    Rejection::new(ProblemType::RouteUnavailable, Reason::UnreadableDocument);
+pub(crate) const UNREADABLE: Rejection = Rejection::new(ProblemType::RouteUnavailable, Reason::UnreadableDocument);
 
 /// A request that the policies allowed.
 pub(crate) struct AuthorizedRequest<'s> {

@@ -8,7 +8,6 @@
 
 pub(crate) mod model;
 
-use reasons::Reason;
 use super::record::AccessRecord;
 use crate::{
     admission::limit::HeldCost,
@@ -29,6 +28,7 @@ use costs::{Decimal, FoundValue, PriceTable, Quantity, ResponseScanner, StatedMa
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use http_body::Body as _;
 use model::ModelMetering;
+use reasons::Reason;
 use resources::document::OnOverrun;
 use smallvec::SmallVec;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! Waits for a credential that cannot be checked synchronously. `state/resolve.rs` runs and bounds the checks.
 
-use reasons::Reason;
 use super::{facts::AdmissionFacts, record::AccessRecord};
 use crate::{
     admission::trace_notes::TracedStage,
@@ -13,6 +12,7 @@ use access::{
     PendingCredential,
     problem::{ProblemType, Rejection},
 };
+use reasons::Reason;
 use tokio::time::timeout;
 
 /// Maximum credential checks that one decision waits for. A route can accept tokens from several issuers.

@@ -1,7 +1,6 @@
 //! Requests on a node without a lease. After a short fault they wait for the next lease. After a long one they are served
 //! only where the operator has opted out of a guarantee, and each opt-out is recorded.
 
-use reasons::Reason;
 use crate::{
     admission::{facts::AdmissionFacts, record::AccessRecord},
     state::worker::{Shared, Worker},
@@ -14,6 +13,7 @@ use access::{
 use allowances::inject_bug;
 use http::{HeaderMap, HeaderValue, Uri, header::HOST, uri::Authority};
 use machine::View;
+use reasons::Reason;
 use resources::compile::CompiledRoute;
 use std::time::Duration;
 use strict_http::path::{self, Canonical};
@@ -61,7 +61,10 @@ pub(crate) fn opt_out(shared: &Shared, view: &View, route: &CompiledRoute) -> Re
     } else if outage.serves_all(lease) {
         Ok(OptOuts { serve_isolated: true, ..OptOuts::default() })
     } else {
-        Err(Rejection::new(ProblemType::Isolated, if route.serves_isolated { Reason::IsolatedMax } else { Reason::NoLease }))
+        Err(Rejection::new(
+            ProblemType::Isolated,
+            if route.serves_isolated { Reason::IsolatedMax } else { Reason::NoLease },
+        ))
     }
 }
 

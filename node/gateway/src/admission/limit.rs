@@ -20,7 +20,6 @@ pub(crate) use amounts::{CallerAmounts, amount_of};
 pub(crate) use messages::MessageLimits;
 pub(crate) use metered::HeldCost;
 
-use reasons::Reason;
 use crate::{
     admission::{authorize::AuthorizedRequest, facts::AdmissionFacts, record::AccessRecord},
     state::{
@@ -40,6 +39,7 @@ use access::{
 use allowances::TokenResult;
 use machine::Name;
 use metered::ReserveAttempt;
+use reasons::Reason;
 use resources::{
     compile::CallerAmount,
     subject::{self, SubjectInputs},

@@ -1,7 +1,6 @@
 //! What was decided about a request, what it holds, and how it ended. The stages fill the record in, and the access log,
 //! the metrics and the trace are written from it.
 
-use reasons::Reason;
 use super::{
     cost::{self, MeteredCall, Metering},
     isolation::OptOuts,
@@ -21,6 +20,7 @@ use access::{
     problem::{ProblemType, Rejection},
 };
 use machine::{At, Name, Wall, key::KeyId};
+use reasons::Reason;
 use resources::compile::CompiledRoute;
 use std::{net::IpAddr, sync::Arc};
 use tokens::TokenError;
@@ -56,7 +56,7 @@ pub(crate) struct AccessRecord {
     pub(crate) reason: Option<Reason>,
     pub(crate) limited: LimitState,
     /// The validation failure of a request that passed in report mode, or empty if there was none.
-    pub(crate) reported: &'static str,
+    pub(crate) reported: Option<Reason>,
     /// How the cache was used, if the route has one.
     pub(crate) cached: Option<CacheUse>,
     /// The firewall's findings as JSON for the access log, or `None` if no rule matched.
@@ -113,7 +113,7 @@ impl AccessRecord {
             problem: None,
             reason: None,
             limited: LimitState::default(),
-            reported: "",
+            reported: None,
             cached: None,
             firewall: None,
             masks: ActiveMasks::default(),

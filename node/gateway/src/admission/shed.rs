@@ -1,9 +1,9 @@
 //! Load shedding at the start of a request. `state/overload.rs` measures the load.
 
-use reasons::Reason;
 use super::{facts::AdmissionFacts, record::AccessRecord};
 use crate::state::worker::Worker;
 use access::problem::{ProblemType, Rejection};
+use reasons::Reason;
 use std::sync::atomic::Ordering;
 
 /// Rejects a request for which the node has no capacity. The in-flight count already includes the request.

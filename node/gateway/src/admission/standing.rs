@@ -4,7 +4,6 @@
 //! cannot be completed at once is waited for, and never counts as passed. A forwarded request runs while its
 //! credential is valid and its node could learn of a revocation: see [`check_running`].
 
-use reasons::Reason;
 use super::{
     authorize::{self, AuthorizedRequest, Unauthorized},
     credential,
@@ -27,6 +26,7 @@ use access::{
 };
 use http::{HeaderMap, HeaderValue};
 use machine::Name;
+use reasons::Reason;
 use resources::compile::CompiledRoute;
 use std::{collections::HashSet, pin::pin, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -219,6 +219,5 @@ fn misstates(first: &Identity, now: &Identity, route: &CompiledRoute) -> bool {
     };
     let has_variables = route.headers().request.has_variables()
         || route.forward_auth().is_some_and(|service| service.headers.has_variables());
-    !first.roles().iter().all(|role| roles.contains(role))
-        || (has_other_attributes && has_variables)
+    !first.roles().iter().all(|role| roles.contains(role)) || (has_other_attributes && has_variables)
 }

@@ -5,7 +5,6 @@
 //! alone (`state/rejections.rs`), then by the cluster, as tokens of a limit. The core suspends a caller when its bucket is empty:
 //! see [`machine::suspension`].
 
-use reasons::Reason;
 use crate::{
     admission::{facts::AdmissionFacts, record::AccessRecord},
     state::{rejections::RejectedRequest, worker::Worker},
@@ -25,6 +24,7 @@ use machine::{
     suspension::{Suspended, Suspension},
 };
 use metrics::{counter, gauge};
+use reasons::Reason;
 use resources::{
     compile::{CompiledSuspension, suspended_address},
     document::{RejectionKind, SuspendedBy},
@@ -91,7 +91,9 @@ pub(crate) fn check_caller(worker: &Worker, record: &AccessRecord) -> Result<(),
     let key = record.key.map(Suspended::Key);
     let consumer = record.consumer.clone().map(Suspended::Consumer);
     let subject = record.subject.clone().map(Suspended::Subject);
-    for (who, reason) in [(key, Reason::SuspendedKey), (consumer, Reason::SuspendedConsumer), (subject, Reason::SuspendedSubject)] {
+    for (who, reason) in
+        [(key, Reason::SuspendedKey), (consumer, Reason::SuspendedConsumer), (subject, Reason::SuspendedSubject)]
+    {
         if let Some(suspension) = who.and_then(|who| registry.suspension(&who)) {
             refuse(worker, record, suspension, route, reason)?;
         }

@@ -1,6 +1,5 @@
 //! The stages that a sampled request has passed. `request/traces.rs` turns them into a trace.
 
-use reasons::Reason;
 use crate::{
     admission::record::AccessRecord,
     forward::headers::{SpanPlace, Trace},
@@ -8,6 +7,7 @@ use crate::{
 };
 use http::{HeaderName, HeaderValue, StatusCode, Version, header, request::Parts};
 use machine::Name;
+use reasons::Reason;
 use std::sync::Arc;
 
 /// Maximum stages recorded for one request. A request is sent to an upstream at most six times.

@@ -11,7 +11,6 @@
 //! A cancelled request is woken. If it has not ended after 100 ms, its connection is closed, because a request whose
 //! client reads nothing is blocked on the socket and would not notice.
 
-use reasons::Reason;
 use crate::client::key_use::KeyUses;
 use access::{
     CredentialRef, KnownToken, ResolvedCredentials,
@@ -20,6 +19,7 @@ use access::{
 use machine::{Name, View, Wall};
 use metrics::counter;
 use parking_lot::Mutex;
+use reasons::Reason;
 use resources::compile::Compiled;
 use std::{
     pin::Pin,

@@ -1,7 +1,6 @@
 //! What a filter may know and do: the route, facts about the request, the node's budgets and the log record. It cannot
 //! reach the client's connection or the limits.
 
-use reasons::Reason;
 use crate::{
     admission::{cost::Metering, trace_notes::TracedStage},
     forward::{UploadBody, upstream_body::ContentError},
@@ -13,6 +12,7 @@ use crate::{
 use access::{Stage, credential, problem::Rejection};
 use bytes::Bytes;
 use http::{Method, Response};
+use reasons::Reason;
 use resources::compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX, CompiledRoute};
 use std::{net::IpAddr, sync::Arc};
 
@@ -115,7 +115,7 @@ impl<'c> FilterContext<'c> {
 
     /// Logs why validation would have rejected the request.
     pub(super) const fn log_invalid(&mut self, reason: Reason) {
-        self.request.record.reported = reason;
+        self.request.record.reported = Some(reason);
     }
 
     /// Logs the firewall's findings. They name parameters and cookies, and a client may send a key as such a name.

@@ -1,7 +1,6 @@
 //! CORS (<https://fetch.spec.whatwg.org/#http-cors-protocol>): which origins may read a route's responses, including
 //! rejections, and the responses to preflight requests.
 
-use reasons::Reason;
 use crate::{
     message::add_vary,
     request::{context::RequestContext, response_body::ResponseBody},
@@ -12,6 +11,7 @@ use access::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts};
+use reasons::Reason;
 use resources::{
     compile::{Compiled, CorsPolicy},
     table::RouteMatch,

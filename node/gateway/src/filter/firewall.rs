@@ -4,7 +4,6 @@
 //! A short request is searched on its worker, a long one on a blocking thread. The client never learns which rule
 //! matched. The access log records the rules and where they matched, without the values.
 
-use reasons::Reason;
 use super::{FilterContext, context::compute};
 use crate::{
     admission::trace_notes::TracedStage,
@@ -25,6 +24,7 @@ use firewall::{FirewallRules, SearchBudget, SearchOutcome, SearchResult, Searche
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, Version, header, request::Parts};
 use http_body::Body as _;
 use metrics::{counter, gauge};
+use reasons::Reason;
 use std::{net::IpAddr, sync::Arc};
 
 /// Bytes of a response that are searched, as in ModSecurity. Leaks show up at the start of a response.
@@ -220,7 +220,8 @@ fn is_text(headers: &HeaderMap) -> bool {
 fn count(cx: &FilterContext<'_>, firewall: &RouteFirewall, reason: Reason) {
     let route = cx.route.name.to_string();
     let mode = if firewall.reports { "report" } else { "block" };
-    counter!(metric_names::FIREWALL_DENIED_TOTAL, "route" => route, "mode" => mode, "reason" => reason.code()).increment(1);
+    counter!(metric_names::FIREWALL_DENIED_TOTAL, "route" => route, "mode" => mode, "reason" => reason.code())
+        .increment(1);
 }
 
 /// Runs a search over `length` bytes: inline if they are few, otherwise on a blocking thread.

@@ -1,7 +1,6 @@
 //! Filters a response on its way to the client by the route's masks that apply to the caller. A response that cannot be
 //! parsed is stopped: where a mask applies, nothing passes uninspected.
 
-use reasons::Reason;
 use super::{FilterContext, context::TranslatedForm};
 use crate::{
     forward::upstream_body::ContentError,
@@ -20,6 +19,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use machine::Registry;
 use masking::{HASH_KEY_BYTES_MIN, MaskRules, Masker};
+use reasons::Reason;
 use resources::{compile::Compiled, document::BodyForm};
 use std::sync::Arc;
 use zeroize::Zeroizing;

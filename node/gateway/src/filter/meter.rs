@@ -1,6 +1,5 @@
 //! Makes a response readable for a cost that is settled from its body. The metering itself is in [`crate::admission::cost`].
 
-use reasons::Reason;
 use super::FilterContext;
 use crate::{
     forward::{UploadBody, upstream_body::ContentError},
@@ -11,6 +10,7 @@ use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
 use costs::UsageEventFilter;
 use http::{Response, header, request::Parts};
+use reasons::Reason;
 use resources::document::BodyForm;
 
 /// Asks for the usage of a stream, if the route's preset needs that. The other filters have seen the client's own body.
@@ -28,10 +28,7 @@ pub(crate) fn request(cx: &mut FilterContext<'_>, head: &mut Parts, body: &mut U
 ///
 /// # Errors
 /// A one-word reason if such JSON does not arrive, or costs more than the route lets through.
-pub(super) async fn check(
-    cx: &mut FilterContext<'_>,
-    response: &mut Response<ResponseContent>,
-) -> Result<(), Reason> {
+pub(super) async fn check(cx: &mut FilterContext<'_>, response: &mut Response<ResponseContent>) -> Result<(), Reason> {
     // A response that cannot be decoded states no cost, and is charged its reservation.
     if cx.decode(response).is_err()
         || cx.route.translation() != Some(BodyForm::Json)

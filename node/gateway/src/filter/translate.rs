@@ -1,7 +1,6 @@
 //! Translates bodies on routes with `translate`: from JSON clients to upstreams that read URL-encoded forms, or the
 //! reverse. The whole body is buffered, and both it and its translation count against the node's buffer budget.
 
-use reasons::Reason;
 use super::{
     FilterContext,
     context::{TranslatedForm, compute},
@@ -20,6 +19,7 @@ use access::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header, request::Parts};
+use reasons::Reason;
 use resources::document::BodyForm;
 
 /// Maximum size of a body that is translated on its worker.

@@ -9,7 +9,6 @@ mod answer;
 
 pub(super) use answer::{check_answer, observe};
 
-use reasons::Reason;
 use super::{FilterContext, context::compute};
 use crate::{
     admission::trace_notes::TracedStage,
@@ -25,6 +24,7 @@ use access::{
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, request::Parts};
 use metrics::counter;
+use reasons::Reason;
 use resources::compile::{RequestRules, RouteValidation};
 use std::sync::Arc;
 use validation::{ApiRules, BodyRule, BodySchema, InvalidBody, NotDescribed, Violation, is_json};
@@ -119,7 +119,8 @@ fn described(
         }
         BodyRule::Unchecked => Ok(None),
         BodyRule::None => {
-            Err(Rejection::new(ProblemType::InvalidBody, Reason::UnwantedBody).telling("the request must not have a body"))
+            Err(Rejection::new(ProblemType::InvalidBody, Reason::UnwantedBody)
+                .telling("the request must not have a body"))
         }
         BodyRule::Other(media) => {
             let told = format!("the body must be {}", media.join(" or "));
@@ -132,7 +133,8 @@ fn described(
 fn judge(cx: &mut FilterContext<'_>, validation: &RouteValidation, fault: Rejection) -> Result<(), Rejection> {
     let route = cx.route.name.to_string();
     let mode = if validation.reports { "report" } else { "block" };
-    counter!(metric_names::INVALID_REQUESTS_TOTAL, "route" => route, "mode" => mode, "reason" => fault.reason.code()).increment(1);
+    counter!(metric_names::INVALID_REQUESTS_TOTAL, "route" => route, "mode" => mode, "reason" => fault.reason.code())
+        .increment(1);
     if !validation.reports {
         return Err(fault);
     }
@@ -197,7 +199,7 @@ mod tests {
             request = request.header(*name, value.as_bytes());
         }
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        described(&api, None, "/x", &parts, true).err().map(|fault| fault.reason)
+        described(&api, None, "/x", &parts, true).err().map(|fault| fault.reason.code())
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! Streams a request body one frame at a time, only as fast as the upstream takes it.
 
-use reasons::Reason;
 use super::{
     buffer::BodyBuffer,
     headers::{ProtectedHeaders, clean_trailers},
@@ -19,6 +18,7 @@ use access::{
 };
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use reasons::Reason;
 use std::{
     pin::Pin,
     sync::{

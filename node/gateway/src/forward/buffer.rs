@@ -2,11 +2,11 @@
 //! slow client ties up no connection, and the request goes out in one piece. A body that pauses or is long is streamed,
 //! provided that its client does not already hold too many connections with uploads.
 
-use reasons::Reason;
 use super::{body::UploadBody, deadline::Watch, pool::UpstreamPool};
 use access::problem::{ProblemType, Rejection};
 use bytes::{Bytes, BytesMut};
 use http_body::Frame;
+use reasons::Reason;
 use std::{
     net::IpAddr,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},

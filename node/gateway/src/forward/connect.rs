@@ -1,6 +1,5 @@
 //! Opens a connection to a target: TCP (`addresses` picks the address), TLS if the target uses it, then HTTP.
 
-use reasons::Reason;
 use super::{
     addresses::ResolvedAddresses,
     http1::{Http1Connection, UpstreamStream},
@@ -10,6 +9,7 @@ use super::{
 };
 use crate::io::coalesced_writer::CoalescedWriter;
 use futures::future::BoxFuture;
+use reasons::Reason;
 use resources::{compile::CompiledTarget, document::UpstreamProtocol, link_local::is_link_local};
 use rustls::ClientConfig;
 use std::{io, net::IpAddr, sync::Arc, time::Duration};

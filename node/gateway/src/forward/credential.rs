@@ -1,7 +1,6 @@
 //! The credential that the gateway presents to an upstream. Its value is resolved when resources, secrets or files
 //! change, never while a request waits. If the value is missing, requests to that upstream are rejected.
 
-use reasons::Reason;
 use crate::io::secret::{SecretSource, one_line};
 use access::problem::{ProblemType, Rejection};
 use arc_swap::ArcSwapOption;
@@ -9,6 +8,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use machine::{Name, Registry};
 use parking_lot::Mutex;
+use reasons::Reason;
 use resources::{compile::ClientIdentity, document::Credentials};
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -31,7 +31,8 @@ impl UpstreamCredential {
     /// Adds the credential to a request, replacing any existing value of the header in any spelling.
     pub(crate) fn write(&self, headers: &mut HeaderMap) -> Result<(), Rejection> {
         let value = self.value.load();
-        let unavailable = || Rejection::new(ProblemType::UpstreamUnavailable { sent: false }, Reason::NoUpstreamCredential);
+        let unavailable =
+            || Rejection::new(ProblemType::UpstreamUnavailable { sent: false }, Reason::NoUpstreamCredential);
         if matches!(self.credentials, Credentials::Header { .. }) {
             super::headers::remove_respelled(headers, std::slice::from_ref(&self.header));
         }

@@ -4,7 +4,6 @@
 //! are not used to probe it: the node connects to it or runs the check, and only then sends requests again, with a slow
 //! start. If no target is healthy, requests try them anyway, since the check itself may be at fault.
 
-use reasons::Reason;
 use super::{
     addresses::ResolvedAddresses,
     connect,
@@ -25,6 +24,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use machine::Registry;
 use metrics::gauge;
 use parking_lot::Mutex;
+use reasons::Reason;
 use resources::{
     compile::{CompiledProbe, CompiledTarget, CompiledUpstream},
     document::UpstreamProtocol,
@@ -323,7 +323,7 @@ impl UpstreamTargets {
     fn note_failure(&self, health: &TargetHealth, target: usize, reason: Reason, now_us: u64) {
         health.away.lock().get_or_insert((reason, now_us));
         self.count();
-        tracing::warn!(upstream = %self.upstream.name, target = self.text(target), reason, "a target is ejected");
+        tracing::warn!(upstream = %self.upstream.name, target = self.text(target), reason = reason.code(), "a target is ejected");
     }
 
     fn note_return(&self, health: &TargetHealth, target: usize, now_us: u64) {

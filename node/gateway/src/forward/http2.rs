@@ -6,19 +6,16 @@
 
 mod upload;
 
-use reasons::Reason;
 use super::{UpstreamHead, body::UploadBody, http1::BrokenResponse, pool::SendFailure};
 use crate::io::{
     gathered_writer::GatheredWriter,
     http2_stream::{Http2Receiver, Http2Sender, prepare_headers},
 };
 use bytes::Bytes;
-use h2::{
-    Reason,
-    client::{Builder, Connection, ResponseFuture, SendRequest},
-};
+use h2::client::{Builder, Connection, ResponseFuture, SendRequest};
 use http::{Method, Request, Response, Uri, Version, header, uri::Scheme};
 use http_body::{Body as _, Frame, SizeHint};
+use reasons::Reason;
 use resources::compile::CompiledTarget;
 use std::{
     pin::{Pin, pin},
@@ -224,7 +221,7 @@ impl StreamSender {
         // The upstream did not process a stream that it refused, or one above the last id of its GOAWAY (RFC 9113,
         // 8.7). h2 reports a GOAWAY only to those streams.
         self.is_going_away = error.is_remote() && error.is_go_away();
-        let is_refused = error.is_remote() && error.reason() == Some(Reason::REFUSED_STREAM);
+        let is_refused = error.is_remote() && error.reason() == Some(h2::Reason::REFUSED_STREAM);
         let is_unwritten = self.is_closed() && self.link.writes.load(Relaxed) == writes;
         if !(self.is_going_away || is_refused || is_unwritten) {
             return SendFailure::Broken;

@@ -5,7 +5,6 @@ mod connection;
 
 pub(crate) use connection::{Permit, PooledConnection, SendFailure};
 
-use reasons::Reason;
 use super::{
     balance::{self, ErrorRate, TargetLoad},
     health::UpstreamTargets,
@@ -17,6 +16,7 @@ use crate::forward::meter::UpstreamMeter;
 use http::Response;
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
+use reasons::Reason;
 use resources::{
     compile::CompiledUpstream,
     document::{Balance, UpstreamProtocol},

@@ -1,8 +1,8 @@
 //! The PROXY protocol towards upstreams that want it. A connection starts with the client's address, so it serves only
 //! one client connection, like a connection that a client has authenticated.
 
-use reasons::Reason;
 use proxy_header::{ProxiedAddress, ProxyHeader};
+use reasons::Reason;
 use resources::document::ProxyProtocol;
 use std::net::{IpAddr, SocketAddr};
 use tokio::{io::AsyncWriteExt, net::TcpStream};

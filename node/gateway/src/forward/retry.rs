@@ -6,13 +6,13 @@
 //! idle connection that the upstream has just closed is not a failure. Any other resend after a missing response counts
 //! against the [`RetryBudget`].
 
-use reasons::Reason;
 use super::{
     connect::ConnectError,
     pool::{TargetSet, UpstreamPool},
 };
 use access::problem::{ProblemType, Rejection};
 use http::Method;
+use reasons::Reason;
 
 /// Maximum attempts per request, counting both targets tried and idle connections found dead.
 const ATTEMPTS_MAX: u8 = 6;

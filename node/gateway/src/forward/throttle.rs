@@ -10,12 +10,12 @@ mod adaptive;
 mod probe;
 mod waiting;
 
-use reasons::Reason;
 use crate::options::GatewayClock;
 use access::problem::{ProblemType, Rejection};
 use adaptive::AdaptiveLimit;
 use metrics::{Counter, Gauge, counter, gauge};
 use parking_lot::{Mutex, MutexGuard};
+use reasons::Reason;
 use resources::{
     compile::CompiledUpstream,
     document::{Priority, RequestsMax},

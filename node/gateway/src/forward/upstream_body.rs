@@ -1,11 +1,11 @@
 //! The body of an upstream response. It owns its connection, returns it to the pool at the end, and closes it if
 //! dropped earlier.
 
-use reasons::Reason;
 use super::{deadline::Watch, http1::UpgradedConnection, pool::PooledConnection};
 use crate::io::pipe::SplicePipe;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
+use reasons::Reason;
 use std::{
     pin::Pin,
     task::{Context, Poll},

@@ -1,7 +1,6 @@
 //! Accepts client connections within the node's limits, which apply to all its listeners together. The `connections`
 //! crate decides which connections are evicted.
 
-use reasons::Reason;
 use super::{
     encrypted, patiently, plain,
     proxy_protocol::{self, ProxyProtocolError},
@@ -14,6 +13,7 @@ use crate::{
 use arc_swap::ArcSwap;
 use connections::{ClientKey, ConnectionMeter, ConnectionPermit, ConnectionState, refused};
 use metrics::{Counter, Gauge, gauge};
+use reasons::Reason;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 /// The pause after an accept error, such as running out of file descriptors, which will not clear at once.

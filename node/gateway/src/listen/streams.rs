@@ -1,7 +1,6 @@
 //! Serves the streams of an HTTP/2 connection, each in its own task. Other streams of the connection may make progress
 //! while one stalls, so each is watched separately. A client that stalls a stream for too long loses only that stream.
 
-use reasons::Reason;
 use crate::{
     client::{client_body::ClientBody, stream::Stream},
     forward::deadline::Watch,
@@ -190,7 +189,7 @@ struct StreamSample {
 
 impl StreamSample {
     /// Returns what the client has stalled, if anything: the request body or the response.
-    fn stalled(&mut self, stream: &Stream, caps: &ClientCaps, interval: Duration) -> Option<Reason> {
+    fn stalled(&mut self, stream: &Stream, caps: &ClientCaps, interval: Duration) -> Option<&'static str> {
         let now = Instant::now();
         let waited = |since: Instant| now.saturating_duration_since(since) + interval;
         if stream.body_waits.load(Relaxed) && !stream.may_be_quiet.load(Relaxed) {

@@ -1,6 +1,5 @@
 //! Computes the maximum cost of a metered call before it is charged, and reads its body if the cost depends on it.
 
-use reasons::Reason;
 use crate::{
     action::routed::RoutedRequest,
     admission::cost::{model::ModelMetering, note},
@@ -17,6 +16,7 @@ use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
 use costs::RequestFormat;
 use http::HeaderMap;
+use reasons::Reason;
 use resources::{
     compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX},
     document::BodyForm,

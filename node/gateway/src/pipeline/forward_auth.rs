@@ -4,7 +4,6 @@
 //! The stage follows the limits, so that they protect the service too. It precedes the filters and the cache, so that a
 //! refused caller learns nothing from either.
 
-use reasons::Reason;
 use super::outgoing;
 use crate::{
     action::{
@@ -35,6 +34,7 @@ use access::{
     target::RequestTarget,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts};
+use reasons::Reason;
 use resources::document::{ForwardAuth, RequestVariable};
 use std::{pin::pin, sync::Arc};
 
@@ -149,7 +149,8 @@ fn describe(
     for (name, variable) in &DESCRIBING {
         let mut text = Vec::new();
         RequestValues { context, routed, headers, path }.write(variable, &mut text);
-        let value = HeaderValue::from_bytes(&text).map_err(|_| Rejection::new(ProblemType::BadRequest, Reason::Path))?;
+        let value =
+            HeaderValue::from_bytes(&text).map_err(|_| Rejection::new(ProblemType::BadRequest, Reason::Path))?;
         headers.insert(name, value);
     }
     headers::remove_listed(headers, &pool.upstream().remove_headers);

@@ -5,12 +5,12 @@
 //! pass. Proxies on the way must not remove it. A client that sends the name itself only gets its own requests
 //! rejected.
 
-use reasons::Reason;
 use access::{
     CDN_LOOP,
     problem::{ProblemType, Rejection},
 };
 use http::{HeaderMap, HeaderValue};
+use reasons::Reason;
 
 /// Maximum passes of one request through the cluster. Two are legitimate: for example, a public route that leads to an
 /// internal route, or a service that propagates the header when it calls another.

@@ -1,7 +1,6 @@
 //! Builds the response for the client. Proxied, cached, fixed, upgraded and rejected responses all leave through
 //! [`finish`], which applies the route's filters and adds the gateway's own headers.
 
-use reasons::Reason;
 use crate::{
     action::{
         caching::{self, CacheFetch},
@@ -31,6 +30,7 @@ use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, Version, header, request::Parts};
 use http_body::Body as _;
+use reasons::Reason;
 use std::{pin::pin, sync::Arc};
 use strict_http::http1::is_named;
 

@@ -1,6 +1,5 @@
 //! The first stage: parses the request target, and rejects or serves requests before the caller is identified.
 
-use reasons::Reason;
 use crate::{
     action::respond,
     admission::{shed::shed, suspension},
@@ -14,6 +13,7 @@ use access::{
     target::{self, RequestTarget},
 };
 use http::{Response, request::Parts};
+use reasons::Reason;
 
 /// The result of screening a request.
 pub(crate) enum Screened<'r> {

@@ -1,7 +1,6 @@
 //! One request on its connection: its facts, its record, and the state of its transport. It is recorded when it ends,
 //! whatever the outcome.
 
-use reasons::Reason;
 use super::{
     grpc, record, traces,
     tunnel::{NegotiatedUpgrade, StreamUpgrade},
@@ -20,6 +19,7 @@ use crate::{
 };
 use access::{FieldsSeen, problem::Rejection};
 use http::{header, request::Parts};
+use reasons::Reason;
 use resources::document::{HeaderChanges, Priority};
 use smallvec::SmallVec;
 use std::{

@@ -1,6 +1,5 @@
 //! Decides which requests count as failed, and describes them for the worker's record (`state/failures.rs`).
 
-use reasons::Reason;
 use super::{context::RequestContext, log_line::scrubbed_path};
 use crate::{
     admission::record::AccessRecord,
@@ -9,6 +8,7 @@ use crate::{
 };
 use access::{Stage, credential, problem::ProblemType};
 use machine::Name;
+use reasons::Reason;
 use resources::document::Destination;
 use std::sync::Arc;
 

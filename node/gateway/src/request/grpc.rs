@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_rejection_has_a_grpc_status_and_message() {
-        let rejection = Rejection::new(ProblemType::RateLimited, "x").telling("100 % used");
+        let rejection = Rejection::new(ProblemType::RateLimited, reasons::Reason::UsedUp).telling("100 % used");
         let response = reject(rejection, "id");
         let headers = response.headers();
         assert_eq!((response.status().as_u16(), &headers[STATUS]), (200, &HeaderValue::from_static("8")));

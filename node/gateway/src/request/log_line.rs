@@ -68,12 +68,9 @@ pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
         None => None,
     };
     word(line, r#","problem":"#, problem);
-    match context.record.reason {
-        "" => word(line, r#","reason":"#, None),
-        reason => text(line, r#","reason":"#, reason),
-    }
-    if !context.record.reported.is_empty() {
-        text(line, r#","invalid_request":"#, context.record.reported);
+    word(line, r#","reason":"#, context.record.reason.map(reasons::Reason::code));
+    if let Some(reported) = context.record.reported {
+        text(line, r#","invalid_request":"#, reported.code());
     }
     if let Some(found) = &context.record.firewall {
         line.extend_from_slice(br#","firewall":"#);

@@ -1,12 +1,12 @@
 //! Records each request as one access log line and a few metrics, including rejected requests and those whose client
 //! disconnected. A record contains no secret, no query and no client header.
 
-use reasons::Reason;
 use super::{context::RequestContext, failure, log_line, traces};
 use crate::{
     forward::meter::{CLIENT_CLOSED, seconds},
     state::meter::StageMeters,
 };
+use reasons::Reason;
 use std::sync::atomic::Ordering;
 
 /// Records a request that ended at boot clock time `now_us`.
@@ -29,10 +29,10 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
     }
     meter.count(context.record.status, context.record.is_admitted(), now_us.saturating_sub(context.record.began_us));
     // An upstream's body can also fail after a good status was sent.
-    if context.record.status >= 400 || context.record.reason.is_some_and(reasons::Reason::is_of_response) {
+    if context.record.status >= 400 || context.record.reason.is_some_and(Reason::is_of_response) {
         meter.count_error(context.record.status, context.record.reason);
     } else if is_grpc_server_error(context.record.grpc_status) {
-        meter.count_error(context.record.status, Reason::GrpcError);
+        meter.count_error(context.record.status, Some(Reason::GrpcError));
     }
     worker.stages.count(context);
     for name in context.record.opt_outs.names().filter(|_| context.record.is_admitted()) {

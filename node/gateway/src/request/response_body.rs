@@ -1,7 +1,6 @@
 //! Streams a response body one frame at a time, only as fast as the client takes it. The body owns the request's
 //! context, so the request is recorded when the body ends.
 
-use reasons::Reason;
 use crate::{
     client::{in_flight::Cancellation, stream::Stream},
     forward::{
@@ -19,6 +18,7 @@ use crate::{
 };
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use reasons::Reason;
 use std::{
     pin::Pin,
     sync::Arc,

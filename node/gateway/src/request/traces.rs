@@ -4,7 +4,6 @@
 //!
 //! An unsampled request costs one comparison, plus a check for `None` wherever a stage begins or ends.
 
-use reasons::Reason;
 use crate::{
     admission::trace_notes::{StageNotes, TraceNotes, TracedStage},
     forward::headers::{self, Trace},
@@ -16,6 +15,7 @@ use access::{FieldsSeen, TRACEPARENT, credential, problem::ProblemType};
 use http::{HeaderMap, Method, StatusCode, Version, request::Parts};
 use machine::Name;
 use metrics::counter;
+use reasons::Reason;
 
 /// Maximum bytes of an attribute text, which a client may control.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -69,7 +69,7 @@ impl RequestContext {
     pub(crate) fn trace_answer(&mut self, status: StatusCode) {
         if let Some(last) = self.record.trace.as_mut().and_then(|notes| notes.last()) {
             last.status = Some(status);
-            last.failure = status.is_server_error().then_some("status");
+            last.failure = status.is_server_error().then_some(Reason::UpstreamError);
         }
         self.leave();
     }
@@ -108,7 +108,7 @@ fn told(context: &RequestContext, notes: TraceNotes, now_us: u64) -> RequestTrac
         let ended_us = if stage.ended_us == 0 { now_us } else { stage.ended_us };
         let is_attempt = stage.stage == TracedStage::Upstream;
         // A stage that was still running failed for the same reason as the request.
-        let refused = context.record.problem.filter(|_| stage.ended_us == 0).map(|_| context.record.reason);
+        let refused = context.record.problem.filter(|_| stage.ended_us == 0).and(context.record.reason);
         let failure = stage.failure.or(refused);
         spans.push(RequestSpan {
             id: stage.span.to_be_bytes(),
@@ -145,7 +145,7 @@ fn waited(context: &RequestContext, now_us: u64) -> StageNotes {
         upstream: None,
         target: None,
         status: None,
-        failure: if context.record.decided_us > 0 { None } else { Some(context.record.reason) },
+        failure: if context.record.decided_us > 0 { None } else { context.record.reason.or(Some(Reason::ClientLeft)) },
     }
 }
 
@@ -189,7 +189,7 @@ fn of_request(
         ("quorate.consumer", context.record.consumer.as_ref().map(Name::to_string)),
         ("quorate.key_id", context.record.key.map(|key| key.to_string())),
         ("quorate.problem", context.record.problem.map(|problem| problem.name().to_owned())),
-        ("quorate.reason", Some(context.record.reason.to_owned()).filter(|reason| !reason.is_empty())),
+        ("quorate.reason", context.record.reason.map(|reason| reason.to_string())),
         ("quorate.limit", limit.map(|(name, _)| name.to_string())),
         ("quorate.cache", context.record.cached.map(|cached| cached.name().to_owned())),
     ];
@@ -220,7 +220,7 @@ fn of_stage(
     }
     if let Some(failure) = failure {
         let status = stage.status.map(|status| status.as_str().to_owned());
-        all.push(("error.type", SpanValue::Text(status.unwrap_or_else(|| failure.to_owned()))));
+        all.push(("error.type", SpanValue::Text(status.unwrap_or_else(|| failure.to_string()))));
     }
     all
 }

@@ -9,7 +9,6 @@ mod stream;
 
 pub(crate) use stream::{StreamUpgrade, carry_stream};
 
-use reasons::Reason;
 use crate::{
     admission::limit::MessageLimits, client::in_flight::Cancellation, forward::UpgradedConnection,
     request::context::RequestContext, state::worker::Worker,
@@ -17,6 +16,7 @@ use crate::{
 use bytes::{Buf, Bytes};
 use h2::ext::Protocol;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header, request::Parts};
+use reasons::Reason;
 use std::{
     io,
     pin::Pin,

@@ -1,6 +1,5 @@
 //! Connects a request's body to its context, and buffers it for the stages that read it whole.
 
-use reasons::Reason;
 use crate::{
     client::{
         client_body::ClientBody,
@@ -13,6 +12,7 @@ use crate::{
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
 use http_body::Body as _;
+use reasons::Reason;
 use std::{pin::pin, sync::Arc};
 
 /// Wraps the client's body for forwarding.

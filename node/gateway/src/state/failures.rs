@@ -6,12 +6,12 @@
 
 mod fair;
 
-use reasons::Reason;
 use access::Stage;
 use connections::client_network::client_network;
 use fair::FairList;
 use machine::{Name, Wall, key::KeyId, limit::Rule};
 use parking_lot::Mutex;
+use reasons::Reason;
 use std::{
     cmp::Reverse,
     collections::HashMap,
@@ -277,7 +277,7 @@ mod tests {
             grpc_status: 0,
             stage: Stage::Authorize,
             problem: "",
-            reason: "",
+            reason: Reason::UpstreamError,
             upstream: None,
             target: None,
             limit: None,

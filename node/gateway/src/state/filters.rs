@@ -1,8 +1,8 @@
 //! The list of filters to which a route compiles, and what they need of the stages around them. `filter.rs` runs it.
 
-use reasons::Reason;
 use super::vary::VaryInput;
 use crate::state::limit::costs::RouteCosts;
+use reasons::Reason;
 
 use access::{
     AccessRequest, Identity,

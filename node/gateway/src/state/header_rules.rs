@@ -37,7 +37,8 @@ impl CallerHeaders {
         let varying =
             rules.0.iter().filter(|(_, action)| action.variables().any(|one| *one != RequestVariable::RequestId));
         Self {
-            protected: (!protected.is_empty() || !rules.is_empty()).then(|| Arc::new(ProtectedHeaders { listed: protected, rules: rules.clone() })),
+            protected: (!protected.is_empty() || !rules.is_empty())
+                .then(|| Arc::new(ProtectedHeaders { listed: protected, rules: rules.clone() })),
             keyed: varying.map(|(name, _)| name).chain(copied()).cloned().collect(),
             credentials: credentials.into(),
             computed: ComputedHeader::all_of(route),

@@ -2,13 +2,13 @@
 //! contention on one series would cost more than the rest of the recording. Label values are bounded: route names,
 //! known status codes, worker indices.
 
-use reasons::Reason;
 use crate::{
     forward::meter::{seconds, status_label},
     state::cache::CacheUse,
 };
 use metrics::{Counter, Histogram, counter, histogram};
 use parking_lot::Mutex;
+use reasons::Reason;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Counts the requests of one route.
@@ -18,7 +18,7 @@ pub(crate) struct RouteMeter {
     pub(crate) requests: Mutex<Vec<(u16, bool, Counter)>>,
     pub(crate) duration: Histogram,
     /// Counters by error status and reason, created on first use.
-    errors: Mutex<Vec<(u16, &'static str, Counter)>>,
+    errors: Mutex<Vec<(u16, Option<Reason>, Counter)>>,
 }
 
 /// Series that alerts compare with the total are created at zero, because a counter that starts at 1 shows no increase.
@@ -28,8 +28,7 @@ const REQUESTS_FROM_START: [(u16, bool); 6] =
 impl RouteMeter {
     /// Unrouted requests use the empty name, which no route can have.
     pub(crate) fn new(route: &str, worker: usize) -> Self {
-        let duration =
-            histogram!(metric_names::REQUEST_DURATION_SECONDS, "route" => route.to_owned(), "worker" => worker.to_string());
+        let duration = histogram!(metric_names::REQUEST_DURATION_SECONDS, "route" => route.to_owned(), "worker" => worker.to_string());
         let requests =
             REQUESTS_FROM_START.map(|(status, admitted)| (status, admitted, Self::requests(route, status, admitted)));
         Self { route: route.to_owned(), requests: Mutex::new(requests.into()), duration, errors: Mutex::default() }
@@ -57,7 +56,7 @@ impl RouteMeter {
     }
 
     /// Counts a response with a status of 400 or more, or one that failed after its status was sent.
-    pub(crate) fn count_error(&self, status: u16, reason: Reason) {
+    pub(crate) fn count_error(&self, status: u16, reason: Option<Reason>) {
         let mut errors = self.errors.lock();
         if let Some((_, _, counter)) = errors.iter().find(|(of, why, _)| *of == status && *why == reason) {
             counter.increment(1);
@@ -69,7 +68,7 @@ impl RouteMeter {
             _ if status < 500 => "4xx".to_owned(),
             _ => "5xx".to_owned(),
         };
-        let counter = counter!(metric_names::ROUTE_ERRORS_TOTAL, "route" => self.route.clone(), "status" => label, "reason" => reason.code());
+        let counter = counter!(metric_names::ROUTE_ERRORS_TOTAL, "route" => self.route.clone(), "status" => label, "reason" => reason.map_or("", Reason::code));
         counter.increment(1);
         errors.push((status, reason, counter));
     }
@@ -161,7 +160,7 @@ pub(crate) struct StageMeters {
     pub(crate) bytes_in: Counter,
     pub(crate) bytes_out: Counter,
     /// Counters by problem and reason, created on first use. Both labels are constants of this program.
-    rejections: Mutex<Vec<(&'static str, &'static str, Counter)>>,
+    rejections: Mutex<Vec<(&'static str, Option<Reason>, Counter)>>,
 }
 
 /// Creates at zero the counters that alerts and dashboards query, with their most common labels.
@@ -209,13 +208,14 @@ impl StageMeters {
         }
     }
 
-    pub(crate) fn refuse(&self, problem: &'static str, reason: Reason) {
+    pub(crate) fn refuse(&self, problem: &'static str, reason: Option<Reason>) {
         let mut rejections = self.rejections.lock();
         if let Some((_, _, counter)) = rejections.iter().find(|(of, why, _)| *of == problem && *why == reason) {
             counter.increment(1);
             return;
         }
-        let counter = counter!(metric_names::REFUSALS_TOTAL, "problem" => problem, "reason" => reason.code());
+        let counter =
+            counter!(metric_names::REFUSALS_TOTAL, "problem" => problem, "reason" => reason.map_or("", Reason::code));
         counter.increment(1);
         rejections.push((problem, reason, counter));
     }

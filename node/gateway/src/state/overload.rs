@@ -8,12 +8,12 @@ mod memory;
 pub(crate) use clients::ClientRequests;
 pub use memory::memory_default;
 
-use reasons::Reason;
 use super::worker::{Shared, Worker};
 use crate::options::ClientCaps;
 use access::problem::{ProblemType, Rejection};
 use memory::MemoryMeter;
 use metrics::{gauge, histogram};
+use reasons::Reason;
 use std::{
     sync::{
         Arc,

@@ -9,7 +9,6 @@ mod recheck;
 
 pub(crate) use recheck::TokenRechecks;
 
-use reasons::Reason;
 use crate::{
     io::secret,
     state::{overload::ClientRequests, worker::Shared},
@@ -21,6 +20,7 @@ use access::{
 use machine::{Name, View};
 use metrics::counter;
 use parking_lot::Mutex;
+use reasons::Reason;
 use resources::compile::{ClaimSource, IntrospectionServer};
 use std::{
     collections::{HashMap, HashSet},

@@ -57,9 +57,12 @@ routes:
     let closed = client.get("/closed", "").await;
 
     let fixed = entry(&cluster, "/closed").await;
-    assert_eq!((fixed.reason, &*fixed.request_id), ("fixed-error", closed.headers["x-request-id"].to_str().unwrap()));
+    assert_eq!(
+        (fixed.reason.code(), &*fixed.request_id),
+        ("fixed-error", closed.headers["x-request-id"].to_str().unwrap())
+    );
     let failed = entry(&cluster, "/api/500").await;
-    assert_eq!((failed.reason, failed.upstream.as_ref().unwrap().as_str()), ("upstream-error", "b"));
+    assert_eq!((failed.reason.code(), failed.upstream.as_ref().unwrap().as_str()), ("upstream-error", "b"));
     assert_eq!(all(&cluster).len(), 2, "{:?}", all(&cluster));
 }
 
@@ -104,7 +107,7 @@ async fn a_response_that_breaks_midway_is_recorded_with_the_side_that_left() {
         let (leaves, _stays) = if reason == "client-left" { (client, upstream) } else { (upstream, client) };
         drop(leaves);
         let failure = entry(&cluster, path).await;
-        assert_eq!((failure.status, failure.reason), (200, reason));
+        assert_eq!((failure.status, failure.reason.code()), (200, reason));
     }
 }
 
@@ -141,7 +144,7 @@ async fn a_grpc_call_fails_by_its_status() {
         ("/guarded", (401, 0, "no-credential")),
     ] {
         let failure = entry(&cluster, path).await;
-        assert_eq!((failure.status, failure.grpc_status, failure.reason), expected);
+        assert_eq!((failure.status, failure.grpc_status, failure.reason.code()), expected);
     }
     assert_eq!(all(&cluster).len(), 3, "{:?}", all(&cluster));
 }

@@ -136,7 +136,9 @@ async fn lose(cluster: &mut Cluster, loss: Loss, key: KeyId, issuer: &Issuer, le
         }
         Loss::FinishWithdrawn => cluster.apply("routes: { r: { paths: [/x], upstream: u } }").await,
         Loss::MaskAdded => {
-            cluster.apply("routes: { r: { paths: [/x], upstream: u, on_revoke: finish, mask: [{ headers: [X-B] }] } }").await;
+            cluster
+                .apply("routes: { r: { paths: [/x], upstream: u, on_revoke: finish, mask: [{ headers: [X-B] }] } }")
+                .await;
         }
         Loss::RouteReplaced => {
             let routes = "routes:

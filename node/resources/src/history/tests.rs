@@ -2,11 +2,10 @@
 
 use super::*;
 use crate::{OwnerClaim, Removal, parse, plan_removing};
-use machine::{Feature, 
-    Actor, At, Command, Outcome, Proposal, RequestId, State,
+use machine::{
+    Actor, At, Command, Feature, Outcome, Proposal, RequestId, State,
     command::Precondition,
     operator::{Operator, Role},
-    
     resource::{Change, Kind},
 };
 use proptest::prelude::*;

@@ -1,7 +1,6 @@
 //! Certificates for the HTTPS listener. They are either uploaded, or ordered and renewed by the cluster itself (ACME,
 //! RFC 8555). The results of orders are in [`crate::acme`].
 
-use machine::Feature;
 use crate::{
     document::SecretReference,
     field::{FieldShape as Is, FieldSpec, FieldTable},
@@ -9,6 +8,7 @@ use crate::{
     read::{DocumentReader, Path},
     tree::YamlNode,
 };
+use machine::Feature;
 use rustls::server::ParsedCertificate;
 use rustls_pki_types::{CertificateDer, DnsName, pem::PemObject};
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap};

@@ -1,6 +1,5 @@
 //! The settings that routes inherit.
 
-use machine::Feature;
 use crate::{
     document::{CustomErrors, UnusualCallers, as_texts},
     field::{FieldShape as Is, FieldSpec, FieldTable},
@@ -8,6 +7,7 @@ use crate::{
     read::{DocumentReader, Fields, Path},
     tree::YamlNode,
 };
+use machine::Feature;
 use serde::Serialize;
 use units::Span;
 

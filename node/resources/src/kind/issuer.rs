@@ -12,8 +12,8 @@ use crate::{
     read::{DocumentReader, Fields, Path},
     tree::{Value, YamlNode},
 };
-use machine::{Feature, 
-    Name,
+use machine::{
+    Feature, Name,
     cap::{CLOCK_SKEW_MAX_MS, KEY_SET_SOURCE_BYTES_MAX},
 };
 use serde::Serialize;
@@ -41,7 +41,9 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
     "issuer",
     &[
         FieldSpec::new("issuer", Is::Text, "The exact `iss` of the tokens.").required(),
-        FieldSpec::new("issuer_claim", Is::Text, "The claim that holds `issuer`.").or("`iss`").since(Feature::IssuerOptions),
+        FieldSpec::new("issuer_claim", Is::Text, "The claim that holds `issuer`.")
+            .or("`iss`")
+            .since(Feature::IssuerOptions),
         FieldSpec::new(
             "jwks_url",
             Is::Text,
@@ -97,7 +99,8 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
         )
         .or("`false`"),
         FieldSpec::new("consumer", Is::Text, "The claim that names a consumer."),
-        FieldSpec::new("as_consumer", Is::Name, "The consumer that every token of this issuer stands for.").since(Feature::IssuerOptions),
+        FieldSpec::new("as_consumer", Is::Name, "The consumer that every token of this issuer stands for.")
+            .since(Feature::IssuerOptions),
         FieldSpec::new("roles", Is::Text, "The claim that lists roles.").or("`roles`; none with `as_consumer`"),
         FieldSpec::new("scopes", Is::Text, "The claim that lists scopes.").or("`scope`, or else `scp`"),
         FieldSpec::new("clock_skew", Is::Duration, "How far the issuer's clock and the cluster's may differ.")

@@ -10,11 +10,11 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use http::HeaderName;
-use machine::{Feature, 
-    Name,
+use machine::{
+    Feature, Name,
     cap::LIMIT_TOKENS_MAX,
     limit::{Rate, Rule},
-    plan::{ WINDOWS_KEPT_MAX},
+    plan::WINDOWS_KEPT_MAX,
 };
 use plans::PlanSettings;
 use serde::{Serialize, Serializer, ser::SerializeMap};

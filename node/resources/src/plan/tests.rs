@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::parse;
-use machine::{Feature, Tick, };
+use machine::{Feature, Tick};
 
 fn planned(registry: &Registry, text: &str, owner: Option<&str>, removal: &Removal) -> Result<ChangePlan, PlanError> {
     let claim = OwnerClaim::As { owner: owner.map(|owner| Name::new(owner).unwrap()), take_over: false };

@@ -11,7 +11,6 @@ use crate::{
 use machine::{Feature, resource::Kind};
 use serde_json::Value;
 
-
 /// What the texts of a field are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TextRole {

@@ -1,6 +1,5 @@
 //! Which responses of a route the gateway compresses, and with which content codings.
 
-use machine::Feature;
 use crate::{
     document::as_texts,
     field::{FieldShape as Is, FieldSpec, FieldTable},
@@ -8,6 +7,7 @@ use crate::{
     route::CompiledRoute,
     tree::{Value, YamlNode},
 };
+use machine::Feature;
 use serde::{Serialize, Serializer};
 use std::fmt;
 

@@ -12,7 +12,6 @@ pub use check::{ConditionInputs, ConditionOutcome, ConditionalPath};
 pub(crate) use expression::WholeRegex;
 pub use readings::{RequestReadings, is_alike};
 
-use machine::Feature;
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     pattern::PathPattern,
@@ -21,6 +20,7 @@ use crate::{
     tree::{TreeEntry, Value, YamlNode},
 };
 use http::HeaderName;
+use machine::Feature;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -145,7 +145,11 @@ pub(crate) fn patterns_level(route: &serde_json::Value) -> u32 {
     let paths = route.get("paths").and_then(serde_json::Value::as_array).into_iter().flatten();
     let templates = ["/rewrite/path", "/redirect/to"].into_iter().filter_map(|pointer| route.pointer(pointer));
     let is_new = |text: &str| text.split_once("{*").is_some_and(|(before, _)| !before.ends_with('/'));
-    if paths.chain(templates).filter_map(serde_json::Value::as_str).any(is_new) { Feature::Conditions.level() } else { 0 }
+    if paths.chain(templates).filter_map(serde_json::Value::as_str).any(is_new) {
+        Feature::Conditions.level()
+    } else {
+        0
+    }
 }
 
 impl ConditionSubject {

@@ -7,13 +7,13 @@ mod template;
 
 pub use template::ErrorValues;
 
-use machine::Feature;
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     read::{DocumentReader, Path},
     tree::YamlNode,
 };
 use http::{HeaderValue, StatusCode};
+use machine::Feature;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, sync::Arc};
 use template::{ErrorEscaping, ErrorTemplate};

@@ -18,7 +18,8 @@ use serde::Serialize;
 const COPIED_MAX: usize = 32;
 
 pub(crate) const FIELD: FieldSpec =
-    FieldSpec::new("forward_auth", Is::Table(&FORWARD_AUTH), "A service that must also admit each request.").since(Feature::ForwardAuth);
+    FieldSpec::new("forward_auth", Is::Table(&FORWARD_AUTH), "A service that must also admit each request.")
+        .since(Feature::ForwardAuth);
 
 const FORWARD_AUTH: FieldTable = FieldTable::new(
     "forward_auth",

@@ -1,6 +1,5 @@
 //! `headers`: changes to the headers of requests and responses.
 
-use machine::Feature;
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     header_pattern,
@@ -12,6 +11,7 @@ use crate::{
     tree::YamlNode,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
+use machine::Feature;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::collections::BTreeMap;
 
@@ -47,7 +47,8 @@ pub(crate) const HEADER_CHANGES: FieldTable = FieldTable::new(
     "header_changes",
     &[
         FieldSpec::new("set", VALUES, "Headers to set, with their values."),
-        FieldSpec::new("set_if_absent", VALUES, "Headers to set unless the message already has them.").since(Feature::HeaderVariables),
+        FieldSpec::new("set_if_absent", VALUES, "Headers to set unless the message already has them.")
+            .since(Feature::HeaderVariables),
         FieldSpec::new("remove", Is::List(&Is::Text), "Headers to remove. `X-Debug-*` matches by prefix."),
     ],
 );

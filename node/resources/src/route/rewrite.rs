@@ -1,6 +1,5 @@
 //! `rewrite`: the path that is sent to the upstream.
 
-use machine::Feature;
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     pattern::{PathPattern, split_prefix},
@@ -8,6 +7,7 @@ use crate::{
     route::CompiledRoute,
     tree::YamlNode,
 };
+use machine::Feature;
 use serde::{Serialize, Serializer};
 use std::fmt;
 use strict_http::path;

@@ -26,7 +26,8 @@ pub(crate) const HEADER_VALUE: FieldTable = FieldTable::new(
             "A [variable](headers.md#variables) of the request or its caller, such as `ip` or `claim:sub`.",
         )
         .since(Feature::HeaderVariables),
-        FieldSpec::new("template", Is::Text, "Text with variables in braces: `{scheme}://{host}{uri}`.").since(Feature::HeaderVariables),
+        FieldSpec::new("template", Is::Text, "Text with variables in braces: `{scheme}://{host}{uri}`.")
+            .since(Feature::HeaderVariables),
     ],
 );
 

@@ -3,13 +3,13 @@
 //! Counts are copied, not buckets: a survivor's buckets follow rules, nodes and a clock that the backup does not know.
 
 use super::survivor::Survivor;
-use machine::{Feature, 
-    Name, State, Wall,
+use machine::{
+    Feature, Name, State, Wall,
     allowance::BucketId,
     bucket::Bucket,
     cap::{BUCKETS_MAX, LIMIT_TOKENS_MAX},
     limit::{Quota, Rule},
-    plan::{LimitSource, },
+    plan::LimitSource,
     resource::Kind,
 };
 use resources::{

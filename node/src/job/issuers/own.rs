@@ -2,7 +2,7 @@
 //! sealed secret in the replicated state. The public keys are the key set of each issuer with `jwks_url: cluster`.
 
 use super::IssuerKeys;
-use machine::{Feature, Command, Name, ProposalRejection,  View, command::Precondition};
+use machine::{Command, Feature, Name, ProposalRejection, View, command::Precondition};
 use raft::Fence;
 use resources::SIGNING_SECRET;
 use std::sync::Arc;

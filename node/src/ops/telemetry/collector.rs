@@ -150,7 +150,8 @@ impl Collector {
     ) {
         let mut is_available = true;
         for (export, count) in exports {
-            let dropped = ::metrics::counter!(metric_names::TELEMETRY_DROPPED_TOTAL, "signal" => export.signal().as_str());
+            let dropped =
+                ::metrics::counter!(metric_names::TELEMETRY_DROPPED_TOTAL, "signal" => export.signal().as_str());
             let count = u64::try_from(count).unwrap_or(u64::MAX);
             if !is_available {
                 dropped.increment(count);

@@ -1,10 +1,10 @@
 //! Puts a failed request into words: the general ones of its [`Reason`], or exact ones where the record has more.
 
-use reasons::Reason;
-use units::markdown::plain;
 use machine::{limit::Rule, plan::AmountSource};
 use proto::admin::{FailedRequest, RejectingLimit};
+use reasons::Reason;
 use resources::document::amount_text;
+use units::markdown::plain;
 
 /// A recorded path of this length may have been cut, at a character boundary.
 const PATH_CUT_BYTES_MIN: usize = 253;
@@ -38,8 +38,12 @@ pub(super) fn add(request: &mut FailedRequest, rule: Option<Rule>, origin: impl 
     let (cause, remedy) = words.unwrap_or(("This reason has no description.", "Ask a node of the newest release."));
     (request.cause, request.remedy) = (plain(cause), plain(remedy));
     match (reason, request.limit.as_ref().zip(rule)) {
-        (Some(Reason::UsedUp), Some((limit, rule))) => (request.cause, request.remedy, request.command) = used_up(limit, rule),
-        (Some(Reason::UpstreamError), _) => request.cause = format!("The upstream itself responded with {}.", request.status),
+        (Some(Reason::UsedUp), Some((limit, rule))) => {
+            (request.cause, request.remedy, request.command) = used_up(limit, rule)
+        }
+        (Some(Reason::UpstreamError), _) => {
+            request.cause = format!("The upstream itself responded with {}.", request.status)
+        }
         (Some(Reason::GrpcError), _) => {
             if let Some(name) = GRPC_STATUSES.get(request.grpc_status as usize) {
                 request.cause = format!("The upstream ended the gRPC call with {name}.");

@@ -48,12 +48,13 @@ impl ReportCollector {
         let reports = members.iter().map(|member| {
             let (channel, after) = (channels.remove(&member.id), cursors.get(&member.id).copied().unwrap_or_default());
             async move {
-                let report = if member.id != self.registrar.node && !Feature::TrafficReports.is_at(member.feature_level_max) {
-                    Err(NoReport::OlderRelease)
-                } else {
-                    let asked = tokio::time::timeout(PATIENCE, self.ask(member, channel, after)).await;
-                    asked.unwrap_or(Err(NoReport::Unreachable))
-                };
+                let report =
+                    if member.id != self.registrar.node && !Feature::TrafficReports.is_at(member.feature_level_max) {
+                        Err(NoReport::OlderRelease)
+                    } else {
+                        let asked = tokio::time::timeout(PATIENCE, self.ask(member, channel, after)).await;
+                        asked.unwrap_or(Err(NoReport::Unreachable))
+                    };
                 NodeReport { id: member.id, name: member.name.to_string(), report }
             }
         });

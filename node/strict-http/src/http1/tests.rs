@@ -226,7 +226,7 @@ fn values_and_bodies_are_not_copied() {
 
 #[test]
 fn every_fault_has_a_unique_reason() {
-    let words: std::collections::BTreeSet<&str> = Fault::ALL.iter().map(|fault| fault.reason()).collect();
+    let words: std::collections::BTreeSet<&str> = Fault::ALL.iter().map(|fault| fault.reason().code()).collect();
     assert_eq!(words.len(), Fault::ALL.len());
     assert!(Fault::ALL.iter().all(|fault| !fault.detail().is_empty()));
 }

@@ -6,8 +6,12 @@ use super::{
     allocator::{Allocator, Allotment},
     tenancy::Tenant,
 };
-use crate::{Feature, 
-    bucket::{Allowance, AllowanceId, Bucket, BucketReport, Incarnation, QuotaReport, QuotaShareWanted, Share, ShareWanted, Terms},
+use crate::{
+    Feature,
+    bucket::{
+        Allowance, AllowanceId, Bucket, BucketReport, Incarnation, QuotaReport, QuotaShareWanted, Share, ShareWanted,
+        Terms,
+    },
     cap::{ACQUIRES_PER_ENTRY_MAX, BUCKETS_MAX, RECALLS_PER_ENTRY_MAX, REPORTS_PER_ACQUIRE_MAX, SHARES_MAX},
     limit::Rule,
     member::NodeId,

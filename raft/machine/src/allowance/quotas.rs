@@ -1,9 +1,10 @@
 //! Reads and changes the accounts of one quota outside of the nodes' requests for tokens.
 
 use super::{BucketId, Buckets};
-use crate::{Feature, 
+use crate::{
+    Feature,
     apply::Effect,
-    bucket::{Bucket, },
+    bucket::Bucket,
     cap::BUCKETS_MAX,
     limit::Window,
     outcome::{ObjectKind, ProposalRejection},

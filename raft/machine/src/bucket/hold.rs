@@ -11,7 +11,14 @@ impl Bucket {
     /// Step 3, for calls in flight. Shrinks an allowance to the kept tokens, returns the rest to the bucket, and
     /// extends it by the lifetime of a new allowance. Duplicated or reordered holds are harmless, because an allowance
     /// only shrinks. The result is whether the allowance was found.
-    pub(crate) fn hold(&mut self, process: (NodeId, Incarnation), id: AllowanceId, kept: u64, at: At, terms: Terms) -> bool {
+    pub(crate) fn hold(
+        &mut self,
+        process: (NodeId, Incarnation),
+        id: AllowanceId,
+        kept: u64,
+        at: At,
+        terms: Terms,
+    ) -> bool {
         let expires = terms.end(at, self.ttl_us(at, terms));
         let Some(allowance) = self.allowances.get_mut(id).filter(|it| (it.node, it.incarnation) == process) else {
             return false;

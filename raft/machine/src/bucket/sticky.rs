@@ -7,7 +7,6 @@
 use super::{AllowanceId, Bucket, ShareWanted, Spent, Terms};
 use crate::{limit::Rule, member::NodeId, time::At};
 
-
 /// The most nodes that a sticky subject uses.
 const STICKY_NODES: u32 = 2;
 

@@ -11,7 +11,8 @@
 //! yet (checked after every entry by the simulation).
 
 use super::{Allowance, AllowanceId, Bucket, Incarnation, Limit, Terms};
-use crate::{Feature, 
+use crate::{
+    Feature,
     allowance::{Acquire, Tenancies},
     cap::{LIMIT_TOKENS_MAX, QUOTA_SHARE_PART},
     limit::Rule,
@@ -20,7 +21,6 @@ use crate::{Feature,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, LazyLock};
-
 
 /// Processes whose last charge one bucket remembers. The oldest is dropped first, so a crash loop cannot grow the list.
 const RECEIPTS_MAX: usize = 256;

@@ -2,8 +2,8 @@
 //! no state: readers compare the expiry with the current time.
 
 use super::{ImportedKey, Key, KeyFields, KeyId, KeyOrigin, KeyOwner, KeyState, Secret, SecretHash};
-use crate::{Feature, 
-    
+use crate::{
+    Feature,
     apply::Effect,
     cap::{KEYS_MAX, KEYS_PER_IMPORT_MAX, LABEL_BYTES_MAX, LABELS_MAX},
     command::Precondition,

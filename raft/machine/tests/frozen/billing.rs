@@ -8,14 +8,14 @@ use bincode::{
     config::standard,
     serde::{decode_from_slice, encode_to_vec},
 };
-use machine::{Feature, 
-    Actor, At, Command, Entry, Record, RecordKey, State, Tick, Wall,
+use machine::{
+    Actor, At, Command, Entry, Feature, Record, RecordKey, State, Tick, Wall,
     adjustment::{AdjustmentAction, AdjustmentRejection, LimitAdjustment},
     allowance::{Acquire, BucketId, Part, Want},
     billing_record::{BillingKey, BillingRecord},
     bucket::{Spent, Terms},
     limit::{Quota, Rule, Window},
-    plan::{ConsumerPart, LimitPlans,  TokenPlan},
+    plan::{ConsumerPart, LimitPlans, TokenPlan},
     resource::Change,
 };
 

@@ -6,11 +6,11 @@
 //! (`chaos/sim/tests/plans.rs`).
 
 use super::{AcquireBuilder, Ledger, Slot};
-use machine::{Feature, 
-    Name, Registry, Wall,
+use machine::{
+    Feature, Name, Registry, Wall,
     allowance::BucketId,
     cap::REPORTS_PER_ACQUIRE_MAX,
-    plan::{ConsumerPart, LimitSource,  SUBJECT_SEPARATOR, TokenPlan},
+    plan::{ConsumerPart, LimitSource, SUBJECT_SEPARATOR, TokenPlan},
 };
 use std::{
     collections::BTreeSet,

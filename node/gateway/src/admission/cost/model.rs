@@ -1,13 +1,13 @@
 //! Calls on a route whose cost is a preset. What a request and a response cost is in [`costs::Preset`]. This module
 //! makes sure that the gateway sees the usage, even if the client does not ask for it or does not wait for it.
 
-use reasons::Reason;
 use super::{CallCost, Metering, TermPrices, no_price};
 use crate::state::limit::costs::LimitCost;
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
 use costs::{ModelCall, ModelRequest, Preset, ResponseScanner};
 use http::{HeaderMap, Method, StatusCode, Uri};
+use reasons::Reason;
 
 /// The metering state of a call to a language model.
 pub(crate) struct ModelMetering {

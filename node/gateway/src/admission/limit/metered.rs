@@ -1,7 +1,6 @@
 //! Limits for metered calls. A call reserves its maximum cost against all limits or none, and settles when it ends
 //! ([`crate::admission::cost`]). Limits for which the call has a fixed cost are settled immediately.
 
-use reasons::Reason;
 use super::{
     Attempt, CallerAmounts, ChargeResult, LimitState, SlotCharges, refuse,
     waiting::{self, NoTokens, ObtainedTokens},
@@ -20,6 +19,7 @@ use crate::{
 use access::problem::{ProblemType, Rejection};
 use allowances::{Reservation, Reservations, TokenResult, outage::LocalReservation};
 use machine::limit::Rule;
+use reasons::Reason;
 use resources::subject::{self, SubjectInputs};
 use smallvec::SmallVec;
 use std::sync::Arc;

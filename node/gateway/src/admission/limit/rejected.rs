@@ -1,11 +1,11 @@
 //! Describes the limit that rejected a request, while the request's headers and token are still at hand.
 
-use reasons::Reason;
 use super::Attempt;
 use crate::state::{failures::LimitRejection, limit::fields};
 use access::problem::{ProblemType, Rejection};
 use jiff::Timestamp;
 use machine::limit::Rule;
+use reasons::Reason;
 use resources::{document::Per, subject};
 use std::slice;
 

@@ -50,7 +50,11 @@ pub(crate) async fn wait(
     parts: &[SlotCharge],
 ) -> Result<ObtainedTokens, Rejection> {
     let (shared, limits, guard) = (&worker.shared, access.limits, access.guard.as_ref());
-    let mut recheck = Recheck::new(worker, facts, WaitingRequest { access, host: headers.get(HOST), headers, are_headers_changed: false });
+    let mut recheck = Recheck::new(
+        worker,
+        facts,
+        WaitingRequest { access, host: headers.get(HOST), headers, are_headers_changed: false },
+    );
     let (began_us, until) = (shared.clock.boot_us(), deadline(shared, limits.wait));
     let waiting = async {
         loop {

@@ -1,7 +1,6 @@
 //! Validates upstream responses against the API description. In report mode a response streams through and is checked
 //! after its last byte. In block mode the whole response is buffered and checked first.
 
-use reasons::Reason;
 use super::{SHORT_BYTES_MAX, check, check_json};
 use crate::{
     filter::FilterContext,
@@ -15,6 +14,7 @@ use bytes::Bytes;
 use http::{Method, Response, StatusCode, header};
 use http_body::Body;
 use metrics::counter;
+use reasons::Reason;
 use resources::compile::{RequestRules, RouteValidation};
 use std::sync::{Arc, atomic::Ordering};
 use validation::{BodyRule, BodySchema, InvalidBody};
@@ -224,7 +224,7 @@ impl ResponseLabels {
             path,
             status,
             mode,
-            reason,
+            reason = reason.code(),
             errors,
             "a response does not match its API description"
         );

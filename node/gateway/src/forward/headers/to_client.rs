@@ -1,10 +1,10 @@
 //! Response headers: which of the upstream's are passed to the client, and which the gateway adds to every response.
 
-use reasons::Reason;
 use super::{KEY_EXPIRES, NODE, Names, OwnFields, REQUEST_ID, is_hop_by_hop, named_by_connection, remove, trailers};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header};
 use jiff::Timestamp;
 use machine::Wall;
+use reasons::Reason;
 use strict_http::http1::{is_named, response::FieldLines};
 
 /// Whether the fast path [`pass_fields`] is equivalent to [`clean_answer`] for this response.
@@ -130,7 +130,7 @@ mod tests {
     fn cleaned(status: u16, fields: &[(&str, &str)]) -> Result<HeaderMap, &'static str> {
         let mut response = Response::builder().status(status).version(Version::HTTP_10).body(()).unwrap();
         *response.headers_mut() = map(fields);
-        clean_answer(&mut response)?;
+        clean_answer(&mut response).map_err(Reason::code)?;
         assert_eq!(response.version(), Version::HTTP_11);
         Ok(std::mem::take(response.headers_mut()))
     }

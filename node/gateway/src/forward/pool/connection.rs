@@ -1,7 +1,6 @@
 //! A checked-out connection, with one interface for both HTTP versions: begin a request, read its response, return the
 //! connection.
 
-use reasons::Reason;
 use super::{Idle, UpstreamPool};
 use crate::forward::{
     PinnedConnections, UpstreamHead,
@@ -12,6 +11,7 @@ use crate::forward::{
 use bytes::Bytes;
 use http::Response;
 use http_body::{Frame, SizeHint};
+use reasons::Reason;
 use resources::compile::CompiledTarget;
 use std::{
     num::NonZeroU64,

@@ -2,7 +2,6 @@
 //! converts that into the equivalent HTTP/1.1 request, which passes the usual stages, and checks the upstream's
 //! response against a key of its own.
 
-use reasons::Reason;
 use super::{GRACEFUL_CLOSE_TIMEOUT, NegotiatedUpgrade, Tunnel, write_upgrade};
 use crate::{
     io::{
@@ -18,6 +17,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use h2::ext::Protocol;
 use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
+use reasons::Reason;
 use std::{
     io,
     pin::{Pin, pin},

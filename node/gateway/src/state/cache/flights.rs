@@ -27,7 +27,7 @@ pub(crate) enum FetchProgress {
     /// The response is only for its own client.
     NotStored,
     /// The upstream failed: the problem type and a one-word reason.
-    Failed(ProblemType, &'static str),
+    Failed(ProblemType, reasons::Reason),
 }
 
 /// This node's fetches in flight whose responses may be stored.
@@ -130,7 +130,7 @@ pub(crate) enum FlightResult {
     /// The fetch ended without a result, as when its client disconnects.
     GivenUp,
     /// The upstream failed: the problem type and a one-word reason.
-    Failed(ProblemType, &'static str),
+    Failed(ProblemType, reasons::Reason),
 }
 
 /// Waits until a fetch has ended.

@@ -1,6 +1,5 @@
 //! The grammar of upstreams.
 
-use machine::Feature;
 use crate::{
     document::{
         Balance, Credentials, HealthCheck, HealthProbe, HostHeader, Per, ProxyProtocol, RequestsMax, Upstream,
@@ -12,6 +11,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use http::header;
+use machine::Feature;
 use units::Span;
 
 /// More retries would only keep a client waiting for a failing upstream.
