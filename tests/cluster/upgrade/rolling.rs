@@ -119,12 +119,22 @@ policies:
     loads.iter().for_each(|load| load.wait_for_more(10));
 
     change(&mut cluster, 1, today, &loads);
-    // The upgrade cannot be finalized yet: nodes of the previous release do not support the new feature level.
     let told = cluster.ctl_at(1).run(["cluster", "status"]);
     println!("{told}");
-    assert!(told.stderr.contains(&format!("the upgrade waits for n2 ({0}), n3 ({0})", release.version)), "{told}");
-    let early = cluster.ctl_at(1).run_json(["cluster", "finalize-upgrade", "--yes"]);
-    assert!(early.code != 0 && early.stderr.contains("feature_level"), "{early}");
+    assert!(told.stdout.contains(&release.version) && told.stdout.contains(env!("CARGO_PKG_VERSION")), "{told}");
+    let raises_level = cluster.status()["feature_level"] != machine::FEATURE_LEVEL_MAX;
+    if raises_level {
+        // Nodes of the previous release do not support the new feature level.
+        let waits = format!("the upgrade waits for n2 ({0}), n3 ({0})", release.version);
+        assert!(told.stderr.contains(&waits), "{told}");
+        let early = cluster.ctl_at(1).run_json(["cluster", "finalize-upgrade", "--yes"]);
+        assert!(early.code != 0 && early.stderr.contains("feature_level"), "{early}");
+    }
+    // Each release must get answers to its questions from the other.
+    for place in [1, 2] {
+        let health = cluster.ctl_at(place).run(["-o", "json", "upstreams", "health"]);
+        assert!(health.code == 0 && !health.stdout.contains("unreachable"), "{health}");
+    }
     change(&mut cluster, 2, today, &loads);
     change(&mut cluster, 3, today, &loads);
     // Roll all nodes back, then upgrade them again and finalize.
@@ -135,7 +145,7 @@ policies:
     }
     let told = cluster.ctl().run(["cluster", "status"]);
     println!("{told}");
-    assert!(told.stderr.contains("quoratectl cluster finalize-upgrade"), "{told}");
+    assert_eq!(told.stderr.contains("quoratectl cluster finalize-upgrade"), raises_level, "{told}");
     println!("{}", cluster.ctl().run(["cluster", "finalize-upgrade", "--yes"]));
     let status = cluster.status();
     assert_eq!(status["feature_level"], status["feature_level_max"], "{status}");
