@@ -171,7 +171,9 @@ pub struct Services {
 /// A handle to a running member. Clones refer to the same member.
 #[derive(Clone)]
 pub struct Handle {
-    node: Arc<Node>,
+    /// Behind `dyn`, so that the compiler need not walk all of openraft's types to see that each async method of a service
+    /// is `Send`.
+    node: Arc<dyn std::ops::Deref<Target = Arc<Node>> + Send + Sync>,
 }
 
 impl std::fmt::Debug for Handle {
@@ -438,7 +440,7 @@ impl Handle {
     }
 
     pub(crate) async fn start(start: Start) -> Result<Self, StartError> {
-        Ok(Self { node: Node::start(start).await? })
+        Ok(Self { node: Arc::new(Box::new(Node::start(start).await?)) })
     }
 }
 

@@ -55,7 +55,7 @@ use proto::admin::{
     operators_server::OperatorsServer, resources_server::ResourcesServer, revocations_server::RevocationsServer,
     secrets_server::SecretsServer, snapshots_server::SnapshotsServer, suspensions_server::SuspensionsServer,
 };
-use std::sync::Arc;
+use std::{ops::Deref, sync::Arc};
 use tonic::{Code, Request, service::Routes};
 
 /// Maximum size of a request, sized for a key import.
@@ -113,9 +113,20 @@ enum ReadFrom {
     ThisNode,
 }
 
-/// The state shared by all admin services. Clones share it.
+/// All admin services. Clones share their state. It is behind `dyn`, so that the compiler need not walk all its types to
+/// see that each async method is `Send`.
 #[derive(Clone)]
-struct Admin {
+struct Admin(Arc<dyn Deref<Target = AdminState> + Send + Sync>);
+
+impl Deref for Admin {
+    type Target = AdminState;
+
+    fn deref(&self) -> &AdminState {
+        &self.0
+    }
+}
+
+struct AdminState {
     reads: ReadFrom,
     registrar: Registrar,
     settings: NodeCapabilities,
@@ -128,7 +139,7 @@ struct Admin {
 }
 
 impl Admin {
-    const fn raft(&self) -> &raft::Handle {
+    fn raft(&self) -> &raft::Handle {
         self.registrar.raft()
     }
 
@@ -181,7 +192,7 @@ fn add(
 ) -> Routes {
     let (lists, low) = (Arc::default(), Arc::default());
     let stale_indexes = stale_indexes::start(registrar.raft().clone(), Arc::clone(&lists), Arc::clone(&low));
-    let admin = Admin {
+    let state = AdminState {
         reads,
         settings,
         registrar: registrar.clone(),
@@ -192,6 +203,7 @@ fn add(
         _stale_indexes: Arc::new(stale_indexes),
         uses,
     };
+    let admin = Admin(Arc::new(Box::new(state)));
     routes
         .add_service(ClusterServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(MembersServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))

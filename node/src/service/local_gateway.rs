@@ -18,6 +18,7 @@ use proto::peer::{
     TargetsReport, TargetsRequest, TrafficSince, TrafficSummary, UpstreamLoad, nodes_server::Nodes,
 };
 use std::{
+    ops::Deref,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -30,14 +31,15 @@ const PATIENCE: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct LocalGateway {
     pub(crate) registrar: Registrar,
-    running: Arc<OnceLock<GatewayHandle>>,
+    /// Behind `dyn`, so that the compiler need not walk the gateway's types to see that each async method is `Send`.
+    running: Arc<dyn Deref<Target = OnceLock<GatewayHandle>> + Send + Sync>,
 }
 
 impl LocalGateway {
     /// Creates the handle before the gateway is running.
     #[must_use]
     pub fn new(registrar: Registrar) -> Self {
-        Self { registrar, running: Arc::default() }
+        Self { registrar, running: Arc::new(Box::new(OnceLock::new())) }
     }
 
     /// Registers the running gateway.
