@@ -33,7 +33,7 @@ use metered::{ChargedPatterns, MeteredJson, RunLimits, STEP_BYTES};
 use scan::Extent;
 use serde_json::Value;
 use std::sync::Arc;
-use wide_pattern::WidePattern;
+use wide_pattern::SchemaPatterns;
 
 /// Maximum violations reported to a client at once.
 const VIOLATIONS_MAX: usize = 5;
@@ -90,7 +90,7 @@ pub struct BodySchema {
     /// alternative.
     has_alternatives: bool,
     violations: ViolationsPerValue,
-    wide_patterns: Option<Arc<[Arc<WidePattern>]>>,
+    patterns: Option<Arc<SchemaPatterns>>,
 }
 
 /// Why a schema cannot be used.
@@ -152,7 +152,7 @@ impl BodySchema {
             multiplies,
             has_alternatives: shape.has_alternatives,
             violations: ViolationsPerValue::of(schema),
-            wide_patterns: meter.known_patterns.borrow_mut().wide_in(schema),
+            patterns: meter.known_patterns.borrow_mut().of_schema(schema),
         })
     }
 
@@ -175,7 +175,7 @@ impl BodySchema {
         let stack = RED_ZONE_BYTES + (extent.depth + 1) * self.nesting * FRAME_BYTES;
         let steps = STEPS_MIN.saturating_add((extent.values + body.len() / STEP_BYTES).saturating_mul(STEPS_PER_VALUE));
         let limits = RunLimits { steps, bytes: usize::MAX, violation_bytes: 0, copy_factor: 0 };
-        let _charged = self.wide_patterns.as_ref().map(ChargedPatterns::new);
+        let _charged = self.patterns.as_ref().map(|patterns| ChargedPatterns::new(patterns, steps));
         stacker::maybe_grow(stack, stack, || match limits.run(document.root(), |root| self.validator.is_valid(root)) {
             Ok(true) => Ok(()),
             Ok(false) => Err(InvalidBody::Mismatch(self.list(document.root(), (extent, body.len()), limits, reserve))),

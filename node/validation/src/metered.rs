@@ -5,7 +5,7 @@
 //! [`MeteredJson`], which counts each access and each violation. The validator cannot be cancelled, so a run that
 //! exceeds its [`RunLimits`] is ended by unwinding. A run keeps its state on the stack, and changes nothing else.
 
-use crate::wide_pattern::{SHORT_TEXT_BYTES_MAX, WidePattern};
+use crate::wide_pattern::{PatternTrials, SchemaPatterns};
 use jsonschema::{
     JsonType,
     json::{Array, Json, JsonText, JsonTextNode, Node, NodeIdentity, Object},
@@ -45,28 +45,26 @@ thread_local! {
     static BYTES_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
     /// [`RunLimits::violation_bytes`] and [`RunLimits::copy_factor`].
     static VIOLATION_COST: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
-    /// The positions of all of [`WIDE_PATTERNS`].
-    static WIDE_POSITIONS: Cell<usize> = const { Cell::new(0) };
-    /// The steps that searches of short texts may still take at worst, before such texts are tried as well.
-    static UNTRIED_STEPS_LEFT: Cell<usize> = const { Cell::new(0) };
-    static WIDE_PATTERNS: RefCell<Option<Arc<[Arc<WidePattern>]>>> = const { RefCell::new(None) };
+    /// Whether [`TRIALS`] is set. Most schemas need none, and this is cheaper to read.
+    static HAS_TRIALS: Cell<bool> = const { Cell::new(false) };
+    static TRIALS: RefCell<Option<PatternTrials>> = const { RefCell::new(None) };
 }
 
 /// While this exists, the runs of this thread pay for searching texts with these patterns.
 pub(crate) struct ChargedPatterns(());
 
 impl ChargedPatterns {
-    pub(crate) fn new(patterns: &Arc<[Arc<WidePattern>]>) -> Self {
-        WIDE_POSITIONS.set(patterns.iter().map(|one| one.positions).fold(0, usize::saturating_add));
-        WIDE_PATTERNS.set(Some(Arc::clone(patterns)));
+    pub(crate) fn new(patterns: &Arc<SchemaPatterns>, steps: usize) -> Self {
+        HAS_TRIALS.set(true);
+        TRIALS.set(Some(PatternTrials::new(patterns, steps)));
         Self(())
     }
 }
 
 impl Drop for ChargedPatterns {
     fn drop(&mut self) {
-        WIDE_POSITIONS.set(0);
-        WIDE_PATTERNS.set(None);
+        HAS_TRIALS.set(false);
+        TRIALS.set(None);
     }
 }
 
@@ -78,7 +76,6 @@ impl RunLimits {
         validate: impl FnOnce(Metered<JsonTextNode<'b>>) -> T,
     ) -> Result<T, LimitExceeded> {
         STEPS_LEFT.set(self.steps);
-        UNTRIED_STEPS_LEFT.set(self.steps);
         BYTES_LEFT.set(self.bytes);
         VIOLATION_COST.set((self.violation_bytes, self.copy_factor));
         let result = catch_unwind(AssertUnwindSafe(|| validate(Metered(root))));
@@ -93,21 +90,13 @@ fn spend(steps: usize) {
     STEPS_LEFT.set(STEPS_LEFT.get().checked_sub(steps).unwrap_or_else(|| stop()));
 }
 
-/// For a text that a pattern may be applied to.
+/// For a value or a member's name that a pattern may be applied to.
 #[inline]
-fn spend_on_text(steps: usize, text: &str) {
-    spend(steps + text.len() / STEP_BYTES);
-    if WIDE_POSITIONS.get() > 0 {
-        spend_on_patterns(text);
+fn spend_on_text(text: &str, is_name: bool) {
+    spend(usize::from(is_name) + text.len() / STEP_BYTES);
+    if HAS_TRIALS.get() {
+        TRIALS.with_borrow_mut(|trials| trials.iter_mut().for_each(|trials| trials.charge(text, is_name, spend)));
     }
-}
-
-fn spend_on_patterns(text: &str) {
-    let untried = UNTRIED_STEPS_LEFT.get().checked_sub(text.len().saturating_mul(WIDE_POSITIONS.get()));
-    if let Some(left) = untried.filter(|_| text.len() <= SHORT_TEXT_BYTES_MAX) {
-        return UNTRIED_STEPS_LEFT.set(left);
-    }
-    WIDE_PATTERNS.with_borrow(|all| all.iter().flat_map(|all| all.iter()).for_each(|one| spend(one.steps(text))));
 }
 
 /// Unlike a panic, this prints nothing.
@@ -197,7 +186,7 @@ impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
 
     #[inline]
     fn as_string(&self) -> Option<Cow<'a, str>> {
-        self.read().as_string().inspect(|text| spend_on_text(0, text))
+        self.read().as_string().inspect(|text| spend_on_text(text, false))
     }
 
     #[inline]
@@ -295,7 +284,7 @@ impl<'a> Iterator for MeteredMembers<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let (name, value) = self.0.next()?;
-        spend_on_text(1, &name);
+        spend_on_text(&name, true);
         Some((name, Metered(value)))
     }
 }

@@ -247,6 +247,30 @@ fn without_memory_only_the_first_violation_is_listed() {
 }
 
 #[test]
+fn ordinary_records_reuse_the_states_of_wide_patterns() {
+    let mail = |bound: usize| json!({"pattern": format!("^[a-z.]{{1,64}}@[a-z.]{{1,{bound}}}\\.[a-z]{{2,24}}$")});
+    let fields: Value = (0..20).map(|number| (format!("f{number}"), mail(200 + number))).collect();
+    let schema = BodySchema::compile(&json!({"items": {"properties": fields}})).unwrap();
+    let record: Value = (0..20).map(|number| (format!("f{number}"), json!("someone@mail.example"))).collect();
+    let allocations = |count| {
+        let body = json!(vec![&record; count]).to_string();
+        allocation_counter::measure(|| schema.check(body.as_bytes()).unwrap()).count_total
+    };
+    allocations(20);
+    assert!(allocations(200) < 2 * allocations(20));
+}
+
+#[test]
+fn a_name_is_charged_for_each_pattern_that_searches_it() {
+    let names =
+        |count, name: fn(usize) -> String| (0..count).map(|at| (name(at), json!({"minimum": 0}))).collect::<Value>();
+    let body = names(3_000, |at| format!("b{at}")).to_string().replace(r#"{"minimum":0}"#, "1");
+    let schema = |count| BodySchema::compile(&json!({"patternProperties": names(count, |at| format!("a+{at}[xy]$"))}));
+    assert_eq!(wrong(&schema(3_000).unwrap(), &body), [" size"]);
+    assert_eq!(wrong(&schema(10).unwrap(), &body), Vec::<String>::new());
+}
+
+#[test]
 fn each_reading_of_a_long_scalar_is_charged_by_its_length() {
     let (number, text) = (format!("1.{}", "1".repeat(24_000)), format!("\"{}\"", "\\n".repeat(30_000)));
     let bounds = json!({"minimum": 0, "maximum": 9, "exclusiveMinimum": -1, "exclusiveMaximum": 10});

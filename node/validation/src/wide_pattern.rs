@@ -2,13 +2,13 @@
 //!
 //! A search is fast while it reuses the states of its DFA. Under a wide pattern, a text can force a new and large state
 //! with each byte. The validator does not say which pattern it applies to a text, so each long text is first tried
-//! against all wide patterns of the schema, with a bounded cache. A text that is easy for all of them costs little.
+//! against all wide patterns of the schema. The trials of one body share their states, so ordinary texts cost little.
 
 use crate::metered::STEP_BYTES;
 use jsonschema_regex::Search;
 use regex_automata::{
     Input,
-    hybrid::dfa::DFA,
+    hybrid::dfa::{Cache, DFA},
     nfa::thompson::{self, WhichCaptures},
 };
 use regex_syntax::hir::{Hir, HirKind};
@@ -21,19 +21,41 @@ use std::{
 /// A pattern with at most this many positions takes no more steps for a byte than a body may take.
 const NARROW_POSITIONS_MAX: usize = 64;
 /// Texts up to this length are tried only once a body has many of them.
-pub(crate) const SHORT_TEXT_BYTES_MAX: usize = 256;
-/// Maximum memory for the states of one trial.
+const SHORT_TEXT_BYTES_MAX: usize = 256;
+/// Maximum memory for the states of all patterns, for one body.
+const CACHES_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Maximum memory for the states of one pattern.
 const CACHE_BYTES: usize = 512 * 1024;
 /// Memory of a state, without its transitions and positions.
 const STATE_BYTES: usize = 64;
 
 /// A pattern with many positions.
 #[derive(Debug)]
-pub(crate) struct WidePattern {
+struct WidePattern {
     searched: String,
-    pub(crate) positions: usize,
+    positions: usize,
     /// Built for the first long text.
     dfa: OnceLock<Option<Box<DFA>>>,
+}
+
+/// The patterns of one schema that can make a text dear.
+#[derive(Debug)]
+pub(crate) struct SchemaPatterns {
+    wide: Vec<Arc<WidePattern>>,
+    /// Of the widest pattern.
+    positions: usize,
+    /// The size of the largest `patternProperties`. One access to a member's name can start that many searches.
+    name_searches: usize,
+}
+
+/// The trials for one body.
+pub(crate) struct PatternTrials {
+    patterns: Arc<SchemaPatterns>,
+    /// One for each wide pattern, once it has been tried.
+    caches: Vec<Option<Box<Cache>>>,
+    cache_bytes: usize,
+    /// The steps that searches of short texts may still take at worst, before such texts are tried as well.
+    untried_steps_left: usize,
 }
 
 /// The patterns of one document, which all its schemas share. `None` stands for a narrow one.
@@ -41,18 +63,53 @@ pub(crate) struct WidePattern {
 pub(crate) struct KnownPatterns(HashMap<String, Option<Arc<WidePattern>>>);
 
 impl KnownPatterns {
-    /// The wide patterns of a schema, if it has any.
-    pub(crate) fn wide_in(&mut self, schema: &Value) -> Option<Arc<[Arc<WidePattern>]>> {
-        let (mut found, mut open) = (BTreeMap::new(), vec![schema]);
+    /// `None` if the schema has no pattern that needs a charge of its own.
+    pub(crate) fn of_schema(&mut self, schema: &Value) -> Option<Arc<SchemaPatterns>> {
+        let (mut found, mut open, mut name_searches) = (BTreeMap::new(), vec![schema], 0);
         while let Some(value) = open.pop() {
             open.extend(crate::listing::children(value));
-            let names = value.get("patternProperties").and_then(Value::as_object).into_iter().flatten();
+            let names = value.get("patternProperties").and_then(Value::as_object);
+            name_searches = name_searches.max(names.map_or(0, serde_json::Map::len));
+            let names = names.into_iter().flatten();
             for pattern in names.map(|(name, _)| name.as_str()).chain(value.get("pattern").and_then(Value::as_str)) {
                 let known = self.0.entry(pattern.to_owned()).or_insert_with(|| WidePattern::of(pattern).map(Arc::new));
                 found.extend(known.clone().map(|wide| (pattern, wide)));
             }
         }
-        (!found.is_empty()).then(|| found.into_values().collect())
+        let wide: Vec<_> = found.into_values().collect();
+        let positions = wide.iter().map(|one| one.positions).max().unwrap_or(0);
+        (!wide.is_empty() || name_searches > 1).then(|| Arc::new(SchemaPatterns { wide, positions, name_searches }))
+    }
+}
+
+impl PatternTrials {
+    /// `steps` is what the body may take.
+    pub(crate) fn new(patterns: &Arc<SchemaPatterns>, steps: usize) -> Self {
+        Self { patterns: Arc::clone(patterns), caches: Vec::new(), cache_bytes: 0, untried_steps_left: steps }
+    }
+
+    /// Passes the steps of the searches that one access to a text can start to `spend`, which may end the run.
+    pub(crate) fn charge(&mut self, text: &str, is_name: bool, spend: fn(usize)) {
+        let searches = if is_name { self.patterns.name_searches } else { 1 };
+        spend(searches.saturating_sub(1).saturating_mul(1 + text.len() / STEP_BYTES));
+        let worst = text.len().saturating_mul(self.patterns.positions).saturating_mul(searches);
+        if worst == 0 || (text.len() <= SHORT_TEXT_BYTES_MAX && worst <= self.untried_steps_left) {
+            self.untried_steps_left -= worst;
+            return;
+        }
+        self.caches.resize_with(self.patterns.wide.len(), || None);
+        let bytes = |cache: &Option<Box<Cache>>| cache.as_ref().map_or(0, |cache| cache.memory_usage());
+        for (pattern, cache) in self.patterns.wide.iter().zip(&mut self.caches) {
+            let others = self.cache_bytes.saturating_sub(bytes(cache));
+            let steps = pattern.tried(text, cache);
+            if steps.is_none() || others + bytes(cache) > CACHES_BYTES_MAX {
+                // The next trial builds these states again.
+                spend(bytes(cache) / STEP_BYTES);
+                *cache = None;
+            }
+            self.cache_bytes = others + bytes(cache);
+            spend(steps.unwrap_or_else(|| text.len().saturating_mul(pattern.positions)));
+        }
     }
 }
 
@@ -71,13 +128,8 @@ impl WidePattern {
         (positions > NARROW_POSITIONS_MAX).then(|| Self { searched, positions, dfa: OnceLock::new() })
     }
 
-    /// The steps of searching a text. They do not depend on earlier texts.
-    pub(crate) fn steps(&self, text: &str) -> usize {
-        self.tried(text).unwrap_or_else(|| text.len().saturating_mul(self.positions))
-    }
-
-    /// `None` if the states do not fit into the cache.
-    fn tried(&self, text: &str) -> Option<usize> {
+    /// The steps of searching a text, or `None` if its states do not fit into the cache.
+    fn tried(&self, text: &str, cache: &mut Option<Box<Cache>>) -> Option<usize> {
         let dfa = self.dfa.get_or_init(|| {
             let config = DFA::config().cache_capacity(CACHE_BYTES).minimum_cache_clear_count(Some(0));
             let config = config.skip_cache_capacity_check(true).unicode_word_boundary(true);
@@ -85,12 +137,13 @@ impl WidePattern {
             DFA::builder().configure(config).thompson(nfa).build(&self.searched).ok().map(Box::new)
         });
         let dfa = dfa.as_ref()?;
-        let mut cache = dfa.create_cache();
-        let empty = cache.memory_usage();
-        dfa.try_search_fwd(&mut cache, &Input::new(text).earliest(true)).ok()?;
+        let cache = cache.get_or_insert_with(|| Box::new(dfa.create_cache()));
+        let (before, searched) = (cache.memory_usage(), cache.search_total_len());
+        dfa.try_search_fwd(cache, &Input::new(text).earliest(true)).ok()?;
         // Each byte may add a small state. Beyond that, a byte of a state stands for a position that was followed.
         let small_states = text.len() * (STATE_BYTES + (size_of::<u32>() << dfa.byte_classes().stride2()));
-        Some(1 + cache.search_total_len() / STEP_BYTES + cache.memory_usage().saturating_sub(empty + small_states))
+        let searched = cache.search_total_len().saturating_sub(searched);
+        Some(1 + searched / STEP_BYTES + cache.memory_usage().saturating_sub(before + small_states))
     }
 }
 
