@@ -2,7 +2,7 @@
 //! fields in it.
 
 use super::{
-    models::{ModelRole, NamedModels},
+    models::{ModelRole, NamedModels, check_name, lists_substitutes},
     request::VALUE_BYTES_MAX,
 };
 use http::{HeaderMap, header};
@@ -14,6 +14,7 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 const MALFORMED: &str = "the form determines the cost of the request, so it must be well-formed multipart/form-data";
 const AMBIGUOUS: &str = "model determines the cost of the request: state it once, in this spelling, as a text field";
 const SUBSTITUTES: &str = "an upload with substitutes for its model cannot be metered: omit fallbacks and models";
+const CHOICES: &str = "n and best_of determine the cost of the request, so they must be whole numbers";
 const DEFERRED: &str = "a call that does not report its usage cannot be metered: omit background and deferred";
 
 /// One part of a form.
@@ -24,8 +25,9 @@ struct UploadPart<'b> {
     content: &'b [u8],
 }
 
-/// Adds the models that a form names.
-pub(super) fn read_models(headers: &HeaderMap, body: &[u8], models: &mut NamedModels) -> Result<(), String> {
+/// Adds the models that a form names, and returns the number of results that it asks for.
+pub(super) fn read(headers: &HeaderMap, body: &[u8], is_image: bool, models: &mut NamedModels) -> Result<u64, String> {
+    let mut choices = 1;
     let delimiter = format!("--{}", boundary(headers).ok_or(MALFORMED)?);
     // Every occurrence must be a proper delimiter, because lenient parsers accept others too.
     let mut starts = memmem::find_iter(body, &delimiter);
@@ -37,11 +39,14 @@ pub(super) fn read_models(headers: &HeaderMap, body: &[u8], models: &mut NamedMo
         let part = body.get(from + delimiter.len()..to).and_then(UploadPart::read).ok_or(MALFORMED)?;
         from = to;
         let name = part.name.to_ascii_lowercase();
-        let is_on =
-            ["true", "1", "yes", "on"].iter().any(|on| part.content.trim_ascii().eq_ignore_ascii_case(on.as_bytes()));
+        let text = str::from_utf8(part.content).ok().filter(|_| part.is_text).map(str::trim);
         match name.split(['[', '.']).next().unwrap_or_default() {
-            "fallbacks" | "models" => return Err(SUBSTITUTES.into()),
-            "background" | "deferred" if is_on => return Err(DEFERRED.into()),
+            list if lists_substitutes(list) => return Err(SUBSTITUTES.into()),
+            // The background of an image is a colour.
+            "background" | "deferred" if !is_image && !matches!(text, Some("false" | "False" | "0")) => {
+                return Err(DEFERRED.into());
+            }
+            "n" | "best_of" => choices = choices.max(text.and_then(|text| text.parse().ok()).ok_or(CHOICES)?),
             _ => {}
         }
         let is_own = name == "model" || name.starts_with("model[");
@@ -50,6 +55,7 @@ pub(super) fn read_models(headers: &HeaderMap, body: &[u8], models: &mut NamedMo
         }
         let model = str::from_utf8(part.content).ok().filter(|model| part.is_text && model.len() <= VALUE_BYTES_MAX);
         let model = model.ok_or(AMBIGUOUS)?;
+        check_name(model)?;
         if !is_own {
             models.add(model, ModelRole::Helper)?;
         } else if part.name != "model" || models.in_body.replace(model.to_owned()).is_some() {
@@ -57,7 +63,7 @@ pub(super) fn read_models(headers: &HeaderMap, body: &[u8], models: &mut NamedMo
         }
     }
     let is_closed = body.get(from + delimiter.len()..).is_some_and(|rest| rest.starts_with(b"--"));
-    if is_closed { Ok(()) } else { Err(MALFORMED.into()) }
+    if is_closed { Ok(choices) } else { Err(MALFORMED.into()) }
 }
 
 fn boundary(headers: &HeaderMap) -> Option<&str> {

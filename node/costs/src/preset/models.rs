@@ -37,6 +37,7 @@ pub(super) struct NamedModels {
 impl NamedModels {
     /// Adds a further model.
     pub(super) fn add(&mut self, name: &str, role: ModelRole) -> Result<(), String> {
+        check_name(name)?;
         if self.further.iter().any(|(known, of)| known == name && *of == role) {
             return Ok(());
         }
@@ -59,20 +60,46 @@ impl NamedModels {
                 "agent" if preset == Preset::Gemini && value.text != b"null" => {
                     self.add(&value.string().ok_or("agent must be a string")?, ModelRole::Substitute)?;
                 }
-                // `"fallbacks": "default"` leaves the choice to the provider.
-                "fallbacks" if value.raw_string().is_some() => self.add("", ModelRole::Substitute)?,
-                "fallbacks" | "models" => {
-                    for model in value.items().filter_map(JsonSpan::string) {
-                        self.add(&model, ModelRole::Substitute)?;
-                    }
-                    self.search(preset, value, Some(ModelRole::Substitute), LEVELS_MAX)?;
+                // LiteLLM takes a whole configuration of deployments in these.
+                "userconfig" | "modellist" | "routersettingsoverride" if value.text != b"null" => {
+                    return Err(format!("a call with {name} cannot be metered: omit it"));
                 }
+                // LiteLLM merges this into the request that it sends on.
+                "extrabody" if value.members().next().is_some() => {
+                    let inner = value.members().map(|(name, _)| plain(&name));
+                    if let Some(inner) = inner.into_iter().find(|name| changes_cost(name)) {
+                        return Err(format!("{inner} determines the cost of the request: move it out of {name}"));
+                    }
+                }
+                list if lists_substitutes(list) => self.add_substitutes(preset, value)?,
                 // Deeper down, `input` holds the arguments of a function.
                 "input" => self.search(preset, value, None, LEVELS_MAX)?,
                 name => self.follow(preset, name, value, LEVELS_MAX)?,
             }
         }
         Ok(())
+    }
+
+    /// Adds a list of substitutes. A shape that is not known here may still name a model, so it is rejected.
+    fn add_substitutes(&mut self, preset: Preset, list: JsonSpan<'_>) -> Result<(), String> {
+        const SHAPE: &str = "fallbacks and models must be lists of names, or of objects with a model";
+        if let Some(text) = list.string() {
+            // `"default"` leaves the choice to the provider.
+            return self.add(if text == "default" { "" } else { &text }, ModelRole::Substitute);
+        }
+        if !list.is_array() && list.text != b"null" {
+            return Err(SHAPE.into());
+        }
+        for item in list.items() {
+            let names_model = item.members().any(|(name, model)| name == "model" && model.raw_string().is_some());
+            let has_list = item.members().any(|(name, _)| lists_substitutes(&plain(&name)));
+            match item.string() {
+                Some(model) => self.add(&model, ModelRole::Substitute)?,
+                None if names_model && !has_list => {}
+                None => return Err(SHAPE.into()),
+            }
+        }
+        self.search(preset, list, Some(ModelRole::Substitute), LEVELS_MAX)
     }
 
     /// Searches a member that can lead to a model. Schemas and arguments are not searched: their `model` is only data.
@@ -181,6 +208,26 @@ impl NamedModels {
             (one, other) => listed(table, one.as_deref().or(other.as_deref()).unwrap_or_default()),
         }
     }
+}
+
+/// Rejects a name that a price for its beginning would match, although a server can read another model from its rest.
+pub(super) fn check_name(model: &str) -> Result<(), String> {
+    if model.contains([',', '?', '#', '\\']) || model.contains("..") || model.contains("%2") {
+        return Err("a model's name must be one name, without a comma or the syntax of a URL".into());
+    }
+    Ok(())
+}
+
+/// Whether a field lists models that may serve the call. `name` is in lower case.
+pub(super) fn lists_substitutes(name: &str) -> bool {
+    name == "models" || name.ends_with("fallbacks")
+}
+
+/// Whether a member of a request, by its [`plain`] name, is read to price the call or to get its usage.
+fn changes_cost(name: &str) -> bool {
+    let is_maximum = name.starts_with("max") && name.ends_with("tokens");
+    let read = ["model", "n", "bestof", "tools", "stream", "streamoptions", "background", "deferred"];
+    is_maximum || lists_substitutes(name) || read.contains(&name)
 }
 
 /// A model's name without a final date, such as `-2025-10-06`, `-20251006`, `@20251006` or `-1006`.

@@ -4,7 +4,7 @@
 use super::{
     ModelCall, OutputBound, Preset, UsageRequest, form,
     json::JsonSpan,
-    models::{ModelRole, NamedModels},
+    models::{ModelRole, NamedModels, check_name},
     operation::OperationPath,
     prompt,
 };
@@ -55,8 +55,10 @@ impl Preset {
         if let Some(reason) = segments.unmetered(self) {
             return Err(reason.into());
         }
-        let mut in_path = self.path_models(path).into_iter();
-        call.models.in_path = in_path.next().map(str::to_owned);
+        // A proxy behind the gateway may decode the path before it looks for the query.
+        let before_query = path.split_once(['?', '#']).map(|(start, _)| self.path_models(start));
+        let mut in_path = self.path_models(path).into_iter().chain(before_query.into_iter().flatten());
+        call.models.in_path = in_path.next().map(|model| check_name(model).map(|()| model.to_owned())).transpose()?;
         in_path.try_for_each(|model| call.models.add(model, ModelRole::Substitute))?;
         for (_, model) in query(request).filter(|(name, _)| name == "model") {
             call.models.add(&model, ModelRole::Substitute)?;
@@ -69,8 +71,9 @@ impl Preset {
             if self != Self::OpenAi || !is_multipart(request) || matches!(operation, "completions" | "responses") {
                 return Err("the body determines the cost of the request, so it must be a JSON object in UTF-8".into());
             }
-            form::read_models(request.headers, request.body, &mut call.models)?;
-            (call.prompt, call.output.choices) = (prompt::MEDIA_TOKENS, 1);
+            call.output.choices =
+                form::read(request.headers, request.body, segments.is_in("images"), &mut call.models)?;
+            call.prompt = prompt::MEDIA_TOKENS;
             return Ok(call);
         };
         // The background of an image is a colour.
@@ -139,8 +142,8 @@ impl Preset {
             let is_engine = collection.eq_ignore_ascii_case("engines") && before.eq_ignore_ascii_case("v1");
             (is_engine || collection.eq_ignore_ascii_case("deployments")).then_some(name)
         });
-        // The upstream may end a name at a parameter, or at a query that decoding has revealed.
-        let cut = |name: &'p str| name.split_once([';', '?', '#']).map(|(start, _)| start);
+        // The upstream may end a name at a parameter.
+        let cut = |name: &'p str| name.split_once(';').map(|(start, _)| start);
         named.flat_map(|name| [Some(name), cut(name)]).flatten().collect()
     }
 
@@ -148,6 +151,7 @@ impl Preset {
         let Some(value) = member(body, &[field])? else { return Ok(None) };
         let model = value.string().filter(|model| model.len() <= VALUE_BYTES_MAX);
         let model = model.ok_or_else(|| format!("{field} must be a string of at most {VALUE_BYTES_MAX} bytes"))?;
+        check_name(&model)?;
         let name = model.strip_prefix("models/").filter(|_| self == Self::Gemini);
         Ok(Some(name.unwrap_or(&model).to_owned()))
     }

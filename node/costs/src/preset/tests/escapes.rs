@@ -28,6 +28,9 @@ fn every_model_that_a_request_names_needs_a_price() {
         (Anthropic, MESSAGES, r#""messages":[{"content":[{"tool_changes":[{"tool":{"definition":{"model":"X"}}}]}]}]"#),
         (OpenAi, CHAT, r#""models":["X"]"#),
         (OpenAi, CHAT, r#""fallbacks":["X"]"#),
+        (OpenAi, CHAT, r#""fallbacks":"X""#),
+        (OpenAi, CHAT, r#""context_window_fallbacks":["X"]"#),
+        (Gemini, "/v1/models/X:generateContent%3F/cheap:generateContent", r#""n":1"#),
         (OpenAi, "/v1/chat/completions?model=X", r#""n":1"#),
         (OpenAi, "/v1/responses", r#""tools":[{"type":"image_generation","model":"X"}]"#),
         (OpenAi, "/v1/responses", r#""input":[{"tools":[{"svg":{"model":"X"}}]}]"#),
@@ -58,6 +61,24 @@ fn every_model_that_a_request_names_needs_a_price() {
     assert_eq!(output_price(&read(OpenAi, "/deployments/dear;a/completions", "{}").unwrap()), None);
     let many = json!({ "models": Vec::from_iter((0..33).map(|number| number.to_string())) });
     assert!(read(OpenAi, CHAT, &many.to_string()).unwrap_err().contains("32 further models"));
+}
+
+#[test]
+fn a_shape_that_may_hide_a_model_is_rejected() {
+    for members in [
+        r#""model":"cheap,dear""#,
+        r#""model":"cheap/../dear""#,
+        r#""models":["cheap,dear"]"#,
+        r#""fallbacks":[{"cheap":["dear"]}]"#,
+        r#""fallbacks":[{"model":"cheap","fallbacks":["dear"]}]"#,
+        r#""content_policy_fallbacks":{"cheap":["dear"]}"#,
+        r#""extra_body":{"model":"dear"}"#,
+        r#""extra_body":{"max_tokens":100000}"#,
+        r#""user_config":{"model_list":[]}"#,
+    ] {
+        assert!(read(OpenAi, CHAT, &format!("{{{members}}}")).is_err(), "{members}");
+    }
+    read(OpenAi, CHAT, r#"{"model":"cheap","fallbacks":null,"extra_body":{"google":{}}}"#).unwrap();
 }
 
 #[test]
@@ -216,7 +237,9 @@ fn an_upload_is_priced_by_the_model_in_its_form() {
         part("name=MODEL", "dear"),
         part("name=\"fallbacks[]\"", "dear"),
         part("name=models", "[\"dear\"]"),
-        part("name=background", "true"),
+        part("name=background", "y"),
+        part("name=n", "1e3"),
+        part("name=context_window_fallbacks", "dear"),
         part(r#"name="a"; filename="b; name=model; c""#, "dear"),
         part(r#"name="a"; filename="b\"; name="model""#, "dear"),
         part(r#"name="a"; filename="b; name*=utf-8''%6dodel; c""#, "dear"),
@@ -230,6 +253,7 @@ fn an_upload_is_priced_by_the_model_in_its_form() {
     ] {
         assert!(upload("boundary=b", &form(&(cheap.clone() + &hidden))).is_err(), "{hidden}");
     }
+    assert_eq!(upload("boundary=b", &form(&(cheap.clone() + &part("name=n", "10")))).unwrap().output.choices, 10);
     assert!(upload("boundary=b; boundary=c", &form(&cheap)).is_err());
     assert!(upload("boundary=b", &form(&part("name=model\r\nContent-Transfer-Encoding: base64", "ZGVhcg=="))).is_err());
 }
