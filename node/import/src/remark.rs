@@ -65,6 +65,7 @@ impl Remark {
 pub(crate) fn plain(text: &str) -> String {
     let is_plain = |letter: char| !letter.is_control() && !units::text::is_deceptive(letter);
     let text = units::text::without_url_secrets(text);
+    let text = units::credentials::redacted(&text);
     let mut plain: String =
         text.chars().map(|letter| if is_plain(letter) { letter } else { ' ' }).take(MESSAGE_MAX).collect();
     if text.chars().nth(MESSAGE_MAX).is_some() {

@@ -52,6 +52,13 @@ fn nginx_address_rules_end_at_the_first_all() {
 }
 
 #[test]
+fn a_pasted_token_is_not_repeated_in_a_remark() {
+    let translation = nginx("eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.c2lnbmF0dXJl on;", "");
+    let said = format!("{:?} {}", translation.remarks, translation.resources);
+    assert!(said.contains("REDACTED") && !said.contains("c2lnbmF0dXJl"), "{said}");
+}
+
+#[test]
 fn revocation_checks_of_client_certificates_are_reported() {
     for check in ["ssl_crl revoked.pem;", "ssl_ocsp on;"] {
         let translation = nginx(&format!("ssl_verify_client on; {check}"), "");
