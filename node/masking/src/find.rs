@@ -288,7 +288,10 @@ mod tests {
 
     #[test]
     fn groups_may_be_separated_by_any_space_or_dash() {
-        let gaps = ["\u{a0}", "\u{202f}", "\u{2009}", "\u{3000}", "\u{2011}", "\u{2013}", "\u{2212}", "\u{200b}", "-"];
+        let gaps = [
+            "\u{a0}", "\u{202f}", "\u{2009}", "\u{3000}", "\u{2011}", "\u{2013}", "\u{2212}", "\u{200b}", "\u{301c}",
+            "\u{5be}", "-",
+        ];
         let references =
             ["&nbsp;", "&#160;", "&#xA0;", "&#X00a0;", "&thinsp;", "&#8239;", "&#32;", "&ThinSpace;&ndash;&ThinSpace;"];
         for gap in

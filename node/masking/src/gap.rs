@@ -78,10 +78,17 @@ fn referenced(name: &[u8]) -> Option<char> {
 }
 
 fn is_separator(letter: char) -> bool {
+    // Unicode's category Pd, the hyphen bullet and the minus sign.
     let is_dash = matches!(
         letter,
-        '-' | '\u{2010}'..='\u{2015}' | '\u{2043}' | '\u{2212}' | '\u{fe58}' | '\u{fe63}' | '\u{ff0d}'
-    );
+        '-' | '\u{58a}' | '\u{5be}' | '\u{1400}' | '\u{1806}' | '\u{2010}'..='\u{2015}' | '\u{2043}' | '\u{2212}'
+    ) || matches!(
+        letter,
+        '\u{2e17}' | '\u{2e1a}' | '\u{2e3a}' | '\u{2e3b}' | '\u{2e40}' | '\u{2e5d}' | '\u{301c}'
+    ) || matches!(
+        letter,
+        '\u{3030}' | '\u{30a0}' | '\u{fe31}' | '\u{fe32}' | '\u{fe58}' | '\u{fe63}' | '\u{ff0d}'
+    ) || matches!(letter, '\u{10d6e}' | '\u{10ead}');
     let is_invisible = matches!(letter, '\u{ad}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
     letter == '+' || letter.is_whitespace() || is_dash || is_invisible
 }
