@@ -2,7 +2,7 @@
 # Makes the Debian package:
 #   deploy/debian/build.sh target/dist .        # the folder with both programs, and where to put quorate_VERSION_ARCHITECTURE.deb
 # The same programs and SOURCE_DATE_EPOCH (by default the time of the last commit) make the same package, byte by byte.
-# Needs binutils, help2man, jq and cargo. VERSION and COMPRESSION (xz; none is quick) may be set in the environment.
+# Needs binutils, jq and cargo. VERSION and COMPRESSION (xz; none is quick) may be set in the environment.
 set -euo pipefail
 programs=$(realpath "$1")
 target=$(realpath "$2")
@@ -24,16 +24,12 @@ install -d "$root/DEBIAN" "$root/usr/bin" "$doc/examples" "$man" \
   "$completions"/{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
 for program in quorate quoratectl; do
   strip -o "$root/usr/bin/$program" "$programs/$program"
-  page() { # the command, the page's name
-    help2man --no-info --version-string "$program $version" --name "$("${command[@]}" --help | head -n 1)" "${command[*]}" | gzip -9n >"$man/$1.1.gz"
-  }
-  command=("$root/usr/bin/$program")
-  page "$program"
-  for verb in $("${command[@]}" --help | sed -n '/^Commands:/,/^$/s/^  \([a-z-]\+\) .*/\1/p'); do
-    command=("$root/usr/bin/$program" "$verb")
-    [ "$verb" = help ] || page "$program-$verb"
-  done
+  "$programs/$program" man "$man"
+  "$programs/$program" completions bash >"$completions/bash-completion/completions/$program"
+  "$programs/$program" completions zsh >"$completions/zsh/vendor-completions/_$program"
+  "$programs/$program" completions fish >"$completions/fish/vendor_completions.d/$program.fish"
 done
+gzip -9n "$man"/*.1
 # Where Terraform and OpenTofu look for providers.
 for registry in registry.terraform.io registry.opentofu.org; do
   provider=usr/share/terraform/plugins/$registry/quorate/quorate/$version/linux_$architecture
@@ -44,9 +40,7 @@ done
 collection=$root/usr/share/ansible/collections/ansible_collections/quorate/gateway
 install -d "$collection"
 cp -r deploy/ansible/{README.md,galaxy.yml,meta,plugins,roles} "$collection"
-for shell in bash:bash-completion/completions/quoratectl zsh:zsh/vendor-completions/_quoratectl fish:fish/vendor_completions.d/quoratectl.fish; do
-  "$root/usr/bin/quoratectl" completions "${shell%%:*}" >"$completions/${shell#*:}"
-done
+sed -i "s/^version: .*/version: $version/" "$collection/galaxy.yml"
 
 install -D -m 644 deploy/debian/node.toml "$root/etc/quorate/node.toml"
 install -D -m 644 deploy/systemd/quorate.service "$root/usr/lib/systemd/system/quorate.service"

@@ -1,10 +1,11 @@
 #!/bin/bash
 # Makes the container images, from nothing and without a daemon:
 #   deploy/image/build.sh target/dist image        # the folder with both programs, and the OCI layout to make
-#   skopeo copy oci:image:VERSION docker://REGISTRY/quorate:VERSION
-# VERSION holds both programs and the libraries that they load. VERSION-join has a shell, curl and jq as well: it prepares pods (deploy/helm).
+#   skopeo copy oci:image:TAG docker://REGISTRY/quorate:TAG
+# TAG is the programs' version, with `_` for `+`, which a tag cannot contain. The chart derives the same tag from its appVersion.
+# TAG holds both programs and the libraries that they load. TAG-join has a shell, curl and jq as well: it prepares pods (deploy/helm).
 # The same programs and SOURCE_DATE_EPOCH (by default the time of the last commit) make the same images, byte by byte.
-# Needs binutils, busybox-static, ca-certificates, cargo, curl and jq. COMPRESSION (1 to 9; 1 is quick) may be set in the environment.
+# Needs binutils, busybox-static, ca-certificates, cargo, curl and jq. VERSION and COMPRESSION (1 to 9; 1 is quick) may be set in the environment.
 set -euo pipefail
 programs=$(realpath "$1")
 mkdir -p "$2"
@@ -16,7 +17,7 @@ export LC_ALL=C.UTF-8
 umask 022
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-version=$("$programs/quorate" --version | cut -d ' ' -f 2)
+version=${VERSION:-$("$programs/quorate" --version | cut -d ' ' -f 2)}
 architecture=$(dpkg --print-architecture)
 # Whom the nodes run as: no user of the host.
 user=65532
@@ -102,7 +103,7 @@ done
 layer join >"$work/join.layer"
 
 {
-  image "$version" '{ "Entrypoint": [ "/usr/bin/quorate" ], "Cmd": [ "run" ] }' base
-  image "$version-join" '{ "Entrypoint": [ "/bin/sh" ] }' base join
+  image "${version//+/_}" '{ "Entrypoint": [ "/usr/bin/quorate" ], "Cmd": [ "run" ] }' base
+  image "${version//+/_}-join" '{ "Entrypoint": [ "/bin/sh" ] }' base join
 } | jq --slurp '{ schemaVersion: 2, mediaType: "application/vnd.oci.image.index.v1+json", manifests: . }' >"$work/index.json"
 mv "$work/index.json" "$layout"

@@ -33,7 +33,8 @@ spec:
       terminationGracePeriodSeconds: 60
       containers:
         - name: quorate
-          image: quorate:0.2.0
+          # The tag of your build (docs/upgrade.md#versions). `helm upgrade` does not change it.
+          image: quorate:0.3.0
           env:
             - name: QUORATE_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }

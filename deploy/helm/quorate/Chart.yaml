@@ -2,6 +2,7 @@ apiVersion: v2
 name: quorate
 description: API gateway whose nodes agree
 type: application
-version: 0.2.0
-appVersion: 0.2.0
+# Those of Cargo.toml. deploy/helm/build.sh replaces both with the version of a build.
+version: 0.3.0
+appVersion: 0.3.0
 kubeVersion: ">=1.29.0-0"

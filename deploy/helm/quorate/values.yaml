@@ -6,7 +6,7 @@ voters: 3
 image:
   # deploy/image/build.sh makes the images REPOSITORY:TAG and REPOSITORY:TAG-join.
   repository: quorate
-  # The version of the chart's programs unless set.
+  # Unless set: the chart's appVersion, with `_` for `+`. A tag that is set stays through `helm upgrade --reuse-values`.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []

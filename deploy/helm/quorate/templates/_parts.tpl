@@ -20,7 +20,7 @@ app.kubernetes.io/component: pool
 
 {{- define "labels" -}}
 {{ include "selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | replace "+" "_" | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
@@ -34,8 +34,9 @@ replicas: {{ . }}
 {{- end }}
 {{- end }}
 
+{{- /* A tag cannot contain the `+` of a version. deploy/image/build.sh replaces it in the same way. */}}
 {{- define "image" -}}
-{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion | toString | replace "+" "_" }}
 {{- end }}
 
 {{- /* The nodes that vote, for those that look for the cluster. */}}
