@@ -8,6 +8,9 @@ argument_specs:
       quorate_package:
         description: The Debian package on the machine that runs Ansible. Without it the package must be installed already.
         type: path
+      quorate_allow_downgrade:
+        description: Whether I(quorate_package) may be older than the installed package.
+        type: bool
       quorate_settings:
         description: The text of C(/etc/quorate/node.toml).
         type: str

@@ -12,10 +12,8 @@
   when: quorate_package is defined
   register: package
 
-# A node that runs is restarted by its package, and the installation waits until it serves again.
 - name: Install the package
-  ansible.builtin.apt:
-    deb: /var/cache/quorate.deb
+  ansible.builtin.include_tasks: install.yml
   # A dry run has not brought it.
   when: quorate_package is defined and not (ansible_check_mode and package is changed)
 
