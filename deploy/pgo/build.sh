@@ -1,10 +1,10 @@
 #!/bin/bash
-# Builds `quorate` in the `dist` profile with profile-guided optimisation (PGO):
-#   deploy/pgo/build.sh target/dist        # the folder in which to put the program
-# It builds the program with counters, runs the benchmarks on it, and builds it again with their counts.
+# Builds both programs in the `dist` profile, `quorate` with profile-guided optimisation (PGO):
+#   deploy/pgo/build.sh target/dist        # the folder in which to put the programs
+# It builds `quorate` with counters, runs the benchmarks and train.mjs on it, and builds it again with their counts.
 # Needs `rustup component add llvm-tools`, two cores, and what the benchmarks need (docs/install.md).
 set -euo pipefail
-mkdir -p "${1:?name the folder in which to put quorate, such as target/dist}"
+mkdir -p "${1:?name the folder in which to put the programs, such as target/dist}"
 programs=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 host=$(rustc --print host-tuple)
@@ -35,7 +35,9 @@ cargo build --locked --profile test --workspace --bins --tests
 install "$target/debug/quoratectl" "$work/"
 
 # Code that no benchmark reaches is optimised for size, so a feature whose speed matters needs a benchmark here.
+# The rows of `peers` cover HTTP/1.1, small HTTP/2 requests and unary gRPC calls. train.mjs adds the other shapes.
 train peers --peers quorate --rounds 1 --seconds 3
+LLVM_PROFILE_FILE=$work/counts/shapes/%m.profraw node deploy/pgo/train.mjs "$work" 3
 QUORATE_BENCH_ROUNDS=1000 train limits settle fence
 QUORATE_BENCH_ROUNDS=30 train credentials
 QUORATE_BENCH_ROUNDS=100 train content
@@ -47,3 +49,7 @@ train admin_writes
 profile=$work/$(sha256sum < "$work/quorate.profdata" | cut -c 1-16).profdata
 mv "$work/quorate.profdata" "$profile"
 build "-Cprofile-use=$profile" "$programs"
+
+# `quoratectl` serves no traffic, so it needs no profile.
+cargo build --locked --profile dist --target-dir "$target" -p quoratectl
+[ "$target/dist" -ef "$programs" ] || install "$target/dist/quoratectl" "$programs/"
