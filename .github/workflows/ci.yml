@@ -1,0 +1,76 @@
+# Runs the whole check, and builds the package, the images and the chart. It publishes nothing.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # .ci/lint-scripts compares with an old commit.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
+          init-shell: none
+      # The tests need Debian's packages, and root for namespaces, mounts and loop devices.
+      - name: Run .ci/run on Debian 12
+        run: |
+          docker run --rm --init --privileged --volume /tmp --volume "$PWD:/source:ro" \
+            --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" rust:1.95-bookworm bash -euc '
+              cp -r /source /quorate
+              cd /quorate
+              rustup component add clippy rustfmt
+              .ci/run'
+
+  packages:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The version depends on the tags.
+          fetch-depth: 0
+          persist-credentials: false
+      # The package needs the glibc that it was built with, or a later one.
+      - name: Build the package and the images on Debian 12
+        run: |
+          mkdir packages
+          docker run --rm --init --volume "$PWD:/source:ro" --volume "$PWD/packages:/packages" rust:1.95-bookworm bash -euc '
+              cp -r /source /quorate
+              cd /quorate
+              apt-get update
+              apt-get install --yes --no-install-recommends busybox-static jq
+              cargo build --locked --profile dist -p quorate -p quoratectl
+              deploy/debian/build.sh target/dist /packages
+              deploy/image/build.sh target/dist /packages/image
+              install -D --target-directory /packages/programs target/dist/quorate target/dist/quoratectl'
+      - name: Package the chart
+        run: deploy/helm/build.sh packages/programs packages
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: |
+            packages/*.deb
+            packages/*.tgz
+            packages/image
+          if-no-files-found: error
