@@ -7,6 +7,7 @@ import tempfile
 
 import kubernetes_validate
 import yaml
+from versions import CURRENT, LATER
 
 DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
 CHART = DEPLOY / "helm/quorate"
@@ -65,6 +66,19 @@ def test_all_documents_are_valid():
         # Its schema is the Prometheus operator's.
         if document["kind"] != "ServiceMonitor":
             kubernetes_validate.validate(document, "1.37", strict=True)
+
+
+def test_versions_are_that_of_the_workspace() -> None:
+    chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
+    collection = yaml.safe_load((DEPLOY / "ansible/galaxy.yml").read_text())
+    assert [chart["version"], chart["appVersion"], collection["version"]] == [CURRENT] * 3
+    pool = next(yaml.safe_load_all((DEPLOY / "kubernetes/pool.yaml").read_text()))
+    assert pool["spec"]["template"]["spec"]["containers"][0]["image"] == f"quorate:{CURRENT}"
+
+
+def test_a_tag_may_be_given_as_a_version() -> None:
+    image = pod(render(f"image: {{ tag: {LATER} }}"))["containers"][0]["image"]
+    assert image == "quorate:" + LATER.replace("+", "_")
 
 
 def test_metrics_have_the_job_and_cluster_that_alerts_expect():

@@ -12,10 +12,13 @@ import pathlib
 import subprocess
 
 from isolation import isolate, run, step, until
+from versions import CURRENT, LATER
 
 HERE = pathlib.Path(__file__).resolve().parent
 CHART = HERE.parents[1] / "deploy/helm/quorate"
 FIRST_CHART = HERE / "first_chart"
+# The flags of docs/kubernetes.md.
+UPGRADE = ["--reuse-values", "--set", "image.tag="]
 VOTERS = {"quorate-0", "quorate-1", "quorate-2"}
 CONTROLLERS = "statefulset,deployment,replicaset,job,disruption,endpointslice,horizontalpodautoscaling,serviceaccount"
 OPTIONAL = {
@@ -100,6 +103,11 @@ class Release:
 
         return until(f"{self.namespace} has {count} pods", admitted)
 
+    def images(self) -> set[str]:
+        workloads = [one["spec"] for one in self.get("statefulsets,deployments,cronjobs")["items"]]
+        pods = [one.get("jobTemplate", {"spec": one})["spec"]["template"]["spec"] for one in workloads]
+        return {container["image"] for pod in pods for container in pod["containers"] + pod.get("initContainers", [])}
+
     def may(self, verb, resource):
         account = f"system:serviceaccount:{self.namespace}:quorate"
         command = ["kubectl", "--namespace", self.namespace, "auth", "can-i", verb, resource, "--as", account]
@@ -148,11 +156,17 @@ def optional_values():
 
 def upgrade_from_the_first_release():
     release = Release("upgrade")
-    release.helm("install", {"storage": {"class": "fast"}, "tls": {"secretName": "web"}}, chart=FIRST_CHART)
+    values = {"storage": {"class": "fast"}, "tls": {"secretName": "web"}, "image": {"tag": "pinned"}}
+    release.helm("install", values, chart=FIRST_CHART)
     release.pods(3)
     release.kubectl("patch", "secret/quorate-cluster", "--patch", '{"stringData":{"cluster":"a"}}')
-    release.helm("upgrade", {}, "--reuse-values")
-    release.helm("upgrade", OPTIONAL, "--reuse-values")
+    release.helm("upgrade", {}, *UPGRADE)
+    assert release.images() == {f"quorate:{CURRENT}", f"quorate:{CURRENT}-join"}
+    # With VERSION the script reads no programs.
+    run(CHART.parent / "build.sh", ".", ".", env=os.environ | {"VERSION": LATER})
+    release.helm("upgrade", OPTIONAL, *UPGRADE, chart=f"quorate-{LATER}.tgz")
+    tag = LATER.replace("+", "_")
+    assert release.images() == {f"quorate:{tag}", f"quorate:{tag}-join"}
     assert VOTERS < release.pods(5).keys()
     assert release.get("secret/quorate-cluster")["data"] == {"cluster": "YQ=="}
     run("helm", "uninstall", "quorate", "--namespace", release.namespace)

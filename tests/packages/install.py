@@ -2,6 +2,7 @@
 """Types docs/install.md, from the package to the dashboards, docs/recover.md and docs/ansible.md on machines with systemd, and looks at the life of the package on the way:
 installed, started, upgraded and purged. As root:
     tests/packages/install.py target/debug
+With QUORATE_OLD_PROGRAMS (versions.py) it instead upgrades a cluster of that release with Ansible, and rolls it back.
 """
 import json, os, pathlib, subprocess, sys
 
@@ -9,17 +10,20 @@ from isolation import isolate, run, step, until
 from machines import ENVIRONMENT, machines
 from recovery import recover_page
 from sessions import PATIENT, Shell, follow, typed
+from versions import CURRENT, LATER, OLD_PROGRAMS, old_deploy, version_of
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 PROGRAMS = pathlib.Path(sys.argv[1]).resolve()
 NODES = ["node1", "node2", "node3"]
+COLLECTIONS = "usr/share/ansible/collections"
 
 INSTALLED = r"""set -eux
 [ "$(systemctl is-enabled quorate)" = disabled ]
 [ "$(systemctl show --property MainPID --value quorate)" = 0 ]
-man --where quorate quorate-run quoratectl quoratectl-keys
+for page in quorate quorate-snapshot-restore quoratectl quoratectl-keys-create; do man --where $page; done
 [ -x /usr/share/terraform/plugins/registry.opentofu.org/quorate/quorate/*/linux_*/terraform-provider-quorate_v* ]
 bash -c '. /usr/share/bash-completion/completions/quoratectl; complete -p quoratectl'
+bash -c '. /usr/share/bash-completion/completions/quorate; complete -p quorate'
 quorate check /etc/quorate/node.toml
 systemd-analyze verify quorate.service
 # 10 is a service without any protection.
@@ -41,19 +45,29 @@ dpkg --purge quorate
 """
 
 
-def packages(folder):
-    """The package, and its next version, which has other default settings."""
-    run(REPOSITORY / "deploy/debian/build.sh", PROGRAMS, folder, env=os.environ | {"COMPRESSION": "none"})
-    [package] = folder.glob("*.deb")
-    run("dpkg-deb", "--raw-extract", package, folder / "next")
+def build(folder: pathlib.Path, deploy: pathlib.Path = REPOSITORY / "deploy", programs: pathlib.Path = PROGRAMS, version: str = "") -> pathlib.Path:
+    """Builds a package, and unpacks its collection and manual into a folder beside it that is named after its version."""
+    run(deploy / "debian/build.sh", programs, folder, env=os.environ | {"COMPRESSION": "none", "VERSION": version})
+    version = version or version_of(programs)
+    [package] = folder.glob(f"quorate_{version}_*.deb")
+    (folder / version).mkdir()
+    run("bash", "-o", "pipefail", "-c", 'dpkg-deb --fsys-tarfile "$0" | tar --extract --directory "$1" ./usr/share', package, folder / version)
+    return package
+
+
+def packages(folder: pathlib.Path) -> pathlib.Path:
+    """Builds the package, and that of a later commit, which has other default settings."""
+    package = build(folder)
     manual = [file.relative_to(REPOSITORY / "docs") for file in (REPOSITORY / "docs").rglob("*")]
-    missing = [name for name in manual if not (folder / "next/usr/share/doc/quorate" / name).exists()]
+    missing = [name for name in manual if not (folder / CURRENT / "usr/share/doc/quorate" / name).exists()]
     assert not missing, f"the package lacks {missing}"
-    control = folder / "next/DEBIAN/control"
-    control.write_text(control.read_text().replace("\nVersion: 0.2.0\n", "\nVersion: 0.3.0\n"))
-    with (folder / "next/etc/quorate/node.toml").open("a") as settings:
-        settings.write("# Next\n")
-    run("dpkg-deb", "-Znone", "--build", folder / "next", folder)
+    defaults = REPOSITORY / "deploy/debian/node.toml"
+    (folder / "node.toml").write_text(defaults.read_text() + "# Later\n")
+    # Only this script's mount namespace sees the other file.
+    run("mount", "--bind", folder / "node.toml", defaults)
+    build(folder, version=LATER)
+    run("umount", defaults)
+    assert f"\nversion: {LATER}\n" in (folder / LATER / COLLECTIONS / "ansible_collections/quorate/gateway/galaxy.yml").read_text()
     return package
 
 
@@ -87,16 +101,26 @@ def install_page(world, package):
     return shells
 
 
-def ansible_page(work, world):
-    page = REPOSITORY / "docs/ansible.md"
+def ansible_shell(work: pathlib.Path, world: dict, version: str) -> Shell:
+    """A shell in the folder of the packages, in which Ansible reaches the machines and has the collection of this version."""
     clean = ["env", "-i", *(f"{name}={value}" for name, value in ENVIRONMENT.items())]
     inside = {name: {"inside": machine.inside() + clean, "root": str(machine.root)} for name, machine in world.items()}
     settings = {
         "MACHINES": json.dumps(inside), "HOME": str(work), "LANG": "C.UTF-8", "ANSIBLE_CONNECTION_PLUGINS": str(REPOSITORY / "tests/packages/ansible_connection"),
         "ANSIBLE_TRANSPORT": "inside", "ANSIBLE_PIPELINING": "1", "ANSIBLE_PYTHON_INTERPRETER": "/usr/bin/python3",
-        "ANSIBLE_COLLECTIONS_PATH": str(work / "packages/next/usr/share/ansible/collections"),
+        "ANSIBLE_COLLECTIONS_PATH": str(work / "packages" / version / COLLECTIONS),
     }
-    shell = Shell("bash", cwd=work / "packages", env=os.environ | settings)
+    return Shell("bash", cwd=work / "packages", env=os.environ | settings)
+
+
+def members(world: dict) -> list[dict]:
+    status = world["node1"].ask("quoratectl", "--context", "/var/lib/quorate/operator/context.toml", "-o", "json", "cluster", "status")
+    return json.loads(status)["nodes"]
+
+
+def ansible_page(work, world):
+    page = REPOSITORY / "docs/ansible.md"
+    shell = ansible_shell(work, world, LATER)
     commands = typed(page)
     step("docs/ansible.md: a cluster of one")
     follow(page, commands[:3], {"": [shell]})
@@ -104,12 +128,69 @@ def ansible_page(work, world):
     step("docs/ansible.md: it grows, and is upgraded")
     follow(page, commands[3:5], {"": [shell]})
     for name in NODES:
-        assert world[name].ask("dpkg-query", "--show", "--showformat", "${Version}", "quorate") == "0.3.0"
+        assert world[name].ask("dpkg-query", "--show", "--showformat", "${Version}", "quorate") == LATER
     assert world["node1"].ask("systemctl", "show", "--property", "MainPID", "--value", "quorate") not in ("0", before)
-    status = world["node1"].ask("quoratectl", "--context", "/var/lib/quorate/operator/context.toml", "-o", "json", "cluster", "status")
-    assert [one["reachable"] for one in json.loads(status)["nodes"]] == [True] * 3, status
+    assert [one["reachable"] for one in members(world)] == [True] * 3, members(world)
     step("docs/ansible.md: resources, keys, operators, settings")
     follow(page, commands[5:], {"": [shell]})
+
+
+def upgrade_from_an_earlier_release(work: pathlib.Path, world: dict) -> None:
+    """The playbook of docs/ansible.md, from one real release to another: interrupted, repeated and undone."""
+    old, new = version_of(OLD_PROGRAMS), version_of(PROGRAMS)
+    files = {old: build(work / "packages", old_deploy(work), OLD_PROGRAMS), new: build(work / "packages")}
+    shells = {version: ansible_shell(work, world, version) for version in files}
+    page = REPOSITORY / "docs/ansible.md"
+    follow(page, [one for one in typed(page) if one.command.startswith(("cat ", "printf "))], {"": [shells[old]]})
+
+    def processes() -> list[str]:
+        return [world[name].ask("systemctl", "show", "--property", "MainPID", "--value", "quorate") for name in NODES]
+
+    def play(version: str, options: str = "", collection: str = new, fails_with: str = "") -> str:
+        code, output = shells[collection](f"ansible-playbook -i hosts.ini gateway.yml -e quorate_package={files[version].name} {options}")
+        assert (code != 0) == bool(fails_with) and fails_with in output, output
+        return output
+
+    def expect(*versions: str) -> None:
+        wanted = [(version, True) for version in versions]
+        until(f"the nodes run {versions}", lambda: [(one["version"], one["reachable"]) for one in members(world)] == wanted)
+        step(f"the nodes run {versions}")
+
+    play(old, collection=old)
+    expect(old, old, old)
+    step("while a node is down, no other is restarted")
+    script(world["node3"], "systemctl stop quorate")
+    before = processes()
+    play(new, fails_with="Wait until the other nodes are reachable")
+    assert processes() == before
+    script(world["node3"], "systemctl start quorate")
+    step("the upgrade, after an installation on node2 was interrupted")
+    run("cp", files[new], world["node2"].root / "root/new.deb")
+    script(world["node2"], "dpkg --unpack new.deb")
+    play(new)
+    expect(new, new, new)
+    step("a second run changes nothing, and an older package is rejected")
+    before = processes()
+    assert play(new).count(" changed=0 ") == 3
+    play(old, fails_with="A later version is already installed")
+    assert processes() == before
+    step("the rollback, beginning with a node that is down")
+    script(world["node2"], "systemctl stop quorate")
+    play(old, "-e quorate_allow_downgrade=true --limit node2 -e quorate_admin_host=node1")
+    expect(new, old, new)
+    play(old, "-e quorate_allow_downgrade=true")
+    expect(old, old, old)
+
+
+def follow_the_manual(work: pathlib.Path, world: dict) -> None:
+    package = packages(work / "packages")
+    step("there are two versions of the package")
+    recover_page(world, install_page(world, package))
+    step("the package is purged")
+    for name in NODES:
+        script(world[name], PURGED)
+    script(world["lb"], "dpkg --purge quorate")
+    ansible_page(work, world)
 
 
 work = isolate()
@@ -121,15 +202,8 @@ for machine in world.values():
     settings.mkdir()
     (settings / "test.conf").write_text("[Service]\nEnvironment=QUORATE_DRAIN_DELAY=100ms\n")
 (work / "packages").mkdir()
-package = packages(work / "packages")
-step("there are two versions of the package")
 try:
-    recover_page(world, install_page(world, package))
-    step("the package is purged")
-    for name in NODES:
-        script(world[name], PURGED)
-    script(world["lb"], "dpkg --purge quorate")
-    ansible_page(work, world)
+    (upgrade_from_an_earlier_release if OLD_PROGRAMS else follow_the_manual)(work, world)
 except BaseException:
     for machine in world.values():
         print(f"--- {machine.name}\n{machine.ask('journalctl', '--no-pager', '--lines=40', '--unit=quorate', '--unit=haproxy', '--unit=prometheus')}")

@@ -3,11 +3,13 @@
 file systems of the images that deploy/image/build.sh makes, each pod in a network namespace with an address of its own. A small server stands for
 the API of Kubernetes. As root:
     tests/packages/pods.py target/debug
+With QUORATE_OLD_PROGRAMS (versions.py) it instead upgrades pods of that release with Helm, and rolls them back.
 """
 import base64, http.server, json, os, pathlib, re, shutil, socket, ssl, subprocess, sys, threading, time, urllib.request
 
-import chart, yaml
+import chart, control_plane, yaml
 from isolation import isolate, network, plug, run, step, until
+from versions import LATER, OLD_PROGRAMS, old_deploy, version_of
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 NAMESPACE, RELEASE, USER = "gateway", "quorate", 65532
@@ -56,7 +58,7 @@ class Pod:
     addresses = 10
 
     def __init__(self, world, ordinal, volume=None, spec=None):
-        self.world, self.name, self.spec = world, f"{RELEASE}-{ordinal}", spec or world.pod
+        self.world, self.name, self.spec = world, f"{RELEASE}-{ordinal}", world.pod if spec is None else spec
         self.volume = world.work / "volumes" / (volume or self.name)
         self.log = world.work / f"{self.volume.name}.log"
         self.log.touch()
@@ -138,32 +140,15 @@ class Pod:
 
 
 class World:
-    def __init__(self, work, programs):
+    def __init__(self, work):
         self.work = work
         self.secrets = {}
         self.names = {"kubernetes.default.svc": HOST}
         network(HOST)
 
-        run(REPOSITORY / "deploy/image/build.sh", programs, self.work / "image", env=os.environ | {"COMPRESSION": "1"})
-        rendered = run("helm", "template", RELEASE, REPOSITORY / "deploy/helm/quorate", "--namespace", NAMESPACE,
-                       "--values", "-", input=json.dumps(VALUES))
-        documents = {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(rendered) if one}
-        self.pod = documents["StatefulSet", RELEASE]["spec"]["template"]["spec"]
-        self.pool = documents["Deployment", f"{RELEASE}-pool"]["spec"]["template"]["spec"]
-        self.job = documents["CronJob", f"{RELEASE}-renew"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
-        for container in self.pod["initContainers"] + self.pod["containers"]:
-            tag = container["image"].split(":")[1]
-            run("umoci", "unpack", "--image", f"{self.work}/image:{tag}", self.work / tag)
-            # What a container runtime makes: places for mounts.
-            for mount in container["volumeMounts"]:
-                (self.work / tag / "rootfs" / mount["mountPath"].lstrip("/")).mkdir(parents=True, exist_ok=True)
-            (self.work / tag / "rootfs/dev").mkdir()
-            (self.work / tag / "rootfs/etc/hosts").touch()
-
         (self.work / "backups").mkdir()
         os.chown(self.work / "backups", USER, USER)
         (self.work / "join").mkdir()
-        (self.work / "join/join.sh").write_text(documents["ConfigMap", f"{RELEASE}-join"]["data"]["join.sh"])
         account = self.work / "account"
         account.mkdir()
         (account / "token").write_text("pod")
@@ -175,6 +160,25 @@ class World:
         # Handshakes are for the threads of connections: a pod that is killed during its own must not hold up the others.
         server.socket = tls.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
         threading.Thread(target=server.serve_forever, daemon=True).start()
+
+    def load(self, manifests: str, layout: pathlib.Path) -> None:
+        """Takes the pods that start from now on from these manifests, and their images from this OCI layout."""
+        documents = {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(manifests) if one}
+        self.pod = documents["StatefulSet", RELEASE]["spec"]["template"]["spec"]
+        self.pool = documents["Deployment", f"{RELEASE}-pool"]["spec"]["template"]["spec"]
+        self.job = documents["CronJob", f"{RELEASE}-renew"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+        (self.work / "join/join.sh").write_text(documents["ConfigMap", f"{RELEASE}-join"]["data"]["join.sh"])
+        for container in self.pod["initContainers"] + self.pod["containers"]:
+            tag = container["image"].split(":")[1]
+            # As with the pull policy IfNotPresent.
+            if (self.work / tag).exists():
+                continue
+            run("umoci", "unpack", "--image", f"{layout}:{tag}", self.work / tag)
+            # What a container runtime makes: places for mounts.
+            for mount in container["volumeMounts"]:
+                (self.work / tag / "rootfs" / mount["mountPath"].lstrip("/")).mkdir(parents=True, exist_ok=True)
+            (self.work / tag / "rootfs/dev").mkdir()
+            (self.work / tag / "rootfs/etc/hosts").touch()
 
     def publish_names(self):
         # Written in place: it is mounted.
@@ -199,7 +203,58 @@ class World:
         return len([one for one in self.members().values() if one["role"] in ("leader", "voter")]) == count
 
 
+def build(folder: pathlib.Path, version: str = "") -> pathlib.Path:
+    """Builds the images of the programs under test into this OCI layout. Returns their packaged chart."""
+    environment = os.environ | {"COMPRESSION": "1", "VERSION": version}
+    for kind in ("image", "helm"):
+        run(REPOSITORY / "deploy" / kind / "build.sh", PROGRAMS, folder, env=environment)
+    [packaged] = folder.glob("*.tgz")
+    return packaged
+
+
+def upgrade_from_an_earlier_release(world: World) -> None:
+    """Helm changes the release on a real control plane. This function replaces the pods, as the StatefulSet would."""
+    deploy, old_images, new_images = old_deploy(world.work), world.work / "old-image", world.work / "image"
+    run(deploy / "image/build.sh", OLD_PROGRAMS, old_images, env=os.environ | {"COMPRESSION": "1"})
+    packaged = build(new_images)
+    os.chdir(world.work)
+    control_plane.start_control_plane()
+    release = control_plane.Release(NAMESPACE)
+    pods = [Pod(world, ordinal, spec={}) for ordinal in range(3)]
+
+    def roll_out(layout: pathlib.Path, programs: pathlib.Path) -> None:
+        stored = release.get("statefulsets,deployments,cronjobs,configmaps")["items"]
+        world.load(yaml.safe_dump_all(stored), layout)
+        for pod in reversed(pods):
+            is_replaced = pod.process is not None
+            if is_replaced:
+                pod.stop()
+            pod.spec = world.pod
+            pod.start()
+            if is_replaced:
+                until(f"{pod.name} is ready", pod.is_ready)
+        until("all pods are ready", lambda: all(pod.is_ready() for pod in pods))
+        until("all nodes vote", world.all_vote)
+        wanted = [version_of(programs)] * 3
+        until(f"the nodes run {wanted}", lambda: [one["version"] for one in world.members().values()] == wanted)
+        step(f"the nodes run {wanted}, from {sorted(release.images())}")
+
+    def identity() -> tuple:
+        return world.cluster(), {name: one["id"] for name, one in world.members().items()}
+
+    release.helm("install", VALUES, chart=deploy / "helm/quorate")
+    roll_out(old_images, OLD_PROGRAMS)
+    before = identity()
+    release.helm("upgrade", {}, *control_plane.UPGRADE, chart=packaged)
+    roll_out(new_images, PROGRAMS)
+    run("helm", "rollback", RELEASE, "--namespace", NAMESPACE)
+    roll_out(old_images, OLD_PROGRAMS)
+    assert identity() == before
+
+
 def story(world):
+    packaged = build(world.work / "image", LATER)
+    world.load(run("helm", "template", RELEASE, packaged, "--namespace", NAMESPACE, "--values", "-", input=json.dumps(VALUES)), world.work / "image")
     step("of two first pods, as after a forced deletion, one begins the cluster")
     rivals = [Pod(world, 0, f"rival-{number}") for number in range(2)]
     both, reads, writes = threading.Barrier(2), iter([True, True]), iter([False, True])
@@ -297,9 +352,9 @@ def story(world):
 PROGRAMS = pathlib.Path(sys.argv[1]).resolve()
 work = isolate()
 chart.check()
-world = World(work, PROGRAMS)
+world = World(work)
 try:
-    story(world)
+    (upgrade_from_an_earlier_release if OLD_PROGRAMS else story)(world)
 except BaseException:
     for log in sorted(world.work.glob("*.log")):
         print(f"--- {log.name}\n{log.read_text()[-6000:]}")
