@@ -32,7 +32,6 @@ fn machines_with_the_package_form_a_cluster_and_recover_from_disasters() {
         "curl",
         "dpkg-deb",
         "haproxy",
-        "help2man",
         "ip",
         "jq",
         "man",
