@@ -49,6 +49,7 @@ fn the_page_of_metrics_is_current() {
 
 #[test]
 fn the_lists_of_releases_and_features_are_current() {
+    assert_eq!(RELEASES.last().unwrap().version, env!("CARGO_PKG_VERSION"), "a new version needs a row in RELEASES");
     let releases = RELEASES.iter().map(|release| {
         let commit = release.commit.map_or_else(|| "later commits".to_owned(), |commit| format!("`{commit}`"));
         ("Compatibility", row(&[&commit, release.version, &release.level.to_string()]))

@@ -90,7 +90,7 @@ features! {
     Passwords: 7, "[Passwords](authentication.md#user-names-and-passwords)";
     Signing: 8, "[Tokens that the cluster signs](tokens.md#token-exchange)";
     Environments: 8, "[Separate environments](policies.md#staging-and-production)",
-        "`env` separates nothing. Before you finalize, check which callers it would lock out, with \
+        "Callers reach every environment. Before you finalize, check which callers it would lock out, with \
          `quoratectl policies test`.";
     Logins: 8, "[Operator logins](operators.md#single-sign-on), and the role `security`";
     Notes: 8, "The [key notice webhook](keys.md#expiry-notices)";
@@ -173,7 +173,6 @@ mod tests {
 
     #[test]
     fn a_new_level_needs_a_new_version() {
-        assert_eq!(CURRENT.version, env!("CARGO_PKG_VERSION"));
         let since: Vec<_> = RELEASES.iter().filter(|it| !["0.1.0", "0.2.0"].contains(&it.version)).collect();
         assert_eq!(since.iter().map(|it| (it.version, it.level)).collect::<Vec<_>>(), PUBLISHED);
         let number = |it: &Release| it.version.split('.').map(|part| part.parse().unwrap()).collect::<Vec<u32>>();
