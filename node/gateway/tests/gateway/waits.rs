@@ -87,7 +87,7 @@ fn configuration(wait: Wait, url: &str, patience: &str) -> String {
     };
     format!(
         "defaults: {{ allowance_wait: {patience} }}
-upstreams: {{ u: {{ targets: ['{url}'], {upstream} }} }}
+upstreams: {{ u: {{ targets: ['{url}'], remove_headers: [X-Debug], {upstream} }} }}
 consumers: {{ acme: {{ roles: [reader, billing] }} }}
 schemas: {{ any: {{ type: object }} }}
 limits: {{ shared: {{ quota: 1000/day, per: route }}, own: {{ quota: 1000/day, per: route, scope: node }} }}
@@ -131,7 +131,7 @@ async fn lose(cluster: &mut Cluster, loss: Loss, key: KeyId, issuer: &Issuer, le
         Loss::RouteBlocked => cluster.apply("routes: { r: { paths: [/x], respond: { status: 403 } } }").await,
         Loss::HeaderBlocked => {
             // The upstream never gets this header.
-            let block = "paths: [/x], match: { headers: { TE: { present: true } } }, respond: { status: 403 }";
+            let block = "paths: [/x], match: { headers: { X-Debug: { present: true } } }, respond: { status: 403 }";
             cluster.apply(&format!("routes: {{ block: {{ {block} }} }}")).await;
         }
         Loss::FinishWithdrawn => cluster.apply("routes: { r: { paths: [/x], upstream: u } }").await,
@@ -170,7 +170,7 @@ async fn begin(cluster: &Cluster, header: &str, name: &str, has_body: bool) -> T
         false => ("GET", "\r\n"),
     };
     let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
-    let request = format!("{method} /x HTTP/1.1\r\nhost: a\r\nte: gzip\r\naccept: text/{name}\r\n{header}\r\n{body}");
+    let request = format!("{method} /x HTTP/1.1\r\nhost: a\r\nx-debug: 1\r\naccept: text/{name}\r\n{header}\r\n{body}");
     stream.write_all(request.as_bytes()).await.unwrap();
     stream
 }
