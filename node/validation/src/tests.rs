@@ -247,6 +247,12 @@ fn without_memory_only_the_first_violation_is_listed() {
 }
 
 #[test]
+fn a_long_text_with_many_small_states_is_cheap() {
+    let schema = BodySchema::compile(&json!({"pattern": "^[A-Za-z0-9+/]{1,4096}={0,2}$"})).unwrap();
+    assert_eq!(wrong(&schema, &json!("Qab9".repeat(1_000)).to_string()), Vec::<String>::new());
+}
+
+#[test]
 fn ordinary_records_reuse_the_states_of_wide_patterns() {
     let mail = |bound: usize| json!({"pattern": format!("^[a-z.]{{1,64}}@[a-z.]{{1,{bound}}}\\.[a-z]{{2,24}}$")});
     let fields: Value = (0..20).map(|number| (format!("f{number}"), mail(200 + number))).collect();

@@ -26,6 +26,8 @@ const SHORT_TEXT_BYTES_MAX: usize = 256;
 const CACHES_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum memory for the states of one pattern.
 const CACHE_BYTES: usize = 512 * 1024;
+/// The steps of building a transition to a small state.
+const TRANSITION_STEPS: usize = 8;
 /// Memory of a state, without its transitions and positions.
 const STATE_BYTES: usize = 64;
 
@@ -101,14 +103,15 @@ impl PatternTrials {
         let bytes = |cache: &Option<Box<Cache>>| cache.as_ref().map_or(0, |cache| cache.memory_usage());
         for (pattern, cache) in self.patterns.wide.iter().zip(&mut self.caches) {
             let others = self.cache_bytes.saturating_sub(bytes(cache));
-            let steps = pattern.tried(text, cache);
-            if steps.is_none() || others + bytes(cache) > CACHES_BYTES_MAX {
+            if pattern.try_on(text, cache, spend).is_none() {
+                spend(text.len().saturating_mul(pattern.positions));
+            }
+            if others + bytes(cache) > CACHES_BYTES_MAX {
                 // The next trial builds these states again.
                 spend(bytes(cache) / STEP_BYTES);
                 *cache = None;
             }
             self.cache_bytes = others + bytes(cache);
-            spend(steps.unwrap_or_else(|| text.len().saturating_mul(pattern.positions)));
         }
     }
 }
@@ -128,22 +131,35 @@ impl WidePattern {
         (positions > NARROW_POSITIONS_MAX).then(|| Self { searched, positions, dfa: OnceLock::new() })
     }
 
-    /// The steps of searching a text, or `None` if its states do not fit into the cache.
-    fn tried(&self, text: &str, cache: &mut Option<Box<Cache>>) -> Option<usize> {
+    /// Searches a text, and charges each new state as it is built. `None` if a DFA cannot search this text.
+    fn try_on(&self, text: &str, cache: &mut Option<Box<Cache>>, spend: fn(usize)) -> Option<()> {
         let dfa = self.dfa.get_or_init(|| {
-            let config = DFA::config().cache_capacity(CACHE_BYTES).minimum_cache_clear_count(Some(0));
+            let config = DFA::config().cache_capacity(CACHE_BYTES);
             let config = config.skip_cache_capacity_check(true).unicode_word_boundary(true);
             let nfa = thompson::Config::new().which_captures(WhichCaptures::None);
             DFA::builder().configure(config).thompson(nfa).build(&self.searched).ok().map(Box::new)
         });
         let dfa = dfa.as_ref()?;
         let cache = cache.get_or_insert_with(|| Box::new(dfa.create_cache()));
-        let (before, searched) = (cache.memory_usage(), cache.search_total_len());
-        dfa.try_search_fwd(cache, &Input::new(text).earliest(true)).ok()?;
-        // Each byte may add a small state. Beyond that, a byte of a state stands for a position that was followed.
-        let small_states = text.len() * (STATE_BYTES + (size_of::<u32>() << dfa.byte_classes().stride2()));
-        let searched = cache.search_total_len().saturating_sub(searched);
-        Some(1 + searched / STEP_BYTES + cache.memory_usage().saturating_sub(before + small_states))
+        let small_state = STATE_BYTES + (size_of::<u32>() << dfa.byte_classes().stride2());
+        let (mut state, mut searched) = (dfa.start_state_forward(cache, &Input::new(text)).ok()?, 0);
+        for byte in text.bytes() {
+            if state.is_dead() || state.is_match() || state.is_quit() {
+                break;
+            }
+            searched += 1;
+            let known = (!state.is_tagged()).then(|| dfa.next_state_untagged(cache, state, byte));
+            if let Some(next) = known.filter(|next| !next.is_unknown()) {
+                state = next;
+                continue;
+            }
+            let before = cache.memory_usage();
+            state = dfa.next_state(cache, state, byte).ok()?;
+            // Beyond a small state, each byte of a state stands for a position that was followed.
+            spend(TRANSITION_STEPS + cache.memory_usage().saturating_sub(before + small_state));
+        }
+        spend(1 + searched / STEP_BYTES);
+        (!state.is_quit()).then_some(())
     }
 }
 
