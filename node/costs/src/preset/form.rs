@@ -2,7 +2,7 @@
 //! fields in it.
 
 use super::{
-    models::{ModelRole, NamedModels, check_name, lists_substitutes},
+    models::{ModelRole, NamedModels, check_name, configures_server, lists_substitutes},
     request::VALUE_BYTES_MAX,
 };
 use http::{HeaderMap, header};
@@ -42,6 +42,9 @@ pub(super) fn read(headers: &HeaderMap, body: &[u8], is_image: bool, models: &mu
         let text = str::from_utf8(part.content).ok().filter(|_| part.is_text).map(str::trim);
         match name.split(['[', '.']).next().unwrap_or_default() {
             list if lists_substitutes(list) => return Err(SUBSTITUTES.into()),
+            other if configures_server(other) => {
+                return Err(format!("an upload with {other} cannot be metered: omit it"));
+            }
             // The background of an image is a colour.
             "background" | "deferred" if !is_image && !matches!(text, Some("false" | "False" | "0")) => {
                 return Err(DEFERRED.into());

@@ -60,16 +60,10 @@ impl NamedModels {
                 "agent" if preset == Preset::Gemini && value.text != b"null" => {
                     self.add(&value.string().ok_or("agent must be a string")?, ModelRole::Substitute)?;
                 }
-                // LiteLLM takes a whole configuration of deployments in these.
-                "userconfig" | "modellist" | "routersettingsoverride" if value.text != b"null" => {
-                    return Err(format!("a call with {name} cannot be metered: omit it"));
-                }
                 // LiteLLM merges this into the request that it sends on.
-                "extrabody" if value.members().next().is_some() => {
-                    let inner = value.members().map(|(name, _)| plain(&name));
-                    if let Some(inner) = inner.into_iter().find(|name| changes_cost(name)) {
-                        return Err(format!("{inner} determines the cost of the request: move it out of {name}"));
-                    }
+                "extrabody" if value.is_object() => check_overrides(value, &name, &[])?,
+                other if configures_server(other) && value.text != b"null" => {
+                    return Err(format!("a call with {name} cannot be metered: omit it"));
                 }
                 list if lists_substitutes(list) => self.add_substitutes(preset, value)?,
                 // Deeper down, `input` holds the arguments of a function.
@@ -92,10 +86,12 @@ impl NamedModels {
         }
         for item in list.items() {
             let names_model = item.members().any(|(name, model)| name == "model" && model.raw_string().is_some());
-            let has_list = item.members().any(|(name, _)| lists_substitutes(&plain(&name)));
+            // Only the reservation of Anthropic's calls includes the maximum of a substitute.
+            let read: &[&str] = if preset == Preset::Anthropic { &["model", "maxtokens"] } else { &["model"] };
+            check_overrides(item, "fallbacks", read)?;
             match item.string() {
                 Some(model) => self.add(&model, ModelRole::Substitute)?,
-                None if names_model && !has_list => {}
+                None if names_model => {}
                 None => return Err(SHAPE.into()),
             }
         }
@@ -223,11 +219,30 @@ pub(super) fn lists_substitutes(name: &str) -> bool {
     name == "models" || name.ends_with("fallbacks")
 }
 
+/// Whether a field, in any spelling, lets a request configure LiteLLM: its deployments, or the request that it sends on.
+pub(super) fn configures_server(name: &str) -> bool {
+    matches!(plain(name).as_str(), "userconfig" | "modellist" | "routersettingsoverride" | "extrabody")
+}
+
+/// Rejects an object that overrides what the call is priced by, except in the members that are `read`.
+fn check_overrides(object: JsonSpan<'_>, field: &str, read: &[&str]) -> Result<(), String> {
+    let mut names = object.members().map(|(name, _)| name);
+    match names.find(|name| changes_cost(&plain(name)) && !read.contains(&plain(name).as_str())) {
+        Some(name) => Err(format!("{name} determines the cost of the request: move it out of {field}")),
+        None => Ok(()),
+    }
+}
+
 /// Whether a member of a request, by its [`plain`] name, is read to price the call or to get its usage.
 fn changes_cost(name: &str) -> bool {
     let is_maximum = name.starts_with("max") && name.ends_with("tokens");
     let read = ["model", "n", "bestof", "tools", "stream", "streamoptions", "background", "deferred"];
-    is_maximum || lists_substitutes(name) || read.contains(&name)
+    let of_some_apis = ["prompt", "agent", "agentconfig", "generationconfig", "requests"];
+    is_maximum
+        || lists_substitutes(name)
+        || configures_server(name)
+        || read.contains(&name)
+        || of_some_apis.contains(&name)
 }
 
 /// A model's name without a final date, such as `-2025-10-06`, `-20251006`, `@20251006` or `-1006`.

@@ -75,6 +75,10 @@ fn a_shape_that_may_hide_a_model_is_rejected() {
         r#""extra_body":{"model":"dear"}"#,
         r#""extra_body":{"max_tokens":100000}"#,
         r#""user_config":{"model_list":[]}"#,
+        r#""extra_body":{"extra_body":{"model":"dear"}}"#,
+        r#""extra_body":"{}""#,
+        r#""fallbacks":[{"model":"cheap","model_list":[]}]"#,
+        r#""fallbacks":[{"model":"cheap","max_tokens":100000}]"#,
     ] {
         assert!(read(OpenAi, CHAT, &format!("{{{members}}}")).is_err(), "{members}");
     }
@@ -239,6 +243,8 @@ fn an_upload_is_priced_by_the_model_in_its_form() {
         part("name=models", "[\"dear\"]"),
         part("name=background", "y"),
         part("name=n", "1e3"),
+        part("name=\"extra_body[n]\"", "10"),
+        part("name=user_config", "{}"),
         part("name=context_window_fallbacks", "dear"),
         part(r#"name="a"; filename="b; name=model; c""#, "dear"),
         part(r#"name="a"; filename="b\"; name="model""#, "dear"),
