@@ -158,6 +158,11 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
         draft.leave_out(Section::Routes, &route.name, vec![draft.remark(RemarkKind::Changed, route.line, message)]);
         return Vec::new();
     }
+    if node.get("status").is_there() && node.get("status").text().as_deref() != Some("1") {
+        let message = format!("route {}: its status is neither 0 nor 1: open the route if it was enabled", route.name);
+        route.guard.is_closed = true;
+        route.remarks.push(draft.remark(RemarkKind::Closed, route.line, message));
+    }
     let service = node.get("service_id").text().and_then(|id| apisix.services.get(&id)).copied().unwrap_or_default();
     let shared = node.get("plugin_config_id").text().and_then(|id| apisix.plugin_configs.get(&id)).copied();
     let originals = paths(node, draft.choices.router == Some(ApisixRouter::WithParameters));

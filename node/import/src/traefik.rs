@@ -205,7 +205,9 @@ fn report_tls_options(draft: &mut Draft, root: Lookup<'_>) {
     for (name, tls) in root.any_case("tls").any_case("options").entries() {
         let (owner, least) = (format!("TLS options {name}"), tls.any_case("minVersion"));
         options::check(draft, &owner, tls, options::TLS_OPTIONS, RemarkKind::Missing);
-        if least.text().as_deref() == Some("VersionTLS13") {
+        if least.is_there()
+            && !matches!(least.text().as_deref(), Some("VersionTLS10" | "VersionTLS11" | "VersionTLS12"))
+        {
             let message = format!("{owner}: `minVersion` is not imported, so clients can now connect with TLS 1.2");
             draft.remarks.push(draft.remark(RemarkKind::Exposed, least.line(), message));
         }

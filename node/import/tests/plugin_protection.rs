@@ -39,6 +39,14 @@ fn exposed(translation: &Translation) -> String {
 }
 
 #[test]
+fn a_route_whose_status_is_not_known_is_closed() {
+    for (status, is_closed) in [("'${{ON:=0}}'", true), ("false", true), ("1", false)] {
+        let translation = apisix(&format!("status: {status}"), "");
+        assert_eq!(translation.remarks.iter().any(|remark| remark.kind == RemarkKind::Closed), is_closed, "{status}");
+    }
+}
+
+#[test]
 fn secrets_in_conditions_are_not_copied() {
     for translation in [
         kong("headers: { authorization: ['Bearer tulip'] }", ""),
