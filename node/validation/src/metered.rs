@@ -186,7 +186,11 @@ impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
 
     #[inline]
     fn as_string(&self) -> Option<Cow<'a, str>> {
-        self.read().as_string().inspect(|text| spend_on_text(text, false))
+        self.read().as_string().inspect(|text| {
+            // Its escapes were decoded again.
+            spend(if matches!(text, Cow::Owned(_)) { self.text_steps() } else { 0 });
+            spend_on_text(text, false);
+        })
     }
 
     #[inline]
@@ -221,7 +225,7 @@ impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
 
     #[inline]
     fn string_length(&self) -> Option<u64> {
-        let steps = |length: u64| usize::try_from(length).unwrap_or(usize::MAX) / STEP_BYTES;
+        let steps = |length: u64| self.text_steps().max(usize::try_from(length).unwrap_or(usize::MAX) / STEP_BYTES);
         self.read().string_length().inspect(|length| spend(steps(*length)))
     }
 

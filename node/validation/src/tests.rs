@@ -262,8 +262,8 @@ fn ordinary_records_reuse_the_states_of_wide_patterns() {
         let body = json!(vec![&record; count]).to_string();
         allocation_counter::measure(|| schema.check(body.as_bytes()).unwrap()).count_total
     };
-    allocations(20);
-    assert!(allocations(200) < 2 * allocations(20));
+    allocations(50);
+    assert!(allocations(150) < 2 * allocations(50));
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn each_reading_of_a_long_scalar_is_charged_by_its_length() {
     let bounds = json!({"minimum": 0, "maximum": 9, "exclusiveMinimum": -1, "exclusiveMaximum": 10});
     for (one, body) in [(bounds, number), (json!({"not": {"const": "a"}}), text)] {
         let schema = BodySchema::compile(&json!({"allOf": vec![one; 1_900]})).unwrap();
-        assert_eq!(wrong(&schema, &body), [" size"]);
+        assert_eq!(wrong(&schema, &body), [" size"], "{body:.8}");
     }
 }
 

@@ -89,9 +89,10 @@ impl NamedModels {
             // Only the reservation of Anthropic's calls includes the maximum of a substitute.
             let read: &[&str] = if preset == Preset::Anthropic { &["model", "maxtokens"] } else { &["model"] };
             check_overrides(item, "fallbacks", read)?;
+            let names_nothing = item.is_object() && item.members().all(|(name, _)| name == "max_tokens");
             match item.string() {
                 Some(model) => self.add(&model, ModelRole::Substitute)?,
-                None if names_model => {}
+                None if names_model || names_nothing => {}
                 None => return Err(SHAPE.into()),
             }
         }
