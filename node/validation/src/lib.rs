@@ -267,6 +267,13 @@ impl SchemaError {
                 pointer: reference_to(schema, pointer, "").unwrap_or_default(),
                 message: format!("unresolved reference {pointer:?} in the schema"),
             },
+            ValidationErrorKind::Format { format } if format == "regex" => Self {
+                pointer: error.instance_path().as_str().to_owned(),
+                message: format!(
+                    "{error}, or too large for one: use no look-around or back-reference, and replace large counted \
+                     repetitions by maxLength"
+                ),
+            },
             _ => Self { pointer: error.instance_path().as_str().to_owned(), message: error.to_string() },
         }
     }

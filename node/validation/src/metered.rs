@@ -231,9 +231,9 @@ impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
 
     #[inline]
     fn equals_value(&self, expected: &Value) -> bool {
-        // Comparing an array or object ends with the expected one, which the schema bounds.
-        let is_scalar = self.0.is_string() || self.0.is_number();
-        if is_scalar { self.read_all() } else { self.read() }.equals_value(expected)
+        // An array or object is compared with a scalar without being read.
+        let is_read = self.0.is_string() || self.0.is_number() || expected.is_array() || expected.is_object();
+        if is_read { self.read_all() } else { self.read() }.equals_value(expected)
     }
 
     fn to_value(&self) -> Cow<'a, Value> {

@@ -248,6 +248,11 @@ fn without_memory_only_the_first_violation_is_listed() {
 
 #[test]
 fn a_long_text_with_many_small_states_is_cheap() {
+    let words = Vec::from_iter((0..60).map(|number| format!("forbidden{number}"))).join("|");
+    let schema = BodySchema::compile(&json!({"not": {"pattern": format!(r"\b({words})\b")}})).unwrap();
+    assert_eq!(wrong(&schema, &json!("un été à la mer ".repeat(500)).to_string()), Vec::<String>::new());
+    let too_large = BodySchema::compile(&json!({"pattern": "^[A-Z][^<>]{0,4000}$"})).unwrap_err();
+    assert!(too_large.message.contains("maxLength"), "{too_large}");
     let schema = BodySchema::compile(&json!({"pattern": "^[A-Za-z0-9+/]{1,4096}={0,2}$"})).unwrap();
     assert_eq!(wrong(&schema, &json!("Qab9".repeat(1_000)).to_string()), Vec::<String>::new());
 }

@@ -7,7 +7,7 @@
 use crate::metered::STEP_BYTES;
 use jsonschema_regex::Search;
 use regex_automata::{
-    Input,
+    Input, MatchKind,
     hybrid::dfa::{Cache, DFA},
     nfa::thompson::{self, WhichCaptures},
 };
@@ -36,6 +36,9 @@ const STATE_BYTES: usize = 64;
 struct WidePattern {
     searched: String,
     positions: usize,
+    /// A DFA cannot find a word boundary beside a letter outside ASCII. The trial then ignores the boundaries, and reads
+    /// on after a match, so it follows at least the positions that the real search follows.
+    has_boundaries: bool,
     /// Built for the first long text.
     dfa: OnceLock<Option<Box<DFA>>>,
 }
@@ -127,24 +130,27 @@ impl WidePattern {
             Some(Search::Collapsed(collapsed)) => collapsed,
             None => translated.to_string(),
         };
-        let positions = positions(&regex_syntax::parse(&searched).ok()?);
-        (positions > NARROW_POSITIONS_MAX).then(|| Self { searched, positions, dfa: OnceLock::new() })
+        let parsed = regex_syntax::parse(&searched).ok()?;
+        let (positions, has_boundaries) = (positions(&parsed), parsed.properties().look_set().contains_word());
+        (positions > NARROW_POSITIONS_MAX).then(|| Self { searched, positions, has_boundaries, dfa: OnceLock::new() })
     }
 
-    /// Searches a text, and charges each new state as it is built. `None` if a DFA cannot search this text.
+    /// Searches a text, and charges each new state as it is built. `None` if the pattern has no DFA.
     fn try_on(&self, text: &str, cache: &mut Option<Box<Cache>>, spend: fn(usize)) -> Option<()> {
         let dfa = self.dfa.get_or_init(|| {
-            let config = DFA::config().cache_capacity(CACHE_BYTES);
-            let config = config.skip_cache_capacity_check(true).unicode_word_boundary(true);
+            let kind = if self.has_boundaries { MatchKind::All } else { MatchKind::LeftmostFirst };
+            let config = DFA::config().cache_capacity(CACHE_BYTES).skip_cache_capacity_check(true).match_kind(kind);
+            let parsed = without_boundaries(&regex_syntax::parse(&self.searched).ok()?);
             let nfa = thompson::Config::new().which_captures(WhichCaptures::None);
-            DFA::builder().configure(config).thompson(nfa).build(&self.searched).ok().map(Box::new)
+            let nfa = thompson::Compiler::new().configure(nfa).build_from_hir(&parsed).ok()?;
+            DFA::builder().configure(config).build_from_nfa(nfa).ok().map(Box::new)
         });
         let dfa = dfa.as_ref()?;
         let cache = cache.get_or_insert_with(|| Box::new(dfa.create_cache()));
         let small_state = STATE_BYTES + (size_of::<u32>() << dfa.byte_classes().stride2());
         let (mut state, mut searched) = (dfa.start_state_forward(cache, &Input::new(text)).ok()?, 0);
         for byte in text.bytes() {
-            if state.is_dead() || state.is_match() || state.is_quit() {
+            if state.is_dead() || (state.is_match() && !self.has_boundaries) {
                 break;
             }
             searched += 1;
@@ -159,7 +165,18 @@ impl WidePattern {
             spend(TRANSITION_STEPS + cache.memory_usage().saturating_sub(before + small_state));
         }
         spend(1 + searched / STEP_BYTES);
-        (!state.is_quit()).then_some(())
+        Some(())
+    }
+}
+
+fn without_boundaries(pattern: &Hir) -> Hir {
+    match pattern.kind() {
+        _ if !pattern.properties().look_set().contains_word() => pattern.clone(),
+        HirKind::Repetition(repeated) => Hir::repetition(repeated.with(without_boundaries(&repeated.sub))),
+        HirKind::Capture(group) => without_boundaries(&group.sub),
+        HirKind::Concat(parts) => Hir::concat(parts.iter().map(without_boundaries).collect()),
+        HirKind::Alternation(parts) => Hir::alternation(parts.iter().map(without_boundaries).collect()),
+        HirKind::Look(_) | HirKind::Empty | HirKind::Literal(_) | HirKind::Class(_) => Hir::empty(),
     }
 }
 
