@@ -52,6 +52,8 @@ struct OutputBound {
     choices: u64,
     /// The maximum tokens of each, if the request states it.
     stated: Option<u64>,
+    /// The maximum of a substitute, which applies if it is higher.
+    least: u64,
     /// Tokens that each may use beyond that maximum.
     extra: u64,
 }
@@ -173,7 +175,7 @@ impl ModelCall {
 
 impl OutputBound {
     fn tokens(self, default_max: u64) -> u64 {
-        self.stated.unwrap_or(default_max).saturating_add(self.extra).saturating_mul(self.choices)
+        self.stated.unwrap_or(default_max).max(self.least).saturating_add(self.extra).saturating_mul(self.choices)
     }
 }
 

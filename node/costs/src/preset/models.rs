@@ -1,7 +1,11 @@
 //! The models that a request names, and their prices. Besides its own model, a request can name substitutes that may
 //! serve it instead, and helpers that run as its tools. Each must have a price.
 
-use super::{Preset, all_prices, json::JsonSpan, request::VALUE_BYTES_MAX};
+use super::{
+    Preset, all_prices,
+    json::JsonSpan,
+    request::{VALUE_BYTES_MAX, positive, stated_maximum},
+};
 use crate::{Decimal, PriceTable, scan::folded};
 
 /// Maximum models of a request besides its own. Each is looked up in every price table of the route.
@@ -32,6 +36,10 @@ pub(super) struct NamedModels {
     further: Vec<(String, ModelRole)>,
     /// Whether each image tool names its model. `None` if the request has no such tool.
     names_image_model: Option<bool>,
+    /// The highest `max_tokens` of Anthropic's substitutes.
+    pub(super) substitute_tokens: u64,
+    /// The sum of the `max_tokens` of Anthropic's tools.
+    pub(super) helper_tokens: u64,
 }
 
 impl NamedModels {
@@ -142,6 +150,14 @@ impl NamedModels {
                     let model = member.string().ok_or("each model must be a string")?;
                     let short = model.rsplit_once("models/").filter(|_| preset == Preset::Gemini);
                     self.add(short.map_or(&*model, |(_, short)| short), role)?;
+                }
+                ("maxtokens", Some(role)) if preset == Preset::Anthropic && member.text != b"null" => {
+                    let tokens = positive(stated_maximum(member, "max_tokens")?);
+                    let tokens = tokens.ok_or("the max_tokens of a substitute or a tool must be at least 1")?;
+                    match role {
+                        ModelRole::Substitute => self.substitute_tokens = self.substitute_tokens.max(tokens),
+                        ModelRole::Helper => self.helper_tokens = self.helper_tokens.saturating_add(tokens),
+                    }
                 }
                 (name, _) => self.follow(preset, name, member, levels)?,
             }

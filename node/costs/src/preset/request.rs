@@ -100,7 +100,7 @@ impl Preset {
                 call.usage_request = if is_completion { usage_request(body)? } else { None };
                 openai_output(body, is_completion)?
             }
-            (Self::Anthropic, _) => anthropic_output(body)?,
+            (Self::Anthropic, _) => anthropic_output(body, &call.models)?,
             (Self::Gemini, _) => gemini_output(body)?,
         };
         Ok(call)
@@ -196,32 +196,26 @@ fn openai_output(body: JsonSpan<'_>, is_completion: bool) -> Result<OutputBound,
     } else {
         maximum(body, &["max_output_tokens"])?
     };
-    Ok(OutputBound { choices, stated: positive(stated), extra: 0 })
+    Ok(OutputBound { choices, stated: positive(stated), least: 0, extra: 0 })
 }
 
 /// Thinking is part of `max_tokens`. A fallback model may have a higher maximum, and an advisor has its own.
-fn anthropic_output(body: JsonSpan<'_>) -> Result<OutputBound, String> {
-    let mut stated = maximum(body, &["max_tokens"])?;
-    for fallback in member(body, &["fallbacks"])?.into_iter().flat_map(JsonSpan::items) {
-        stated = stated.or(maximum(fallback, &["max_tokens"])?);
-    }
-    let mut extra = 0_u64;
-    for tool in member(body, &["tools"])?.into_iter().flat_map(JsonSpan::items) {
-        extra = extra.saturating_add(positive(maximum(tool, &["max_tokens"])?).unwrap_or(0));
-    }
-    Ok(OutputBound { choices: 1, stated: positive(stated), extra })
+fn anthropic_output(body: JsonSpan<'_>, models: &NamedModels) -> Result<OutputBound, String> {
+    let stated = positive(maximum(body, &["max_tokens"])?);
+    Ok(OutputBound { choices: 1, stated, least: models.substitute_tokens, extra: models.helper_tokens })
 }
 
 /// Google's APIs accept each name in two spellings.
 fn gemini_output(body: JsonSpan<'_>) -> Result<OutputBound, String> {
     let Some(config) = member(body, &["generationConfig", "generation_config"])? else {
-        return Ok(OutputBound { choices: 1, stated: None, extra: 0 });
+        return Ok(OutputBound { choices: 1, stated: None, least: 0, extra: 0 });
     };
     let thinking = member(config, &["thinkingConfig", "thinking_config"])?;
     let budget = thinking.map(|thinking| maximum(thinking, &["thinkingBudget", "thinking_budget"])).transpose()?;
     Ok(OutputBound {
         choices: positive(maximum(config, &["candidateCount", "candidate_count"])?).unwrap_or(1),
         stated: positive(maximum(config, &["maxOutputTokens", "max_output_tokens"])?),
+        least: 0,
         extra: budget.and_then(positive).unwrap_or(0),
     })
 }
@@ -258,13 +252,17 @@ fn flag(object: JsonSpan<'_>, name: &str) -> Result<bool, String> {
 
 fn maximum(object: JsonSpan<'_>, spellings: &[&str]) -> Result<StatedMaximum, String> {
     let Some(value) = member(object, spellings)? else { return Ok(StatedMaximum::Absent) };
+    stated_maximum(value, &spellings.join(" or "))
+}
+
+pub(super) fn stated_maximum(value: JsonSpan<'_>, name: &str) -> Result<StatedMaximum, String> {
     let text = Some(value.raw_string().unwrap_or(value.text)).filter(|text| text.len() <= VALUE_BYTES_MAX);
     let stated = text.map(StatedMaximum::read).filter(|stated| *stated != StatedMaximum::Unreadable);
-    stated.ok_or_else(|| format!("{} must be a number", spellings.join(" or ")))
+    stated.ok_or_else(|| format!("{name} must be a number"))
 }
 
 /// A maximum that is a bound. Servers may read anything below 1 as "no limit".
-fn positive(stated: StatedMaximum) -> Option<u64> {
+pub(super) fn positive(stated: StatedMaximum) -> Option<u64> {
     match stated {
         StatedMaximum::AtMost(number) if number >= Decimal::ONE => Some(number.rounded_up()),
         _ => None,
