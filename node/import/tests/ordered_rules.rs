@@ -349,6 +349,12 @@ fn a_header_that_traefik_overwrote_does_not_come_from_the_client() {
 }
 
 #[test]
+fn a_text_in_place_of_a_map_of_traefik_is_reported() {
+    let translation = traefik_pair("PathPrefix(`/a`)", "s", "rateLimit: { average: 5, sourceCriterion: requestHost }");
+    assert!(translation.remarks.iter().any(|remark| remark.message.contains("is not a map of options")));
+}
+
+#[test]
 fn traefik_preflights_that_were_checked_are_reported() {
     let check = "{ forwardAuth: { address: 'http://check' } }";
     let cors = "{ headers: { accessControlAllowOriginList: ['https://a.test'] } }";

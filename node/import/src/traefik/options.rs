@@ -179,6 +179,9 @@ pub fn check(draft: &mut Draft, owner: &str, node: Lookup<'_>, table: OptionTabl
                     (Exposed, "is written twice, and the second is ignored: merge them and import again".to_owned())
                 }
                 Some(Known) => continue,
+                Some(Nested(_)) if value.text().is_some_and(|text| !matches!(text.as_str(), "" | "true" | "false")) => {
+                    (unknown, "is not a map of options, and is ignored".to_owned())
+                }
                 Some(Nested(inner)) => {
                     let items = if value.is_map() { vec![value] } else { value.maps() };
                     waiting.extend(items.into_iter().map(|item| (format!("{path}{name}."), item, inner)));
