@@ -130,6 +130,12 @@ fn by_client(per: &Per, route: &Route, rules: &HeaderChanges) -> Option<String> 
     if let Per::Header(header) = per { supplied(header, route, rules) } else { None }
 }
 
+/// Whether the gateway writes this header, or one that differs only in its punctuation.
+fn is_of_gateway(header: &HeaderName) -> bool {
+    let name = header.as_str().replace(|letter: char| letter.is_ascii_punctuation(), "-");
+    name.starts_with("x-quorate-") || OF_GATEWAY.contains(&name.as_str())
+}
+
 /// Describes a header that is read before the route or the gateway supplies it. `None` if neither does.
 fn supplied(header: &HeaderName, route: &Route, rules: &HeaderChanges) -> Option<String> {
     // Requests without the header are alike with or without a fixed default.
@@ -139,7 +145,7 @@ fn supplied(header: &HeaderName, route: &Route, rules: &HeaderChanges) -> Option
         "a header rule"
     } else if route.forward_auth.as_ref().is_some_and(|service| service.supplies(header)) {
         "`copy_headers`"
-    } else if header.as_str().starts_with("x-quorate-") || OF_GATEWAY.contains(&header.as_str()) {
+    } else if is_of_gateway(header) {
         "the gateway"
     } else {
         return None;
