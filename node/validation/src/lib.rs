@@ -12,6 +12,7 @@ mod budget;
 mod folding;
 mod listing;
 mod metered;
+mod open_matches;
 mod scan;
 mod violation;
 mod wide_pattern;

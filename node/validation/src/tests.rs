@@ -258,6 +258,22 @@ fn a_long_text_with_many_small_states_is_cheap() {
 }
 
 #[test]
+fn a_search_is_charged_by_the_matches_that_it_holds_open() {
+    let outcome = |schema: Value, text: String| wrong(&BodySchema::compile(&schema).unwrap(), &json!(text).to_string());
+    for start in ["e", "é"] {
+        let prose = format!("{start} {}", "the quick brown fox ".repeat(600));
+        assert_eq!(outcome(json!({"pattern": r"\b\w.{10,200}\b"}), prose.clone()), Vec::<String>::new());
+        let many = Vec::from_iter((0..60).map(|number| json!({"not": {"pattern": format!("[0-9]{{8}}-{number}")}})));
+        assert_eq!(outcome(json!({"allOf": many}), prose), Vec::<String>::new());
+    }
+    let spaced = format!("é {}", "a ".repeat(10_000));
+    assert_eq!(outcome(json!({"not": {"pattern": r"\b[a-z ]{900}\b[0-9]"}}), spaced), [" size"]);
+    let random = String::from_iter((0..500_u32).map(|number| format!("{:b}", number.pow(2))));
+    let narrow = Vec::from_iter((0..60).map(|number| json!({"pattern": format!("1[01]{{50}}[c-d]{number}")})));
+    assert_eq!(outcome(json!({"not": {"anyOf": narrow}}), random), [" size"]);
+}
+
+#[test]
 fn ordinary_records_reuse_the_states_of_wide_patterns() {
     let mail = |bound: usize| json!({"pattern": format!("^[a-z.]{{1,64}}@[a-z.]{{1,{bound}}}\\.[a-z]{{2,24}}$")});
     let fields: Value = (0..20).map(|number| (format!("f{number}"), mail(200 + number))).collect();

@@ -4,22 +4,25 @@
 //! with each byte. The validator does not say which pattern it applies to a text, so each long text is first tried
 //! against all wide patterns of the schema. The trials of one body share their states, so ordinary texts cost little.
 
-use crate::metered::STEP_BYTES;
+use crate::{metered::STEP_BYTES, open_matches};
 use jsonschema_regex::Search;
 use regex_automata::{
-    Input, MatchKind,
+    Input,
     hybrid::dfa::{Cache, DFA},
     nfa::thompson::{self, WhichCaptures},
 };
-use regex_syntax::hir::{Hir, HirKind};
+use regex_syntax::hir::{Hir, HirKind, Look};
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, HashMap},
+    hash::{BuildHasher, RandomState},
     sync::{Arc, OnceLock},
 };
 
 /// A pattern with at most this many positions takes no more steps for a byte than a body may take.
 const NARROW_POSITIONS_MAX: usize = 64;
+/// Beyond this many positions in all, the narrow patterns of a schema count as wide, if they can hold matches open.
+const NARROW_TOTAL_MAX: usize = 4 * NARROW_POSITIONS_MAX;
 /// Texts up to this length are tried only once a body has many of them.
 const SHORT_TEXT_BYTES_MAX: usize = 256;
 /// Maximum memory for the states of all patterns, for one body.
@@ -31,14 +34,11 @@ const TRANSITION_STEPS: usize = 8;
 /// Memory of a state, without its transitions and positions.
 const STATE_BYTES: usize = 64;
 
-/// A pattern with many positions.
+/// A pattern that has many positions, or can hold many matches open.
 #[derive(Debug)]
 struct WidePattern {
     searched: String,
     positions: usize,
-    /// A DFA cannot find a word boundary beside a letter outside ASCII. The trial then ignores the boundaries, and reads
-    /// on after a match, so it follows at least the positions that the real search follows.
-    has_boundaries: bool,
     /// Built for the first long text.
     dfa: OnceLock<Option<Box<DFA>>>,
 }
@@ -61,9 +61,12 @@ pub(crate) struct PatternTrials {
     cache_bytes: usize,
     /// The steps that searches of short texts may still take at worst, before such texts are tried as well.
     untried_steps_left: usize,
+    /// The hash of the text that was tried last, and the steps of its dearest search.
+    last_text: Option<(u64, usize)>,
+    hasher: RandomState,
 }
 
-/// The patterns of one document, which all its schemas share. `None` stands for a narrow one.
+/// The patterns of one document, which all its schemas share. `None` stands for a cheap one.
 #[derive(Debug, Default)]
 pub(crate) struct KnownPatterns(HashMap<String, Option<Arc<WidePattern>>>);
 
@@ -81,7 +84,11 @@ impl KnownPatterns {
                 found.extend(known.clone().map(|wide| (pattern, wide)));
             }
         }
-        let wide: Vec<_> = found.into_values().collect();
+        let mut wide: Vec<_> = found.into_values().collect();
+        let is_narrow = |pattern: &Arc<WidePattern>| pattern.positions <= NARROW_POSITIONS_MAX;
+        if wide.iter().filter(|one| is_narrow(one)).map(|one| one.positions).sum::<usize>() <= NARROW_TOTAL_MAX {
+            wide.retain(|one| !is_narrow(one));
+        }
         let positions = wide.iter().map(|one| one.positions).max().unwrap_or(0);
         (!wide.is_empty() || name_searches > 1).then(|| Arc::new(SchemaPatterns { wide, positions, name_searches }))
     }
@@ -90,7 +97,14 @@ impl KnownPatterns {
 impl PatternTrials {
     /// `steps` is what the body may take.
     pub(crate) fn new(patterns: &Arc<SchemaPatterns>, steps: usize) -> Self {
-        Self { patterns: Arc::clone(patterns), caches: Vec::new(), cache_bytes: 0, untried_steps_left: steps }
+        Self {
+            patterns: Arc::clone(patterns),
+            caches: Vec::new(),
+            cache_bytes: 0,
+            untried_steps_left: steps,
+            last_text: None,
+            hasher: RandomState::new(),
+        }
     }
 
     /// Passes the steps of the searches that one access to a text can start to `spend`, which may end the run.
@@ -102,13 +116,26 @@ impl PatternTrials {
             self.untried_steps_left -= worst;
             return;
         }
+        // The trials of a text are paid for once. Each further access runs only its own searches.
+        let hash = self.hasher.hash_one(text);
+        if let Some((_, dearest)) = self.last_text.filter(|(last, _)| *last == hash) {
+            return spend(dearest.saturating_mul(searches.min(self.patterns.wide.len())));
+        }
         self.caches.resize_with(self.patterns.wide.len(), || None);
         let bytes = |cache: &Option<Box<Cache>>| cache.as_ref().map_or(0, |cache| cache.memory_usage());
+        let mut dearest = 0;
         for (pattern, cache) in self.patterns.wide.iter().zip(&mut self.caches) {
-            let others = self.cache_bytes.saturating_sub(bytes(cache));
-            if pattern.try_on(text, cache, spend).is_none() {
-                spend(text.len().saturating_mul(pattern.positions));
+            let (others, mut steps) = (self.cache_bytes.saturating_sub(bytes(cache)), 0);
+            let mut count = |more| {
+                steps += more;
+                spend(more);
+            };
+            match pattern.dfa() {
+                Some(dfa) if search(dfa, text, cache, &mut count).is_some() => {}
+                Some(dfa) => open_matches::follow(dfa.get_nfa(), text.as_bytes(), &mut count),
+                None => count(text.len().saturating_mul(pattern.positions)),
             }
+            dearest = dearest.max(steps);
             if others + bytes(cache) > CACHES_BYTES_MAX {
                 // The next trial builds these states again.
                 spend(bytes(cache) / STEP_BYTES);
@@ -116,6 +143,7 @@ impl PatternTrials {
             }
             self.cache_bytes = others + bytes(cache);
         }
+        self.last_text = Some((hash, dearest));
     }
 }
 
@@ -131,53 +159,45 @@ impl WidePattern {
             None => translated.to_string(),
         };
         let parsed = regex_syntax::parse(&searched).ok()?;
-        let (positions, has_boundaries) = (positions(&parsed), parsed.properties().look_set().contains_word());
-        (positions > NARROW_POSITIONS_MAX).then(|| Self { searched, positions, has_boundaries, dfa: OnceLock::new() })
+        let properties = parsed.properties();
+        let starts_once = properties.look_set_prefix().contains(Look::Start) && properties.maximum_len().is_some();
+        let positions = positions(&parsed);
+        (positions > NARROW_POSITIONS_MAX || !starts_once).then(|| Self { searched, positions, dfa: OnceLock::new() })
     }
 
-    /// Searches a text, and charges each new state as it is built. `None` if the pattern has no DFA.
-    fn try_on(&self, text: &str, cache: &mut Option<Box<Cache>>, spend: fn(usize)) -> Option<()> {
-        let dfa = self.dfa.get_or_init(|| {
-            let kind = if self.has_boundaries { MatchKind::All } else { MatchKind::LeftmostFirst };
-            let config = DFA::config().cache_capacity(CACHE_BYTES).skip_cache_capacity_check(true).match_kind(kind);
-            let parsed = without_boundaries(&regex_syntax::parse(&self.searched).ok()?);
+    fn dfa(&self) -> Option<&DFA> {
+        let build = || {
+            let config = DFA::config().cache_capacity(CACHE_BYTES);
+            let config = config.skip_cache_capacity_check(true).unicode_word_boundary(true);
             let nfa = thompson::Config::new().which_captures(WhichCaptures::None);
-            let nfa = thompson::Compiler::new().configure(nfa).build_from_hir(&parsed).ok()?;
-            DFA::builder().configure(config).build_from_nfa(nfa).ok().map(Box::new)
-        });
-        let dfa = dfa.as_ref()?;
-        let cache = cache.get_or_insert_with(|| Box::new(dfa.create_cache()));
-        let small_state = STATE_BYTES + (size_of::<u32>() << dfa.byte_classes().stride2());
-        let (mut state, mut searched) = (dfa.start_state_forward(cache, &Input::new(text)).ok()?, 0);
-        for byte in text.bytes() {
-            if state.is_dead() || (state.is_match() && !self.has_boundaries) {
-                break;
-            }
-            searched += 1;
-            let known = (!state.is_tagged()).then(|| dfa.next_state_untagged(cache, state, byte));
-            if let Some(next) = known.filter(|next| !next.is_unknown()) {
-                state = next;
-                continue;
-            }
-            let before = cache.memory_usage();
-            state = dfa.next_state(cache, state, byte).ok()?;
-            // Beyond a small state, each byte of a state stands for a position that was followed.
-            spend(TRANSITION_STEPS + cache.memory_usage().saturating_sub(before + small_state));
-        }
-        spend(1 + searched / STEP_BYTES);
-        Some(())
+            DFA::builder().configure(config).thompson(nfa).build(&self.searched).ok().map(Box::new)
+        };
+        self.dfa.get_or_init(build).as_deref()
     }
 }
 
-fn without_boundaries(pattern: &Hir) -> Hir {
-    match pattern.kind() {
-        _ if !pattern.properties().look_set().contains_word() => pattern.clone(),
-        HirKind::Repetition(repeated) => Hir::repetition(repeated.with(without_boundaries(&repeated.sub))),
-        HirKind::Capture(group) => without_boundaries(&group.sub),
-        HirKind::Concat(parts) => Hir::concat(parts.iter().map(without_boundaries).collect()),
-        HirKind::Alternation(parts) => Hir::alternation(parts.iter().map(without_boundaries).collect()),
-        HirKind::Look(_) | HirKind::Empty | HirKind::Literal(_) | HirKind::Class(_) => Hir::empty(),
+/// Searches a text, and charges each new state as it is built. `None` if a DFA cannot search this text.
+fn search(dfa: &DFA, text: &str, cache: &mut Option<Box<Cache>>, spend: &mut impl FnMut(usize)) -> Option<()> {
+    let cache = cache.get_or_insert_with(|| Box::new(dfa.create_cache()));
+    let small_state = STATE_BYTES + (size_of::<u32>() << dfa.byte_classes().stride2());
+    let (mut state, mut searched) = (dfa.start_state_forward(cache, &Input::new(text)).ok()?, 0);
+    for byte in text.bytes() {
+        if state.is_dead() || state.is_match() || state.is_quit() {
+            break;
+        }
+        searched += 1;
+        let known = (!state.is_tagged()).then(|| dfa.next_state_untagged(cache, state, byte));
+        if let Some(next) = known.filter(|next| !next.is_unknown()) {
+            state = next;
+            continue;
+        }
+        let before = cache.memory_usage();
+        state = dfa.next_state(cache, state, byte).ok()?;
+        // Beyond a small state, each byte of a state stands for a position that was followed.
+        spend(TRANSITION_STEPS + cache.memory_usage().saturating_sub(before + small_state));
     }
+    spend(1 + searched / STEP_BYTES);
+    (!state.is_quit()).then_some(())
 }
 
 /// The characters and classes of a pattern, with counted repetitions written out.
