@@ -53,7 +53,7 @@ pub(super) fn read(headers: &HeaderMap, body: &[u8], is_image: bool, models: &mu
             _ => {}
         }
         let is_own = name == "model" || name.starts_with("model[");
-        if !is_own && !name.ends_with("[model]") {
+        if !is_own && !name.ends_with("[model]") && !name.ends_with(".model") {
             continue;
         }
         let model = str::from_utf8(part.content).ok().filter(|model| part.is_text && model.len() <= VALUE_BYTES_MAX);

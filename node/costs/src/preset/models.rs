@@ -151,7 +151,11 @@ impl NamedModels {
                     let short = model.rsplit_once("models/").filter(|_| preset == Preset::Gemini);
                     self.add(short.map_or(&*model, |(_, short)| short), role)?;
                 }
-                ("maxtokens", Some(role)) if preset == Preset::Anthropic && member.text != b"null" => {
+                ("maxtokens", Some(role)) if preset == Preset::Anthropic => {
+                    // In a substitute, `null` could replace the request's own maximum.
+                    if role == ModelRole::Helper && member.text == b"null" {
+                        continue;
+                    }
                     let tokens = positive(stated_maximum(member, "max_tokens")?);
                     let tokens = tokens.ok_or("the max_tokens of a substitute or a tool must be at least 1")?;
                     match role {

@@ -64,6 +64,7 @@ impl Preset {
             call.models.add(&model, ModelRole::Substitute)?;
         }
         if request.body.is_empty() {
+            call.output.choices = u64::from(call.models.in_path.is_some());
             return Ok(call);
         }
         let Some(body) = JsonSpan::object(request.body) else {
@@ -165,7 +166,7 @@ fn runs_no_model(request: ModelRequest<'_>, path: &OperationPath) -> bool {
         && matches!(request.body.trim_ascii(), b"" | b"{}")
         && !query(request).any(|(name, _)| name == "model");
     (reads || stops)
-        && !METHOD_OVERRIDES.iter().any(|name| request.headers.contains_key(*name))
+        && !request.headers.keys().any(|name| METHOD_OVERRIDES.contains(&name.as_str().replace('_', "-").as_str()))
         && !query(request).any(|(name, _)| matches!(name.trim_start_matches('$'), "httpmethod" | "_method"))
 }
 

@@ -82,6 +82,7 @@ fn a_shape_that_may_hide_a_model_is_rejected() {
     ] {
         assert!(read(OpenAi, CHAT, &format!("{{{members}}}")).is_err(), "{members}");
     }
+    assert!(read(Anthropic, MESSAGES, r#"{"max_tokens":1,"fallbacks":[{"model":"m","max_tokens":null}]}"#).is_err());
     read(OpenAi, CHAT, r#"{"model":"cheap","fallbacks":null,"extra_body":{"google":{}}}"#).unwrap();
 }
 
@@ -229,6 +230,7 @@ fn an_upload_is_priced_by_the_model_in_its_form() {
         (cheap.clone(), Some(2)),
         (part("name=model", "dear"), Some(200)),
         (cheap.clone() + &part("name=\"svg[model]\"", "dear"), Some(200)),
+        (cheap.clone() + &part("name=tools.0.model", "dear"), Some(200)),
         (part("name=model", "unknown"), None),
         (cheap.clone() + &part("name=\"file\"; filename=\"take; name=2.mp3\"", "x"), Some(2)),
         (cheap.clone() + &part(r#"name="file"; filename="a \"model\"; 100%.mp3""#, "x"), Some(2)),
