@@ -7,12 +7,12 @@ use aws_lc_rs::rand;
 use data_encoding::{Encoding, Specification};
 use machine::key::{KeyId, SecretHash};
 use sha2::{Digest, Sha256};
-use std::{fmt, sync::LazyLock};
+use std::{borrow::Cow, fmt, sync::LazyLock};
 use subtle::ConstantTimeEq;
-use units::credentials::{ID_CHARS, TAIL_CHARS};
+use units::credentials::{ID_CHARS, TAIL_CHARS, whole, without_keys};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
-pub use units::credentials::{KEY_PREFIX as PREFIX, without_keys as without_secrets};
+pub use units::credentials::KEY_PREFIX as PREFIX;
 
 /// Random bytes of a secret.
 const SECRET_BYTES: usize = 32;
@@ -146,6 +146,26 @@ fn checksum_of(id: KeyId, secret: &[u8; SECRET_BYTES]) -> [u8; 4] {
     hasher.finalize().to_be_bytes()
 }
 
+/// Prepares a part of a request for a log. An API key is cut after its id, and a join token or a signed token is replaced.
+#[must_use]
+pub fn without_secrets(text: &str) -> Cow<'_, str> {
+    if !text.as_bytes().windows(3).any(|start| matches!(start, b"qk_" | b"QK_" | b"qj_" | b"eyJ")) {
+        return Cow::Borrowed(text);
+    }
+    // A key in upper case is easily restored.
+    let lowered = text.replace("QK_", PREFIX);
+    let cut = without_keys(&lowered);
+    let cut = if cut == lowered { text } else { &cut };
+    let (mut hidden, mut rest) = (String::new(), cut);
+    for token in whole(cut) {
+        let (before, after) = rest.split_once(token).unwrap_or_default();
+        hidden.extend([before, "REDACTED"]);
+        rest = after;
+    }
+    hidden.push_str(rest);
+    if hidden == text { Cow::Borrowed(text) } else { Cow::Owned(hidden) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,6 +185,9 @@ mod tests {
             (format!("{0}.{0}", &*text), format!("qk_{id}_….qk_{id}_…")),
             (format!("/qk_{id}"), format!("/qk_{id}")),
             ("/qk_".to_owned(), "/qk_".to_owned()),
+            (text.to_uppercase(), format!("qk_{}_…", id.to_string().to_uppercase())),
+            ("/QK_TEAM/keyJob".to_owned(), "/QK_TEAM/keyJob".to_owned()),
+            ("/a/eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.c2ln/b".to_owned(), "/a/REDACTED/b".to_owned()),
             ("qk_aaaaaaaaaaaaaaqk_secretsecretsecret".to_owned(), "qk_aaaaaaaaaaaaaaqk_…".to_owned()),
             // Keys with parts missing.
             (text.replacen('_', "", 2).replacen("qk", "qk_", 1), format!("qk_{id}_…")),
