@@ -6,7 +6,7 @@ use access::API_KEY;
 use http::{HeaderName, header};
 use resources::{
     compile::CompiledRoute,
-    document::{Credentials, Method, RequestVariable},
+    document::{Balance, Credentials, Method, Per, RequestVariable},
 };
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub(crate) struct CallerHeaders {
     pub(crate) protected: Option<Arc<ProtectedHeaders>>,
     /// Those that are part of the cache key, as names or patterns.
     pub(crate) keyed: Box<[HeaderName]>,
-    /// Those of the route's own choice that carry credentials. Another spelling would pass unchecked.
+    /// Those of the route's own choice that carry credentials, or that it counts or balances by. Another spelling would pass unchecked.
     pub(crate) credentials: Box<[HeaderName]>,
     /// Those that rules compute from what a cache in front of the gateway does not see under that name.
     pub(crate) computed: Box<[ComputedHeader]>,
@@ -27,6 +27,7 @@ impl CallerHeaders {
         let rules = &route.headers().request;
         let copied = || route.forward_auth().into_iter().flat_map(|service| &service.copy_headers);
         let mut credentials = credential_headers(route);
+        credentials.extend(counted_headers(route));
         credentials.retain(|name| *name != API_KEY && *name != header::AUTHORIZATION);
         let mut protected: Vec<HeaderName> = copied().chain(&credentials).cloned().collect();
         for upstream in route.upstream.iter().flatten().chain(route.split.iter().map(|(upstream, _)| upstream)) {
@@ -44,6 +45,16 @@ impl CallerHeaders {
             computed: ComputedHeader::all_of(route),
         }
     }
+}
+
+/// The headers that select a bucket, a part of a split or a target.
+fn counted_headers(route: &CompiledRoute) -> impl Iterator<Item = HeaderName> {
+    let upstreams = route.upstream.iter().flatten().chain(route.split.iter().map(|(upstream, _)| upstream));
+    let hashed =
+        upstreams.filter_map(|upstream| if let Balance::Hash(per) = &upstream.balance { Some(per) } else { None });
+    let counted = route.limits.iter().flat_map(|limit| &limit.per);
+    let all = counted.chain(route.split_by().into_iter().flat_map(|by| by.per())).chain(hashed);
+    all.filter_map(|per| if let Per::Header(name) = per { Some(name.clone()) } else { None })
 }
 
 /// The headers in which the route's methods look for credentials.

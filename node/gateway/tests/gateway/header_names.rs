@@ -23,6 +23,7 @@ pub async fn start(upstream: &Upstream, settings: &str, options: &str) -> (Clust
     let text = format!(
         "upstreams: {{ u: {{ targets: ['{0}'], {settings} }}, v: {{ targets: ['{0}'] }}, s: {{ targets: ['{1}'] }} }}
 consumers: {{ acme: {{ tenant: blue }} }}
+limits: {{ by-role: {{ rate: 100/s, per: 'header:X-Auth-Role', scope: node }} }}
 routes: {{ r: {{ paths: [/], policies: off, {destination} {options} }} }}",
         upstream.url(),
         service.url()
@@ -57,6 +58,8 @@ async fn no_spelling_of_a_controlled_header_passes_as_a_header_or_trailer() {
         ("remove_headers: ['X-Auth-*']", "", &all),
         ("credentials: { header: { name: X-Auth-Role, value: 'env:A' } }", "", &all),
         ("", "key_headers: [X-Api-Key, X-Auth-Role], forward_key: true", &twins),
+        ("balance: 'hash:header:X-Auth-Role'", "", &twins),
+        ("", "limits: [by-role]", &twins),
         ("", "", &own),
     ] {
         let (mut cluster, _service) = start(&upstream, settings, options).await;
