@@ -85,6 +85,11 @@ pub fn listed<'a>(draft: &mut Draft, owner: Lookup<'a>, section: &str) -> Vec<Lo
         let message = format!("`{section}` is not a list, so nothing in it applies: write a list and import again");
         draft.remark_once(draft.remark(RemarkKind::Exposed, list.line(), message));
     }
+    for item in list.items().into_iter().filter(|item| item.has_content() && !item.is_map()) {
+        let message =
+            format!("an entry of `{section}` is not a map, so it does not apply: correct it and import again");
+        draft.remark_once(draft.remark(RemarkKind::Exposed, item.line(), message));
+    }
     list.maps()
 }
 

@@ -350,8 +350,11 @@ fn a_header_that_traefik_overwrote_does_not_come_from_the_client() {
 
 #[test]
 fn a_text_in_place_of_a_map_of_traefik_is_reported() {
-    let translation = traefik_pair("PathPrefix(`/a`)", "s", "rateLimit: { average: 5, sourceCriterion: requestHost }");
-    assert!(translation.remarks.iter().any(|remark| remark.message.contains("is not a map of options")));
+    for value in ["requestHost", "[requestHost]"] {
+        let translation =
+            traefik_pair("Path(`/a`)", "s", &format!("rateLimit: {{ average: 5, sourceCriterion: {value} }}"));
+        assert!(translation.remarks.iter().any(|remark| remark.message.contains("is not a map of options")), "{value}");
+    }
 }
 
 #[test]

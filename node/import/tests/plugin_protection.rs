@@ -39,6 +39,13 @@ fn exposed(translation: &Translation) -> String {
 }
 
 #[test]
+fn a_value_of_the_wrong_shape_is_reported() {
+    for plugin in ["{ name: response-transformer, config: { remove: [X-Secret] } }", "key-auth"] {
+        assert!(exposed(&kong(&format!("plugins: [{plugin}]"), "")).contains("is not a map"), "{plugin}");
+    }
+}
+
+#[test]
 fn a_route_whose_status_is_not_known_is_closed() {
     for (status, is_closed) in [("'${{ON:=0}}'", true), ("false", true), ("1", false)] {
         let translation = apisix(&format!("status: {status}"), "");

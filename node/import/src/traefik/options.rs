@@ -179,7 +179,7 @@ pub fn check(draft: &mut Draft, owner: &str, node: Lookup<'_>, table: OptionTabl
                     (Exposed, "is written twice, and the second is ignored: merge them and import again".to_owned())
                 }
                 Some(Known) => continue,
-                Some(Nested(_)) if value.text().is_some_and(|text| !matches!(text.as_str(), "" | "true" | "false")) => {
+                Some(Nested(_)) if is_text(value) || value.items().into_iter().any(is_text) => {
                     (unknown, "is not a map of options, and is ignored".to_owned())
                 }
                 Some(Nested(inner)) => {
@@ -197,6 +197,11 @@ pub fn check(draft: &mut Draft, owner: &str, node: Lookup<'_>, table: OptionTabl
             draft.remark_once(draft.remark(kind, value.line(), format!("{owner}: `{path}{name}` {text}")));
         }
     }
+}
+
+/// Whether a value is a text or a number. Labels turn a section on with `true`.
+fn is_text(value: Lookup<'_>) -> bool {
+    value.text().is_some_and(|text| !matches!(text.as_str(), "" | "true" | "false"))
 }
 
 /// Whether a value is one with which Traefik's options do nothing.
