@@ -9,6 +9,7 @@
 
 mod api;
 mod budget;
+mod charged_pattern;
 mod folding;
 mod listing;
 mod metered;
@@ -136,16 +137,28 @@ impl BodySchema {
             )));
         }
         stacker::maybe_grow(COMPILE_STACK_BYTES / 4, COMPILE_STACK_BYTES, || meter.spend_on_schema(schema, 0))?;
-        let options = jsonschema::options_for::<MeteredJson>()
-            .with_pattern_options(PatternOptions::regex().size_limit(PATTERN_BYTES_MAX))
-            .with_pattern_cache(meter.patterns.clone())
-            .offline()
-            .should_validate_formats(true)
-            // Both features would parse a string from the body as a regular expression or a nested document.
-            .with_format("regex", |_: &str| true)
-            .without_content_media_type_support("application/json");
-        let validator = stacker::grow(COMPILE_STACK_BYTES, || options.build(schema))
-            .map_err(|error| SchemaError::of(schema, &error))?;
+        let options = || {
+            jsonschema::options_for::<MeteredJson>()
+                .with_pattern_options(PatternOptions::regex().size_limit(PATTERN_BYTES_MAX))
+                .with_pattern_cache(meter.patterns.clone())
+                .offline()
+                .should_validate_formats(true)
+                // Both features would parse a string from the body as a regular expression or a nested document.
+                .with_format("regex", |_: &str| true)
+                .without_content_media_type_support("application/json")
+        };
+        let (patterns, validator) = stacker::grow(COMPILE_STACK_BYTES, || {
+            let alone = |pattern: &str| options().build(&serde_json::json!({ "pattern": pattern })).ok();
+            let patterns = meter.known_patterns.borrow_mut().of_schema(schema, alone);
+            let charged = patterns.clone().filter(|patterns| !patterns.of_values.is_empty()).and_then(|patterns| {
+                let options =
+                    options().with_keyword("pattern", move |_, value, _| charged_pattern::keyword(&patterns, value));
+                options.build(schema).ok()
+            });
+            // Only the validator's own keyword says where an invalid pattern is.
+            (patterns, charged.map_or_else(|| options().build(schema), Ok))
+        });
+        let validator = validator.map_err(|error| SchemaError::of(schema, &error))?;
         let multiplies = shape.has_references && shape.has_combinations;
         Ok(Self {
             validator,
@@ -153,7 +166,7 @@ impl BodySchema {
             multiplies,
             has_alternatives: shape.has_alternatives,
             violations: ViolationsPerValue::of(schema),
-            patterns: meter.known_patterns.borrow_mut().of_schema(schema),
+            patterns,
         })
     }
 

@@ -90,12 +90,11 @@ fn spend(steps: usize) {
     STEPS_LEFT.set(STEPS_LEFT.get().checked_sub(steps).unwrap_or_else(|| stop()));
 }
 
-/// For a value or a member's name that a pattern may be applied to.
 #[inline]
-fn spend_on_text(text: &str, is_name: bool) {
-    spend(usize::from(is_name) + text.len() / STEP_BYTES);
+fn spend_on_name(name: &str) {
+    spend(1 + name.len() / STEP_BYTES);
     if HAS_TRIALS.get() {
-        TRIALS.with_borrow_mut(|trials| trials.iter_mut().for_each(|trials| trials.charge(text, is_name, spend)));
+        TRIALS.with_borrow_mut(|trials| trials.iter_mut().for_each(|trials| trials.charge_name(name, spend)));
     }
 }
 
@@ -157,6 +156,18 @@ impl<'a> Metered<JsonTextNode<'a>> {
         &self.0
     }
 
+    /// Pays for searching this value, if it is a string, with one of the schema's wide patterns.
+    pub(crate) fn spend_on_search(&self, place: usize) {
+        let Some(text) = self.as_string() else { return };
+        TRIALS.with_borrow_mut(|trials| trials.iter_mut().for_each(|trials| trials.charge(place, &text, spend)));
+    }
+
+    /// Pays for a violation that holds a copy of this string, which the validator makes twice.
+    pub(crate) fn spend_on_copy(&self) {
+        let bytes = text_bytes(&self.0.lazy_value()).saturating_mul(2);
+        BYTES_LEFT.set(BYTES_LEFT.get().checked_sub(bytes).unwrap_or_else(|| stop()));
+    }
+
     fn text_steps(&self) -> usize {
         text_bytes(&self.0.lazy_value()) / STEP_BYTES
     }
@@ -189,7 +200,7 @@ impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
         self.read().as_string().inspect(|text| {
             // Its escapes were decoded again.
             spend(if matches!(text, Cow::Owned(_)) { self.text_steps() } else { 0 });
-            spend_on_text(text, false);
+            spend(text.len() / STEP_BYTES);
         })
     }
 
@@ -288,7 +299,7 @@ impl<'a> Iterator for MeteredMembers<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let (name, value) = self.0.next()?;
-        spend_on_text(&name, true);
+        spend_on_name(&name);
         Some((name, Metered(value)))
     }
 }

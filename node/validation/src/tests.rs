@@ -266,10 +266,15 @@ fn a_search_is_charged_by_the_matches_that_it_holds_open() {
         let many = Vec::from_iter((0..60).map(|number| json!({"not": {"pattern": format!("[0-9]{{8}}-{number}")}})));
         assert_eq!(outcome(json!({"allOf": many}), prose), Vec::<String>::new());
     }
+    let others = (0..25).map(|number| (format!("f{number}"), json!({"pattern": format!(r"\b[A-Z]{{70}}-{number}\b")})));
+    let fields: Value = others.chain([("text".to_owned(), json!({"pattern": r"\S"}))]).collect();
+    let schema = BodySchema::compile(&json!({"properties": fields})).unwrap();
+    assert_eq!(wrong(&schema, &json!({"text": "un été ".repeat(15_000)}).to_string()), Vec::<String>::new());
+    assert_eq!(wrong(&schema, r#"{"f3": "a", "text": " "}"#), ["/f3 pattern", "/text pattern"]);
     let spaced = format!("é {}", "a ".repeat(10_000));
     assert_eq!(outcome(json!({"not": {"pattern": r"\b[a-z ]{900}\b[0-9]"}}), spaced), [" size"]);
     let random = String::from_iter((0..500_u32).map(|number| format!("{:b}", number.pow(2))));
-    let narrow = Vec::from_iter((0..60).map(|number| json!({"pattern": format!("1[01]{{50}}[c-d]{number}")})));
+    let narrow = Vec::from_iter((0..60).map(|number| json!({"pattern": format!("1{}[c-d]{number}", ".".repeat(50))})));
     assert_eq!(outcome(json!({"not": {"anyOf": narrow}}), random), [" size"]);
 }
 

@@ -1,10 +1,15 @@
 //! Finds the steps that patterns such as `a[ab]{1000}c` take on a text.
 //!
 //! A search is fast while it reuses the states of its DFA. Under a wide pattern, a text can force a new and large state
-//! with each byte. The validator does not say which pattern it applies to a text, so each long text is first tried
-//! against all wide patterns of the schema. The trials of one body share their states, so ordinary texts cost little.
+//! with each byte. A long text is therefore first tried against the pattern, state by state. The trials of one body share
+//! their states, so ordinary texts cost little.
 
-use crate::{metered::STEP_BYTES, open_matches};
+use crate::{
+    charged_pattern::ChargedPattern,
+    metered::{MeteredJson, STEP_BYTES},
+    open_matches,
+};
+use jsonschema::Validator;
 use jsonschema_regex::Search;
 use regex_automata::{
     Input,
@@ -14,8 +19,7 @@ use regex_automata::{
 use regex_syntax::hir::{Hir, HirKind, Look};
 use serde_json::Value;
 use std::{
-    collections::{BTreeMap, HashMap},
-    hash::{BuildHasher, RandomState},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::{Arc, OnceLock},
 };
 
@@ -47,8 +51,10 @@ struct WidePattern {
 #[derive(Debug)]
 pub(crate) struct SchemaPatterns {
     wide: Vec<Arc<WidePattern>>,
-    /// Of the widest pattern.
-    positions: usize,
+    /// The places of those in `patternProperties`. A member's name is tried against all of them.
+    of_names: Vec<usize>,
+    /// The values of the keyword `pattern`. Empty if none of them is wide.
+    pub(crate) of_values: HashMap<String, ChargedPattern>,
     /// The size of the largest `patternProperties`. One access to a member's name can start that many searches.
     name_searches: usize,
 }
@@ -61,97 +67,97 @@ pub(crate) struct PatternTrials {
     cache_bytes: usize,
     /// The steps that searches of short texts may still take at worst, before such texts are tried as well.
     untried_steps_left: usize,
-    /// The hash of the text that was tried last, and the steps of its dearest search.
-    last_text: Option<(u64, usize)>,
-    hasher: RandomState,
 }
 
-/// The patterns of one document, which all its schemas share. `None` stands for a cheap one.
+/// The patterns of one document, which all its schemas share.
 #[derive(Debug, Default)]
-pub(crate) struct KnownPatterns(HashMap<String, Option<Arc<WidePattern>>>);
+pub(crate) struct KnownPatterns {
+    /// `None` stands for a cheap pattern.
+    wide: HashMap<String, Option<Arc<WidePattern>>>,
+    /// `None` stands for an invalid pattern.
+    searches: HashMap<String, Option<Arc<Validator<MeteredJson>>>>,
+}
 
 impl KnownPatterns {
-    /// `None` if the schema has no pattern that needs a charge of its own.
-    pub(crate) fn of_schema(&mut self, schema: &Value) -> Option<Arc<SchemaPatterns>> {
-        let (mut found, mut open, mut name_searches) = (BTreeMap::new(), vec![schema], 0);
+    /// `None` if the schema has no pattern that needs a charge of its own. `compile` makes a validator for one pattern.
+    pub(crate) fn of_schema(
+        &mut self,
+        schema: &Value,
+        compile: impl Fn(&str) -> Option<Validator<MeteredJson>>,
+    ) -> Option<Arc<SchemaPatterns>> {
+        let (mut of_names, mut of_values, mut open, mut name_searches) =
+            (BTreeSet::new(), BTreeSet::new(), vec![schema], 0);
         while let Some(value) = open.pop() {
             open.extend(crate::listing::children(value));
             let names = value.get("patternProperties").and_then(Value::as_object);
             name_searches = name_searches.max(names.map_or(0, serde_json::Map::len));
-            let names = names.into_iter().flatten();
-            for pattern in names.map(|(name, _)| name.as_str()).chain(value.get("pattern").and_then(Value::as_str)) {
-                let known = self.0.entry(pattern.to_owned()).or_insert_with(|| WidePattern::of(pattern).map(Arc::new));
-                found.extend(known.clone().map(|wide| (pattern, wide)));
-            }
+            of_names.extend(names.into_iter().flatten().map(|(name, _)| name.as_str()));
+            of_values.extend(value.get("pattern").and_then(Value::as_str));
         }
-        let mut wide: Vec<_> = found.into_values().collect();
-        let is_narrow = |pattern: &Arc<WidePattern>| pattern.positions <= NARROW_POSITIONS_MAX;
-        if wide.iter().filter(|one| is_narrow(one)).map(|one| one.positions).sum::<usize>() <= NARROW_TOTAL_MAX {
-            wide.retain(|one| !is_narrow(one));
+        let mut found = BTreeMap::new();
+        for pattern in of_names.union(&of_values) {
+            let known =
+                self.wide.entry((*pattern).to_owned()).or_insert_with(|| WidePattern::of(pattern).map(Arc::new));
+            found.extend(known.clone().map(|wide| (*pattern, wide)));
         }
-        let positions = wide.iter().map(|one| one.positions).max().unwrap_or(0);
-        (!wide.is_empty() || name_searches > 1).then(|| Arc::new(SchemaPatterns { wide, positions, name_searches }))
+        let narrow = found.values().map(|one| one.positions).filter(|positions| *positions <= NARROW_POSITIONS_MAX);
+        if narrow.sum::<usize>() <= NARROW_TOTAL_MAX {
+            found.retain(|_, one| one.positions > NARROW_POSITIONS_MAX);
+        }
+        let places: HashMap<&str, usize> = found.keys().copied().zip(0..).collect();
+        let has_wide_values = of_values.iter().any(|pattern| places.contains_key(pattern));
+        let of_values = of_values.into_iter().filter(|_| has_wide_values).filter_map(|pattern| {
+            let search = self.searches.entry(pattern.to_owned()).or_insert_with(|| compile(pattern).map(Arc::new));
+            Some((pattern.to_owned(), ChargedPattern { search: search.clone()?, place: places.get(pattern).copied() }))
+        });
+        let (of_values, wide) = (of_values.collect(), Vec::from_iter(found.into_values()));
+        let of_names = of_names.into_iter().filter_map(|pattern| places.get(pattern).copied()).collect();
+        (!wide.is_empty() || name_searches > 1)
+            .then(|| Arc::new(SchemaPatterns { wide, of_names, of_values, name_searches }))
     }
 }
 
 impl PatternTrials {
     /// `steps` is what the body may take.
     pub(crate) fn new(patterns: &Arc<SchemaPatterns>, steps: usize) -> Self {
-        Self {
-            patterns: Arc::clone(patterns),
-            caches: Vec::new(),
-            cache_bytes: 0,
-            untried_steps_left: steps,
-            last_text: None,
-            hasher: RandomState::new(),
-        }
+        Self { patterns: Arc::clone(patterns), caches: Vec::new(), cache_bytes: 0, untried_steps_left: steps }
     }
 
-    /// Passes the steps of the searches that one access to a text can start to `spend`, which may end the run.
-    pub(crate) fn charge(&mut self, text: &str, is_name: bool, spend: fn(usize)) {
-        let searches = if is_name { self.patterns.name_searches } else { 1 };
-        spend(searches.saturating_sub(1).saturating_mul(1 + text.len() / STEP_BYTES));
-        let worst = text.len().saturating_mul(self.patterns.positions).saturating_mul(searches);
-        if worst == 0 || (text.len() <= SHORT_TEXT_BYTES_MAX && worst <= self.untried_steps_left) {
+    /// Passes the steps of the searches that one access to a member's name can start to `spend`.
+    pub(crate) fn charge_name(&mut self, name: &str, spend: fn(usize)) {
+        let patterns = Arc::clone(&self.patterns);
+        spend(patterns.name_searches.max(patterns.of_names.len()).saturating_sub(1) * (1 + name.len() / STEP_BYTES));
+        patterns.of_names.iter().for_each(|place| self.charge(*place, name, spend));
+    }
+
+    /// Passes the steps of one search with a wide pattern to `spend`, which may end the run.
+    pub(crate) fn charge(&mut self, place: usize, text: &str, mut spend: fn(usize)) {
+        let Some(pattern) = self.patterns.wide.get(place) else { return };
+        let worst = text.len().saturating_mul(pattern.positions);
+        if text.len() <= SHORT_TEXT_BYTES_MAX && worst <= self.untried_steps_left {
             self.untried_steps_left -= worst;
             return;
         }
-        // The trials of a text are paid for once. Each further access runs only its own searches.
-        let hash = self.hasher.hash_one(text);
-        if let Some((_, dearest)) = self.last_text.filter(|(last, _)| *last == hash) {
-            return spend(dearest.saturating_mul(searches.min(self.patterns.wide.len())));
-        }
         self.caches.resize_with(self.patterns.wide.len(), || None);
+        let Some(cache) = self.caches.get_mut(place) else { return };
         let bytes = |cache: &Option<Box<Cache>>| cache.as_ref().map_or(0, |cache| cache.memory_usage());
-        let mut dearest = 0;
-        for (pattern, cache) in self.patterns.wide.iter().zip(&mut self.caches) {
-            let (others, mut steps) = (self.cache_bytes.saturating_sub(bytes(cache)), 0);
-            let mut count = |more| {
-                steps += more;
-                spend(more);
-            };
-            match pattern.dfa() {
-                Some(dfa) if search(dfa, text, cache, &mut count).is_some() => {}
-                Some(dfa) => open_matches::follow(dfa.get_nfa(), text.as_bytes(), &mut count),
-                None => count(text.len().saturating_mul(pattern.positions)),
-            }
-            dearest = dearest.max(steps);
-            if others + bytes(cache) > CACHES_BYTES_MAX {
-                // The next trial builds these states again.
-                spend(bytes(cache) / STEP_BYTES);
-                *cache = None;
-            }
-            self.cache_bytes = others + bytes(cache);
+        let others = self.cache_bytes.saturating_sub(bytes(cache));
+        match pattern.dfa() {
+            Some(dfa) if search(dfa, text, cache, &mut spend).is_some() => {}
+            Some(dfa) => open_matches::follow(dfa.get_nfa(), text.as_bytes(), &mut spend),
+            None => spend(worst),
         }
-        self.last_text = Some((hash, dearest));
+        if others + bytes(cache) > CACHES_BYTES_MAX {
+            // The next trial builds these states again.
+            spend(bytes(cache) / STEP_BYTES);
+            *cache = None;
+        }
+        self.cache_bytes = others + bytes(cache);
     }
 }
 
 impl WidePattern {
     fn of(pattern: &str) -> Option<Self> {
-        if pattern.len() <= NARROW_POSITIONS_MAX && !pattern.contains('{') {
-            return None;
-        }
         let translated = jsonschema_regex::to_rust_regex(pattern).ok()?;
         let searched = match jsonschema_regex::search_form(pattern, &translated) {
             Some(Search::RepeatedClass(_)) => return None,
