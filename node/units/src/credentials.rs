@@ -76,14 +76,16 @@ pub fn without_keys(text: &str) -> Cow<'_, str> {
 
 /// The positions of whole credentials, in order. Each byte is read a bounded number of times.
 fn found(text: &str) -> impl Iterator<Item = Range<usize>> {
-    let (bytes, mut at) = (text.as_bytes(), 0);
+    let (bytes, mut at, mut no_token_before) = (text.as_bytes(), 0, 0);
     std::iter::from_fn(move || {
         loop {
             let (start, rest) = (at, bytes.get(at..).filter(|rest| !rest.is_empty())?);
             let mut length = key_length(rest).or_else(|| join_token_length(rest));
             at += 1;
-            if rest.starts_with(SIGNED_TOKEN_PREFIX.as_bytes()) && is_at_word_start(bytes, start) {
+            if rest.starts_with(SIGNED_TOKEN_PREFIX.as_bytes()) && start >= no_token_before {
                 length = signed_token_length(rest);
+                // A later start in the same word would fail at the same dot.
+                no_token_before = start + rest.iter().take_while(|byte| is_base64(byte)).count();
             }
             if let Some(length) = length {
                 at = start + length;
@@ -114,12 +116,6 @@ fn signed_token_length(text: &[u8]) -> Option<usize> {
     Some(text.len() - signature.len() + part(signature))
 }
 
-fn is_at_word_start(text: &[u8], at: usize) -> bool {
-    let before = text.get(..at).unwrap_or_default();
-    // An escaped space or line end also ends a word.
-    !before.last().is_some_and(is_base64) || [b"%20".as_slice(), b"\\n", b"\\t"].iter().any(|end| before.ends_with(end))
-}
-
 fn is_password(word: &str) -> bool {
     word.len() == PASSWORD_CHARS && word.bytes().all(|byte| PASSWORD_ALPHABET.contains(&byte))
 }
@@ -144,6 +140,8 @@ mod tests {
             (format!("k_abcdefghijklmnop_{tail}"), "k_abcdefghijklmnop_REDACTED", false),
             (format!("qj_{}-.0a1b", "S".repeat(42)), "REDACTED.0a1b", true),
             ("Bearer%20eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.c2ln-_".to_owned(), "Bearer%20REDACTED", true),
+            ("reset-eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.c2ln".to_owned(), "reset-REDACTED", true),
+            ("%22eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.c2ln%22".to_owned(), "%22REDACTED%22", true),
             ("ann:abcdefghijkmnpqrstuvwxyz23".to_owned(), "ann:REDACTED", false),
             ("qk_team eyJ.a.b qj_x é abcdefghijklmnop".to_owned(), "qk_team eyJ.a.b qj_x é abcdefghijklmnop", false),
         ] {
