@@ -254,6 +254,11 @@ fn check_overrides(object: JsonSpan<'_>, field: &str, read: &[&str]) -> Result<(
     }
 }
 
+/// Whether a field, in any spelling, is read to price a call.
+pub(super) fn is_priced_by(name: &str) -> bool {
+    changes_cost(&plain(name))
+}
+
 /// Whether a member of a request, by its [`plain`] name, is read to price the call or to get its usage.
 fn changes_cost(name: &str) -> bool {
     let is_maximum = name.starts_with("max") && name.ends_with("tokens");

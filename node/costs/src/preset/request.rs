@@ -4,7 +4,7 @@
 use super::{
     ModelCall, OutputBound, Preset, UsageRequest, form,
     json::JsonSpan,
-    models::{ModelRole, NamedModels, check_name},
+    models::{self, ModelRole, NamedModels, check_name},
     operation::OperationPath,
     prompt,
 };
@@ -64,7 +64,7 @@ impl Preset {
             call.models.add(&model, ModelRole::Substitute)?;
         }
         if request.body.is_empty() {
-            call.output.choices = u64::from(call.models.in_path.is_some());
+            call.output.choices = 1;
             return Ok(call);
         }
         let Some(body) = JsonSpan::object(request.body) else {
@@ -77,6 +77,7 @@ impl Preset {
             call.prompt = prompt::MEDIA_TOKENS;
             return Ok(call);
         };
+        check_other_readings(request)?;
         // The background of an image is a colour.
         for name in ["background", "deferred"].into_iter().filter(|_| !segments.is_in("images")) {
             if flag(body, name)? {
@@ -178,6 +179,29 @@ fn query(request: ModelRequest<'_>) -> impl Iterator<Item = (String, String)> {
     let parts = pairs.clone().filter(|pair| pair.contains(';')).flat_map(|pair| pair.split(';'));
     let pairs = pairs.chain(parts).filter_map(|pair| pair.split_once('='));
     pairs.map(move |(name, value)| (decoded(name).to_ascii_lowercase(), decoded(value)))
+}
+
+/// Rejects JSON in which a server that obeys `Content-Type` would find other fields. Many clients declare a form by default.
+fn check_other_readings(request: ModelRequest<'_>) -> Result<(), &'static str> {
+    for declared in request.headers.get_all(header::CONTENT_TYPE) {
+        let declared = String::from_utf8_lossy(declared.as_bytes()).to_ascii_lowercase();
+        if declared.split("charset").skip(1).any(|rest| !reads_like_utf8(rest)) {
+            return Err("the body determines the cost of the request, so its charset must be UTF-8");
+        }
+        let is_read = |name: &[u8]| models::is_priced_by(&percent_encoding::percent_decode(name).decode_utf8_lossy());
+        let mut names =
+            request.body.split(|byte| *byte == b'&').filter_map(|pair| pair.split(|byte| *byte == b'=').next());
+        if declared.contains("multipart/") || (declared.contains("x-www-form-urlencoded") && names.any(is_read)) {
+            return Err("the body can be read as JSON and as a form: declare it as application/json");
+        }
+    }
+    Ok(())
+}
+
+/// Whether the text after `charset` names a character set in which ASCII bytes keep their meaning.
+fn reads_like_utf8(rest: &str) -> bool {
+    let name = rest.split(';').next().unwrap_or_default().trim_matches(['=', '"', ' ', '\t']);
+    matches!(name, "utf-8" | "utf8" | "us-ascii" | "ascii" | "iso-8859-1" | "latin1" | "windows-1252")
 }
 
 fn is_multipart(request: ModelRequest<'_>) -> bool {
