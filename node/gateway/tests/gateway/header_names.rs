@@ -23,7 +23,8 @@ pub async fn start(upstream: &Upstream, settings: &str, options: &str) -> (Clust
     let text = format!(
         "upstreams: {{ u: {{ targets: ['{0}'], {settings} }}, v: {{ targets: ['{0}'] }}, s: {{ targets: ['{1}'] }} }}
 consumers: {{ acme: {{ tenant: blue }} }}
-limits: {{ by-role: {{ rate: 100/s, per: 'header:X-Auth-Role', scope: node }} }}
+limits: {{ by-role: {{ rate: 100/s, per: 'header:X-Auth-Role', scope: node }},
+  by-route: {{ rate: 100/s, per: route, scope: node }} }}
 routes: {{ r: {{ paths: [/], policies: off, {destination} {options} }} }}",
         upstream.url(),
         service.url()
@@ -60,6 +61,7 @@ async fn no_spelling_of_a_controlled_header_passes_as_a_header_or_trailer() {
         ("", "key_headers: [X-Api-Key, X-Auth-Role], forward_key: true", &twins),
         ("balance: 'hash:header:X-Auth-Role'", "", &twins),
         ("", "limits: [by-role]", &twins),
+        ("", "limits: [by-route], cost: { reserve: 'header:X-Auth-Role or 1' }", &twins),
         ("", "", &own),
     ] {
         let (mut cluster, _service) = start(&upstream, settings, options).await;
