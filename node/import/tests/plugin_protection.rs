@@ -40,9 +40,10 @@ fn exposed(translation: &Translation) -> String {
 
 #[test]
 fn a_value_of_the_wrong_shape_is_reported() {
-    for plugin in ["{ name: response-transformer, config: { remove: [X-Secret] } }", "key-auth"] {
-        assert!(exposed(&kong(&format!("plugins: [{plugin}]"), "")).contains("is not a map"), "{plugin}");
-    }
+    let plugin = "plugins: [{ name: response-transformer, config: { remove: [X-Secret] } }]";
+    assert!(exposed(&kong(plugin, "")).contains("is not a map"));
+    let translation = kong("paths: [/a]", "consumers: [{ username: ann, plugins: [request-termination] }]");
+    assert!(translation.remarks.iter().any(|remark| remark.message.contains("has no `name`")));
 }
 
 #[test]
