@@ -185,23 +185,14 @@ fn query(request: ModelRequest<'_>) -> impl Iterator<Item = (String, String)> {
 fn check_other_readings(request: ModelRequest<'_>) -> Result<(), &'static str> {
     for declared in request.headers.get_all(header::CONTENT_TYPE) {
         let declared = String::from_utf8_lossy(declared.as_bytes()).to_ascii_lowercase();
-        if declared.split("charset").skip(1).any(|rest| !reads_like_utf8(rest)) {
-            return Err("the body determines the cost of the request, so its charset must be UTF-8");
-        }
         let is_read = |name: &[u8]| models::is_priced_by(&percent_encoding::percent_decode(name).decode_utf8_lossy());
         let mut names =
             request.body.split(|byte| *byte == b'&').filter_map(|pair| pair.split(|byte| *byte == b'=').next());
-        if declared.contains("multipart/") || (declared.contains("x-www-form-urlencoded") && names.any(is_read)) {
+        if declared.contains("x-www-form-urlencoded") && names.any(is_read) {
             return Err("the body can be read as JSON and as a form: declare it as application/json");
         }
     }
     Ok(())
-}
-
-/// Whether the text after `charset` names a character set in which ASCII bytes keep their meaning.
-fn reads_like_utf8(rest: &str) -> bool {
-    let name = rest.split(';').next().unwrap_or_default().trim_matches(['=', '"', ' ', '\t']);
-    matches!(name, "utf-8" | "utf8" | "us-ascii" | "ascii" | "iso-8859-1" | "latin1" | "windows-1252")
 }
 
 fn is_multipart(request: ModelRequest<'_>) -> bool {

@@ -22,6 +22,9 @@ use resources::{
     document::BodyForm,
 };
 
+/// The character sets in which the names and numbers of a body read as they do in UTF-8. In UTF-7, a text can hide a field.
+const ASCII_CHARSETS: [&str; 7] = ["utf-8", "utf8", "us-ascii", "ascii", "iso-8859-1", "latin1", "windows-1252"];
+
 /// Computes the maximum cost of a request and stores it in the record. Returns the body if it had to be read.
 ///
 /// # Errors
@@ -51,6 +54,11 @@ async fn assess_body(
     if (costs.preset.is_some() || !costs.of_request.is_empty()) && media::is_coded(headers) {
         let detail = "the body determines the cost of the request, so it must not be compressed";
         return Err(Rejection::new(ProblemType::UnsupportedMediaType, Reason::Compressed).telling(detail));
+    }
+    let keeps_ascii = |label: &[u8]| ASCII_CHARSETS.iter().any(|known| label.eq_ignore_ascii_case(known.as_bytes()));
+    if (costs.preset.is_some() || !costs.of_request.is_empty()) && !media::charsets(headers).all(keeps_ascii) {
+        let detail = "the body determines the cost of the request, so its charset must be UTF-8";
+        return Err(Rejection::new(ProblemType::UnsupportedMediaType, Reason::Charset).telling(detail));
     }
     // A prompt with a photo is larger than the usual default.
     let default = if costs.preset.is_some() { CHECKED_BYTES_MAX } else { CHECKED_BYTES_DEFAULT };

@@ -356,6 +356,7 @@ async fn a_preset_rejects_what_it_cannot_meter_and_frees_what_runs_no_model() {
         (form(), "--a--", (200, 2550)),
         (form(), r#"{"n":2}"#, (200, 103)),
         (Request::post("/o/json").header("content-encoding", "gzip"), "{}", (415, 0)),
+        (Request::post("/o/json").header("content-type", "application/json; charset=utf-7"), "{}", (415, 0)),
         (Request::get("/o/json").header("connection", "upgrade").header("upgrade", "WebSocket"), "", (400, 0)),
         (Request::post("/g/json").header("x-goog-fieldmask", "candidates"), "{}", (400, 0)),
     ] {

@@ -68,7 +68,6 @@ fn json_that_its_declared_type_gives_another_reading_is_rejected() {
     let declared = |media_type, body| send(&Method::POST, CHAT, ("content-type", media_type), body);
     let (plain, form) = (r#"{"model":"cheap"}"#, "application/x-www-form-urlencoded");
     assert!(declared(form, r#"{"model":"cheap","x":"&model=dear&"}"#).is_err());
-    assert!(declared("application/json; charset=utf-7", plain).is_err());
     for media_type in [form, "application/json; charset=\"UTF-8\""] {
         declared(media_type, plain).unwrap();
     }
