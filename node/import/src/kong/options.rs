@@ -229,7 +229,7 @@ fn report_plugins(draft: &mut Draft, owner: Lookup<'_>) {
     for node in listed_plugins(owner).into_iter().filter(|node| node.get("enabled").truth() != Some(false)) {
         let Some(name) = node.get("name").text() else {
             let message = "an entry of `plugins` has no `name`, so it is not imported".to_owned();
-            draft.remark_once(draft.remark(RemarkKind::Missing, node.line(), message));
+            draft.remark_once(draft.remark(crate::RemarkKind::Missing, node.line(), message));
             continue;
         };
         let subject = format!("plugin {name}");
