@@ -193,8 +193,9 @@ impl World<'_> {
         })?;
         let nodes = self.members().map(|seat| seat.id).collect();
         self.cluster.record.event(What::Settled { nodes });
-        let reported_ms = self.now_ms + REPORTED_MS;
+        let settled_ms = self.now_ms;
         self.full_rate()?;
+        let reported_ms = settled_ms.max(self.now_ms.saturating_sub(1_000 + DEMAND_MS)) + REPORTED_MS;
         self.phase(Phase::Quiet);
         loop {
             match self.cluster.record.note(|known| charged::use_is_reported(known)) {
@@ -254,12 +255,19 @@ impl World<'_> {
             return Ok(());
         }
         self.phase(Phase::Demand);
+        // An allowance that was stranded just before the faults ended keeps its tokens for a lease.
+        let stranded_ms = self.now_ms + self.plan.timing.lease.as_secs() * 1_000;
         // The burst is spent first.
         self.wait(1_000)?;
-        let before = self.cluster.record.note(|known| known.admits.len());
-        self.wait(DEMAND_MS)?;
-        let admitted = (self.cluster.record.note(|known| known.admits.len()) - before) as u64;
         let least = rate.tokens * DEMAND_MS / 1_000 * 4 / 10;
+        let admitted = loop {
+            let before = self.cluster.record.note(|known| known.admits.len());
+            self.wait(DEMAND_MS)?;
+            let admitted = (self.cluster.record.note(|known| known.admits.len()) - before) as u64;
+            if admitted >= least || self.now_ms >= stranded_ms + 1_000 {
+                break admitted;
+            }
+        };
         let limit = Text::from("rate");
         self.cluster.record.event(What::FullRate(FullRate { limit, measured_us: DEMAND_MS * 1_000, admitted, least }));
         if admitted < least {
