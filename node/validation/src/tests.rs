@@ -275,7 +275,8 @@ fn a_search_is_charged_by_the_matches_that_it_holds_open() {
     assert_eq!(outcome(json!({"not": {"pattern": r"\b[a-z ]{900}\b[0-9]"}}), spaced), [" size"]);
     let random = String::from_iter((0..500_u32).map(|number| format!("{:b}", number.pow(2))));
     let narrow = Vec::from_iter((0..60).map(|number| json!({"pattern": format!("1{}[c-d]{number}", ".".repeat(50))})));
-    assert_eq!(outcome(json!({"not": {"anyOf": narrow}}), random), [" size"]);
+    assert_eq!(outcome(json!({"not": {"anyOf": narrow}}), random.clone()), [" size"]);
+    assert_eq!(outcome(json!({"not": {"anyOf": vec![json!({"pattern": "1.{50}c"}); 90]}}), random), [" size"]);
 }
 
 #[test]

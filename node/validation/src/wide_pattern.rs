@@ -25,8 +25,8 @@ use std::{
 
 /// A pattern with at most this many positions takes no more steps for a byte than a body may take.
 const NARROW_POSITIONS_MAX: usize = 64;
-/// Beyond this many positions in all, the narrow patterns of a schema count as wide, if they can hold matches open.
-const NARROW_TOTAL_MAX: usize = 4 * NARROW_POSITIONS_MAX;
+/// The same for a pattern that can hold many matches open. Its states can double with each position.
+const OPEN_POSITIONS_MAX: usize = 14;
 /// Texts up to this length are tried only once a body has many of them.
 const SHORT_TEXT_BYTES_MAX: usize = 256;
 /// Maximum memory for the states of all patterns, for one body.
@@ -100,10 +100,6 @@ impl KnownPatterns {
                 self.wide.entry((*pattern).to_owned()).or_insert_with(|| WidePattern::of(pattern).map(Arc::new));
             found.extend(known.clone().map(|wide| (*pattern, wide)));
         }
-        let narrow = found.values().map(|one| one.positions).filter(|positions| *positions <= NARROW_POSITIONS_MAX);
-        if narrow.sum::<usize>() <= NARROW_TOTAL_MAX {
-            found.retain(|_, one| one.positions > NARROW_POSITIONS_MAX);
-        }
         let places: HashMap<&str, usize> = found.keys().copied().zip(0..).collect();
         let has_wide_values = of_values.iter().any(|pattern| places.contains_key(pattern));
         let of_values = of_values.into_iter().filter(|_| has_wide_values).filter_map(|pattern| {
@@ -168,7 +164,11 @@ impl WidePattern {
         let properties = parsed.properties();
         let starts_once = properties.look_set_prefix().contains(Look::Start) && properties.maximum_len().is_some();
         let positions = positions(&parsed);
-        (positions > NARROW_POSITIONS_MAX || !starts_once).then(|| Self { searched, positions, dfa: OnceLock::new() })
+        (positions > if starts_once { NARROW_POSITIONS_MAX } else { OPEN_POSITIONS_MAX }).then(|| Self {
+            searched,
+            positions,
+            dfa: OnceLock::new(),
+        })
     }
 
     fn dfa(&self) -> Option<&DFA> {
