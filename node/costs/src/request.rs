@@ -36,13 +36,13 @@ pub fn scan_request(paths: &[ValuePath], format: RequestFormat, body: &[u8]) -> 
         scanner.finish();
     }
     if matches!(format, RequestFormat::Form | RequestFormat::TranslatedForm) {
-        let may_be_json = format == RequestFormat::Form && resembles_json(body);
+        let is_read = |name: String| paths.iter().any(|path| path.names().first().is_some_and(|first| *first == name));
+        if format == RequestFormat::Form && resembles_json(body) && form_names(body).any(is_read) {
+            return Err("the body can be read as JSON and as a form: declare it as application/json");
+        }
         for pair in String::from_utf8_lossy(body).replace('+', " ").split('&') {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let [name, value] = [name, value].map(|part| percent_decode_str(part).decode_utf8_lossy());
-            if may_be_json && paths.iter().any(|path| path.names() == [&*name]) {
-                return Err("the body can be read as JSON and as a form: declare it as application/json");
-            }
             scanner.push_field(&name, &value);
         }
     }
@@ -50,6 +50,16 @@ pub fn scan_request(paths: &[ValuePath], format: RequestFormat, body: &[u8]) -> 
         return Err("a field that determines the cost of the request is too long, or has conflicting values");
     }
     Ok(scanner)
+}
+
+/// The fields that a lenient parser finds in a form or a query: it also splits at `;`, and reads `a[]` and `[a]` as `a`.
+pub(crate) fn form_names(form: &[u8]) -> impl Iterator<Item = String> {
+    let names =
+        form.split(|byte| matches!(byte, b'&' | b';')).filter_map(|pair| pair.get(..memchr::memchr(b'=', pair)?));
+    names.filter_map(|name| {
+        let name = percent_encoding::percent_decode(name).decode_utf8_lossy();
+        name.split(['[', ']', '+', ' ']).find(|word| !word.is_empty()).map(str::to_owned)
+    })
 }
 
 /// Whether a body opens an object or array in any Unicode encoding. Python's parser detects UTF-16 and UTF-32.

@@ -45,6 +45,7 @@ pub(super) fn read(headers: &HeaderMap, body: &[u8], is_image: bool, models: &mu
             other if configures_server(other) => {
                 return Err(format!("an upload with {other} cannot be metered: omit it"));
             }
+            "_charset_" if !text.is_some_and(is_utf8_label) => return Err(MALFORMED.into()),
             // The background of an image is a colour.
             "background" | "deferred" if !is_image && !matches!(text, Some("false" | "False" | "0")) => {
                 return Err(DEFERRED.into());
@@ -69,6 +70,12 @@ pub(super) fn read(headers: &HeaderMap, body: &[u8], is_image: bool, models: &mu
     if is_closed { Ok(choices) } else { Err(MALFORMED.into()) }
 }
 
+/// Whether the value of `charset`, with any `=` before it and parameters after it, names UTF-8 or a part of it.
+fn is_utf8_label(text: &str) -> bool {
+    let label = text.split(';').next().unwrap_or_default().trim_matches(['=', '"', ' ', '\t']);
+    ["utf-8", "utf8", "us-ascii", "iso-8859-1"].iter().any(|known| label.eq_ignore_ascii_case(known))
+}
+
 fn boundary(headers: &HeaderMap) -> Option<&str> {
     parameter(only(headers.get_all(header::CONTENT_TYPE).iter())?.to_str().ok()?, "boundary")
 }
@@ -90,6 +97,7 @@ impl<'b> UploadPart<'b> {
                     is_text &= !value.to_ascii_lowercase().contains("filename");
                 }
                 "content-transfer-encoding" => is_text &= ["binary", "8bit", "7bit"].into_iter().any(value_is),
+                "content-type" => is_text &= value.to_ascii_lowercase().split("charset").skip(1).all(is_utf8_label),
                 other if other.contains(char::is_whitespace) => return None,
                 _ => {}
             }

@@ -8,7 +8,11 @@ use super::{
     operation::OperationPath,
     prompt,
 };
-use crate::{Decimal, StatedMaximum, request::resembles_json, scan::folded};
+use crate::{
+    Decimal, StatedMaximum,
+    request::{form_names, resembles_json},
+    scan::folded,
+};
 use http::{HeaderMap, Method, Uri, header};
 use percent_encoding::percent_decode_str;
 
@@ -60,7 +64,7 @@ impl Preset {
         let mut in_path = self.path_models(path).into_iter().chain(before_query.into_iter().flatten());
         call.models.in_path = in_path.next().map(|model| check_name(model).map(|()| model.to_owned())).transpose()?;
         in_path.try_for_each(|model| call.models.add(model, ModelRole::Substitute))?;
-        for (_, model) in query(request).filter(|(name, _)| name == "model") {
+        for (_, model) in query(request).filter(|(name, _)| name == "model" || name.starts_with("model[")) {
             call.models.add(&model, ModelRole::Substitute)?;
         }
         if request.body.is_empty() {
@@ -185,10 +189,9 @@ fn query(request: ModelRequest<'_>) -> impl Iterator<Item = (String, String)> {
 fn check_other_readings(request: ModelRequest<'_>) -> Result<(), &'static str> {
     for declared in request.headers.get_all(header::CONTENT_TYPE) {
         let declared = String::from_utf8_lossy(declared.as_bytes()).to_ascii_lowercase();
-        let is_read = |name: &[u8]| models::is_priced_by(&percent_encoding::percent_decode(name).decode_utf8_lossy());
-        let mut names =
-            request.body.split(|byte| *byte == b'&').filter_map(|pair| pair.split(|byte| *byte == b'=').next());
-        if declared.contains("x-www-form-urlencoded") && names.any(is_read) {
+        if declared.contains("x-www-form-urlencoded")
+            && form_names(request.body).any(|name| models::is_priced_by(&name))
+        {
             return Err("the body can be read as JSON and as a form: declare it as application/json");
         }
     }

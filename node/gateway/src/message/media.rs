@@ -23,9 +23,18 @@ pub(crate) fn charsets(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     let values = headers.get_all(header::CONTENT_TYPE).iter();
     values.flat_map(|value| value.as_bytes().split(|byte| b";,".contains(byte))).filter_map(|parameter| {
         let mut parts = parameter.splitn(2, |byte| *byte == b'=').map(<[u8]>::trim_ascii);
-        parts.next().filter(|name| name.eq_ignore_ascii_case(b"charset"))?;
+        let name = parts.next()?;
+        if is_extended_charset(name) {
+            return Some(name);
+        }
+        name.eq_ignore_ascii_case(b"charset").then_some(())?;
         parts.next()?.split(|byte| b"\"'".contains(byte)).find(|label| !label.is_empty())
     })
+}
+
+/// Whether a parameter's name is that of RFC 2231, such as `charset*0`. Its character set counts as unknown.
+fn is_extended_charset(name: &[u8]) -> bool {
+    name.get(..8).is_some_and(|start| start.eq_ignore_ascii_case(b"charset*"))
 }
 
 /// Whether a `Range` or `Content-Range` counts bytes.
@@ -67,7 +76,7 @@ fn read_media_type(text: &str) -> (String, bool) {
         Some((name, value)) if name.trim().eq_ignore_ascii_case("charset") => {
             value.trim().trim_matches('"').eq_ignore_ascii_case("utf-8")
         }
-        _ => true,
+        _ => !is_extended_charset(parameter.as_bytes()),
     });
     (essence, is_utf_8)
 }

@@ -60,6 +60,10 @@ async fn assess_body(
         let detail = "the body determines the cost of the request, so its charset must be UTF-8";
         return Err(Rejection::new(ProblemType::UnsupportedMediaType, Reason::Charset).telling(detail));
     }
+    if !costs.of_request.is_empty() && media::has_ambiguous_type(headers) {
+        let detail = "the body determines the cost of the request, so it must have one Content-Type, in ASCII";
+        return Err(Rejection::new(ProblemType::UnsupportedMediaType, Reason::MediaType).telling(detail));
+    }
     // A prompt with a photo is larger than the usual default.
     let default = if costs.preset.is_some() { CHECKED_BYTES_MAX } else { CHECKED_BYTES_DEFAULT };
     let most = routed.access.route.body_bytes_max.unwrap_or(default).min(CHECKED_BYTES_MAX);

@@ -206,6 +206,9 @@ async fn the_request_sets_the_reservation_and_the_model_the_price() {
         assert_eq!(reply.headers.contains_key("retry-after"), problem.starts_with("429") && !is_for_good, "{detail}");
         assert!(!is_for_good || !reply.headers["ratelimit"].to_str().unwrap().contains("\"tokens\";r=0"), "{reply:?}");
     }
+    let listed =
+        Request::post("/json").header("x-api-key", scene.key.text().as_str()).header("content-type", "a/b, c/d");
+    assert_eq!(ask(scene.cluster.address(), listed.body(full("n=9")).unwrap()).await.status, 415);
     let compressed =
         Request::post("/json").header("x-api-key", scene.key.text().as_str()).header("content-encoding", "gzip");
     let reply = ask(scene.cluster.address(), compressed.body(full("{}")).unwrap()).await;
@@ -357,6 +360,7 @@ async fn a_preset_rejects_what_it_cannot_meter_and_frees_what_runs_no_model() {
         (form(), r#"{"n":2}"#, (200, 103)),
         (Request::post("/o/json").header("content-encoding", "gzip"), "{}", (415, 0)),
         (Request::post("/o/json").header("content-type", "application/json; charset=utf-7"), "{}", (415, 0)),
+        (Request::post("/o/json").header("content-type", "application/json; charset*0=utf-7"), "{}", (415, 0)),
         (Request::get("/o/json").header("connection", "upgrade").header("upgrade", "WebSocket"), "", (400, 0)),
         (Request::post("/g/json").header("x-goog-fieldmask", "candidates"), "{}", (400, 0)),
     ] {

@@ -65,9 +65,11 @@ fn every_model_that_a_request_names_needs_a_price() {
 
 #[test]
 fn json_that_its_declared_type_gives_another_reading_is_rejected() {
-    let declared = |media_type, body| send(&Method::POST, CHAT, ("content-type", media_type), body);
+    let declared = |media_type: &str, body: &str| send(&Method::POST, CHAT, ("content-type", media_type), body);
     let (plain, form) = (r#"{"model":"cheap"}"#, "application/x-www-form-urlencoded");
-    assert!(declared(form, r#"{"model":"cheap","x":"&model=dear&"}"#).is_err());
+    for field in ["&model", ";model", "&[model]", "&+model", "&models[]"] {
+        assert!(declared(form, &format!(r#"{{"model":"cheap","x":"{field}=dear&"}}"#)).is_err(), "{field}");
+    }
     for media_type in [form, "application/json; charset=\"UTF-8\""] {
         declared(media_type, plain).unwrap();
     }
@@ -256,6 +258,8 @@ fn an_upload_is_priced_by_the_model_in_its_form() {
         part("name=models", "[\"dear\"]"),
         part("name=background", "y"),
         part("name=n", "1e3"),
+        part("name=_charset_", "utf-7"),
+        part("name=\"svg[model]\"\r\nContent-Type: text/plain; charset=utf-7", "+AGQ-ear"),
         part("name=\"extra_body[n]\"", "10"),
         part("name=user_config", "{}"),
         part("name=context_window_fallbacks", "dear"),
