@@ -25,7 +25,10 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, request::Parts};
 use metrics::counter;
 use reasons::Reason;
-use resources::compile::{RequestRules, RouteValidation};
+use resources::{
+    compile::{RequestRules, RouteValidation},
+    route::conditions::is_alike,
+};
 use std::sync::Arc;
 use validation::{ApiRules, BodyRule, BodySchema, InvalidBody, NotDescribed, Violation, is_json};
 
@@ -98,13 +101,22 @@ fn described(
     };
     // The upstream does not get the headers that `Connection` names, so they count as missing.
     let dropped = named_by_connection(&parts.headers);
+    let is_respelled = std::cell::Cell::new(false);
     let fields = |name: &str| {
+        // An upstream may take `X_Role` for `X-Role`.
+        if parts.headers.keys().any(|other| other != name && is_alike(other.as_ref(), name.as_bytes())) {
+            is_respelled.set(true);
+        }
         let is_forwarded = !dropped.iter().any(|one| one.as_str() == name);
         parts.headers.get_all(name).iter().filter(move |_| is_forwarded).map(HeaderValue::as_bytes)
     };
     request
         .check_parameters(parts.uri.query().unwrap_or_default(), fields)
         .map_err(|violations| rejection(ProblemType::InvalidParameter, Reason::Parameter, &violations))?;
+    if is_respelled.get() {
+        let detail = "a header differs from one of the API only in its punctuation: use the API's spelling";
+        return Err(Rejection::new(ProblemType::InvalidParameter, Reason::Parameter).telling(detail));
+    }
     if !has_body {
         return if request.needs_body() { Err(no_body()) } else { Ok(None) };
     }
@@ -224,6 +236,7 @@ mod tests {
         });
         let tenant = ("x-tenant", "a");
         assert_eq!(rejected(&operation, &[tenant, ("connection", "close")]), None);
+        assert_eq!(rejected(&operation, &[tenant, ("x_tenant", "b")]), Some("parameter"));
         assert_eq!(rejected(&operation, &[tenant, ("connection", "close, X-Tenant")]), Some("parameter"));
     }
 }
