@@ -55,6 +55,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let root = tree::read(&draft.file, text).map_err(|place| vec![place])?;
     let budget = std::rc::Rc::clone(&draft.budget);
     let root = Lookup::root(&root, &budget);
+    crate::options::report_repeated_keys(draft, root);
     if !["routes", "services", "upstreams", "consumers"].iter().any(|key| root.get(key).is_there()) {
         let message = "not an APISIX standalone configuration (no `routes`): import conf/apisix.yaml, not \
                        conf/config.yaml";

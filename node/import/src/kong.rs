@@ -34,6 +34,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let root = tree::read(&draft.file, text).map_err(|place| vec![place])?;
     let budget = std::rc::Rc::clone(&draft.budget);
     let root = Lookup::root(&root, &budget);
+    crate::options::report_repeated_keys(draft, root);
     let known = ["_format_version", "services", "routes", "upstreams", "consumers", "plugins"];
     if !known.iter().any(|key| root.get(key).is_there()) {
         let message = "not a Kong declarative configuration (no `services` or `routes`): export one with `deck gateway \

@@ -93,6 +93,24 @@ pub fn listed<'a>(draft: &mut Draft, owner: Lookup<'a>, section: &str) -> Vec<Lo
     list.maps()
 }
 
+/// Reports every key that a map repeats. The importer reads the first, and most products the last.
+pub fn report_repeated_keys(draft: &mut Draft, root: Lookup<'_>) {
+    let mut open = vec![root];
+    while let Some(node) = open.pop() {
+        let mut seen = std::collections::BTreeSet::new();
+        for (key, value) in node.all_entries() {
+            if key != "<<" && !seen.insert(key) {
+                let message =
+                    format!("`{key}` is written twice, and the second is ignored: merge them and import again");
+                draft.remark_once(draft.remark(RemarkKind::Exposed, value.line(), message));
+            }
+            open.push(value);
+        }
+        // A scalar is its own only item.
+        open.extend(node.items().into_iter().filter(|item| item.is_map()));
+    }
+}
+
 /// Finds a plugin in a product's list.
 pub fn of_plugin(plugins: &'static [(&'static str, KnownOptions)], name: &str) -> Option<&'static KnownOptions> {
     plugins.iter().find(|(names, _)| names.split_whitespace().any(|own| own == name)).map(|(_, options)| options)

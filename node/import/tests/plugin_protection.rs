@@ -47,6 +47,12 @@ fn a_value_of_the_wrong_shape_is_reported() {
 }
 
 #[test]
+fn a_repeated_key_is_reported() {
+    assert!(exposed(&apisix("plugins: {}, plugins: { key-auth: {} }", "")).contains("`plugins` is written twice"));
+    assert!(exposed(&kong("plugins: [], plugins: [{ name: key-auth }]", "")).contains("`plugins` is written twice"));
+}
+
+#[test]
 fn a_route_whose_status_is_not_known_is_closed() {
     for (status, is_closed) in [("'${{ON:=0}}'", true), ("false", true), ("1", false)] {
         let translation = apisix(&format!("status: {status}"), "");
