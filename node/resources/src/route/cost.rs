@@ -431,7 +431,7 @@ impl CompiledRoute {
     /// The request headers from which a reservation is read.
     #[must_use]
     pub fn reserving_headers(&self) -> Vec<&http::HeaderName> {
-        let quantities = self.metered_costs().told().into_iter().flat_map(|cost| cost.reserve.quantities());
+        let quantities = self.metered_costs().told().iter().flat_map(|cost| cost.reserve.quantities());
         quantities
             .filter_map(|quantity| if let costs::Quantity::Header(name) = quantity { Some(name) } else { None })
             .collect()
