@@ -1,16 +1,19 @@
 #!/bin/bash
-# Builds both programs in the `dist` profile, `quorate` with profile-guided optimisation (PGO):
+# Builds both programs in the `dist` profile, with profile-guided optimisation (PGO):
 #   deploy/pgo/build.sh target/dist        # the folder in which to put the programs
 # It builds `quorate` with counters, runs the benchmarks and train.mjs on it, and builds it again with their counts.
-# Needs `rustup component add llvm-tools`, two cores, and what the benchmarks need (docs/install.md).
+# Needs two cores, what the benchmarks need (docs/install.md), and `rustup component add llvm-tools`.
+# Without rustup, set LLVM_PROFDATA to the llvm-profdata of the LLVM version that `rustc -vV` prints.
 set -euo pipefail
 mkdir -p "${1:?name the folder in which to put the programs, such as target/dist}"
 programs=$(realpath "$1")
 cd "$(dirname "$0")/../.."
 host=$(rustc --print host-tuple)
-# The format of the counts changes with LLVM, so only the toolchain's own program is sure to read them.
-profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
-[ -x "$profdata" ] || { echo 'llvm-profdata is missing: run `rustup component add llvm-tools`' >&2; exit 1; }
+profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata}
+command -v "$profdata" >/dev/null || { echo "$profdata is missing: run \`rustup component add llvm-tools\`, or set LLVM_PROFDATA" >&2; exit 1; }
+# The format of the counts changes with LLVM. A wrong version would fail only after the first build and the training.
+llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+[[ $("$profdata" --version 2>&1) = *"version $llvm."* ]] || { echo "$profdata is not of LLVM $llvm, which rustc uses: set LLVM_PROFDATA to one that is" >&2; exit 1; }
 [ -d tests/identity_provider/node_modules ] || { echo 'the identity provider is missing: run `npm ci --prefix tests/identity_provider --ignore-scripts`' >&2; exit 1; }
 [ -d /usr/share/modsecurity-crs/rules ] || { echo 'the firewall rules are missing: run `apt-get install modsecurity-crs`' >&2; exit 1; }
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
@@ -20,19 +23,21 @@ rm -rf "$work"
 mkdir -p "$work"
 
 # With `--target`, the flags do not reach build scripts and macros.
+# Both builds select both packages: the selection decides the names of symbols, by which counts are matched.
+built=$target/pgo/$host/dist
 build() {
-  RUSTFLAGS="${RUSTFLAGS:+$RUSTFLAGS }$1" cargo build --locked --profile dist --target "$host" --target-dir "$target/pgo" -p quorate
-  install "$target/pgo/$host/dist/quorate" "$2/quorate"
+  RUSTFLAGS="${RUSTFLAGS:+$RUSTFLAGS }$1" cargo build --locked --profile dist --target "$host" --target-dir "$target/pgo" \
+    -p quorate -p quoratectl "${@:2}"
 }
 
 # The programs that make the load need no optimisation.
 train() {
-  QUORATE_BIN_DIR=$work LLVM_PROFILE_FILE=$work/counts/$1/%m.profraw cargo bench --locked --profile test --workspace --bench "$1" -- "${@:2}"
+  QUORATE_BIN_DIR=$work LLVM_PROFILE_FILE=$work/counts/$1/%m.profraw cargo bench --locked --profile test -p tests -p quoratectl --bench "$1" -- "${@:2}"
 }
 
-build -Cprofile-generate "$work"
-cargo build --locked --profile test --workspace --bins --tests
-install "$target/debug/quoratectl" "$work/"
+build -Cprofile-generate --bin quorate
+cargo build --locked --profile test -p tests -p quoratectl --bin quoratectl --bench peers
+install "$built/quorate" "$target/debug/quoratectl" "$work/"
 
 # Code that no benchmark reaches is optimised for size, so a feature whose speed matters needs a benchmark here.
 # The rows of `peers` cover HTTP/1.1, small HTTP/2 requests and unary gRPC calls. train.mjs adds the other shapes.
@@ -48,8 +53,5 @@ train admin_writes
 # Cargo rebuilds when the name of the profile changes, so the name depends on the contents.
 profile=$work/$(sha256sum < "$work/quorate.profdata" | cut -c 1-16).profdata
 mv "$work/quorate.profdata" "$profile"
-build "-Cprofile-use=$profile" "$programs"
-
-# `quoratectl` serves no traffic, so it needs no profile.
-cargo build --locked --profile dist --target-dir "$target" -p quoratectl
-[ "$target/dist" -ef "$programs" ] || install "$target/dist/quoratectl" "$programs/"
+build "-Cprofile-use=$profile"
+install "$built/quorate" "$built/quoratectl" "$programs/"
