@@ -58,6 +58,8 @@ pub(super) fn lost_changes(backup: &Registry, survivors: &[Survivor], first_oper
     lost.extend(names.map(|one| format!("operator/{} (revoked, but can log in again)", one.name)));
     let keys = revocations::blocked_imports(backup, survivors).left_out.into_iter();
     lost.extend(keys.map(|key| format!("key/{} of {} (revoked, but can be imported again)", key.id, key.consumer())));
+    let consumers = revocations::blocked_consumers(backup, survivors).left_out.into_iter();
+    lost.extend(consumers.map(|(name, _)| format!("consumer/{name} (disabled, but its tokens are accepted again)")));
     lost.into_iter().collect()
 }
 

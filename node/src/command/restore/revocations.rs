@@ -2,9 +2,10 @@
 
 use super::survivor::Survivor;
 use machine::{
-    Command, Name, Registry, State, Wall,
-    cap::{CLOCK_SKEW_MAX_MS, KEYS_MAX, OPERATORS_MAX},
+    Command, Feature, Name, Registry, State, Wall,
+    cap::{CLOCK_SKEW_MAX_MS, CONSUMERS_MAX, KEYS_MAX, OPERATORS_MAX},
     command::Precondition,
+    consumer::ConsumerSpec,
     key::{ImportedKey, Key, KeyId, KeyOrigin, Secret},
     operator::{Operator, Role},
     owner::Ownable,
@@ -71,6 +72,7 @@ pub(super) fn revocations(backup: &State, survivors: &[Survivor], first_operator
         .chain(removed_certificates(registry, survivors))
         .chain(revoked_logins(registry, survivors, first_operator))
         .chain(revoked_imports(registry, survivors))
+        .chain(disabled_consumers(registry, survivors))
         .chain(withdrawn_roles(registry, survivors, first_operator))
         .chain(taken_from_provisioners(registry, survivors))
         .chain(replaced_signing_keys(registry, survivors))
@@ -131,6 +133,24 @@ pub(super) fn blocked_imports<'s>(backup: &Registry, survivors: &'s [Survivor]) 
     })
 }
 
+/// The disabled consumers that the backup lacks, each with its owner. A token that names a missing consumer is accepted
+/// as a subject, and a file would create the consumer enabled.
+pub(super) fn blocked_consumers<'s>(
+    backup: &Registry,
+    survivors: &'s [Survivor],
+) -> BlockingRecords<(&'s Name, Option<&'s Name>)> {
+    let mut disabled = BTreeMap::new();
+    for survivor in survivors {
+        let later = &survivor.state.registry;
+        for one in later.consumers.values() {
+            if !one.enabled && survivor.is_news(one.revision) && !backup.consumers.contains_key(&one.name) {
+                disabled.insert(&one.name, later.owner_of_consumer(&one.name));
+            }
+        }
+    }
+    BlockingRecords::of(disabled.into_iter(), CONSUMERS_MAX.saturating_sub(backup.consumers.len()), |_| true)
+}
+
 impl<T: Copy> BlockingRecords<T> {
     fn of(all: impl Iterator<Item = T>, room: usize, mut fits: impl FnMut(T) -> bool) -> Self {
         let (mut kept, mut left_out): (Vec<T>, Vec<T>) = all.partition(|one| fits(*one));
@@ -161,6 +181,22 @@ fn revoked_imports(backup: &Registry, survivors: &[Survivor]) -> impl Iterator<I
         };
         [Command::ImportKeys(vec![imported]), Command::RevokeKey { id: key.id, precondition: Precondition::Any }]
     })
+}
+
+/// The commands that create and disable the consumers of [`blocked_consumers`].
+fn disabled_consumers(backup: &Registry, survivors: &[Survivor]) -> Vec<Command> {
+    let mut commands = Vec::new();
+    for (name, owner) in blocked_consumers(backup, survivors).kept {
+        let mut changes = vec![Change::PutConsumer { name: name.clone(), spec: ConsumerSpec::default() }];
+        if owner.is_some() && backup.has(Feature::Owners) {
+            changes.push(Change::SetOwner { resource: Ownable::Consumer(name.clone()), owner: owner.cloned() });
+        }
+        commands.extend([
+            Command::ApplyResources { validated_against: backup.resources_revision, changes },
+            Command::SetConsumerEnabled { name: name.clone(), enabled: false, precondition: Precondition::Any },
+        ]);
+    }
+    commands
 }
 
 /// The commands that take from provisioners the roles which a survivor no longer lets them give.

@@ -46,6 +46,19 @@ fn a_provisioner_regains_no_consumer() {
 }
 
 #[test]
+fn a_consumer_that_was_created_and_disabled_after_the_backup_stays_disabled() {
+    let (late, owner) = (name("late"), Some(name("api")));
+    let created = with_consumer(&with_consumer(&cluster(), "late"), "other");
+    let owned = changed(&created, Change::SetOwner { resource: Ownable::Consumer(late.clone()), owner });
+    let disable = Command::SetConsumerEnabled { name: late.clone(), enabled: false, precondition: Precondition::Any };
+    let once = restored_as(3, &cluster(), &[after(&owned, disable)]);
+    for registry in [once.registry.clone(), restored(&cluster(), once)] {
+        assert!(!registry.consumers[&late].enabled && registry.is_api_consumer(&late));
+        assert!(!registry.consumers.contains_key(&name("other")));
+    }
+}
+
+#[test]
 fn an_operator_with_a_lower_role_or_a_withdrawn_certificate_is_named() {
     let backup = logged_in(&cluster(), Role::Admin, 10);
     let demoted = logged_in(&backup, Role::Viewer, 11);
