@@ -26,7 +26,7 @@ pub struct RollbackDraft {
     pub file: ResourceFile,
     /// The resources that the revision created.
     pub removal: Removal,
-    /// What is not restored, and what may undo the rollback.
+    /// What may give access back, what is not restored, and what may undo the rollback, in that order.
     pub warnings: Vec<Diagnostic>,
 }
 
@@ -76,7 +76,8 @@ impl Timeline<'_> {
     ) -> Result<RollbackDraft, RollbackError> {
         let changes = self.revision(revision, 0, usize::MAX).map_err(RollbackError::Unknown)?.changes;
         let (mut pending, mut disabled, mut repeated) = (Vec::new(), Vec::new(), Vec::new());
-        let mut overridden = Vec::new();
+        // These come first, because a response has room for a limited number of warnings.
+        let mut regained = Vec::new();
         for (change, later) in self.later_changes(revision, self.still_in_force(revision, &changes, acting)?, undone_by)
         {
             let LaterChanges { changed_in, repeated_in, deleted_disabled_in } = later;
@@ -86,7 +87,7 @@ impl Timeline<'_> {
                 (Some(deleted_in), _) => disabled.push(stays_deleted(revision, deleted_in, &change.id)),
                 (None, Some(later)) => repeated.push(changed_again(revision, later, &change.id)),
                 (None, None) => {
-                    overridden.extend(changed_since(&changed_in).map(|message| place(revision, &change.id, message)));
+                    regained.extend(changed_since(&changed_in).map(|message| place(revision, &change.id, message)));
                     pending.push(change);
                 }
             }
@@ -102,18 +103,18 @@ impl Timeline<'_> {
         warnings.extend(self.owner_warnings(revision, &pending));
         for change @ VersionChange { id, before, .. } in pending {
             let Some(resource) = before.resource(id) else {
-                warnings.extend(self.lifted(id).map(|message| place(revision, id, message)));
+                regained.extend(self.lifted(id).map(|message| place(revision, id, message)));
                 created.insert(id.clone());
                 continue;
             };
             let resource = resource.map_err(|reason| RollbackError::Unreadable(place(revision, id, reason)))?;
             warnings.extend(lost(change, &resource).map(|message| place(revision, id, message)));
-            warnings.extend(restored_certificates(change).map(|message| place(revision, id, message)));
+            regained.extend(restored_certificates(change).map(|message| place(revision, id, message)));
             owners.extend(before.owner.clone().map(|owner| (id.clone(), owner)));
             resources.insert(id.clone(), resource);
         }
         warnings.extend(self.newer_secrets(revision, &resources));
-        warnings.extend(overridden);
+        warnings.splice(..0, regained);
         let removal = if created.is_empty() { Removal::Nothing } else { Removal::These(created) };
         Ok(RollbackDraft { file: ResourceFile::of(file_name(revision), resources, owners), removal, warnings })
     }
@@ -161,9 +162,9 @@ impl Timeline<'_> {
     /// The block that is deleted with a resource, although no revision of that resource imposed it.
     fn lifted(&self, id: &ResourceId) -> Option<String> {
         if self.current(id).is_disabled() {
-            return Some(
-                "is disabled, and that is deleted with it: a file that defines it creates it enabled".to_owned(),
-            );
+            let message = "is disabled, and that is deleted with it: tokens that name it can pass as subjects, and \
+                           a file that defines it creates it enabled";
+            return Some(message.to_owned());
         }
         let is_rule = id.0 == ResourceKind::Document(Kind::Suspension);
         (is_rule && self.registry.suspensions.values().any(|one| one.rule == id.1))

@@ -316,3 +316,14 @@ fn a_rollback_that_is_repeated_after_its_own_rollback_names_the_later_revisions(
     let expected = format!("consumers.acme: was also changed in revisions {}, {}:", removed + 2, removed + 1);
     assert!(matches!(warnings.as_slice(), [warning] if warning.contains(&expected)), "{warnings:?}");
 }
+
+#[test]
+fn warnings_about_access_that_returns_come_first() {
+    let mut cluster = TestCluster::new();
+    cluster.apply("consumers: { acme: {}, zeta: { roles: [staff] } }", None, &Removal::Nothing);
+    let pruned = cluster.apply("consumers: { zeta: {} }", None, &Removal::Unnamed);
+    let later = cluster.apply("consumers: { zeta: { roles: [staff, reader] } }", None, &Removal::Nothing);
+    cluster.roll_back(later).unwrap();
+    let warnings = cluster.roll_back(pruned).unwrap();
+    assert!(warnings[0].contains("zeta: was also changed") && warnings[1].contains("created again"), "{warnings:?}");
+}
