@@ -166,6 +166,12 @@ fn the_command_lines_repeat_no_pasted_credential() {
             assert!(ran.code != 0 && !ran.stderr.contains(&pasted[secret.clone()]), "{ran}");
         }
     }
+    ctl.apply("limits: { plan: { quota: 9/day, per: consumer, plans: { free: { quota: 1/day } } } }");
+    for line in ["explain GET /X", "explain X( /", "consumers create planned --set plan=X"] {
+        let ran = ctl.run(line.replace('X', text(&key, "key")).split(' '));
+        let said = format!("{}{}", ran.stdout, ran.stderr);
+        assert!(said.contains("_…") && !said.contains(&text(&key, "key")[20..]), "{ran}");
+    }
     for line in ["secrets set orders hunter22", "keys create --consumer own --basic-user bob --password hunter22"] {
         let ran = ctl.run(line.split(' '));
         assert!(ran.code == 2 && !ran.stderr.contains("hunter22"), "{ran}");

@@ -21,6 +21,7 @@ use std::{
     sync::Arc,
 };
 use tonic::{Request, Response, Status};
+use units::credentials::redacted;
 
 /// Maximum consumers per response.
 const PAGE_MAX: usize = 1_000;
@@ -125,7 +126,7 @@ impl Admin {
         if !self.is_retry(write) {
             check(caller, &view.registry, &name, &edit)?;
         }
-        let notices = warnings(&view.registry, &edit);
+        let notices: Vec<String> = warnings(&view.registry, &edit).iter().map(|text| redacted(text)).collect();
         let done = self.write(caller, write, Command::EditConsumer { name: name.clone(), edit }).await?;
         let registry = &self.applied(done.index).await?.registry;
         // Before a retry, the consumer may have passed to another owner.

@@ -14,10 +14,15 @@ pub(super) fn check(registry: &Registry, command: &Command) -> Result<(), Proble
             || registry.secrets.contains_key(text)
             || registry.documents.keys().any(|(_, name)| name.as_str() == text)
     };
-    if credentials::whole(&names(command)).all(is_stored) {
+    // Compare whole names, because a stored one may have a credential as a part.
+    let names = names(command);
+    let mut words = names.split(|letter: char| !letter.is_ascii_alphanumeric() && !"._-+@".contains(letter));
+    let Some(word) = words.find(|word| credentials::whole(word).next().is_some() && !is_stored(word)) else {
         return Ok(());
-    }
-    Err(Problem::invalid("a name, label or id in this request is a key or a token, and would be stored as plain text")
+    };
+    // The word is redacted with the rest of the error.
+    let message = format!("the name, label or id {word} is a key or a token, and would be stored as plain text");
+    Err(Problem::invalid(message)
         .hint("give its id instead: the part of a key between the underscores, or the jti of a token"))
 }
 
@@ -41,5 +46,23 @@ fn names(command: &Command) -> String {
             format!("{name} {:?}", patch.add_roles)
         }
         other => format!("{other:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::{Name, Tick, command::Precondition, consumer::ConsumerSpec};
+
+    #[test]
+    fn a_stored_name_that_contains_a_key_can_be_disabled() {
+        let name = Name::new(&format!("old-qk_abcdefghijklmnop_{}@team", "s".repeat(58))).unwrap();
+        let disable =
+            Command::SetConsumerEnabled { name: name.clone(), enabled: false, precondition: Precondition::Any };
+        let rejected = tonic::Status::from(check(&Registry::default(), &disable).unwrap_err());
+        assert!(rejected.message().contains(" old-qk_abcdefghijklmnop_…@team "), "{rejected}");
+        let put = Change::PutConsumer { name, spec: ConsumerSpec::default() };
+        let registry = Registry::default().preview(&[put], Tick::default()).unwrap();
+        assert!(check(&registry, &disable).is_ok());
     }
 }

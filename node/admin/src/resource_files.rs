@@ -541,7 +541,7 @@ pub(super) fn explain_reply(explained: Explanation) -> ExplainReply {
     ExplainReply {
         allowed: explained.allowed,
         stage: explained.stage.to_owned(),
-        reason: explained.reason,
+        reason: redacted(&explained.reason),
         route: explained.route.map(|name| name.to_string()).unwrap_or_default(),
         consumer: explained.consumer.map(|name| name.to_string()).unwrap_or_default(),
         subject: explained.subject.unwrap_or_default(),
