@@ -2,8 +2,8 @@
 //! many order numbers would be mistaken for card numbers.
 
 use crate::{
+    decoded::DecodedText,
     gap::{self, ESCAPE_BYTES, GAP_BYTES_MAX},
-    link::DecodedLink,
 };
 use smallvec::SmallVec;
 use std::{fmt, ops::Range, str::FromStr};
@@ -39,9 +39,9 @@ const NUMBER_BYTES_MAX: usize = IBAN_CHARS_MAX * (1 + GAP_BYTES_MAX);
 pub(crate) fn find(kinds: &[ValueKind], text: &str) -> Vec<Range<usize>> {
     let mut found: Vec<Range<usize>> = kinds.iter().flat_map(|kind| kind.ranges(text)).collect();
     if !kinds.is_empty()
-        && let Some(link) = DecodedLink::of(text)
+        && let Some(plain) = DecodedText::of(text)
     {
-        found.extend(kinds.iter().flat_map(|kind| kind.ranges(&link.text)).filter_map(|range| link.original(range)));
+        found.extend(kinds.iter().flat_map(|kind| kind.ranges(&plain.text)).filter_map(|range| plain.original(range)));
     }
     found.sort_by_key(|range| range.start);
     let mut apart: Vec<Range<usize>> = Vec::with_capacity(found.len());
@@ -56,10 +56,18 @@ pub(crate) fn find(kinds: &[ValueKind], text: &str) -> Vec<Range<usize>> {
 
 /// The offset from which the end of a text may belong to a value, if more text follows.
 pub(crate) fn unfinished_from(kinds: &[ValueKind], text: &str) -> usize {
+    let decoded = DecodedText::of(text).and_then(|plain| {
+        let from = unfinished_as_written(kinds, &plain.text);
+        plain.original(from..from)
+    });
+    unfinished_as_written(kinds, text).min(decoded.map_or(text.len(), |range| range.start))
+}
+
+fn unfinished_as_written(kinds: &[ValueKind], text: &str) -> usize {
     let bytes = text.as_bytes();
-    let word =
-        text.char_indices().rev().take(ADDRESS_CHARS_MAX).take_while(|(_, letter)| is_local(letter) || *letter == '@');
-    let has_domain = word.clone().any(|(_, letter)| matches!(letter, '@' | '%'));
+    let is_of_word = |letter: &char| is_local(letter) || matches!(letter, '@' | '\\');
+    let word = text.char_indices().rev().take(ADDRESS_CHARS_MAX).take_while(|(_, letter)| is_of_word(letter));
+    let has_domain = word.clone().any(|(_, letter)| matches!(letter, '@' | '%' | '&' | '\\'));
     let word = word.take(if has_domain { ADDRESS_CHARS_MAX } else { LOCAL_CHARS_MAX });
     let begins_number = |at: &usize| match bytes.get(*at..).unwrap_or_default() {
         [b'0'..=b'9', ..] => kinds.contains(&ValueKind::Card) && may_go_on(bytes, *at, ValueKind::Card),
@@ -90,15 +98,35 @@ fn may_go_on(bytes: &[u8], mut at: usize, kind: ValueKind) -> bool {
 }
 
 fn is_local(letter: &char) -> bool {
-    letter.is_alphanumeric() || ".!#$%&'*+/=?^_`{|}~-".contains(*letter)
+    is_of_name(*letter) || ".!#$%&'*+/=?^_`{|}~-".contains(*letter)
+}
+
+/// Whether a character is a letter or a digit, or a mark on one: a combining accent, a joiner, or a sign of an Indian
+/// script or of Thai.
+fn is_of_name(letter: char) -> bool {
+    letter.is_alphanumeric()
+        || matches!(letter, '\u{300}'..='\u{36f}' | '\u{900}'..='\u{e4e}' | '\u{200c}' | '\u{200d}' | '\u{3099}' | '\u{309a}')
+}
+
+/// The length of the part of an address before its `@`, at the end of `before`. It may be quoted: `"ann lee"`.
+fn local_length(before: &str) -> usize {
+    let last = before.chars().rev().take(LOCAL_CHARS_MAX);
+    if !before.ends_with('"') {
+        return last.take_while(is_local).map(char::len_utf8).sum();
+    }
+    let quoted: usize = last.skip(1).take_while(|letter| *letter != '"').map(char::len_utf8).sum();
+    let is_opened = before.get(..before.len() - 1 - quoted).is_some_and(|start| start.ends_with('"'));
+    // In `"to":"@example.com"`, the quotation marks belong to two strings.
+    let is_name = before.chars().nth_back(1).is_some_and(is_of_name);
+    if is_opened && is_name { quoted + 2 } else { 0 }
 }
 
 fn emails(text: &str) -> Vec<Range<usize>> {
-    let is_domain = |letter: &char| letter.is_alphanumeric() || matches!(letter, '-' | '.');
+    let is_domain = |letter: &char| is_of_name(*letter) || matches!(letter, '-' | '.');
     let mut found = Vec::new();
     for (at, _) in text.match_indices('@') {
         let (before, after) = (text.get(..at).unwrap_or_default(), text.get(at + 1..).unwrap_or_default());
-        let local: usize = before.chars().rev().take(LOCAL_CHARS_MAX).take_while(is_local).map(char::len_utf8).sum();
+        let local = local_length(before);
         let domain: usize = after.chars().take_while(is_domain).map(char::len_utf8).sum();
         let domain = after.get(..domain).unwrap_or_default().trim_end_matches(['.', '-']);
         // A top-level domain begins with a letter, unlike the parts of `widget@4.17.21`.
@@ -162,7 +190,7 @@ fn cards(text: &str) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let mut at = 0;
     while at < bytes.len() {
-        let begins = matches!(bytes.get(at), Some(b'2'..=b'6')) && is_edge(bytes, at);
+        let begins = matches!(bytes.get(at), Some(b'2'..=b'6' | b'8' | b'9')) && is_edge(bytes, at);
         match begins.then(|| card_end(bytes, at)).flatten() {
             Some(end) => {
                 found.push(at..end);
@@ -199,6 +227,8 @@ fn is_issued(digits: &[u8]) -> bool {
     match prefix {
         // Mastercard.
         2221..=2720 | 5100..=5599 => digits.len() == 16,
+        // UnionPay, Uzcard, NAPAS, Troy and Humo.
+        8100..=8171 | 8600 | 9704 | 9792 | 9860 => digits.len() >= 16,
         // Mir and BORICA; JCB and others.
         2200..=2205 | 3100..=3399 | 3500..=3599 => digits.len() >= 16,
         // American Express.
@@ -349,6 +379,31 @@ mod tests {
             assert_eq!(found(kind, &format!("é%20100%, to:{value}/%")), [value]);
         }
         assert_eq!(found(ValueKind::Card, "card%3D4111111111111111"), ["4111111111111111"]);
+    }
+
+    #[test]
+    fn values_are_found_as_their_reader_sees_them() {
+        for (kind, value) in [
+            (ValueKind::Email, "ann&#64;example&#x2e;com"),
+            (ValueKind::Email, "&#97;nn&commat;example&period;com"),
+            (ValueKind::Email, "ann%26%2364%3Bexample.com"),
+            (ValueKind::Email, "j&uuml;rgen@m&uuml;ller.de"),
+            (ValueKind::Email, r"ann\u0040example.com"),
+            (ValueKind::Email, r"j\u00fcrgen@m\u00fcller.de"),
+            (ValueKind::Email, "jose\u{301}@cafe\u{301}.example"),
+            (ValueKind::Email, "ann＠example．com"),
+            (ValueKind::Card, "４１１１ １１１１ １１１１ １１１１"),
+            (ValueKind::Card, "&#52;111111111111111"),
+            (ValueKind::Card, "9792000000000003"),
+            (ValueKind::Iban, "ＤＥ89370400440532013000"),
+        ] {
+            assert_eq!(found(kind, &format!("é&nbsp;& \\ ，to:{value}, &#")), [value]);
+            for (cut, _) in value.char_indices().skip(1) {
+                assert_eq!(unfinished_from(&[kind], &format!("to: {}", &value[..cut])), 4, "{value} at {cut}");
+            }
+        }
+        let quoted = r#"<"ann lee"@example.com> {"to":"@example.com"} "@example.com"#;
+        assert_eq!(found(ValueKind::Email, quoted), [r#""ann lee"@example.com"#]);
     }
 
     #[test]

@@ -7,6 +7,9 @@ const SEPARATORS_MAX: usize = 3;
 pub(crate) const ESCAPE_BYTES: usize = 6;
 /// Maximum length of a character reference, with its `&` and `;`. No separator is longer.
 const REFERENCE_BYTES_MAX: usize = 11;
+/// What follows the letter in a character reference such as `&uuml;`.
+const ACCENTS: [&[u8]; 10] =
+    [b"acute", b"caron", b"cedil", b"circ", b"grave", b"ring", b"slash", b"tilde", b"uml", b"zlig"];
 /// Maximum length of a gap.
 pub(crate) const GAP_BYTES_MAX: usize = SEPARATORS_MAX * REFERENCE_BYTES_MAX;
 
@@ -44,7 +47,7 @@ pub(crate) fn begins_escape(end: &[u8]) -> bool {
 }
 
 /// The first character, escape or character reference, and its length.
-fn first_char(bytes: &[u8]) -> Option<(char, usize)> {
+pub(crate) fn first_char(bytes: &[u8]) -> Option<(char, usize)> {
     match bytes {
         [b'\\', b'n' | b'r' | b't', ..] => Some(('\n', 2)),
         [b'\\', b'u', rest @ ..] => {
@@ -64,15 +67,22 @@ fn first_char(bytes: &[u8]) -> Option<(char, usize)> {
     }
 }
 
-/// The character for the text between `&` and `;`. Only separators are known by name, and all count as a space.
+/// The character for the text between `&` and `;`. Only separators and the characters of addresses are known by name. A
+/// separator counts as a space, a hyphen or a plus sign, and a letter loses its accent.
 fn referenced(name: &[u8]) -> Option<char> {
     let number = |digits, radix| char::from_u32(u32::from_str_radix(str::from_utf8(digits).ok()?, radix).ok()?);
     match name {
         [b'#', b'x' | b'X', digits @ ..] => number(digits, 16),
         [b'#', digits @ ..] => number(digits, 10),
         b"nbsp" | b"ensp" | b"emsp" | b"emsp13" | b"emsp14" | b"numsp" | b"puncsp" | b"thinsp" | b"ThinSpace"
-        | b"hairsp" | b"hyphen" | b"dash" | b"ndash" | b"mdash" | b"horbar" | b"minus" | b"plus" | b"shy" | b"zwnj"
-        | b"zwj" | b"lrm" | b"rlm" | b"NoBreak" => Some(' '),
+        | b"hairsp" | b"ndash" | b"mdash" | b"horbar" | b"minus" | b"lrm" | b"rlm" => Some(' '),
+        b"hyphen" | b"dash" | b"shy" | b"zwnj" | b"zwj" | b"NoBreak" => Some('-'),
+        b"plus" => Some('+'),
+        b"commat" => Some('@'),
+        b"period" => Some('.'),
+        b"lowbar" => Some('_'),
+        b"apos" => Some('\''),
+        [letter, accent @ ..] if letter.is_ascii_alphabetic() && ACCENTS.contains(&accent) => Some(char::from(*letter)),
         _ => None,
     }
 }

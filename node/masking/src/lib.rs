@@ -4,13 +4,13 @@
 //!
 //! [`MaskRules`] holds the rules of a route, and [`MaskRules::masker`] creates the masker for one response.
 
+mod decoded;
 mod deltas;
 mod events;
 mod find;
 mod gap;
 mod hash;
 mod json;
-mod link;
 mod path;
 
 pub use find::ValueKind;
@@ -18,9 +18,9 @@ pub use hash::HASH_KEY_BYTES_MIN;
 pub use json::{HELD_BYTES_MAX, JsonMasker};
 pub use path::FieldPath;
 
+use decoded::DecodedText;
 use events::EventMasker;
 use hash::HashKey;
-use link::DecodedLink;
 use path::PathSegment;
 use smallvec::SmallVec;
 use std::{borrow::Cow, fmt};
@@ -125,9 +125,10 @@ impl MaskRules {
         self.0.iter().enumerate().filter(of_bodies).fold(0, |bits, (index, _)| bits | 1 << index)
     }
 
-    /// The headers that the rules in `active` mask, each with the index of its rule.
-    pub fn headers(&self, active: u64) -> impl Iterator<Item = (&str, usize)> {
-        self.active(active).flat_map(|(index, rule)| rule.headers.iter().map(move |name| (name.as_str(), index)))
+    /// The headers of each rule in `active` that masks any, with the index of that rule.
+    pub fn headers(&self, active: u64) -> impl Iterator<Item = (&[String], usize)> {
+        let all = self.active(active).map(|(index, rule)| (rule.headers.as_slice(), index));
+        all.filter(|(headers, _)| !headers.is_empty())
     }
 
     /// The replacement for `value` under the rule with this index.
@@ -193,8 +194,8 @@ impl MaskRules {
             for range in found {
                 new.push_str(text.get(end..range.start).unwrap_or_default());
                 let value = text.get(range.clone()).unwrap_or_default();
-                // A value has the same hash in a link as outside of one.
-                let decoded = DecodedLink::of(value);
+                // A value has the same hash with escapes as without.
+                let decoded = DecodedText::of(value);
                 new.push_str(&self.replacement(index, decoded.as_ref().map_or(value, |decoded| &decoded.text)));
                 end = range.end;
             }

@@ -9,7 +9,7 @@ use access::{
     problem::{ProblemType, Rejection},
 };
 use firewall::{FirewallMode, FirewallProfile, FirewallRules};
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use machine::View;
 use masking::MaskRules;
 use policy::RoutePolicies;
@@ -213,7 +213,9 @@ impl ActiveMasks {
     pub(crate) fn cover_headers(self, route: &CompiledRoute, headers: &mut HeaderMap) {
         let Some(rules) = route.masks.as_ref().filter(|_| self.all != 0) else { return };
         for (listed, rule) in rules.headers(self.all) {
-            for (_, value) in headers.iter_mut().filter(|(name, _)| header_pattern::covers(listed, name)) {
+            // Once for each rule: a header that two of its entries match must not be hashed twice.
+            let is_listed = |name: &HeaderName| listed.iter().any(|listed| header_pattern::covers(listed, name));
+            for (_, value) in headers.iter_mut().filter(|(name, _)| is_listed(name)) {
                 let text = String::from_utf8_lossy(value.as_bytes());
                 let cover = HeaderValue::from_bytes(rules.replacement(rule, &text).as_bytes());
                 *value = cover.unwrap_or(HeaderValue::from_static("***"));
