@@ -5,7 +5,7 @@
 //! Neither reaches a header that a file cannot name, such as `Content-Length` or `X-Quorate-Consumer`.
 
 use crate::{
-    read::header::{FORWARDED, is_reserved},
+    read::header::{FORWARDED, RESERVED_HEADERS, is_reserved},
     route::conditions::is_alike,
 };
 use http::HeaderName;
@@ -41,6 +41,19 @@ pub(crate) fn removes(listed: &str, name: &HeaderName) -> bool {
 pub fn is_spelling(listed: &str, name: &HeaderName) -> bool {
     let name = name.as_str();
     listed.len() == name.len() && is_alike(listed.as_bytes(), name.as_bytes()) && is_within_reach(listed, name)
+}
+
+/// The reserved header or headers that begin with a pattern's `prefix`, and that it therefore seems to match. `None` for
+/// `X-*`, which is not aimed at any of them.
+pub(crate) fn skipped_by(prefix: &str) -> Option<&'static str> {
+    let begins = |text: &str, with: &str| {
+        text.as_bytes().get(..with.len()).is_some_and(|beginning| is_alike(beginning, with.as_bytes()))
+    };
+    let mut reserved = RESERVED_HEADERS.into_iter().chain(["x-quorate-*", "x-forwarded-*"]);
+    reserved.find(|name| {
+        let is_meant = begins(name, prefix) || name.strip_suffix('*').is_some_and(|family| begins(prefix, family));
+        prefix.len() > "x-".len() && is_meant && !is_within_reach(prefix, name)
+    })
 }
 
 /// `X-Forwarded-*` is reached only by an entry that spells out that beginning.

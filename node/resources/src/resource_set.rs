@@ -4,8 +4,10 @@
 mod conditions;
 mod fallback;
 mod forbids;
+mod idle_guards;
 mod index;
 mod limit;
+mod offline;
 mod overlaps;
 mod policy_text;
 mod supplied_headers;
@@ -329,6 +331,7 @@ impl ResourceSet {
             }
             Self::check_answers(name, route, findings);
             Self::check_masks(name, route, findings);
+            idle_guards::check(name, route, findings);
             let methods = route.authenticate.methods().iter().enumerate();
             for (index, method) in methods.flat_map(|(index, method)| method.each().iter().map(move |one| (index, one)))
             {

@@ -105,7 +105,7 @@ fn check_resources(file: &Path, text: &str) -> Result<Checked, FileErrors> {
     }
     Ok(Checked::Resources {
         count: resources.len(),
-        warnings: resources.unpermitted_routes().iter().map(line).collect(),
+        warnings: resources.unpermitted_routes().iter().chain(&resources.guard_warnings()).map(line).collect(),
     })
 }
 

@@ -9,7 +9,7 @@ use http::HeaderName;
 
 /// Headers that control framing or transport, or that the gateway sets itself. They cannot carry a key, and removing
 /// them would not help.
-const RESERVED_HEADERS: [&str; 13] = [
+pub(crate) const RESERVED_HEADERS: [&str; 13] = [
     "cdn-loop",
     "connection",
     "content-length",

@@ -40,7 +40,7 @@ impl ResourceSet {
     }
 }
 
-fn check_tested_headers(name: &Name, route: &Route, findings: &mut Findings) {
+pub(super) fn check_tested_headers(name: &Name, route: &Route, findings: &mut Findings) {
     for header in route.conditions.iter().flat_map(|conditions| conditions.headers()) {
         let effect = if claims::is_untrusted_header(header, true) {
             "drops it from every request, so it always counts as absent"

@@ -15,7 +15,7 @@ use machine::{Name, resource::Kind};
 
 /// The headers that the gateway sets, besides `X-Quorate-*`. `X-Forwarded-Host`, `-Proto` and `-Prefix` are left out: from
 /// a trusted proxy they pass unchanged and are fit to count by, and a resource file does not say whether there is one.
-const OF_GATEWAY: [&str; 3] = ["x-forwarded-for", "x-request-id", "traceparent"];
+const OF_GATEWAY: [&str; 4] = ["host", "x-forwarded-for", "x-request-id", "traceparent"];
 
 impl ResourceSet {
     pub(super) fn check_supplied_headers(&self, findings: &mut Findings) {

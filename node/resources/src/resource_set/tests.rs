@@ -22,7 +22,13 @@ fn warns(files: &[&str], text: &str) -> bool {
         registry = registry.preview(&whole.changes, Tick(0)).unwrap();
         warnings = whole.warnings;
     }
-    warnings.iter().any(|warning| warning.message.contains(text))
+    let is_warned = warnings.iter().any(|warning| warning.message.contains(text));
+    // `quorate check` gives the same warning if the file has all that is involved.
+    if let [alone] = files {
+        let offline = crate::parse("f", alone).unwrap().guard_warnings();
+        assert_eq!(offline.iter().any(|warning| warning.message.contains(text)), is_warned, "{alone}");
+    }
+    is_warned
 }
 
 /// Whether two sections of different kinds get the warning, together and in either order.
@@ -63,6 +69,7 @@ fn an_option_that_reads_a_supplied_header_gets_a_warning() {
         ("X-Forwarded-For", true),
         ("X-Request-Id", true),
         ("Traceparent", true),
+        ("Host", true),
         ("X-Forwarded-Host", false),
     ] {
         assert_eq!(warns(&[&route("limits: [l]"), &limit.replace("X-User", header)], TEXT), is_warned, "{header}");
@@ -123,5 +130,34 @@ fn an_open_fallback_is_found_for_every_method_host_and_path() {
         let open = format!("routes: {{ b: {{ {open}, upstream: u, authenticate: [none] }} }}");
         let found = [[&*protected, &*open], [&*open, &*protected]].map(|files| warns(&files, "without a credential"));
         assert_eq!(found, [is_warned; 2], "{protected} beside {open}");
+        let both = format!("{}, {}", protected.strip_suffix('}').unwrap(), open.strip_prefix("routes: {").unwrap());
+        assert_eq!(warns(&[&both], "without a credential"), is_warned, "{both}");
+    }
+}
+
+#[test]
+fn an_option_without_its_apparent_effect_gets_a_warning() {
+    let copying = |copied: &str, rules: &str| {
+        format!("forward_auth: {{ upstream: s, copy_headers: ['{copied}'] }}, headers: {{ request: {{ {rules} }} }}")
+    };
+    let removing = |header: &str, more: &str| format!("headers: {{ response: {{ remove: ['{header}'] }} }}, {more}");
+    for (options, text, is_warned) in [
+        ("methods: [ANY]".to_owned(), "only a method", true),
+        (copying("X-A", "set_if_absent: { X-Forwarded-Proto: https }"), "never absent", true),
+        (copying("X-A", "set_if_absent: { X-Forwarded-Port: '443' }"), "never absent", false),
+        (copying("X-A", "remove: [X-A]"), "already removes", true),
+        (copying("X-A-*", "remove: ['X-*']"), "already removes", true),
+        (copying("X-A", "remove: ['X-*']"), "already removes", false),
+        (copying("X-A", "remove: [X-A], set: { X-B: { from: 'header:X-A' } }"), "already removes", false),
+        (removing("RateLimit*", "limits: [l]"), "after rules", true),
+        (removing("RateLimit*", ""), "after rules", false),
+        (removing("Access-Control-*", "cors: { origins: ['*'] }"), "after rules", true),
+        ("mask: [{ headers: [RateLimit] }], limits: [l]".to_owned(), "after rules", true),
+        (removing("Date", ""), "adds date", true),
+    ] {
+        assert_eq!(warns(&[&route(&options)], text), is_warned, "{options}");
+    }
+    for (path, is_warned) in [("/a/:id/b", true), ("/a/.+", true), ("/a/b:run", false)] {
+        assert_eq!(warns(&[&route("").replace("/r", &format!("'{path}'"))], "only itself"), is_warned, "{path}");
     }
 }

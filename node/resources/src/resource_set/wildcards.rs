@@ -122,16 +122,9 @@ impl TextRole {
         };
         let entries = || value.as_object().into_iter().flatten();
         let keys = entries().filter_map(|(key, _)| literal(key, EXACT));
-        let of_pattern = |text: &str| {
-            match header_pattern::prefix(text) {
+        let of_pattern = |text: &str| match header_pattern::prefix(text) {
             None => literal(text, "write it once, at the end of a prefix, as in X-Debug-*"),
-            Some(_) => (!Feature::HeaderPatterns.is_at(level)).then(|| {
-                format!(
-                    "on nodes of release 0.2 and earlier, {text:?} matches only a header of exactly this name: list the \
-                     names too, until `quoratectl cluster finalize-upgrade` has run"
-                )
-            }),
-        }
+            Some(prefix) => pattern_warning(text, prefix, level),
         };
         match self {
             Self::Patterns => texts(value).filter_map(of_pattern).collect(),
@@ -153,6 +146,21 @@ impl TextRole {
             }
         }
     }
+}
+
+fn pattern_warning(text: &str, prefix: &str, level: u32) -> Option<String> {
+    if let Some(skipped) = header_pattern::skipped_by(prefix) {
+        return Some(format!(
+            "{text:?} does not match {skipped}, which the gateway sets, checks or removes itself: write a longer prefix, \
+             or list the names that you mean"
+        ));
+    }
+    (!Feature::HeaderPatterns.is_at(level)).then(|| {
+        format!(
+            "on nodes of release 0.2 and earlier, {text:?} matches only a header of exactly this name: list the names \
+             too, until `quoratectl cluster finalize-upgrade` has run"
+        )
+    })
 }
 
 /// A string, or the strings of a list.
@@ -232,6 +240,12 @@ mod tests {
             };
             let found = [warnings("X-A", 0), warnings("X-*-A", 15), warnings("X-A-*", 10), warnings("X-A-*", 15)];
             assert_eq!(found, [0, 1, 1, usize::from(role != TextRole::Patterns)], "{table}.{field}");
+            for reserved in ["X-Quorate*", "X.Quorate.C*", "X-Forward*", "X-Request-*", "Trace*"] {
+                assert_eq!(warnings(reserved, 15), 1, "{table}.{field}: {reserved}");
+            }
+            for other in ["X-*", "X-Forwarded*", "X-Request-Id-*"] {
+                assert_eq!(warnings(other, 15), found[3], "{table}.{field}: {other}");
+            }
         }
     }
 }

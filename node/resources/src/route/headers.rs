@@ -130,19 +130,18 @@ impl HeaderChanges {
             || self.0.iter().any(|(listed, action)| listed == name && !matches!(action, HeaderAction::SetIfAbsent(_)))
     }
 
-    /// Whether `remove` lists a response header, by its name or by a pattern.
+    /// Whether the upstream's value of a response header is removed: by `set`, by `remove`, or by a pattern there.
     pub fn removes(&self, name: &HeaderName) -> bool {
-        self.removed()
-            .any(|listed| listed == name || (is_pattern(listed) && header_pattern::covers(listed.as_str(), name)))
+        self.0.iter().any(|(listed, action)| match action {
+            HeaderAction::Remove if is_pattern(listed) => header_pattern::covers(listed.as_str(), name),
+            HeaderAction::Remove | HeaderAction::Set(_) => listed == name,
+            HeaderAction::SetIfAbsent(_) => false,
+        })
     }
 
     /// Whether `remove` has a pattern, which [`Self::apply`] leaves to its caller.
     pub fn has_patterns(&self) -> bool {
-        self.removed().any(is_pattern)
-    }
-
-    fn removed(&self) -> impl Iterator<Item = &HeaderName> {
-        self.0.iter().filter(|(_, action)| matches!(action, HeaderAction::Remove)).map(|(name, _)| name)
+        self.0.iter().any(|(listed, action)| matches!(action, HeaderAction::Remove) && is_pattern(listed))
     }
 
     /// Applies the changes to the headers of exactly these names. A value that has not been [filled](Self::filled) counts as missing.

@@ -1,0 +1,72 @@
+//! The warnings about guards for a file without a cluster. They compare only the resources of the file.
+
+use super::{
+    Callers, Findings, PolicyTextChange, ResourceSet, check_wildcards, fallback, forbids::ParsedForbids, idle_guards,
+    overlaps,
+};
+use crate::{Diagnostic, ResourceFile, ResourceKind, document::Route, table::RouteTable};
+use machine::{FEATURE_LEVEL_MAX, Name, resource::Kind};
+use policy::Policy;
+use std::collections::BTreeSet;
+
+impl ResourceFile {
+    /// Warns about guards that do less than they say, as a plan would. The file must be within its compile budget.
+    #[must_use]
+    pub fn guard_warnings(&self) -> Vec<Diagnostic> {
+        let mut set = ResourceSet::default();
+        for ((resource_kind, name), resource) in &self.resources {
+            if let ResourceKind::Document(kind @ (Kind::Limit | Kind::Route | Kind::Upstream)) = resource_kind {
+                set.put(*kind, name.clone(), resource.clone());
+            }
+        }
+        let mut findings = Findings::default();
+        let routes: Vec<(&Name, &Route)> = set.routes().collect();
+        for (name, route) in &routes {
+            ResourceSet::check_masks(name, route, &mut findings);
+            overlaps::check_tested_headers(name, route, &mut findings);
+            idle_guards::check(name, route, &mut findings);
+        }
+        if fallback::may_occur(&routes, |_| true) {
+            let (table, _) = RouteTable::build(routes.iter().map(|(_, route)| *route));
+            fallback::check(&table, &routes, &WholeFile, &mut findings);
+        }
+        set.check_supplied_headers(&mut findings);
+        let mut documents = self.policy_texts();
+        documents.retain(|(_, text)| text.contains("forbid"));
+        let mut forbids = ParsedForbids::default();
+        for ((name, _), policy) in documents.iter().zip(Policy::read_all(&documents)) {
+            if let Ok(policy) = policy {
+                forbids.add(name, &policy.statements);
+            }
+        }
+        set.check_forbids(&forbids, &WholeFile, &mut findings);
+        check_wildcards(self, FEATURE_LEVEL_MAX, &mut findings);
+        let warnings = findings.warnings.into_iter();
+        warnings.map(|one| self.place(one.resource_kind, &one.name, &one.field, None, one.message)).collect()
+    }
+}
+
+/// A change that writes every document. The checks of guards ask nothing about consumers.
+struct WholeFile;
+
+impl Callers for WholeFile {
+    fn has_consumer(&self, _: &str) -> bool {
+        true
+    }
+
+    fn has_role(&self, _: &str) -> bool {
+        true
+    }
+
+    fn attributes(&self) -> Option<BTreeSet<&Name>> {
+        None
+    }
+
+    fn names(&self, _: Kind, _: &Name) -> bool {
+        true
+    }
+
+    fn text_change(&self, _: &Name, _: &str) -> PolicyTextChange {
+        PolicyTextChange::Written
+    }
+}
