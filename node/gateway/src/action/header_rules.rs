@@ -15,7 +15,7 @@ use machine::key::{KeyId, KeyOrigin};
 use reasons::Reason;
 use resources::{
     compile::CompiledUpstream,
-    document::{HeaderChanges, RequestVariable},
+    document::{Credentials, HeaderChanges, RequestVariable},
     header_pattern::covers,
     route::conditions::ConditionInputs,
 };
@@ -240,7 +240,8 @@ impl ForwardedKey {
         let rules = &route.headers().request;
         let has_rule = rules.displaces(&name) || rules.0.iter().any(|(listed, _)| *listed == name);
         let copied = route.forward_auth().into_iter().flat_map(|service| &service.copy_headers);
-        if has_rule || copied.chain(&upstream.remove_headers).any(|other| covers(other.as_str(), &name)) {
+        let own = upstream.credentials.as_ref().map(Credentials::header);
+        if has_rule || copied.chain(&upstream.remove_headers).chain(&own).any(|other| covers(other.as_str(), &name)) {
             return None;
         }
         let mut value = headers.get(&name)?.clone();
@@ -248,7 +249,7 @@ impl ForwardedKey {
         Some(Box::new(Self { id: key.id, name, value }))
     }
 
-    /// Adds the header, unless the upstream's own credential has taken its place.
+    /// Adds the header, unless the request has it.
     pub(crate) fn write(&self, headers: &mut HeaderMap) {
         headers.entry(&self.name).or_insert_with(|| self.value.clone());
     }

@@ -178,6 +178,8 @@ impl<'s> RoutedRequest<'s> {
         body: &mut UploadBody,
     ) -> Result<(), Rejection> {
         context.record.withhold_admission(Stage::Validate);
+        // Validation skips a header that `Connection` lists, but the upstream gets one that was counted.
+        forward::headers::keep_counted(&mut parts.headers, &self.access.state.caller_headers.counted);
         let is_grpc = self.is_grpc(context);
         {
             let cx = FilterContext::new(context, self.access.route);

@@ -3,7 +3,7 @@
 //! `private`.
 
 use crate::{
-    forward::headers::may_name_caller,
+    forward::headers::{may_name_caller, remove_where},
     message,
     state::vary::{ComputedHeader, VaryInput, distinct},
 };
@@ -13,8 +13,8 @@ use resources::{
     header_pattern::{covers, is_spelling},
 };
 
-/// Headers that a CDN obeys instead of `Cache-Control`.
-const FOR_CDNS: [&str; 3] = ["cdn-cache-control", "cloudflare-cdn-cache-control", "surrogate-control"];
+/// The ends of the names of headers that a CDN or nginx obeys instead of `Cache-Control`, such as `CDN-Cache-Control`.
+const FOR_CDNS: [&str; 4] = ["-cache-control", "edge-control", "surrogate-control", "x-accel-expires"];
 
 /// Adds the inputs of the headers in `Vary` that a rule, the authorization service or the gateway supplies.
 /// `earlier` is the `Vary` that a response rule has replaced.
@@ -75,7 +75,5 @@ fn make_private(headers: &mut HeaderMap) {
     let directives: Vec<&[u8]> = std::iter::once(b"private".as_slice()).chain(kept).collect();
     let value = HeaderValue::from_bytes(&directives.join(b", ".as_slice()));
     headers.insert(header::CACHE_CONTROL, value.unwrap_or(HeaderValue::from_static("private")));
-    for name in FOR_CDNS {
-        headers.remove(name);
-    }
+    remove_where(headers, |name| FOR_CDNS.iter().any(|end| name.as_str().ends_with(end)));
 }

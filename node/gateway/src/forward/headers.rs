@@ -67,7 +67,7 @@ fn is_hop_by_hop(name: &[u8]) -> bool {
 pub(crate) fn named_by_connection(headers: &HeaderMap) -> Names {
     let mut names = Names::new();
     for value in headers.get_all(header::CONNECTION) {
-        for option in value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
+        for option in items(value) {
             if !is_hop_by_hop(option)
                 && let Ok(name) = HeaderName::from_bytes(option)
                 && !is_kept(&name)
@@ -90,6 +90,7 @@ fn is_kept(name: &HeaderName) -> bool {
 }
 
 /// The request headers that a route supplies, removes or checks. A client must not send them as trailers either.
+#[derive(Clone, Default)]
 pub(crate) struct ProtectedHeaders {
     /// Names and patterns.
     pub(crate) listed: Vec<HeaderName>,
@@ -97,6 +98,12 @@ pub(crate) struct ProtectedHeaders {
 }
 
 impl ProtectedHeaders {
+    /// Adds the headers that the conditions of any route on a request's path test. `tested` lists them as `Vary` does.
+    pub(crate) fn with_tested(mut self, tested: &HeaderValue) -> Self {
+        self.listed.extend(items(tested).filter_map(|name| HeaderName::from_bytes(name).ok()));
+        self
+    }
+
     pub(crate) fn remove_from(&self, trailers: &mut HeaderMap) {
         remove_listed(trailers, &self.listed);
         remove_where(trailers, |name| self.rules.replaces(name));
@@ -115,6 +122,36 @@ pub(crate) fn remove_respelled(headers: &mut HeaderMap, names: &[HeaderName]) {
     remove_where(headers, |name| {
         names.iter().any(|listed| header_pattern::is_spelling(listed.as_str(), name)) && !names.contains(name)
     });
+}
+
+/// Makes sure that the upstream gets these headers as they were counted: by their first value, and even if `Connection`
+/// lists them. A client could otherwise be counted as one tenant and served as another.
+pub(crate) fn keep_counted(headers: &mut HeaderMap, counted: &[HeaderName]) {
+    for name in counted {
+        // The lines of these are parts of one value.
+        let is_list = matches!(name.as_str(), "cookie" | "cdn-loop") || claims::is_of_proxies(name);
+        let mut values = headers.get_all(name).iter();
+        if let (Some(first), Some(_), false) = (values.next(), values.next(), is_list) {
+            let first = first.clone();
+            headers.insert(name, first);
+        }
+    }
+    let is_counted = |option: &[u8]| {
+        counted.iter().any(|name| option.eq_ignore_ascii_case(name.as_str().as_bytes())) && !is_hop_by_hop(option)
+    };
+    let options = || headers.get_all(header::CONNECTION).into_iter().flat_map(items);
+    if options().any(is_counted) {
+        let others = Vec::from_iter(options().filter(|option| !is_counted(option))).join(&b',');
+        if let Ok(others) = HeaderValue::from_bytes(&others) {
+            headers.insert(header::CONNECTION, others);
+        }
+    }
+}
+
+/// The items of a comma-separated list.
+#[inline]
+fn items(list: &HeaderValue) -> impl Iterator<Item = &[u8]> {
+    list.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
 }
 
 /// Removes the headers whose names pass a test.

@@ -88,6 +88,11 @@ pub(super) fn clean_head(
     if context.facts.seen.upgrade {
         access::remove_subprotocol_token(&mut parts.headers, route, keeps_token);
     }
+    let caller_headers = &routed.access.state.caller_headers;
+    if !caller_headers.checked.is_empty() {
+        headers::remove_respelled(&mut parts.headers, &caller_headers.checked);
+        headers::keep_counted(&mut parts.headers, &caller_headers.counted);
+    }
 
     let facts = headers::ForwardedRequest {
         is_trusted: context.connection.is_trusted,
@@ -102,10 +107,6 @@ pub(super) fn clean_head(
         trace: &context.facts.trace_parent,
     };
     headers::for_upstream(&mut parts.headers, lines, facts);
-    let credentials = &routed.access.state.caller_headers.credentials;
-    if !credentials.is_empty() {
-        headers::remove_respelled(&mut parts.headers, credentials);
-    }
     if let Some(subject) = routed.access.identity.as_ref().and_then(access::Identity::subject_behind_consumer) {
         headers::add_subject(&mut parts.headers, subject);
     }

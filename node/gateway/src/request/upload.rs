@@ -27,7 +27,10 @@ pub(crate) fn upload(
     context.upload = Some(Arc::clone(&upload));
     let client = (Arc::clone(&context.connection.uploads), context.stream.clone());
     let state = context.record.route.and_then(|route| context.record.snapshot.plan.route_states.get(route));
-    let protected = state.and_then(|state| state.caller_headers.protected.clone());
+    let mut protected = state.and_then(|state| state.caller_headers.protected.clone());
+    if let Some(tested) = &context.facts.vary {
+        protected = Some(Arc::new(protected.map(Arc::unwrap_or_clone).unwrap_or_default().with_tested(tested)));
+    }
     UploadBody::new(incoming, upload, bytes_max, client, guard.cloned(), protected)
 }
 

@@ -16,8 +16,11 @@ pub(crate) struct CallerHeaders {
     pub(crate) protected: Option<Arc<ProtectedHeaders>>,
     /// Those that are part of the cache key, as names or patterns.
     pub(crate) keyed: Box<[HeaderName]>,
-    /// Those of the route's own choice that carry credentials, or that it counts or balances by. Another spelling would pass unchecked.
-    pub(crate) credentials: Box<[HeaderName]>,
+    /// Those that carry credentials by the route's own choice, that state a cost, or that are `counted`. Another spelling
+    /// would pass unchecked.
+    pub(crate) checked: Box<[HeaderName]>,
+    /// Those that select a bucket, a part of a split or a target.
+    pub(crate) counted: Box<[HeaderName]>,
     /// Those that rules compute from what a cache in front of the gateway does not see under that name.
     pub(crate) computed: Box<[ComputedHeader]>,
 }
@@ -26,10 +29,11 @@ impl CallerHeaders {
     pub(crate) fn of(route: &CompiledRoute) -> Self {
         let rules = &route.headers().request;
         let copied = || route.forward_auth().into_iter().flat_map(|service| &service.copy_headers);
-        let mut credentials = credential_headers(route);
-        credentials.extend(counted_headers(route));
-        credentials.retain(|name| *name != API_KEY && *name != header::AUTHORIZATION);
-        let mut protected: Vec<HeaderName> = copied().chain(&credentials).cloned().collect();
+        let counted: Box<[HeaderName]> = counted_headers(route).collect();
+        let mut checked = credential_headers(route);
+        checked.retain(|name| *name != API_KEY && *name != header::AUTHORIZATION);
+        checked.extend(counted.iter().chain(route.reserving_headers()).cloned());
+        let mut protected: Vec<HeaderName> = copied().chain(&checked).cloned().collect();
         for upstream in route.upstream.iter().flatten().chain(route.split.iter().map(|(upstream, _)| upstream)) {
             protected.extend(upstream.remove_headers.iter().cloned());
             protected.extend(upstream.credentials.as_ref().map(Credentials::header));
@@ -41,21 +45,20 @@ impl CallerHeaders {
             protected: (!protected.is_empty() || !rules.is_empty())
                 .then(|| Arc::new(ProtectedHeaders { listed: protected, rules: rules.clone() })),
             keyed: varying.map(|(name, _)| name).chain(copied()).cloned().collect(),
-            credentials: credentials.into(),
+            checked: checked.into(),
+            counted,
             computed: ComputedHeader::all_of(route),
         }
     }
 }
 
-/// The headers that select a bucket, a part of a split or a target, or that state a cost.
 fn counted_headers(route: &CompiledRoute) -> impl Iterator<Item = HeaderName> {
     let upstreams = route.upstream.iter().flatten().chain(route.split.iter().map(|(upstream, _)| upstream));
     let hashed =
         upstreams.filter_map(|upstream| if let Balance::Hash(per) = &upstream.balance { Some(per) } else { None });
     let counted = route.limits.iter().flat_map(|limit| &limit.per);
     let all = counted.chain(route.split_by().into_iter().flat_map(|by| by.per())).chain(hashed);
-    let all = all.filter_map(|per| if let Per::Header(name) = per { Some(name) } else { None });
-    all.chain(route.reserving_headers()).cloned()
+    all.filter_map(|per| if let Per::Header(name) = per { Some(name.clone()) } else { None })
 }
 
 /// The headers in which the route's methods look for credentials.

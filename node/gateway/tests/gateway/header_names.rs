@@ -122,3 +122,31 @@ async fn patterns_remove_and_mask_response_headers() {
     assert_eq!(reply.headers.get("x-debug-sql"), None);
     assert_eq!(["x-debug-id", "x-customer-email", "x-other"].map(|name| &reply.headers[name]), ["b", "***", "a"]);
 }
+
+#[tokio::test]
+async fn the_upstream_gets_a_counted_header_as_it_was_counted() {
+    let upstream = Upstream::echo().await;
+    let (cluster, _service) = start(&upstream, "", "authenticate: [none], limits: [by-role]").await;
+    let sent = b"GET / HTTP/1.1\r\nhost: a\r\nx-auth-role: counted\r\nx-auth-role: forged\r\nx-other: forged\r\n\
+                 connection: X-Auth-Role, x-other, close\r\n\r\n";
+    let reply = raw(cluster.address(), sent).await;
+    assert!(reply.contains("counted") && !reply.contains("forged"), "{reply}");
+}
+
+#[tokio::test]
+async fn a_header_that_is_tested_or_set_does_not_pass_as_a_trailer() {
+    let upstream = Upstream::start(|request: Request<Incoming>| async move {
+        let trailers = request.into_body().collect().await.unwrap().trailers().cloned().unwrap();
+        let frames = [Ok(Frame::data(Bytes::from("a"))), Ok(Frame::trailers(trailers))];
+        let body = StreamBody::new(futures::stream::iter(frames)).boxed();
+        Response::builder().header("trailer", "x-mode, x-set, x-sum").body(body).unwrap()
+    })
+    .await;
+    let options = "authenticate: [none], match: { headers: { X-Mode: { present: false } } }, \
+                   headers: { response: { set: { X-Set: a } } }";
+    let (cluster, _service) = start(&upstream, "", options).await;
+    let sent = b"POST / HTTP/1.1\r\nhost: a\r\nte: trailers\r\ntrailer: x-mode, x-set, x-sum\r\nconnection: close\r\n\
+                 transfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\nx-mode: forged\r\nx-set: forged\r\nx-sum: kept\r\n\r\n";
+    let reply = raw(cluster.address(), sent).await;
+    assert!(reply.contains("x-sum: kept") && !reply.contains("forged"), "{reply}");
+}

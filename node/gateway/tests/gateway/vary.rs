@@ -8,13 +8,17 @@ use crate::{
 use http::Request;
 use hyper::body::Incoming;
 
+const FOR_CDNS: [&str; 3] = ["cdn-cache-control", "akamai-cache-control", "x-accel-expires"];
+
 /// An upstream whose public responses vary on what the request's `X-Vary` names.
 async fn varying() -> Upstream {
     Upstream::start(|request: Request<Incoming>| async move {
         let vary = request.headers().get("x-vary").cloned();
         let mut response = public_echo(request).await;
         response.headers_mut().extend(vary.map(|vary| (http::header::VARY, vary)));
-        response.headers_mut().insert("cdn-cache-control", "max-age=60".parse().unwrap());
+        for name in FOR_CDNS {
+            response.headers_mut().insert(name, "max-age=60".parse().unwrap());
+        }
         response
     })
     .await
@@ -60,7 +64,7 @@ async fn a_response_that_depends_on_the_caller_varies_on_its_credential_or_is_pr
             let is_private = reply.headers["cache-control"] == "private, max-age=60, stale-while-revalidate=60";
             let found: Vec<&str> = added.chain(is_private.then_some("private")).collect();
             assert_eq!(found.join(" "), expected, "{options} with Vary: {vary}");
-            assert_eq!(reply.headers.contains_key("cdn-cache-control"), !is_private);
+            assert_eq!(FOR_CDNS.map(|name| reply.headers.contains_key(name)), [!is_private; 3]);
         }
     }
 }
@@ -81,5 +85,38 @@ async fn another_spelling_of_a_header_in_vary_selects_another_response() {
     let (plain, respelled) = ([("x-vary", "X-Theme")], [("x-vary", "X-Theme"), ("x_theme", "dark")]);
     for (sent, is_stored) in [(respelled.as_slice(), false), (&respelled, true), (&plain, false)] {
         assert_eq!(is_hit(&ask(cluster.address(), with_headers("/", "", sent)).await), is_stored, "{sent:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_shared_cache_that_varies_on_the_credential_keeps_callers_apart() {
+    let upstream = Upstream::start(public_echo).await;
+    for (vary, is_shared) in [("X-Api-Key", false), ("X-Other", true)] {
+        let text = format!(
+            "upstreams: {{ u: {{ targets: ['{}'] }} }}
+consumers: {{ ann: {{}}, bob: {{}} }}
+routes: {{ r: {{ paths: [/], upstream: u, policies: off, cache: {{ shared: true, vary: [{vary}] }} }} }}",
+            upstream.url()
+        );
+        let mut cluster = Cluster::start(&text).await;
+        for (consumer, is_stored) in [("ann", false), ("ann", true), ("bob", is_shared)] {
+            let key = cluster.create_key(consumer, None, &[]).await.text().to_string();
+            assert_eq!(is_hit(&ask(cluster.address(), get("/", &key)).await), is_stored, "{vary}: {consumer}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_header_that_names_a_caller_is_part_of_the_cache_key() {
+    let upstream = Upstream::start(|request: Request<Incoming>| async move {
+        let mut response = public_echo(request).await;
+        response.headers_mut().insert("cache-control", "max-age=60".parse().unwrap());
+        response
+    })
+    .await;
+    let (cluster, _service) = start(&upstream, "", "authenticate: [none], cache: {}").await;
+    ask(cluster.address(), get("/", "")).await;
+    for (name, is_stored) in [("sec-fetch-user", true), ("sec-username", false), ("x-email", false)] {
+        assert_eq!(is_hit(&ask(cluster.address(), with_headers("/", "", &[(name, "a")])).await), is_stored, "{name}");
     }
 }

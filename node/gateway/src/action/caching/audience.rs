@@ -21,14 +21,26 @@ static CLIENT_URL_HEADERS: [HeaderName; 5] = [
 
 /// Substrings of header names that suggest a caller's identity. Upstreams that were never behind a cache do not list
 /// such headers in `Vary`.
-const IDENTITY_NAME_PARTS: [&str; 13] = [
+const IDENTITY_NAME_PARTS: [&str; 25] = [
     "account",
     "auth",
+    "cert",
+    "client-dn",
+    "client-id",
+    "consumer",
     "cookie",
+    "credential",
     "customer",
+    "email",
+    "group",
     "identity",
     "jwt",
     "key",
+    "login",
+    "oidc",
+    "passw",
+    "principal",
+    "role",
     "secret",
     "session",
     "signature",
@@ -37,18 +49,29 @@ const IDENTITY_NAME_PARTS: [&str; 13] = [
     "user",
 ];
 
-/// Beginnings of the names of standard headers that identify no caller.
-const IMPERSONAL_PREFIXES: [&str; 16] = [
+/// Standard headers that identify no caller. A name that ends with a hyphen is a prefix.
+const IMPERSONAL: [&str; 27] = [
     "accept",
+    "accept-charset",
+    "accept-encoding",
+    "accept-language",
     "cache-control",
     "cdn-loop",
-    "if-",
+    "if-match",
+    "if-modified-since",
+    "if-none-match",
+    "if-range",
+    "if-unmodified-since",
     "origin",
     "pragma",
     "priority",
     "range",
     "referer",
-    "sec-",
+    "sec-ch-",
+    "sec-fetch-",
+    "sec-gpc",
+    "sec-purpose",
+    "sec-websocket-",
     "traceparent",
     "tracestate",
     "user-agent",
@@ -83,7 +106,7 @@ pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) 
     parts.push(lookup.forwarded_key.map_or(&[], |key| key.id.0.as_slice()));
     parts.push(b"caller");
     let shared = keys.key(target, parts.iter().copied());
-    if route.shares_responses() {
+    if route.shares_responses() && !(lookup.caller.is_some() && varies_by_credential(route)) {
         return (shared, shared);
     }
     match lookup.caller {
@@ -111,14 +134,18 @@ pub(super) fn credentials(route: &CompiledRoute) -> Arc<[HeaderName]> {
         .collect()
 }
 
+/// Whether `cache.vary` names a credential. That header is removed before the cache compares it, so only the caller in the
+/// key keeps responses apart.
+fn varies_by_credential(route: &CompiledRoute) -> bool {
+    route.cache.iter().flat_map(|cache| &cache.vary).any(|name| credentials(route).contains(name))
+}
+
 fn is_impersonal(name: &HeaderName) -> bool {
-    IMPERSONAL_PREFIXES.iter().any(|prefix| name.as_str().starts_with(prefix))
+    IMPERSONAL.iter().any(|known| name.as_str() == *known || (known.ends_with('-') && name.as_str().starts_with(known)))
 }
 
 fn is_of_caller(name: &HeaderName, route: &CompiledRoute) -> bool {
-    let text = name.as_str();
-    let is_plain = *name == header::USER_AGENT || text.starts_with("sec-");
-    let is_named = IDENTITY_NAME_PARTS.iter().any(|part| text.contains(part)) && !is_plain;
+    let is_named = IDENTITY_NAME_PARTS.iter().any(|part| name.as_str().contains(part)) && !is_impersonal(name);
     // Users of one consumer get different responses if the upstream is told who they are.
     is_named
         || *name == crate::forward::headers::SUBJECT
