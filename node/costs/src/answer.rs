@@ -56,10 +56,11 @@ impl ResponseScanner {
         Self { scanner: ValueScanner::new(paths), form, bytes: 0, events: 0 }
     }
 
-    /// Also keeps what a preset needs to price each step of a call by its own model.
+    /// Also finds the usage of a call to this API, which is that of [`crate::ModelCall::api`].
     #[must_use]
-    pub fn with_steps_of(mut self, preset: Option<Preset>) -> Self {
-        if let Some(steps) = preset.and_then(Preset::steps_path) {
+    pub fn with_usage_of(mut self, api: Option<Preset>) -> Self {
+        api.into_iter().flat_map(Preset::response_fields).for_each(|path| self.scanner.add(path));
+        if let Some(steps) = api.and_then(Preset::steps_path) {
             self.scanner.keep_items(steps);
         }
         self
@@ -96,6 +97,10 @@ impl ResponseScanner {
     #[must_use]
     pub const fn is_stream(&self) -> bool {
         matches!(self.form, ResponseFormat::Events(_))
+    }
+
+    pub(crate) const fn length(&self) -> u64 {
+        self.bytes
     }
 
     pub(crate) const fn has_events(&self) -> bool {

@@ -6,6 +6,7 @@ mod form;
 mod json;
 mod models;
 mod operation;
+mod path_models;
 mod prompt;
 mod request;
 mod usage;
@@ -34,9 +35,11 @@ pub enum Preset {
 /// What a request tells about its cost.
 #[derive(Clone, Debug)]
 pub struct ModelCall {
-    preset: Preset,
+    api: Preset,
     /// Whether the request runs no model, but reads, stops or deletes what an earlier call has paid for.
     is_free: bool,
+    /// Whether the operation only counts the tokens of its input.
+    only_counts: bool,
     models: NamedModels,
     /// The estimated input tokens.
     prompt: u64,
@@ -50,10 +53,10 @@ pub struct ModelCall {
 struct OutputBound {
     /// The number of completions.
     choices: u64,
-    /// The maximum tokens of each, if the request states it.
-    stated: Option<u64>,
-    /// The maximum of a substitute, which applies if it is higher.
-    least: u64,
+    /// The highest maximum that the request states for each.
+    stated: u64,
+    /// Whether the upstream may find no maximum, so that the route's default applies if it is higher.
+    is_open: bool,
     /// Tokens that each may use beyond that maximum.
     extra: u64,
 }
@@ -88,6 +91,12 @@ impl Preset {
 }
 
 impl ModelCall {
+    /// The API whose format the call has. Providers also serve each other's, so it can differ from the route's preset.
+    #[must_use]
+    pub const fn api(&self) -> Preset {
+        self.api
+    }
+
     /// The prices to reserve at: the highest of the models that the request names. `None` if one has no price.
     #[must_use]
     pub fn prices(&self, table: &PriceTable) -> Option<Box<[Decimal]>> {
@@ -115,9 +124,10 @@ impl ModelCall {
         default_max: u64,
         table: Option<&PriceTable>,
     ) -> Option<u64> {
-        let mut tokens = self.preset.reported(response.values());
-        let is_reported = tokens != TokenCounts::default();
-        if self.is_free || (!is_reported && self.preset.is_token_count(response.values())) {
+        let mut tokens = self.api.reported(response.values());
+        let is_reported =
+            tokens != TokenCounts::default() || self.api.reported_tools(response.values()).next().is_some();
+        if self.is_free || (self.only_counts && !is_reported && !response.has_events()) {
             return Some(0);
         }
         if !is_success {
@@ -131,7 +141,11 @@ impl ModelCall {
             tokens.input = self.prompt;
         }
         if tokens.output == 0 || !is_complete {
-            tokens.output = tokens.output.max(self.preset.delivered(response.values()));
+            tokens.output = tokens.output.max(self.api.delivered(response.values()));
+        }
+        // The stream's format is unknown, so any of it may be output.
+        if tokens.output == 0 && !is_reported {
+            tokens.output = response.length().div_ceil(BYTES_PER_TOKEN).min(self.output.tokens(default_max));
         }
         // The usage so far omits reasoning that the stream did not show.
         if !is_complete {
@@ -143,15 +157,15 @@ impl ModelCall {
     /// A lower bound of the cost of a response that is still arriving.
     #[must_use]
     pub fn cost_so_far(&self, response: &ResponseScanner, table: Option<&PriceTable>) -> u64 {
-        let mut tokens = self.preset.reported(response.values());
-        tokens.output = tokens.output.max(self.preset.text(response.values()).0);
+        let mut tokens = self.api.reported(response.values());
+        tokens.output = tokens.output.max(self.api.text(response.values()).0);
         if self.is_free { 0 } else { self.priced(tokens, response, table) }
     }
 
     /// Prices each reported tool and step by its own model, and the rest of `tokens` by the model that served the call.
     fn priced(&self, mut tokens: TokenCounts, response: &ResponseScanner, table: Option<&PriceTable>) -> u64 {
         let mut cost = Decimal::default();
-        for (tokens, model) in self.preset.reported_tools(response.values()) {
+        for (tokens, model) in self.api.reported_tools(response.values()) {
             let prices = table.and_then(|table| match model {
                 Some(model) => self.models.of_further(table, model, Some(ModelRole::Helper)),
                 None => self.models.of_image_tool(table),
@@ -168,14 +182,18 @@ impl ModelCall {
             cost = cost.plus(step.tokens.priced(prices.as_ref().map(|prices| prices.as_slice())));
             tokens = tokens.without(step.tokens);
         }
-        let prices = self.models.of_serving(table, self.preset.reported_model(response.values()));
+        let prices = self.models.of_serving(table, self.api.reported_model(response.values()));
         cost.plus(tokens.priced(prices.as_ref().map(|prices| prices.as_slice()))).rounded_up()
     }
 }
 
 impl OutputBound {
+    /// One completion without a maximum.
+    const OPEN: Self = Self { choices: 1, stated: 0, is_open: true, extra: 0 };
+
     fn tokens(self, default_max: u64) -> u64 {
-        self.stated.unwrap_or(default_max).max(self.least).saturating_add(self.extra).saturating_mul(self.choices)
+        let each = if self.is_open { self.stated.max(default_max) } else { self.stated };
+        each.saturating_add(self.extra).saturating_mul(self.choices)
     }
 }
 

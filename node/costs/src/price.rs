@@ -111,12 +111,17 @@ impl PriceTable {
     /// The prices of a model: the exact name if it is listed, otherwise the longest matching prefix.
     #[must_use]
     pub fn of(&self, model: &str) -> Option<&[Decimal]> {
+        self.entry(model).map(|(_, prices)| prices)
+    }
+
+    /// Like [`Self::of`], with the name or pattern under which the prices are listed.
+    pub(crate) fn entry(&self, model: &str) -> Option<(&str, &[Decimal])> {
         let fit = |name: &str| match name.strip_suffix('*') {
             Some(beginning) => model.starts_with(beginning).then_some(beginning.len()),
             None => (name == model).then_some(usize::MAX),
         };
-        let fitting = self.0.iter().filter_map(|(name, prices)| Some((fit(name)?, prices)));
-        fitting.max_by_key(|(length, _)| *length).map(|(_, prices)| prices.as_slice())
+        let fitting = self.iter().filter_map(|entry| Some((fit(entry.0)?, entry)));
+        fitting.max_by_key(|(length, _)| *length).map(|(_, entry)| entry)
     }
 }
 

@@ -2,7 +2,8 @@
 //! text that only resembles JSON must not set a price.
 
 use crate::{amount::ValuePath, scan::ValueScanner};
-use percent_encoding::percent_decode_str;
+use memchr::memchr;
+use percent_encoding::{percent_decode, percent_decode_str};
 use serde::de::IgnoredAny;
 
 /// The declared format of a request body.
@@ -36,9 +37,8 @@ pub fn scan_request(paths: &[ValuePath], format: RequestFormat, body: &[u8]) -> 
         scanner.finish();
     }
     if matches!(format, RequestFormat::Form | RequestFormat::TranslatedForm) {
-        let is_read = |name: String| paths.iter().any(|path| path.names().first().is_some_and(|first| *first == name));
-        if format == RequestFormat::Form && resembles_json(body) && form_names(body).any(is_read) {
-            return Err("the body can be read as JSON and as a form: declare it as application/json");
+        if format == RequestFormat::Form {
+            check_form_readings(paths, body)?;
         }
         for pair in String::from_utf8_lossy(body).replace('+', " ").split('&') {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -52,18 +52,54 @@ pub fn scan_request(paths: &[ValuePath], format: RequestFormat, body: &[u8]) -> 
     Ok(scanner)
 }
 
-/// The fields that a lenient parser finds in a form or a query: it also splits at `;`, and reads `a[]` and `[a]` as `a`.
+/// Rejects a form in which a lenient parser finds a field that a strict one, or a JSON parser, does not.
+fn check_form_readings(paths: &[ValuePath], body: &[u8]) -> Result<(), &'static str> {
+    let is_json = resembles_json(body);
+    let is_read = |name: &str| {
+        let mut flat = paths.iter().map(ValuePath::names).filter(|names| is_json || names.len() == 1);
+        flat.any(|names| names.first().is_some_and(|first| first.eq_ignore_ascii_case(name)))
+    };
+    let lenient = form_names(body).filter(|name| is_read(name)).count();
+    if is_json && lenient > 0 {
+        return Err("the body can be read as JSON and as a form: declare it as application/json");
+    }
+    let names = body.split(|byte| *byte == b'&').filter_map(|pair| pair.get(..memchr(b'=', pair)?));
+    if lenient > names.filter(|name| is_read(&percent_decode(name).decode_utf8_lossy())).count() {
+        return Err("a field that determines the cost of the request must follow `&`, and have no brackets or spaces");
+    }
+    Ok(())
+}
+
+/// The fields that a lenient parser finds in a form: it also splits at `;`.
 pub(crate) fn form_names(form: &[u8]) -> impl Iterator<Item = String> {
-    let names =
-        form.split(|byte| matches!(byte, b'&' | b';')).filter_map(|pair| pair.get(..memchr::memchr(b'=', pair)?));
-    names.filter_map(|name| {
-        let name = percent_encoding::percent_decode(name).decode_utf8_lossy();
-        name.split(['[', ']', '+', ' ']).find(|word| !word.is_empty()).map(str::to_owned)
-    })
+    let names = form.split(|byte| matches!(byte, b'&' | b';')).filter_map(|pair| pair.get(..memchr(b'=', pair)?));
+    names.map(|name| field_of(&percent_decode(name).decode_utf8_lossy()).to_owned())
+}
+
+/// The field that a name in a form or a query sets. A lenient parser reads `a[]`, `[a]` and `+a` as `a`.
+pub(crate) fn field_of(name: &str) -> &str {
+    name.split(['[', ']', '+', ' ']).find(|word| !word.is_empty()).unwrap_or_default()
 }
 
 /// Whether a body opens an object or array in any Unicode encoding. Python's parser detects UTF-16 and UTF-32.
 pub(crate) fn resembles_json(body: &[u8]) -> bool {
     let is_lead = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, 0 | 0xbb | 0xbf | 0xef | 0xfe | 0xff);
     matches!(body.iter().find(|byte| !is_lead(byte)), Some(b'{' | b'['))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_form_with_a_second_reading_of_a_field_is_rejected() {
+        let paths = ["model", "options.max"].map(|text| text.parse().unwrap());
+        let scan = |body: String| scan_request(&paths, RequestFormat::Form, body.as_bytes());
+        for more in ["&x=1;model=b", "&model[]=b", "&%5Bmodel%5D=b", "&+model=b", "&x=;MODEL=b"] {
+            assert!(scan(format!("model=a{more}")).is_err(), "{more}");
+        }
+        for more in ["&m%6Fdel=a", "&x=a;b=c", "&options[other]=1", "&car[model]=b"] {
+            assert!(scan(format!("model=a{more}")).is_ok(), "{more}");
+        }
+    }
 }

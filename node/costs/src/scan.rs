@@ -53,6 +53,8 @@ struct PathProgress {
     path: ValuePath,
     /// How many leading names of the path match the current position.
     matched: usize,
+    /// One bit for each depth at which the current object has had the path's name.
+    entered: u32,
     found: Option<FoundValue>,
     /// All values so far, read as a maximum. Kept only after [`ValueScanner::taking_largest`].
     stated: Option<StatedMaximum>,
@@ -76,15 +78,8 @@ enum ScanState {
 impl ValueScanner {
     /// Creates a scanner for the values at `paths`. Of several values at one path, the last is used.
     pub fn new<'p>(paths: impl IntoIterator<Item = &'p ValuePath>) -> Self {
-        let mut places: Vec<PathProgress> = Vec::new();
-        for path in paths {
-            if places.iter().all(|place| place.path != *path) {
-                let (sum, texts) = Default::default();
-                places.push(PathProgress { path: path.clone(), matched: 0, found: None, stated: None, sum, texts });
-            }
-        }
-        Self {
-            places,
+        let mut scanner = Self {
+            places: Vec::new(),
             takes_largest: false,
             kinds: 0,
             levels: 0,
@@ -97,6 +92,16 @@ impl ValueScanner {
             is_over: false,
             is_ambiguous: false,
             items: None,
+        };
+        paths.into_iter().for_each(|path| scanner.add(path));
+        scanner
+    }
+
+    /// Also finds the values at `path`. Call it before the first chunk.
+    pub(crate) fn add(&mut self, path: &ValuePath) {
+        if self.places.iter().all(|place| place.path != *path) {
+            let (path, (sum, texts)) = (path.clone(), Default::default());
+            self.places.push(PathProgress { path, matched: 0, entered: 0, found: None, stated: None, sum, texts });
         }
     }
 
@@ -156,8 +161,8 @@ impl ValueScanner {
     }
 
     /// Whether another parser may read a different value at one of the paths: a value was too long to buffer, it
-    /// replaced a different one, or a name differs from that of the path only in case. Numbers do not replace each
-    /// other after [`Self::taking_largest`].
+    /// replaced a different one, an object on the path is repeated, or a name differs from that of the path only in
+    /// case. Numbers do not replace each other. Needs [`Self::taking_largest`].
     #[must_use]
     pub const fn is_ambiguous(&self) -> bool {
         self.is_ambiguous
@@ -201,6 +206,7 @@ impl ValueScanner {
     pub fn push_field(&mut self, name: &str, value: &str) {
         self.restart();
         self.objects = 1;
+        self.places.iter_mut().for_each(|place| place.entered = 0);
         self.enter(Some(name));
         if self.is_wanted() {
             self.is_ambiguous |= value.len() > HELD_BYTES_MAX;
@@ -222,6 +228,10 @@ impl ValueScanner {
                 self.kinds = self.kinds << 1 | u128::from(is_object);
                 self.levels += 1;
                 self.objects += usize::from(is_object);
+                if is_object && self.takes_largest {
+                    let bit = depth_bit(self.objects);
+                    self.places.iter_mut().for_each(|place| place.entered &= !bit);
+                }
                 self.state = if is_object { ScanState::Name } else { ScanState::Value };
             }
             b'}' | b']' => {
@@ -324,7 +334,12 @@ impl ValueScanner {
             place.matched = place.matched.min(depth.saturating_sub(1));
             let next = place.path.names().get(place.matched);
             match next.zip(name).filter(|_| place.matched + 1 == depth) {
-                Some((next, name)) if next == name => place.matched = depth,
+                Some((next, name)) if next == name => {
+                    place.matched = depth;
+                    // An object that lacks the value may replace one that has it.
+                    self.is_ambiguous |= depth < place.path.names().len() && place.entered & depth_bit(depth) != 0;
+                    place.entered |= depth_bit(depth);
+                }
                 Some((next, name)) => self.is_ambiguous |= folded(next).eq(folded(name)),
                 None => {}
             }
@@ -391,14 +406,20 @@ impl PathProgress {
     }
 }
 
+/// The bit of a depth in [`PathProgress::entered`]. No path reaches the depths that have none.
+const fn depth_bit(depth: usize) -> u32 {
+    if depth < u32::BITS as usize { 1 << depth } else { 0 }
+}
+
 /// Whether a byte can be part of a number, `true`, `false` or `null`.
 const fn is_scalar(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.')
 }
 
-/// A member name without regard to case, as Go's `encoding/json` matches it. That includes `ſ` for `s`.
+/// A member name without regard to case, as Go's `encoding/json` matches it. That includes `ſ` for `s`. A parser in
+/// C ends the name at a zero.
 pub(crate) fn folded(name: &str) -> impl Iterator<Item = char> {
-    name.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase)
+    name.chars().take_while(|letter| *letter != '\0').flat_map(char::to_uppercase).flat_map(char::to_lowercase)
 }
 
 fn unescaped(raw: &[u8]) -> Option<String> {
@@ -466,6 +487,19 @@ pub(crate) mod tests {
         assert!(is_ambiguous(r#"{"max_tokens":1,"MAX_TOKENS":900}"#));
         assert!(is_ambiguous(r#"{"max_to\u212aen\u017f":900}"#));
         assert!(!is_ambiguous(r#"{"max_tokens":1,"other":{"MAX_TOKENS":900}}"#));
+    }
+
+    #[test]
+    fn a_repeated_object_on_the_path_is_ambiguous() {
+        for (text, expected) in [
+            (r#"{"a":{"b":{"max":1}},"a":null}"#, true),
+            (r#"{"a":{"b":{},"c":{},"b":{"max":1}}}"#, true),
+            (r#"{"a":[{"b":{"max":1}},{"b":{"max":2,"max":3}}]} {"a":{}}"#, false),
+        ] {
+            let mut scanner = ValueScanner::new([&path("a.b.max")]).taking_largest();
+            scanner.push(text.as_bytes());
+            assert_eq!(scanner.is_ambiguous(), expected, "{text}");
+        }
     }
 
     pub(crate) fn json() -> impl Strategy<Value = serde_json::Value> {

@@ -5,6 +5,7 @@ use super::{
     models::{ModelRole, NamedModels, check_name, configures_server, lists_substitutes},
     request::VALUE_BYTES_MAX,
 };
+use crate::request::field_of;
 use http::{HeaderMap, header};
 use memchr::memmem;
 
@@ -40,20 +41,22 @@ pub(super) fn read(headers: &HeaderMap, body: &[u8], is_image: bool, models: &mu
         from = to;
         let name = part.name.to_ascii_lowercase();
         let text = str::from_utf8(part.content).ok().filter(|_| part.is_text).map(str::trim);
-        match name.split(['[', '.']).next().unwrap_or_default() {
+        let field = field_of(&name).split('.').next().unwrap_or_default();
+        match field {
             list if lists_substitutes(list) => return Err(SUBSTITUTES.into()),
             other if configures_server(other) => {
                 return Err(format!("an upload with {other} cannot be metered: omit it"));
             }
             "_charset_" if !text.is_some_and(is_utf8_label) => return Err(MALFORMED.into()),
             // The background of an image is a colour.
-            "background" | "deferred" if !is_image && !matches!(text, Some("false" | "False" | "0")) => {
+            "background" if is_image => {}
+            "background" | "deferred" if !matches!(text, Some("false" | "False" | "0")) => {
                 return Err(DEFERRED.into());
             }
             "n" | "best_of" => choices = choices.max(text.and_then(|text| text.parse().ok()).ok_or(CHOICES)?),
             _ => {}
         }
-        let is_own = name == "model" || name.starts_with("model[");
+        let is_own = field == "model";
         if !is_own && !name.ends_with("[model]") && !name.ends_with(".model") {
             continue;
         }
@@ -76,8 +79,17 @@ fn is_utf8_label(text: &str) -> bool {
     ["utf-8", "utf8", "us-ascii", "iso-8859-1"].iter().any(|known| label.eq_ignore_ascii_case(known))
 }
 
+/// The boundary, unless a parser may find another: in a further parameter, or by ending it at a comma or a space.
 fn boundary(headers: &HeaderMap) -> Option<&str> {
-    parameter(only(headers.get_all(header::CONTENT_TYPE).iter())?.to_str().ok()?, "boundary")
+    let declared = only(headers.get_all(header::CONTENT_TYPE).iter())?.to_str().ok()?;
+    let (media_type, parameters) = declared.split_once(';')?;
+    let is_plain = |text: &str| match text.to_ascii_lowercase().split_once('=') {
+        Some(("boundary", value)) => value.starts_with('"') || !value.contains([',', ' ', '\t']),
+        Some(("charset", value)) => !value.contains([',', '=']),
+        _ => text.is_empty(),
+    };
+    let is_form = media_type.trim().eq_ignore_ascii_case("multipart/form-data");
+    parameter(declared, "boundary").filter(|_| is_form && parameters.split(';').map(str::trim).all(is_plain))
 }
 
 impl<'b> UploadPart<'b> {

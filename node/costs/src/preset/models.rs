@@ -15,6 +15,17 @@ const LEVELS_MAX: usize = 12;
 /// The longest member name that leads to a model, in bytes, with room for letters outside ASCII.
 const NAME_BYTES_MAX: usize = 64;
 
+/// The [`plain`] names of the maximum output, in the three APIs and in compatible servers.
+const MAXIMA: [&str; 7] = [
+    "maxtokens",
+    "maxcompletiontokens",
+    "maxoutputtokens",
+    "maxnewtokens",
+    "maxtokenstosample",
+    "npredict",
+    "numpredict",
+];
+
 /// All prices of one model.
 pub(super) type ModelPrices = [Decimal; Preset::PRICES];
 
@@ -32,6 +43,8 @@ pub(super) enum ModelRole {
 pub(super) struct NamedModels {
     pub(super) in_body: Option<String>,
     pub(super) in_path: Option<String>,
+    /// The model in the path, for a server that allows slashes in it. It needs no price, because others do not.
+    pub(super) across_segments: Option<String>,
     /// An empty name stands for a model that the provider chooses. Only `"*"` gives it a price.
     further: Vec<(String, ModelRole)>,
     /// Whether each image tool names its model. `None` if the request has no such tool.
@@ -69,7 +82,10 @@ impl NamedModels {
                     self.add(&value.string().ok_or("agent must be a string")?, ModelRole::Substitute)?;
                 }
                 // LiteLLM merges this into the request that it sends on.
-                "extrabody" if value.is_object() => check_overrides(value, &name, &[])?,
+                "extrabody" if value.is_object() => {
+                    check_overrides(value, &name, &[])?;
+                    self.find_further(preset, value)?;
+                }
                 other if configures_server(other) && value.text != b"null" => {
                     return Err(format!("a call with {name} cannot be metered: omit it"));
                 }
@@ -113,7 +129,7 @@ impl NamedModels {
             "requests" | "agentconfig" | "manualmode" => Some(ModelRole::Substitute),
             "tools" | "definition" | "svg" | "llmranker" => Some(ModelRole::Helper),
             // A conversation can add tools.
-            "messages" | "content" | "toolchanges" | "tool" => None,
+            "messages" | "content" | "toolchanges" | "tool" | "add" | "replace" => None,
             "generationconfig" | "routingconfig" => None,
             "retrieval" | "vertexragstore" | "ragretrievalconfig" | "ranking" => None,
             _ => return Ok(()),
@@ -148,8 +164,7 @@ impl NamedModels {
             match (plain(&name).as_str(), role) {
                 ("model" | "modelname", Some(role)) if member.text != b"null" => {
                     let model = member.string().ok_or("each model must be a string")?;
-                    let short = model.rsplit_once("models/").filter(|_| preset == Preset::Gemini);
-                    self.add(short.map_or(&*model, |(_, short)| short), role)?;
+                    self.add(if preset == Preset::Gemini { google_name(&model) } else { &model }, role)?;
                 }
                 ("maxtokens", Some(role)) if preset == Preset::Anthropic => {
                     // In a substitute, `null` could replace the request's own maximum.
@@ -176,13 +191,28 @@ impl NamedModels {
 
     /// The prices of tokens that the request's model or a substitute has used. `reported` is the model that the response
     /// names. Only the request's own model is recognized in it: any substitute may be an alias of the reported model, so
-    /// a cheap one that matches proves nothing.
+    /// a cheap one that matches proves nothing. If it is another model with an entry of its own, that counts too: the
+    /// upstream may have taken its model from a place that the preset does not read.
     pub(super) fn of_serving(&self, table: &PriceTable, reported: Option<&str>) -> Option<ModelPrices> {
         // A path names a deployment, which the response does not.
         let own = self.in_body.as_deref().filter(|_| self.in_path.is_none());
         let served = own.filter(|own| reported.is_some_and(|name| name == *own || undated(name) == *own));
         let may_have_served = |name: &str| served.is_none_or(|own| family(name) == family(own));
-        self.raised(self.own(table)?, table, |name, role| role == ModelRole::Substitute && may_have_served(name))
+        let other = reported.and_then(|reported| self.of_other(table, reported));
+        let least = higher(self.own(table)?, other.unwrap_or_default());
+        self.raised(least, table, |name, role| role == ModelRole::Substitute && may_have_served(name))
+    }
+
+    /// The prices of a reported model that is not the request's. An entry for its beginning may be meant for another
+    /// model, as `gpt-4o*` is if a deployment reports `gpt-4o-mini`, so only its whole name counts.
+    fn of_other(&self, table: &PriceTable, reported: &str) -> Option<ModelPrices> {
+        let base = undated(reported);
+        let is_own = |own: &String| undated(own) == base || own.rsplit_once(':').is_some_and(|(own, _)| own == base);
+        if base.is_empty() || self.in_body.iter().chain(&self.in_path).any(is_own) {
+            return None;
+        }
+        let whole = |name: &str| table.entry(name).filter(|(entry, _)| entry.trim_end_matches('*') == name);
+        whole(reported).or_else(|| whole(base)).map(|(_, prices)| all_prices(Some(prices)))
     }
 
     /// The prices of a step that the response attributes to a further model, in this role if that is known. A stored
@@ -220,19 +250,34 @@ impl NamedModels {
 
     /// If path and body name different models, the upstream may use either, so the higher prices apply.
     fn own(&self, table: &PriceTable) -> Option<ModelPrices> {
-        match (&self.in_path, &self.in_body) {
-            (Some(one), Some(other)) => Some(higher(listed(table, one)?, listed(table, other)?)),
-            (one, other) => listed(table, one.as_deref().or(other.as_deref()).unwrap_or_default()),
-        }
+        let prices = match (&self.in_path, &self.in_body) {
+            (Some(one), Some(other)) => higher(listed(table, one)?, listed(table, other)?),
+            (one, other) => listed(table, one.as_deref().or(other.as_deref()).unwrap_or_default())?,
+        };
+        let longer = self.across_segments.as_deref().and_then(|name| table.entry(name));
+        let longer = longer.filter(|(entry, _)| *entry != "*");
+        Some(longer.map_or(prices, |(_, longer)| higher(prices, all_prices(Some(longer)))))
     }
 }
 
-/// Rejects a name that a price for its beginning would match, although a server can read another model from its rest.
+/// Rejects a list of models, of which LiteLLM runs each.
 pub(super) fn check_name(model: &str) -> Result<(), String> {
-    if model.contains([',', '?', '#', '\\']) || model.contains("..") || model.contains("%2") {
-        return Err("a model's name must be one name, without a comma or the syntax of a URL".into());
+    if model.contains(',') {
+        return Err("a model's name must be one name, without a comma".into());
     }
     Ok(())
+}
+
+/// The name of a model without the path of Google's resource, such as `models/` or `projects/…/models/`.
+pub(super) fn google_name(model: &str) -> &str {
+    let short = model.strip_prefix("models/").or_else(|| Some(model.split_once("/models/")?.1));
+    short.filter(|_| is_plain_name(model)).unwrap_or(model)
+}
+
+/// Whether no server reads another model from a part of this name, as it can if it trims it or puts it in a URL.
+fn is_plain_name(model: &str) -> bool {
+    let is_syntax = |letter: char| matches!(letter, '?' | '#' | '\\' | ';' | '%') || letter.is_control();
+    !model.contains(is_syntax) && !model.contains("..") && model.trim() == model
 }
 
 /// Whether a field lists models that may serve the call. `name` is in lower case.
@@ -259,16 +304,25 @@ pub(super) fn is_priced_by(name: &str) -> bool {
     changes_cost(&plain(name))
 }
 
+/// Whether a field, in any spelling, states the maximum output in some server.
+pub(super) fn is_maximum(name: &str) -> bool {
+    MAXIMA.contains(&plain(name).as_str())
+}
+
+/// Whether a field, in any spelling, can make a call do more work, or hide its usage.
+pub(super) fn raises_cost(name: &str) -> bool {
+    let name = plain(name);
+    (name.starts_with("max") && name.ends_with("tokens"))
+        || MAXIMA.contains(&name.as_str())
+        || lists_substitutes(&name)
+        || configures_server(&name)
+        || matches!(name.as_str(), "n" | "bestof" | "background" | "deferred")
+}
+
 /// Whether a member of a request, by its [`plain`] name, is read to price the call or to get its usage.
 fn changes_cost(name: &str) -> bool {
-    let is_maximum = name.starts_with("max") && name.ends_with("tokens");
-    let read = ["model", "n", "bestof", "tools", "stream", "streamoptions", "background", "deferred"];
     let of_some_apis = ["prompt", "agent", "agentconfig", "generationconfig", "requests"];
-    is_maximum
-        || lists_substitutes(name)
-        || configures_server(name)
-        || read.contains(&name)
-        || of_some_apis.contains(&name)
+    raises_cost(name) || ["model", "tools", "stream", "streamoptions"].contains(&name) || of_some_apis.contains(&name)
 }
 
 /// A model's name without a final date, such as `-2025-10-06`, `-20251006`, `@20251006` or `-1006`.
@@ -291,8 +345,10 @@ fn is_image_tool(tool: JsonSpan<'_>) -> bool {
         .any(|(name, kind)| plain(&name) == "type" && kind.string().is_some_and(|kind| kind == "image_generation"))
 }
 
+/// The prices of a model. A name that is not plain needs an entry for exactly that name.
 fn listed(table: &PriceTable, model: &str) -> Option<ModelPrices> {
-    table.of(model).map(|prices| all_prices(Some(prices)))
+    let entry = table.entry(model).filter(|(entry, _)| *entry == model || is_plain_name(model));
+    entry.map(|(_, prices)| all_prices(Some(prices)))
 }
 
 fn higher(mut prices: ModelPrices, others: ModelPrices) -> ModelPrices {

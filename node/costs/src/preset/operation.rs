@@ -31,7 +31,7 @@ const ACCEPTED: &[&str] = &[
     "validate",
 ];
 /// Collections in which even those operations start or feed work that outlasts the response.
-const LASTING: &[&str] = &["batches", "realtime", "sessions", "runs", "videos"];
+const LASTING: &[&str] = &["batches", "realtime", "sessions", "runs", "videos", "async"];
 /// Operations that only stop work. They are accepted below any path.
 const STOPPING: &[&str] = &["cancel", "pause", "stop", "archive", "hangup", "reject"];
 /// Collections whose members have names that their owner chooses.
@@ -47,21 +47,13 @@ const CREDENTIAL: &str = "calls with a credential of the provider cannot be mete
 pub(super) struct OperationPath(Vec<String>);
 
 impl OperationPath {
-    /// Reads a percent-decoded path.
-    pub(super) fn new(path: &str, preset: Preset) -> Self {
+    /// Reads the [`segments`] of a path.
+    pub(super) fn new(segments: &[&str], preset: Preset) -> Self {
         // Each segment has the words between its colons.
-        let mut segments: Vec<Vec<String>> = Vec::new();
-        // A proxy behind the gateway may decode the path before it looks for the query.
-        for segment in path.split(['?', '#']).next().unwrap_or_default().split(['/', '\\']) {
-            match segment.split(';').next().unwrap_or_default().trim() {
-                "" | "." => {}
-                ".." => drop(segments.pop()),
-                segment => segments.push(segment.split(':').map(word).collect()),
-            }
-        }
+        let words_of = |segment: &&str| without_parameters(segment).split(':').map(word).collect();
+        let mut segments: Vec<Vec<String>> = segments.iter().map(words_of).collect();
         // What precedes the API's version belongs to the upstream's address.
-        let is_version = |word: &String| word.strip_prefix('v').is_some_and(|rest| rest.starts_with(char::is_numeric));
-        let version = segments.iter().position(|words| words.first().is_some_and(is_version));
+        let version = segments.iter().position(|words| words.first().is_some_and(|word| is_version(word)));
         segments.drain(..version.unwrap_or(0));
         // Collections and names alternate after the version, or after Azure's `openai`. Elsewhere, a collection's word may
         // itself be a name, or part of the upstream's address.
@@ -103,8 +95,30 @@ impl OperationPath {
         self.0.last().map_or("", String::as_str)
     }
 
+    /// The API that the operation belongs to. Each provider also serves others' APIs, and reports usage in their format.
+    pub(super) fn api(&self) -> Option<Preset> {
+        match self.operation() {
+            "completions" | "responses" | "embeddings" | "generations" => Some(Preset::OpenAi),
+            "messages" if self.is_in("v1") => Some(Preset::Anthropic),
+            "generatecontent" | "streamgeneratecontent" | "embedcontent" | "batchembedcontents" | "interactions" => {
+                Some(Preset::Gemini)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the operation only counts tokens.
+    pub(super) fn only_counts(&self) -> bool {
+        matches!(self.operation(), "counttokens" | "computetokens" | "inputtokens")
+    }
+
+    /// Whether the operation creates an image, whose `background` is a colour.
+    pub(super) fn creates_image(&self) -> bool {
+        self.is_in("images") && matches!(self.operation(), "generations" | "edits" | "variations")
+    }
+
     /// Whether the operation is in this group, such as `images`.
-    pub(super) fn is_in(&self, group: &str) -> bool {
+    fn is_in(&self, group: &str) -> bool {
         self.0.iter().rev().nth(1).is_some_and(|segment| segment == group)
     }
 
@@ -121,7 +135,8 @@ impl OperationPath {
             "automations" | "triggers" | "dreams" => Some(SESSION),
             // Anthropic's deployments run agents on a schedule. Azure's are models.
             "deployments" if preset == Preset::Anthropic => Some(SESSION),
-            "finetuning" | "finetunes" | "tuningjobs" | "tunedmodels" | "customjobs" | "pipelinejobs" => Some(JOB),
+            "finetuning" | "finetunes" | "tunedmodels" | "trainingpipelines" | "evaluationruns" | "async" => Some(JOB),
+            jobs if jobs.ends_with("jobs") => Some(JOB),
             "videos" | "predictlongrunning" | "asyncinvoke" | "uploadtofilesearchstore" | "importfile" => Some(JOB),
             "clientsecrets" | "authtokens" | "apikeys" | "adminapikeys" | "serviceaccounts" => Some(CREDENTIAL),
             "key" | "keys" | "revealtoken" | "rotatetoken" => Some(CREDENTIAL),
@@ -130,8 +145,30 @@ impl OperationPath {
     }
 }
 
+/// The segments of a percent-decoded path, without those that a server ignores or resolves.
+pub(super) fn segments(path: &str) -> Vec<&str> {
+    let mut segments = Vec::new();
+    for segment in path.split(['/', '\\']) {
+        match without_parameters(segment) {
+            "" | "." => {}
+            ".." => segments.truncate(segments.len().saturating_sub(1)),
+            _ => segments.push(segment),
+        }
+    }
+    segments
+}
+
+pub(super) fn without_parameters(segment: &str) -> &str {
+    segment.split(';').next().unwrap_or_default().trim()
+}
+
+/// Whether a [`word`] is the version of an API, such as `v1beta`.
+pub(super) fn is_version(word: &str) -> bool {
+    word.strip_prefix('v').is_some_and(|rest| rest.starts_with(char::is_numeric))
+}
+
 /// The letters and digits of a segment, without a format suffix.
-fn word(segment: &str) -> String {
+pub(super) fn word(segment: &str) -> String {
     let mut word = segment.to_ascii_lowercase();
     word.truncate(word.strip_suffix(".json").unwrap_or(&word).len());
     word.retain(char::is_alphanumeric);

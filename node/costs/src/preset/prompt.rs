@@ -12,10 +12,16 @@ const DOCUMENT_BYTES_PER_TOKEN: u64 = 32;
 const LEVELS_MAX: usize = 10;
 
 /// The members that lead to media. Tool definitions and tool arguments are text, whatever their members are called.
-const CONTAINERS: [&str; 21] = [
+const CONTAINERS: &[&str] = &[
     "messages",
     "content",
     "output",
+    "images",
+    "image",
+    "mask",
+    "instances",
+    "referenceImages",
+    "referenceImage",
     "image_url",
     "audio_url",
     "video_url",
@@ -45,32 +51,49 @@ struct MediaTotal {
 
 pub(super) fn estimate(request: JsonSpan<'_>) -> u64 {
     let mut media = MediaTotal::default();
-    for (_, value) in request.members().filter(|(name, _)| name == "input" || CONTAINERS.contains(&&**name)) {
-        media.add(value, LEVELS_MAX);
+    for (name, value) in request.members().filter(|(name, _)| name == "input" || CONTAINERS.contains(&&**name)) {
+        media.add(&name, value, LEVELS_MAX);
     }
     (request.text.len() as u64).saturating_sub(media.bytes).div_ceil(BYTES_PER_TOKEN).saturating_add(media.tokens)
 }
 
 impl MediaTotal {
-    fn add(&mut self, value: JsonSpan<'_>, levels: usize) {
+    /// Adds the media in `value`, which is the member `container` or one of its items.
+    fn add(&mut self, container: &str, value: JsonSpan<'_>, levels: usize) {
         let Some(levels) = levels.checked_sub(1) else { return };
-        value.items().for_each(|item| self.add(item, levels));
-        let (mut content, mut media_type) = (None, None);
+        value.items().for_each(|item| self.add(container, item, levels));
+        let (mut content, mut media_type, mut result, mut is_generated) = (None, None, None, false);
         for (name, member) in value.members() {
             match (&*name, member.raw_string()) {
                 ("media_type" | "mimeType" | "mime_type", Some(text)) => media_type = Some(text),
-                ("format", Some(_)) => media_type = media_type.or(Some(b"audio".as_slice())),
+                ("format", Some(_)) if container == "input_audio" => {
+                    media_type = media_type.or(Some(b"audio".as_slice()));
+                }
                 ("data", Some(text)) => content = Some((text, None)),
                 ("file_data", Some(text)) => content = Some((text, Some(b"application".as_slice()))),
-                ("url" | "uri" | "image_url" | "file_url" | "file_id" | "fileUri" | "file_uri", Some(text)) => {
+                ("type", Some(text)) => is_generated = text == b"image_generation_call",
+                ("result", Some(text)) => result = Some(text),
+                // The result of a function is text, unless it is a list of parts.
+                ("result", None) if member.is_array() => self.add("result", member, levels),
+                // These are search results, which are sent as text.
+                ("url", Some(_)) if matches!(container, "content" | "result") => {}
+                (
+                    "url" | "uri" | "image_url" | "file_url" | "file_id" | "fileUri" | "file_uri"
+                    | "bytesBase64Encoded",
+                    Some(text),
+                ) => {
                     content = Some((text, Some(b"image".as_slice())));
                 }
-                (name, None) if CONTAINERS.contains(&name) => self.add(member, levels),
+                (name, None) if CONTAINERS.contains(&name) => self.add(name, member, levels),
                 _ => {}
             }
         }
+        if let Some(image) = result.filter(|_| is_generated) {
+            content = Some((image, Some(b"image".as_slice())));
+        }
+        // A declared type comes first, because a text can begin like a data URL.
         if let Some((text, assumed)) = content
-            && let Some(media_type) = text.strip_prefix(b"data:").or(media_type).or(assumed)
+            && let Some(media_type) = media_type.or(text.strip_prefix(b"data:")).or(assumed)
             && let Some(tokens) = media_tokens(media_type, text.len() as u64)
         {
             self.bytes += text.len() as u64;

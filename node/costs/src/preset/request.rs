@@ -5,12 +5,13 @@ use super::{
     ModelCall, OutputBound, Preset, UsageRequest, form,
     json::JsonSpan,
     models::{self, ModelRole, NamedModels, check_name},
-    operation::OperationPath,
+    operation::{self, OperationPath},
+    path_models::ModelPath,
     prompt,
 };
 use crate::{
     Decimal, StatedMaximum,
-    request::{form_names, resembles_json},
+    request::{field_of, form_names, resembles_json},
     scan::folded,
 };
 use http::{HeaderMap, Method, Uri, header};
@@ -20,6 +21,10 @@ use percent_encoding::percent_decode_str;
 pub(super) const VALUE_BYTES_MAX: usize = 256;
 /// The headers with which some servers let a request choose another method.
 const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
+/// The parameters with which a query does the same. Google's `$httpHeaders` can set any header.
+const METHOD_PARAMETERS: [&str; 3] = ["_method", "httpmethod", "httpheaders"];
+/// Those of Google's parameters with a `$` that leave the usage in a response.
+const HARMLESS_SYSTEM_PARAMETERS: [&str; 5] = ["key", "prettyprint", "userproject", "apiversion", ".xgafv"];
 
 /// A request whose body has been read.
 #[derive(Clone, Copy, Debug)]
@@ -41,13 +46,16 @@ impl Preset {
     /// A sentence for the client, if the request cannot be metered.
     pub fn read(self, request: ModelRequest<'_>) -> Result<ModelCall, String> {
         let path = percent_decode_str(request.uri.path()).decode_utf8_lossy();
-        let path = path.trim_end_matches('/');
-        let segments = OperationPath::new(path, self);
-        let operation = segments.operation();
-        self.check_head(request)?;
+        check_upgrade(request)?;
+        let segments = operation::segments(&path);
+        let (operation, model_path) = (OperationPath::new(&segments, self), ModelPath::new(&segments));
+        let api = operation.api().unwrap_or(if model_path.is_anthropics() { Self::Anthropic } else { self });
+        // A proxy behind the gateway may decode the path before it looks for the query, and may decode it twice.
+        let is_plain = !path.contains(['?', '#', '%']);
         let mut call = ModelCall {
-            preset: self,
-            is_free: runs_no_model(request, &segments),
+            api,
+            is_free: runs_no_model(request, is_plain && operation.only_stops()),
+            only_counts: operation.only_counts() || model_path.only_counts(),
             models: NamedModels::default(),
             prompt: 0,
             output: OutputBound::default(),
@@ -56,123 +64,132 @@ impl Preset {
         if call.is_free {
             return Ok(call);
         }
-        if let Some(reason) = segments.unmetered(self) {
+        if !is_plain {
+            return Err("a path with an encoded ?, # or % cannot be metered: remove it".into());
+        }
+        if let Some(reason) = operation.unmetered(self) {
             return Err(reason.into());
         }
-        // A proxy behind the gateway may decode the path before it looks for the query.
-        let before_query = path.split_once(['?', '#']).map(|(start, _)| self.path_models(start));
-        let mut in_path = self.path_models(path).into_iter().chain(before_query.into_iter().flatten());
-        call.models.in_path = in_path.next().map(|model| check_name(model).map(|()| model.to_owned())).transpose()?;
-        in_path.try_for_each(|model| call.models.add(model, ModelRole::Substitute))?;
-        for (_, model) in query(request).filter(|(name, _)| name == "model" || name.starts_with("model[")) {
-            call.models.add(&model, ModelRole::Substitute)?;
+        let is_googles = [self, api].contains(&Self::Gemini);
+        if is_googles {
+            check_system_parameters(request)?;
         }
+        if [self, api].contains(&Self::OpenAi) {
+            model_path.add_deployments(&mut call.models)?;
+        }
+        if [self, api] != [Self::OpenAi; 2] && !model_path.only_counts() {
+            model_path.add_resource(&mut call.models)?;
+        }
+        read_query(request, &mut call.models)?;
         if request.body.is_empty() {
-            call.output.choices = 1;
-            return Ok(call);
-        }
-        let Some(body) = JsonSpan::object(request.body) else {
+            call.output = OutputBound::OPEN;
+        } else if let Some(body) = JsonSpan::object(request.body) {
+            check_other_readings(request)?;
+            call.read_json(body, &operation, is_googles)?;
+        } else if api == Self::OpenAi
+            && is_multipart(request)
+            && !matches!(operation.operation(), "completions" | "responses")
+        {
             // Audio and images are uploaded as forms.
-            if self != Self::OpenAi || !is_multipart(request) || matches!(operation, "completions" | "responses") {
-                return Err("the body determines the cost of the request, so it must be a JSON object in UTF-8".into());
-            }
-            call.output.choices =
-                form::read(request.headers, request.body, segments.is_in("images"), &mut call.models)?;
-            call.prompt = prompt::MEDIA_TOKENS;
-            return Ok(call);
-        };
-        check_other_readings(request)?;
-        // The background of an image is a colour.
-        for name in ["background", "deferred"].into_iter().filter(|_| !segments.is_in("images")) {
-            if flag(body, name)? {
-                return Err(format!("a {name} call does not report its usage, so it cannot be metered: omit {name}"));
-            }
+            let choices = form::read(request.headers, request.body, operation.creates_image(), &mut call.models)?;
+            (call.output, call.prompt) = (OutputBound { choices, ..OutputBound::OPEN }, prompt::MEDIA_TOKENS);
+        } else {
+            return Err("the body determines the cost of the request, so it must be a JSON object in UTF-8".into());
         }
-        let only_counts = matches!(operation, "counttokens" | "inputtokens");
-        call.models.in_body = self.body_model(body, "model")?;
-        if call.models.in_body.is_none() && self == Self::Gemini && operation == "interactions" {
-            call.models.in_body = self.body_model(body, "agent")?;
-        }
-        if !only_counts {
-            call.models.find_further(self, body)?;
-        }
-        call.prompt = prompt::estimate(body);
-        call.output = match (self, operation) {
-            (_, "embeddings" | "embedcontent" | "batchembedcontents") => OutputBound::default(),
-            _ if only_counts => OutputBound::default(),
-            (Self::OpenAi, _) => {
-                let is_completion =
-                    operation == "completions" || (operation != "responses" && member(body, &["messages"])?.is_some());
-                call.usage_request = if is_completion { usage_request(body)? } else { None };
-                openai_output(body, is_completion)?
-            }
-            (Self::Anthropic, _) => anthropic_output(body, &call.models)?,
-            (Self::Gemini, _) => gemini_output(body)?,
-        };
         Ok(call)
-    }
-
-    fn check_head(self, request: ModelRequest<'_>) -> Result<(), &'static str> {
-        let mut upgrades = request.headers.get_all(header::UPGRADE).iter();
-        if request.method == Method::CONNECT
-            || upgrades.any(|to| String::from_utf8_lossy(to.as_bytes()).to_ascii_lowercase().contains("websocket"))
-        {
-            return Err("a WebSocket cannot be metered: use HTTP requests");
-        }
-        if self != Self::Gemini {
-            return Ok(());
-        }
-        // Google's APIs share parameters that remove fields from a response, change its format, or change the method.
-        let hides_usage = |(name, value): (String, String)| match name.trim_start_matches('$') {
-            "alt" => !(value.to_ascii_lowercase().starts_with("json") || value.eq_ignore_ascii_case("sse")),
-            name => matches!(name, "fields" | "callback" | "httpmethod"),
-        };
-        if query(request).any(hides_usage)
-            || ["x-goog-fieldmask", "x-http-method-override"].iter().any(|name| request.headers.contains_key(*name))
-        {
-            return Err("the response must report its usage: omit field masks, method overrides and other formats");
-        }
-        Ok(())
-    }
-
-    /// The models in `/deployments/NAME/…` of Azure, in the older `/v1/engines/NAME/…`, or in `/models/NAME:OPERATION` of
-    /// Google. If a path names several, the upstream may use any.
-    fn path_models<'p>(self, path: &'p str) -> Vec<&'p str> {
-        if self != Self::OpenAi {
-            return Vec::from_iter(path.rsplit_once('/').and_then(|(_, last)| Some(last.rsplit_once(':')?.0)));
-        }
-        let segments: Vec<&str> = path.split(['/', '\\']).filter(|segment| !segment.is_empty()).collect();
-        let named = segments.windows(2).zip([""].iter().chain(&segments)).filter_map(|(pair, before)| {
-            let [collection, name] = *pair else { return None };
-            // Other servers have `/engines/v1/…` and `/engines/llama.cpp/v1/…`, which name no model.
-            let is_engine = collection.eq_ignore_ascii_case("engines") && before.eq_ignore_ascii_case("v1");
-            (is_engine || collection.eq_ignore_ascii_case("deployments")).then_some(name)
-        });
-        // The upstream may end a name at a parameter.
-        let cut = |name: &'p str| name.split_once(';').map(|(start, _)| start);
-        named.flat_map(|name| [Some(name), cut(name)]).flatten().collect()
-    }
-
-    fn body_model(self, body: JsonSpan<'_>, field: &str) -> Result<Option<String>, String> {
-        let Some(value) = member(body, &[field])? else { return Ok(None) };
-        let model = value.string().filter(|model| model.len() <= VALUE_BYTES_MAX);
-        let model = model.ok_or_else(|| format!("{field} must be a string of at most {VALUE_BYTES_MAX} bytes"))?;
-        check_name(&model)?;
-        let name = model.strip_prefix("models/").filter(|_| self == Self::Gemini);
-        Ok(Some(name.unwrap_or(&model).to_owned()))
     }
 }
 
+impl ModelCall {
+    fn read_json(&mut self, body: JsonSpan<'_>, path: &OperationPath, is_googles: bool) -> Result<(), String> {
+        let operation = path.operation();
+        for name in ["background", "deferred"] {
+            if !(name == "background" && path.creates_image()) && flag(body, name)? {
+                return Err(format!("a {name} call does not report its usage, so it cannot be metered: omit {name}"));
+            }
+        }
+        self.models.in_body = body_model(body, "model", is_googles)?;
+        if self.models.in_body.is_none() && operation == "interactions" {
+            self.models.in_body = body_model(body, "agent", is_googles)?;
+        }
+        self.prompt = prompt::estimate(body);
+        if self.only_counts {
+            return Ok(());
+        }
+        self.models.find_further(self.api, body)?;
+        self.output = match (self.api, operation) {
+            (_, "embeddings" | "embedcontent" | "batchembedcontents") => OutputBound::default(),
+            (Preset::OpenAi, _) => {
+                let is_completion =
+                    operation == "completions" || (operation != "responses" && member(body, &["messages"])?.is_some());
+                self.usage_request = if is_completion { usage_request(body)? } else { None };
+                openai_output(body, is_completion)?
+            }
+            (Preset::Anthropic, _) => anthropic_output(body, &self.models)?,
+            (Preset::Gemini, _) => gemini_output(body)?,
+        };
+        Ok(())
+    }
+}
+
+fn check_upgrade(request: ModelRequest<'_>) -> Result<(), &'static str> {
+    let mut upgrades = request.headers.get_all(header::UPGRADE).iter();
+    if request.method == Method::CONNECT
+        || upgrades.any(|to| String::from_utf8_lossy(to.as_bytes()).to_ascii_lowercase().contains("websocket"))
+    {
+        return Err("a WebSocket cannot be metered: use HTTP requests");
+    }
+    Ok(())
+}
+
+/// Google's APIs share parameters that remove fields from a response, change its format, or change the method.
+fn check_system_parameters(request: ModelRequest<'_>) -> Result<(), &'static str> {
+    let hides_usage = |(name, value): (String, String)| match name.trim_start_matches('$') {
+        "alt" => !(value.to_ascii_lowercase().starts_with("json") || value.eq_ignore_ascii_case("sse")),
+        "fields" | "callback" | "httpmethod" => true,
+        other => name.starts_with('$') && !HARMLESS_SYSTEM_PARAMETERS.contains(&other),
+    };
+    if query(request).any(hides_usage)
+        || ["x-goog-fieldmask", "x-http-method-override"].iter().any(|name| request.headers.contains_key(*name))
+    {
+        return Err("the response must report its usage: omit field masks, method overrides, other formats and \
+                    other parameters that begin with $");
+    }
+    Ok(())
+}
+
+/// Some servers merge the query into the body.
+fn read_query(request: ModelRequest<'_>, named: &mut NamedModels) -> Result<(), String> {
+    for (name, value) in query(request) {
+        match field_of(&name) {
+            "model" => named.add(&value, ModelRole::Substitute)?,
+            field if models::raises_cost(field) => {
+                return Err(format!("{field} determines the cost of the request: move it out of the query"));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn body_model(body: JsonSpan<'_>, field: &str, is_googles: bool) -> Result<Option<String>, String> {
+    let Some(value) = member(body, &[field])? else { return Ok(None) };
+    let model = value.string().filter(|model| model.len() <= VALUE_BYTES_MAX);
+    let model = model.ok_or_else(|| format!("{field} must be a string of at most {VALUE_BYTES_MAX} bytes"))?;
+    check_name(&model)?;
+    Ok(Some(if is_googles { models::google_name(&model).to_owned() } else { model.into_owned() }))
+}
+
 /// Whether the upstream can only read, stop or delete something for this request.
-fn runs_no_model(request: ModelRequest<'_>, path: &OperationPath) -> bool {
+fn runs_no_model(request: ModelRequest<'_>, only_stops: bool) -> bool {
     let reads = (request.method.is_safe() || request.method == Method::DELETE) && request.body.is_empty();
     // Some SDKs send an empty object in place of no body.
-    let stops = path.only_stops()
+    let stops = only_stops
         && matches!(request.body.trim_ascii(), b"" | b"{}")
-        && !query(request).any(|(name, _)| name == "model");
+        && !query(request).any(|(name, _)| field_of(&name) == "model");
     (reads || stops)
         && !request.headers.keys().any(|name| METHOD_OVERRIDES.contains(&name.as_str().replace('_', "-").as_str()))
-        && !query(request).any(|(name, _)| matches!(name.trim_start_matches('$'), "httpmethod" | "_method"))
+        && !query(request).any(|(name, _)| METHOD_PARAMETERS.contains(&name.trim_start_matches('$')))
 }
 
 /// The decoded parameters of the query, with their names in lower case.
@@ -185,15 +202,14 @@ fn query(request: ModelRequest<'_>) -> impl Iterator<Item = (String, String)> {
     pairs.map(move |(name, value)| (decoded(name).to_ascii_lowercase(), decoded(value)))
 }
 
-/// Rejects JSON in which a server that obeys `Content-Type` would find other fields. Many clients declare a form by default.
+/// Rejects JSON in which a server that obeys `Content-Type` would find other fields. Many clients declare a form by
+/// default, and some servers assume one.
 fn check_other_readings(request: ModelRequest<'_>) -> Result<(), &'static str> {
-    for declared in request.headers.get_all(header::CONTENT_TYPE) {
-        let declared = String::from_utf8_lossy(declared.as_bytes()).to_ascii_lowercase();
-        if declared.contains("x-www-form-urlencoded")
-            && form_names(request.body).any(|name| models::is_priced_by(&name))
-        {
-            return Err("the body can be read as JSON and as a form: declare it as application/json");
-        }
+    let mut declared = request.headers.get_all(header::CONTENT_TYPE).iter().peekable();
+    let may_be_form = declared.peek().is_none()
+        || declared.any(|one| String::from_utf8_lossy(one.as_bytes()).to_ascii_lowercase().contains("urlencoded"));
+    if may_be_form && form_names(request.body).any(|name| models::is_priced_by(&name)) {
+        return Err("the body can be read as JSON and as a form: declare it as application/json");
     }
     Ok(())
 }
@@ -203,40 +219,49 @@ fn is_multipart(request: ModelRequest<'_>) -> bool {
     media_type.is_some_and(|media_type| media_type.starts_with(b"multipart/form-data")) && !resembles_json(request.body)
 }
 
-/// Each API ignores the other's maximum, so that must not lower the reservation.
 fn openai_output(body: JsonSpan<'_>, is_completion: bool) -> Result<OutputBound, String> {
     let mut choices = positive(maximum(body, &["n"])?).max(positive(maximum(body, &["best_of"])?)).unwrap_or(1);
-    let stated = if is_completion {
+    let own = if is_completion {
         // Each of several prompts gets its own completions. An array of numbers is one prompt.
         let prompts = member(body, &["prompt"])?.into_iter().flat_map(JsonSpan::items);
         let prompts = prompts.filter(|prompt| prompt.is_array() || prompt.raw_string().is_some()).count();
         choices = choices.saturating_mul(prompts.max(1) as u64);
-        maximum(body, &["max_completion_tokens"])?.or(maximum(body, &["max_tokens"])?)
+        member(body, &["max_completion_tokens"])?.or(member(body, &["max_tokens"])?)
     } else {
-        maximum(body, &["max_output_tokens"])?
+        member(body, &["max_output_tokens"])?
     };
-    Ok(OutputBound { choices, stated: positive(stated), least: 0, extra: 0 })
+    Ok(OutputBound { choices, ..one_completion(body, own.is_some())? })
 }
 
 /// Thinking is part of `max_tokens`. A fallback model may have a higher maximum, and an advisor has its own.
 fn anthropic_output(body: JsonSpan<'_>, models: &NamedModels) -> Result<OutputBound, String> {
-    let stated = positive(maximum(body, &["max_tokens"])?);
-    Ok(OutputBound { choices: 1, stated, least: models.substitute_tokens, extra: models.helper_tokens })
+    let bound = one_completion(body, member(body, &["max_tokens"])?.is_some())?;
+    Ok(OutputBound { stated: bound.stated.max(models.substitute_tokens), extra: models.helper_tokens, ..bound })
 }
 
 /// Google's APIs accept each name in two spellings.
 fn gemini_output(body: JsonSpan<'_>) -> Result<OutputBound, String> {
-    let Some(config) = member(body, &["generationConfig", "generation_config"])? else {
-        return Ok(OutputBound { choices: 1, stated: None, least: 0, extra: 0 });
-    };
+    let Some(config) = member(body, &["generationConfig", "generation_config"])? else { return Ok(OutputBound::OPEN) };
     let thinking = member(config, &["thinkingConfig", "thinking_config"])?;
     let budget = thinking.map(|thinking| maximum(thinking, &["thinkingBudget", "thinking_budget"])).transpose()?;
     Ok(OutputBound {
         choices: positive(maximum(config, &["candidateCount", "candidate_count"])?).unwrap_or(1),
-        stated: positive(maximum(config, &["maxOutputTokens", "max_output_tokens"])?),
-        least: 0,
         extra: budget.and_then(positive).unwrap_or(0),
+        ..one_completion(config, member(config, &["maxOutputTokens", "max_output_tokens"])?.is_some())?
     })
+}
+
+/// The bound that the maxima in `object` set. The upstream may honour any of them, or only that of the operation, so
+/// another can raise the bound but not lower it.
+fn one_completion(object: JsonSpan<'_>, has_own_maximum: bool) -> Result<OutputBound, String> {
+    let mut bound = OutputBound { is_open: !has_own_maximum, ..OutputBound::OPEN };
+    for (name, value) in object.members().filter(|(name, value)| value.text != b"null" && models::is_maximum(name)) {
+        match positive(stated_maximum(value, &name)?) {
+            Some(tokens) => bound.stated = bound.stated.max(tokens),
+            None => bound.is_open = true,
+        }
+    }
+    Ok(bound)
 }
 
 /// The change that makes a stream of completions report its usage, if the client has not asked for that.

@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 const CHAT: &str = "/v1/chat/completions";
+const MESSAGES: &str = "/v1/messages";
 const GENERATE: &str = "/v1beta/models/flash:generateContent";
 
 fn read(preset: Preset, uri: &str, body: &str) -> Result<ModelCall, String> {
@@ -28,7 +29,7 @@ fn scanned(preset: Preset, response: &Value) -> ResponseScanner {
         }
         None => (response.to_string(), "application/json"),
     };
-    let mut scanner = ResponseScanner::new(preset.response_fields(), media_type, true).with_steps_of(Some(preset));
+    let mut scanner = ResponseScanner::new([], media_type, true).with_usage_of(Some(preset));
     text.as_bytes().chunks(3).for_each(|piece| scanner.push(piece));
     scanner.finish();
     scanner
@@ -43,6 +44,11 @@ fn the_reserved_output_covers_all_that_a_request_asks_for() {
         (OpenAi, CHAT, r#"{"max_tokens":-1,"max_completion_tokens":1}"#, 4096),
         (OpenAi, CHAT, r#"{"max_tokens":0.5,"n":0}"#, 4096),
         (OpenAi, CHAT, r#"{"max_output_tokens":1}"#, 4096),
+        (OpenAi, CHAT, r#"{"max_tokens":0,"max_completion_tokens":9000}"#, 9000),
+        (OpenAi, CHAT, r#"{"max_tokens":0.5,"max_completion_tokens":1}"#, 4096),
+        (OpenAi, CHAT, r#"{"max_tokens":1,"maxOutputTokens":900,"max_input_tokens":5000}"#, 900),
+        (OpenAi, CHAT, r#"{"max_tokens":1,"n_predict":-1}"#, 4096),
+        (OpenAi, "/v1/responses", r#"{"max_output_tokens":1,"max_tokens":900}"#, 900),
         (OpenAi, "/v1/completions", r#"{"max_tokens":10,"n":2,"best_of":5,"prompt":["a",[1,2],"c"]}"#, 150),
         (OpenAi, "/v1/completions", r#"{"max_tokens":10,"prompt":[1,2,3]}"#, 10),
         (OpenAi, "/v1/responses", r#"{"max_output_tokens":30000}"#, 30000),
@@ -71,6 +77,13 @@ fn requests_that_could_hide_their_cost_are_rejected() {
     for (preset, uri, body, says) in [
         (OpenAi, CHAT, r#"{"n":1,"n":20}"#, "state it once"),
         (OpenAi, CHAT, r#"{"N":20}"#, "state it once"),
+        (OpenAi, CHAT, r#"{"n\u0000x":20}"#, "state it once"),
+        (OpenAi, CHAT, r#"{"x":"&model=dear&"}"#, "as a form"),
+        (OpenAi, "/v1/completions?max_tokens=900", "{}", "out of the query"),
+        (OpenAi, "/v1/completions?[fallbacks][]=dear", "", "out of the query"),
+        (OpenAi, "/v1/%2562atches", "{}", "encoded"),
+        (OpenAi, "/engines/images/completions", r#"{"background":true}"#, "omit background"),
+        (OpenAi, "/m:generateContent?$httpHeaders=a:b", "{}", "field masks"),
         (OpenAi, CHAT, r#"{"n":[20]}"#, "must be a number"),
         (OpenAi, CHAT, r#"{"model":"a","model":"b"}"#, "state it once"),
         (OpenAi, CHAT, r#"{"stream":"yes"}"#, "true or false"),
@@ -105,6 +118,13 @@ fn media_are_not_estimated_as_text_and_text_is_not_estimated_as_media() {
         (json!({ "input": [{ "content": [{ "image_url": url }] }] }), 2500),
         (message(json!({ "content": [source("image/jpeg")] })), 2500),
         (blob("image/png"), 2500),
+        (json!({ "images": [{ "image_url": url }], "mask": { "image_url": url } }), 5000),
+        (json!({ "input": [{ "result": data, "type": "image_generation_call" }] }), 2500),
+        (json!({ "input": [{ "result": [{ "data": data, "mime_type": "image/png" }] }] }), 2500),
+        (json!({ "instances": [{ "image": { "bytesBase64Encoded": data } }] }), 2500),
+        (message(json!({ "image_url": { "url": url, "format": "image/png" } })), 2500),
+        (message(json!({ "content": [{ "type": "web_search_result", "url": "https://example.com" }] })), 0),
+        (message(json!({ "source": { "data": url, "media_type": "text/plain" } })), 106_666),
         (blob("text/plain"), 106_666),
         (message(source("text/plain")), 106_666),
         (message(json!({ "text": url })), 106_666),
@@ -175,16 +195,20 @@ fn missing_usage_is_estimated_and_an_interruption_costs_the_maximum() {
         (OpenAi, json!({ "error": {} }), (false, true), None),
         (Anthropic, broken.clone(), (true, true), Some(500 + 200)),
         (Anthropic, broken, (true, false), Some(500 + 900)),
-        (Anthropic, json!({ "input_tokens": 70 }), (true, true), Some(0)),
+        (Anthropic, json!({ "input_tokens": 70 }), (true, true), None),
+        (OpenAi, json!([{ "words": "a".repeat(280) }]), (true, true), Some(6 + 100)),
+        (OpenAi, json!([{ "words": "a".repeat(9000) }]), (true, true), Some(6 + 900)),
+        (OpenAi, json!({ "svg_usage": { "output_tokens": 7000 } }), (true, true), Some(6 + 7000)),
     ] {
-        let call = read(preset, CHAT, r#"{"max_tokens":900}"#).unwrap();
+        let call = read(preset, if preset == OpenAi { CHAT } else { MESSAGES }, r#"{"max_tokens":900}"#).unwrap();
         assert_eq!(call.cost(&scanned(preset, &response), outcome, 4096, None), expected, "{response}");
     }
 }
 
 #[test]
 fn a_body_cannot_name_a_cheaper_model_than_the_path() {
-    let table = PriceTable::new(vec![("flash".into(), prices(&[1])), ("pro".into(), prices(&[9]))]);
+    let entries = [("flash", 1), ("pro", 9), ("flash/flash", 5), ("pro*", 7), ("flash#a", 2)];
+    let table = PriceTable::new(entries.map(|(name, price)| (name.into(), prices(&[price]))).into());
     for (preset, uri, body, expected) in [
         (Gemini, GENERATE, "{}", Some(1)),
         (Gemini, "/v1beta/models/pro:generateContent", r#"{"model":"models/flash"}"#, Some(9)),
@@ -199,6 +223,18 @@ fn a_body_cannot_name_a_cheaper_model_than_the_path() {
         (OpenAi, "/openai/Deployments/pro/chat/completions", r#"{"model":"flash"}"#, Some(9)),
         (OpenAi, "/v1/completions?x=1;model=other", r#"{"model":"flash"}"#, None),
         (OpenAi, CHAT, "{}", None),
+        (OpenAi, "/engines/pro/chat/completions", r#"{"model":"flash"}"#, Some(9)),
+        (OpenAi, "/engines/llama.cpp/v1/chat/completions", r#"{"model":"flash"}"#, Some(1)),
+        (OpenAi, "/openai/deployments;a/./pro/completions", r#"{"model":"flash"}"#, Some(9)),
+        (OpenAi, "/openai/deployments/flash/flash/chat/completions", "{}", Some(5)),
+        (OpenAi, "/openai/deployments/flash/extensions/chat/completions", "{}", Some(1)),
+        (OpenAi, "/v1beta/models/pro:generateContent/;a", r#"{"model":"flash"}"#, Some(9)),
+        (Gemini, "/v1beta/models/flash/flash:generateContent", "{}", Some(5)),
+        (Gemini, "/v1/cachedContents", r#"{"model":"projects/p/locations/l/publishers/google/models/pro"}"#, Some(9)),
+        (Gemini, "/v1/cachedContents", r#"{"model":"models/pro?/models/flash"}"#, None),
+        (OpenAi, CHAT, r#"{"model":"flash#a"}"#, Some(2)),
+        (OpenAi, CHAT, r#"{"model":"pro/../other"}"#, None),
+        (OpenAi, CHAT, r#"{"model":"pro "}"#, None),
     ] {
         let prices = read(preset, uri, body).unwrap().prices(&table);
         assert_eq!(prices.map(|prices| prices[0].rounded_up()), expected, "{uri} {body}");

@@ -16,8 +16,6 @@ struct UsageFields {
     cache_write: Vec<ValuePath>,
     /// A part of `cache_write`.
     long_cache_write: Vec<ValuePath>,
-    /// The result of a request that only counts tokens.
-    count: Vec<ValuePath>,
     /// The generated text in a stream.
     text: Vec<ValuePath>,
     /// The model that did the work.
@@ -49,7 +47,6 @@ static OPENAI: LazyLock<UsageFields> = LazyLock::new(|| {
         cache_read: input("cached_tokens"),
         cache_write: input("cache_write_tokens"),
         long_cache_write: usage(&["input_tokens_details.cache_write_tokens_details.ttl_12h_tokens"]),
-        count: paths(&[""], &["input_tokens"]),
         text: [
             paths(&["choices.delta."], &chat),
             paths(&[""], &["choices.delta.function_call.arguments", "choices.text", "delta"]),
@@ -78,7 +75,6 @@ static ANTHROPIC: LazyLock<UsageFields> = LazyLock::new(|| UsageFields {
     // The first event of a stream has the input, and an output count that is only a start.
     output: paths(&["usage."], &["output_tokens"]),
     text: paths(&["delta."], &["text", "thinking", "partial_json"]),
-    count: paths(&[""], &["input_tokens"]),
     model: paths(&["", "message."], &["model"]),
     ..anthropic(&["usage.", "message.usage."])
 });
@@ -104,7 +100,7 @@ static GEMINI: LazyLock<UsageFields> = LazyLock::new(|| {
         cache_read: usage("cachedContentTokenCount", "total_cached_tokens"),
         cache_write: Vec::new(),
         long_cache_write: Vec::new(),
-        count: paths(&[""], &["totalTokens"]),
+        model: paths(&[""], &["modelVersion"]),
         text: paths(&[""], &["candidates.content.parts.text", "delta.text"]),
         ..UsageFields::default()
     }
@@ -136,7 +132,7 @@ fn paths(places: &[&str], names: &[&str]) -> Vec<ValuePath> {
 
 impl Preset {
     /// The fields that a [`crate::ResponseScanner`] must find for this preset.
-    pub fn response_fields(self) -> impl Iterator<Item = &'static ValuePath> {
+    pub(crate) fn response_fields(self) -> impl Iterator<Item = &'static ValuePath> {
         [self.fields()].into_iter().chain(self.steps()).chain(self.tools()).flat_map(|fields| {
             let UsageFields {
                 total,
@@ -146,12 +142,11 @@ impl Preset {
                 cache_read,
                 cache_write,
                 long_cache_write,
-                count,
                 text,
                 model,
                 kind,
             } = fields;
-            [total, output, input, tool_input, cache_read, cache_write, long_cache_write, count, text, model, kind]
+            [total, output, input, tool_input, cache_read, cache_write, long_cache_write, text, model, kind]
                 .into_iter()
                 .flatten()
         })
@@ -252,11 +247,6 @@ impl Preset {
             input = input.saturating_sub(cache_read + written);
         }
         TokenCounts { output, input, cache_read, cache_write: written - long_cache_write, long_cache_write }
-    }
-
-    /// Whether the response is that of an operation that counts tokens, which is free.
-    pub(super) fn is_token_count(self, values: &ValueScanner) -> bool {
-        self.fields().count.iter().any(|path| values.number(path).is_some())
     }
 
     /// The estimated tokens of the text in a response. Each piece of text is at least one token.

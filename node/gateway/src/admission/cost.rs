@@ -84,8 +84,14 @@ struct SeenResponse {
 impl RouteCosts {
     /// Begins to follow a response with these headers.
     #[inline(never)]
-    fn follow(&self, status: StatusCode, fields: &impl FieldValues) -> Box<SeenResponse> {
-        let scanner = self.counts_answer.then(|| self.scanner(fields));
+    fn follow(
+        &self,
+        status: StatusCode,
+        fields: &impl FieldValues,
+        model: Option<&ModelMetering>,
+    ) -> Box<SeenResponse> {
+        let scanner =
+            self.counts_answer.then(|| self.scanner(fields).with_usage_of(model.map(|model| model.call.api())));
         let mut answer = Box::new(SeenResponse { scanner, is_scanned: false, status, fields: SmallVec::new() });
         answer.note(self, fields, false);
         answer
@@ -96,7 +102,7 @@ impl RouteCosts {
         let (media, coding) = (header::CONTENT_TYPE, header::CONTENT_ENCODING);
         let media = fields.named(&media).next().and_then(|media| str::from_utf8(media).ok());
         let is_readable = fields.named(&coding).next().is_none_or(|coding| coding == b"identity");
-        ResponseScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable).with_steps_of(self.preset)
+        ResponseScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable)
     }
 
     /// The length of the request body, or 0 if it is not needed. `None` if the body must be read to compute the cost.
@@ -179,7 +185,7 @@ impl LimitCost {
 
 fn no_price() -> Rejection {
     Rejection::new(ProblemType::InvalidBody, Reason::NoPrice)
-        .telling("there is no price for this model, or for another that the request names")
+        .telling("there is no price for a model in the request, or it names none: name only models that have one")
 }
 
 /// The maximum that a request states in the header `name`.
@@ -296,7 +302,7 @@ impl<'c> Metering<'c> {
             };
         }
         if self.costs.follows_answer && self.call.answer.is_none() {
-            self.call.answer = Some(self.costs.follow(status, fields));
+            self.call.answer = Some(self.costs.follow(status, fields, self.call.model.as_deref()));
         }
     }
 

@@ -352,6 +352,7 @@ async fn a_preset_rejects_what_it_cannot_meter_and_frees_what_runs_no_model() {
     let form = || Request::post("/o/page").header("content-type", "multipart/form-data; boundary=a");
     for (request, body, expected) in [
         (Request::post("/o/json"), "{}", (200, 100)),
+        (Request::post("/g/v1/chat/completions"), "{}", (200, 100)),
         (Request::post("/o/page"), "{}", (200, 51)),
         (Request::post("/o/error"), "{}", (500, 0)),
         (Request::get("/o/json"), "", (200, 0)),

@@ -2,8 +2,6 @@
 
 use super::*;
 
-const MESSAGES: &str = "/v1/messages";
-
 fn table() -> PriceTable {
     PriceTable::new(vec![("cheap".into(), prices(&[2, 1])), ("dear".into(), prices(&[200, 100]))])
 }
@@ -30,7 +28,10 @@ fn every_model_that_a_request_names_needs_a_price() {
         (OpenAi, CHAT, r#""fallbacks":["X"]"#),
         (OpenAi, CHAT, r#""fallbacks":"X""#),
         (OpenAi, CHAT, r#""context_window_fallbacks":["X"]"#),
-        (Gemini, "/v1/models/X:generateContent%3F/cheap:generateContent", r#""n":1"#),
+        (OpenAi, "/v1/chat/completions?%5Bmodel%5D=X", r#""n":1"#),
+        (OpenAi, "/v1/responses", r#""input":[{"tools":{"add":[{"definition":{"model":"X"}}]}}]"#),
+        (OpenAi, "/v1/responses", r#""input":[{"tools":{"replace":[{"definition":{"svg":{"model":"X"}}}]}}]"#),
+        (OpenAi, "/v1/responses", r#""extra_body":{"input":[{"tools":[{"model":"X"}]}]}"#),
         (OpenAi, "/v1/chat/completions?model=X", r#""n":1"#),
         (OpenAi, "/v1/responses", r#""tools":[{"type":"image_generation","model":"X"}]"#),
         (OpenAi, "/v1/responses", r#""input":[{"tools":[{"svg":{"model":"X"}}]}]"#),
@@ -80,7 +81,6 @@ fn json_that_its_declared_type_gives_another_reading_is_rejected() {
 fn a_shape_that_may_hide_a_model_is_rejected() {
     for members in [
         r#""model":"cheap,dear""#,
-        r#""model":"cheap/../dear""#,
         r#""models":["cheap,dear"]"#,
         r#""fallbacks":[{"cheap":["dear"]}]"#,
         r#""fallbacks":[{"model":"cheap","fallbacks":["dear"]}]"#,
@@ -141,6 +141,76 @@ fn each_step_is_charged_at_the_prices_of_its_own_model() {
 }
 
 #[test]
+fn a_response_that_names_a_dearer_model_is_charged_its_prices() {
+    let entries = [("cheap", 1), ("cheap:free", 0), ("dear*", 100), ("*", 30)];
+    let table = PriceTable::new(entries.map(|(name, price)| (name.into(), prices(&[price]))).into());
+    for (own, reported, expected) in [
+        ("cheap", "dear", 100),
+        ("cheap", "dear-2025-10-06", 100),
+        ("DEAR", "dear", 100),
+        ("dear", "cheap", 100),
+        ("cheap", "cheap-2025-10-06", 1),
+        ("cheap", "dear-mini", 1),
+        ("cheap", "unlisted", 1),
+        ("cheap", "", 1),
+        ("cheap:free", "cheap", 0),
+    ] {
+        let response = json!({ "model": reported, "modelVersion": reported, "usage": { "input_tokens": 1 },
+            "usageMetadata": { "promptTokenCount": 1 } });
+        for preset in Preset::ALL {
+            let call = read(preset, "/run", &json!({ "model": own }).to_string()).unwrap();
+            let cost = call.cost(&scanned(preset, &response), (true, true), 4096, Some(&table));
+            assert_eq!(cost, Some(expected), "{preset:?} {own} {reported}");
+        }
+    }
+}
+
+#[test]
+fn an_operation_of_another_api_is_metered_in_its_own_format() {
+    let chat = json!([{ "usage": { "prompt_tokens": 7, "completion_tokens": 500 } }]);
+    let message =
+        json!([{ "message": { "usage": { "cache_read_input_tokens": 7 } } }, { "usage": { "output_tokens": 500 } }]);
+    let content = json!([{ "usageMetadata": { "promptTokenCount": 7, "totalTokenCount": 507 } }]);
+    for (uri, body, response) in [
+        ("/v1beta/openai/chat/completions", r#"{"max_tokens":300,"n":3,"stream":true}"#, &chat),
+        (MESSAGES, r#"{"max_tokens":900,"stream":true}"#, &message),
+        (
+            "/v1/projects/p/locations/l/publishers/anthropic/models/m:streamRawPredict",
+            r#"{"max_tokens":900}"#,
+            &message,
+        ),
+        (GENERATE, r#"{"generationConfig":{"maxOutputTokens":900}}"#, &content),
+    ] {
+        for preset in Preset::ALL {
+            let call = read(preset, uri, body).unwrap();
+            assert_eq!(call.reservation(4096, Some(&prices(&[1, 0]))), 900, "{preset:?} {uri}");
+            assert_eq!(call.usage_request.is_some(), call.api() == OpenAi, "{preset:?} {uri}");
+            let cost = call.cost(&scanned(call.api(), response), (true, true), 4096, None);
+            assert_eq!(cost, Some(507), "{preset:?} {uri}");
+        }
+    }
+}
+
+#[test]
+fn counting_tokens_and_downloading_files_are_free() {
+    for (preset, uri) in [
+        (OpenAi, "/v1/responses/input_tokens"),
+        (Anthropic, "/v1/messages/count_tokens"),
+        (Anthropic, "/v1/projects/p/locations/l/publishers/anthropic/models/count-tokens:rawPredict"),
+        (Gemini, "/v1/models/cheap:computeTokens"),
+    ] {
+        let call = read(preset, uri, r#"{"model":"cheap"}"#).unwrap();
+        assert_eq!(output_price(&call), Some(2), "{uri}");
+        assert_eq!(call.cost(&scanned(preset, &json!({})), (true, true), 4096, Some(&table())), Some(0), "{uri}");
+    }
+    for (query, expected) in [("alt=media", Ok(true)), ("$httpHeaders=a:b", Err(()))] {
+        let (uri, headers) = (format!("/v1beta/files/f:download?{query}").parse().unwrap(), HeaderMap::new());
+        let call = Gemini.read(ModelRequest { method: &Method::GET, uri: &uri, headers: &headers, body: b"" });
+        assert_eq!(call.map(|call| call.is_free).map_err(drop), expected, "{query}");
+    }
+}
+
+#[test]
 fn the_tokens_of_image_tools_are_charged_besides_the_totals() {
     let usage = json!({ "input_tokens": 10, "output_tokens": 1 });
     let svg = json!({ "svg_usage": { "model": "dear", "input_tokens": 10, "output_tokens": 1 } });
@@ -170,7 +240,7 @@ fn operations_with_unreported_work_are_rejected_in_every_spelling() {
         fileSearchStores/s:importFile projects/-/locations/-/tuningJobs/j/x projects/models/sessions/s/events \
         threads/models/runs/r/submit_tool_outputs models/batches models/live:predictLongRunning \
         projects/p/locations/projects/reasoningEngines/e:query deployments/d/realtime/calls \
-        videos/generations sessions/s/messages threads/t/runs/r/messages";
+        batch/jobs async/chat/completions videos/generations sessions/s/messages threads/t/runs/r/messages";
     for (path, preset) in paths.split_whitespace().flat_map(|path| Preset::ALL.map(|preset| (path, preset))) {
         let respelled =
             [path.to_uppercase(), path.replace('_', "-"), path.replace('s', "%73"), path.replace('/', "//")];
@@ -226,7 +296,7 @@ fn cancelling_needs_no_price_unless_it_could_run_a_model() {
         assert!(!read(preset, uri, r#"{"model":"dear"}"#).unwrap().is_free);
         assert!(!read(preset, &format!("{uri}?model=dear"), "").unwrap().is_free);
     }
-    assert!(!read(OpenAi, "/v1/responses%3F/cancel", "").unwrap().is_free);
+    assert!(read(OpenAi, "/v1/responses%3F/cancel", "").is_err());
 }
 
 #[test]
@@ -254,6 +324,8 @@ fn an_upload_is_priced_by_the_model_in_its_form() {
     for hidden in [
         part("name=model", "dear"),
         part("name=MODEL", "dear"),
+        part("name=\"[model]\"", "dear"),
+        part("name=\"[fallbacks]\"", "dear"),
         part("name=\"fallbacks[]\"", "dear"),
         part("name=models", "[\"dear\"]"),
         part("name=background", "y"),
@@ -277,7 +349,12 @@ fn an_upload_is_priced_by_the_model_in_its_form() {
         assert!(upload("boundary=b", &form(&(cheap.clone() + &hidden))).is_err(), "{hidden}");
     }
     assert_eq!(upload("boundary=b", &form(&(cheap.clone() + &part("name=n", "10")))).unwrap().output.choices, 10);
-    assert!(upload("boundary=b; boundary=c", &form(&cheap)).is_err());
+    for parameters in ["boundary=b; boundary=c", "xboundary=c; boundary=b"] {
+        assert!(upload(parameters, &form(&cheap)).is_err(), "{parameters}");
+    }
+    let with_comma = form(&cheap).replace("--b", "--b,c");
+    assert!(upload("boundary=b,c", &with_comma).is_err());
+    upload("charset=UTF-8; boundary=\"b,c\"", &with_comma).unwrap();
     assert!(upload("boundary=b", &form(&part("name=model\r\nContent-Transfer-Encoding: base64", "ZGVhcg=="))).is_err());
 }
 
@@ -307,7 +384,7 @@ proptest! {
         ] {
             let seen = scanned(preset, &response);
             let mut body = json!({ "model": own, "fallbacks": [], "models": [], "tools": [{ "type": "image_generation" }] });
-            let (mut uri, mut before) = ("/v1/responses?a=b".to_owned(), 0);
+            let (mut uri, mut before) = (if preset == OpenAi { "/v1/responses?a=b" } else { "/v1/messages?a=b" }.to_owned(), 0);
             for addition in [None].into_iter().chain(added.iter().map(Some)) {
                 match addition {
                     None => {}

@@ -14,7 +14,7 @@ pub(crate) struct RouteCosts {
     pub(crate) preset: Option<Preset>,
     /// The JSON fields to read from request bodies.
     pub(crate) of_request: Vec<ValuePath>,
-    /// The JSON fields to read from response bodies.
+    /// The JSON fields to read from response bodies. A preset adds its own for each call.
     pub(crate) of_answer: Vec<ValuePath>,
     /// The response headers and trailers to read for costs that are [`CostKnown::AtEnd`].
     pub(crate) of_head: Vec<Quantity>,
@@ -83,13 +83,13 @@ impl RouteCosts {
         let of_request: Vec<ValuePath> =
             costs.iter().flat_map(|cost| cost.told.reserve.fields().chain(cost.model.as_deref())).cloned().collect();
         let preset = costs.iter().find_map(|cost| cost.told.preset);
-        let mut of_answer: Vec<ValuePath> = costs.iter().flat_map(|cost| cost.told.settle.fields()).cloned().collect();
-        of_answer.extend(preset.into_iter().flat_map(Preset::response_fields).cloned());
+        let of_answer: Vec<ValuePath> = costs.iter().flat_map(|cost| cost.told.settle.fields()).cloned().collect();
         let at_end = || costs.iter().filter(|cost| matches!(cost.known, CostKnown::AtEnd));
         let is_of_head = |quantity: &&Quantity| matches!(quantity, Quantity::Header(_) | Quantity::Trailer(_));
         let of_head = at_end().flat_map(|cost| cost.told.settle.quantities()).filter(is_of_head).cloned().collect();
         let settles_by = |is: fn(&Quantity) -> bool| costs.iter().any(|cost| cost.told.settle.quantities().any(is));
-        let reads_answer = !of_answer.is_empty() || settles_by(|quantity| matches!(quantity, Quantity::Events));
+        let reads_answer =
+            preset.is_some() || !of_answer.is_empty() || settles_by(|quantity| matches!(quantity, Quantity::Events));
         let is_length = |quantity: &Quantity| matches!(quantity, Quantity::Bytes(_));
         let counts_request = costs.iter().any(|cost| cost.told.reserve.quantities().any(is_length));
         Some(Box::new(Self {
