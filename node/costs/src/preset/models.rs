@@ -191,8 +191,8 @@ impl NamedModels {
 
     /// The prices of tokens that the request's model or a substitute has used. `reported` is the model that the response
     /// names. Only the request's own model is recognized in it: any substitute may be an alias of the reported model, so
-    /// a cheap one that matches proves nothing. If it is another model with an entry of its own, that counts too: the
-    /// upstream may have taken its model from a place that the preset does not read.
+    /// a cheap one that matches proves nothing. If only `"*"` prices the request's model, the reported one counts too:
+    /// the request may have used another spelling of it.
     pub(super) fn of_serving(&self, table: &PriceTable, reported: Option<&str>) -> Option<ModelPrices> {
         // A path names a deployment, which the response does not.
         let own = self.in_body.as_deref().filter(|_| self.in_path.is_none());
@@ -203,12 +203,13 @@ impl NamedModels {
         self.raised(least, table, |name, role| role == ModelRole::Substitute && may_have_served(name))
     }
 
-    /// The prices of a reported model that is not the request's. An entry for its beginning may be meant for another
-    /// model, as `gpt-4o*` is if a deployment reports `gpt-4o-mini`, so only its whole name counts.
+    /// The prices of a reported model, unless the request's model is listed: an operator may sell an alias for less.
+    /// An entry for its beginning may be meant for another model, as `gpt-4o*` is if a deployment reports `gpt-4o-mini`,
+    /// so only its whole name counts.
     fn of_other(&self, table: &PriceTable, reported: &str) -> Option<ModelPrices> {
         let base = undated(reported);
-        let is_own = |own: &String| undated(own) == base || own.rsplit_once(':').is_some_and(|(own, _)| own == base);
-        if base.is_empty() || self.in_body.iter().chain(&self.in_path).any(is_own) {
+        let is_listed = |own: &String| table.entry(own).is_some_and(|(entry, _)| entry != "*");
+        if base.is_empty() || self.in_body.iter().chain(&self.in_path).any(is_listed) {
             return None;
         }
         let whole = |name: &str| table.entry(name).filter(|(entry, _)| entry.trim_end_matches('*') == name);

@@ -141,16 +141,17 @@ fn each_step_is_charged_at_the_prices_of_its_own_model() {
 }
 
 #[test]
-fn a_response_that_names_a_dearer_model_is_charged_its_prices() {
+fn an_unlisted_name_of_a_dearer_model_is_charged_its_prices() {
     let entries = [("cheap", 1), ("cheap:free", 0), ("dear*", 100), ("*", 30)];
     let table = PriceTable::new(entries.map(|(name, price)| (name.into(), prices(&[price]))).into());
     for (own, reported, expected) in [
-        ("cheap", "dear", 100),
-        ("cheap", "dear-2025-10-06", 100),
+        ("cheap", "dear", 1),
+        ("alias", "dear-2025-10-06", 100),
         ("DEAR", "dear", 100),
         ("dear", "cheap", 100),
         ("cheap", "cheap-2025-10-06", 1),
-        ("cheap", "dear-mini", 1),
+        ("alias", "dear-mini", 30),
+        ("alias", "cheap", 30),
         ("cheap", "unlisted", 1),
         ("cheap", "", 1),
         ("cheap:free", "cheap", 0),
