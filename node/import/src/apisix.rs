@@ -92,7 +92,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     };
     apisix.global = global.filter(is_enabled).map(|(name, node)| apisix.plugin(name, node, "all")).collect();
     options::report(draft, root);
-    report_client_certificates(draft, root);
+    report_tls(draft, root);
     choose_router(draft, root);
     draft.report_unreadable();
     let mut routes = Vec::new();
@@ -101,14 +101,21 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
             break;
         }
         routes.extend(read_route(draft, &apisix, route));
+        draft.report_unreadable();
     }
     draft.put_in_order(routes);
     Ok(())
 }
 
-/// Reports the server names for which APISIX required a client certificate.
-fn report_client_certificates(draft: &mut Draft, root: Lookup<'_>) {
-    for ssl in root.either(&["ssls", "ssl"]).maps().into_iter().filter(|ssl| ssl.get("client").is_there()) {
+/// Reports the server names for which APISIX required a client certificate or TLS 1.3.
+fn report_tls(draft: &mut Draft, root: Lookup<'_>) {
+    let all = [root.get("ssls").maps(), root.get("ssl").maps()].concat();
+    for protocols in all.iter().map(|ssl| ssl.get("ssl_protocols")).filter(|protocols| protocols.texts() == ["TLSv1.3"])
+    {
+        let message = "ssls: `ssl_protocols` is not imported, so clients can now connect with TLS 1.2";
+        draft.remarks.push(draft.remark(RemarkKind::Exposed, protocols.line(), message));
+    }
+    for ssl in all.into_iter().filter(|ssl| ssl.get("client").is_there()) {
         let message = format!(
             "ssls: `client` is not imported, so {} no longer needs a client certificate: set gateway_tls.client_ca on \
              each node, and `authenticate: [client_certificate]` on its routes",
@@ -138,7 +145,9 @@ fn choose_router(draft: &mut Draft, root: Lookup<'_>) {
 /// as a map count as one unknown plugin.
 fn plugins_of(owner: Lookup<'_>) -> impl Iterator<Item = (&str, Lookup<'_>)> {
     let plugins = owner.get("plugins");
-    plugins.all_entries().chain((!plugins.items().is_empty()).then_some(("list (plugins must be a map)", plugins)))
+    let is_other = plugins.has_content() && !plugins.is_map();
+    let plugins = if is_other { plugins.lenient() } else { plugins };
+    plugins.all_entries().chain(is_other.then_some(("list (plugins must be a map)", plugins)))
 }
 
 /// `_meta.disable` switches a plugin off. A plain `disable` has done nothing since APISIX 3.0.
@@ -181,15 +190,14 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
                 draft.protection_by(|draft, route| plugin::apply_all(draft, &own.iter().collect::<Vec<_>>(), route));
             guard.is_closed |= has_script || unresolved_reference(apisix, node).is_some();
             let patterns = route.paths.into_iter().map(|rule| rule.pattern).collect();
-            let hosts = node.either(&["hosts", "host"]).texts();
+            let hosts = node.renamed("hosts", "host").texts();
             draft.lose(LostRoute { name: route.name, line: route.line, hosts, patterns, guard });
-            draft.report_unreadable();
             return Vec::new();
         }
     };
     route.methods = node.get("methods").texts();
     header::send_real_ip(&mut route);
-    let hosts = node.either(&["hosts", "host"]).texts();
+    let hosts = node.renamed("hosts", "host").texts();
     route.hosts = if hosts.is_empty() { service.get("hosts").texts() } else { hosts };
     let allows_websockets = [node, service].iter().find_map(|owner| owner.get("enable_websocket").truth());
     if apisix.limits_websockets && allows_websockets != Some(true) {
@@ -218,7 +226,8 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
     });
     let timeout = node.get("timeout").get("read").text().and_then(|text| upstream::seconds(&text));
     route.response_timeout = timeout;
-    let rewrites = [node, shared.unwrap_or_default(), service].map(|owner| owner.get("plugins").get("proxy-rewrite"));
+    let rewrites =
+        [node, shared.unwrap_or_default(), service].map(|owner| owner.lenient().get("plugins").get("proxy-rewrite"));
     let own = rewrites.into_iter().find(|config| config.is_set()).filter(|config| is_enabled(&("", *config)));
     let global = apisix.global.iter().filter(|plugin| plugin.name == "proxy-rewrite").map(|plugin| plugin.config);
     let host = own.into_iter().chain(global).find_map(|config| config.get("host").text());
@@ -251,8 +260,7 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
     plugin::apply_all(draft, &all, &mut route);
     for (name, own) in &limits {
         let chosen = apisix.plans.chosen(|limit| (limit.plugin.name == *name).then_some(u8::from(!limit.is_of_group)));
-        plans::apply(draft, &mut route, own.as_ref(), &chosen, plugin::limit);
-        own.iter().for_each(|own| plugin::check_meta(draft, own, &mut route));
+        plans::apply(draft, &mut route, own.as_ref(), &chosen, plugin::planned_limit);
     }
     if upstream.is_none() && route.answer.is_none() {
         route.guard.is_closed = true;

@@ -27,8 +27,8 @@ pub const TOO_LARGE: &str = "the configuration expands to too much data, because
 pub struct ImportBudget {
     /// The work that an import may still do; `None` once it needed more.
     left: Cell<Option<usize>>,
-    /// The lines of values that had the wrong type.
-    unreadable: RefCell<BTreeSet<u32>>,
+    /// The lines of values that could not be read, each with its fault.
+    unreadable: RefCell<BTreeSet<(u32, String)>>,
 }
 
 impl Default for ImportBudget {
@@ -48,12 +48,12 @@ impl ImportBudget {
         !self.is_spent()
     }
 
-    pub fn note_unreadable(&self, line: u32) {
-        self.unreadable.borrow_mut().insert(line);
+    pub fn note_unreadable(&self, line: u32, fault: String) {
+        self.unreadable.borrow_mut().insert((line, fault));
     }
 
-    /// The lines that were noted since the last call.
-    pub fn take_unreadable(&self) -> BTreeSet<u32> {
+    /// The values that were noted since the last call.
+    pub fn take_unreadable(&self) -> BTreeSet<(u32, String)> {
         self.unreadable.take()
     }
 

@@ -97,8 +97,8 @@ pub struct Draft {
     shared: BTreeMap<(Section, String), String>,
     /// Maps the source's consumer names to the imported names.
     consumers: BTreeMap<String, String>,
-    /// Maps the source's group names to roles.
-    roles: BTreeMap<String, String>,
+    /// Maps the source's groups to roles, by the prefix of their kind and their name.
+    roles: BTreeMap<(&'static str, String), String>,
     role_names: TakenNames,
     /// The routes that claim each pair of host and path shape, with their methods.
     taken: BTreeMap<(String, String), Vec<PathClaim>>,
@@ -215,6 +215,13 @@ impl Draft {
         }
     }
 
+    /// Reports something once for each line that has it.
+    pub fn remark_at_line(&mut self, kind: RemarkKind, line: u32, message: String) {
+        if self.is_news(&format!("{line} {message}")) {
+            self.remarks.push(self.remark(kind, line, message));
+        }
+    }
+
     /// Whether this route is closed.
     pub fn is_closed(&self, route: &str) -> bool {
         self.closed.iter().any(|closed| closed == route)
@@ -272,16 +279,23 @@ impl Draft {
 
     /// The role for a group. Two groups never share a role.
     pub fn role(&mut self, group: &str) -> String {
-        if let Some(role) = self.roles.get(group) {
+        self.prefixed_role("", group)
+    }
+
+    /// The role for another kind of group, whose names may equal those of the first kind.
+    pub fn prefixed_role(&mut self, prefix: &'static str, group: &str) -> String {
+        let key = (prefix, group.to_owned());
+        if let Some(role) = self.roles.get(&key) {
             return role.clone();
         }
-        let role = free_name(&mut self.role_names, group);
+        let group = format!("{prefix}{group}");
+        let role = free_name(&mut self.role_names, &group);
         if role != group {
             let message =
                 format!("group {group:?} is renamed to the role {role}: policies and upstreams see the new name");
             self.remarks.push(self.remark(RemarkKind::Changed, 0, message));
         }
-        self.roles.insert(group.to_owned(), role.clone());
+        self.roles.insert(key, role.clone());
         role
     }
 

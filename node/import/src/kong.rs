@@ -88,6 +88,7 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> 
     let needs_tls =
         !protocols.is_empty() && !protocols.iter().any(|one| ["http", "grpc", "ws"].contains(&one.as_str()));
     let redirect = node.get("https_redirect_status_code").number().and_then(|status| u16::try_from(status).ok());
+    draft.close_if_unreadable(&mut new);
     let mut routes = Vec::new();
     for MatchDraft { hosts, methods, paths: tests, conditions, .. } in alternatives {
         let mut one = RouteDraft { methods, conditions, ..new.clone() };
@@ -125,7 +126,7 @@ fn alternatives(config: &Config<'_>, node: Lookup<'_>) -> Result<Vec<MatchDraft>
         return Err("TCP, TLS and UDP proxying are not supported");
     }
     if node.get("expression").is_there() {
-        let all = node.get("expression").text().as_deref().and_then(expression::parse).ok_or(
+        let all = node.get("expression").literal().as_deref().and_then(expression::parse).ok_or(
             "the expression has no equivalent: add a route with `hosts`, `paths`, `methods` and `match` \
              (docs/import-kong.md)",
         )?;

@@ -111,7 +111,8 @@ impl<'a> BlockScope<'a> {
 /// # Errors
 /// The first error that nginx would also report, or an error if there is no server.
 pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result<(), Vec<Diagnostic>> {
-    let root = syntax::read(&draft.file, text, included).map_err(|place| vec![place])?;
+    let (root, unread) = syntax::read(&draft.file, text, included).map_err(|place| vec![place])?;
+    draft.remarks.extend(unread);
     // A standalone file from `conf.d` or `sites-enabled` has no `http` block around its servers.
     let http = root.iter().filter(|one| one.name == "http").map(Directive::inside);
     let contexts: Vec<&[Directive]> = std::iter::once(root.as_slice()).chain(http).collect();

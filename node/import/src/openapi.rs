@@ -59,6 +59,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         let message = "not an OpenAPI 3.0, OpenAPI 3.1 or Swagger 2.0 document: convert other versions first";
         return Err(vec![mistake(&draft.file, 1, message)]);
     }
+    crate::options::report_repeated_keys(draft, root);
     let title = root.get("info").get("title").text().unwrap_or_default().to_ascii_lowercase();
     let title = if title.is_empty() { "api".to_owned() } else { title };
     let own = server(draft, root.get("servers"), swagger_url(root), &title);
@@ -100,6 +101,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         draft.put_route(route);
     }
     rules.report_merged(draft);
+    draft.report_unreadable();
     Ok(())
 }
 
@@ -209,15 +211,24 @@ fn groups(
 ) -> Vec<OperationGroup> {
     let mut groups: Vec<OperationGroup> = Vec::new();
     let mut by_shape: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    for (text, item) in root.get("paths").entries().filter(|(text, _)| text.starts_with('/')) {
-        let item = resolved(root, item);
-        if item.get("$ref").is_there() {
-            let message = format!("{text} is not imported, because its `$ref` cannot be followed: add its routes");
-            draft.remarks.push(draft.remark(RemarkKind::Missing, item.line(), message));
+    for (text, written) in root.get("paths").entries().filter(|(text, _)| !text.starts_with("x-")) {
+        let item = resolved(root, written);
+        if let Some(reason) = unread_part(text, written, item) {
+            let message =
+                format!("{text}: {reason}, so other routes may receive its requests: correct it and import again");
+            draft.remark_at_line(RemarkKind::Exposed, written.line(), message);
         }
-        for (method, operation) in item.entries().filter(|(name, _)| METHODS.contains(name)) {
+        for (method, operation) in item.entries().filter(|(name, _)| text.starts_with('/') && METHODS.contains(name)) {
+            // OpenAPI allows no reference here, but tools that split documents write one.
             let own = operation.get("security");
-            let (guard, said) = rules.guard(if own.is_set() { own } else { root.get("security") });
+            let operation = resolved(root, operation);
+            let security = [own, operation.get("security")].into_iter().find(|one| one.is_set());
+            let (guard, said) = if !operation.is_map() || (security.is_none() && operation.get("$ref").is_there()) {
+                let message = "the operation is not a map, or its `$ref` cannot be followed: correct it".to_owned();
+                (Guard { is_closed: true, ..Guard::default() }, vec![(RemarkKind::Closed, message)])
+            } else {
+                rules.guard(security.unwrap_or_else(|| root.get("security")).lenient())
+            };
             let servers = [operation, item].into_iter().map(|owner| owner.get("servers")).find(|all| all.has_content());
             let server = servers.map_or_else(|| main.clone(), |servers| server(draft, servers, String::new(), title));
             let pattern = pattern(&format!("{}{text}", server.1));
@@ -257,14 +268,30 @@ fn groups(
     groups
 }
 
-/// Follows references within the document.
+/// Why some operations of a path are not imported. `item` is what `written` refers to.
+fn unread_part(path: &str, written: Lookup<'_>, item: Lookup<'_>) -> Option<&'static str> {
+    if !path.starts_with('/') {
+        Some("the path does not begin with a slash")
+    } else if item.get("$ref").is_there() {
+        Some("its `$ref` cannot be followed")
+    } else {
+        (written.get("$ref").is_there() && METHODS.iter().any(|method| written.get(method).is_there()))
+            .then_some("the operations beside its `$ref` are not imported")
+    }
+}
+
+/// Follows references within the document. The result still has a `$ref` if that cannot be followed.
 fn resolved<'a>(root: Lookup<'a>, node: Lookup<'a>) -> Lookup<'a> {
     let mut node = node;
     for _ in 0..HOPS_MAX {
         let Some(reference) = node.get("$ref").text() else { break };
         let Some(pointer) = reference.strip_prefix("#/") else { break };
         let names = pointer.split('/').map(|name| name.replace("~1", "/").replace("~0", "~"));
-        node = names.fold(root, |node, name| node.get(&name));
+        let target = names.fold(root, |node, name| node.get(&name));
+        if !target.is_there() {
+            break;
+        }
+        node = target;
     }
     node
 }

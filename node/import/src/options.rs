@@ -2,6 +2,7 @@
 //! it knows. Any other is reported, so an option of a newer release, or a misspelled one, is never dropped in silence.
 
 use crate::{draft::Draft, lookup::Lookup, remark::RemarkKind};
+use std::collections::BTreeSet;
 
 /// An option that has no equivalent: its name, the JSON value that needs no remark, and the remark with its kind.
 pub type OptionDifference = (&'static str, &'static str, RemarkKind, &'static str);
@@ -34,12 +35,9 @@ impl KnownOptions {
     /// or entity of the product may have.
     pub fn report(&self, draft: &mut Draft, subject: &str, node: Lookup<'_>, common: &Self) {
         let mut found = Vec::new();
-        self.search(common, "", node, &mut found);
+        self.search(common, "", node.lenient(), &mut found);
         for (line, kind, text) in found {
-            let message = format!("{subject}: {text}");
-            if draft.is_news(&format!("{line} {message}")) {
-                draft.remarks.push(draft.remark(kind, line, message));
-            }
+            draft.remark_at_line(kind, line, format!("{subject}: {text}"));
         }
     }
 
@@ -78,31 +76,29 @@ impl KnownOptions {
     }
 }
 
-/// The entities in a section. A map in place of their list is reported, because nothing reads it.
-pub fn listed<'a>(draft: &mut Draft, owner: Lookup<'a>, section: &str) -> Vec<Lookup<'a>> {
-    let list = owner.get(section);
-    if list.is_map() && list.has_content() {
-        let message = format!("`{section}` is not a list, so nothing in it applies: write a list and import again");
-        draft.remark_once(draft.remark(RemarkKind::Exposed, list.line(), message));
+/// Reports entities that share a name or an id, because a reference to it finds only one of them.
+pub fn report_repeated_names(draft: &mut Draft, section: &str, entities: &[Lookup<'_>], fields: &[&str]) {
+    let mut seen = BTreeSet::new();
+    for node in entities {
+        let names: BTreeSet<String> = fields.iter().filter_map(|field| node.get(field).text()).collect();
+        for name in names.into_iter().filter(|name| !seen.insert(name.clone())) {
+            let message =
+                format!("two {section} are called {name}, so a restriction may apply to the wrong one: rename one");
+            draft.remark_at_line(RemarkKind::Exposed, node.line(), message);
+        }
     }
-    for item in list.items().into_iter().filter(|item| item.has_content() && !item.is_map()) {
-        let message =
-            format!("an entry of `{section}` is not a map, so it does not apply: correct it and import again");
-        draft.remark_once(draft.remark(RemarkKind::Exposed, item.line(), message));
-    }
-    list.maps()
 }
 
 /// Reports every key that a map repeats. The importer reads the first, and most products the last.
 pub fn report_repeated_keys(draft: &mut Draft, root: Lookup<'_>) {
-    let mut open = vec![root];
+    let mut open = vec![root.lenient()];
     while let Some(node) = open.pop() {
-        let mut seen = std::collections::BTreeSet::new();
+        let mut seen = BTreeSet::new();
         for (key, value) in node.all_entries() {
             if key != "<<" && !seen.insert(key) {
                 let message =
                     format!("`{key}` is written twice, and the second is ignored: merge them and import again");
-                draft.remark_once(draft.remark(RemarkKind::Exposed, value.line(), message));
+                draft.remark_at_line(RemarkKind::Exposed, value.line(), message);
             }
             open.push(value);
         }
@@ -145,7 +141,7 @@ mod tests {
                 let kind = if known.is_protective { RemarkKind::Exposed } else { RemarkKind::Missing };
                 let unknown = nested.chain(["novel".to_owned()]).map(|name| (name, kind));
                 let differing = known.differences.iter().map(|(name, _, kind, _)| ((*name).to_owned(), *kind));
-                for (name, kind) in unknown.chain(differing).collect::<std::collections::BTreeSet<_>>() {
+                for (name, kind) in unknown.chain(differing).collect::<BTreeSet<_>>() {
                     let remarks = remarks_on(source, plugin, &with_option(&name, json!("tulip")));
                     let start = format!("plugin {plugin}: `{name}` ");
                     let is_named = remarks.iter().any(|one| one.kind == kind && one.message.starts_with(&start));

@@ -180,10 +180,12 @@ impl<'a> PluginUse<'a> {
             self.close(draft, route, text);
             return vec!["token".to_owned()];
         }
-        for claim in
-            config.get("claims_to_verify").texts().iter().filter(|claim| ["exp", "nbf"].contains(&claim.as_str()))
-        {
-            route.guard.requirements.push(format!("context.claims has {claim}"));
+        for claim in config.get("claims_to_verify").texts() {
+            if matches!(claim.as_str(), "exp" | "nbf") {
+                route.guard.requirements.push(format!("context.claims has {claim}"));
+            } else {
+                self.close(draft, route, "`claims_to_verify` takes only exp and nbf: check other claims in a policy");
+            }
         }
         if config.get("maximum_expiration").number().is_some_and(|seconds| seconds > 0) {
             self.close(draft, route, "maximum_expiration is not supported: limit the lifetime where tokens are signed");

@@ -20,7 +20,7 @@ const WIDTH: usize = 118;
 const FIELD_ROUNDS: usize = 16;
 /// Maximum rounds. Removing a resource can invalidate another that depends on it, and so on.
 const ROUNDS_MAX: usize = 64;
-/// Fields that can be removed without affecting access control or rate limits.
+/// Fields that can be removed without admitting more callers or requests.
 const OPTIONAL: [&str; 9] = [
     "headers",
     "cors",
@@ -125,7 +125,9 @@ fn remove_rejected(draft: &mut Draft, section: Section, index: usize, place: &Di
         && remove(fields, &path)
     {
         let what = format!("{} {path}", entry.name);
-        remark(RemarkKind::Missing, &what, entry);
+        // Without its rule, the sender's own header passes, unless the gateway controls that header.
+        let is_guard = first == "headers" && !path.split('.').any(crate::ordered::is_reserved_header);
+        remark(if is_guard { RemarkKind::Exposed } else { RemarkKind::Missing }, &what, entry);
         return;
     }
     entry.body = DraftBody::LeftOut;

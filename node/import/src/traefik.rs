@@ -46,6 +46,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let tree = tree.map_err(|place| vec![place])?;
     let budget = std::rc::Rc::clone(&draft.budget);
     let root = Lookup::root(&tree, &budget);
+    crate::options::report_repeated_keys(draft, root);
     let http = root.any_case("http");
     if !http.any_case("routers").is_there() {
         let message = if root.any_case("entryPoints").is_there() || root.any_case("providers").is_there() {
@@ -102,7 +103,9 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
     options::check(draft, &format!("router {name}"), router, options::ROUTER, RemarkKind::Missing);
     let mut route = common_route(draft, root, name, router);
     let middlewares = middleware::expanded(draft, http, router, &mut route);
-    let rule = match rule::read(&router.any_case("rule").text().unwrap_or_default(), &draft.budget) {
+    let text = router.any_case("rule").text().unwrap_or_default();
+    draft.close_if_unreadable(&mut route);
+    let rule = match rule::read(&text, &draft.budget) {
         Ok(rule) => rule,
         Err(reason) => {
             let guard = draft.protection_by(|draft, scratch| {
@@ -128,6 +131,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
         route.remarks.push(draft.remark(RemarkKind::Exposed, router.line(), message));
     }
     certificates(draft, router.any_case("tls"), &rule);
+    draft.close_if_unreadable(&mut route);
     let is_on_both = entry_points(router).iter().any(|name| WEB_SECURE.contains(&name.as_str()));
     let mut actions: BTreeMap<String, usize> = BTreeMap::new();
     for mut alternative in rule.alternatives.into_iter().rev() {
@@ -138,6 +142,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
         for (requests, mut route) in outcomes.into_iter().rev() {
             if route.answer.is_none() {
                 service::apply(draft, http, router.any_case("service"), &mut route);
+                draft.close_if_unreadable(&mut route);
             }
             let action =
                 *actions.entry(format!("{route:?}")).or_insert_with(|| rules.routes.action(draft, route, false));
@@ -237,7 +242,7 @@ fn is_secure(router: Lookup<'_>) -> bool {
 
 /// The reason to close a router that is protected before its middlewares run: by parent routers or TLS options.
 fn outer_protection(root: Lookup<'_>, router: Lookup<'_>) -> Option<&'static str> {
-    if !router.any_case("parentRefs").items().is_empty() {
+    if router.any_case("parentRefs").has_content() {
         return Some(
             "`parentRefs` is not supported, and the parent routers may have rejected requests: replace them \
                      with `authenticate` and policies",

@@ -39,6 +39,13 @@ pub fn fill(text: &str, values: &BTreeMap<String, String>) -> Result<String, Str
     Ok(filled + rest)
 }
 
+/// Whether a text has a reference that was not filled in. `${1}` and `$name` are left to rewrites and header templates.
+pub fn has_variable(text: &str) -> bool {
+    let is_name = |rest: &str| rest.starts_with(|first: char| first == '{' || first.is_ascii_uppercase());
+    text.split("${").skip(1).any(is_name)
+        || ["{{ env", "{{env", "$env://", "$ENV://", "$secret://", "{vault://"].iter().any(|open| text.contains(open))
+}
+
 /// The value of the reference at the start of a text, and the text after it.
 fn reference<'t>(text: &'t str, values: &'t BTreeMap<String, String>) -> Option<(&'t str, &'t str)> {
     // Kong's vault writes the name in lower case, and with hyphens for underscores.

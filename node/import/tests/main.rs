@@ -5,4 +5,5 @@ mod plugin_protection;
 mod protection;
 mod saved_files;
 mod settings;
+mod unreadable;
 mod untrusted;

@@ -619,7 +619,7 @@ fn traefik_options_that_cannot_be_imported_are_closed_or_reported() {
         ("rateLimit: { average: 1, sourceCriterion: { ipStrategy: { depth: 1 } } }", Changed, "ipStrategy.depth`"),
         ("buffering: { maxResponseBodyBytes: 10 }", Exposed, "any size"),
         ("rateLimit: { average: 9, Average: 1 }", Exposed, "written twice"),
-        ("forwardAuth: { address: 'http://check', authResponseHeaders: { X-User: a } }", Closed, "wrong type"),
+        ("forwardAuth: { address: 'http://check', authResponseHeaders: { X-User: a } }", Closed, "is not a list"),
         ("headers: { frameDeny: $DENY }", Closed, "wrong type"),
         ("compress: {}, basicAuth: {}", Closed, "several types"),
     ] {
@@ -630,7 +630,7 @@ fn traefik_options_that_cannot_be_imported_are_closed_or_reported() {
         b: { rule: 'Host(`b.test`)', service: noop@internal },
         a: { rule: 'Host(`a.test`)', service: noop@internal, priority: $P, tls: { certResolver: '' } } } } }";
     let translation = translated(Traefik, text);
-    for (kind, text) in [(Exposed, "TLS 1.2"), (Changed, "`sniStrict`"), (Missing, "wrong type")] {
+    for (kind, text) in [(Exposed, "TLS 1.2"), (Changed, "`sniStrict`"), (Exposed, "wrong type")] {
         assert!(says(&translation, kind, text), "{text}");
     }
     assert!(!says(&translation, Missing, "ACME settings"), "an empty certResolver orders nothing");

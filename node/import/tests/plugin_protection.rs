@@ -41,7 +41,7 @@ fn exposed(translation: &Translation) -> String {
 #[test]
 fn a_value_of_the_wrong_shape_is_reported() {
     let plugin = "plugins: [{ name: response-transformer, config: { remove: [X-Secret] } }]";
-    assert!(exposed(&kong(plugin, "")).contains("is not a map"));
+    assert!(kong(plugin, "").resources.contains("route a: `remove` is not a map"));
     let translation = kong("paths: [/a]", "consumers: [{ username: ann, plugins: [request-termination] }]");
     assert!(translation.remarks.iter().any(|remark| remark.message.contains("has no `name`")));
 }

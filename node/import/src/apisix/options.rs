@@ -223,7 +223,11 @@ pub fn translated(name: &str) -> Option<&str> {
 
 /// Reports every option of the configuration that is unknown or has no equivalent.
 pub fn report(draft: &mut Draft, root: Lookup<'_>) {
-    for node in options::listed(draft, root, "plugin_metadata") {
+    for section in ["services", "upstreams", "plugin_configs", "plugin_metadata", "consumer_groups"] {
+        options::report_repeated_names(draft, section, &root.get(section).maps(), &["id"]);
+    }
+    options::report_repeated_names(draft, "consumers", &root.get("consumers").maps(), &["username"]);
+    for node in root.get("plugin_metadata").maps() {
         let name = node.get("id").text().unwrap_or_default();
         let is_protective = options::of_plugin(PLUGINS, &name).is_some_and(|known| known.is_protective);
         let unread = KnownOptions { is_protective, ..KnownOptions::plain("", "", &[]) };
@@ -231,7 +235,7 @@ pub fn report(draft: &mut Draft, root: Lookup<'_>) {
         known.report(draft, &format!("plugin_metadata {name}"), node, &ENTITY);
     }
     for (section, known) in &SECTIONS {
-        for node in options::listed(draft, root, section) {
+        for node in root.get(section).maps().into_iter().map(Lookup::lenient) {
             let name = node.either(&["name", "username", "id", "uri"]).text().unwrap_or_default();
             let subject = format!("{} {name}", section.trim_end_matches('s'));
             let subject = subject.trim_end();

@@ -64,7 +64,7 @@ pub fn apply_all(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut Rout
 }
 
 /// Reports the settings that every plugin can have.
-pub fn check_meta(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+fn check_meta(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let meta = plugin.config.get("_meta");
     if meta.get("filter").has_content() || meta.get("pre_function").is_there() {
         plugin.close(
@@ -219,7 +219,13 @@ fn cors(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     }
 }
 
-pub fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+/// Translates a limit that plans may replace, or that of a plan.
+pub fn planned_limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+    limit(draft, plugin, route);
+    check_meta(draft, plugin, route);
+}
+
+fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
     let is_open = route.guard.methods.is_empty();
     let key = config.get("key").text().unwrap_or_else(|| "remote_addr".to_owned());

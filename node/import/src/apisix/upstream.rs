@@ -37,7 +37,8 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str, host: Option<Strin
         return Err("the upstream has no nodes: add an upstream with at least one target");
     }
     let mut remarks = Vec::new();
-    let priorities = node.get("nodes").maps().into_iter().map(|one| one.get("priority").integer().unwrap_or(0));
+    let priorities =
+        node.get("nodes").lenient().maps().into_iter().map(|one| one.get("priority").integer().unwrap_or(0));
     if priorities.collect::<std::collections::BTreeSet<_>>().len() > 1 {
         let message = format!(
             "upstream {name}: node priorities are not supported, so backup nodes get requests too: remove them from `targets`"
@@ -115,12 +116,13 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str, host: Option<Strin
 
 /// Parses `{ "10.0.0.5:80": 1 }` or `[{ host: 10.0.0.5, port: 80, weight: 1 }]`. Drops nodes with weight 0.
 fn nodes(node: Lookup<'_>) -> Vec<(String, u64)> {
-    let listed = node.maps().into_iter().filter_map(|one| {
+    let (list, map) = if node.is_map() { (Lookup::default(), node) } else { (node, Lookup::default()) };
+    let listed = list.maps().into_iter().filter_map(|one| {
         let host = one.get("host").text()?;
         let address = one.get("port").text().map_or_else(|| host.clone(), |port| format!("{host}:{port}"));
         Some((address, one.get("weight").number().unwrap_or(1)))
     });
-    let mapped = node.entries().map(|(address, weight)| (address.to_owned(), weight.number().unwrap_or(1)));
+    let mapped = map.entries().map(|(address, weight)| (address.to_owned(), weight.number().unwrap_or(1)));
     listed.chain(mapped).filter(|(_, weight)| *weight > 0).collect()
 }
 

@@ -14,16 +14,15 @@ pub fn read(vars: Lookup<'_>) -> Option<Vec<MatchDraft>> {
 }
 
 fn group(items: &[Lookup<'_>], depth: usize) -> Option<Vec<MatchDraft>> {
-    let word = items.first().and_then(|first| first.text());
-    let mut inner = items
-        .iter()
-        .skip(usize::from(word.is_some()))
-        .map(|item| (depth < DEPTH_MAX && item.text().is_none()).then(|| group(&item.items(), depth + 1)).flatten());
+    let word = items.first().and_then(|first| first.lenient().text());
+    let mut inner = items.iter().skip(usize::from(word.is_some())).map(|item| {
+        (depth < DEPTH_MAX && item.lenient().text().is_none()).then(|| group(&item.items(), depth + 1)).flatten()
+    });
     match word.as_deref() {
         None | Some("AND") => inner.try_fold(vec![MatchDraft::default()], |all, one| matcher::both(&all, &one?)),
         Some("OR") => inner.try_fold(Vec::new(), |all, one| matcher::any(all, one?)).filter(|all| !all.is_empty()),
         Some(variable) => match items {
-            [_, operator, value] => comparison(variable, &operator.text()?.to_ascii_lowercase(), *value),
+            [_, operator, value] => comparison(variable, &operator.lenient().text()?.to_ascii_lowercase(), *value),
             _ => None,
         },
     }

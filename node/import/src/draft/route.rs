@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 /// The most paths that the gateway accepts for one route.
 const PATHS_MAX: usize = 256;
-const UNREADABLE: &str = "this value is a variable or has the wrong type: correct it, or import again with --env";
+const REMEDY: &str = "correct it, or import again with --env";
 
 /// Paths, keyed by the hosts and the methods for which they are still free.
 type Remainders = BTreeMap<(Vec<String>, Vec<String>), Vec<PathRule>>;
@@ -86,16 +86,24 @@ impl Draft {
 
     /// Closes a route if a value that was read for it has the wrong type, because the default may admit more.
     pub fn close_if_unreadable(&self, route: &mut RouteDraft) {
-        for line in self.budget.take_unreadable() {
+        for (line, fault) in self.budget.take_unreadable() {
             route.guard.is_closed = true;
-            route.remarks.push(self.remark(RemarkKind::Closed, line, format!("route {}: {UNREADABLE}", route.name)));
+            route.remarks.push(self.remark(
+                RemarkKind::Closed,
+                line,
+                format!("route {}: {fault}: {REMEDY}", route.name),
+            ));
         }
     }
 
     /// Reports the values of the wrong type that belong to no route.
     pub fn report_unreadable(&mut self) {
-        for line in self.budget.take_unreadable() {
-            self.remarks.push(self.remark(RemarkKind::Missing, line, UNREADABLE));
+        for (line, fault) in self.budget.take_unreadable() {
+            self.remark_at_line(
+                RemarkKind::Exposed,
+                line,
+                format!("{fault}, so any restriction that it made may not apply: {REMEDY}"),
+            );
         }
     }
 

@@ -176,13 +176,8 @@ impl<'a> Config<'a> {
                 };
                 let route = of_route.map_or(Some(route), |name| routes.get(&name).copied().map(Some));
                 let service = of_service.map_or(Some(service), |name| services.get(&name).copied().map(Some));
-                let (Some(route), Some(service)) = (route, service) else {
-                    say(
-                        RemarkKind::Exposed,
-                        "not imported, because its route or service is not in this file: correct the name",
-                    );
-                    continue;
-                };
+                // `options::report` names a reference to something that is not in the file.
+                let (Some(route), Some(service)) = (route, service) else { continue };
                 if !placed.insert((route, service, plugin.name.clone())) && !is_filter {
                     say(
                         RemarkKind::Exposed,
@@ -266,7 +261,8 @@ impl<'a> Config<'a> {
 /// An entity's plugins. Anything but a list of maps counts as an unknown plugin.
 pub fn listed_plugins(owner: Lookup<'_>) -> Vec<Lookup<'_>> {
     let plugins = owner.get("plugins");
-    if plugins.is_map() && plugins.has_content() { vec![plugins] } else { plugins.items() }
+    let all = if plugins.is_map() && plugins.has_content() { vec![plugins] } else { plugins.items() };
+    all.into_iter().map(|one| if one.is_map() { one } else { one.lenient() }).collect()
 }
 
 /// Reads a plugin. `None` if it is disabled, or applies only to TCP and UDP or to some consumers.
@@ -307,7 +303,8 @@ pub fn is_stream(protocols: &[String]) -> bool {
 
 /// The name or id by which an entity refers to another one.
 pub fn reference(node: Lookup<'_>) -> Option<String> {
-    node.text().or_else(|| node.either(&["id", "name", "username"]).text())
+    let name = if node.is_map() { node.either(&["id", "name", "username", "custom_id"]) } else { node };
+    name.text()
 }
 
 /// The name for an entity's limits. Entities without a name must not share one, or they would share a count.

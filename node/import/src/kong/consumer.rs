@@ -1,7 +1,7 @@
 //! Imports Kong consumers, their groups as roles, and the SHA-256 hashes of their keys.
 
 use super::{
-    config::{Config, reference},
+    config::{Config, listed_plugins, reference},
     plans::{ScopedLimits, is_limit},
 };
 use crate::{
@@ -33,7 +33,7 @@ const OTHER_CREDENTIALS: [(&str, &str); 3] = [
 /// Reads all consumers, and returns their plans.
 pub fn read<'a>(draft: &mut Draft, config: &Config<'a>) -> PlanTable<'a> {
     let (scoped, mut plans) = (ScopedLimits::new(config), PlanTable::default());
-    for plugin in config.root.get("consumer_groups").maps().into_iter().flat_map(|group| group.get("plugins").maps()) {
+    for plugin in config.root.get("consumer_groups").maps().into_iter().flat_map(listed_plugins) {
         draft.remarks.extend((!is_limit(plugin)).then(|| lost_plugin(draft, plugin)));
     }
     let restricted = restricted(draft, config);
@@ -55,12 +55,12 @@ fn lost_plugin(draft: &Draft, plugin: Lookup<'_>) -> Remark {
 }
 
 /// The role for a consumer group. It differs from that of an ACL group of the same name, which admits other consumers.
-pub fn group_role(group: &str) -> String {
-    format!("group-{group}")
+pub fn group_role(draft: &mut Draft, group: &str) -> String {
+    draft.prefixed_role("group-", group)
 }
 
 /// The names and ids by which other entities may refer to a consumer or a group.
-fn names(node: Lookup<'_>) -> Vec<String> {
+pub fn names(node: Lookup<'_>) -> Vec<String> {
     ["name", "username", "custom_id", "id"].into_iter().filter_map(|key| node.get(key).text()).collect()
 }
 
@@ -74,12 +74,12 @@ fn restricted(draft: &Draft, config: &Config<'_>) -> BTreeSet<String> {
     let (mut consumers, mut groups) = (BTreeSet::<String>::new(), BTreeSet::<String>::new());
     let services = config.services.iter().map(|service| service.node);
     let owners = services.chain(config.routes.iter().map(|route| route.node)).chain([root]);
-    for plugin in owners.flat_map(|owner| owner.get("plugins").maps()).filter(refuses) {
+    for plugin in owners.flat_map(listed_plugins).filter(refuses) {
         consumers.extend(reference(plugin.get("consumer")));
         groups.extend(reference(plugin.get("consumer_group")));
     }
     for group in root.get("consumer_groups").maps() {
-        if group.get("plugins").maps().iter().any(refuses) || names(group).iter().any(|name| groups.contains(name)) {
+        if listed_plugins(group).iter().any(refuses) || names(group).iter().any(|name| groups.contains(name)) {
             groups.extend(names(group));
             consumers.extend(group.get("consumers").items().into_iter().filter_map(reference));
         }
@@ -91,7 +91,7 @@ fn restricted(draft: &Draft, config: &Config<'_>) -> BTreeSet<String> {
         }
     }
     for node in root.get("consumers").maps() {
-        if node.get("plugins").maps().iter().any(refuses) || node.get("groups").items().into_iter().any(is_restricted) {
+        if listed_plugins(node).iter().any(refuses) || node.get("groups").items().into_iter().any(is_restricted) {
             consumers.extend(names(node));
         }
     }
@@ -114,9 +114,9 @@ fn read_consumer(
         );
         remarks.push(draft.remark(RemarkKind::Changed, node.line(), message));
     }
-    let groups = config.owned("acls", node).into_iter().filter_map(|acl| acl.get("group").text());
-    let more = config.groups_of(node).into_iter().map(|group| group_role(&group));
-    let mut roles: Vec<String> = groups.chain(more).map(|group| draft.role(&group)).collect();
+    let groups = config.owned("acls", node).into_iter().filter_map(|acl| acl.get("group").literal());
+    let mut roles: Vec<String> = groups.map(|group| draft.role(&group)).collect();
+    roles.extend(config.groups_of(node).iter().map(|group| group_role(draft, group)));
     roles.sort();
     roles.dedup();
     if !roles.is_empty() {
@@ -129,7 +129,7 @@ fn read_consumer(
     if name != wanted {
         fields.insert("original_name".to_owned(), json!(wanted));
     }
-    for plugin in node.get("plugins").maps().into_iter().filter(|plugin| !is_limit(*plugin)) {
+    for plugin in listed_plugins(node).into_iter().filter(|plugin| !is_limit(*plugin)) {
         remarks.push(lost_plugin(draft, plugin));
     }
     for (section, instead) in OTHER_CREDENTIALS {

@@ -1,13 +1,18 @@
 //! The options of Kong's entities, and of the plugins that are translated. The lists follow the schemas of Kong 3.10.
 //! Kong Enterprise's plugins have no public source, so their lists have only the options that are certain.
 
-use super::config::{Config, listed_plugins};
+use super::{
+    config::{Config, listed_plugins, reference},
+    consumer::names,
+    plans::is_limit,
+};
 use crate::{
     draft::Draft,
     lookup::Lookup,
     options::{self, KnownOptions, OptionDifference},
-    remark::RemarkKind::{Changed, Exposed, Missing},
+    remark::RemarkKind::{self, Changed, Exposed, Missing},
 };
+use std::collections::BTreeSet;
 
 /// The plugins that are translated. INVARIANT: no other plugin reaches a translation, so none can skip this list.
 pub const PLUGINS: &[(&str, KnownOptions)] = &[
@@ -158,7 +163,7 @@ const CONSUMER: KnownOptions = KnownOptions::protective(
 );
 
 /// An entity that only points to another.
-const REFERENCE: KnownOptions = KnownOptions::protective("name username", "custom_id", &[]);
+const REFERENCE: KnownOptions = KnownOptions::protective("name username custom_id", "", &[]);
 
 /// The entities that are listed in a section of the file, of a consumer or of an upstream.
 const SECTIONS: [(&str, KnownOptions); 12] = [
@@ -181,61 +186,121 @@ pub fn translated(name: &str) -> Option<&str> {
     options::of_plugin(PLUGINS, name).map(|_| name)
 }
 
-/// Reports every option of the configuration that is unknown or has no equivalent.
+/// The fields that refer to another entity.
+const REFERRING: [&str; 5] = ["service", "route", "consumer", "consumer_group", "upstream"];
+
+/// The names and ids in the file, each with the field that refers to its kind of entity.
+type DefinedNames = BTreeSet<(&'static str, String)>;
+
+/// Reports every option of the configuration that is unknown or has no equivalent, and every reference that finds no
+/// entity or several.
 pub fn report(draft: &mut Draft, config: &Config<'_>) {
     let root = config.root;
+    let defined = defined_names(draft, config);
     INFO.report(draft, "_info", root.get("_info"), &NOTHING);
     let services = config.services.iter().map(|service| ("service", service.node, &SERVICE));
     let routes = config.routes.iter().map(|route| ("route", route.node, &ROUTE));
     for (kind, node, known) in services.chain(routes) {
         report_entity(draft, &subject(kind, node), node, known);
-        report_plugins(draft, node);
+        report_plugins(draft, config, &defined, node);
     }
-    for owner in [root].into_iter().chain(config.services.iter().map(|service| service.node)) {
-        options::listed(draft, owner, "routes");
-    }
-    options::listed(draft, root, "services");
-    for (section, members) in [("consumers", "groups"), ("consumer_groups", "consumers")] {
+    for (section, members, field) in
+        [("consumers", "groups", "consumer_group"), ("consumer_groups", "consumers", "consumer")]
+    {
         for owner in root.get(section).maps() {
             let subject = format!("{members} of {}", subject(section.trim_end_matches('s'), owner));
-            for node in options::listed(draft, owner, members) {
-                REFERENCE.report(draft, &subject, node, &ENTITY);
+            for node in owner.get(members).items() {
+                if node.is_map() {
+                    REFERENCE.report(draft, &subject, node, &ENTITY);
+                }
+                report_undefined(draft, &defined, &subject, Exposed, [(field, node)]);
             }
         }
     }
-    report_plugins(draft, root);
+    report_plugins(draft, config, &defined, root);
     for owner in [root].into_iter().chain(root.get("consumers").maps()).chain(root.get("upstreams").maps()) {
         for (section, known) in &SECTIONS {
-            for node in options::listed(draft, owner, section) {
-                report_entity(draft, &subject(section.trim_end_matches('s'), node), node, known);
-                report_plugins(draft, node);
+            // A lost membership can admit a caller. A lost credential or target cannot.
+            let kind = if matches!(*section, "acls" | "consumer_group_consumers") { Exposed } else { Missing };
+            for node in owner.get(section).maps() {
+                let subject = subject(section.trim_end_matches('s'), node);
+                report_entity(draft, &subject, node, known);
+                report_undefined(draft, &defined, &subject, kind, references(node));
+                report_plugins(draft, config, &defined, node);
             }
         }
     }
+}
+
+fn defined_names(draft: &mut Draft, config: &Config<'_>) -> DefinedNames {
+    let mut defined = DefinedNames::new();
+    for field in REFERRING {
+        let section = format!("{field}s");
+        let entities: Vec<Lookup<'_>> = match field {
+            "route" => config.routes.iter().map(|route| route.node).collect(),
+            _ => config.root.get(&section).maps(),
+        };
+        options::report_repeated_names(draft, &section, &entities, &["name", "username", "custom_id", "id"]);
+        defined.extend(entities.into_iter().flat_map(names).map(|name| (field, name)));
+    }
+    defined
+}
+
+fn references(node: Lookup<'_>) -> [(&'static str, Lookup<'_>); 5] {
+    REFERRING.map(|field| (field, node.get(field)))
 }
 
 /// Reports the options of an entity, and of its references to others.
 fn report_entity(draft: &mut Draft, subject: &str, node: Lookup<'_>, known: &KnownOptions) {
     known.report(draft, subject, node, &ENTITY);
-    for field in ["service", "route", "consumer", "consumer_group", "upstream"] {
-        let reference = node.get(field);
-        if reference.is_map() {
-            REFERENCE.report(draft, &format!("{field} of {subject}"), reference, &ENTITY);
+    for (field, other) in references(node).into_iter().filter(|(_, other)| other.is_map()) {
+        REFERENCE.report(draft, &format!("{field} of {subject}"), other, &ENTITY);
+    }
+}
+
+/// Reports the references to entities that the file lacks.
+fn report_undefined<const COUNT: usize>(
+    draft: &mut Draft,
+    defined: &DefinedNames,
+    subject: &str,
+    kind: RemarkKind,
+    references: [(&'static str, Lookup<'_>); COUNT],
+) {
+    for (field, node) in references {
+        if reference(node).is_some_and(|name| !defined.contains(&(field, name))) {
+            let message = format!(
+                "{subject}: its {field} is not in this file, so what it sets may not apply: correct the name, or add \
+                 the {field} and import again"
+            );
+            draft.remark_at_line(kind, node.line(), message);
         }
     }
 }
 
-fn report_plugins(draft: &mut Draft, owner: Lookup<'_>) {
+fn report_plugins(draft: &mut Draft, config: &Config<'_>, defined: &DefinedNames, owner: Lookup<'_>) {
+    for chain in owner.get("filter_chains").maps() {
+        report_undefined(draft, defined, "filter chain", Exposed, references(chain));
+    }
     for node in listed_plugins(owner).into_iter().filter(|node| node.get("enabled").truth() != Some(false)) {
-        let Some(name) = node.get("name").text() else {
+        let name = node.get("name").text();
+        let subject = format!("plugin {}", name.as_deref().unwrap_or("without a name"));
+        report_undefined(draft, defined, &subject, Exposed, references(node));
+        let Some(name) = name else {
             let message = "an entry of `plugins` has no `name`, so it is not imported".to_owned();
-            draft.remark_once(draft.remark(crate::RemarkKind::Missing, node.line(), message));
+            draft.remark_at_line(Missing, node.line(), message);
             continue;
         };
-        let subject = format!("plugin {name}");
         report_entity(draft, &subject, node, &PLUGIN);
         if let Some(known) = options::of_plugin(PLUGINS, &name) {
             known.report(draft, &subject, node.get("config"), &NOTHING);
+        }
+        if is_limit(node) && !config.marks_expressions && !node.get("config").either(&["policy", "strategy"]).is_there()
+        {
+            let message = format!(
+                "{subject}: before version 3, Kong counted in its database by default, but each node now admits the \
+                 whole amount: remove `scope: node` from the limit"
+            );
+            draft.remark_at_line(Exposed, node.line(), message);
         }
     }
 }

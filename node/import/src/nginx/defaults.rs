@@ -59,6 +59,15 @@ pub fn apply(
     }
 }
 
+/// The largest body that a block accepts, in bytes.
+pub fn body_bytes(scope: &BlockScope<'_>) -> u64 {
+    let size = scope.nearest_one("client_max_body_size").map_or("1m", |one| one.word(0)).to_ascii_lowercase();
+    let units = [('k', 1 << 10), ('m', 1 << 20), ('g', 1 << 30)];
+    let scaled = units.into_iter().find_map(|(letter, unit): (char, u64)| Some((size.strip_suffix(letter)?, unit)));
+    let (number, unit) = scaled.unwrap_or((size.as_str(), 1));
+    number.parse::<u64>().ok().filter(|number| *number > 0).map_or(u64::MAX, |number| number.saturating_mul(unit))
+}
+
 /// The directives such as `proxy_set_header` or `grpc_set_header` that apply to `pass`. Each module inherits its own.
 pub fn of_module<'a>(scope: &BlockScope<'a>, pass: Option<&Directive>, suffix: &str) -> Vec<&'a Directive> {
     let module = if pass.is_some_and(|pass| pass.name == "grpc_pass") { "grpc" } else { "proxy" };

@@ -1,8 +1,9 @@
 //! The directives and parameters that the importer knows. One pass over the whole configuration reports all others, so
 //! none is dropped in silence. Names are listed in full: a module's directive may begin like one of nginx.
 
-use super::{guard, remark, syntax::Directive};
+use super::{guard, remark, remark_here, syntax::Directive};
 use crate::{draft::Draft, later::UnsupportedFeature, remark::RemarkKind};
+use std::collections::BTreeSet;
 
 /// Directives that tune nginx's internals, or that only matter on a route which is closed or reported.
 const WITHOUT_EFFECT: &str = "
@@ -88,11 +89,16 @@ const OF_UPSTREAMS: &DirectiveTable = &[
 /// Blocks that hold directives. Others, such as `map`, hold data.
 const CONTEXTS: [&str; 6] = ["http", "server", "upstream", "location", "if", "limit_except"];
 
+/// Protecting directives that nginx allows once in a block. The importer reads only one.
+const SINGLE: &str =
+    "auth_basic auth_request client_max_body_size limit_except limit_req_dry_run satisfy ssl_verify_client";
+
 /// Beginnings of the variables that hold a part of the request.
 const OF_REQUEST: [&str; 3] = ["$http_", "$arg_", "$cookie_"];
 
 /// Reports everything in a block, and in the blocks inside it, that had an effect and has no equivalent.
 pub fn report_unknown(draft: &mut Draft, context: &str, level: &[Directive]) {
+    report_misplaced(draft, context, level);
     let is_internal = level.iter().any(|one| one.name == "internal");
     let table = if context == "upstream" { OF_UPSTREAMS } else { READ };
     for directive in level {
@@ -110,6 +116,38 @@ pub fn report_unknown(draft: &mut Draft, context: &str, level: &[Directive]) {
         if CONTEXTS.contains(&directive.name.as_str()) {
             report_unknown(draft, &directive.name, directive.inside());
         }
+    }
+}
+
+/// Reports the directives of a block that may protect something, and that stand where neither nginx nor the importer
+/// reads them.
+fn report_misplaced(draft: &mut Draft, context: &str, level: &[Directive]) {
+    let is_unread = context == "upstream" || level.iter().any(|one| one.name == "http");
+    let mut seen = BTreeSet::new();
+    for directive in level {
+        let name = directive.name.as_str();
+        let is_misplaced = match name {
+            "server" => !matches!(context, "" | "http" | "upstream"),
+            "location" => !matches!(context, "server" | "location"),
+            "limit_except" => context != "location",
+            "if" | "return" | "rewrite" => !matches!(context, "server" | "location" | "if"),
+            _ => is_unread && (guard::is_guard(name) || is_listed("allow deny limit_req ssl_verify_client", name)),
+        };
+        let subject = match name {
+            "location" => Some(directive.words.concat().replace("^~", "")).filter(|path| !path.starts_with('~')),
+            "limit_req_zone" => {
+                directive.words.iter().find_map(|word| word.strip_prefix("zone=")?.split(':').next()).map(str::to_owned)
+            }
+            _ => is_listed(SINGLE, name).then(String::new),
+        };
+        let fault = match subject {
+            _ if is_misplaced => "is not allowed here, and is ignored: move it",
+            Some(subject) if !seen.insert((name, subject.clone())) => {
+                "is written twice, and one is ignored: merge them"
+            }
+            _ => continue,
+        };
+        remark_here(draft, RemarkKind::Exposed, directive, &format!("`{name}` {fault} and import again"));
     }
 }
 
@@ -185,7 +223,7 @@ fn of_directive(directive: &Directive, is_internal: bool) -> Option<(RemarkKind,
             "client address settings are not imported: list your load balancers in gateway.trusted_proxies on each node",
         ),
         "limit_conn" | "limit_conn_zone" | "limit_conn_status" | "limit_conn_log_level" => said(
-            Changed,
+            Exposed,
             "concurrency limits are not imported: set gateway.requests_per_address_max on each node, or `requests_max` \
              on the upstream",
         ),

@@ -3,7 +3,7 @@
 //! requests, those are followed first. That gives a list of rules in which the first match wins.
 
 use super::{
-    BlockScope, NginxGlobals, answer, condition, cors, error_page, guard,
+    BlockScope, NginxGlobals, answer, condition, cors, defaults, error_page, guard,
     headers::{self, MappedValue},
     location::{self, ActionSource},
     remark, remark_here,
@@ -57,6 +57,8 @@ pub struct FlowState<'f, 'a> {
     needs_search: bool,
     /// Whether `break` followed a rewrite. `proxy_pass` then ignores its own path, even in a later location.
     keeps_rewrite: bool,
+    /// The smallest `client_max_body_size` so far. nginx checks it in each location that a search finds.
+    body_bytes_max: Option<u64>,
     searches: usize,
     depth: usize,
 }
@@ -254,7 +256,9 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             };
             let Some((mut matched, is_all)) = self.through(requests, &entry.paths) else { continue };
             matched.is_wider |= entry.is_wider;
-            let state = FlowState { location: Some(location), ..state };
+            let body_bytes_max =
+                Some(defaults::body_bytes(&location.scope).min(state.body_bytes_max.unwrap_or(u64::MAX)));
+            let state = FlowState { location: Some(location), body_bytes_max, ..state };
             if location.scope.nearest_one("internal").is_some() && !state.is_rewritten {
                 self.refuse(location.directive, 404, &matched, state, rules);
             } else if entry.adds_slash {
@@ -489,12 +493,19 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         if variants.is_empty() {
             variants.push((requests.clone(), None));
         }
+        let smaller = state.body_bytes_max.filter(|bytes| answer.is_none() && *bytes < defaults::body_bytes(&scope));
         for (requests, mapped) in variants {
-            let key = (sources, format!("{answer:?} {mapped:?}"));
+            let key = (sources, format!("{answer:?} {mapped:?} {smaller:?}"));
             let action = self.actions.get(&key).copied().unwrap_or_else(|| {
                 let source =
                     ActionSource { shared: self.shared, server: self.server, scope: &scope, state, cause, mapped };
-                let route: RouteDraft = location::action(self.draft, &source, answer.clone());
+                let mut route: RouteDraft = location::action(self.draft, &source, answer.clone());
+                if let Some(bytes) = smaller {
+                    route.body_bytes_max = Some(format!("{bytes}B"));
+                    let message = "requests that another location sends here keep its smaller client_max_body_size, as \
+                                   in nginx: raise `body_bytes_max` if that was not intended";
+                    remark_here(self.draft, RemarkKind::Changed, cause, message);
+                }
                 let maps_back = scope.nearest_one("proxy_redirect").is_none_or(|one| one.word(0) != "off");
                 self.routes.action(self.draft, route, maps_back)
             });

@@ -6,6 +6,7 @@ use crate::{
     draft::Draft,
     ordered::{PathMap, SearchExpression},
     remark::RemarkKind,
+    variables::has_variable,
 };
 use std::{
     cmp::Reverse,
@@ -129,6 +130,9 @@ impl<'a> LocationSearch<'a> {
         let mut literals: Vec<(LocationKind, String, usize)> = Vec::new();
         let mut expressions = Vec::new();
         for index in level {
+            if let Some(location) = self.location(index) {
+                report_placeholder(draft, location);
+            }
             match self.location(index).map(|location| (location.is_expression(), location.kind())) {
                 Some((true, _)) => expressions.extend(self.expression_entries(draft, index, name)),
                 Some((_, (kind, path))) if path.starts_with('/') => literals.push((kind, path.to_owned(), index)),
@@ -215,6 +219,17 @@ impl<'a> LocationSearch<'a> {
             adds_slash: false,
         }));
         entries
+    }
+}
+
+/// Reports a location whose path is empty, or has a variable that a script fills in before nginx starts.
+fn report_placeholder(draft: &mut Draft, location: &NginxLocation<'_>) {
+    let (_, path) = location.kind();
+    if path.is_empty() || has_variable(path) || (path.starts_with('$') && !location.is_expression()) {
+        let message = "location: its path is empty or has a variable, so other routes receive its requests: write the \
+                       path, or import again with --env";
+        let kind = if may_refuse(location) { RemarkKind::Exposed } else { RemarkKind::Missing };
+        draft.remarks.push(remark(kind, location.directive, message));
     }
 }
 

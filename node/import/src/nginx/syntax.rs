@@ -1,9 +1,15 @@
 //! A strict, bounded parser for nginx's syntax: directives with arguments and an optional block. It does not interpret
 //! directives. Includes are expanded while the tree is built.
 
-use crate::{FindIncluded, TEXT_BYTES_MAX, budget, mistake};
+use crate::{
+    FindIncluded, TEXT_BYTES_MAX, budget, mistake,
+    remark::{Remark, RemarkKind},
+};
 use resources::Diagnostic;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Maximum nesting of blocks and includes.
 const DEPTH_MAX: usize = 32;
@@ -13,7 +19,7 @@ const DIRECTIVES_MAX: usize = 1_000_000;
 const PATTERNS_MAX: usize = 10_000;
 /// The marker that `nginx -T` prints before each file.
 const DUMP_MARK: &str = "# configuration file ";
-/// Included files that do not affect routing. They may be missing on the machine that runs the import.
+/// Included files that usually do not affect routing. They may be missing on the machine that runs the import.
 const IRRELEVANT: [&str; 7] =
     ["mime.types", "fastcgi_params", "fastcgi.conf", "uwsgi_params", "scgi_params", "koi-utf", "modules-enabled"];
 
@@ -54,19 +60,39 @@ enum NginxToken {
     Semicolon,
 }
 
-/// Parses a file and its includes.
+/// Parses a file and its includes. The remarks name the files that may be missing from the result.
 ///
 /// # Errors
 /// The first syntax error.
-pub fn read(file: &str, text: &str, included: FindIncluded<'_>) -> Result<Vec<Directive>, Diagnostic> {
+pub fn read(file: &str, text: &str, included: FindIncluded<'_>) -> Result<(Vec<Directive>, Vec<Remark>), Diagnostic> {
     let dumped = dumped_files(text);
     let find = |pattern: &str| match &dumped {
         Some((_, files)) => Ok(matching(files, pattern)),
         None => included(pattern),
     };
-    let mut budget = Budget { directives: 0, bytes: text.len(), find: &find, found: BTreeMap::new() };
+    let mut budget =
+        Budget { directives: 0, bytes: text.len(), find: &find, found: BTreeMap::new(), unmatched: Vec::new() };
     let (name, text) = dumped.as_ref().map_or((file, text), |(first, _)| (first.0.as_str(), first.1.as_str()));
-    budget.file(name, text, 0)
+    let root = budget.file(name, text, 0)?;
+    // A dump has every file that nginx read, so a pattern without files is harmless, and a file without one is not.
+    let Some((_, files)) = dumped.as_ref().filter(|(_, files)| files.len() > 1) else {
+        return Ok((root, budget.unmatched));
+    };
+    let read: BTreeSet<&str> = budget.found.values().flatten().map(|(own, _)| own.as_str()).chain([name]).collect();
+    let unread = files.iter().filter(|(own, text)| !read.contains(own.as_str()) && text.lines().any(has_directive));
+    let message = "no `include` matches this file of the dump, so its rules do not apply: name it in an `include` \
+                   without brackets or `..`, and import again";
+    let remark = |(own, _): (&String, &String)| Remark {
+        kind: RemarkKind::Exposed,
+        file: Arc::from(own.as_str()),
+        line: 0,
+        message: message.to_owned(),
+    };
+    Ok((root, unread.map(remark).collect()))
+}
+
+fn has_directive(line: &str) -> bool {
+    line.split('#').next().unwrap_or_default().trim_end().ends_with([';', '{', '}'])
 }
 
 /// Splits the output of `nginx -T` into files. The first is the main configuration file.
@@ -78,6 +104,9 @@ fn dumped_files(text: &str) -> Option<((String, String), BTreeMap<String, String
             files.push((name.to_owned(), String::new()));
         } else if let Some((_, file)) = files.last_mut() {
             file.push_str(line);
+        } else if has_directive(line) {
+            // Any marker after this line is an ordinary comment.
+            return None;
         }
     }
     let first = files.first()?.clone();
@@ -120,6 +149,8 @@ struct Budget<'a> {
     find: FindIncluded<'a>,
     /// The files of each pattern so far.
     found: BTreeMap<String, Vec<(String, String)>>,
+    /// A remark for each `include` whose pattern matches no file.
+    unmatched: Vec<Remark>,
 }
 
 impl Budget<'_> {
@@ -175,7 +206,8 @@ impl Budget<'_> {
                             open.push((directive, std::mem::take(&mut read)));
                         }
                     } else if directive.name == "include" {
-                        read.extend(self.included(&directive, depth + open.len())?);
+                        let is_outermost = open.last().map_or(depth == 0, |(block, _)| block.name == "http");
+                        read.extend(self.included(&directive, depth + open.len(), is_outermost)?);
                     } else {
                         read.push(directive);
                     }
@@ -196,30 +228,46 @@ impl Budget<'_> {
         }
     }
 
-    fn included(&mut self, include: &Directive, depth: usize) -> Result<Vec<Directive>, Diagnostic> {
+    fn included(
+        &mut self,
+        include: &Directive,
+        depth: usize,
+        is_outermost: bool,
+    ) -> Result<Vec<Directive>, Diagnostic> {
         let pattern = include.word(0);
         let wrong = |message: String| Err(mistake(&include.file, include.line, message));
         if depth >= DEPTH_MAX {
             return wrong(format!("include {pattern:?} is nested too deeply: check for a file that includes itself"));
         }
-        if IRRELEVANT.iter().any(|name| pattern.contains(name)) {
-            return Ok(Vec::new());
-        }
+        let is_optional = IRRELEVANT.iter().any(|name| pattern.contains(name));
         if !self.found.contains_key(pattern) {
             if self.found.len() == PATTERNS_MAX {
                 return wrong(format!("too many different includes (maximum {PATTERNS_MAX})"));
             }
             match (self.find)(pattern) {
                 Ok(files) => self.found.insert(pattern.to_owned(), files),
+                Err(_) if is_optional => self.found.insert(pattern.to_owned(), Vec::new()),
                 Err(reason) => return wrong(reason),
             };
         }
         let files = self.found.get(pattern).cloned().unwrap_or_default();
-        if files.is_empty() && !pattern.contains(['*', '?']) {
+        let is_lacking = files.is_empty() && !is_optional;
+        if is_lacking && !pattern.contains(['*', '?']) {
             return wrong(format!(
                 "included file {pattern:?} not found: run the import where nginx's files are, or import the output of \
                  `nginx -T`"
             ));
+        }
+        if is_lacking {
+            // A stock configuration includes folders of servers that are often empty.
+            let is_plain = !pattern.contains('[')
+                && pattern.rsplit_once('/').is_none_or(|(folder, _)| !folder.contains(['*', '?']));
+            let kind = if is_outermost && is_plain { RemarkKind::Missing } else { RemarkKind::Exposed };
+            let message = format!(
+                "include {pattern} matches no file here, so any rules in such files do not apply: import the output of \
+                 `nginx -T`"
+            );
+            self.unmatched.push(super::remark(kind, include, message));
         }
         let mut found = Vec::new();
         for (name, text) in files {
@@ -357,7 +405,7 @@ mod tests {
 
     fn tree(text: &str) -> String {
         match read("f", text, &|_| Ok(Vec::new())) {
-            Ok(directives) => show(&directives),
+            Ok((directives, _)) => show(&directives),
             Err(place) => place.to_string(),
         }
     }

@@ -10,7 +10,7 @@ const OF_DOCUMENT: &str = "openapi swagger info jsonSchemaDialect servers paths 
                            externalDocs host basePath schemes consumes produces definitions parameters responses \
                            securityDefinitions";
 const OF_PATH: &str = "$ref summary description servers parameters";
-const OF_OPERATION: &str = "tags summary description externalDocs operationId parameters requestBody responses \
+const OF_OPERATION: &str = "$ref tags summary description externalDocs operationId parameters requestBody responses \
                             callbacks deprecated security servers consumes produces schemes";
 const OF_SCHEME: &str = "type description name in scheme bearerFormat flows openIdConnectUrl flow authorizationUrl \
                          tokenUrl scopes";
@@ -38,7 +38,10 @@ pub fn report_unknown(draft: &mut Draft, root: Lookup<'_>) {
     for (_, item) in root.get("paths").entries().filter(|(text, _)| text.starts_with('/')) {
         let item = resolved(root, item);
         owners.push((item, OF_PATH));
-        owners.extend(item.entries().filter(|(name, _)| METHODS.contains(name)).map(|(_, one)| (one, OF_OPERATION)));
+        for (_, operation) in item.entries().filter(|(name, _)| METHODS.contains(name)) {
+            owners.push((operation, OF_OPERATION));
+            owners.extend(operation.get("$ref").is_there().then(|| (resolved(root, operation), OF_OPERATION)));
+        }
     }
     for schemes in [root.get("components").get("securitySchemes"), root.get("securityDefinitions")] {
         owners.extend(schemes.entries().map(|(_, scheme)| (resolved(root, scheme), OF_SCHEME)));

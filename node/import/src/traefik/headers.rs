@@ -83,7 +83,7 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
         }
     }
     cors(draft, middleware, route);
-    for (field, _) in config.entries().filter(|(_, value)| value.text().as_deref() != Some("false")) {
+    for (field, _) in config.entries().filter(|(_, value)| value.lenient().text().as_deref() != Some("false")) {
         let lower = field.to_ascii_lowercase();
         let named = SWITCHES.iter().map(|(one, ..)| one).chain(TEXTS.iter().map(|(one, _)| one));
         if GUARDS.contains(&lower.as_str()) {

@@ -50,8 +50,8 @@ impl TraefikMiddleware<'_> {
 /// The middlewares of a router or chain. What is not a name counts as an unknown middleware.
 pub fn names(owner: Lookup<'_>) -> Vec<String> {
     let list = owner.any_case("middlewares");
-    let items = if list.entries().next().is_some() { vec![list] } else { list.items() };
-    items.into_iter().map(|item| item.text().unwrap_or_else(|| "(not a name)".to_owned())).collect()
+    let items = if list.is_map() && list.has_content() { vec![list] } else { list.items() };
+    items.into_iter().map(|item| item.lenient().text().unwrap_or_else(|| "(not a name)".to_owned())).collect()
 }
 
 /// A router's middlewares in order, with chains replaced by their members.
@@ -133,10 +133,10 @@ pub fn apply_all(
             }
         }
         // The default in place of such a value may admit more.
-        if !draft.budget.take_unreadable().is_empty() {
-            let message = "a value is a variable or has the wrong type: correct it, or import again with --env";
+        if let Some((_, fault)) = draft.budget.take_unreadable().first() {
+            let message = format!("{fault}: correct it, or import again with --env");
             for (_, route) in next.iter_mut().filter(|(_, route)| !route.guard.is_closed) {
-                middleware.close(draft, route, message);
+                middleware.close(draft, route, &message);
             }
         }
         outcomes = next;
@@ -243,7 +243,7 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
         "inflightreq" => {
             let message = "concurrency limits are not imported: set gateway.requests_per_address_max on each node, or \
                            `requests_max` on the upstream";
-            middleware.say(draft, RemarkKind::Changed, message);
+            middleware.say(draft, RemarkKind::Exposed, message);
         }
         "errors" => {
             let message = "error pages from a service are not supported: write fixed ones for the gateway's own errors \
@@ -347,8 +347,9 @@ fn forward_auth(
             "a header that an earlier middleware sets is not imported, and the service may decide by it".to_owned()
         );
     }
-    let is_on =
-        |field: &&str| config.any_case(field).is_there() && config.any_case(field).text().as_deref() != Some("false");
+    let is_on = |field: &&str| {
+        config.any_case(field).is_there() && config.any_case(field).lenient().text().as_deref() != Some("false")
+    };
     if let Some(field) = AUTH_GUARDS.into_iter().find(is_on) {
         return Err(format!("`{field}` is not supported"));
     }

@@ -168,7 +168,7 @@ pub fn check(draft: &mut Draft, owner: &str, node: Lookup<'_>, table: OptionTabl
     if !draft.is_news(&format!("options of {owner}")) {
         return;
     }
-    let mut waiting = vec![(String::new(), node, table)];
+    let mut waiting = vec![(String::new(), node.lenient(), table)];
     while let Some((path, node, table)) = waiting.pop() {
         let mut seen = BTreeSet::new();
         for (name, value) in node.entries() {

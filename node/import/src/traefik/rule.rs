@@ -38,6 +38,9 @@ pub fn read(text: &str, budget: &ImportBudget) -> Result<RouterRule, String> {
     if text.len() > LENGTH_MAX {
         return Err("the rule is too long: split the router".to_owned());
     }
+    if text.contains("{{") {
+        return Err("the rule has a template: fill it in, or import again with --env".to_owned());
+    }
     let mut reader = TraefikRuleReader { rest: text.trim(), depth: 0, wider_hosts: Vec::new(), budget };
     let alternatives = reader.either()?;
     if !reader.rest.is_empty() {

@@ -117,7 +117,7 @@ fn prefix_replacement(expression: &str, replacement: &str) -> Option<PathRule> {
 /// `headers` is either a map of values, or has `add`, `set` and `remove`.
 fn edit_headers(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edits: &mut HeaderEdits) {
     let headers = plugin.config.get("headers");
-    let is_operation = |field: &str| headers.get(field).is_there() && headers.get(field).text().is_none();
+    let is_operation = |field: &str| headers.get(field).is_there() && headers.get(field).lenient().text().is_none();
     if !["add", "set", "remove"].into_iter().any(is_operation) {
         set_headers(draft, plugin, route, headers, edits);
         return;
@@ -131,12 +131,14 @@ fn edit_headers(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraf
         plugin.remark_once(draft, route, RemarkKind::Changed, text);
     }
     // A response's `add` is a list of header lines.
-    for line in headers.get("add").items().into_iter().filter_map(Lookup::text) {
+    let add = headers.get("add");
+    let (lines, map) = if add.is_map() { (Vec::new(), add) } else { (add.items(), Lookup::default()) };
+    for line in lines.into_iter().filter_map(Lookup::text) {
         let (name, value) = line.split_once(':').unwrap_or((&line, ""));
         set_header(draft, plugin, route, (name.trim(), Some(value.trim())), edits);
     }
-    for operation in ["add", "set"] {
-        set_headers(draft, plugin, route, headers.get(operation), edits);
+    for values in [map, headers.get("set")] {
+        set_headers(draft, plugin, route, values, edits);
     }
     for name in headers.get("remove").texts() {
         edits.remove(&name);
@@ -151,10 +153,11 @@ pub fn set_headers(
     headers: Lookup<'_>,
     edits: &mut HeaderEdits,
 ) -> bool {
-    let entries: Vec<_> = headers.entries().collect();
+    let entries: Vec<_> = headers.all_entries().collect();
     let mut is_complete = draft.budget.spend(entries.len(), entries.len());
     for (name, value) in entries.into_iter().take(if is_complete { usize::MAX } else { 0 }) {
-        is_complete &= set_header(draft, plugin, route, (name, value.text().as_deref()), edits);
+        let text = if value.is_there() { value.lenient().text() } else { Some(String::new()) };
+        is_complete &= set_header(draft, plugin, route, (name, text.as_deref()), edits);
     }
     is_complete
 }

@@ -139,10 +139,7 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edit
     }
     for (how, parts) in config.entries() {
         let is_section = matches!(how, "remove" | "rename" | "replace" | "add" | "append" | "allow" | "transform");
-        if is_section && parts.has_content() && !parts.is_map() {
-            let text = format!("`{how}` is not a map of options, so nothing in it applies: check what it did");
-            plugin.remark_once(draft, route, RemarkKind::Exposed, &text);
-        }
+        let parts = if is_section { parts } else { parts.lenient() };
         for (part, _) in parts.entries().filter(|(_, value)| value.has_content()) {
             let kind = match (how, part) {
                 ("rename", "headers") if !is_request => RemarkKind::Missing,

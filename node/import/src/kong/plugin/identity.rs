@@ -53,8 +53,8 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
                 access_list(draft, plugin, route);
             }
             "ip-restriction" => {
-                route.guard.allowed_networks = config.either(&["allow", "whitelist"]).texts();
-                route.guard.denied_networks = config.either(&["deny", "blacklist"]).texts();
+                route.guard.allowed_networks = config.renamed("allow", "whitelist").texts();
+                route.guard.denied_networks = config.renamed("deny", "blacklist").texts();
                 if route.guard.allowed_networks.is_empty() && route.guard.denied_networks.is_empty() {
                     plugin.close(draft, route, NO_LIST);
                 }
@@ -136,7 +136,8 @@ fn openid_connect(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDr
         let names = match option {
             "upstream_headers" => value.maps().into_iter().filter_map(|one| one.get("header").text()).collect(),
             "upstream_headers_names" => value.texts(),
-            _ => value.text().filter(|_| option.ends_with("_header")).into_iter().collect::<Vec<_>>(),
+            _ if option.ends_with("_header") => value.texts(),
+            _ => Vec::new(),
         };
         for name in names.iter().filter(|name| !name.contains(':') && draft.budget.spend(names.len(), 1)) {
             route.request_headers.remove(name);
@@ -161,15 +162,16 @@ fn openid_connect(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDr
 
 /// Translates the `acl` plugin. Groups become roles.
 fn access_list(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
-    let mut roles = |names: &[&str]| -> Vec<String> {
-        let mut groups = plugin.config.either(names).texts();
+    let mut roles = |name: &str, old_name: &str| -> Vec<String> {
+        let groups = plugin.config.renamed(name, old_name).texts();
+        let mut roles: Vec<String> = groups.iter().map(|group| draft.role(group)).collect();
         if plugin.config.get("include_consumer_groups").truth() == Some(true) {
-            groups.extend(groups.iter().map(|group| group_role(group)).collect::<Vec<_>>());
+            roles.extend(groups.iter().map(|group| group_role(draft, group)));
         }
-        groups.iter().map(|group| format!("Role::\"{}\"", draft.role(group))).collect()
+        roles.iter().map(|role| format!("Role::\"{role}\"")).collect()
     };
-    route.guard.allowed = roles(&["allow", "whitelist"]);
-    route.guard.denied = roles(&["deny", "blacklist"]);
+    route.guard.allowed = roles("allow", "whitelist");
+    route.guard.denied = roles("deny", "blacklist");
     if plugin.config.get("hide_groups_header").truth() != Some(true) {
         route.request_headers.set("X-Consumer-Groups", HeaderDraft::From("roles".to_owned()));
     }

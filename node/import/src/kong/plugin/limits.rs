@@ -23,12 +23,10 @@ pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
         }
     }
     if config.get("year").is_there() {
-        plugin.remark_once(
-            draft,
-            route,
-            RemarkKind::Exposed,
-            "`year` is not imported, because the longest quota window is a month: add a monthly quota",
-        );
+        let text = "`year` is not imported, because the longest quota window is a month: add a monthly quota";
+        plugin.remark_once(draft, route, RemarkKind::Exposed, text);
+    } else if !WINDOWS.iter().any(|(window, _)| config.get(window).is_there()) {
+        plugin.close(draft, route, limit::UNREADABLE);
     }
 }
 

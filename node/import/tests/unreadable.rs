@@ -1,0 +1,194 @@
+//! Malformed and unusual input: each part of it is imported, closes its route, or is listed as no longer protected.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use import::{
+    ImportSource::{self, Apisix, Kong, Nginx, Openapi, Traefik},
+    RemarkKind::{Closed, Exposed},
+    Translation,
+};
+use resources::tree;
+use serde_json::{Value, json};
+
+const KONG: &str = "{ _format_version: '3.0', plugins: [{ name: key-auth, route: a, config: { key_names: [k] } }],
+    services: [{ name: s, url: 'http://a.test', routes: [{ name: a, paths: [/a], hosts: [a.test], methods: [GET],
+      protocols: [https], headers: { x-v: [b] }, plugins: [
+        { name: acl, config: { deny: [banned] } }, { name: ip-restriction, config: { deny: [10.0.0.1] } },
+        { name: rate-limiting, config: { minute: 5, policy: redis, limit_by: ip } },
+        { name: cors, config: { origins: ['https://a.test'] } },
+        { name: request-transformer, config: { remove: { headers: [X-A] } } }] }] }],
+    consumers: [{ username: ada, groups: [{ name: g }] }], acls: [{ consumer: { username: ada }, group: banned }],
+    consumer_groups: [{ name: g, plugins: [{ name: rate-limiting, config: { minute: 1, policy: redis } }] }] }";
+
+const APISIX: &str = "{ routes: [{ id: a, uri: /a, host: a.test, service_id: s, plugin_config_id: p,
+      vars: [[OR, [arg_v, '==', b], [arg_w, in, [c]]]], plugins: {
+        cors: { allow_origins: 'https://a.test', allow_methods: GET },
+        limit-count: { count: 5, time_window: 60, key: consumer_name, policy: redis },
+        forward-auth: { uri: 'http://b.test', request_method: GET, upstream_headers: [X-U] },
+        response-rewrite: { headers: { add: ['X-C: c'], remove: [X-B] } } } }],
+    services: [{ id: s, upstream: { nodes: { 'a.test:80': 1 } }, plugins: { key-auth: { header: k } } }],
+    plugin_configs: [{ id: p, plugins: { consumer-restriction: { type: consumer_name, blacklist: [ada] } } }],
+    global_rules: [{ plugins: { ip-restriction: { blacklist: [10.0.0.1] } } }],
+    consumers: [{ username: ada, group_id: g }], consumer_groups: [{ id: g }] }";
+
+const TRAEFIK: &str = "{ http: { routers: { a: { rule: 'Path(`/a`)', service: s, middlewares: [all] } },
+    services: { s: { loadBalancer: { servers: [{ url: 'http://a.test' }] } } },
+    middlewares: { all: { chain: { middlewares: [few, small, own, ask] } },
+      few: { rateLimit: { average: 5, period: 1m, sourceCriterion: { requestHeaderName: X-T } } },
+      small: { buffering: { maxRequestBodyBytes: 9 } },
+      own: { headers: { customRequestHeaders: { X-A: a }, contentSecurityPolicy: none } },
+      ask: { forwardAuth: { address: 'http://b.test', authResponseHeaders: [X-U] } } } } }";
+
+fn imported(source: ImportSource, text: &str) -> Translation {
+    import::translate(source, "input", text, &|_: &str| Ok(Vec::new())).unwrap()
+}
+
+fn warnings(translation: &Translation) -> String {
+    let warnings = translation.remarks.iter().filter(|remark| matches!(remark.kind, Exposed | Closed));
+    warnings.map(|remark| remark.message.as_str()).collect::<Vec<_>>().join("\n")
+}
+
+fn changed(text: &str, old: &str, new: &str) -> String {
+    assert!(text.contains(old), "{old}");
+    text.replacen(old, new, 1)
+}
+
+#[test]
+fn a_value_of_another_shape_never_changes_the_output_in_silence() {
+    let mut silent = Vec::new();
+    for (source, text) in [(Kong, KONG), (Apisix, APISIX), (Traefik, TRAEFIK)] {
+        let whole = tree::to_json(&tree::read("input", text).unwrap()).unwrap();
+        let original = imported(source, &whole.to_string());
+        assert_eq!(warnings(&original), "", "{source}");
+        let mut waiting = vec![String::new()];
+        while let Some(pointer) = waiting.pop() {
+            let value = whole.pointer(&pointer).unwrap();
+            let mut document = whole.clone();
+            *document.pointer_mut(&pointer).unwrap() =
+                if value.is_array() { json!({ "other": value }) } else { json!([value]) };
+            match value {
+                Value::Array(items) => waiting.extend((0..items.len()).map(|at| format!("{pointer}/{at}"))),
+                Value::Object(map) => waiting.extend(map.keys().map(|key| format!("{pointer}/{key}"))),
+                _ => {}
+            }
+            let result = import::translate(source, "input", &document.to_string(), &|_: &str| Ok(Vec::new()));
+            let Ok(result) = result else { continue };
+            // A route that is left out, or a header with several values, is reported as such.
+            let is_named = |text: &str| result.remarks.iter().any(|one| one.message.contains(text));
+            let is_reported =
+                !warnings(&result).is_empty() || is_named("route a: not imported") || is_named("several values");
+            if result.resources != original.resources && !is_reported {
+                silent.push(format!("{source} {pointer}"));
+            }
+        }
+    }
+    assert_eq!(silent, [""; 0]);
+}
+
+#[test]
+fn variables_repetitions_and_dangling_references_are_named() {
+    let older = KONG.replace("3.0", "2.1");
+    for (source, text, old, new, warning) in [
+        (Kong, KONG, "[banned]", r#"['${{ env "G" }}']"#, "an entry of `deny` has a variable"),
+        (Kong, KONG, "deny: [banned]", "deny: [banned], blacklist: [b]", "`blacklist` is another name for `deny`"),
+        (Kong, KONG, "consumer: { username: ada }", "consumer: eve", "its consumer is not in this file"),
+        (Kong, KONG, "groups: [{ name: g }]", "groups: [{ id: x }]", "its consumer_group is not in this file"),
+        (Kong, KONG, "consumers: [", "consumers: [{ custom_id: ada }, ", "two consumers are called ada"),
+        (Kong, KONG, "minute: 5, ", "", "the limit is not a whole number"),
+        (Kong, KONG, "remove: { headers: [X-A] }", "remove: { headers: ['X A'] }", "headers.request.remove"),
+        (Kong, older.as_str(), "5, policy: redis", "5", "counted in its database"),
+        (Apisix, APISIX, "[ada]", "['${{BANNED}}']", "an entry of `blacklist` has a variable"),
+        (Apisix, APISIX, "services: [", "services: [{ id: s }, ", "two services are called s"),
+        (
+            Apisix,
+            APISIX,
+            "{ id: g }",
+            "{ id: g, plugins: { limit-req: { rate: 9, _meta: { filter: [[arg_a, '==', b]] } } } }",
+            "conditions on plugins",
+        ),
+        (Traefik, TRAEFIK, "small: {", "small: { compress: {} }, small: {", "`small` is written twice"),
+        (Traefik, TRAEFIK, "middlewares: [all]", "Middlewares: ~, middlewares: [all]", "is written twice"),
+        (Traefik, TRAEFIK, "service: s", "service: s, parentRefs: { a: b }", "`parentRefs`"),
+        (
+            Traefik,
+            TRAEFIK,
+            "routers: {",
+            r#"routers: { b: { rule: 'Path(`/{{ env "P" }}`)', middlewares: [ask] },"#,
+            "has a template",
+        ),
+    ] {
+        let said = warnings(&imported(source, &changed(text, old, new)));
+        assert!(said.contains(warning), "{new}: {said}");
+    }
+    assert!(imported(Apisix, &changed(APISIX, "host:", "hosts: [], host:")).resources.contains("hosts: [a.test]"));
+}
+
+#[test]
+fn a_consumer_group_does_not_get_the_role_of_an_acl_group() {
+    let text = changed(KONG, "deny: [banned]", "allow: [group-g]");
+    let resources = imported(Kong, &text).resources;
+    assert!(
+        resources.contains("roles: [banned, group-g]") && resources.contains(r#"Role::"group-g-2""#),
+        "{resources}"
+    );
+}
+
+#[test]
+fn openapi_operations_that_cannot_be_read_are_not_opened() {
+    let document = |paths: &str| {
+        let rest = "security: [], x-ops: { a: { security: [{ k: [] }] } }, x-items: { a: {} }, \
+                    components: { securitySchemes: { k: { type: apiKey, in: header, name: K } } }";
+        imported(Openapi, &format!("{{ openapi: 3.1.0, {rest}, paths: {{ {paths} }} }}"))
+    };
+    assert!(document("/a: { get: { $ref: '#/x-ops/a' } }").resources.contains("key_headers: [K]"));
+    for (paths, warning) in [
+        ("/a: { get: { $ref: '#/x-ops/gone' } }", "cannot be followed"),
+        ("/a: { $ref: '#/x-items/gone' }", "cannot be followed"),
+        ("/a: { $ref: '#/x-items/a', get: {} }", "beside its `$ref`"),
+        ("a: { get: {} }", "does not begin with a slash"),
+        ("/a: { get: { security: [], security: [{ k: [] }] } }", "is written twice"),
+        ("/a: { get: [{ security: [{ k: [] }] }] }", "is not a map"),
+    ] {
+        let said = warnings(&document(paths));
+        assert!(said.contains(warning), "{paths}: {said}");
+    }
+}
+
+#[test]
+fn nginx_rules_that_are_not_read_are_reported() {
+    let server = "server { location / { proxy_pass http://u; } }";
+    let inside = |more: &str| changed(server, "location", &format!("{more} location"));
+    let dump = format!(
+        "# configuration file /n.conf:\ninclude /[ab]*.conf; {server}\n# configuration file /a.conf:\ndeny all;"
+    );
+    for (text, warning) in [
+        (inside("include acl/*.conf;"), "matches no file"),
+        (inside("auth_basic a; auth_basic off;"), "`auth_basic` is written twice"),
+        (inside("location ^~ / { deny all; }"), "`location` is written twice"),
+        (inside("limit_except GET { deny all; }"), "`limit_except` is not allowed here"),
+        (inside("location ${ADMIN} { deny all; }"), "has a variable"),
+        (inside("limit_conn a 1;"), "concurrency limits"),
+        (format!("deny all; http {{ {server} }}"), "`deny` is not allowed here"),
+        (format!("location /a {{ deny all; }} {server}"), "`location` is not allowed here"),
+        (format!("auth_basic a;\n# configuration file /n.conf:\n{server}"), "auth_basic"),
+        (dump, "this file of the dump"),
+    ] {
+        let said = warnings(&imported(Nginx, &text));
+        assert!(said.contains(warning), "{text}: {said}");
+    }
+    let guarded = |name: &str| Ok(vec![(name.to_owned(), "auth_basic a;".to_owned())]);
+    let translation = import::translate(Nginx, "input", &inside("include uwsgi_params;"), &guarded).unwrap();
+    assert!(warnings(&translation).contains("auth_basic"));
+}
+
+#[test]
+fn the_body_size_of_an_earlier_nginx_location_still_applies() {
+    for onward in ["try_files $uri @app;", "rewrite ^ /app last;"] {
+        let app = "{ client_max_body_size 5m; proxy_pass http://u; }";
+        let text = format!(
+            "server {{ location /a {{ client_max_body_size 1k; {onward} }} location @app {app} location /app {app} }}"
+        );
+        let resources = imported(Nginx, &text).resources;
+        assert!(resources.contains("1024B") && resources.contains("5MiB"), "{resources}");
+    }
+}
