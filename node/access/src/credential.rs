@@ -7,12 +7,12 @@ use aws_lc_rs::rand;
 use data_encoding::{Encoding, Specification};
 use machine::key::{KeyId, SecretHash};
 use sha2::{Digest, Sha256};
-use std::{borrow::Cow, fmt, sync::LazyLock};
+use std::{fmt, sync::LazyLock};
 use subtle::ConstantTimeEq;
-use units::credentials::{ID_CHARS, TAIL_CHARS, whole, without_keys};
+use units::credentials::{ID_CHARS, TAIL_CHARS};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
-pub use units::credentials::KEY_PREFIX as PREFIX;
+pub use units::credentials::{KEY_PREFIX as PREFIX, without_secrets};
 
 /// Random bytes of a secret.
 const SECRET_BYTES: usize = 32;
@@ -144,26 +144,6 @@ fn checksum_of(id: KeyId, secret: &[u8; SECRET_BYTES]) -> [u8; 4] {
     hasher.update(&id.0);
     hasher.update(secret);
     hasher.finalize().to_be_bytes()
-}
-
-/// Prepares a part of a request for a log. An API key is cut after its id, and a join token or a signed token is replaced.
-#[must_use]
-pub fn without_secrets(text: &str) -> Cow<'_, str> {
-    if !text.as_bytes().windows(3).any(|start| matches!(start, b"qk_" | b"QK_" | b"qj_" | b"eyJ")) {
-        return Cow::Borrowed(text);
-    }
-    // A key in upper case is easily restored.
-    let lowered = text.replace("QK_", PREFIX);
-    let cut = without_keys(&lowered);
-    let cut = if cut == lowered { text } else { &cut };
-    let (mut hidden, mut rest) = (String::new(), cut);
-    for token in whole(cut) {
-        let (before, after) = rest.split_once(token).unwrap_or_default();
-        hidden.extend([before, "REDACTED"]);
-        rest = after;
-    }
-    hidden.push_str(rest);
-    if hidden == text { Cow::Borrowed(text) } else { Cow::Owned(hidden) }
 }
 
 #[cfg(test)]

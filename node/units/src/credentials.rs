@@ -16,62 +16,87 @@ pub const PASSWORD_CHARS: usize = 26;
 pub const PASSWORD_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 
 const JOIN_TOKEN_PREFIX: &str = "qj_";
-/// Characters of a join token's secret, which follows the prefix.
-const JOIN_SECRET_CHARS: usize = 43;
-/// The start of a JSON object in base64, and so of a JSON Web Token.
-const SIGNED_TOKEN_PREFIX: &str = "eyJ";
+/// Characters that a join token's secret is recognized by. It has 43, but may be mistyped or truncated.
+const JOIN_SECRET_CHARS_MIN: usize = 32;
+/// Characters other than white space that a token's header is recognized by. The shortest header has 14.
+const OPENING_CHARS: usize = 12;
+/// Characters of base64 in which they must be found. Keeps the search linear.
+const OPENING_ENCODED_MAX: usize = 96;
+/// A shorter text holds no more of a key than its id, and no token.
+const SECRET_TEXT_BYTES_MIN: usize = KEY_PREFIX.len() + ID_CHARS + 1;
 
-/// Redacts a message: API keys after their id, and join tokens, signed tokens, generated passwords and the secret parts
-/// of keys entirely. A name that happens to have such a form is redacted too.
+/// Redacts a message like [`without_secrets`], and also replaces generated passwords and the secret parts of keys.
+/// A name that happens to have such a form is redacted too.
 #[must_use]
 pub fn redacted(text: &str) -> String {
-    let text = without_keys(text);
-    let mut without_tokens = String::with_capacity(text.len());
-    let mut from = 0;
-    for token in found(&text) {
-        without_tokens.extend([text.get(from..token.start).unwrap_or_default(), REDACTED]);
-        from = token.end;
-    }
-    without_tokens.push_str(text.get(from..).unwrap_or_default());
     let is_separator = |letter: char| !letter.is_ascii_alphanumeric();
-    let pieces = without_tokens.split_inclusive(is_separator).flat_map(|piece| {
+    let is_secret = |word: &str| is_password(word) || is_base32(word.as_bytes(), TAIL_CHARS);
+    let mut shown = String::with_capacity(text.len());
+    for piece in without_secrets(text).split_inclusive(is_separator) {
         let (word, separator) = piece.split_at(piece.trim_end_matches(is_separator).len());
-        [if is_password(word) || is_base32(word.as_bytes(), TAIL_CHARS) { REDACTED } else { word }, separator]
-    });
-    pieces.collect()
+        // An escape such as `%3A` or `\n` runs into the word that follows it.
+        let escaped = if shown.ends_with('%') { 2 } else { usize::from(shown.ends_with('\\')) };
+        let (escape, rest) = word.split_at_checked(escaped).unwrap_or_default();
+        if is_secret(word) || is_secret(rest) {
+            shown.extend([escape, REDACTED, separator]);
+        } else {
+            shown.push_str(piece);
+        }
+    }
+    shown
 }
 
-/// The API keys, join tokens and signed tokens in a text. Unlike [`redacted`], it takes no ordinary name for one.
+/// Cuts everything that looks like an API key after its id, and replaces join tokens and JSON Web Tokens. The result is
+/// borrowed if nothing has changed.
+#[must_use]
+pub fn without_secrets(text: &str) -> Cow<'_, str> {
+    let has_prefix = || text.contains('_') && text.as_bytes().windows(3).any(|it| matches!(it, [b'q' | b'Q', _, b'_']));
+    let is_suspect = text.len() >= SECRET_TEXT_BYTES_MIN && (has_prefix() || text.matches('.').nth(1).is_some());
+    if !is_suspect {
+        return Cow::Borrowed(text);
+    }
+    // Tokens go first: one may contain the prefix of a key, and would not be recognized once it is cut there.
+    let hidden = without_keys(&without_tokens(text));
+    if hidden == text { Cow::Borrowed(text) } else { Cow::Owned(hidden) }
+}
+
+/// The API keys, join tokens and JSON Web Tokens in a text. Unlike [`redacted`], it takes no ordinary name for one.
 pub fn whole(text: &str) -> impl Iterator<Item = &str> {
     found(text).filter_map(|range| text.get(range))
 }
 
-/// Cuts off everything that looks like an API key after its id.
-#[must_use]
-pub fn without_keys(text: &str) -> Cow<'_, str> {
-    if !text.contains(KEY_PREFIX) {
-        return Cow::Borrowed(text);
+fn without_tokens(text: &str) -> String {
+    let (mut hidden, mut from) = (String::with_capacity(text.len()), 0);
+    for token in found(text).filter(|range| !text.as_bytes().get(range.clone()).is_some_and(has_key_prefix)) {
+        hidden.extend([text.get(from..token.start).unwrap_or_default(), REDACTED]);
+        from = token.end;
     }
-    let (mut cut, mut rest) = (String::new(), text);
-    while let Some(at) = rest.find(KEY_PREFIX) {
+    hidden.push_str(text.get(from..).unwrap_or_default());
+    hidden
+}
+
+fn without_keys(text: &str) -> String {
+    let (mut cut, mut rest) = (String::with_capacity(text.len()), text);
+    while let Some(at) = rest.as_bytes().windows(KEY_PREFIX.len()).position(has_key_prefix) {
         let (before, found) = rest.split_at(at);
         // Skip to the end of the key, whatever it contains: its id may end with the letters of the prefix.
         let end = found.find(|character: char| !character.is_ascii_alphanumeric() && character != '_');
         let (key, after) = found.split_at(end.unwrap_or(found.len()));
         cut.push_str(before);
-        match key.strip_prefix(KEY_PREFIX) {
+        match key.get(KEY_PREFIX.len()..) {
             Some(key) if key.len() > ID_CHARS => {
                 cut.push_str(KEY_PREFIX);
                 // A mistyped key may lack the separator between id and secret.
                 cut.extend(key.chars().take(ID_CHARS).take_while(|character| *character != '_'));
-                cut.push_str("_…");
+                // A message may have been redacted before.
+                cut.push_str(if after.starts_with('…') { "_" } else { "_…" });
             }
             _ => cut.push_str(key),
         }
         rest = after;
     }
     cut.push_str(rest);
-    Cow::Owned(cut)
+    cut
 }
 
 /// The positions of whole credentials, in order. Each byte is read a bounded number of times.
@@ -79,14 +104,19 @@ fn found(text: &str) -> impl Iterator<Item = Range<usize>> {
     let (bytes, mut at, mut no_token_before) = (text.as_bytes(), 0, 0);
     std::iter::from_fn(move || {
         loop {
-            let (start, rest) = (at, bytes.get(at..).filter(|rest| !rest.is_empty())?);
-            let mut length = key_length(rest).or_else(|| join_token_length(rest));
+            let (start, rest) = (at, bytes.get(at..)?);
             at += 1;
-            if rest.starts_with(SIGNED_TOKEN_PREFIX.as_bytes()) && start >= no_token_before {
-                length = signed_token_length(rest);
-                // A later start in the same word would fail at the same dot.
-                no_token_before = start + rest.iter().take_while(|byte| is_base64(byte)).count();
-            }
+            let length = match rest.first()? {
+                b'q' | b'Q' => key_length(rest).or_else(|| join_token_length(rest)),
+                // In base64, a brace or white space begins with one of these.
+                b'e' | b'C' | b'D' | b'I' if start >= no_token_before && opens_object(rest) => {
+                    let length = rest.iter().take_while(|byte| **byte == b'.' || is_base64(byte)).count();
+                    // A later start among the same parts would have no more dots.
+                    no_token_before = start + length;
+                    rest.get(..length).and_then(web_token_length)
+                }
+                _ => None,
+            };
             if let Some(length) = length {
                 at = start + length;
                 return Some(start..at);
@@ -95,25 +125,41 @@ fn found(text: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
+/// A key in another letter case is easily restored.
+fn has_key_prefix(text: &[u8]) -> bool {
+    text.get(..KEY_PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(KEY_PREFIX.as_bytes()))
+}
+
 fn key_length(text: &[u8]) -> Option<usize> {
-    let (id, rest) = text.strip_prefix(KEY_PREFIX.as_bytes())?.split_at_checked(ID_CHARS)?;
+    let (id, rest) = text.get(KEY_PREFIX.len()..).filter(|_| has_key_prefix(text))?.split_at_checked(ID_CHARS)?;
     let tail = rest.strip_prefix(b"_")?.get(..TAIL_CHARS)?;
     (is_base32(id, ID_CHARS) && is_base32(tail, TAIL_CHARS)).then_some(KEY_PREFIX.len() + ID_CHARS + 1 + TAIL_CHARS)
 }
 
 /// The rest of a join token is public.
 fn join_token_length(text: &[u8]) -> Option<usize> {
-    let (secret, rest) = text.strip_prefix(JOIN_TOKEN_PREFIX.as_bytes())?.split_at_checked(JOIN_SECRET_CHARS)?;
-    let is_token = secret.iter().all(is_base64) && !rest.first().is_some_and(is_base64);
-    is_token.then_some(JOIN_TOKEN_PREFIX.len() + JOIN_SECRET_CHARS)
+    let secret = text.strip_prefix(JOIN_TOKEN_PREFIX.as_bytes())?.iter().take_while(|byte| is_base64(byte)).count();
+    (secret >= JOIN_SECRET_CHARS_MIN).then_some(JOIN_TOKEN_PREFIX.len() + secret)
 }
 
-/// A header, claims that are JSON too, and a signature.
-fn signed_token_length(text: &[u8]) -> Option<usize> {
-    let part = |text: &[u8]| text.iter().take_while(|byte| is_base64(byte)).count();
-    let claims = text.get(part(text)..)?.strip_prefix(b".").filter(|claims| claims.starts_with(b"ey"))?;
-    let signature = claims.get(part(claims)..)?.strip_prefix(b".")?;
-    Some(text.len() - signature.len() + part(signature))
+/// A header and at least two further parts. All parts count, so that no signature remains if tokens follow each other.
+fn web_token_length(parts: &[u8]) -> Option<usize> {
+    // A dot at the end may be that of a sentence.
+    let last = parts.iter().rposition(is_base64)?;
+    (parts.split(|byte| *byte == b'.').count() > 2).then_some(last + 1)
+}
+
+/// Whether a text begins with base64 that decodes to the start of a JSON object, with or without white space.
+fn opens_object(text: &[u8]) -> bool {
+    // Each of the first three digits in a group of four makes a byte together with the next digit.
+    let pairs = text.iter().zip(text.iter().skip(1)).take(OPENING_ENCODED_MAX).zip([2_u8, 4, 6, 8].into_iter().cycle());
+    let decoded = pairs
+        .filter(|(_, shift)| *shift < 8)
+        .map_while(|((high, low), shift)| Some((base64_digit(*high)? << shift) | (base64_digit(*low)? >> (6 - shift))));
+    let mut visible = decoded.filter(|byte| !byte.is_ascii_whitespace()).take(OPENING_CHARS);
+    visible.next() == Some(b'{')
+        && visible.next() == Some(b'"')
+        && visible.take_while(u8::is_ascii_graphic).count() == OPENING_CHARS - 2
 }
 
 fn is_password(word: &str) -> bool {
@@ -125,12 +171,26 @@ fn is_base32(text: &[u8], length: usize) -> bool {
 }
 
 const fn is_base64(byte: &u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')
+    base64_digit(*byte).is_some()
+}
+
+/// The value of a digit in the URL alphabet of base64.
+const fn base64_digit(byte: u8) -> Option<u8> {
+    match byte {
+        b'A'..=b'Z' => Some(byte - b'A'),
+        b'a'..=b'z' => Some(byte - b'a' + 26),
+        b'0'..=b'9' => Some(byte - b'0' + 52),
+        b'-' => Some(62),
+        b'_' => Some(63),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const TOKEN: &str = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.c2ln";
 
     #[test]
     fn credentials_are_redacted_and_names_are_kept() {
@@ -143,10 +203,22 @@ mod tests {
             ("reset-eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.c2ln".to_owned(), "reset-REDACTED", true),
             ("%22eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.c2ln%22".to_owned(), "%22REDACTED%22", true),
             ("ann:abcdefghijkmnpqrstuvwxyz23".to_owned(), "ann:REDACTED", false),
+            ("ann%3Aabcdefghijkmnpqrstuvwxyz23".to_owned(), "ann%3AREDACTED", false),
+            (r"ann\nabcdefghijkmnpqrstuvwxyz23".to_owned(), r"ann\nREDACTED", false),
+            (format!("Qk_abcdefghijklmnqj_{tail}"), "qk_abcdefghijklmnqj_…", true),
+            (format!("QK_ABCDEFGHIJKLMNOP_{}", "S".repeat(50)), "qk_ABCDEFGHIJKLMNOP_…", false),
+            (format!("qj_{}", "S".repeat(42)), "REDACTED", true),
+            (format!("eyJa.{TOKEN}."), "eyJa.REDACTED.", true),
+            (format!("{TOKEN}-{TOKEN}"), "REDACTED", true),
+            ("eyJhbGciOiJIUzI1NiJ9.eyJqk_aaaaaaaaaaaaaaaaaaaa.c2ln".to_owned(), "REDACTED", true),
+            ("ewogICJhbGciOiAiSFMyNTYiCn0.e30.c2ln".to_owned(), "REDACTED", true),
+            ("CnsgImFsZyI6ICJkaXIiIH0..aXY.Y2lwaGVy.dGFn".to_owned(), "REDACTED", true),
+            ("monkeyJumpingService.eyal.example".to_owned(), "monkeyJumpingService.eyal.example", false),
             ("qk_team eyJ.a.b qj_x é abcdefghijklmnop".to_owned(), "qk_team eyJ.a.b qj_x é abcdefghijklmnop", false),
         ] {
             let message = format!("there is no consumer “{pasted}”.");
             assert_eq!(redacted(&message), format!("there is no consumer “{shown}”."));
+            assert_eq!(redacted(&redacted(&message)), redacted(&message));
             assert_eq!(whole(&message).count(), usize::from(is_whole), "{pasted}");
         }
     }
