@@ -11,6 +11,7 @@ mod parameter;
 mod path;
 mod place;
 mod schema;
+mod spelling;
 
 pub use answer::{ApiResponseRules, UndescribedResponse};
 pub use body::BodyRule;
@@ -154,6 +155,12 @@ impl DescribedRequest<'_> {
         fields: impl Fn(&str) -> F,
     ) -> Result<(), Vec<Violation>> {
         self.operation.parameters.check(&ParameterSource { captures: &self.captures, query, fields })
+    }
+
+    /// Whether the operation has a header parameter of this lower-case name.
+    #[must_use]
+    pub fn has_header(&self, name: &str) -> bool {
+        self.operation.parameters.has_header(name)
     }
 
     /// The rule for a body of this media type. `media` is in lower case and has no parameters.

@@ -13,7 +13,7 @@ use regex_syntax::{
 };
 use serde_json::Value;
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     collections::HashSet,
 };
 
@@ -25,6 +25,8 @@ const BYTES_PER_INPUT_BYTE: usize = 1024;
 pub(crate) const VALUE_BYTES: usize = 64;
 /// How often the text of a schema is copied while it is compiled.
 const TEXT_COPIES: usize = 3;
+/// An `$id` up to this length is covered by [`VALUE_BYTES`].
+const SHORT_ID_BYTES_MAX: usize = 256;
 /// Memory of the smallest compiled pattern.
 const PATTERN_BYTES: usize = 8 * 1024;
 /// Memory of a transition in the automata of a pattern, which run forwards and backwards.
@@ -112,6 +114,8 @@ fn measure<T>(document: &Value, compile: fn(&Value, &CompileMeter) -> Result<T, 
 pub(crate) struct CompileMeter {
     bytes_max: Option<usize>,
     spent: Cell<usize>,
+    /// What to do about the charge that exceeded the bound.
+    remedy: OnceCell<&'static str>,
     /// All schemas of a document share their compiled patterns.
     pub(crate) patterns: PatternCache,
     pub(crate) known_patterns: RefCell<KnownPatterns>,
@@ -119,24 +123,35 @@ pub(crate) struct CompileMeter {
 }
 
 impl CompileMeter {
+    pub(crate) const fn is_bounded(&self) -> bool {
+        self.bytes_max.is_some()
+    }
+
     /// Counts memory. Once it has failed, it always fails.
     pub(crate) fn spend(&self, bytes: usize) -> Result<(), SchemaError> {
+        let remedy = "replace counted repetitions in patterns by maxLength, and let operations that share a large schema \
+                      refer to it with nothing but a $ref";
+        self.spend_with(bytes, remedy)
+    }
+
+    /// The same, for work that has a remedy of its own.
+    pub(crate) fn spend_with(&self, bytes: usize, remedy: &'static str) -> Result<(), SchemaError> {
         self.spent.set(self.spent.get().saturating_add(bytes));
         let Some(bytes_max) = self.bytes_max.filter(|bytes_max| self.spent.get() > *bytes_max) else { return Ok(()) };
         let others = if bytes_max < DOCUMENT_BYTES_MAX { ", together with the documents before it" } else { "" };
-        Err(SchemaError::whole(format!(
-            "would take more than {} MiB to compile{others}: replace counted repetitions in patterns by maxLength, \
-             and let operations that share a large schema refer to it with nothing but a $ref",
-            DOCUMENT_BYTES_MAX >> 20
-        )))
+        let (most, remedy) = (DOCUMENT_BYTES_MAX >> 20, self.remedy.get_or_init(|| remedy));
+        Err(SchemaError::whole(format!("would take more than {most} MiB to compile{others}: {remedy}")))
     }
 
     /// Counts a schema whose location has `pointer_bytes` bytes.
     pub(crate) fn spend_on_schema(&self, schema: &Value, pointer_bytes: usize) -> Result<(), SchemaError> {
-        if self.bytes_max.is_none() {
+        if !self.is_bounded() {
             return Ok(());
         }
         self.spend(VALUE_BYTES + pointer_bytes + schema.as_str().map_or(0, str::len) * TEXT_COPIES)?;
+        // The address of everything below an `$id` begins with it, and is parsed several times.
+        let id_bytes = ["$id", "id"].iter().filter_map(|name| schema.get(name)?.as_str()).map(str::len).sum::<usize>();
+        let pointer_bytes = pointer_bytes + id_bytes.saturating_sub(SHORT_ID_BYTES_MAX) * TEXT_COPIES;
         for item in schema.as_array().into_iter().flatten() {
             self.spend_on_schema(item, pointer_bytes)?;
         }
@@ -219,6 +234,51 @@ mod tests {
         let check = |pattern: String| CompileBudget::default().check_schema(&json!({"pattern": pattern}));
         assert!(is_too_large(check(format!("(?i){}", r"[\x{0}-\x{10FFFF}]".repeat(100)))));
         assert_eq!(check(format!("(?i){}", "[a-z]".repeat(100))), Ok(()));
+    }
+
+    #[test]
+    fn ways_through_references_that_multiply_are_charged() {
+        let refusal = |schema: Value| CompileBudget::default().check_schema(&schema).err().map(|error| error.message);
+        let linked = |levels: usize| {
+            let level = |name| {
+                members(levels, name, move |at| {
+                    let next = |name| json!({"$ref": format!("{name}{}", at + 1)});
+                    let properties = if at + 1 < levels { json!({"a": next("a"), "b": next("b")}) } else { json!({}) };
+                    json!({"$id": format!("{name}{at}"), "title": "x".repeat(2_000), "properties": properties})
+                })
+            };
+            json!({"$id": "http://a.test/", "$ref": "a0", "$defs": {"a": {"$defs": level("a")}, "b": {"$defs": level("b")}}})
+        };
+        assert_eq!(refusal(linked(5)), None);
+        assert!(refusal(linked(40)).unwrap().contains("remove $id"));
+        let itself = json!({"$defs": {"a": {"$id": "a"}}, "$ref": "https://json-schema.org/draft/2020-12/schema"});
+        assert_eq!(refusal(itself), None);
+
+        let link = |at: usize| json!({"$ref": format!("#/$defs/d{at}")});
+        let doubling = |width: usize| {
+            let last = json!({"properties": {"kind": {"enum": Vec::from_iter(0..1_000)}}});
+            let levels =
+                members(7, "d", |at| if at < 6 { json!({"allOf": vec![link(at + 1); width]}) } else { last.clone() });
+            json!({"$defs": levels, "oneOf": vec![link(0); 3]})
+        };
+        assert_eq!(refusal(doubling(1)), None);
+        assert!(refusal(doubling(20)).unwrap().contains("each alternative"));
+        let kinds = |from: usize| json!({"properties": {"kind": {"enum": Vec::from_iter(from..from + 5_000)}}});
+        let open = [vec![kinds(0), kinds(5_000)], vec![json!({}); 10_000]].concat();
+        assert!(refusal(json!({"anyOf": open})).unwrap().contains("each alternative"));
+
+        let below = members(2_000, "d", |at| json!({"$id": at.to_string()}));
+        assert!(refusal(json!({"$id": format!("http://a.test/{}/", "x".repeat(50_000)), "$defs": below})).is_some());
+    }
+
+    #[test]
+    fn an_ordinary_list_of_alternatives_is_free() {
+        let base = json!({"required": ["kind"], "properties": members(40, "b", |_| json!({"enum": ["x", "y"]}))});
+        let kind = |at: usize| json!({"allOf": [{"$ref": "#/$defs/base"}, {"properties": {"kind": {"const": at}}}]});
+        let (schema, meter) =
+            (json!({"oneOf": Vec::from_iter((0..300).map(kind)), "$defs": {"base": base}}), CompileMeter::default());
+        crate::references::charge(&schema, &meter).unwrap();
+        assert_eq!(meter.spent.get(), 0);
     }
 
     #[test]

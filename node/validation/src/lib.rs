@@ -13,8 +13,11 @@ mod charged_pattern;
 mod folding;
 mod listing;
 mod metered;
+mod number;
 mod open_matches;
+mod references;
 mod scan;
+mod unique;
 mod violation;
 mod wide_pattern;
 
@@ -31,7 +34,7 @@ use jsonschema::{
     json::{JsonText, JsonTextNode},
 };
 use listing::ViolationsPerValue;
-use metered::{ChargedPatterns, MeteredJson, RunLimits, STEP_BYTES};
+use metered::{ChargedPatterns, MeteredJson, RunLimits, STEP_BYTES, StepBudget};
 use scan::Extent;
 use serde_json::Value;
 use std::sync::Arc;
@@ -42,10 +45,12 @@ const VIOLATIONS_MAX: usize = 5;
 /// Maximum values in a body for which several violations are listed. The validator collects all violations first, at a
 /// few hundred bytes each. Larger bodies get at most one.
 const LISTED_VALUES_MAX: usize = 4_096;
-/// Maximum body depth at which violations are listed if each level multiplies the work.
-const MULTIPLIED_DEPTH_MAX: usize = 4;
-/// The steps that validating any body may take: a few milliseconds.
+/// The steps that validating any body, or all parameters of a request, may take: a few milliseconds.
 const STEPS_MIN: usize = 1_000_000;
+/// The steps of a brief check: about a millisecond.
+const BRIEF_STEPS: usize = 200_000;
+/// This many subschemas that may not read the body count as one step for each value.
+const UNREAD_PER_STEP: usize = 8;
 /// Further steps for each value, and for each [`STEP_BYTES`] bytes. An ordinary schema takes fewer than ten, and one
 /// that tries some hundred alternatives on every value still fits.
 const STEPS_PER_VALUE: usize = 1_000;
@@ -79,15 +84,17 @@ const APPLICATORS: [&str; 12] = [
     "dependencies",
 ];
 
+/// Keywords that always read the value, or whose number is limited.
+const READERS: [&str; 5] = ["$ref", "const", "enum", "pattern", "type"];
+
 /// A compiled schema.
 #[derive(Debug)]
 pub struct BodySchema {
     validator: Validator<MeteredJson>,
     /// Upper bound on the nested schemas applied to one value.
     nesting: usize,
-    /// Whether combined schemas may be recursive. Listing violations can then take at least twice as long with each
-    /// body level. The plain validity check is not affected.
-    multiplies: bool,
+    /// The steps for each value that no access to the body shows, as under a long list of `false`.
+    unread_steps: usize,
     /// Whether the schema has `anyOf` or `oneOf`. Finding the first violation may then collect those of every
     /// alternative.
     has_alternatives: bool,
@@ -137,6 +144,9 @@ impl BodySchema {
             )));
         }
         stacker::maybe_grow(COMPILE_STACK_BYTES / 4, COMPILE_STACK_BYTES, || meter.spend_on_schema(schema, 0))?;
+        if meter.is_bounded() && (shape.has_alternatives || shape.has_identifiers) {
+            references::charge(schema, meter)?;
+        }
         let options = || {
             jsonschema::options_for::<MeteredJson>()
                 .with_pattern_options(PatternOptions::regex().size_limit(PATTERN_BYTES_MAX))
@@ -159,11 +169,10 @@ impl BodySchema {
             (patterns, charged.map_or_else(|| options().build(schema), Ok))
         });
         let validator = validator.map_err(|error| SchemaError::of(schema, &error))?;
-        let multiplies = shape.has_references && shape.has_combinations;
         Ok(Self {
             validator,
             nesting: shape.applicators + 1,
-            multiplies,
+            unread_steps: shape.unread / UNREAD_PER_STEP,
             has_alternatives: shape.has_alternatives,
             violations: ViolationsPerValue::of(schema),
             patterns,
@@ -183,18 +192,44 @@ impl BodySchema {
     /// # Errors
     /// As [`Self::check`].
     pub fn check_within(&self, body: &[u8], reserve: impl FnOnce(usize) -> bool) -> Result<(), InvalidBody> {
+        self.check_counted(body, &mut StepBudget::new(STEPS_MIN, STEPS_PER_VALUE), reserve)
+    }
+
+    /// As [`Self::check_within`], for a thread that must not be held up. `None` if the check would take longer than about
+    /// a millisecond.
+    pub fn check_briefly(&self, body: &[u8], reserve: impl FnOnce(usize) -> bool) -> Option<Result<(), InvalidBody>> {
+        let mut steps = StepBudget::new(BRIEF_STEPS, 0);
+        let checked = self.check_counted(body, &mut steps, reserve);
+        (!steps.was_exceeded).then_some(checked)
+    }
+
+    fn check_counted(
+        &self,
+        body: &[u8],
+        steps: &mut StepBudget,
+        reserve: impl FnOnce(usize) -> bool,
+    ) -> Result<(), InvalidBody> {
         let extent = scan::scan(body).map_err(InvalidBody::Unreadable)?;
         // `scan` has just accepted this body with the same grammar.
         let document = JsonText::parse(body).map_err(|error| InvalidBody::Unreadable(Violation::syntax(&error)))?;
         let stack = RED_ZONE_BYTES + (extent.depth + 1) * self.nesting * FRAME_BYTES;
-        let steps = STEPS_MIN.saturating_add((extent.values + body.len() / STEP_BYTES).saturating_mul(STEPS_PER_VALUE));
-        let limits = RunLimits { steps, bytes: usize::MAX, violation_bytes: 0, copy_factor: 0 };
-        let _charged = self.patterns.as_ref().map(|patterns| ChargedPatterns::new(patterns, steps));
-        stacker::maybe_grow(stack, stack, || match limits.run(document.root(), |root| self.validator.is_valid(root)) {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(InvalidBody::Mismatch(self.list(document.root(), (extent, body.len()), limits, reserve))),
-            Err(_) => Err(InvalidBody::Unreadable(Violation::too_complex())),
-        })
+        steps.allow(extent.values + body.len() / STEP_BYTES);
+        let charged = self.patterns.as_ref().map(|patterns| ChargedPatterns::new(patterns, steps.untried));
+        let checked = stacker::maybe_grow(stack, stack, || {
+            let is_valid = RunLimits::ANY_MEMORY.run(steps, document.root(), |root| {
+                metered::spend(extent.values.saturating_mul(self.unread_steps));
+                self.validator.is_valid(root)
+            });
+            match is_valid {
+                Ok(true) => Ok(()),
+                Ok(false) => {
+                    Err(InvalidBody::Mismatch(self.list(document.root(), (extent, body.len()), steps, reserve)))
+                }
+                Err(_) => Err(InvalidBody::Unreadable(Violation::too_complex())),
+            }
+        });
+        steps.untried = charged.map_or(steps.untried, ChargedPatterns::untried_steps_left);
+        checked
     }
 
     /// The first violations of an invalid body, as far as they can be found within the limits.
@@ -202,23 +237,27 @@ impl BodySchema {
         &self,
         root: JsonTextNode<'_>,
         (extent, bytes): (Extent, usize),
-        limits: RunLimits,
+        steps: &mut StepBudget,
         reserve: impl FnOnce(usize) -> bool,
     ) -> Vec<Violation> {
-        if self.multiplies && extent.depth > MULTIPLIED_DEPTH_MAX {
-            return Vec::new();
-        }
         let needed = self.violations.listing_bytes(extent, bytes, self.has_alternatives);
         let reserved = needed.filter(|needed| extent.values <= LISTED_VALUES_MAX && reserve(*needed));
+        // Half of the steps are kept for the first violation, in case the search for all of them fails.
+        let kept = if self.has_alternatives { 0 } else { steps.left / 2 };
+        steps.left -= kept;
         let several = reserved.and_then(|reserved| {
-            let limits = self.violations.limits(limits.steps, reserved, (extent, bytes), self.has_alternatives);
-            let listed = limits.run(root, |root| {
+            let limits = self.violations.limits(reserved, (extent, bytes), self.has_alternatives);
+            let listed = limits.run(steps, root, |root| {
                 self.validator.iter_errors(root).take(VIOLATIONS_MAX).map(|error| Violation::of(&error)).collect()
             });
             listed.ok()
         });
-        let first = || limits.run(root, |root| self.validator.validate(root).err().iter().map(Violation::of).collect());
-        several.or_else(|| if self.has_alternatives { None } else { first().ok() }).unwrap_or_default()
+        steps.left += kept;
+        if several.is_some() || self.has_alternatives {
+            return several.unwrap_or_default();
+        }
+        let first = |root| self.validator.validate(root).err().iter().map(Violation::of).collect();
+        RunLimits::ANY_MEMORY.run(steps, root, first).unwrap_or_default()
     }
 }
 
@@ -233,8 +272,10 @@ pub fn is_json(media: &str) -> bool {
 struct Shape {
     depth: usize,
     applicators: usize,
-    has_references: bool,
-    has_combinations: bool,
+    /// The subschemas in lists that may decide without reading the value.
+    unread: usize,
+    /// Whether a subschema has an `$id`, or in draft 4 an `id`.
+    has_identifiers: bool,
     has_alternatives: bool,
 }
 
@@ -249,12 +290,12 @@ impl Shape {
             Value::Object(fields) => {
                 for (name, value) in fields {
                     // A property may have such a name too. That only makes the estimate slightly too high.
-                    if APPLICATORS.contains(&name.as_str()) {
-                        self.applicators += 1;
-                        let is_reference = name.starts_with('$');
-                        self.has_references |= is_reference;
-                        self.has_combinations |= !is_reference;
+                    self.applicators += usize::from(APPLICATORS.contains(&name.as_str()));
+                    if let ("allOf" | "anyOf" | "oneOf", Value::Array(parts)) = (name.as_str(), value) {
+                        let reads = |part: &&Value| READERS.iter().any(|keyword| part.get(keyword).is_some());
+                        self.unread += parts.len() - parts.iter().filter(reads).count();
                     }
+                    self.has_identifiers |= depth > 0 && value.is_string() && matches!(name.as_str(), "$id" | "id");
                     self.has_alternatives |= matches!(name.as_str(), "anyOf" | "oneOf");
                     self.measure(value, depth + 1);
                 }

@@ -6,19 +6,23 @@
 //!
 //! The estimate does not follow every recursion, so the listing also ends when it has taken what was estimated.
 
-use crate::{COMPILE_STACK_BYTES, MULTIPLIED_DEPTH_MAX, RED_ZONE_BYTES, metered::RunLimits, scan::Extent};
+use crate::{COMPILE_STACK_BYTES, RED_ZONE_BYTES, metered::RunLimits, scan::Extent};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::collections::HashMap;
 
 /// Maximum memory for the violations of one body, if every value broke every rule.
 const LISTING_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Maximum body depth for which the estimate follows recursion.
+const MULTIPLIED_DEPTH_MAX: usize = 4;
 /// Memory of a violation, without its pointer and value.
 const VIOLATION_BYTES: usize = 320;
 /// Memory of a copied value or member name, without its text.
 const COPY_BYTES: usize = 80;
 /// A level of a body is assumed to pass one reference with a location up to this length, and all longer ones.
 const LOCATION_BYTES_MAX: usize = 256;
+/// Copies of a part of the schema up to this length are not counted while violations are listed.
+const SHORT_COPY_BYTES_MAX: usize = 4 * 1024;
 
 /// The maximum number of violations that a schema finds in one value.
 #[derive(Debug)]
@@ -29,6 +33,8 @@ pub(crate) struct ViolationsPerValue {
     deep: usize,
     /// The length of the locations of the references that one level of a body passes.
     reference_bytes: usize,
+    /// The longest part of the schema that a violation may copy, unless it is short.
+    copy_bytes: usize,
 }
 
 impl ViolationsPerValue {
@@ -39,7 +45,8 @@ impl ViolationsPerValue {
         reference_locations(schema, 0, &mut lengths);
         let (long, short): (Vec<usize>, Vec<usize>) = lengths.into_iter().partition(|it| *it > LOCATION_BYTES_MAX);
         let reference_bytes = long.into_iter().sum::<usize>() + short.into_iter().max().unwrap_or(0);
-        Self { shallow, deep: counter.count(schema, None), reference_bytes }
+        let copy_bytes = longest_copy(schema).saturating_sub(SHORT_COPY_BYTES_MAX);
+        Self { shallow, deep: counter.count(schema, None), reference_bytes, copy_bytes }
     }
 
     /// The memory that all violations of a body of `bytes` bytes may take, unless it exceeds [`LISTING_BYTES_MAX`].
@@ -57,14 +64,14 @@ impl ViolationsPerValue {
     /// The limits for listing the violations of a body of `bytes` bytes in `reserved` bytes of memory.
     pub(crate) fn limits(
         &self,
-        steps: usize,
         reserved: usize,
         (extent, bytes): (Extent, usize),
         has_alternatives: bool,
     ) -> RunLimits {
-        let copy_factor = if has_alternatives { 1 + extent.values * COPY_BYTES / bytes.max(1) } else { 0 };
-        let violation_bytes = self.violation_bytes(extent) + extent.longest_pointer;
-        RunLimits { steps, bytes: reserved, violation_bytes, copy_factor }
+        // Without alternatives, a violation copies only the names of an object.
+        let copy_factor = 1 + if has_alternatives { extent.values * COPY_BYTES / bytes.max(1) } else { 0 };
+        let violation_bytes = self.violation_bytes(extent) + extent.longest_pointer + self.copy_bytes;
+        RunLimits { bytes: reserved, violation_bytes, copy_factor }
     }
 
     /// A violation holds the locations of all references that led to it, and so do those references.
@@ -85,12 +92,25 @@ fn reference_locations(schema: &Value, bytes: usize, lengths: &mut Vec<usize>) {
     }
 }
 
+/// The length of the longest required name, pattern or `not`.
+fn longest_copy(schema: &Value) -> usize {
+    let length = |text: &Value| text.as_str().map_or(0, str::len);
+    let own = schema.as_object().into_iter().flatten().map(|(name, value)| match name.as_str() {
+        "required" => children(value).map(length).max().unwrap_or(0),
+        "dependentRequired" | "dependencies" => children(value).flat_map(children).map(length).max().unwrap_or(0),
+        "pattern" => length(value),
+        "not" => value.to_string().len(),
+        _ => 0,
+    });
+    own.chain(children(schema).map(longest_copy)).max().unwrap_or(0)
+}
+
 struct ViolationCounter<'s> {
     root: &'s Value,
     /// The count for a reference that is not a JSON pointer: it may lead to any part of the schema.
     unresolved: usize,
-    /// The counts of references, by remaining levels.
-    known: HashMap<(&'s str, Option<usize>), usize>,
+    /// The counts of the targets of references, by remaining levels.
+    known: HashMap<(*const Value, Option<usize>), usize>,
 }
 
 impl<'s> ViolationCounter<'s> {
@@ -130,15 +150,16 @@ impl<'s> ViolationCounter<'s> {
 
     fn follow(&mut self, reference: &'s Value, levels: Option<usize>) -> usize {
         let reference = reference.as_str().unwrap_or_default();
-        if let Some(known) = self.known.get(&(reference, levels)) {
-            return *known;
-        }
         let pointer = reference.strip_prefix('#').map(|pointer| percent_decode_str(pointer).decode_utf8_lossy());
         let Some(target) = pointer.and_then(|pointer| self.root.pointer(&pointer)) else { return self.unresolved };
+        let key = (std::ptr::from_ref(target), levels);
+        if let Some(known) = self.known.get(&key) {
+            return *known;
+        }
         // Ends a cycle of references.
-        self.known.insert((reference, levels), 0);
+        self.known.insert(key, 0);
         let count = stacker::maybe_grow(RED_ZONE_BYTES, COMPILE_STACK_BYTES, || self.count(target, levels));
-        self.known.insert((reference, levels), count);
+        self.known.insert(key, count);
         count
     }
 }

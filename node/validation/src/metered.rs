@@ -5,7 +5,12 @@
 //! [`MeteredJson`], which counts each access and each violation. The validator cannot be cancelled, so a run that
 //! exceeds its [`RunLimits`] is ended by unwinding. A run keeps its state on the stack, and changes nothing else.
 
-use crate::wide_pattern::{PatternTrials, SchemaPatterns};
+use crate::{
+    STEPS_MIN,
+    number::WrittenNumber,
+    unique,
+    wide_pattern::{PatternTrials, SchemaPatterns},
+};
 use jsonschema::{
     JsonType,
     json::{Array, Json, JsonText, JsonTextNode, Node, NodeIdentity, Object},
@@ -22,11 +27,37 @@ use std::{
 /// Bytes of text that count as one step.
 pub(crate) const STEP_BYTES: usize = 16;
 
-/// What one run of the validator may take.
+/// The validator compares the items of an array up to this length in pairs.
+const PAIRWISE_ITEMS_MAX: usize = 15;
+
+/// The steps that are left for one body, or for all parameters of a request.
+#[derive(Debug)]
+pub(crate) struct StepBudget {
+    /// Accesses to the body.
+    pub(crate) left: usize,
+    /// What searches of short texts may take at worst, before [`PatternTrials`] measures them.
+    pub(crate) untried: usize,
+    /// What each value adds to both.
+    per_value: usize,
+    /// Whether a run has ended early.
+    pub(crate) was_exceeded: bool,
+}
+
+impl StepBudget {
+    pub(crate) const fn new(left: usize, per_value: usize) -> Self {
+        Self { left, untried: STEPS_MIN, per_value, was_exceeded: false }
+    }
+
+    /// Adds the steps for these values.
+    pub(crate) const fn allow(&mut self, values: usize) {
+        let steps = values.saturating_mul(self.per_value);
+        (self.left, self.untried) = (self.left.saturating_add(steps), self.untried.saturating_add(steps));
+    }
+}
+
+/// The memory that one run of the validator may take.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RunLimits {
-    /// Accesses to the body.
-    pub(crate) steps: usize,
     /// Memory of all violations.
     pub(crate) bytes: usize,
     /// Memory of one violation, without a copy of its value.
@@ -59,6 +90,10 @@ impl ChargedPatterns {
         TRIALS.set(Some(PatternTrials::new(patterns, steps)));
         Self(())
     }
+
+    pub(crate) fn untried_steps_left(self) -> usize {
+        TRIALS.with_borrow(|trials| trials.as_ref().map_or(0, |trials| trials.untried_steps_left))
+    }
 }
 
 impl Drop for ChargedPatterns {
@@ -69,24 +104,30 @@ impl Drop for ChargedPatterns {
 }
 
 impl RunLimits {
+    /// For a run that keeps at most one violation.
+    pub(crate) const ANY_MEMORY: Self = Self { bytes: usize::MAX, violation_bytes: 0, copy_factor: 0 };
+
     /// Runs the validator on a body. `validate` must not let the node escape.
     pub(crate) fn run<'b, T>(
         self,
+        steps: &mut StepBudget,
         root: JsonTextNode<'b>,
         validate: impl FnOnce(Metered<JsonTextNode<'b>>) -> T,
     ) -> Result<T, LimitExceeded> {
-        STEPS_LEFT.set(self.steps);
+        STEPS_LEFT.set(steps.left);
         BYTES_LEFT.set(self.bytes);
         VIOLATION_COST.set((self.violation_bytes, self.copy_factor));
         let result = catch_unwind(AssertUnwindSafe(|| validate(Metered(root))));
-        STEPS_LEFT.set(usize::MAX);
+        steps.left = STEPS_LEFT.replace(usize::MAX);
+        steps.was_exceeded |= result.is_err();
         BYTES_LEFT.set(usize::MAX);
         result.map_err(|cause| if cause.is::<LimitExceeded>() { LimitExceeded } else { resume_unwind(cause) })
     }
 }
 
+/// Ends the run if too few steps are left.
 #[inline]
-fn spend(steps: usize) {
+pub(crate) fn spend(steps: usize) {
     STEPS_LEFT.set(STEPS_LEFT.get().checked_sub(steps).unwrap_or_else(|| stop()));
 }
 
@@ -164,26 +205,26 @@ impl<'a> Metered<JsonTextNode<'a>> {
 
     /// Pays for a violation that holds a copy of this string, which the validator makes twice.
     pub(crate) fn spend_on_copy(&self) {
-        let bytes = text_bytes(&self.0.lazy_value()).saturating_mul(2);
+        let bytes = text(&self.0.lazy_value()).len().saturating_mul(2);
         BYTES_LEFT.set(BYTES_LEFT.get().checked_sub(bytes).unwrap_or_else(|| stop()));
     }
 
     fn text_steps(&self) -> usize {
-        text_bytes(&self.0.lazy_value()) / STEP_BYTES
+        text(&self.0.lazy_value()).len() / STEP_BYTES
     }
 }
 
-fn text_bytes(value: &LazyInstance<'_>) -> usize {
+const fn text<'a>(value: &LazyInstance<'a>) -> &'a [u8] {
     match value {
-        LazyInstance::Deferred { bytes, .. } => bytes.len(),
-        LazyInstance::Ready(_) => 0,
+        LazyInstance::Deferred { bytes, .. } => bytes,
+        LazyInstance::Ready(_) => &[],
     }
 }
 
 impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
     type Object = MeteredObject<'a>;
     type Array = MeteredArray<'a>;
-    type Number = <JsonTextNode<'a> as Node<'a, JsonText>>::Number;
+    type Number = WrittenNumber<'a>;
 
     #[inline]
     fn as_object(&self) -> Option<Self::Object> {
@@ -206,7 +247,9 @@ impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
 
     #[inline]
     fn as_number(&self) -> Option<Self::Number> {
-        self.read().as_number().inspect(|_| spend(self.text_steps()))
+        let (value, text) = (self.read().as_number()?, text(&self.0.lazy_value()));
+        spend(text.len() / STEP_BYTES);
+        Some(WrittenNumber { value, text })
     }
 
     #[inline]
@@ -254,7 +297,7 @@ impl<'a> Node<'a, MeteredJson> for Metered<JsonTextNode<'a>> {
     /// The validator calls this once for each violation.
     fn lazy_value(&self) -> LazyInstance<'a> {
         let (value, (fixed, factor)) = (self.read().lazy_value(), VIOLATION_COST.get());
-        let bytes = text_bytes(&value).saturating_mul(factor).saturating_add(fixed);
+        let bytes = text(&value).len().saturating_mul(factor).saturating_add(fixed);
         BYTES_LEFT.set(BYTES_LEFT.get().checked_sub(bytes).unwrap_or_else(|| stop()));
         value
     }
@@ -321,7 +364,10 @@ impl<'a> Array<'a, MeteredJson> for MeteredArray<'a> {
     fn is_unique(&self) -> bool {
         Metered(self.1).read_all();
         spend(self.0.len());
-        self.0.is_unique()
+        if self.0.len() <= PAIRWISE_ITEMS_MAX || self.0.elements().all(|item| item.is_string()) {
+            return self.0.is_unique();
+        }
+        unique::are_distinct(self.0.elements(), spend)
     }
 }
 

@@ -314,6 +314,79 @@ fn each_reading_of_a_long_scalar_is_charged_by_its_length() {
 }
 
 #[test]
+fn only_whole_numbers_are_integers() {
+    for schema in [json!({"items": {"type": "integer"}}), json!({"items": {"type": ["integer", "null"]}})] {
+        let schema = BodySchema::compile(&schema).unwrap();
+        for whole in ["7", "-0", "7.00", "0e-999", "1.5e1", "1200e-2", "1E+30", "0.0012e4", "99999999999999999999"] {
+            assert_eq!(wrong(&schema, &format!("[{whole}]")), Vec::<String>::new(), "{whole}");
+        }
+        for other in ["3e-999999", "1e-99999999999999999999", "1.00000000000000000001", "9007199254740993.5", "120e-2"]
+        {
+            assert_eq!(wrong(&schema, &format!("[{other}]")), ["/0 type"], "{other}");
+        }
+    }
+}
+
+#[test]
+fn unique_items_are_compared_by_value_and_not_in_pairs() {
+    let schema = BodySchema::compile(&json!({"uniqueItems": true})).unwrap();
+    let nested = |number: usize| {
+        Value::from_iter((0..10).map(|bit| if number >> bit & 1 == 1 { json!([[]]) } else { json!([]) }))
+    };
+    let items = Value::from_iter((0..1_000).map(nested)).to_string();
+    assert_eq!(
+        allocation_counter::measure(|| schema.check(items.as_bytes()).unwrap()).count_total / 100,
+        0,
+        "no tree is built"
+    );
+    let with =
+        |more: &str| wrong(&schema, &format!("[{}{more}]", String::from_iter((2..20).map(|at| format!("{at},")))));
+    for equal in ["1, 1.0", "0, -0.0", r#"{"a":1,"b":[]}, {"b":[],"\u0061":1e0}"#, "null, null", "1e30, 10e29"] {
+        assert_eq!(with(equal), [" uniqueItems"], "{equal}");
+    }
+    assert_eq!(with(r#"[], {}, "", null, false, 0, [[]], 9007199254740992, 9007199254740993"#), Vec::<String>::new());
+}
+
+#[test]
+fn lists_that_do_not_read_the_body_are_charged() {
+    let zeros = json!(vec!["z"; 3_000]).to_string();
+    let unread = |count| json!({"items": {"not": {"anyOf": vec![false; count]}}});
+    let words = |count| json!({"items": {"pattern": format!("^({}|z)$", vec!["a"; count].join("|"))}});
+    for (count, expected) in [(300, vec![]), (16_000, vec![" size"])] {
+        for schema in [unread(count), words(count)] {
+            assert_eq!(wrong(&BodySchema::compile(&schema).unwrap(), &zeros), expected);
+        }
+    }
+}
+
+#[test]
+fn a_deep_body_under_combined_schemas_gets_its_violations() {
+    let node = json!({"allOf": [{"required": ["id"]}, {"properties": {"a": {"$ref": "#"}}}]});
+    let body = format!("{}{{}}{}", r#"{"id":1,"a":"#.repeat(6), "}".repeat(6));
+    assert_eq!(wrong(&BodySchema::compile(&node).unwrap(), &body), ["/a/a/a/a/a/a required"]);
+}
+
+#[test]
+fn violations_do_not_copy_a_long_required_name_without_bound() {
+    let schema = BodySchema::compile(&json!({"items": {"required": ["n".repeat(100_000)]}})).unwrap();
+    let body = json!(vec![json!({}); 2_000]).to_string();
+    let memory = allocation_counter::measure(|| assert_eq!(wrong(&schema, &body), ["/0 required"]));
+    assert!(memory.bytes_max < 8 << 20, "{memory:?}");
+}
+
+#[test]
+fn a_brief_check_gives_up_on_a_costly_body() {
+    let each = Vec::from_iter((0..300).rev().map(|number| json!({"maximum": 0, "minimum": number})));
+    let schema = BodySchema::compile(&json!({"items": {"anyOf": each}})).unwrap();
+    let briefly =
+        |body: Value| schema.check_briefly(body.to_string().as_bytes(), |_| true).map(|checked| checked.is_ok());
+    assert_eq!(
+        [briefly(json!([0])), briefly(json!([-1])), briefly(json!(vec![0; 1_000]))],
+        [Some(true), Some(false), None]
+    );
+}
+
+#[test]
 fn only_texts_that_are_hard_for_a_wide_pattern_take_too_many_steps() {
     let wide = "a[ab]{1000}[cd]";
     let schema = json!({"patternProperties": {wide: true}, "properties": {

@@ -10,7 +10,7 @@ use crate::{
     open_matches,
 };
 use jsonschema::Validator;
-use jsonschema_regex::Search;
+use jsonschema_regex::{PatternAnalysis, Search};
 use regex_automata::{
     Input,
     hybrid::dfa::{Cache, DFA},
@@ -35,6 +35,8 @@ const CACHES_BYTES_MAX: usize = 8 * 1024 * 1024;
 const CACHE_BYTES: usize = 512 * 1024;
 /// The steps of building a transition to a small state.
 const TRANSITION_STEPS: usize = 8;
+/// The validator compares a text with this many words of `^(a|b|c)$` in one step.
+const WORDS_PER_STEP: usize = 8;
 /// Memory of a state, without its transitions and positions.
 const STATE_BYTES: usize = 64;
 
@@ -43,6 +45,8 @@ const STATE_BYTES: usize = 64;
 struct WidePattern {
     searched: String,
     positions: usize,
+    /// The number of words, if the pattern is a list that the validator reads through without an automaton.
+    words: Option<usize>,
     /// Built for the first long text.
     dfa: OnceLock<Option<Box<DFA>>>,
 }
@@ -66,7 +70,7 @@ pub(crate) struct PatternTrials {
     caches: Vec<Option<Box<Cache>>>,
     cache_bytes: usize,
     /// The steps that searches of short texts may still take at worst, before such texts are tried as well.
-    untried_steps_left: usize,
+    pub(crate) untried_steps_left: usize,
 }
 
 /// The patterns of one document, which all its schemas share.
@@ -129,6 +133,9 @@ impl PatternTrials {
     /// Passes the steps of one search with a wide pattern to `spend`, which may end the run.
     pub(crate) fn charge(&mut self, place: usize, text: &str, mut spend: fn(usize)) {
         let Some(pattern) = self.patterns.wide.get(place) else { return };
+        if let Some(words) = pattern.words {
+            return spend(words / WORDS_PER_STEP * (1 + text.len().min(pattern.positions / words) / STEP_BYTES));
+        }
         let worst = text.len().saturating_mul(pattern.positions);
         if text.len() <= SHORT_TEXT_BYTES_MAX && worst <= self.untried_steps_left {
             self.untried_steps_left -= worst;
@@ -154,6 +161,11 @@ impl PatternTrials {
 
 impl WidePattern {
     fn of(pattern: &str) -> Option<Self> {
+        let words = match jsonschema_regex::analyze_pattern(pattern) {
+            Some(PatternAnalysis::Alternation(words)) if words.len() > NARROW_POSITIONS_MAX => Some(words.len()),
+            Some(_) => return None,
+            None => None,
+        };
         let translated = jsonschema_regex::to_rust_regex(pattern).ok()?;
         let searched = match jsonschema_regex::search_form(pattern, &translated) {
             Some(Search::RepeatedClass(_)) => return None,
@@ -163,10 +175,11 @@ impl WidePattern {
         let parsed = regex_syntax::parse(&searched).ok()?;
         let properties = parsed.properties();
         let starts_once = properties.look_set_prefix().contains(Look::Start) && properties.maximum_len().is_some();
-        let positions = positions(&parsed);
+        let positions = if words.is_some() { pattern.len() } else { positions(&parsed) };
         (positions > if starts_once { NARROW_POSITIONS_MAX } else { OPEN_POSITIONS_MAX }).then(|| Self {
             searched,
             positions,
+            words,
             dfa: OnceLock::new(),
         })
     }
@@ -206,7 +219,7 @@ fn search(dfa: &DFA, text: &str, cache: &mut Option<Box<Cache>>, spend: &mut imp
     (!state.is_quit()).then_some(())
 }
 
-/// The characters and classes of a pattern, with counted repetitions written out.
+/// The characters, classes and empty alternatives of a pattern, with counted repetitions written out.
 fn positions(pattern: &Hir) -> usize {
     match pattern.kind() {
         HirKind::Literal(literal) => literal.0.len(),
@@ -214,6 +227,7 @@ fn positions(pattern: &Hir) -> usize {
         HirKind::Repetition(repeated) => {
             positions(&repeated.sub).saturating_mul(repeated.max.unwrap_or(repeated.min).max(1) as usize)
         }
+        HirKind::Alternation(all) => all.iter().map(|one| positions(one).max(1)).fold(0, usize::saturating_add),
         other => other.subs().iter().map(positions).fold(0, usize::saturating_add),
     }
 }

@@ -2,8 +2,8 @@
 //! stage that can reject a request, so an unauthorized or rate-limited caller cannot make the gateway read a body. The
 //! whole body is buffered, checked and forwarded byte for byte as received.
 //!
-//! Buffer memory is bounded for the node and for each client. A short body is checked on its worker, a long
-//! one on a blocking thread so that it does not delay other requests.
+//! Buffer memory is bounded for the node and for each client. A short body is checked on its worker. A long one, and
+//! one whose schema makes it costly, is checked on a blocking thread so that it does not delay other requests.
 
 mod answer;
 
@@ -69,7 +69,7 @@ fn body_schema(
 ) -> Result<Option<Arc<BodySchema>>, Rejection> {
     match &validation.schema.rules {
         RequestRules::Body(schema) if has_body => {
-            check_json(&parts.headers)?;
+            check_json(&parts.headers, is_json)?;
             Ok(Some(Arc::clone(schema)))
         }
         // Requests with these methods are meaningless without a body.
@@ -104,7 +104,8 @@ fn described(
     let is_respelled = std::cell::Cell::new(false);
     let fields = |name: &str| {
         // An upstream may take `X_Role` for `X-Role`.
-        if parts.headers.keys().any(|other| other != name && is_alike(other.as_ref(), name.as_bytes())) {
+        let mut alike = parts.headers.keys().filter(|other| is_alike(other.as_ref(), name.as_bytes()));
+        if alike.any(|other| !request.has_header(other.as_str())) {
             is_respelled.set(true);
         }
         let is_forwarded = !dropped.iter().any(|one| one.as_str() == name);
@@ -122,7 +123,7 @@ fn described(
     }
     match request.body(&media_type(&parts.headers).0) {
         BodyRule::Json(schema) => {
-            check_json(&parts.headers)?;
+            check_json(&parts.headers, |_| true)?;
             Ok(Some(Arc::clone(schema)))
         }
         BodyRule::Unchecked if has_ambiguous_type(&parts.headers) => {
@@ -161,7 +162,15 @@ async fn check(
     schema: Arc<BodySchema>,
     body: Bytes,
 ) -> Option<Result<(), InvalidBody>> {
-    compute(shared, body.len() <= SHORT_BYTES_MAX, move || schema.check_within(&body, |bytes| held.grow(bytes))).await
+    if let Some(checked) = check_on_worker(&schema, &body, &mut held) {
+        return Some(checked);
+    }
+    compute(shared, false, move || schema.check_within(&body, |bytes| held.grow(bytes))).await
+}
+
+/// Validates a body, unless that would delay the worker's other requests.
+fn check_on_worker(schema: &BodySchema, body: &[u8], held: &mut HeldBytes) -> Option<Result<(), InvalidBody>> {
+    if body.len() <= SHORT_BYTES_MAX { schema.check_briefly(body, |bytes| held.grow(bytes)) } else { None }
 }
 
 async fn check_request(cx: &FilterContext<'_>, schema: Arc<BodySchema>, body: Bytes) -> Result<(), Rejection> {
@@ -186,14 +195,15 @@ fn no_body() -> Rejection {
     Rejection::new(ProblemType::InvalidBody, Reason::NoBody).telling("a body is required")
 }
 
-/// Rejects a body that the upstream could parse as something other than the JSON that is validated.
-fn check_json(headers: &HeaderMap) -> Result<(), Rejection> {
+/// Rejects a body that the upstream could parse as something other than the JSON that is validated. An API has
+/// already chosen the schema by the media type, so `is_accepted` need not test it again.
+fn check_json(headers: &HeaderMap, is_accepted: fn(&str) -> bool) -> Result<(), Rejection> {
     let refuse = |reason, detail| Err(Rejection::new(ProblemType::UnsupportedMediaType, reason).telling(detail));
     if media::is_coded(headers) {
         return refuse(Reason::Compressed, "the body must not be compressed");
     }
     match media_type(headers) {
-        (media, true) if is_json(&media) => Ok(()),
+        (media, true) if is_accepted(&media) => Ok(()),
         _ => refuse(Reason::NotJson, "the body must be application/json, in UTF-8"),
     }
 }
@@ -226,6 +236,16 @@ mod tests {
         assert_eq!(rejected(&operation, &[("content-type", "text/plain; a=\"b, c\"")]), None);
         assert_eq!(rejected(&operation, &[json]), None);
         assert_eq!(rejected(&operation, &[]), None);
+    }
+
+    #[test]
+    fn each_listed_spelling_of_a_header_or_of_json_is_accepted() {
+        let header = |name| serde_json::json!({ "name": name, "in": "header", "schema": {} });
+        let content = serde_json::json!({ "application/json": { "schema": {} }, "text/json": {} });
+        let operation =
+            serde_json::json!({ "parameters": [header("x-a"), header("x_a")], "requestBody": { "content": content } });
+        assert_eq!(rejected(&operation, &[("x_a", "1"), ("content-type", "text/json")]), None);
+        assert!(rejected(&operation, &[("content-type", "text/json; charset=utf-16")]).is_some());
     }
 
     #[test]

@@ -4,6 +4,10 @@ use super::{place::DocumentNode, schema::SchemaCompiler};
 use crate::{BodySchema, SchemaError, is_json};
 use std::sync::Arc;
 
+/// ASP.NET lists these beside `application/json`, and reads them as JSON.
+const TEXT_JSON: &str = "text/json";
+const ANY_JSON: &str = "application/*+json";
+
 /// The body of an operation.
 #[derive(Debug)]
 pub(super) struct OperationBody {
@@ -59,13 +63,17 @@ impl MediaSchemas {
             };
             content.push((range, schema));
         }
-        content.sort_by_key(|(range, _)| range.0.matches('*').count());
+        content.sort_by_key(|(range, _)| (range.0.matches('*').count(), range.0.ends_with('*')));
         Ok(Self(content))
     }
 
     pub(super) fn rule(&self, media: &str) -> BodyRule<'_> {
-        match self.0.iter().find(|(range, _)| range.takes(media)) {
+        let find = |media| self.0.iter().find(|(range, _)| range.takes(media));
+        match find(media) {
             Some((_, Some(schema))) if is_json(media) => BodyRule::Json(schema),
+            Some((range, _)) if range.0 == TEXT_JSON => find("application/json")
+                .and_then(|(_, schema)| schema.as_ref())
+                .map_or(BodyRule::Unchecked, BodyRule::Json),
             Some(_) => BodyRule::Unchecked,
             None if self.0.is_empty() => BodyRule::None,
             None => BodyRule::Other(self.0.iter().map(|(range, _)| range.0.as_str()).collect()),
@@ -78,6 +86,7 @@ impl MediaRange {
         match self.0.strip_suffix('*') {
             Some("*/") => true,
             Some(kind) => media.starts_with(kind),
+            None if self.0 == ANY_JSON => is_json(media) && media.ends_with("+json"),
             None => self.0 == media,
         }
     }

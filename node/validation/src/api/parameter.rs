@@ -1,11 +1,20 @@
 //! Path, query and header parameters. They arrive as text. Each is converted to the type that its schema expects and
-//! then validated as JSON, like a body.
+//! then validated as JSON, like a body. A query is read twice if an upstream may take a name for that of a parameter: without
+//! such names, and with them.
 
-use super::{path::ApiPathTemplate, place::DocumentNode, schema::SchemaCompiler};
-use crate::{BodySchema, InvalidBody, SchemaError, VIOLATIONS_MAX, Violation, violation::ParameterPlace};
+use super::{path::ApiPathTemplate, place::DocumentNode, schema::SchemaCompiler, spelling::Spellings};
+use crate::{
+    BodySchema, InvalidBody, STEPS_MIN, STEPS_PER_VALUE, SchemaError, VIOLATIONS_MAX, Violation, metered::StepBudget,
+    violation::ParameterPlace,
+};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
-use std::{borrow::Cow, collections::HashMap, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashMap},
+    iter::repeat,
+    sync::Arc,
+};
 
 /// Maximum parameters per operation.
 const PARAMETERS_MAX: usize = 256;
@@ -23,6 +32,8 @@ pub(super) struct Parameters {
     list: Vec<Parameter>,
     /// Maps a query name to the index of its parameter and, for objects, of its property.
     query: HashMap<String, (usize, Option<usize>)>,
+    /// The same by other spellings, and the names of deep objects.
+    spellings: Spellings<(usize, Option<usize>)>,
 }
 
 #[derive(Debug)]
@@ -33,6 +44,8 @@ struct Parameter {
     /// An empty value is treated as no value (`allowEmptyValue`).
     may_be_empty: bool,
     form: ParameterStyle,
+    /// For a deep object with `additionalProperties`: the style of those.
+    additional: Option<ParameterStyle>,
     schema: Arc<BodySchema>,
 }
 
@@ -54,6 +67,8 @@ enum ParameterStyle {
 struct ParameterTypes {
     number: bool,
     boolean: bool,
+    /// Such a value may be sent as `name[member]`, which is not checked.
+    object: bool,
 }
 
 /// The parts of a request that hold parameters.
@@ -66,6 +81,16 @@ pub(super) struct ParameterSource<'s, 'v, F> {
 
 /// A value as sent, with the index of the property that it belongs to.
 type SentValue<'v> = (Option<usize>, Raw<'v>);
+
+/// What a query has for one parameter under names that the document does not list.
+#[derive(Default)]
+struct UnlistedValues<'v> {
+    respelled: Vec<SentValue<'v>>,
+    /// The additional properties of a deep object.
+    additional: BTreeMap<String, Vec<SentValue<'v>>>,
+    /// Whether brackets make an object or a list of a value that cannot be one.
+    is_nested: bool,
+}
 
 #[derive(Clone, Copy)]
 struct Raw<'v> {
@@ -105,16 +130,27 @@ impl Parameters {
                 ParameterStyle::Object(properties, is_deep) => {
                     for (property, (name, _)) in properties.iter().enumerate() {
                         let name = if *is_deep { format!("{}[{name}]", parameter.name) } else { name.clone() };
+                        read.spellings.insert(&name, (index, Some(property)));
                         read.query.entry(name).or_insert((index, Some(property)));
                     }
+                    if parameter.additional.is_some() {
+                        read.spellings.insert(&parameter.name, (index, None));
+                    }
                 }
-                _ => drop(read.query.insert(parameter.name.clone(), (index, None))),
+                _ => {
+                    read.spellings.insert(&parameter.name, (index, None));
+                    read.query.insert(parameter.name.clone(), (index, None));
+                }
             }
         }
         Ok(read)
     }
 
-    /// Checks a request's parameters.
+    pub(super) fn has_header(&self, name: &str) -> bool {
+        self.list.iter().any(|one| one.place == ParameterPlace::Header && one.name == name)
+    }
+
+    /// Checks a request's parameters, within one budget for all of them.
     pub(super) fn check<'v, V: Iterator<Item = &'v [u8]>>(
         &self,
         source: &ParameterSource<'_, 'v, impl Fn(&str) -> V>,
@@ -123,18 +159,25 @@ impl Parameters {
             return Ok(());
         }
         let mut sent: Vec<Vec<SentValue<'v>>> = vec![Vec::new(); self.list.len()];
+        let mut unlisted: BTreeMap<usize, UnlistedValues<'v>> = BTreeMap::new();
         // Scan the query only once, because both the query and the parameter list can be long.
-        for pair in source.query.split('&').filter(|_| !self.query.is_empty()) {
+        for pair in source.query.split('&').filter(|_| !self.spellings.is_empty()) {
             let (name, text) = pair.split_once('=').unwrap_or((pair, ""));
-            let Some(name) = Raw { text: name, coding: Coding::Form }.decoded() else { continue };
-            if let Some((index, property)) = self.query.get(&*name)
-                && let Some(sent) = sent.get_mut(*index)
+            let lossy = || Cow::Owned(percent_decode_str(&name.replace('+', " ")).decode_utf8_lossy().into_owned());
+            let name = Raw { text: name, coding: Coding::Form }.decoded().unwrap_or_else(lossy);
+            let raw = Raw { text, coding: Coding::Form };
+            if let Some((index, property)) = self.query.get(&*name) {
+                sent.get_mut(*index).into_iter().for_each(|sent| sent.push((*property, raw)));
+            } else if let Some(((index, property), levels)) = self.spellings.find(&name)
+                && let Some(parameter) = self.list.get(index)
             {
-                sent.push((*property, Raw { text, coding: Coding::Form }));
+                unlisted.entry(index).or_default().add(parameter, (property, raw), &levels);
             }
         }
-        let mut violations = Vec::new();
-        for (parameter, mut sent) in self.list.iter().zip(sent) {
+        let (mut violations, mut steps) = (Vec::new(), StepBudget::new(STEPS_MIN, STEPS_PER_VALUE));
+        for (index, (parameter, sent)) in self.list.iter().zip(sent).enumerate() {
+            let fields: Vec<Cow<'v, str>>;
+            let mut sent: Vec<SentValue<'_>> = sent;
             match parameter.place {
                 ParameterPlace::Query => {}
                 ParameterPlace::Path => {
@@ -142,13 +185,18 @@ impl Parameters {
                     sent.extend(found.map(|(_, text)| (None, Raw { text, coding: Coding::Percent })));
                 }
                 ParameterPlace::Header => {
-                    // A value that is not UTF-8 cannot be parsed, so substitute the replacement character.
-                    let text = |value: &'v [u8]| str::from_utf8(value).unwrap_or("\u{fffd}");
-                    let raw = |value| (None, Raw { text: text(value), coding: Coding::Plain });
-                    sent.extend((source.fields)(&parameter.name).map(raw));
+                    fields = (source.fields)(&parameter.name).map(String::from_utf8_lossy).collect();
+                    sent.extend(fields.iter().map(|text| (None, Raw { text, coding: Coding::Plain })));
                 }
             }
-            if let Err(wrong) = parameter.check(&sent) {
+            let checked = parameter.check(&sent, None, &mut steps).and_then(|()| match unlisted.get(&index) {
+                Some(more) if more.is_nested => {
+                    Err(vec![Violation::parameter("type", "must not have these brackets after its name")])
+                }
+                Some(more) => parameter.check(&[sent.as_slice(), &more.respelled].concat(), Some(more), &mut steps),
+                None => Ok(()),
+            });
+            if let Err(wrong) = checked {
                 violations.extend(wrong.into_iter().map(|one| one.of_parameter(parameter.place, &parameter.name)));
                 if violations.len() >= VIOLATIONS_MAX {
                     violations.truncate(VIOLATIONS_MAX);
@@ -157,6 +205,32 @@ impl Parameters {
             }
         }
         if violations.is_empty() { Ok(()) } else { Err(violations) }
+    }
+}
+
+impl<'v> UnlistedValues<'v> {
+    /// Adds a value whose name is a spelling of the parameter's, or of its property's, followed by `levels` in brackets.
+    fn add(&mut self, parameter: &Parameter, value: SentValue<'v>, levels: &[&str]) {
+        let (form, member, levels) = match (&parameter.form, value.0, levels) {
+            (ParameterStyle::Object(properties, _), Some(at), _) => {
+                (properties.get(at).map(|(_, form)| form), None, levels)
+            }
+            (ParameterStyle::Object(..), None, [member, levels @ ..]) => {
+                (parameter.additional.as_ref(), Some(member), levels)
+            }
+            (ParameterStyle::Object(..), None, []) => return,
+            (form, ..) => (Some(form), None, levels),
+        };
+        let Some(form) = form else { return };
+        let is_item =
+            matches!((form, levels), (ParameterStyle::List(..), [at]) if at.bytes().all(|byte| byte.is_ascii_digit()));
+        if !levels.is_empty() && !is_item {
+            self.is_nested |= !form.types().object;
+        } else if let Some(member) = member {
+            self.additional.entry((*member).to_owned()).or_default().push(value);
+        } else {
+            self.respelled.push(value);
+        }
     }
 }
 
@@ -186,7 +260,11 @@ impl Parameter {
         }
         let content = place.member("content")?.and_then(|content| content.members().next());
         let (schema, form) = match (content, place.written("schema")) {
-            (Some((_, media)), _) => (media.resolved()?.written("schema"), ParameterStyle::Json),
+            (Some((name, media)), _) => {
+                let is_text = name.starts_with("text/plain");
+                let form = if is_text { ParameterStyle::Scalar(ParameterTypes::ANY) } else { ParameterStyle::Json };
+                (media.resolved()?.written("schema"), form)
+            }
             (None, Some(schema)) => {
                 let style = place.text("style").unwrap_or(default_style);
                 let explodes = place.flag("explode").unwrap_or(style == "form");
@@ -200,9 +278,12 @@ impl Parameter {
             (None, None) => (None, ParameterStyle::Json),
         };
         let Some(schema) = schema else { return Err(place.wrong("schema: is missing")) };
+        let mut additional = None;
         if let ParameterStyle::Object(properties, true) = &form {
             // Each property is looked up as `name[property]`.
             place.meter.spend(properties.len() * name.len())?;
+            let others = schema.clone().resolved()?.member("additionalProperties").ok().flatten();
+            additional = others.and_then(|others| ParameterStyle::of_additional(others.value));
         }
         // If an object declares no properties, they cannot be distinguished from other parameters.
         let is_found = !matches!(&form, ParameterStyle::Object(properties, _) if properties.is_empty());
@@ -212,33 +293,54 @@ impl Parameter {
             is_required: place.flag("required") == Some(true) && is_found,
             may_be_empty: place.flag("allowEmptyValue") == Some(true),
             form,
+            additional,
             schema: schemas.compile(&schema)?,
         }))
     }
 
-    fn check(&self, sent: &[SentValue<'_>]) -> Result<(), Vec<Violation>> {
+    /// With `unlisted`, `sent` includes its respelled values.
+    fn check(
+        &self,
+        sent: &[SentValue<'_>],
+        unlisted: Option<&UnlistedValues<'_>>,
+        steps: &mut StepBudget,
+    ) -> Result<(), Vec<Violation>> {
+        let additional = self.additional.as_ref().zip(unlisted).filter(|(_, more)| !more.additional.is_empty());
         match sent {
+            [] if additional.is_some() => {}
             [] if self.is_required => return Err(vec![Violation::parameter("required", "is missing")]),
             [] => return Ok(()),
             [(None, raw)] if self.may_be_empty && raw.text.is_empty() => return Ok(()),
             _ => {}
         }
-        let is_list_of_fields = self.place == ParameterPlace::Header && matches!(self.form, ParameterStyle::List(..));
-        let json = |typed| self.form.json(sent, typed, is_list_of_fields).map_err(|violation| vec![violation]);
+        let may_repeat = self.place == ParameterPlace::Header || unlisted.is_some();
+        let json = |typed| {
+            let mut json = self.form.json(sent, typed, may_repeat)?;
+            for (form, (name, values)) in additional.iter().flat_map(|(form, more)| repeat(form).zip(&more.additional))
+            {
+                // The member takes the place of the closing brace.
+                json.pop();
+                let comma = if json.len() > 1 { "," } else { "" };
+                json.push_str(&format!("{comma}{}:{}}}", Value::from(name.as_str()), form.json(values, typed, false)?));
+            }
+            Ok(json)
+        };
+        let json = |typed| json(typed).map_err(|violation: Violation| vec![violation]);
+        let mut check = |json: &str| self.schema.check_counted(json.as_bytes(), steps, |_| true);
         let typed = json(true)?;
-        let invalid = match self.schema.check(typed.as_bytes()) {
+        let invalid = match check(&typed) {
             Ok(()) => return Ok(()),
             Err(invalid) => invalid,
         };
         // Retry as strings: a value may look like a number where only strings are valid, such as `"7"`.
         let plain = json(false)?;
-        if plain != typed && self.schema.check(plain.as_bytes()).is_ok() {
+        if plain != typed && check(&plain).is_ok() {
             return Ok(());
         }
         // `ids=` parses as a list of one empty string, but it is also the only way to write an empty list.
         if let ([(_, raw)], ParameterStyle::List(_, Some(_))) = (sent, &self.form)
             && raw.text.is_empty()
-            && self.schema.check(b"[]").is_ok()
+            && check("[]").is_ok()
         {
             return Ok(());
         }
@@ -276,14 +378,14 @@ impl ParameterStyle {
             let mut forms = Vec::new();
             for (name, property) in properties.into_iter().flat_map(DocumentNode::members) {
                 let form = match Self::of(&property, level.max(LEVELS_MAX - PROPERTY_LEVELS_MAX - 1) + 1, schemas)? {
-                    Self::Object(..) => Self::Scalar(ParameterTypes::default()),
+                    form @ Self::Object(..) => Self::Scalar(form.types()),
                     form => form,
                 };
                 forms.push((name.clone(), form));
             }
             return Ok(Self::Object(forms, false));
         }
-        let mut types = ParameterTypes { number: is("integer") || is("number"), boolean: is("boolean") };
+        let mut types = ParameterTypes { number: is("integer") || is("number"), boolean: is("boolean"), object: false };
         let mut says_nothing = said.is_none();
         let mut members: Option<Vec<(String, Self)>> = None;
         for list in ["allOf", "anyOf", "oneOf"] {
@@ -298,8 +400,28 @@ impl ParameterStyle {
         }
         Ok(match members {
             Some(members) => Self::Object(members, false),
-            None => Self::Scalar(if says_nothing { ParameterTypes::ANY } else { types }),
+            None if says_nothing => {
+                let is_listed = ["enum", "const"].iter().any(|keyword| schema.value.get(keyword).is_some());
+                Self::Scalar(ParameterTypes { object: !is_listed, ..ParameterTypes::ANY })
+            }
+            None => Self::Scalar(types),
         })
+    }
+
+    /// The style of a value of `additionalProperties`. `None` if that allows everything.
+    fn of_additional(schema: &Value) -> Option<Self> {
+        let scalar = |number, boolean| Some(Self::Scalar(ParameterTypes { number, boolean, object: false }));
+        let of_items = |items| Self::of_additional(items).map(|form| form.types());
+        match schema.get("type").and_then(Value::as_str) {
+            Some("array") => {
+                Some(Self::List(schema.get("items").and_then(of_items).unwrap_or(ParameterTypes::ANY), None))
+            }
+            Some("string") => scalar(false, false),
+            Some("integer" | "number" | "boolean") => scalar(true, true),
+            _ if *schema == false => scalar(true, true),
+            _ if *schema == true || schema.as_object().is_some_and(serde_json::Map::is_empty) => None,
+            _ => Some(Self::Scalar(ParameterTypes::ANY)),
+        }
     }
 
     /// Applies an OpenAPI `style` and `explode`. `None` if values cannot be parsed unambiguously in that style.
@@ -328,13 +450,13 @@ impl ParameterStyle {
     const fn types(&self) -> ParameterTypes {
         match self {
             Self::Scalar(types) | Self::List(types, _) => *types,
-            Self::Object(..) | Self::Json => ParameterTypes { number: false, boolean: false },
+            Self::Object(..) | Self::Json => ParameterTypes { number: false, boolean: false, object: true },
         }
     }
 
     /// Converts the sent values to JSON. With `typed`, values that look like numbers or booleans become such, if the
-    /// schema allows those types.
-    fn json(&self, sent: &[SentValue<'_>], typed: bool, is_list_of_fields: bool) -> Result<String, Violation> {
+    /// schema allows those types. With `may_repeat`, a list with separators may come in several parts.
+    fn json(&self, sent: &[SentValue<'_>], typed: bool, may_repeat: bool) -> Result<String, Violation> {
         let one = || match sent {
             [(_, raw)] => Ok(*raw),
             _ => Err(Violation::parameter("duplicate", "is given more than once")),
@@ -344,7 +466,7 @@ impl ParameterStyle {
             Self::Json => one()?.readable().map(Cow::into_owned),
             Self::List(types, separator) => {
                 let types = types.filter(typed);
-                if separator.is_some() && !is_list_of_fields {
+                if separator.is_some() && !may_repeat {
                     one()?;
                 }
                 let mut items = Vec::new();
@@ -386,15 +508,19 @@ impl ParameterStyle {
 }
 
 impl ParameterTypes {
-    const ANY: Self = Self { number: true, boolean: true };
+    const ANY: Self = Self { number: true, boolean: true, object: true };
 
     const fn or(self, other: Self) -> Self {
-        Self { number: self.number || other.number, boolean: self.boolean || other.boolean }
+        Self {
+            number: self.number || other.number,
+            boolean: self.boolean || other.boolean,
+            object: self.object || other.object,
+        }
     }
 
     /// Clears all types unless `typed` is set.
     const fn filter(self, typed: bool) -> Self {
-        Self { number: self.number && typed, boolean: self.boolean && typed }
+        Self { number: self.number && typed, boolean: self.boolean && typed, ..self }
     }
 
     fn json(self, text: &str) -> String {

@@ -71,6 +71,17 @@ impl ApiPathTemplate {
         })
     }
 
+    /// Its pieces, with `/` before each segment and `None` for each parameter.
+    fn literals(&self) -> impl Iterator<Item = Option<&str>> {
+        self.segments.iter().flat_map(|pieces| {
+            let pieces = pieces.iter().map(|piece| match piece {
+                PathPiece::Literal(text) => Some(text.as_str()),
+                PathPiece::Name(_) => None,
+            });
+            std::iter::once(Some("/")).chain(pieces)
+        })
+    }
+
     /// Number of literal bytes. The template with more is the more specific one.
     fn literal_bytes(&self) -> usize {
         let bytes = |piece: &PathPiece| if let PathPiece::Literal(text) = piece { text.len() } else { 0 };
@@ -146,12 +157,7 @@ impl<T> PathTable<T> {
         if templates.len() == ALIKE_MAX {
             return Err(format!("more than {ALIKE_MAX} paths differ only within segments"));
         }
-        let literals = |template: &ApiPathTemplate| -> Vec<Vec<Option<String>>> {
-            let literal =
-                |piece: &PathPiece| if let PathPiece::Literal(text) = piece { Some(text.clone()) } else { None };
-            template.segments.iter().map(|pieces| pieces.iter().map(literal).collect()).collect()
-        };
-        if let Some((other, _)) = templates.iter().find(|(other, _)| literals(other) == literals(&template)) {
+        if let Some((other, _)) = templates.iter().find(|(other, _)| other.literals().eq(template.literals())) {
             return Err(format!("matches the same requests as {:?}", other.text));
         }
         let place = templates.partition_point(|(other, _)| other.literal_bytes() >= template.literal_bytes());

@@ -9,6 +9,8 @@ use std::{collections::HashMap, sync::Arc};
 /// Maximum values across all schemas, each counted with everything that it references. A value takes a few hundred
 /// bytes on every node.
 const VALUES_MAX: usize = 200_000;
+/// Maximum schemas that are searched for `readOnly` or `writeOnly`, among those that `allOf` combines.
+const PARTS_MAX: usize = 16;
 
 /// Annotation keywords, which do not affect validation.
 const NOTES: [&str; 14] = [
@@ -107,7 +109,7 @@ impl<'d> SchemaCompiler<'d> {
     /// Adds a reference's target to the bundle and returns the rewritten reference.
     fn definition(&mut self, place: &DocumentNode<'d>, reference: &str) -> Result<Value, SchemaError> {
         let target = place.target(reference)?;
-        let known = self.definitions.iter().position(|known| known.pointer == target.pointer);
+        let known = self.definitions.iter().position(|known| std::ptr::eq(known.value, target.value));
         // Each definition needs a reference, and a schema with more references than this would not compile.
         if known.is_none() && self.definitions.len() > APPLICATORS_MAX {
             return Err(place.wrong(format!("refers, directly or indirectly, to more than {APPLICATORS_MAX} schemas")));
@@ -120,6 +122,11 @@ impl<'d> SchemaCompiler<'d> {
     }
 
     fn translate(&mut self, schema: &DocumentNode<'d>) -> Result<Value, SchemaError> {
+        self.translate_part(schema, schema)
+    }
+
+    /// `whole` is the schema whose `allOf` contains this one, or else this one.
+    fn translate_part(&mut self, schema: &DocumentNode<'d>, whole: &DocumentNode<'d>) -> Result<Value, SchemaError> {
         self.count(schema)?;
         let Some(fields) = schema.object() else {
             return if schema.value.is_boolean() {
@@ -149,7 +156,8 @@ impl<'d> SchemaCompiler<'d> {
                 "properties" | "patternProperties" | "$defs" | "definitions" | "dependentSchemas" => {
                     self.each_member(&place)?
                 }
-                "allOf" | "anyOf" | "oneOf" | "prefixItems" => self.each_item(&place)?,
+                "allOf" => self.each_item(&place, Some(whole))?,
+                "anyOf" | "oneOf" | "prefixItems" => self.each_item(&place, None)?,
                 "additionalProperties"
                 | "unevaluatedProperties"
                 | "propertyNames"
@@ -160,7 +168,7 @@ impl<'d> SchemaCompiler<'d> {
                 | "if"
                 | "then"
                 | "else" => self.translate(&place)?,
-                "required" => sent_by(self.sender, schema, value)?,
+                "required" => sent_by(self.sender, schema, whole, value)?,
                 _ => {
                     self.left = self.left.saturating_sub(value.as_array().map_or(0, Vec::len));
                     value.clone()
@@ -190,32 +198,60 @@ impl<'d> SchemaCompiler<'d> {
         Ok(Value::Object(members.collect::<Result<_, _>>()?))
     }
 
-    fn each_item(&mut self, schemas: &DocumentNode<'d>) -> Result<Value, SchemaError> {
+    fn each_item(
+        &mut self,
+        schemas: &DocumentNode<'d>,
+        whole: Option<&DocumentNode<'d>>,
+    ) -> Result<Value, SchemaError> {
         let Some(items) = schemas.value.as_array() else { return Err(schemas.wrong("must be a list of schemas")) };
-        let items =
-            items.iter().enumerate().map(|(index, item)| self.translate(&schemas.below(&index.to_string(), item)));
+        let items = items.iter().enumerate().map(|(index, item)| {
+            let item = schemas.below(&index.to_string(), item);
+            self.translate_part(&item, whole.unwrap_or(&item))
+        });
         Ok(Value::Array(items.collect::<Result<_, _>>()?))
     }
 }
 
 /// Filters `required` for one side: read-only properties are required only in responses, write-only properties only in
 /// requests.
-fn sent_by(sender: MessageSide, schema: &DocumentNode<'_>, required: &Value) -> Result<Value, SchemaError> {
+fn sent_by<'d>(
+    sender: MessageSide,
+    schema: &DocumentNode<'d>,
+    whole: &DocumentNode<'d>,
+    required: &Value,
+) -> Result<Value, SchemaError> {
     let Some(names) = required.as_array() else { return Ok(required.clone()) };
     let properties = schema.written("properties");
+    let of_parts = Vec::from_iter(combined(whole).iter().filter_map(|part| part.written("properties")));
+    let is_marked = |node: &DocumentNode<'_>| node.flag(sender.unsent()) == Some(true);
+    let is_unsent = |property: &DocumentNode<'_>| is_marked(property) || combined(property).iter().any(is_marked);
     let mut kept = Vec::with_capacity(names.len());
     for name in names {
-        let property = name.as_str().and_then(|name| properties.as_ref()?.written(name));
-        let mark = sender.unsent();
-        let is_unsent = match property {
-            Some(property) => property.flag(mark) == Some(true) || property.resolved()?.flag(mark) == Some(true),
+        let find = |properties: &DocumentNode<'d>| properties.written(name.as_str()?);
+        let is_own_unsent = match properties.as_ref().and_then(find) {
+            Some(property) => is_marked(&property) || is_unsent(&property.resolved()?),
             None => false,
         };
-        if !is_unsent {
+        if !is_own_unsent && !of_parts.iter().filter_map(find).any(|property| is_unsent(&property)) {
             kept.push(name.clone());
         }
     }
     Ok(kept.into())
+}
+
+/// A schema and the first of those that it combines by `allOf` or `$ref`. Empty if it combines none.
+fn combined<'d>(whole: &DocumentNode<'d>) -> Vec<DocumentNode<'d>> {
+    let combines = ["allOf", "$ref"].iter().any(|keyword| whole.value.get(keyword).is_some());
+    let (mut parts, mut done) = (Vec::from_iter(combines.then(|| whole.clone())), 0);
+    while let Some(part) = parts.get(done).filter(|_| parts.len() < PARTS_MAX).cloned() {
+        parts.extend(part.text("$ref").and_then(|reference| part.target(reference).ok()));
+        if let Some(list) = part.written("allOf") {
+            let items = list.value.as_array().into_iter().flatten().take(PARTS_MAX - parts.len());
+            parts.extend(items.enumerate().map(|(index, item)| list.below(&index.to_string(), item)));
+        }
+        done += 1;
+    }
+    parts
 }
 
 /// Translates the keywords specific to OpenAPI 3.0.

@@ -154,6 +154,98 @@ fn parameters_are_parsed_and_validated_by_their_schema() {
     assert_eq!(told, expected);
 }
 
+/// An API with only `GET /x`.
+fn with_parameters(parameters: &Value) -> ApiRules {
+    ApiRules::compile(&json!({"openapi": "3.1.0", "paths": {"/x": {"get": {"parameters": parameters}}}})).unwrap()
+}
+
+#[test]
+fn names_that_an_upstream_may_take_for_a_parameter_are_validated() {
+    let deep = |name: &str, others: Value| {
+        let properties = json!({"size": {"type": "integer", "maximum": 9}, "range": {"type": "object"}});
+        json!({"name": name, "in": "query", "style": "deepObject", "schema": {"properties": properties, "additionalProperties": others}})
+    };
+    let api = with_parameters(&json!([
+        {"name": "page_size", "in": "query", "schema": {"type": "integer", "maximum": 9}},
+        {"name": "sort", "in": "query", "schema": {"enum": ["a"]}},
+        {"name": "any", "in": "query", "schema": {}},
+        {"name": "ids", "in": "query", "explode": false, "schema": {"type": "array", "items": {"type": "integer"}}},
+        {"name": "note", "in": "query", "content": {"text/plain": {"schema": {"type": "string", "maxLength": 3}}}},
+        deep("closed", json!(false)),
+        deep("open", json!(true)),
+        deep("texts", json!({"type": "string", "maxLength": 3})),
+    ]));
+    for query in [
+        "Page.Size=9&page=x&sorted=x",
+        "ids[]=1&ids[]=2&ids[2]=3",
+        "any[a]=1&note=abc",
+        "closed[size]=1&closed[range][from]=1",
+        "open[other]=1&open[other]=2&open[a][b]=1",
+        "texts[size]=1&texts[a]=123&texts[b]=x",
+    ] {
+        assert_eq!(wrong(&api, &format!("/x?{query}"), &[]), Vec::<String>::new(), "{query}");
+    }
+    for (query, expected) in [
+        ("PAGE_SIZE=10", "page_size maximum"),
+        ("+page.size%00%ff=10", "page_size maximum"),
+        ("page_size=1&Page_size=2", "page_size duplicate"),
+        ("page_size[]=1", "page_size type"),
+        ("sort[$ne]=a", "sort type"),
+        ("ids=1&ids[]=x", "ids/1 type"),
+        ("note=abcd", "note maxLength"),
+        ("closed[other]=1", "closed additionalProperties"),
+        ("open[size][gt]=1", "open type"),
+        ("texts[a]=long", "texts/a maxLength"),
+    ] {
+        assert_eq!(wrong(&api, &format!("/x?{query}"), &[]), [format!("Query {expected}")], "{query}");
+    }
+}
+
+#[test]
+fn a_header_that_is_not_utf_8_keeps_its_length() {
+    let api = with_parameters(&json!([{"name": "a", "in": "header", "schema": {"type": "string", "maxLength": 4}}]));
+    let request = api.find(None, "GET", "/x").unwrap();
+    let fits = |value: &'static [u8]| request.check_parameters("", |_| std::iter::once(value)).is_ok();
+    assert!(fits(b"caf\xe9") && !fits(b"much too long \xe9"));
+}
+
+#[test]
+fn parameters_share_one_budget() {
+    let schema = json!({"type": "array", "items": {"allOf": vec![json!({"type": "string"}); 6_000]}});
+    let parameter =
+        |at: usize| json!({"name": format!("p{at}"), "in": "query", "explode": false, "schema": {"$ref": "#/s"}});
+    let parameters = Vec::from_iter((0..3).map(parameter));
+    let document = json!({"openapi": "3.1.0", "s": schema, "paths": {"/x": {"get": {"parameters": parameters}}}});
+    let (api, list) = (ApiRules::compile(&document).unwrap(), vec!["a"; 80].join(","));
+    assert_eq!(wrong(&api, &format!("/x?p2={list}"), &[]), Vec::<String>::new());
+    assert_eq!(wrong(&api, &format!("/x?p0={list}&p1={list}&p2={list}"), &[]), ["Query p2 size"]);
+}
+
+#[test]
+fn read_only_properties_may_be_omitted_across_all_of() {
+    let schemas = json!({
+        "Page": {"type": "object"},
+        "Id": {"type": "integer", "readOnly": true},
+        "Base": {"properties": {"id": {"readOnly": true}, "key": {"allOf": [{"$ref": "#/components/schemas/Id"}]}}},
+        "Order": {"required": ["key"], "allOf": [{"$ref": "#/components/schemas/Base"}, {"required": ["id", "price"]}]},
+    });
+    let api = ApiRules::compile(&shop("3.0.3", schemas)).unwrap();
+    assert_eq!([check(&api, r#"{"price": 1}"#), check(&api, "{}")], ["valid", " required"]);
+}
+
+#[test]
+fn every_listed_name_of_json_is_validated() {
+    let json = json!({"schema": {"type": "object"}});
+    let content = json!({"application/*": {}, "application/json": json, "text/json": json, "application/*+json": json});
+    let document = json!({"openapi": "3.0.1", "paths": {"/x": {"post": {"requestBody": {"content": content}}}}});
+    let api = ApiRules::compile(&document).unwrap();
+    let request = api.find(None, "POST", "/x").unwrap();
+    for media in ["text/json", "application/merge-patch+json"] {
+        assert!(matches!(request.body(media), BodyRule::Json(_)), "{media}");
+    }
+    assert!(matches!(request.body("application/xml"), BodyRule::Unchecked));
+}
+
 fn check(api: &ApiRules, body: &str) -> String {
     let request = api.find(None, "PUT", "/v1/orders/7").unwrap();
     let BodyRule::Json(schema) = request.body("application/json") else { panic!() };

@@ -1,7 +1,7 @@
 //! Validates upstream responses against the API description. In report mode a response streams through and is checked
 //! after its last byte. In block mode the whole response is buffered and checked first.
 
-use super::{SHORT_BYTES_MAX, check, check_json};
+use super::{check, check_json, check_on_worker};
 use crate::{
     filter::FilterContext,
     forward::upstream_body::ContentError,
@@ -138,7 +138,7 @@ fn expected<B: AsMut<ResponseContent>>(
         Ok(_) if cx.method() == Method::HEAD => ExpectedResponse::Anything,
         Ok(BodyRule::Json(_) | BodyRule::Other(_)) if !has_body => ExpectedResponse::Nothing(Reason::NoBody),
         Ok(BodyRule::Json(_)) if cx.decode(answer).is_err() => ExpectedResponse::Nothing(Reason::Compressed),
-        Ok(BodyRule::Json(schema)) => match check_json(answer.headers()) {
+        Ok(BodyRule::Json(schema)) => match check_json(answer.headers(), |_| true) {
             Ok(()) => ExpectedResponse::Json(Arc::clone(schema)),
             Err(rejection) => ExpectedResponse::Nothing(rejection.reason),
         },
@@ -183,8 +183,8 @@ impl ResponseCheck {
     fn finish(self) {
         let Self { place, schema, body, mut held, .. } = self;
         let body = Bytes::from(body);
-        if body.len() <= SHORT_BYTES_MAX {
-            if let Err(invalid) = schema.check_within(&body, |bytes| held.grow(bytes)) {
+        if let Some(checked) = check_on_worker(&schema, &body, &mut held) {
+            if let Err(invalid) = checked {
                 place.tell(Reason::Schema, Some(&invalid));
             }
             return;

@@ -1,0 +1,47 @@
+//! The names that an upstream may take for that of a query parameter. ASP.NET ignores case, PHP reads `.` and a space as
+//! `_`, and PHP, qs and Rack read `a[b]` as a value of `a`.
+
+use std::collections::HashMap;
+
+/// Maximum levels of `a[b][c]` that are read. qs reads five.
+const LEVELS_MAX: usize = 8;
+
+/// Finds values by any spelling of their names.
+#[derive(Debug, Default)]
+pub(super) struct Spellings<T>(HashMap<String, T>);
+
+impl<T: Copy> Spellings<T> {
+    /// Adds a name, unless it is a spelling of an earlier one.
+    pub(super) fn insert(&mut self, name: &str, value: T) {
+        let mut key = String::new();
+        levels(name).for_each(|level| fold_onto(&mut key, level));
+        self.0.entry(key).or_insert(value);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The value of the longest name that this one begins with, and the levels after it. A final `[]` is an empty level.
+    pub(super) fn find<'n>(&self, name: &'n str) -> Option<(T, Vec<&'n str>)> {
+        let (mut key, mut found) = (String::new(), None);
+        for (count, level) in (1..).zip(levels(name)) {
+            fold_onto(&mut key, level);
+            found = self.0.get(&key).map(|value| (*value, count)).or(found);
+        }
+        let (value, count) = found?;
+        Some((value, levels(name).skip(count).chain(name.ends_with("[]").then_some("")).collect()))
+    }
+}
+
+/// PHP drops leading spaces, and ends a name at a zero byte. Spring reads `!a` as the default of `a`.
+fn levels(name: &str) -> impl Iterator<Item = &str> {
+    let name = name.trim_start_matches([' ', '!', '?']).split('\0').next().unwrap_or_default();
+    name.split(['[', ']']).filter(|level| !level.is_empty()).take(LEVELS_MAX)
+}
+
+fn fold_onto(key: &mut String, level: &str) {
+    let fold = |letter: char| if letter.is_ascii_punctuation() || letter == ' ' { '_' } else { letter };
+    key.push('_');
+    key.extend(level.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase).map(fold));
+}
