@@ -14,6 +14,8 @@ use std::{
 
 /// Maximum rules in one audit. People could not review more.
 const RULES_MAX: usize = 1_000;
+/// Maximum [`nesting::copied_bytes`]. Each rule is evaluated for each resource.
+const COPIED_BYTES_MAX: usize = 64 * 1024;
 
 /// A parsed set of rules.
 #[derive(Debug)]
@@ -63,6 +65,11 @@ impl ComplianceRules {
         if let Some(offset) = nesting::too_deep(text) {
             let message = "expressions are nested too deeply: split the rule".to_owned();
             return Err(vec![PolicyTextError { offset: Some(offset), message }]);
+        }
+        if nesting::copied_bytes(text) > COPIED_BYTES_MAX {
+            return Err(fault(
+                "each `is` in the left operand of another doubles the work: test them one after another",
+            ));
         }
         stacker::grow(READING_STACK_BYTES, || Self::parse(text))
     }
@@ -180,6 +187,7 @@ mod tests {
             ("permit(principal, action, resource);", "write forbid"),
             ("@severity(\"fatal\") forbid(principal, action, resource);", "error or warning"),
             ("forbid(principal, action, resource", "unexpected"),
+            (&*format!("{}resource{}", "(".repeat(30), " is Route in resource)".repeat(30)), "doubles the work"),
         ] {
             let errors = ComplianceRules::read(text).unwrap_err();
             assert!(errors.iter().any(|error| error.message.contains(message)), "{text}: {errors:?}");

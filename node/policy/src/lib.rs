@@ -22,6 +22,7 @@ pub use evaluate::{
 };
 pub use group::StatementGroup;
 pub use nearest::nearest;
+pub use nesting::copied_bytes;
 pub use outlook::{Outlook, PolicyOutlook, document_of};
 pub use reach::{ForbidReach, RouteOutline};
 pub use schema::{CONTEXT_ATTRIBUTES, ENTITY_TYPES, PolicyChecker, SchemaReport, Vocabulary};
@@ -43,6 +44,8 @@ const READING_STACK_BYTES: usize = 16 << 20;
 /// takes a hundred times as long as parsing a short policy. Larger batches gain little, and each policy retains the
 /// whole text that it was parsed from.
 const BATCH: usize = 32;
+/// Maximum length of such a text, because parsing takes some hundred times as much memory.
+const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 /// The annotation of the dummy policy that follows each document in a batch.
 const SEPARATOR: &str = "quorate_end_of_document";
@@ -170,7 +173,8 @@ impl Policy {
         let mut text = String::new();
         let mut starts = Vec::with_capacity(documents.len());
         for (_, document) in documents {
-            if nesting::too_deep(document).is_some() || document.contains(SEPARATOR) {
+            let is_full = text.len() + document.len() > BATCH_BYTES_MAX;
+            if is_full || nesting::too_deep(document).is_some() || document.contains(SEPARATOR) {
                 return None;
             }
             starts.push(text.len());

@@ -5,6 +5,8 @@
 //! The result is an upper bound. Within each bracket, every operator that can take another as its operand counts as a
 //! level, whether or not it does, and commas separate expressions. For a text that is not a policy the result is
 //! arbitrary; the parser rejects such a text.
+//!
+//! The same tokens show how much of a text the parser copies ([`copied_bytes`]).
 
 /// The maximum accepted depth. Hand-written policies stay below ten, except for long chains of `||`.
 pub(super) const LEVELS_MAX: usize = 64;
@@ -76,6 +78,32 @@ pub(super) fn too_deep(text: &str) -> Option<usize> {
         }
     }
     None
+}
+
+/// How much longer than twice its text a policy is once it is parsed. Cedar reads `x is T in y` as `x is T && x in y`, so
+/// each `is` inside the `x` of another doubles the work. The result is 0 for a text without such nesting.
+#[must_use]
+pub fn copied_bytes(text: &str) -> usize {
+    // `start` is the length at which the current operand began, and `outer` has those of the open brackets.
+    let (mut length, mut start, mut outer, mut rest) = (0_usize, 0, Vec::new(), text);
+    while let Some((token, behind)) = next(rest) {
+        let word = rest.get(..rest.len() - behind.len()).unwrap_or_default();
+        (length, rest) = (length.saturating_add(word.len()), behind);
+        match (token, word) {
+            // The parser is not given a text with so many brackets.
+            (CedarToken::Open, _) if outer.len() > LEVELS_MAX => return 0,
+            (CedarToken::Open, _) => outer.push(std::mem::replace(&mut start, length)),
+            (CedarToken::Close, _) => start = outer.pop().unwrap_or(length),
+            (_, "is") => {
+                length = length.saturating_add(length - start);
+                start = length;
+            }
+            (CedarToken::End, _) => (start, outer) = (length, Vec::new()),
+            (_, "," | "&&" | "||" | "if" | "then" | "else") => start = length,
+            _ => {}
+        }
+    }
+    length.saturating_sub(2 * text.len())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,6 +192,14 @@ mod tests {
         let statement = "permit(principal in Role::\"r\", action, resource) unless { !(context.a || context.b) };\n";
         assert_eq!(too_deep(&statement.repeat(1_000)), None);
         assert_eq!(too_deep(""), None);
+    }
+
+    #[test]
+    fn only_an_is_inside_another_counts_as_copied() {
+        let nested = |after: &str| (0..30).fold("principal".to_owned(), |inner, _| format!("({inner}{after})"));
+        assert!(copied_bytes(&nested(" is Consumer in Role::\"a\"")) > 1 << 30);
+        assert_eq!(copied_bytes(&nested(" && principal is Consumer in Role::\"a\"")), 0);
+        assert_eq!(copied_bytes(&"permit(principal is Consumer, action, resource is Route);".repeat(99)), 0);
     }
 
     #[test]

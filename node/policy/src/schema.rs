@@ -13,7 +13,10 @@
 use super::{Policy, PolicyReference, PolicyTextError, READING_STACK_BYTES, nearest::nearest};
 use cedar_policy::{Effect, PolicySet, Schema, ValidationError, ValidationMode, Validator, ffi::DetailedError};
 use serde_json::{Map, Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// The attributes of every request's `context`.
 pub const CONTEXT_ATTRIBUTES: [&str; 7] = ["claims", "client", "host", "key_id", "path", "scheme", "scopes"];
@@ -29,6 +32,12 @@ const METHODS: [&str; 7] = ["DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST",
 
 /// Stands for every method that a policy does not name.
 const OTHER_METHOD: &str = "*";
+
+/// Maximum actions of a policy that is checked. Cedar checks every statement once for each action.
+const ACTIONS_MAX: usize = 64;
+
+/// Maximum known names that one checker compares with unknown ones. Later errors get no suggestion.
+const COMPARISONS_MAX: usize = 500_000;
 
 /// The attributes and methods that the resources of a cluster define.
 #[derive(Clone, Debug, Default)]
@@ -57,6 +66,19 @@ pub struct PolicyChecker {
     /// The most recently built schema, with its key. Most policies read the same attributes, and building a schema costs more than
     /// the check.
     last: Option<(Value, Validator)>,
+    comparisons: ComparisonBudget,
+}
+
+/// What is left of [`COMPARISONS_MAX`].
+#[derive(Debug)]
+struct ComparisonBudget(Cell<usize>);
+
+impl ComparisonBudget {
+    /// These names, or none if too few comparisons are left.
+    fn take<'n>(&self, names: &'n BTreeSet<String>) -> impl Iterator<Item = &'n str> + use<'n> {
+        let left = self.0.get().checked_sub(names.len()).inspect(|left| self.0.set(*left));
+        left.map(|_| names).into_iter().flatten().map(String::as_str)
+    }
 }
 
 /// A tree of the attributes that a policy reads.
@@ -67,7 +89,7 @@ impl PolicyChecker {
     /// Creates a checker for a cluster with this vocabulary.
     #[must_use]
     pub const fn new(vocabulary: Vocabulary) -> Self {
-        Self { vocabulary, last: None }
+        Self { vocabulary, last: None, comparisons: ComparisonBudget(Cell::new(COMPARISONS_MAX)) }
     }
 
     /// Checks a policy. `text` is its source.
@@ -82,11 +104,16 @@ impl PolicyChecker {
             // The unknown type already gets the policy rejected, whatever else it contains.
             return report;
         }
+        if references.iter().filter(|reference| matches!(reference, PolicyReference::Action(_))).count() > ACTIONS_MAX {
+            let message = format!("names more than {ACTIONS_MAX} actions, so it is not checked for mistakes: split it");
+            report.warnings.push(PolicyTextError { offset: None, message });
+            return report;
+        }
         let mut methods = vec![OTHER_METHOD];
         for reference in &references {
             let PolicyReference::Action(method) = reference else { continue };
             methods.push(method);
-            if let Some(message) = self.vocabulary.misspelt_method(method) {
+            if let Some(message) = self.vocabulary.misspelt_method(method, &self.comparisons) {
                 report.errors.push(PolicyTextError { offset: text.find(&reference.literal()), message });
             }
         }
@@ -151,7 +178,7 @@ impl PolicyChecker {
             ValidationError::UnsafeAttributeAccess(_)
                 if !matches!(first_attribute(&found.code), ("context", "claims")) =>
             {
-                FaultSeverity::Wrong(self.vocabulary.no_attribute(&found.code))
+                FaultSeverity::Wrong(self.vocabulary.no_attribute(&found.code, &self.comparisons))
             }
             _ if found.reads_claims() => FaultSeverity::Fine,
             // `[Consumer::"a", Subject::"corp/b"].contains(principal)` mixes entity types, which the validator rejects,
@@ -266,20 +293,22 @@ impl Vocabulary {
         }})
     }
 
-    fn misspelt_method(&self, method: &str) -> Option<String> {
-        let known = || self.methods.iter().map(String::as_str).chain(METHODS);
+    fn misspelt_method(&self, method: &str, comparisons: &ComparisonBudget) -> Option<String> {
+        let is_known = self.methods.contains(method) || METHODS.contains(&method);
         // Methods with lower-case letters are rejected by another check.
-        if known().any(|one| one == method) || method.bytes().any(|byte| byte.is_ascii_lowercase()) {
+        if is_known || method.bytes().any(|byte| byte.is_ascii_lowercase()) {
             return None;
         }
-        let meant = nearest(method, known())?;
+        let meant = nearest(method, comparisons.take(&self.methods).chain(METHODS))?;
         Some(format!("{method:?} is not a method: did you mean Action::{meant:?}?"))
     }
 
     /// The message for an unknown attribute, such as `principal.evn`.
-    fn no_attribute(&self, code: &str) -> String {
+    fn no_attribute(&self, code: &str, comparisons: &ComparisonBudget) -> String {
         let (owner, name) = first_attribute(code);
-        let names = |known: &Option<BTreeSet<String>>| known.iter().flatten().cloned().collect::<BTreeSet<String>>();
+        let names = |known: &Option<BTreeSet<String>>| {
+            known.iter().flat_map(|known| comparisons.take(known)).map(str::to_owned).collect::<BTreeSet<String>>()
+        };
         let (whose, known) = match owner {
             "context" => ("no request has", CONTEXT_ATTRIBUTES.map(str::to_owned).into()),
             "resource" => ("no route has", names(&self.route_attributes)),
@@ -500,6 +529,19 @@ mod tests {
         ] {
             assert_eq!(when(condition), [expected], "{condition}");
         }
+    }
+
+    #[test]
+    fn the_work_of_a_check_is_bounded() {
+        let actions = Vec::from_iter((0..=ACTIONS_MAX).map(|number| format!("Action::\"M{number}\""))).join(", ");
+        let found = judged(&format!("permit(principal, action in [{actions}], resource);"));
+        assert!(found.len() == 1 && found[0].starts_with("? ") && found[0].contains("split it"), "{found:?}");
+
+        let text = "permit(principal, action, resource) when { principal.evn == \"a\" };";
+        let checker = PolicyChecker::new(vocabulary());
+        let mut checker = PolicyChecker { comparisons: ComparisonBudget(Cell::new(0)), ..checker };
+        let errors = checker.check(&Policy::read(&name("p"), text).unwrap(), text).errors;
+        assert!(errors.len() == 1 && !errors[0].message.contains("did you mean"), "{errors:?}");
     }
 
     #[test]

@@ -159,6 +159,12 @@ impl WorkBudget {
         self.spend_on_copies(resources.map(length).sum::<usize>().saturating_sub(bytes) * POLICY_BYTES)
     }
 
+    /// Charges the copies that Cedar makes of parts of a policy.
+    pub(crate) fn spend_on_policy(&mut self, text: &str) -> Result<(), String> {
+        let remedy = "each `is` in the left operand of another doubles the work, so test them one after another";
+        self.spend(policy::copied_bytes(text).saturating_mul(POLICY_BYTES), "policies", remedy)
+    }
+
     /// Charges a file that a resource names, unless this is its first use.
     pub(crate) fn spend_on_attached(&mut self, name: &str, bytes: usize) -> Result<(), String> {
         if self.attached.insert(name.to_owned()) {

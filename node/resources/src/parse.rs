@@ -4,7 +4,7 @@ use super::{
     Diagnostic, Removal, ResourceKind,
     budget::WorkBudget,
     document::Resource,
-    read::{DocumentReader, POLICY_TEXT, Path},
+    read::{DocumentReader, PLACES_MAX, POLICY_TEXT, Path},
     resource_set::WRONG_POLICIES_MAX,
     tree::{self, Position, TEXT_BYTES_MAX},
 };
@@ -20,6 +20,8 @@ use std::{
 /// Maximum diagnostics of one call that point into the text of a policy, because each reads the file up to there.
 /// Later ones point at the policy.
 pub(crate) const OFFSETS_MAX: usize = 200;
+/// Maximum bytes of a file's name in diagnostics, each of which has a copy. Paths are shorter.
+const FILE_NAME_BYTES_MAX: usize = 1024;
 
 /// One or more resource files, parsed as one. Every field is known and every value is in range. References are not
 /// resolved yet.
@@ -30,6 +32,8 @@ pub struct ResourceFile {
     /// The owners that the files name for their resources.
     pub(crate) owners: BTreeMap<(ResourceKind, Name), Name>,
     sources: Vec<SourceFile>,
+    /// The index of the first source of each resource.
+    source_of: BTreeMap<(ResourceKind, Name), usize>,
 }
 
 /// One of the files.
@@ -68,11 +72,13 @@ pub fn parse_all<'a>(
     files: impl IntoIterator<Item = (&'a str, &'a str)>,
     attached: impl Fn(&str, &str) -> Result<AttachedFile, String>,
 ) -> Result<ResourceFile, Vec<Diagnostic>> {
-    let mut resource_set = ResourceFile { resources: BTreeMap::new(), owners: BTreeMap::new(), sources: Vec::new() };
+    let (resources, owners, source_of) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut resource_set = ResourceFile { resources, owners, sources: Vec::new(), source_of };
     let mut wrong = Vec::new();
     let mut budget = WorkBudget::default();
     let attached_bytes = Cell::new(0);
-    for (name, text) in files {
+    for (whole_name, text) in files {
+        let name = shown_name(whole_name);
         let mut root = match tree::read_strictly(name, text) {
             Ok(root) => root,
             Err(place) => {
@@ -86,19 +92,21 @@ pub fn parse_all<'a>(
             break;
         }
         crate::kind::consumer::quote_whole_numbers(&mut root, text);
-        let attached = |path: &str| {
+        let attached = |path: &str| -> Result<AttachedFile, String> {
             // Each resource that names a file gets a copy of it.
             if attached_bytes.get() > TEXT_BYTES_MAX {
                 return Err(format!(
                     "the files named before it have more than {TEXT_BYTES_MAX} bytes: apply them in parts"
                 ));
             }
-            attached(name, path).inspect(|file| attached_bytes.set(attached_bytes.get() + file.text.len()))
+            let file = attached(whole_name, path)?;
+            attached_bytes.set(attached_bytes.get() + file.text.len());
+            Ok(AttachedFile { name: shown_name(&file.name).to_owned(), text: file.text })
         };
         let mut reader = DocumentReader::with_attached(name, &attached, budget);
         let resources = reader.file(&root);
         if !reader.budget.is_spent() {
-            resource_set.owners.append(&mut reader.owners(&root, &resources));
+            resource_set.owners.extend(reader.owners(&root, &resources));
             let charged = reader.budget.spend_on_policies(resources.iter().map(|(.., one)| one), text.len());
             wrong.extend(charged.err().map(whole));
         }
@@ -109,12 +117,16 @@ pub fn parse_all<'a>(
         let source = SourceFile { name: name.to_owned(), text: Arc::from(text), positions: reader.positions };
         for (resource_kind, name, resource) in resources {
             let path = path_of(resource_kind, &name, "");
-            let first = match resource_set.resources.contains_key(&(resource_kind, name.clone())) {
-                // `None` if the duplicate is within this file, which the reader has already reported.
-                true => resource_set.sources.iter().find(|source| source.positions.contains_key(&path)),
-                false => None,
-            };
-            if let Some(first) = first {
+            if let Resource::Policy(text) = &resource
+                && !budget.is_spent()
+                && let Err(message) = budget.spend_on_policy(text)
+            {
+                wrong.push(source.place(path.clone(), None, message));
+            }
+            let first =
+                *resource_set.source_of.entry((resource_kind, name.clone())).or_insert(resource_set.sources.len());
+            // `None` also for a duplicate within this file, which the reader has already reported.
+            if let Some(first) = resource_set.sources.get(first) {
                 let first = first.place(path.clone(), None, String::new());
                 let message =
                     format!("is also defined in {}:{}: define each resource in one file only", first.file, first.line);
@@ -123,11 +135,16 @@ pub fn parse_all<'a>(
             resource_set.resources.insert((resource_kind, name), resource);
         }
         resource_set.sources.push(source);
-        if budget.is_spent() {
+        if budget.is_spent() || wrong.len() >= PLACES_MAX {
             break;
         }
     }
     if wrong.is_empty() { Ok(resource_set) } else { Err(wrong) }
+}
+
+/// The end of a file's name.
+fn shown_name(name: &str) -> &str {
+    (name.len().saturating_sub(FILE_NAME_BYTES_MAX)..).find_map(|start| name.get(start..)).unwrap_or(name)
 }
 
 impl ResourceFile {
@@ -137,7 +154,8 @@ impl ResourceFile {
         resources: BTreeMap<(ResourceKind, Name), Resource>,
         owners: BTreeMap<(ResourceKind, Name), Name>,
     ) -> Self {
-        Self { resources, owners, sources: vec![SourceFile { name, text: Arc::from(""), positions: HashMap::new() }] }
+        let sources = vec![SourceFile { name, text: Arc::from(""), positions: HashMap::new() }];
+        Self { resources, owners, sources, source_of: BTreeMap::new() }
     }
 
     /// The number of resources.
@@ -205,7 +223,8 @@ impl ResourceFile {
     ) -> Diagnostic {
         let resource_set = path_of(resource_kind, name, field);
         let resource = path_of(resource_kind, name, "");
-        let Some(source) = self.sources.iter().find(|source| source.positions.contains_key(&resource)) else {
+        let source = self.source_of.get(&(resource_kind, name.clone())).and_then(|index| self.sources.get(*index));
+        let Some(source) = source.filter(|source| source.positions.contains_key(&resource)) else {
             return Diagnostic { file: self.name(), line: 0, column: 0, field: resource_set, message };
         };
         let position = offset.and_then(|offset| match self.resources.get(&(resource_kind, name.clone())) {

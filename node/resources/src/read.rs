@@ -13,9 +13,9 @@ use machine::Name;
 use std::{collections::HashMap, fmt, str::FromStr};
 use units::{ByteSize, Span};
 
-/// Maximum errors recorded per file. Bounds memory use when the file is not a resource file at all. The code that sends
-/// the errors decides how many are reported at once.
-const PLACES_MAX: usize = 10_000;
+/// Maximum errors recorded per file. No further file is read after this many. Bounds memory use when the file is not a
+/// resource file at all. The code that sends the errors decides how many are reported at once.
+pub(crate) const PLACES_MAX: usize = 10_000;
 /// Maximum items in a list, such as an upstream's targets or a route's hosts and paths.
 const LIST_MAX: usize = 256;
 /// Maximum characters of a key in a path, which is copied for every field below it. Valid names are shorter.

@@ -190,3 +190,17 @@ fn above_the_budget_ordinary_resources_are_free_and_errors_name_the_largest() {
     let error = WorkBudget::for_plan(Some(&charges(&registry)), &registry, &file, &Removal::Nothing).unwrap_err();
     assert!(error.message.contains("The largest is routes.b.paths:"), "{error}");
 }
+
+#[test]
+fn a_policy_that_doubles_with_each_level_is_refused_before_it_is_parsed() {
+    let condition = (0..30).fold("principal".to_owned(), |inner, _| format!("({inner} is Consumer in principal)"));
+    let file = json!({"policies": {"p": format!("permit(principal, action, resource) when {{ {condition} }};")}});
+    let errors = crate::parse("f", &file.to_string()).unwrap_err();
+    assert!(errors[0].field == "policies.p" && errors[0].message.contains("doubles the work"), "{errors:?}");
+}
+
+#[test]
+fn diagnostics_do_not_copy_a_long_file_name() {
+    let errors = crate::parse(&format!("{}.yaml", "é".repeat(50_000)), "unknown: 1").unwrap_err();
+    assert!(errors[0].file.len() <= 1024 && errors[0].file.ends_with("é.yaml"));
+}
