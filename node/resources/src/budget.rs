@@ -22,7 +22,7 @@ use crate::{
     document::Resource,
     parse::path_of,
     resource_set::ResourceIndex,
-    tree::{Value, YamlNode},
+    tree::{TEXT_BYTES_MAX, Value, YamlNode},
 };
 use machine::{Registry, resource::Kind};
 use std::{borrow::Cow, collections::BTreeSet};
@@ -48,6 +48,8 @@ pub struct WorkBudget {
     steps_left: usize,
     /// Schemas and APIs are compiled one at a time and dropped, so their charges do not add to the others here.
     pub(crate) descriptions: CompileBudget,
+    /// Bytes of attached files that may still be parsed again, because they lack indentation.
+    pub(crate) reparsed_left: usize,
     /// The files that resources have named.
     attached: BTreeSet<String>,
 }
@@ -55,7 +57,13 @@ pub struct WorkBudget {
 impl Default for WorkBudget {
     fn default() -> Self {
         let (descriptions, attached) = (CompileBudget::default(), BTreeSet::new());
-        Self { bytes_left: Some(BYTES_MAX), steps_left: STEPS_MAX, descriptions, attached }
+        Self {
+            bytes_left: Some(BYTES_MAX),
+            steps_left: STEPS_MAX,
+            descriptions,
+            reparsed_left: TEXT_BYTES_MAX,
+            attached,
+        }
     }
 }
 

@@ -495,9 +495,14 @@ impl ResourceSet {
         has_issuers: bool,
         findings: &mut Findings,
     ) {
+        // Each position takes a search of the text, and a response has room for few findings.
+        const POSITIONS_MAX: usize = 200;
+        let searches = std::cell::Cell::new(0);
         for mention in policy.references() {
             let found = |message: String| Finding {
-                offset: text.find(&mention.literal()),
+                offset: (searches.replace(searches.get() + 1) < POSITIONS_MAX)
+                    .then(|| text.find(&mention.literal()))
+                    .flatten(),
                 ..finding(Kind::Policy, name, "", message)
             };
             match &mention {

@@ -97,7 +97,13 @@ impl Value {
 /// # Errors
 /// The first syntax error, or the size limit that was exceeded.
 pub fn read(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
-    read_strictly(file, text).or_else(|error| indentation::read_indented(text, &error).ok_or(error))
+    let mut reparsed_left = TEXT_BYTES_MAX;
+    read_within(file, text, &mut reparsed_left)
+}
+
+/// Like [`read`]. The bytes that are parsed again with more indentation are taken from `reparsed_left`.
+pub(crate) fn read_within(file: &str, text: &str, reparsed_left: &mut usize) -> Result<YamlNode, Diagnostic> {
+    read_strictly(file, text).or_else(|error| indentation::read_indented(text, &error, reparsed_left).ok_or(error))
 }
 
 /// Parses a YAML text, which includes JSON.

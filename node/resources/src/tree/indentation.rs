@@ -1,19 +1,19 @@
 //! Quoted strings whose later lines are not indented. YAML forbids them, but libyaml reads them, so published files have
 //! them. White space at the start of such a line is not part of the string, so indenting the line changes no value.
 
-use super::{Position, TEXT_BYTES_MAX, Value, YamlNode, parse};
+use super::{Position, Value, YamlNode, parse};
 use crate::Diagnostic;
 
 /// The parser's message. It has no error variant for this case. `quoted_strings_of_other_products_need_no_indentation`
 /// fails if the text changes.
 const MESSAGE: &str = "invalid indentation in multiline quoted scalar";
-/// Maximum times that a text is parsed again. All of them together read at most [`TEXT_BYTES_MAX`].
+/// Maximum times that a text is parsed again.
 const ATTEMPTS_MAX: usize = 1_000;
 /// Maximum spaces added to a line. Documents are not nested this deeply.
 const WIDTH_MAX: usize = 256;
 
 /// Parses a text that failed with `error`, indenting each line that the parser rejects. `None` if that is not enough.
-pub(super) fn read_indented(text: &str, error: &Diagnostic) -> Option<YamlNode> {
+pub(super) fn read_indented(text: &str, error: &Diagnostic, bytes_left: &mut usize) -> Option<YamlNode> {
     let mut line = rejected_line(error)?;
     let lines = || text.split_inclusive('\n');
     let depth = |line: &str| line.len() - line.trim_start_matches([' ', '-', '?', ':']).len();
@@ -21,7 +21,6 @@ pub(super) fn read_indented(text: &str, error: &Diagnostic) -> Option<YamlNode> 
     let padding = " ".repeat(width);
     // Line numbers, in ascending order.
     let mut indented: Vec<u32> = Vec::new();
-    let mut bytes_left = TEXT_BYTES_MAX;
     for _ in 0..ATTEMPTS_MAX {
         if indented.last().is_some_and(|last| *last >= line) {
             return None;
@@ -37,7 +36,7 @@ pub(super) fn read_indented(text: &str, error: &Diagnostic) -> Option<YamlNode> 
                 break;
             }
         }
-        bytes_left = bytes_left.checked_sub(text.len().saturating_add(indented.len().saturating_mul(width)))?;
+        *bytes_left = bytes_left.checked_sub(text.len().saturating_add(indented.len().saturating_mul(width)))?;
         let padded = (1_u32..).zip(lines());
         let padded =
             padded.flat_map(|(at, text)| [if indented.binary_search(&at).is_ok() { &*padding } else { "" }, text]);
