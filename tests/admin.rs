@@ -10,6 +10,7 @@ mod console;
 mod disclosure;
 mod first_steps;
 mod history;
+mod listings;
 mod owners;
 mod requests;
 mod resources;

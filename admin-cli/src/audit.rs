@@ -94,7 +94,7 @@ pub async fn read(session: &Session, audit: Audit) -> Result<CommandOutput, Fail
         ));
     }
     let columns = vec!["NUMBER", "AT", "ACTOR", "ACTION", "SUBJECT", "REVISION"];
-    Ok(CommandOutput::new(data, vec![Block::Table(columns, rows, "no entries")]))
+    Ok(CommandOutput::new(data, vec![Block::Ragged(columns, rows, "no entries")]))
 }
 
 /// Prints existing and new entries, one per line, until the program is stopped. Fails over to another node if the

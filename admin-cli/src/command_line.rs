@@ -6,6 +6,7 @@ mod keys;
 mod limits;
 mod nodes;
 mod requests;
+mod routes;
 
 pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
 pub use history::{HistoryQuery, Rollback};
@@ -13,6 +14,7 @@ pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
 pub use limits::{LimitGrant, LimitOverride, LimitReport, LimitUsage, LimitsVerb};
 pub use nodes::{ClusterVerb, JoinTokenVerb, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb};
 pub use requests::RequestsVerb;
+pub use routes::RoutesVerb;
 
 use crate::render::Format;
 use crate::{audit_chain, duration, moment};
@@ -49,6 +51,7 @@ So do `rollback` and `apply --prune --owner` to delete consumers with valid keys
 
 /// Options for every command.
 #[derive(Args, Debug)]
+#[command(next_help_heading = "Global options")]
 pub struct Global {
     /// Context file, or the name of a context in $QUORATE_HOME/contexts (~/.config/quorate/contexts). Defaults to
     /// $QUORATE_CONTEXT.
@@ -109,7 +112,7 @@ pub enum AdminCommand {
     Consumers(ConsumersVerb),
     /// Manage routes.
     #[command(subcommand)]
-    Routes(ResourceVerb),
+    Routes(RoutesVerb),
     /// Manage upstreams.
     #[command(subcommand)]
     Upstreams(UpstreamsVerb),

@@ -23,8 +23,10 @@ pub async fn run(session: &Session, verb: ConsumersVerb) -> Result<CommandOutput
         ConsumersVerb::Create(new) => create(session, new).await,
         ConsumersVerb::Update(changes) => update(session, changes).await,
         // Nodes of every release serve this call.
-        ConsumersVerb::List(ConsumerPage { owner: None, after: None, limit: None }) => {
-            resources::run(session, KindArg::Consumer, ResourceVerb::List).await
+        ConsumersVerb::List(ConsumerPage { owner: None, after: None, limit: None, wanted, wide })
+            if wanted.is_empty() =>
+        {
+            resources::list(session, KindArg::Consumer, wide).await
         }
         ConsumersVerb::List(page) => list(session, page).await,
         ConsumersVerb::Get { name } => resources::run(session, KindArg::Consumer, ResourceVerb::Get { name }).await,
@@ -74,25 +76,32 @@ fn attributes(set: Vec<(String, String)>) -> Result<BTreeMap<String, String>, Fa
 }
 
 /// Fetches pages until the list has `limit` consumers or ends.
-async fn list(session: &Session, ConsumerPage { owner, after, limit }: ConsumerPage) -> Result<CommandOutput, Failure> {
+async fn list(session: &Session, page: ConsumerPage) -> Result<CommandOutput, Failure> {
+    let ConsumerPage { owner, after, limit, wanted, wide } = page;
+    let is_wanted = |one: &ConsumerInfo| wanted.iter().all(|(name, value)| one.attributes.get(name) == Some(value));
+    let most = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let mut request = ListConsumersRequest {
         owner: owner.unwrap_or_default(),
         after: after.unwrap_or_default(),
-        limit: limit.unwrap_or(u32::MAX),
+        // With a filter, any number of consumers may lie between two that match.
+        limit: limit.filter(|_| wanted.is_empty()).unwrap_or(u32::MAX),
     };
     let mut found = Vec::new();
     loop {
         let page = session.client.read(async |channel| consumers(channel).list(request.clone()).await).await?;
-        request.limit = request.limit.saturating_sub(u32::try_from(page.consumers.len()).unwrap_or(u32::MAX));
         request.after = page.next;
-        found.extend(page.consumers.into_iter().map(as_resource));
-        if request.after.is_empty() || request.limit == 0 {
+        found.extend(page.consumers.into_iter().filter(is_wanted).map(as_resource));
+        if request.after.is_empty() || found.len() >= most {
             break;
         }
         session.client.restart();
     }
+    if found.len() > most {
+        found.truncate(most);
+        request.after = found.last().map(|last| last.name.clone()).unwrap_or_default();
+    }
     let more = (!request.after.is_empty()).then(|| format!("note: continue with --after {}", request.after));
-    Ok(resources::listed(KindArg::Consumer, found)?.with_notices(more))
+    Ok(resources::listed(KindArg::Consumer, found, wide)?.with_notices(more))
 }
 
 /// A consumer in the form that a list of any resources has.

@@ -8,7 +8,7 @@ mod uses;
 
 use crate::command_line::{KeyStateArg, KeysVerb, RotateKey};
 use crate::exit::Failure;
-use crate::render::{Block, CommandOutput};
+use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
 use crate::written::Written;
 use crate::{client, duration, file, moment};
@@ -38,7 +38,12 @@ const IMPORTED_BYTES_MIN: usize = 8;
 /// Runs a `keys` subcommand.
 pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Failure> {
     match verb {
-        KeysVerb::Create { consumer, name, basic_user, password_stdin, scopes, expires } => {
+        KeysVerb::Create { quiet: true, .. } | KeysVerb::Rotate(RotateKey { quiet: true, .. })
+            if session.printer.format() != Format::Table =>
+        {
+            Err(Failure::usage("--quiet prints the key alone, so it cannot be used with --output", "omit one of them"))
+        }
+        KeysVerb::Create { consumer, name, basic_user, password_stdin, scopes, expires, quiet } => {
             let request = CreateKeyRequest {
                 write: None,
                 consumer,
@@ -48,14 +53,14 @@ pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Fai
                 basic_user: basic_user.unwrap_or_default(),
                 password: chosen_password(password_stdin)?,
             };
-            create(session, request).await
+            secret(create(session, request).await?, "Key", quiet)
         }
         KeysVerb::List { consumer, state, limit } => list(session, consumer, state, limit.unwrap_or(usize::MAX)).await,
         KeysVerb::Show { id } => show(session, resolve(session, &id).await?).await,
         KeysVerb::Rotate(RotateKey { id, finish: true, unused_for, .. }) => {
             uses::finish_rotation(session, &resolve(session, &id).await?, unused_for).await
         }
-        KeysVerb::Rotate(RotateKey { id, overlap, expires, password_stdin, .. }) => {
+        KeysVerb::Rotate(RotateKey { id, overlap, expires, password_stdin, quiet, .. }) => {
             let request = RotateKeyRequest {
                 write: None,
                 id: resolve(session, &id).await?,
@@ -63,7 +68,7 @@ pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Fai
                 password: chosen_password(password_stdin)?,
                 ttl_ms: duration::millis(expires.unwrap_or_default()),
             };
-            secret(rotate(session, &request).await?, "New secret of key")
+            secret(rotate(session, &request).await?, "New secret of key", quiet)
         }
         KeysVerb::Renew(which) => renew::run(session, which).await,
         KeysVerb::Revoke { id } => {
@@ -143,17 +148,16 @@ struct CreatedKeyData {
     written: Written,
 }
 
-async fn create(session: &Session, request: CreateKeyRequest) -> Result<CommandOutput, Failure> {
+async fn create(session: &Session, request: CreateKeyRequest) -> Result<CreateKeyReply, Failure> {
     let consumer = &request.consumer;
     let check =
         format!("quoratectl keys list --consumer {consumer}; rotate or revoke any key whose secret was not shown");
-    let reply = session
+    session
         .client
         .write(&check, async |channel, write| {
             keys(channel).create(CreateKeyRequest { write: Some(write), ..request.clone() }).await
         })
-        .await?;
-    secret(reply, "Key")
+        .await
 }
 
 async fn rotate(session: &Session, request: &RotateKeyRequest) -> Result<CreateKeyReply, Failure> {
@@ -167,22 +171,28 @@ async fn rotate(session: &Session, request: &RotateKeyRequest) -> Result<CreateK
         .await
 }
 
-fn secret(reply: CreateKeyReply, what: &str) -> Result<CommandOutput, Failure> {
+fn secret(reply: CreateKeyReply, what: &str, quiet: bool) -> Result<CommandOutput, Failure> {
     let written = Written::from_answer(reply.result)?;
     let CreateKeyReply { id, key, consumer, expires_at_ms, basic_user: user, .. } = reply;
     let expires = moment::text_or(expires_at_ms, "never");
-    let mut people = vec![Block::Text(if user.is_empty() {
+    let description = if user.is_empty() {
         format!("{what} {id} of {consumer}, expires: {expires}. It is not shown again.")
     } else if key.is_empty() {
         format!("The user {user:?} has the password that you gave: key {id} of {consumer}, expires: {expires}.")
     } else {
         format!("Password of the user {user:?}: key {id} of {consumer}, expires: {expires}. It is not shown again.")
-    })];
+    };
+    let (mut people, mut notices) = (Vec::new(), Vec::new());
     if !key.is_empty() {
-        people.insert(0, Block::Text(format!("{key}\n")));
+        people.push(Block::Text(format!("{key}\n")));
     }
-    people.push(Block::Text(written.sentence()));
-    let notices = written.notices();
+    let prose = [description, written.sentence()];
+    if quiet {
+        notices.extend(prose);
+    } else {
+        people.extend(prose.map(Block::Text));
+    }
+    notices.extend(written.notices());
     let (key, password) = if user.is_empty() { (Some(key), None) } else { (None, Some(key)) };
     let data = CreatedKeyData {
         id,

@@ -127,7 +127,7 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
             revocations::certificate(session, &sha256, expires.unwrap_or_default()).await?
         }
         AdminCommand::Consumers(verb) => consumers::run(session, verb).await?,
-        AdminCommand::Routes(verb) => resources::run(session, KindArg::Route, verb).await?,
+        AdminCommand::Routes(verb) => resources::routes(session, verb).await?,
         AdminCommand::Upstreams(verb) => upstreams::run(session, verb).await?,
         AdminCommand::Limits(verb) => limits::run(session, verb).await?,
         AdminCommand::Policies(PoliciesVerb::Test(test)) => return policies::test(session, test).await,

@@ -9,6 +9,9 @@ use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 use units::text::is_deceptive;
 
+/// A longer cell does not widen its column in a [`Block::Ragged`].
+const ALIGNED_CHARS_MAX: usize = 48;
+
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
@@ -36,6 +39,8 @@ pub enum Block {
     Text(String),
     /// A table: column names, rows, and the text that is printed instead if there are no rows.
     Table(Vec<&'static str>, Vec<Vec<String>>, &'static str),
+    /// A table in which a long cell is printed whole, but moves only the rest of its own row.
+    Ragged(Vec<&'static str>, Vec<Vec<String>>, &'static str),
     /// Names and values, one pair a line.
     Pairs(Vec<(&'static str, String)>),
 }
@@ -118,7 +123,8 @@ impl Block {
     fn text(&self) -> String {
         match self {
             Self::Text(text) => ended(&harmless(text)),
-            Self::Table(_, rows, empty) if rows.is_empty() => ended(empty),
+            Self::Table(_, rows, empty) | Self::Ragged(_, rows, empty) if rows.is_empty() => ended(empty),
+            Self::Ragged(columns, rows, _) => ragged(columns, rows),
             Self::Table(columns, rows, _) => {
                 let mut table = plain();
                 table.set_header(columns);
@@ -253,6 +259,22 @@ pub fn place_text(place: &Place) -> String {
     text
 }
 
+fn ragged(columns: &[&str], rows: &[Vec<String>]) -> String {
+    let mut lines = vec![Vec::from_iter(columns.iter().map(|&column| column.to_owned()))];
+    lines.extend(rows.iter().map(|row| row.iter().map(|cell| one_line(cell)).collect()));
+    let width = |column: usize| {
+        let lengths = lines.iter().filter_map(|line| line.get(column)).map(|cell| cell.chars().count());
+        lengths.filter(|length| *length <= ALIGNED_CHARS_MAX).max().unwrap_or_default()
+    };
+    let widths: Vec<usize> = (0..columns.len()).map(width).collect();
+    let mut text = String::new();
+    for line in &lines {
+        let cells: Vec<String> = line.iter().zip(&widths).map(|(cell, &width)| format!("{cell:<width$}")).collect();
+        text.extend([cells.join("  ").trim_end(), "\n"]);
+    }
+    text
+}
+
 fn plain() -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
@@ -338,6 +360,13 @@ mod tests {
         golden("answer.yaml.txt", &answer.text(Format::Yaml).unwrap());
         golden("item.json.txt", &answer.item(Format::Json).unwrap());
         golden("item.yaml.txt", &answer.item(Format::Yaml).unwrap());
+    }
+
+    #[test]
+    fn a_long_cell_of_a_ragged_table_moves_only_its_own_row() {
+        let long = "x".repeat(300);
+        let rows = vec![vec![long.clone(), "1".into()], vec!["a\nb".into(), "2".into()]];
+        assert_eq!(Block::Ragged(vec!["A", "B"], rows, "").text(), format!("A    B\n{long}  1\na b  2\n"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! (`resource_file.rs`). Subcommands specific to consumers are in `consumers.rs`, those for limits in `limits.rs`.
 
 use crate::client;
-use crate::command_line::ResourceVerb;
+use crate::command_line::{ResourceVerb, RoutesVerb};
 use crate::exit::Failure;
 use crate::moment;
 use crate::render::{Block, CommandOutput};
@@ -16,6 +16,9 @@ use tonic::transport::Channel;
 
 /// Longer table cells are truncated.
 const CELL_CHARS_MAX: usize = 60;
+
+/// A column's heading, and the function that makes its cell from a specification.
+type WideColumn = (&'static str, fn(&Value) -> String);
 
 /// The kinds of resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,6 +107,15 @@ impl KindArg {
             Self::Certificate => &[],
         }
     }
+
+    /// The columns that `--wide` adds. They follow all others, whose positions scripts rely on.
+    fn wide_columns(self) -> &'static [WideColumn] {
+        match self {
+            Self::Consumer => &[("PLAN", |spec| cell(spec.get("plan"), "-")), ("ATTRIBUTES", other_attributes)],
+            Self::Route => &[("AUTHENTICATE", authentication), ("SPLIT", split)],
+            _ => &[],
+        }
+    }
 }
 
 /// Creates the service's client with a raised response size limit.
@@ -111,10 +123,19 @@ pub fn resources(channel: Channel) -> ResourcesClient<Channel> {
     ResourcesClient::new(channel).max_decoding_message_size(client::ANSWER_BYTES_MAX)
 }
 
+/// Runs a `routes` subcommand.
+pub async fn routes(session: &Session, verb: RoutesVerb) -> Result<CommandOutput, Failure> {
+    match verb {
+        RoutesVerb::List { wide } => list(session, KindArg::Route, wide).await,
+        RoutesVerb::Get { name } => run(session, KindArg::Route, ResourceVerb::Get { name }).await,
+        RoutesVerb::Delete { name } => run(session, KindArg::Route, ResourceVerb::Delete { name }).await,
+    }
+}
+
 /// Runs a resource subcommand.
 pub async fn run(session: &Session, kind: KindArg, verb: ResourceVerb) -> Result<CommandOutput, Failure> {
     match verb {
-        ResourceVerb::List => list(session, kind).await,
+        ResourceVerb::List => list(session, kind, false).await,
         ResourceVerb::Get { name } => get(session, kind, name).await,
         ResourceVerb::Delete { name } => {
             if session.asks() {
@@ -198,20 +219,22 @@ impl ResourceData {
     }
 }
 
-async fn list(session: &Session, kind: KindArg) -> Result<CommandOutput, Failure> {
+/// Lists all resources of a kind.
+pub async fn list(session: &Session, kind: KindArg, wide: bool) -> Result<CommandOutput, Failure> {
     let request = ListResourcesRequest { kind: kind.name().into() };
     let reply = session.client.read(async |channel| resources(channel).list(request.clone()).await).await?;
-    listed(kind, reply.resources)
+    listed(kind, reply.resources, wide)
 }
 
 /// The output of `list`. It has a column for owners only if a resource has one.
-pub fn listed(kind: KindArg, resources: Vec<ResourceInfo>) -> Result<CommandOutput, Failure> {
+pub fn listed(kind: KindArg, resources: Vec<ResourceInfo>, wide: bool) -> Result<CommandOutput, Failure> {
     let found = resources
         .into_iter()
         .map(|info| ResourceData::new(kind, info))
         .collect::<Result<Vec<ResourceData>, Failure>>()?;
     let has_owners = found.iter().any(|resource| resource.owner.is_some());
-    let rows = found.iter().map(|resource| row(kind, resource, has_owners)).collect();
+    let added = if wide { kind.wide_columns() } else { &[] };
+    let rows = found.iter().map(|resource| row(kind, resource, has_owners, added)).collect();
     let mut columns = vec!["NAME"];
     if kind == KindArg::Consumer {
         columns.extend(["ENABLED", "KEYS"]);
@@ -222,6 +245,7 @@ pub fn listed(kind: KindArg, resources: Vec<ResourceInfo>) -> Result<CommandOutp
     columns.extend(kind.columns().iter().map(|(column, ..)| *column));
     columns.push("REVISION");
     columns.extend(has_owners.then_some("OWNER"));
+    columns.extend(added.iter().map(|(column, _)| *column));
     let none = match kind {
         KindArg::Consumer => "no consumers",
         KindArg::Route => "no routes",
@@ -237,7 +261,7 @@ pub fn listed(kind: KindArg, resources: Vec<ResourceInfo>) -> Result<CommandOutp
     Ok(CommandOutput::new(found, vec![Block::Table(columns, rows, none)]))
 }
 
-fn row(kind: KindArg, resource: &ResourceData, has_owners: bool) -> Vec<String> {
+fn row(kind: KindArg, resource: &ResourceData, has_owners: bool, added: &[WideColumn]) -> Vec<String> {
     let mut row = vec![resource.name.clone()];
     row.extend(resource.enabled.map(|enabled| if enabled { "yes".to_owned() } else { "no".to_owned() }));
     row.extend(resource.keys.map(|keys| keys.to_string()));
@@ -246,7 +270,36 @@ fn row(kind: KindArg, resource: &ResourceData, has_owners: bool) -> Vec<String> 
     row.extend(kind.columns().iter().map(|(_, field, default)| cell(resource.spec.get(field), default)));
     row.push(resource.revision.to_string());
     row.extend(has_owners.then(|| resource.owner.as_deref().unwrap_or("-").to_owned()));
+    row.extend(added.iter().map(|(_, cell)| cell(&resource.spec)));
     row
+}
+
+fn other_attributes(spec: &Value) -> String {
+    pairs(Some(spec), |name| !["roles", "certificates", "plan"].contains(&name))
+}
+
+fn split(spec: &Value) -> String {
+    pairs(spec.get("split"), |_| true)
+}
+
+/// Alternatives are separated by commas, and methods that must all succeed by `+`.
+fn authentication(spec: &Value) -> String {
+    let method = |method: &Value| match method.get("all_of") {
+        Some(all) => cell(Some(all), "-").replace(',', "+"),
+        None => cell(Some(method), "-"),
+    };
+    match spec.get("authenticate") {
+        None => "api_key".to_owned(),
+        Some(Value::Array(methods)) => cell(Some(&methods.iter().map(method).collect()), "-"),
+        Some(one) => method(one),
+    }
+}
+
+/// The entries of a map as `NAME=VALUE`.
+fn pairs(map: Option<&Value>, is_shown: impl Fn(&str) -> bool) -> String {
+    let entries = map.and_then(Value::as_object).into_iter().flatten().filter(|(name, _)| is_shown(name));
+    let entries: Vec<String> = entries.map(|(name, value)| format!("{name}={}", cell(Some(value), "-"))).collect();
+    if entries.is_empty() { "-".to_owned() } else { cell(Some(&entries.into()), "-") }
 }
 
 fn cell(value: Option<&Value>, default: &str) -> String {

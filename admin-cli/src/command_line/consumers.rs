@@ -78,6 +78,12 @@ pub struct ConsumerPage {
     /// List at most this many consumers.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub limit: Option<u32>,
+    /// List only the consumers with this attribute, such as plan=pro. Repeat it to require several.
+    #[arg(long = "where", value_name = "NAME=VALUE", value_parser = attribute)]
+    pub wanted: Vec<(String, String)>,
+    /// Add columns for the attribute `plan`, and for the other attributes.
+    #[arg(long)]
+    pub wide: bool,
 }
 
 fn attribute(text: &str) -> Result<(String, String), &'static str> {

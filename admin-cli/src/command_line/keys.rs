@@ -41,6 +41,9 @@ pub enum KeysVerb {
         /// Lifetime of the key. Defaults to `never`: the key does not expire.
         #[arg(long, value_parser = duration::parse_expiry, value_name = "DURATION")]
         expires: Option<Duration>,
+        /// Print only the key to standard output, and the rest to standard error.
+        #[arg(short, long, conflicts_with = "password_stdin")]
+        quiet: bool,
     },
     /// List keys.
     List {
@@ -97,6 +100,9 @@ pub struct RotateKey {
     /// How long the old secret must have been unused. 0s retires it regardless of use.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "1d", requires = "finish")]
     pub unused_for: Duration,
+    /// Print only the key to standard output, and the rest to standard error.
+    #[arg(short, long, conflicts_with_all = ["finish", "password_stdin"])]
+    pub quiet: bool,
 }
 
 /// `keys renew`.
