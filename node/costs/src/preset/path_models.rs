@@ -23,6 +23,11 @@ impl<'p> ModelPath<'p> {
         self.is_anthropics() && self.0.last().is_some_and(|(last, _)| *last == "count-tokens:rawPredict")
     }
 
+    /// Whether a segment before the last is `models`.
+    pub(super) fn has_models(&self) -> bool {
+        self.0.iter().rev().skip(1).any(|(_, word)| word == "models")
+    }
+
     /// Adds the models in `/deployments/NAME/…` of Azure, and in the older `/engines/NAME/…`.
     pub(super) fn add_deployments(&self, models: &mut NamedModels) -> Result<(), String> {
         let last = self.0.len().saturating_sub(1);

@@ -74,10 +74,9 @@ impl Preset {
         if is_googles {
             check_system_parameters(request)?;
         }
-        if [self, api].contains(&Self::OpenAi) {
-            model_path.add_deployments(&mut call.models)?;
-        }
-        if [self, api] != [Self::OpenAi; 2] && !model_path.only_counts() {
+        model_path.add_deployments(&mut call.models)?;
+        // In OpenAI's other paths, a colon is part of an id.
+        if ([self, api] != [Self::OpenAi; 2] || model_path.has_models()) && !model_path.only_counts() {
             model_path.add_resource(&mut call.models)?;
         }
         read_query(request, &mut call.models)?;

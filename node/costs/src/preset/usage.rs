@@ -100,7 +100,7 @@ static GEMINI: LazyLock<UsageFields> = LazyLock::new(|| {
         cache_read: usage("cachedContentTokenCount", "total_cached_tokens"),
         cache_write: Vec::new(),
         long_cache_write: Vec::new(),
-        model: paths(&[""], &["modelVersion"]),
+        model: paths(&[""], &["modelVersion", "model", "interaction.model"]),
         text: paths(&[""], &["candidates.content.parts.text", "delta.text"]),
         ..UsageFields::default()
     }

@@ -156,12 +156,27 @@ fn an_unlisted_name_of_a_dearer_model_is_charged_its_prices() {
         ("cheap", "", 1),
         ("cheap:free", "cheap", 0),
     ] {
-        let response = json!({ "model": reported, "modelVersion": reported, "usage": { "input_tokens": 1 },
+        let response = json!({ "model": reported, "usage": { "input_tokens": 1 },
             "usageMetadata": { "promptTokenCount": 1 } });
         for preset in Preset::ALL {
             let call = read(preset, "/run", &json!({ "model": own }).to_string()).unwrap();
             let cost = call.cost(&scanned(preset, &response), (true, true), 4096, Some(&table));
             assert_eq!(cost, Some(expected), "{preset:?} {own} {reported}");
+        }
+    }
+}
+
+#[test]
+fn every_preset_finds_a_model_in_every_form_of_path() {
+    for uri in [
+        "/v1/projects/p/locations/l/publishers/mistralai/models/dear:rawPredict",
+        "/v1/models/dear:predict",
+        "/openai/deployments/dear/audio/speech",
+        "/v1/engines/dear/run",
+    ] {
+        for preset in Preset::ALL {
+            let call = read(preset, uri, r#"{"model":"cheap"}"#).unwrap();
+            assert_eq!(output_price(&call), Some(200), "{preset:?} {uri}");
         }
     }
 }
