@@ -74,7 +74,7 @@ impl DecodedText {
 fn escaped(text: &str) -> Option<(char, usize)> {
     let (letter, length) = gap::first_char(text.as_bytes())?;
     let narrow = match letter {
-        '０'..='９' | '＠'..='Ｚ' | 'ａ'..='ｚ' | '．' => char::from_u32(u32::from(letter) - 0xfee0)?,
+        '！'..='～' => char::from_u32(u32::from(letter) - 0xfee0)?,
         _ => letter,
     };
     (!text.starts_with(narrow) || length > narrow.len_utf8()).then_some((narrow, length))

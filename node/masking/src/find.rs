@@ -392,6 +392,7 @@ mod tests {
             (ValueKind::Email, r"j\u00fcrgen@m\u00fcller.de"),
             (ValueKind::Email, "jose\u{301}@cafe\u{301}.example"),
             (ValueKind::Email, "ann＠example．com"),
+            (ValueKind::Email, "ａｎｎ＿ｌｅｅ＋ｘ＠ｍｙ－ｓｈｏｐ．ｃｏｍ"),
             (ValueKind::Card, "４１１１ １１１１ １１１１ １１１１"),
             (ValueKind::Card, "&#52;111111111111111"),
             (ValueKind::Card, "9792000000000003"),
