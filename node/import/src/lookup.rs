@@ -6,7 +6,7 @@
 
 use crate::{
     budget::{ITEM_BYTES, ImportBudget},
-    variables::has_variable,
+    variables::has_placeholder,
 };
 use resources::tree::{TreeEntry, Value, YamlNode};
 
@@ -157,7 +157,7 @@ impl<'a> Lookup<'a> {
     /// A text that requests or callers are compared with. An environment variable in it would match none of them.
     pub fn literal(self) -> Option<String> {
         let text = self.text()?;
-        self.note_unless(!has_variable(&text), "has a variable");
+        self.note_unless(!has_placeholder(&text), "has a variable");
         Some(text)
     }
 

@@ -46,6 +46,21 @@ pub fn has_variable(text: &str) -> bool {
         || ["{{ env", "{{env", "$env://", "$ENV://", "$secret://", "{vault://"].iter().any(|open| text.contains(open))
 }
 
+/// Like [`has_variable`], for a text in which `$name` is no part of a rewrite or a header template.
+pub fn has_placeholder(text: &str) -> bool {
+    let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
+    let is_reference = |(at, _): (usize, &str)| {
+        let (before, after) = text.split_at(at);
+        let name = after.trim_start_matches(['$', '{']);
+        let (name, rest) = name.split_at(name.find(|letter| !is_of_name(letter)).unwrap_or(name.len()));
+        let is_all = before.is_empty() && matches!(rest, "" | "}");
+        // Inside a word, as in a password's hash, a dollar sign is an ordinary character.
+        let is_shouted = !before.ends_with(is_of_name) && !name.contains(|letter: char| letter.is_ascii_lowercase());
+        name.starts_with(char::is_alphabetic) && (is_all || is_shouted)
+    };
+    has_variable(text) || text.match_indices('$').any(is_reference)
+}
+
 /// The value of the reference at the start of a text, and the text after it.
 fn reference<'t>(text: &'t str, values: &'t BTreeMap<String, String>) -> Option<(&'t str, &'t str)> {
     // Kong's vault writes the name in lower case, and with hyphens for underscores.
@@ -65,6 +80,18 @@ fn reference<'t>(text: &'t str, values: &'t BTreeMap<String, String>) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_form_of_reference_is_a_placeholder() {
+        for (open, close) in FORMS {
+            for text in [format!("{open}name{close}"), format!("team-{open}NAME{close}.example")] {
+                assert!(has_placeholder(&text), "{text}");
+            }
+        }
+        for text in ["$1", "/${1}", "^/a$", "X-Client: $remote_addr", "ann:$apr1$SALT$HASH", "$(consumer)"] {
+            assert!(!has_placeholder(text), "{text}");
+        }
+    }
 
     #[test]
     fn only_named_variables_are_filled_in() {

@@ -90,6 +90,7 @@ fn variables_repetitions_and_dangling_references_are_named() {
     let older = KONG.replace("3.0", "2.1");
     for (source, text, old, new, warning) in [
         (Kong, KONG, "[banned]", r#"['${{ env "G" }}']"#, "an entry of `deny` has a variable"),
+        (Kong, KONG, "[banned]", "[$BANNED]", "an entry of `deny` has a variable"),
         (Kong, KONG, "deny: [banned]", "deny: [banned], blacklist: [b]", "`blacklist` is another name for `deny`"),
         (Kong, KONG, "consumer: { username: ada }", "consumer: eve", "its consumer is not in this file"),
         (Kong, KONG, "groups: [{ name: g }]", "groups: [{ id: x }]", "its consumer_group is not in this file"),
