@@ -23,6 +23,7 @@ use path::{ApiPathTemplate, PathTable};
 use place::DocumentNode;
 use schema::{MessageSide, SchemaCompiler};
 use serde_json::Value;
+use std::collections::HashSet;
 
 /// Stack size for compiling: enough for the deepest document.
 const COMPILE_STACK_BYTES: usize = 16 * 1024 * 1024;
@@ -39,6 +40,8 @@ pub struct ApiRules {
     /// The accepted base paths, such as `/v1` or the empty string.
     bases: Vec<String>,
     paths: PathTable<ApiPath>,
+    /// The header parameters of all operations, each [`folded`].
+    headers: HashSet<String>,
 }
 
 /// One path.
@@ -76,6 +79,11 @@ pub enum NotDescribed {
     Method(Vec<&'static str>),
 }
 
+/// A header's name in lower case, with one character for all punctuation.
+fn folded(name: &str) -> String {
+    name.chars().map(|letter| if letter.is_ascii_punctuation() { '-' } else { letter.to_ascii_lowercase() }).collect()
+}
+
 impl ApiRules {
     /// Compiles an OpenAPI document.
     ///
@@ -93,13 +101,14 @@ impl ApiRules {
     fn read(document: &DocumentNode<'_>) -> Result<Self, SchemaError> {
         let mut schemas = SchemaCompiler::new(is_3_0(document)?, MessageSide::Client);
         let mut paths = PathTable::default();
-        let mut count = 0;
+        let (mut count, mut headers) = (0, HashSet::new());
         for (text, item) in path_items(document)? {
             let template = ApiPathTemplate::new(text).map_err(|message| item.wrong(message))?;
             let described = item.clone().resolved()?;
             let mut operations = Vec::new();
             for (method, operation) in methods(&described)? {
                 let parameters = Parameters::read(&[&described, &operation], &template, &mut schemas)?;
+                headers.extend(parameters.headers().map(folded));
                 let body = operation.member("requestBody")?;
                 let body = body.map(|body| OperationBody::read(&body, &mut schemas)).transpose()?;
                 operations.push(ApiOperation { index: count, method, parameters, body });
@@ -108,7 +117,13 @@ impl ApiRules {
             let text = text.clone();
             paths.insert(template, ApiPath { text, operations }).map_err(|message| item.wrong(message))?;
         }
-        Ok(Self { bases: bases(document)?, paths })
+        Ok(Self { bases: bases(document)?, paths, headers })
+    }
+
+    /// Whether any operation has a header parameter of which this name is a spelling.
+    #[must_use]
+    pub fn checks_header(&self, name: &str) -> bool {
+        self.headers.contains(&folded(name))
     }
 
     /// Finds the operation for a request. `base` overrides the base paths from the document's `servers`. `path` has no

@@ -95,6 +95,8 @@ pub(crate) struct ProtectedHeaders {
     /// Names and patterns.
     pub(crate) listed: Vec<HeaderName>,
     pub(crate) rules: resources::document::HeaderChanges,
+    /// The description against which requests are validated.
+    pub(crate) described: Option<std::sync::Arc<resources::compile::CompiledSchema>>,
 }
 
 impl ProtectedHeaders {
@@ -107,6 +109,9 @@ impl ProtectedHeaders {
     pub(crate) fn remove_from(&self, trailers: &mut HeaderMap) {
         remove_listed(trailers, &self.listed);
         remove_where(trailers, |name| self.rules.replaces(name));
+        if let Some(resources::compile::RequestRules::Api(api)) = self.described.as_ref().map(|one| &one.rules) {
+            remove_where(trailers, |name| api.checks_header(name.as_str()));
+        }
     }
 }
 

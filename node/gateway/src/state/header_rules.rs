@@ -41,9 +41,10 @@ impl CallerHeaders {
         // Every upstream gets the request id anyway, and a key that contained it would never be found again.
         let varying =
             rules.0.iter().filter(|(_, action)| action.variables().any(|one| *one != RequestVariable::RequestId));
+        let described = route.validation.as_ref().filter(|it| !it.reports).map(|it| Arc::clone(&it.schema));
         Self {
-            protected: (!protected.is_empty() || !rules.is_empty())
-                .then(|| Arc::new(ProtectedHeaders { listed: protected, rules: rules.clone() })),
+            protected: (!protected.is_empty() || !rules.is_empty() || described.is_some())
+                .then(|| Arc::new(ProtectedHeaders { listed: protected, rules: rules.clone(), described })),
             keyed: varying.map(|(name, _)| name).chain(copied()).cloned().collect(),
             checked: checked.into(),
             counted,

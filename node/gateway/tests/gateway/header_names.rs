@@ -25,6 +25,8 @@ pub async fn start(upstream: &Upstream, settings: &str, options: &str) -> (Clust
 consumers: {{ acme: {{ tenant: blue }} }}
 limits: {{ by-role: {{ rate: 100/s, per: 'header:X-Auth-Role', scope: node }},
   by-route: {{ rate: 100/s, per: route, scope: node }} }}
+apis: {{ a: {{ openapi: 3.1.0, paths: {{ /: {{ post: {{ requestBody: {{ content: {{ '*/*': {{}} }} }},
+  parameters: [{{ name: X-Role, in: header, schema: {{ enum: [reader] }} }}] }} }} }} }} }}
 routes: {{ r: {{ paths: [/], policies: off, {destination} {options} }} }}",
         upstream.url(),
         service.url()
@@ -139,14 +141,15 @@ async fn a_header_that_is_tested_or_set_does_not_pass_as_a_trailer() {
         let trailers = request.into_body().collect().await.unwrap().trailers().cloned().unwrap();
         let frames = [Ok(Frame::data(Bytes::from("a"))), Ok(Frame::trailers(trailers))];
         let body = StreamBody::new(futures::stream::iter(frames)).boxed();
-        Response::builder().header("trailer", "x-mode, x-set, x-sum").body(body).unwrap()
+        Response::builder().header("trailer", "x-mode, x-role, x-set, x-sum").body(body).unwrap()
     })
     .await;
     let options = "authenticate: [none], match: { headers: { X-Mode: { present: false } } }, \
-                   headers: { response: { set: { X-Set: a } } }";
+                   headers: { response: { set: { X-Set: a } } }, validate: { api: a }";
     let (cluster, _service) = start(&upstream, "", options).await;
-    let sent = b"POST / HTTP/1.1\r\nhost: a\r\nte: trailers\r\ntrailer: x-mode, x-set, x-sum\r\nconnection: close\r\n\
-                 transfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\nx-mode: forged\r\nx-set: forged\r\nx-sum: kept\r\n\r\n";
+    let sent = b"POST / HTTP/1.1\r\nhost: a\r\nte: trailers\r\ntrailer: x-mode, x-role, x-set, x-sum\r\nconnection: close\r\n\
+                 content-type: text/plain\r\n\
+                 transfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\nx-mode: forged\r\nx-role: forged\r\nx-set: forged\r\nx-sum: kept\r\n\r\n";
     let reply = raw(cluster.address(), sent).await;
     assert!(reply.contains("x-sum: kept") && !reply.contains("forged"), "{reply}");
 }

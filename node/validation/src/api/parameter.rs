@@ -147,7 +147,11 @@ impl Parameters {
     }
 
     pub(super) fn has_header(&self, name: &str) -> bool {
-        self.list.iter().any(|one| one.place == ParameterPlace::Header && one.name == name)
+        self.headers().any(|header| header == name)
+    }
+
+    pub(super) fn headers(&self) -> impl Iterator<Item = &str> {
+        self.list.iter().filter(|one| one.place == ParameterPlace::Header).map(|one| one.name.as_str())
     }
 
     /// Checks a request's parameters, within one budget for all of them.
@@ -168,10 +172,15 @@ impl Parameters {
             let raw = Raw { text, coding: Coding::Form };
             if let Some((index, property)) = self.query.get(&*name) {
                 sent.get_mut(*index).into_iter().for_each(|sent| sent.push((*property, raw)));
-            } else if let Some(((index, property), levels)) = self.spellings.find(&name)
-                && let Some(parameter) = self.list.get(index)
-            {
-                unlisted.entry(index).or_default().add(parameter, (property, raw), &levels);
+                continue;
+            }
+            // `page[token]` can be a member of `page`, and a spelling of `page_token`. Each parameter gets it once.
+            let mut given = Vec::new();
+            for ((index, property), levels) in self.spellings.find(&name) {
+                if let Some(parameter) = self.list.get(index).filter(|_| !given.contains(&index)) {
+                    unlisted.entry(index).or_default().add(parameter, (property, raw), &levels);
+                    given.push(index);
+                }
             }
         }
         let (mut violations, mut steps) = (Vec::new(), StepBudget::new(STEPS_MIN, STEPS_PER_VALUE));

@@ -5,32 +5,39 @@ use std::collections::HashMap;
 
 /// Maximum levels of `a[b][c]` that are read. qs reads five.
 const LEVELS_MAX: usize = 8;
+/// Maximum names that one spelling stands for. Each costs a check of the value.
+const ALIKE_MAX: usize = 4;
 
 /// Finds values by any spelling of their names.
 #[derive(Debug, Default)]
-pub(super) struct Spellings<T>(HashMap<String, T>);
+pub(super) struct Spellings<T>(HashMap<String, Vec<T>>);
 
 impl<T: Copy> Spellings<T> {
-    /// Adds a name, unless it is a spelling of an earlier one.
+    /// Adds a name. Of many that are spellings of each other, the first [`ALIKE_MAX`] are found.
     pub(super) fn insert(&mut self, name: &str, value: T) {
         let mut key = String::new();
         levels(name).for_each(|level| fold_onto(&mut key, level));
-        self.0.entry(key).or_insert(value);
+        let alike = self.0.entry(key).or_default();
+        if alike.len() < ALIKE_MAX {
+            alike.push(value);
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The value of the longest name that this one begins with, and the levels after it. A final `[]` is an empty level.
-    pub(super) fn find<'n>(&self, name: &'n str) -> Option<(T, Vec<&'n str>)> {
-        let (mut key, mut found) = (String::new(), None);
+    /// The values of the names that this one begins with, the longest first, each with the levels after that name. A final
+    /// `[]` is an empty level.
+    pub(super) fn find<'n>(&self, name: &'n str) -> Vec<(T, Vec<&'n str>)> {
+        let (mut key, mut found) = (String::new(), Vec::new());
         for (count, level) in (1..).zip(levels(name)) {
             fold_onto(&mut key, level);
-            found = self.0.get(&key).map(|value| (*value, count)).or(found);
+            let after = || levels(name).skip(count).chain(name.ends_with("[]").then_some("")).collect();
+            found.extend(self.0.get(&key).into_iter().flatten().map(|value| (*value, after())));
         }
-        let (value, count) = found?;
-        Some((value, levels(name).skip(count).chain(name.ends_with("[]").then_some("")).collect()))
+        found.reverse();
+        found
     }
 }
 

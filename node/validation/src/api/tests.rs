@@ -171,6 +171,7 @@ fn names_that_an_upstream_may_take_for_a_parameter_are_validated() {
         {"name": "any", "in": "query", "schema": {}},
         {"name": "ids", "in": "query", "explode": false, "schema": {"type": "array", "items": {"type": "integer"}}},
         {"name": "note", "in": "query", "content": {"text/plain": {"schema": {"type": "string", "maxLength": 3}}}},
+        {"name": "closed_token", "in": "query", "schema": {}},
         deep("closed", json!(false)),
         deep("open", json!(true)),
         deep("texts", json!({"type": "string", "maxLength": 3})),
@@ -194,6 +195,7 @@ fn names_that_an_upstream_may_take_for_a_parameter_are_validated() {
         ("ids=1&ids[]=x", "ids/1 type"),
         ("note=abcd", "note maxLength"),
         ("closed[other]=1", "closed additionalProperties"),
+        ("closed[token]=1", "closed additionalProperties"),
         ("open[size][gt]=1", "open type"),
         ("texts[a]=long", "texts/a maxLength"),
     ] {
