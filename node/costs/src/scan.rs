@@ -56,6 +56,8 @@ struct PathProgress {
     /// One bit for each depth at which the current object has had the path's name.
     entered: u32,
     found: Option<FoundValue>,
+    /// Whether a value was `null`, `true` or `false`. Kept only after [`ValueScanner::taking_largest`].
+    has_literal: bool,
     /// All values so far, read as a maximum. Kept only after [`ValueScanner::taking_largest`].
     stated: Option<StatedMaximum>,
     /// The sum of the numbers in the last document that had any, and whether that is the current document.
@@ -101,7 +103,16 @@ impl ValueScanner {
     pub(crate) fn add(&mut self, path: &ValuePath) {
         if self.places.iter().all(|place| place.path != *path) {
             let (path, (sum, texts)) = (path.clone(), Default::default());
-            self.places.push(PathProgress { path, matched: 0, entered: 0, found: None, stated: None, sum, texts });
+            self.places.push(PathProgress {
+                path,
+                matched: 0,
+                entered: 0,
+                found: None,
+                has_literal: false,
+                stated: None,
+                sum,
+                texts,
+            });
         }
     }
 
@@ -164,8 +175,9 @@ impl ValueScanner {
     /// replaced a different one, an object on the path is repeated, or a name differs from that of the path only in
     /// case. Numbers do not replace each other. Needs [`Self::taking_largest`].
     #[must_use]
-    pub const fn is_ambiguous(&self) -> bool {
-        self.is_ambiguous
+    pub fn is_ambiguous(&self) -> bool {
+        let is_mixed = |place: &PathProgress| place.has_literal && matches!(place.found, Some(FoundValue::Text(_)));
+        self.is_ambiguous || self.places.iter().any(is_mixed)
     }
 
     /// Starts another document, keeping the values found so far.
@@ -351,6 +363,10 @@ impl ValueScanner {
             self.state = ScanState::Value;
             if self.takes_largest && self.is_wanted() {
                 self.note_maximum(StatedMaximum::read(&self.held));
+                let is_literal = matches!(self.held.as_slice(), b"null" | b"true" | b"false");
+                for place in self.places.iter_mut().filter(|place| place.is_reached(self.objects)) {
+                    place.has_literal |= is_literal;
+                }
             }
             let number = std::str::from_utf8(&self.held).ok().filter(|_| !self.is_over).and_then(Decimal::of_json);
             if let Some(number) = number {
@@ -487,6 +503,20 @@ pub(crate) mod tests {
         assert!(is_ambiguous(r#"{"max_tokens":1,"MAX_TOKENS":900}"#));
         assert!(is_ambiguous(r#"{"max_to\u212aen\u017f":900}"#));
         assert!(!is_ambiguous(r#"{"max_tokens":1,"other":{"MAX_TOKENS":900}}"#));
+    }
+
+    #[test]
+    fn a_text_that_null_may_replace_is_ambiguous() {
+        for (text, expected) in [
+            (r#"{"a":"x","a":null}"#, true),
+            (r#"{"a":false,"a":"x"}"#, true),
+            (r#"{"a":1,"a":null}"#, false),
+            (r#"{"a":"x","b":null}"#, false),
+        ] {
+            let mut scanner = ValueScanner::new([&path("a"), &path("b")]).taking_largest();
+            scanner.push(text.as_bytes());
+            assert_eq!(scanner.is_ambiguous(), expected, "{text}");
+        }
     }
 
     #[test]

@@ -45,6 +45,8 @@ pub(super) struct NamedModels {
     pub(super) in_path: Option<String>,
     /// The model in the path, for a server that allows slashes in it. It needs no price, because others do not.
     pub(super) across_segments: Option<String>,
+    /// Whether the call is one of Gemini's interactions, whose agent may run other models than the response names.
+    pub(super) is_interaction: bool,
     /// An empty name stands for a model that the provider chooses. Only `"*"` gives it a price.
     further: Vec<(String, ModelRole)>,
     /// Whether each image tool names its model. `None` if the request has no such tool.
@@ -89,6 +91,7 @@ impl NamedModels {
                 other if configures_server(other) && value.text != b"null" => {
                     return Err(format!("a call with {name} cannot be metered: omit it"));
                 }
+                "disablefallbacks" if matches!(value.text, b"true" | b"false") => {}
                 list if lists_substitutes(list) => self.add_substitutes(preset, value)?,
                 // Deeper down, `input` holds the arguments of a function.
                 "input" => self.search(preset, value, None, LEVELS_MAX)?,
@@ -191,29 +194,21 @@ impl NamedModels {
 
     /// The prices of tokens that the request's model or a substitute has used. `reported` is the model that the response
     /// names. Only the request's own model is recognized in it: any substitute may be an alias of the reported model, so
-    /// a cheap one that matches proves nothing. If only `"*"` prices the request's model, the reported one counts too:
-    /// the request may have used another spelling of it.
+    /// a cheap one that matches proves nothing. If only `"*"` prices a model that may have served, the reported one counts
+    /// too: the request may have used another spelling of it. An operator may sell a listed alias for less.
     pub(super) fn of_serving(&self, table: &PriceTable, reported: Option<&str>) -> Option<ModelPrices> {
         // A path names a deployment, which the response does not.
-        let own = self.in_body.as_deref().filter(|_| self.in_path.is_none());
+        let own = self.in_body.as_deref().filter(|_| self.in_path.is_none() && !self.is_interaction);
         let served = own.filter(|own| reported.is_some_and(|name| name == *own || undated(name) == *own));
-        let may_have_served = |name: &str| served.is_none_or(|own| family(name) == family(own));
-        let other = reported.and_then(|reported| self.of_other(table, reported));
-        let least = higher(self.own(table)?, other.unwrap_or_default());
-        self.raised(least, table, |name, role| role == ModelRole::Substitute && may_have_served(name))
-    }
-
-    /// The prices of a reported model, unless the request's model is listed: an operator may sell an alias for less.
-    /// An entry for its beginning may be meant for another model, as `gpt-4o*` is if a deployment reports `gpt-4o-mini`,
-    /// so only its whole name counts.
-    fn of_other(&self, table: &PriceTable, reported: &str) -> Option<ModelPrices> {
-        let base = undated(reported);
-        let is_listed = |own: &String| table.entry(own).is_some_and(|(entry, _)| entry != "*");
-        if base.is_empty() || self.in_body.iter().chain(&self.in_path).any(is_listed) {
-            return None;
-        }
-        let whole = |name: &str| table.entry(name).filter(|(entry, _)| entry.trim_end_matches('*') == name);
-        whole(reported).or_else(|| whole(base)).map(|(_, prices)| all_prices(Some(prices)))
+        let may_have_served = |name: &str, role: ModelRole| {
+            role == ModelRole::Substitute && served.is_none_or(|own| family(name) == family(own))
+        };
+        let substitutes = self.further.iter().filter(|(name, role)| may_have_served(name, *role)).map(|(name, _)| name);
+        let is_listed = |name: &String| table.entry(name).is_some_and(|(entry, _)| entry != "*");
+        let are_listed = (self.in_body.is_some() || self.in_path.is_some())
+            && self.in_body.iter().chain(&self.in_path).chain(substitutes).all(is_listed);
+        let other = reported.filter(|_| !are_listed).and_then(|reported| listed_whole(table, reported));
+        self.raised(higher(self.own(table)?, other.unwrap_or_default()), table, may_have_served)
     }
 
     /// The prices of a step that the response attributes to a further model, in this role if that is known. A stored
@@ -350,6 +345,17 @@ fn is_image_tool(tool: JsonSpan<'_>) -> bool {
 fn listed(table: &PriceTable, model: &str) -> Option<ModelPrices> {
     let entry = table.entry(model).filter(|(entry, _)| *entry == model || is_plain_name(model));
     entry.map(|(_, prices)| all_prices(Some(prices)))
+}
+
+/// The prices of a reported model. An entry for its beginning may be meant for another model, as `gpt-4o*` is if a
+/// deployment reports `gpt-4o-mini`, so only its whole name counts.
+fn listed_whole(table: &PriceTable, reported: &str) -> Option<ModelPrices> {
+    let base = undated(reported);
+    if base.is_empty() {
+        return None;
+    }
+    let whole = |name: &str| table.entry(name).filter(|(entry, _)| entry.trim_end_matches('*') == name);
+    whole(reported).or_else(|| whole(base)).map(|(_, prices)| all_prices(Some(prices)))
 }
 
 fn higher(mut prices: ModelPrices, others: ModelPrices) -> ModelPrices {

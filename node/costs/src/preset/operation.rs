@@ -68,7 +68,7 @@ impl OperationPath {
             let is_name = name_at == Some(at) && is_named;
             is_named = rest.len() == 0
                 && NAMED.contains(&first.as_str())
-                && (first != "deployments" || preset != Preset::Anthropic);
+                && (first != "deployments" || preset != Preset::Anthropic || version.is_none());
             if is_name {
                 (name_at, last_name) = (Some(at + 2), Some((words.len(), first)));
                 words.push(String::new());

@@ -1,6 +1,7 @@
 //! Finds the models that a request's path names. If it names several, the upstream may use any.
 
 use super::{
+    Preset,
     models::{ModelRole, NamedModels, check_name},
     operation::{is_version, without_parameters, word},
 };
@@ -13,14 +14,20 @@ impl<'p> ModelPath<'p> {
         Self(segments.iter().map(|segment| (*segment, word(without_parameters(segment)))).collect())
     }
 
-    /// Whether the path is that of an Anthropic model on Vertex AI.
-    pub(super) fn is_anthropics(&self) -> bool {
-        self.0.len().checked_sub(4).is_some_and(|at| self.word(at) == "publishers" && self.word(at + 1) == "anthropic")
+    /// The API of a model on Vertex AI, where only the publisher tells it.
+    pub(super) fn api(&self) -> Option<Preset> {
+        let at = self.0.len().checked_sub(4).filter(|at| self.word(*at) == "publishers")?;
+        match self.word(at + 1) {
+            "anthropic" => Some(Preset::Anthropic),
+            "google" if self.0.last().is_some_and(|(last, _)| last.ends_with(":predict")) => Some(Preset::Gemini),
+            _ => None,
+        }
     }
 
     /// Whether the path is that at which Vertex AI counts the tokens of the Anthropic model in the body.
     pub(super) fn only_counts(&self) -> bool {
-        self.is_anthropics() && self.0.last().is_some_and(|(last, _)| *last == "count-tokens:rawPredict")
+        self.api() == Some(Preset::Anthropic)
+            && self.0.last().is_some_and(|(last, _)| *last == "count-tokens:rawPredict")
     }
 
     /// Whether a segment before the last is `models`.

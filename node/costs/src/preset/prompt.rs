@@ -63,6 +63,7 @@ impl MediaTotal {
         let Some(levels) = levels.checked_sub(1) else { return };
         value.items().for_each(|item| self.add(container, item, levels));
         let (mut content, mut media_type, mut result, mut is_generated) = (None, None, None, false);
+        let mut is_reference = false;
         for (name, member) in value.members() {
             match (&*name, member.raw_string()) {
                 ("media_type" | "mimeType" | "mime_type", Some(text)) => media_type = Some(text),
@@ -82,6 +83,7 @@ impl MediaTotal {
                     | "bytesBase64Encoded",
                     Some(text),
                 ) => {
+                    is_reference = name != "bytesBase64Encoded" && !text.starts_with(b"data:");
                     content = Some((text, Some(b"image".as_slice())));
                 }
                 (name, None) if CONTAINERS.contains(&name) => self.add(name, member, levels),
@@ -98,6 +100,9 @@ impl MediaTotal {
         {
             self.bytes += text.len() as u64;
             self.tokens += tokens.max(MEDIA_TOKENS);
+        } else if is_reference {
+            // The text of this file is not in the body.
+            self.tokens += MEDIA_TOKENS;
         }
     }
 }

@@ -49,7 +49,7 @@ impl Preset {
         check_upgrade(request)?;
         let segments = operation::segments(&path);
         let (operation, model_path) = (OperationPath::new(&segments, self), ModelPath::new(&segments));
-        let api = operation.api().unwrap_or(if model_path.is_anthropics() { Self::Anthropic } else { self });
+        let api = operation.api().or_else(|| model_path.api()).unwrap_or(self);
         // A proxy behind the gateway may decode the path before it looks for the query, and may decode it twice.
         let is_plain = !path.contains(['?', '#', '%']);
         let mut call = ModelCall {
@@ -108,7 +108,8 @@ impl ModelCall {
             }
         }
         self.models.in_body = body_model(body, "model", is_googles)?;
-        if self.models.in_body.is_none() && operation == "interactions" {
+        self.models.is_interaction = operation == "interactions";
+        if self.models.in_body.is_none() && self.models.is_interaction {
             self.models.in_body = body_model(body, "agent", is_googles)?;
         }
         self.prompt = prompt::estimate(body);
@@ -157,12 +158,12 @@ fn check_system_parameters(request: ModelRequest<'_>) -> Result<(), &'static str
     Ok(())
 }
 
-/// Some servers merge the query into the body.
+/// Some servers merge the query into the body. Google's names for nested fields have dots.
 fn read_query(request: ModelRequest<'_>, named: &mut NamedModels) -> Result<(), String> {
     for (name, value) in query(request) {
         match field_of(&name) {
             "model" => named.add(&value, ModelRole::Substitute)?,
-            field if models::raises_cost(field) => {
+            field if models::raises_cost(field) || field.replace('_', "").starts_with("generationconfig") => {
                 return Err(format!("{field} determines the cost of the request: move it out of the query"));
             }
             _ => {}
@@ -183,7 +184,7 @@ fn body_model(body: JsonSpan<'_>, field: &str, is_googles: bool) -> Result<Optio
 fn runs_no_model(request: ModelRequest<'_>, only_stops: bool) -> bool {
     let reads = (request.method.is_safe() || request.method == Method::DELETE) && request.body.is_empty();
     // Some SDKs send an empty object in place of no body.
-    let stops = only_stops
+    let stops = (only_stops || request.method == Method::DELETE)
         && matches!(request.body.trim_ascii(), b"" | b"{}")
         && !query(request).any(|(name, _)| field_of(&name) == "model");
     (reads || stops)
@@ -238,15 +239,20 @@ fn anthropic_output(body: JsonSpan<'_>, models: &NamedModels) -> Result<OutputBo
     Ok(OutputBound { stated: bound.stated.max(models.substitute_tokens), extra: models.helper_tokens, ..bound })
 }
 
-/// Google's APIs accept each name in two spellings.
+/// Google's APIs accept each name in two spellings. A proxy may also honour a maximum beside the configuration.
 fn gemini_output(body: JsonSpan<'_>) -> Result<OutputBound, String> {
-    let Some(config) = member(body, &["generationConfig", "generation_config"])? else { return Ok(OutputBound::OPEN) };
+    let outer = one_completion(body, true)?;
+    let Some(config) = member(body, &["generationConfig", "generation_config"])? else {
+        return Ok(OutputBound { is_open: true, ..outer });
+    };
+    let inner = one_completion(config, member(config, &["maxOutputTokens", "max_output_tokens"])?.is_some())?;
     let thinking = member(config, &["thinkingConfig", "thinking_config"])?;
     let budget = thinking.map(|thinking| maximum(thinking, &["thinkingBudget", "thinking_budget"])).transpose()?;
     Ok(OutputBound {
         choices: positive(maximum(config, &["candidateCount", "candidate_count"])?).unwrap_or(1),
+        stated: inner.stated.max(outer.stated),
+        is_open: inner.is_open || outer.is_open,
         extra: budget.and_then(positive).unwrap_or(0),
-        ..one_completion(config, member(config, &["maxOutputTokens", "max_output_tokens"])?.is_some())?
     })
 }
 

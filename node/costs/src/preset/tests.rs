@@ -66,6 +66,8 @@ fn the_reserved_output_covers_all_that_a_request_asks_for() {
         (Anthropic, "/v1/messages/count_tokens", "{}", 0),
         (Gemini, GENERATE, r#"{"generationConfig":{"maxOutputTokens":10,"candidate_count":3}}"#, 30),
         (Gemini, GENERATE, r#"{"generation_config":{"thinkingConfig":{"thinking_budget":4}}}"#, 4100),
+        (Gemini, GENERATE, r#"{"generationConfig":{"maxOutputTokens":10},"max_tokens":900}"#, 900),
+        (Gemini, GENERATE, r#"{"max_tokens":1}"#, 4096),
         (Gemini, "/v1beta/models/e%3AbatchEmbedContents", "{}", 0),
     ] {
         assert_eq!(read(preset, uri, body).unwrap().reservation(4096, Some(&prices(&[1, 0]))), expected, "{body}");
@@ -81,6 +83,7 @@ fn requests_that_could_hide_their_cost_are_rejected() {
         (OpenAi, CHAT, r#"{"x":"&model=dear&"}"#, "as a form"),
         (OpenAi, "/v1/completions?max_tokens=900", "{}", "out of the query"),
         (OpenAi, "/v1/completions?[fallbacks][]=dear", "", "out of the query"),
+        (Gemini, "/m:generateContent?generation_config.maxOutputTokens=900", "{}", "out of the query"),
         (OpenAi, "/v1/%2562atches", "{}", "encoded"),
         (OpenAi, "/engines/images/completions", r#"{"background":true}"#, "omit background"),
         (OpenAi, "/m:generateContent?$httpHeaders=a:b", "{}", "field masks"),
@@ -118,6 +121,7 @@ fn media_are_not_estimated_as_text_and_text_is_not_estimated_as_media() {
         (json!({ "input": [{ "content": [{ "image_url": url }] }] }), 2500),
         (message(json!({ "content": [source("image/jpeg")] })), 2500),
         (blob("image/png"), 2500),
+        (json!({ "contents": [{ "parts": [{ "fileData": { "fileUri": "f", "mimeType": "text/csv" } }] }] }), 2500),
         (json!({ "images": [{ "image_url": url }], "mask": { "image_url": url } }), 5000),
         (json!({ "input": [{ "result": data, "type": "image_generation_call" }] }), 2500),
         (json!({ "input": [{ "result": [{ "data": data, "mime_type": "image/png" }] }] }), 2500),

@@ -383,10 +383,14 @@ impl SeenResponse {
             }
             let stated = limit.told.settle.value(cost.prices.as_deref(), |quantity| self.known(route, quantity));
             cost.used = Some(stated.unwrap_or_else(|_| {
+                if !self.status.is_success() {
+                    return cost.unstated(self.status);
+                }
                 // A client can omit both its maximum and the report of usage. The events show what it got.
-                let events = self.known(route, &Quantity::Events).filter(|_| self.status.is_success());
-                let delivered = limit.told.reserve.cost_of_units(cost.prices.as_deref(), events.unwrap_or_default());
-                cost.unstated(self.status).max(delivered)
+                let events = self.known(route, &Quantity::Events).unwrap_or_default();
+                let delivered = limit.told.reserve.cost_of_units(cost.prices.as_deref(), events);
+                let so_far = limit.told.settle.so_far(cost.prices.as_deref(), |quantity| self.known(route, quantity));
+                cost.tokens.max(delivered).max(so_far)
             }));
         }
     }

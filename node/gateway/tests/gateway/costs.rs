@@ -308,6 +308,13 @@ async fn a_stream_without_usage_costs_at_least_its_events() {
 }
 
 #[tokio::test]
+async fn known_terms_are_charged_if_another_is_missing() {
+    let scene = Scene::of_routes(&[("r", "cost: { reserve: 5, settle: [unreported, bytes] }")]).await;
+    assert_eq!(scene.charged(Request::post("/r/page"), "{}").await, (200, 17));
+    assert_eq!(scene.charged(Request::post("/r/error"), "{}").await, (500, 0));
+}
+
+#[tokio::test]
 async fn a_body_is_priced_as_the_upstream_reads_it() {
     const FORM: &str = "application/x-www-form-urlencoded";
     let scene = Scene::of_routes(&[

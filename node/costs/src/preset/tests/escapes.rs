@@ -97,6 +97,7 @@ fn a_shape_that_may_hide_a_model_is_rejected() {
     }
     assert!(read(Anthropic, MESSAGES, r#"{"max_tokens":1,"fallbacks":[{"model":"m","max_tokens":null}]}"#).is_err());
     read(OpenAi, CHAT, r#"{"model":"cheap","fallbacks":null,"extra_body":{"google":{}}}"#).unwrap();
+    read(OpenAi, CHAT, r#"{"model":"cheap","disable_fallbacks":true}"#).unwrap();
 }
 
 #[test]
@@ -162,6 +163,33 @@ fn an_unlisted_name_of_a_dearer_model_is_charged_its_prices() {
             let call = read(preset, "/run", &json!({ "model": own }).to_string()).unwrap();
             let cost = call.cost(&scanned(preset, &response), (true, true), 4096, Some(&table));
             assert_eq!(cost, Some(expected), "{preset:?} {own} {reported}");
+        }
+    }
+}
+
+#[test]
+fn a_cheap_model_in_the_body_does_not_hide_the_one_that_served() {
+    let entries = [("cheap", 1), ("dear", 100), ("*", 30)];
+    let table = PriceTable::new(entries.map(|(name, price)| (name.into(), prices(&[price]))).into());
+    for (uri, body, reported) in [
+        ("/openai/deployments/alias/chat/completions", r#"{"model":"cheap"}"#, "dear"),
+        (CHAT, r#"{"model":"cheap","fallbacks":["alias"]}"#, "dear"),
+        ("/v1beta/interactions", r#"{"model":"cheap","agent":"dear"}"#, "cheap"),
+    ] {
+        let call = read(OpenAi, uri, body).unwrap();
+        let seen = scanned(call.api(), &json!({ "model": reported, "usage": { "total_tokens": 1 } }));
+        assert_eq!(call.cost(&seen, (true, true), 4096, Some(&table)), Some(100), "{uri}");
+    }
+}
+
+#[test]
+fn every_preset_recognizes_the_paths_of_azure_and_vertex() {
+    for preset in Preset::ALL {
+        for (uri, api) in [
+            ("/openai/deployments/realtime/chat/completions", OpenAi),
+            ("/v1/projects/p/locations/l/publishers/google/models/embedding:predict", Gemini),
+        ] {
+            assert_eq!(read(preset, uri, "{}").unwrap().api(), api, "{preset:?} {uri}");
         }
     }
 }
@@ -296,6 +324,7 @@ fn metered_and_free_operations_are_accepted() {
     for method in [Method::GET, Method::DELETE] {
         assert!(send(&method, "/v1/videos/v", ("accept", "*/*"), "").unwrap().is_free);
     }
+    assert!(send(&Method::DELETE, "/v1/videos/v", ("accept", "*/*"), "{}").unwrap().is_free);
 }
 
 #[test]
