@@ -52,7 +52,7 @@ pub(crate) fn skipped_by(prefix: &str) -> Option<&'static str> {
     let mut reserved = RESERVED_HEADERS.into_iter().chain(["x-quorate-*", "x-forwarded-*"]);
     reserved.find(|name| {
         let is_meant = begins(name, prefix) || name.strip_suffix('*').is_some_and(|family| begins(prefix, family));
-        prefix.len() > "x-".len() && is_meant && !is_within_reach(prefix, name)
+        !begins("x-", prefix) && is_meant && !is_within_reach(prefix, name)
     })
 }
 

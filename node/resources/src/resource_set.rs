@@ -264,6 +264,7 @@ impl ResourceSet {
         self.check_overlaps(callers, budget, &mut findings);
         self.check_limits(&mut findings);
         self.check_supplied_headers(&mut findings);
+        self.check_undone_headers(&mut findings);
         self.check_suspensions(&mut findings);
         self.check_certificates(&mut findings);
         self.check_policies(callers, &mut findings);

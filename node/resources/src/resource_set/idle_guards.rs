@@ -1,16 +1,92 @@
 //! Warns about options of a route that are valid but do not do what they appear to: a later stage undoes them, or they are
 //! in another product's notation. `wildcards.rs` covers the `*`.
 
-use super::Findings;
+use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
-    document::{HeaderAction, RequestVariable, Route},
-    header_pattern::{covers, removes},
+    ResourceKind,
+    document::{HeaderAction, HeaderChanges, RequestVariable, Route, Upstream},
+    header_pattern::{covers, is_spelling, removes},
 };
 use http::{HeaderName, header};
 use machine::{Name, resource::Kind};
 
 /// The request headers that the gateway has always set when the rules run.
 const ALWAYS_SET: [&str; 4] = ["via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
+/// Maximum pairs of a copied and a removed header that one plan compares: enough for 10,000 routes with 8 and 64.
+const PAIRS_MAX: usize = 8 * 1024 * 1024;
+
+impl ResourceSet {
+    /// Warns about the headers that a route supplies, and that a setting of its upstream removes or replaces.
+    pub(super) fn check_undone_headers(&self, findings: &mut Findings) {
+        let mut pairs: usize = 0;
+        for (name, route) in self.routes() {
+            for (upstream_name, rules, copied) in receivers(route) {
+                let Some(upstream) = self.upstream(upstream_name) else { continue };
+                let mut warn = |message: String| {
+                    let other = Some((ResourceKind::Document(Kind::Upstream), upstream_name.clone()));
+                    findings.warnings.push(Finding { other, ..finding(Kind::Route, name, "", message) });
+                };
+                if let Some(header) = replaced_by_credentials(upstream, rules, copied) {
+                    warn(format!(
+                        "the `credentials` of the upstream {upstream_name:?} replace the {header} that this route \
+                         supplies: leave out one of the two"
+                    ));
+                }
+                pairs = pairs.saturating_add(copied.len() * upstream.remove_headers.len());
+                let is_removed = |header: &&HeaderName| {
+                    // A pattern spares a header that is copied by its full name.
+                    let is_pattern = header.as_str().ends_with('*');
+                    let mut all = upstream.remove_headers.iter();
+                    all.any(|listed| listed == *header || (is_pattern && covers(listed.as_str(), header)))
+                };
+                if pairs <= PAIRS_MAX
+                    && let Some(header) = copied.iter().find(is_removed)
+                {
+                    warn(format!(
+                        "`remove_headers` of the upstream {upstream_name:?} removes the {header} that `copy_headers` \
+                         supplies: take it out of one of the two lists"
+                    ));
+                }
+            }
+        }
+    }
+}
+
+/// Whether [`may_undo`] holds for any route.
+pub(super) fn changes_headers(upstream: &Upstream) -> bool {
+    upstream.credentials.is_some() || !upstream.remove_headers.is_empty()
+}
+
+/// Whether [`ResourceSet::check_undone_headers`] may warn about this upstream and a route that uses it.
+pub(super) fn may_undo(upstream: &Upstream, route: &Route) -> bool {
+    changes_headers(upstream)
+        && receivers(route).any(|(_, rules, copied)| {
+            (!copied.is_empty() && !upstream.remove_headers.is_empty())
+                || replaced_by_credentials(upstream, rules, copied).is_some()
+        })
+}
+
+/// The upstreams that a route waits for, each with the rules and the `copy_headers` that supply its headers.
+fn receivers(route: &Route) -> impl Iterator<Item = (&Name, &HeaderChanges, &[HeaderName])> {
+    let none: &[HeaderName] = &[];
+    let copied = route.forward_auth.as_ref().map_or(none, |service| service.copy_headers.as_slice());
+    let own = route.destination.parts().into_iter().map(move |(name, _)| (name, &route.headers.request, copied));
+    own.chain(route.forward_auth.iter().map(move |service| (&service.upstream, &service.headers, none)))
+}
+
+/// The header of the upstream's `credentials`, if it is also set, or copied and not read by a rule.
+fn replaced_by_credentials(upstream: &Upstream, rules: &HeaderChanges, copied: &[HeaderName]) -> Option<HeaderName> {
+    let own = upstream.credentials.as_ref()?.header();
+    let is_set = rules.0.iter().any(|(name, action)| action.value().is_some() && is_spelling(name.as_str(), &own));
+    let is_lost = is_set || (copied.contains(&own) && !reads(rules, &own));
+    is_lost.then_some(own)
+}
+
+/// Whether a rule takes its value from a header that this name or pattern stands for.
+fn reads(rules: &HeaderChanges, listed: &HeaderName) -> bool {
+    let mut variables = rules.0.iter().flat_map(|(_, action)| action.variables());
+    variables.any(|one| matches!(one, RequestVariable::Header(read) if covers(listed.as_str(), read)))
+}
 
 pub(super) fn check(name: &Name, route: &Route, findings: &mut Findings) {
     let mut warn = |field: &str, message: String| findings.warning(Kind::Route, name, field, message);
@@ -20,8 +96,8 @@ pub(super) fn check(name: &Name, route: &Route, findings: &mut Findings) {
 }
 
 fn check_notation(route: &Route, warn: &mut impl FnMut(&str, String)) {
-    let is_parameter =
-        |segment: &&str| segment.strip_prefix(':').is_some_and(|name| name.starts_with(char::is_alphabetic));
+    let is_name = |name: &str| name.trim_start_matches('_').starts_with(char::is_alphabetic);
+    let is_parameter = |segment: &&str| segment.strip_prefix(':').is_some_and(is_name);
     for (index, path) in route.paths.iter().enumerate() {
         let text = path.to_string();
         if let Some(segment) = text.split('/').find(|segment| is_parameter(segment) || segment.contains(".+")) {
@@ -53,9 +129,7 @@ fn check_request_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
         let is_removed = rules.0.iter().any(|(listed, action)| {
             *action == HeaderAction::Remove && (listed == copied || (is_pattern && removes(listed.as_str(), copied)))
         });
-        let is_copy =
-            |one: &RequestVariable| matches!(one, RequestVariable::Header(read) if covers(copied.as_str(), read));
-        if is_removed && !rules.0.iter().flat_map(|(_, action)| action.variables()).any(is_copy) {
+        if is_removed && !reads(rules, copied) {
             let message = format!(
                 "this removes the {copied} that `copy_headers` supplies: leave it out, because `copy_headers` already \
                  removes the client's copy"
@@ -67,12 +141,16 @@ fn check_request_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
 
 fn check_response_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
     let rules = &route.headers.response;
+    let allows_credentials = route.cors.as_ref().is_some_and(|cors| cors.credentials);
+    let has_sunset = route.deprecated.as_ref().is_some_and(|deprecated| deprecated.sunset.is_some());
     let written_later = [
         (!route.limits.is_empty(), HeaderName::from_static("ratelimit"), "limits"),
         (!route.limits.is_empty(), HeaderName::from_static("ratelimit-policy"), "limits"),
         (route.cors.is_some(), header::ACCESS_CONTROL_ALLOW_ORIGIN, "cors"),
         (route.cors.is_some(), header::ACCESS_CONTROL_EXPOSE_HEADERS, "cors"),
         (route.deprecated.is_some(), HeaderName::from_static("deprecation"), "deprecated"),
+        (allows_credentials, header::ACCESS_CONTROL_ALLOW_CREDENTIALS, "cors"),
+        (has_sunset, HeaderName::from_static("sunset"), "deprecated"),
     ];
     for (_, header, option) in written_later.iter().filter(|(is_written, ..)| *is_written) {
         let message = || {
@@ -86,6 +164,17 @@ fn check_response_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
         if route.mask.iter().flat_map(|mask| &mask.rule.headers).any(|listed| covers(listed, header)) {
             warn("mask", message());
         }
+    }
+    for (header, _) in rules.0.iter().filter(|(_, action)| action.value().is_some()) {
+        let option = match header.as_str() {
+            "ratelimit-policy" => continue,
+            older if older.starts_with("ratelimit-") && !route.limits.is_empty() => "limits",
+            "sunset" if route.deprecated.is_some() && !has_sunset => "deprecated",
+            _ => continue,
+        };
+        let message =
+            format!("the gateway removes {header} for `{option}` after rules have run: leave out one of the two");
+        warn("headers.response", message);
     }
     if rules.0.iter().any(|(listed, action)| *action == HeaderAction::Remove && covers(listed.as_str(), &header::DATE))
     {

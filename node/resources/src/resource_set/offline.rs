@@ -31,6 +31,7 @@ impl ResourceFile {
             fallback::check(&table, &routes, &WholeFile, &mut findings);
         }
         set.check_supplied_headers(&mut findings);
+        set.check_undone_headers(&mut findings);
         let mut documents = self.policy_texts();
         documents.retain(|(_, text)| text.contains("forbid"));
         let mut forbids = ParsedForbids::default();

@@ -60,7 +60,7 @@ impl ResourceSet {
         }
     }
 
-    fn upstream(&self, name: &Name) -> Option<&Upstream> {
+    pub(super) fn upstream(&self, name: &Name) -> Option<&Upstream> {
         match self.documents.get(&(Kind::Upstream, name.clone()))? {
             Ok(Resource::Upstream(upstream)) => Some(upstream),
             _ => None,

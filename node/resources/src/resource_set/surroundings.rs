@@ -5,12 +5,12 @@
 //! must add them here. `any_file_is_planned_alike_with_and_without_an_index` checks this.
 
 use super::{
-    Callers, IndexedRoute, ResourceIndex, ResourceSet, conditions, fallback, index::references, stored,
+    Callers, IndexedRoute, ResourceIndex, ResourceSet, conditions, fallback, idle_guards, index::references, stored,
     supplied_headers,
 };
 use crate::{
     ResourceFile, ResourceKind,
-    document::{Resource, Route},
+    document::{Resource, Route, Upstream},
     table::SeenPaths,
 };
 use machine::{Name, Registry, resource::Kind};
@@ -95,6 +95,11 @@ fn may_fall_back(file: &ResourceFile, index: &ResourceIndex) -> bool {
     fallback::may_occur(&Vec::from_iter(routes), is_written)
 }
 
+/// Whether a setting of the upstream can cause a warning about a route that uses it.
+fn can_warn(upstream: &Upstream, route: &Route) -> bool {
+    supplied_headers::can_warn(upstream, route) || idle_guards::may_undo(upstream, route)
+}
+
 struct DocumentSelection<'i> {
     index: &'i ResourceIndex,
     keys: BTreeSet<(Kind, Name)>,
@@ -115,10 +120,9 @@ impl DocumentSelection<'_> {
                 self.add_upstreams(route);
             }
             Resource::Upstream(upstream) => {
-                let users = index.users_of(kind, name).take_while(|_| supplied_headers::is_read(upstream));
-                users
-                    .filter(|route| supplied_headers::can_warn(upstream, &route.source.1))
-                    .for_each(|route| self.add_route(route));
+                let is_read = supplied_headers::is_read(upstream) || idle_guards::changes_headers(upstream);
+                let users = index.users_of(kind, name).take_while(|_| is_read);
+                users.filter(|route| can_warn(upstream, &route.source.1)).for_each(|route| self.add_route(route));
             }
             Resource::Limit(_) => {
                 self.keys.insert((Kind::Suspension, name.clone()));
@@ -142,7 +146,7 @@ impl DocumentSelection<'_> {
             let key = (Kind::Upstream, name.clone());
             let read = || stored(Kind::Upstream, name, self.index.documents.get(&key)?).ok();
             if let Some(Resource::Upstream(upstream)) = self.upstreams.entry(name.clone()).or_insert_with(read)
-                && supplied_headers::can_warn(upstream, route)
+                && can_warn(upstream, route)
             {
                 self.keys.insert(key);
             }

@@ -77,6 +77,27 @@ fn an_option_that_reads_a_supplied_header_gets_a_warning() {
 }
 
 #[test]
+fn an_upstream_that_undoes_a_supplied_header_gets_a_warning() {
+    const BEARER: &str = "credentials: { bearer: 'env:A' }";
+    let copying = |copied: &str| format!("forward_auth: {{ upstream: s, copy_headers: ['{copied}'] }}");
+    let rules = |rules: &str| format!("headers: {{ request: {{ {rules} }} }}");
+    let renamed = rules("set: { X-A: { from: 'header:Authorization' } }");
+    for (settings, options, is_warned) in [
+        ("remove_headers: [X-A]", copying("X-A"), true),
+        ("remove_headers: ['X-*']", copying("X-A-*"), true),
+        ("remove_headers: ['X-*']", copying("X-A"), false),
+        ("remove_headers: [X-A-B]", copying("X-A-*"), false),
+        (BEARER, copying("Authorization"), true),
+        (BEARER, format!("{}, {renamed}", copying("Authorization")), false),
+        (BEARER, rules("set: { Authorization: a }"), true),
+        (BEARER, rules("remove: [Authorization]"), false),
+    ] {
+        let upstream = format!("upstreams: {{ u: {{ targets: [http://a], {settings} }} }}");
+        assert_eq!(pair_warns(&route(&options), &upstream, "one of the two"), [is_warned; 3], "{settings}, {options}");
+    }
+}
+
+#[test]
 fn a_mask_of_bodies_gets_a_warning_if_the_route_can_carry_grpc() {
     let upstream = "upstreams: { u: { targets: [http://a], protocol: http2 } }";
     for (options, is_warned) in [
@@ -154,10 +175,14 @@ fn an_option_without_its_apparent_effect_gets_a_warning() {
         (removing("Access-Control-*", "cors: { origins: ['*'] }"), "after rules", true),
         ("mask: [{ headers: [RateLimit] }], limits: [l]".to_owned(), "after rules", true),
         (removing("Date", ""), "adds date", true),
+        (removing("Sunset", "deprecated: { since: 2026-03-31, sunset: 2026-12-31 }"), "after rules", true),
+        (removing("Sunset", "deprecated: { since: 2026-03-31 }"), "after rules", false),
+        ("headers: { response: { set: { RateLimit-Limit: a } } }, limits: [l]".to_owned(), "after rules", true),
+        (removing("RateLimit-Limit", "limits: [l]"), "after rules", false),
     ] {
         assert_eq!(warns(&[&route(&options)], text), is_warned, "{options}");
     }
-    for (path, is_warned) in [("/a/:id/b", true), ("/a/.+", true), ("/a/b:run", false)] {
+    for (path, is_warned) in [("/a/:id/b", true), ("/a/:_id", true), ("/a/.+", true), ("/a/b:run", false)] {
         assert_eq!(warns(&[&route("").replace("/r", &format!("'{path}'"))], "only itself"), is_warned, "{path}");
     }
 }

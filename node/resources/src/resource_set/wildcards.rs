@@ -240,7 +240,7 @@ mod tests {
             };
             let found = [warnings("X-A", 0), warnings("X-*-A", 15), warnings("X-A-*", 10), warnings("X-A-*", 15)];
             assert_eq!(found, [0, 1, 1, usize::from(role != TextRole::Patterns)], "{table}.{field}");
-            for reserved in ["X-Quorate*", "X.Quorate.C*", "X-Forward*", "X-Request-*", "Trace*"] {
+            for reserved in ["X-Quorate*", "X.Quorate.C*", "X-Forward*", "X-Request-*", "Trace*", "Te*"] {
                 assert_eq!(warnings(reserved, 15), 1, "{table}.{field}: {reserved}");
             }
             for other in ["X-*", "X-Forwarded*", "X-Request-Id-*"] {
