@@ -13,7 +13,7 @@ const EVENTS_MAX: usize = 512;
 /// Maximum choices in one event, and parts in one choice, that are joined. Each can make the event be written again.
 const PIECES_MAX: usize = 8;
 /// The members of a `delta` that hold a piece of text.
-const DELTA_TEXTS: [&str; 9] = [
+const DELTA_TEXTS: [&str; 10] = [
     "content",
     "text",
     "thinking",
@@ -21,6 +21,7 @@ const DELTA_TEXTS: [&str; 9] = [
     "reasoning_content",
     "refusal",
     "partial_json",
+    "audio/transcript",
     "function_call/arguments",
     "tool_calls/0/function/arguments",
 ];
@@ -198,6 +199,7 @@ mod tests {
         for format in [
             CHAT,
             r#"{"choices":[{"index":0,"text":"TEXT"}]}"#,
+            r#"{"choices":[{"delta":{"audio":{"transcript":"TEXT"}}}]}"#,
             r#"{"type":"response.output_text.delta","delta":"TEXT"}"#,
             r#"{"type":"content_block_delta","index":1,"delta":{"text":"TEXT"}}"#,
             r#"{"candidates":[{"content":{"parts":[{"text":"TEXT"}]}}]}"#,

@@ -334,6 +334,8 @@ impl JsonMasker {
         let masked = self.next.1.take().filter(|_| text != "null");
         match masked {
             _ if self.muted.is_some() => {}
+            // With only two possible values, a hash would hide nothing.
+            Some(rule) if is_word => write_text(self.rules.get(rule).map_or(COVER, |rule| rule.with.cover()), out),
             Some(rule) => write_text(&self.rules.replacement(rule, text), out),
             None => match if self.finds && is_number { self.rules.replaced(self.active, text) } else { None } {
                 Some(text) => write_text(&text, out),

@@ -159,7 +159,7 @@ impl MaskRules {
         let masker = || JsonMasker::new(std::sync::Arc::clone(self), active);
         match essence.as_str() {
             "text/event-stream" => Some(Masker::Events(EventMasker::new(masker()))),
-            "application/json" | "text/json" | "application/x-ndjson" | "application/jsonl" => {
+            "application/json" | "text/json" | "application/x-ndjson" | "application/ndjson" | "application/jsonl" => {
                 Some(Masker::Json(masker()))
             }
             other => other.ends_with("+json").then(|| Masker::Json(masker())),

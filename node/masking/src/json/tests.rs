@@ -80,6 +80,13 @@ fn names_and_searched_strings_that_cannot_be_read_are_rejected() {
 }
 
 #[test]
+fn newline_delimited_json_is_read_under_its_usual_types() {
+    for media in ["application/x-ndjson", "application/ndjson", "application/jsonl"] {
+        assert!(rules(&[(&["a"], &[], "-")]).masker(1, media).is_some(), "{media}");
+    }
+}
+
+#[test]
 fn hashes_are_deterministic_and_depend_on_the_key() {
     let hashing = |key: Option<&[u8]>| {
         let rules = rules(&[(&["email", "n"], &[], "hash"), (&[], &[ValueKind::Card], "hash")]);
@@ -93,6 +100,7 @@ fn hashes_are_deterministic_and_depend_on_the_key() {
     let expected = r#"{"email":"64f7b38026319400f0306935ab3c0640","b":{"email":1},"n":"9f024cf13ac653c11dc9e1efe7ccbf1f","note":"to 2b5fad796947c1f31da42da40b0cc5a7"}"#;
     check(&hashing(Some(b"a key of the right length")), text, expected);
     assert_ne!(masked(&hashing(Some(b"another key of that length")), text.as_bytes(), 9).unwrap(), expected);
+    check(&hashing(Some(b"a key of the right length")), r#"{"n":true}"#, r#"{"n":"***"}"#);
     // Without a key, the value is replaced by `***`.
     check(&hashing(None), text, r#"{"email":"***","b":{"email":1},"n":"***","note":"to ***"}"#);
 }
