@@ -43,8 +43,9 @@ impl VaryFields {
         self.0.iter().all(|(name, value)| normalized(name, request) == *value)
     }
 
+    /// Whether the response varies on this header, in any spelling.
     pub(crate) fn names(&self, name: &HeaderName) -> bool {
-        self.0.iter().any(|(there, _)| there == name)
+        self.0.iter().any(|(there, _)| there == name || is_respelled(there.as_ref(), name.as_ref()))
     }
 
     pub(crate) fn bytes(&self) -> usize {

@@ -91,7 +91,7 @@ async fn another_spelling_of_a_header_in_vary_selects_another_response() {
 #[tokio::test]
 async fn a_shared_cache_that_varies_on_the_credential_keeps_callers_apart() {
     let upstream = Upstream::start(public_echo).await;
-    for (vary, is_shared) in [("X-Api-Key", false), ("X-Other", true)] {
+    for (vary, is_shared) in [("X-Api-Key", false), ("X_Api_Key", false), ("X-Other", true)] {
         let text = format!(
             "upstreams: {{ u: {{ targets: ['{}'] }} }}
 consumers: {{ ann: {{}}, bob: {{}} }}
@@ -116,7 +116,9 @@ async fn a_header_that_names_a_caller_is_part_of_the_cache_key() {
     .await;
     let (cluster, _service) = start(&upstream, "", "authenticate: [none], cache: {}").await;
     ask(cluster.address(), get("/", "")).await;
-    for (name, is_stored) in [("sec-fetch-user", true), ("sec-username", false), ("x-email", false)] {
+    for (name, is_stored) in
+        [("sec-fetch-user", true), ("sec-username", false), ("x-email", false), ("client_id", false)]
+    {
         assert_eq!(is_hit(&ask(cluster.address(), with_headers("/", "", &[(name, "a")])).await), is_stored, "{name}");
     }
 }

@@ -21,12 +21,14 @@ static CLIENT_URL_HEADERS: [HeaderName; 5] = [
 
 /// Substrings of header names that suggest a caller's identity. Upstreams that were never behind a cache do not list
 /// such headers in `Vary`.
-const IDENTITY_NAME_PARTS: [&str; 25] = [
+const IDENTITY_NAME_PARTS: [&str; 27] = [
     "account",
     "auth",
     "cert",
     "client-dn",
     "client-id",
+    "client_id",
+    "clientid",
     "consumer",
     "cookie",
     "credential",
@@ -137,7 +139,8 @@ pub(super) fn credentials(route: &CompiledRoute) -> Arc<[HeaderName]> {
 /// Whether `cache.vary` names a credential. That header is removed before the cache compares it, so only the caller in the
 /// key keeps responses apart.
 fn varies_by_credential(route: &CompiledRoute) -> bool {
-    route.cache.iter().flat_map(|cache| &cache.vary).any(|name| credentials(route).contains(name))
+    let mut listed = route.cache.iter().flat_map(|cache| &cache.vary);
+    listed.any(|listed| credentials(route).iter().any(|name| header_pattern::is_spelling(listed.as_str(), name)))
 }
 
 fn is_impersonal(name: &HeaderName) -> bool {
