@@ -4,7 +4,9 @@
 //! copy of its location, and a pattern of twenty bytes can take a megabyte. The memory is estimated before it is taken.
 //! Stored documents are compiled without a bound, so that they keep working whichever release accepted them.
 
-use crate::{ApiResponseRules, ApiRules, BodySchema, PATTERN_BYTES_MAX, SchemaError, wide_pattern::KnownPatterns};
+use crate::{
+    ApiResponseRules, ApiRules, BodySchema, PATTERN_BYTES_MAX, SchemaError, groups, wide_pattern::KnownPatterns,
+};
 use jsonschema::PatternCache;
 use jsonschema_regex::Search;
 use regex_syntax::{
@@ -119,7 +121,8 @@ pub(crate) struct CompileMeter {
     /// All schemas of a document share their compiled patterns.
     pub(crate) patterns: PatternCache,
     pub(crate) known_patterns: RefCell<KnownPatterns>,
-    counted_patterns: RefCell<HashSet<String>>,
+    /// Each with whether it is a pattern of names.
+    counted_patterns: RefCell<HashSet<(String, bool)>>,
 }
 
 impl CompileMeter {
@@ -158,9 +161,9 @@ impl CompileMeter {
         for (name, value) in schema.as_object().into_iter().flatten() {
             self.spend(name.len() * TEXT_COPIES)?;
             match (name.as_str(), value) {
-                ("pattern", Value::String(pattern)) => self.spend_on_pattern(pattern)?,
+                ("pattern", Value::String(pattern)) => self.spend_on_pattern(pattern, false)?,
                 ("patternProperties", Value::Object(patterns)) => {
-                    patterns.keys().try_for_each(|pattern| self.spend_on_pattern(pattern))?;
+                    patterns.keys().try_for_each(|pattern| self.spend_on_pattern(pattern, true))?;
                 }
                 _ => {}
             }
@@ -169,8 +172,8 @@ impl CompileMeter {
         Ok(())
     }
 
-    fn spend_on_pattern(&self, pattern: &str) -> Result<(), SchemaError> {
-        if !self.counted_patterns.borrow_mut().insert(pattern.to_owned()) {
+    fn spend_on_pattern(&self, pattern: &str, is_of_names: bool) -> Result<(), SchemaError> {
+        if !self.counted_patterns.borrow_mut().insert((pattern.to_owned(), is_of_names)) {
             return Ok(());
         }
         let classes = pattern.matches("\\p").count() + pattern.matches("\\P").count();
@@ -184,13 +187,17 @@ impl CompileMeter {
             // The validator counts characters, and builds no automaton.
             return Ok(());
         }
-        let transitions = regex_syntax::parse(&translated).map_or(0, |parsed| transitions(&parsed));
-        self.spend(transitions.saturating_mul(TRANSITION_BYTES).min(2 * PATTERN_BYTES_MAX))
+        let Ok(parsed) = regex_syntax::parse(&translated) else { return Ok(()) };
+        self.spend(transitions(&parsed).saturating_mul(TRANSITION_BYTES).min(2 * PATTERN_BYTES_MAX))?;
+        // Only the keyword `pattern` is searched without its groups.
+        let excess = groups::excess_bytes(&parsed);
+        let keeps_groups = excess > 0 && (is_of_names || groups::without_groups(pattern).is_none());
+        self.spend_with(if keeps_groups { excess } else { 0 }, "write the groups of patterns as (?:…)")
     }
 }
 
 /// The size of a pattern's automaton over bytes, in which counted repetitions are written out.
-fn transitions(pattern: &Hir) -> usize {
+pub(crate) fn transitions(pattern: &Hir) -> usize {
     match pattern.kind() {
         HirKind::Literal(literal) => literal.0.len(),
         HirKind::Class(Class::Unicode(class)) => {
@@ -227,6 +234,14 @@ mod tests {
         for cheap in [r"^\p{L}{1,18}x$", r"^\w{1,18}N$"] {
             assert_eq!(check(cheap), Ok(()), "{cheap}");
         }
+    }
+
+    #[test]
+    fn groups_are_charged_only_where_a_search_keeps_them() {
+        let pattern = Vec::from_iter((0..1_500).map(|number| format!("(k{number}[a-z])"))).join("|");
+        assert_eq!(CompileBudget::default().check_schema(&json!({"pattern": pattern})), Ok(()));
+        let error = CompileBudget::default().check_schema(&json!({"patternProperties": {pattern: {}}})).unwrap_err();
+        assert!(error.message.contains("(?:"), "{error}");
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod api;
 mod budget;
 mod charged_pattern;
 mod folding;
+mod groups;
 mod listing;
 mod metered;
 mod number;

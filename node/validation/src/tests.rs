@@ -247,6 +247,17 @@ fn without_memory_only_the_first_violation_is_listed() {
 }
 
 #[test]
+fn a_pattern_with_many_groups_is_searched_without_them() {
+    let plain = groups::without_groups(r"(a)\((?:b)[(](?<name>c)");
+    assert_eq!(plain.as_deref(), Some(r"(?:a)\((?:b)[(](?:c)"));
+    let words = Vec::from_iter((0..1_000).map(|number| format!("(k{number}[a-z])"))).join("|");
+    let schema = BodySchema::compile(&json!({"pattern": format!("^(?:{words})$")})).unwrap();
+    assert_eq!(schema.check(br#""k999z""#), Ok(()));
+    let Err(InvalidBody::Mismatch(violations)) = schema.check(br#""k999""#) else { panic!() };
+    assert!(violations[0].detail.starts_with("must match ^(?:(?:k0"), "{violations:?}");
+}
+
+#[test]
 fn a_long_text_with_many_small_states_is_cheap() {
     let words = Vec::from_iter((0..60).map(|number| format!("forbidden{number}"))).join("|");
     let schema = BodySchema::compile(&json!({"not": {"pattern": format!(r"\b({words})\b")}})).unwrap();

@@ -6,6 +6,7 @@
 
 use crate::{
     charged_pattern::ChargedPattern,
+    groups,
     metered::{MeteredJson, STEP_BYTES},
     open_matches,
 };
@@ -47,6 +48,8 @@ struct WidePattern {
     positions: usize,
     /// The number of words, if the pattern is a list that the validator reads through without an automaton.
     words: Option<usize>,
+    /// Whether a search must do without the pattern's [`groups`].
+    has_many_groups: bool,
     /// Built for the first long text.
     dfa: OnceLock<Option<Box<DFA>>>,
 }
@@ -107,10 +110,17 @@ impl KnownPatterns {
         let places: HashMap<&str, usize> = found.keys().copied().zip(0..).collect();
         let has_wide_values = of_values.iter().any(|pattern| places.contains_key(pattern));
         let of_values = of_values.into_iter().filter(|_| has_wide_values).filter_map(|pattern| {
-            let search = self.searches.entry(pattern.to_owned()).or_insert_with(|| compile(pattern).map(Arc::new));
+            let search = self.searches.entry(pattern.to_owned()).or_insert_with(|| {
+                // The pattern must compile as it is written, because nodes of older releases use it that way.
+                let written = compile(pattern)?;
+                let wide = found.get(pattern).filter(|wide| wide.has_many_groups);
+                let plain = wide.and_then(|_| compile(&groups::without_groups(pattern)?));
+                Some(Arc::new(plain.unwrap_or(written)))
+            });
             Some((pattern.to_owned(), ChargedPattern { search: search.clone()?, place: places.get(pattern).copied() }))
         });
-        let (of_values, wide) = (of_values.collect(), Vec::from_iter(found.into_values()));
+        let of_values = of_values.collect();
+        let wide = Vec::from_iter(found.into_values());
         let of_names = of_names.into_iter().filter_map(|pattern| places.get(pattern).copied()).collect();
         (!wide.is_empty() || name_searches > 1)
             .then(|| Arc::new(SchemaPatterns { wide, of_names, of_values, name_searches }))
@@ -176,12 +186,10 @@ impl WidePattern {
         let properties = parsed.properties();
         let starts_once = properties.look_set_prefix().contains(Look::Start) && properties.maximum_len().is_some();
         let positions = if words.is_some() { pattern.len() } else { positions(&parsed) };
-        (positions > if starts_once { NARROW_POSITIONS_MAX } else { OPEN_POSITIONS_MAX }).then(|| Self {
-            searched,
-            positions,
-            words,
-            dfa: OnceLock::new(),
-        })
+        let positions_max = if starts_once { NARROW_POSITIONS_MAX } else { OPEN_POSITIONS_MAX };
+        let has_many_groups = groups::excess_bytes(&parsed) > 0;
+        let is_wide = has_many_groups || positions > positions_max;
+        is_wide.then(|| Self { searched, positions, words, has_many_groups, dfa: OnceLock::new() })
     }
 
     fn dfa(&self) -> Option<&DFA> {
