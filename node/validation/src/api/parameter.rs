@@ -2,7 +2,12 @@
 //! then validated as JSON, like a body. A query is read twice if an upstream may take a name for that of a parameter: without
 //! such names, and with them.
 
-use super::{path::ApiPathTemplate, place::DocumentNode, schema::SchemaCompiler, spelling::Spellings};
+use super::{
+    path::ApiPathTemplate,
+    place::DocumentNode,
+    schema::{MessageSide, SchemaCompiler},
+    spelling::Spellings,
+};
 use crate::{
     BodySchema, InvalidBody, STEPS_MIN, STEPS_PER_VALUE, SchemaError, VIOLATIONS_MAX, Violation, metered::StepBudget,
     violation::ParameterPlace,
@@ -23,6 +28,8 @@ const LEVELS_MAX: usize = 8;
 /// Maximum of those levels below a property: enough for lists and unions of a few types. A query cannot express nested
 /// objects.
 const PROPERTY_LEVELS_MAX: usize = 3;
+/// The same for an additional property: enough for a list, or for a union of plain types.
+const ADDITIONAL_LEVELS_MAX: usize = 2;
 /// Headers that are ignored as parameters, because other parts of the document describe them.
 const OTHERWISE_DESCRIBED: [&str; 3] = ["accept", "authorization", "content-type"];
 
@@ -90,6 +97,8 @@ struct UnlistedValues<'v> {
     additional: BTreeMap<String, Vec<SentValue<'v>>>,
     /// Whether brackets make an object or a list of a value that cannot be one.
     is_nested: bool,
+    /// Whether a name does not begin with the parameter's own and a bracket.
+    is_renamed: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -178,7 +187,10 @@ impl Parameters {
             let mut given = Vec::new();
             for ((index, property), levels) in self.spellings.find(&name) {
                 if let Some(parameter) = self.list.get(index).filter(|_| !given.contains(&index)) {
-                    unlisted.entry(index).or_default().add(parameter, (property, raw), &levels);
+                    let more = unlisted.entry(index).or_default();
+                    more.add(parameter, (property, raw), &levels);
+                    let rest = name.strip_prefix(parameter.name.as_str());
+                    more.is_renamed |= rest.is_none_or(|rest| !rest.starts_with('['));
                     given.push(index);
                 }
             }
@@ -198,7 +210,10 @@ impl Parameters {
                     sent.extend(fields.iter().map(|text| (None, Raw { text, coding: Coding::Plain })));
                 }
             }
-            let checked = parameter.check(&sent, None, &mut steps).and_then(|()| match unlisted.get(&index) {
+            let more = unlisted.get(&index);
+            let is_read_once = more.is_some_and(UnlistedValues::is_seen_by_all);
+            let listed = if is_read_once { Ok(()) } else { parameter.check(&sent, None, &mut steps) };
+            let checked = listed.and_then(|()| match more {
                 Some(more) if more.is_nested => {
                     Err(vec![Violation::parameter("type", "must not have these brackets after its name")])
                 }
@@ -218,6 +233,11 @@ impl Parameters {
 }
 
 impl<'v> UnlistedValues<'v> {
+    /// Whether these are only additional properties, which every upstream reads as part of the parameter.
+    fn is_seen_by_all(&self) -> bool {
+        !self.additional.is_empty() && self.respelled.is_empty() && !self.is_renamed
+    }
+
     /// Adds a value whose name is a spelling of the parameter's, or of its property's, followed by `levels` in brackets.
     fn add(&mut self, parameter: &Parameter, value: SentValue<'v>, levels: &[&str]) {
         let (form, member, levels) = match (&parameter.form, value.0, levels) {
@@ -271,7 +291,8 @@ impl Parameter {
         let (schema, form) = match (content, place.written("schema")) {
             (Some((name, media)), _) => {
                 let is_text = name.starts_with("text/plain");
-                let form = if is_text { ParameterStyle::Scalar(ParameterTypes::ANY) } else { ParameterStyle::Json };
+                let text = ParameterTypes { object: false, ..ParameterTypes::ANY };
+                let form = if is_text { ParameterStyle::Scalar(text) } else { ParameterStyle::Json };
                 (media.resolved()?.written("schema"), form)
             }
             (None, Some(schema)) => {
@@ -292,7 +313,7 @@ impl Parameter {
             // Each property is looked up as `name[property]`.
             place.meter.spend(properties.len() * name.len())?;
             let others = schema.clone().resolved()?.member("additionalProperties").ok().flatten();
-            additional = others.and_then(|others| ParameterStyle::of_additional(others.value));
+            additional = others.and_then(|others| ParameterStyle::of_additional(&others));
         }
         // If an object declares no properties, they cannot be distinguished from other parameters.
         let is_found = !matches!(&form, ParameterStyle::Object(properties, _) if properties.is_empty());
@@ -380,7 +401,8 @@ impl ParameterStyle {
         };
         if is("array") {
             let items = schema.written("items").map(|items| Self::of(&items, level + 1, schemas)).transpose()?;
-            return Ok(Self::List(items.map_or(ParameterTypes::ANY, |items| items.types()), None));
+            let types = items.map_or(ParameterTypes::ANY, |items| items.types());
+            return Ok(Self::List(ParameterTypes { object: types.object || is("object"), ..types }, None));
         }
         let properties = schema.written("properties");
         if is("object") || (said.is_none() && properties.is_some()) {
@@ -395,41 +417,44 @@ impl ParameterStyle {
             return Ok(Self::Object(forms, false));
         }
         let mut types = ParameterTypes { number: is("integer") || is("number"), boolean: is("boolean"), object: false };
-        let mut says_nothing = said.is_none();
+        let (mut says_nothing, mut object) = (said.is_none(), may_be_object(schema.value));
         let mut members: Option<Vec<(String, Self)>> = None;
         for list in ["allOf", "anyOf", "oneOf"] {
-            for part in schema.items(list)? {
-                match Self::of(&part, level + 1, schemas)? {
-                    Self::Scalar(more) => types = types.or(more),
+            let (parts, mut objects) = (schema.items(list)?, 0);
+            for part in &parts {
+                match Self::of(part, level + 1, schemas)? {
+                    Self::Scalar(more) => {
+                        types = types.or(more);
+                        objects += usize::from(more.object);
+                    }
+                    Self::List(items, separator) if list != "allOf" => {
+                        let object = items.object || parts.iter().any(|part| may_be_object(part.value));
+                        return Ok(Self::List(ParameterTypes { object, ..items }, separator));
+                    }
                     Self::Object(more, _) => members.get_or_insert_default().extend(more),
                     form => return Ok(form),
                 }
                 says_nothing = false;
             }
+            object &= objects == parts.len() || (objects > 0 && list != "allOf");
         }
         Ok(match members {
             Some(members) => Self::Object(members, false),
-            None if says_nothing => {
-                let is_listed = ["enum", "const"].iter().any(|keyword| schema.value.get(keyword).is_some());
-                Self::Scalar(ParameterTypes { object: !is_listed, ..ParameterTypes::ANY })
-            }
-            None => Self::Scalar(types),
+            None if says_nothing => Self::Scalar(ParameterTypes { object, ..ParameterTypes::ANY }),
+            None => Self::Scalar(ParameterTypes { object, ..types }),
         })
     }
 
     /// The style of a value of `additionalProperties`. `None` if that allows everything.
-    fn of_additional(schema: &Value) -> Option<Self> {
-        let scalar = |number, boolean| Some(Self::Scalar(ParameterTypes { number, boolean, object: false }));
-        let of_items = |items| Self::of_additional(items).map(|form| form.types());
-        match schema.get("type").and_then(Value::as_str) {
-            Some("array") => {
-                Some(Self::List(schema.get("items").and_then(of_items).unwrap_or(ParameterTypes::ANY), None))
-            }
-            Some("string") => scalar(false, false),
-            Some("integer" | "number" | "boolean") => scalar(true, true),
-            _ if *schema == false => scalar(true, true),
-            _ if *schema == true || schema.as_object().is_some_and(serde_json::Map::is_empty) => None,
-            _ => Some(Self::Scalar(ParameterTypes::ANY)),
+    fn of_additional(schema: &DocumentNode<'_>) -> Option<Self> {
+        if *schema.value == true || schema.object().is_some_and(serde_json::Map::is_empty) {
+            return None;
+        }
+        // Stored documents must keep loading, so this has a count of its own and reports no error.
+        let mut count = SchemaCompiler::new(false, MessageSide::Client);
+        match Self::of(schema, LEVELS_MAX - ADDITIONAL_LEVELS_MAX, &mut count) {
+            Ok(Self::Object(..)) | Err(_) => Some(Self::Scalar(ParameterTypes::ANY)),
+            Ok(form) => Some(form),
         }
     }
 
@@ -513,6 +538,15 @@ impl ParameterStyle {
                 Ok(format!("{{{}}}", members.join(",")))
             }
         }
+    }
+}
+
+/// Whether a schema's own keywords allow an object. A list of values is assumed to have none.
+fn may_be_object(schema: &Value) -> bool {
+    match schema.get("type") {
+        Some(Value::Array(types)) => types.iter().any(|one| one == "object"),
+        Some(one) => one == "object",
+        None => *schema != false && ["enum", "const"].iter().all(|keyword| schema.get(keyword).is_none()),
     }
 }
 

@@ -204,6 +204,38 @@ fn names_that_an_upstream_may_take_for_a_parameter_are_validated() {
 }
 
 #[test]
+fn combined_schemas_decide_which_brackets_a_name_may_have() {
+    let (text, texts) = (json!({"type": "string"}), json!({"type": "array", "items": {"type": "string"}}));
+    let api = with_parameters(&json!([
+        {"name": "a", "in": "query", "schema": {"allOf": [text, {"maxLength": 3}]}},
+        {"name": "b", "in": "query", "schema": {"type": "string", "anyOf": [{"format": "date"}, {"format": "time"}]}},
+        {"name": "c", "in": "query", "content": {"text/plain": {"schema": text}}},
+        {"name": "d", "in": "query", "schema": {"anyOf": [texts, {"type": "null"}]}},
+        {"name": "e", "in": "query", "schema": {"anyOf": [texts, {"type": "object"}]}},
+    ]));
+    for name in ["a", "b", "c", "d"] {
+        assert_eq!(wrong(&api, &format!("/x?{name}[x]=1"), &[]), [format!("Query {name} type")]);
+    }
+    assert_eq!(wrong(&api, "/x?e[x]=1", &[]), Vec::<String>::new());
+}
+
+#[test]
+fn additional_properties_are_read_like_listed_ones() {
+    let api = |others: Value| {
+        let schema = json!({"properties": {"size": {"type": "integer"}}, "additionalProperties": others});
+        with_parameters(
+            &json!([{"name": "f", "in": "query", "required": true, "style": "deepObject", "schema": schema}]),
+        )
+    };
+    let nullable = api(json!({"type": ["string", "null"]}));
+    let either = api(json!({"oneOf": [{"type": "string"}, {"type": "array"}]}));
+    for (api, query) in [(&nullable, "f[size]=1&f[a]=2"), (&nullable, "f[a]=x"), (&either, "f[a]=x&f[a]=y&f[b][]=z")] {
+        assert_eq!(wrong(api, &format!("/x?{query}"), &[]), Vec::<String>::new(), "{query}");
+    }
+    assert_eq!(wrong(&nullable, "/x?F[a]=x", &[]), ["Query f required"]);
+}
+
+#[test]
 fn a_header_that_is_not_utf_8_keeps_its_length() {
     let api = with_parameters(&json!([{"name": "a", "in": "header", "schema": {"type": "string", "maxLength": 4}}]));
     let request = api.find(None, "GET", "/x").unwrap();
