@@ -16,7 +16,10 @@ use http_body::Body;
 use metrics::counter;
 use reasons::Reason;
 use resources::compile::{RequestRules, RouteValidation};
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 use validation::{BodyRule, BodySchema, InvalidBody};
 
 /// Minimum interval between log messages about invalid responses. The metrics count all of them.
@@ -203,12 +206,7 @@ impl ResponseLabels {
         let Self { shared, route, method, path, status, mode } = self;
         counter!(metric_names::INVALID_RESPONSES_TOTAL, "route" => route.clone(), "mode" => *mode, "reason" => reason.code())
             .increment(1);
-        let now_us = shared.clock.boot_us();
-        let told_us = shared.invalid_response_logged_us.load(Ordering::Relaxed);
-        let is_due = told_us == 0 || now_us.saturating_sub(told_us) >= LOG_INTERVAL_US;
-        let swapped =
-            shared.invalid_response_logged_us.compare_exchange(told_us, now_us, Ordering::Relaxed, Ordering::Relaxed);
-        if !is_due || swapped.is_err() {
+        if !takes_turn(&shared.invalid_response_logged_us, shared.clock.boot_us()) {
             return;
         }
         let violations = match invalid {
@@ -228,5 +226,23 @@ impl ResponseLabels {
             errors,
             "a response does not match its API description"
         );
+    }
+}
+
+/// Whether a message may be logged now. If so, `logged_us` is set to the time.
+fn takes_turn(logged_us: &AtomicU64, now_us: u64) -> bool {
+    let last_us = logged_us.load(Ordering::Relaxed);
+    let is_due = last_us == 0 || now_us.saturating_sub(last_us) >= LOG_INTERVAL_US;
+    is_due && logged_us.compare_exchange(last_us, now_us, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn continuous_violations_are_logged_once_a_second() {
+        let logged_us = AtomicU64::new(0);
+        assert_eq!((1..=30_u64).filter(|tenth| takes_turn(&logged_us, tenth * 100_000)).count(), 3);
     }
 }
