@@ -19,6 +19,7 @@ use crate::{
     plugin::PluginUse,
     remark::RemarkKind,
     shape,
+    variables::has_placeholder,
 };
 use resources::{Diagnostic, tree};
 use std::collections::BTreeMap;
@@ -178,20 +179,33 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
     let originals = paths(node, draft.choices.router == Some(ApisixRouter::WithParameters));
     let has_script = [node, service].iter().any(|owner| owner.either(&["script", "script_id"]).is_there());
     route.paths = originals.iter().map(|path| path.rule.clone()).collect();
+    route.has_lost_paths =
+        ["uri", "uris"].iter().flat_map(|field| node.get(field).texts()).any(|uri| has_placeholder(&uri));
+    // For each plugin name, the most specific definition wins.
+    let mut plugins: BTreeMap<&str, PluginUse<'_>> = BTreeMap::new();
+    for owner in [Some(service), shared, Some(node)].into_iter().flatten() {
+        let owner_name = owner.either(&["name", "id"]).text().unwrap_or_else(|| route.name.clone());
+        for (name, plugin) in plugins_of(owner) {
+            if is_enabled(&(name, plugin)) {
+                plugins.insert(name, apisix.plugin(name, plugin, &owner_name));
+            } else {
+                plugins.remove(name);
+            }
+        }
+    }
     let alternatives = match alternatives(node) {
         Ok(alternatives) => alternatives,
         Err(reason) => {
             let message = format!("route {}: not imported: {reason}", route.name);
             draft.leave_out(Section::Routes, &route.name, vec![draft.remark(RemarkKind::Missing, route.line, message)]);
-            let own: BTreeMap<_, _> =
-                [service, shared.unwrap_or_default(), node].into_iter().flat_map(plugins_of).collect();
-            let own: Vec<_> = own.into_iter().map(|(name, config)| PluginUse::new(name, config, 0, name)).collect();
-            let mut guard =
-                draft.protection_by(|draft, route| plugin::apply_all(draft, &own.iter().collect::<Vec<_>>(), route));
+            let own: Vec<&PluginUse<'_>> = plugins.values().collect();
+            let tried = draft.scratch_route(|draft, route| plugin::apply_all(draft, &own, route));
+            let mut guard = tried.protection();
             guard.is_closed |= has_script || unresolved_reference(apisix, node).is_some();
-            let patterns = route.paths.into_iter().map(|rule| rule.pattern).collect();
+            let is_known = !route.has_lost_paths;
+            let patterns = route.paths.into_iter().filter(|_| is_known).map(|rule| rule.pattern).collect();
             let hosts = node.renamed("hosts", "host").texts();
-            draft.lose(LostRoute { name: route.name, line: route.line, hosts, patterns, guard });
+            draft.lose(LostRoute { name: route.name, line: route.line, hosts, patterns, guard, limits: tried.limits });
             return Vec::new();
         }
     };
@@ -240,18 +254,6 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
         }
         // A plugin may respond instead of an upstream.
         None => {}
-    }
-    // For each plugin name, the most specific definition wins.
-    let mut plugins: BTreeMap<&str, PluginUse<'_>> = BTreeMap::new();
-    for owner in [Some(service), shared, Some(node)].into_iter().flatten() {
-        let owner_name = owner.either(&["name", "id"]).text().unwrap_or_else(|| route.name.clone());
-        for (name, plugin) in plugins_of(owner) {
-            if is_enabled(&(name, plugin)) {
-                plugins.insert(name, apisix.plugin(name, plugin, &owner_name));
-            } else {
-                plugins.remove(name);
-            }
-        }
     }
     // A consumer's limit replaces that of its group, and both replace the route's.
     let limits = plugin::LIMITS.map(|name| (name, plugins.remove(name)));

@@ -5,6 +5,7 @@ use crate::{
     draft::{Draft, Section},
     htpasswd,
     remark::{Remark, RemarkKind},
+    variables::has_variable,
     yaml,
 };
 use serde_json::{Value, json};
@@ -58,12 +59,13 @@ pub struct JwtCredential {
     is_base64: bool,
 }
 
-/// Whether a value only refers to a secret: `${KEY}`, `$KEY`, `$env://KEY`, `{vault://…}`, `${{ env "KEY" }}`.
+/// Whether a value or a part of it refers to a secret: `${KEY}`, `$KEY`, `$env://KEY`, `{vault://…}`, `${{ env "KEY" }}`.
 pub fn is_reference(value: &str) -> bool {
     let is_variable =
         |name: &str| name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_' || byte.is_ascii_digit());
     ["${", "{{", "{vault://", "$env://", "$secret://", "$ENV://"].iter().any(|begin| value.starts_with(begin))
         || value.strip_prefix('$').is_some_and(is_variable)
+        || has_variable(value)
 }
 
 /// The field `clock_skew` of an issuer whose tokens were accepted for this long after their expiry.

@@ -105,11 +105,18 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> 
         if hosts.iter().any(|host| host.contains(".*")) {
             let patterns = paths.iter().map(|path| path.rule.pattern.clone()).collect();
             let (name, guard) = (one.name.clone(), one.protection());
-            draft.lose(LostRoute { name, line: one.line, hosts: Vec::new(), patterns, guard });
+            draft.lose(LostRoute {
+                name,
+                line: one.line,
+                hosts: Vec::new(),
+                patterns,
+                guard,
+                limits: one.limits.clone(),
+            });
         }
         let patterns = tests.iter().flat_map(paths::matched_by_dots).collect();
         let (name, hosts, guard) = (one.name.clone(), one.hosts.clone(), one.protection());
-        draft.lose_dotted(LostRoute { name, line: one.line, hosts, patterns, guard });
+        draft.lose_dotted(LostRoute { name, line: one.line, hosts, patterns, guard, limits: Vec::new() });
         let mut ranked = RankedRoute { route: one, paths };
         let plain = needs_tls.then(|| ranked.require_https(draft, redirect.filter(|status| *status != 426)));
         routes.extend([ranked].into_iter().chain(plain.flatten()));
@@ -181,13 +188,18 @@ fn plain_match(config: &Config<'_>, node: Lookup<'_>) -> MatchDraft {
 fn leave_out(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>, mut new: RouteDraft, reason: &str) {
     let remark = draft.remark(RemarkKind::Missing, new.line, format!("route {}: not imported: {reason}", new.name));
     draft.leave_out(Section::Routes, &new.name, vec![remark]);
-    let guard = draft.protection_by(|draft, new| plugin::apply_all(draft, config, route, new));
+    let tried = draft.scratch_route(|draft, new| plugin::apply_all(draft, config, route, new));
+    let (guard, mut limits) = (tried.protection(), tried.limits);
+    // A global limit applies to the other routes too.
+    if !config.plugins_for(route).iter().any(|one| plans::LIMITS.contains(&one.name.as_str()) && one.owner != "all") {
+        limits.clear();
+    }
     let known = plain_match(config, route.node);
     let paths = paths::read(draft, config, route.node, &known.paths, "", &mut new);
     let is_known = !route.node.get("expression").is_there() && !new.has_lost_paths;
     let patterns = paths.into_iter().filter(|_| is_known).map(|path| path.rule.pattern).collect();
     read_hosts(draft, &known.hosts, &mut new);
-    draft.lose(LostRoute { name: new.name, line: new.line, hosts: new.hosts, patterns, guard });
+    draft.lose(LostRoute { name: new.name, line: new.line, hosts: new.hosts, patterns, guard, limits });
     draft.report_unreadable();
 }
 

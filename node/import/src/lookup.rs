@@ -6,7 +6,7 @@
 
 use crate::{
     budget::{ITEM_BYTES, ImportBudget},
-    variables::has_placeholder,
+    variables::{has_placeholder, has_upper_case_placeholder},
 };
 use resources::tree::{TreeEntry, Value, YamlNode};
 
@@ -156,9 +156,21 @@ impl<'a> Lookup<'a> {
 
     /// A text that requests or callers are compared with. An environment variable in it would match none of them.
     pub fn literal(self) -> Option<String> {
-        let text = self.text()?;
-        self.note_unless(!has_placeholder(&text), "has a variable");
-        Some(text)
+        self.without(has_placeholder)
+    }
+
+    /// Like [`Self::literal`], for a text that may have the gateway's own variables, such as a header's value.
+    pub fn template(self) -> Option<String> {
+        self.without(has_upper_case_placeholder)
+    }
+
+    /// The key is checked too, because it may be the name of a header.
+    fn without(self, has_variable: fn(&str) -> bool) -> Option<String> {
+        let text = self.text();
+        if has_placeholder(self.key) || text.as_deref().is_some_and(has_variable) {
+            self.note("has a variable");
+        }
+        text
     }
 
     /// The items of a list, as text.

@@ -172,7 +172,7 @@ impl<'a> PluginUse<'a> {
         headers: &[String],
     ) -> Vec<String> {
         let config = self.config;
-        let claim = config.get("key_claim_name").text().unwrap_or_else(|| claim.to_owned());
+        let claim = config.get("key_claim_name").literal().unwrap_or_else(|| claim.to_owned());
         let methods = draft.jwt_methods(&claim, config.get("secret_is_base64").truth() == Some(true), headers);
         if methods.is_empty() {
             let text = "no consumer has a JWT credential that is sent in a header: add an issuer under `issuers` \

@@ -48,12 +48,22 @@ pub fn has_variable(text: &str) -> bool {
 
 /// Like [`has_variable`], for a text in which `$name` is no part of a rewrite or a header template.
 pub fn has_placeholder(text: &str) -> bool {
+    has_reference(text, true)
+}
+
+/// Like [`has_placeholder`], for a text that may be one of nginx's variables, such as `$host`.
+pub fn has_upper_case_placeholder(text: &str) -> bool {
+    has_reference(text, false)
+}
+
+/// `takes_whole` says whether a text that is only `$name` counts in any case.
+fn has_reference(text: &str, takes_whole: bool) -> bool {
     let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let is_reference = |(at, _): (usize, &str)| {
         let (before, after) = text.split_at(at);
         let name = after.trim_start_matches(['$', '{']);
         let (name, rest) = name.split_at(name.find(|letter| !is_of_name(letter)).unwrap_or(name.len()));
-        let is_all = before.is_empty() && matches!(rest, "" | "}");
+        let is_all = takes_whole && before.is_empty() && matches!(rest, "" | "}");
         // Inside a word, as in a password's hash, a dollar sign is an ordinary character.
         let is_shouted = !before.ends_with(is_of_name) && !name.contains(|letter: char| letter.is_ascii_lowercase());
         name.starts_with(char::is_alphabetic) && (is_all || is_shouted)

@@ -99,6 +99,20 @@ fn variables_repetitions_and_dangling_references_are_named() {
         (Kong, KONG, "remove: { headers: [X-A] }", "remove: { headers: ['X A'] }", "headers.request.remove"),
         (Kong, older.as_str(), "5, policy: redis", "5", "counted in its database"),
         (Apisix, APISIX, "[ada]", "['${{BANNED}}']", "an entry of `blacklist` has a variable"),
+        (Kong, KONG, "limit_by: ip", "limit_by: header, header_name: $H", "`header_name` has a variable"),
+        (Apisix, APISIX, "key: consumer_name", "key: '${{KEY}}'", "`key` has a variable"),
+        (Apisix, APISIX, "header: k", "header: $H", "`header` has a variable"),
+        (Apisix, APISIX, "remove: [X-B]", "set: { X-B: '${{B}}' }", "`X-B` has a variable"),
+        (Traefik, TRAEFIK, "X-A: a", "X-A: '${A}'", "`X-A` has a variable"),
+        (Traefik, TRAEFIK, "X-A: a", "$A: ''", "`$A` has a variable"),
+        (Traefik, TRAEFIK, "Name: X-T", "Name: $T", "`requestHeaderName` has a variable"),
+        (
+            Traefik,
+            TRAEFIK,
+            "routers: {",
+            "routers: { b: { rule: 'Path(`/${P}`)', middlewares: [ask] },",
+            "the rule has a variable",
+        ),
         (Apisix, APISIX, "services: [", "services: [{ id: s }, ", "two services are called s"),
         (
             Apisix,
@@ -125,6 +139,41 @@ fn variables_repetitions_and_dangling_references_are_named() {
 }
 
 #[test]
+fn a_key_with_a_variable_inside_is_not_imported() {
+    let text = changed(KONG, "username: ada,", "username: ada, keyauth_credentials: [{ key: 'live-${KEY}' }],");
+    assert_eq!(imported(Kong, &text).key_count, 0);
+}
+
+#[test]
+fn a_route_that_loses_its_requests_is_listed_if_the_next_one_is_weaker() {
+    let kong = "{ _format_version: '3.0', services: [{ name: s, url: 'http://a.test', SHARED
+        routes: [{ name: all, paths: [/] }, { name: a, OWN }] }] }";
+    let apisix = "{ services: [{ id: s, SHARED upstream: { nodes: { 'a.test:80': 1 } } }],
+        routes: [{ id: all, uri: '/*', service_id: s }, { id: a, service_id: s, OWN }] }";
+    let of_kong = "plugins: [{ name: rate-limiting, config: { minute: 5 } }]";
+    let of_apisix = "plugins: { limit-count: { count: 5, time_window: 60 } }";
+    for (source, text, limit, left_out, variable) in [
+        (Kong, kong, of_kong, "paths: [/a], snis: [a.test]", "paths: ['/${A}']"),
+        (Apisix, apisix, of_apisix, "uri: /a, remote_addr: 10.0.0.1", "uri: '/${{A}}'"),
+    ] {
+        let is_listed = |shared: &str, own: &str| {
+            let text = text.replace("SHARED", shared).replace("OWN", own);
+            warnings(&imported(source, &text)).contains("the open route all may receive its requests")
+        };
+        assert!(is_listed("", &format!("{left_out}, {limit}")) && is_listed("", variable), "{source}");
+        assert!(!is_listed("", left_out) && !is_listed(&format!("{limit},"), left_out), "{source}");
+    }
+}
+
+#[test]
+fn the_address_lists_of_both_locations_of_try_files_apply() {
+    let text = "server { allow 10.0.0.0/8; deny all; location @app { proxy_pass http://u; }
+        location / { allow 10.1.0.0/16; deny all; try_files $uri @app; } }";
+    let resources = imported(Nginx, text).resources;
+    assert!(resources.contains("10.1.0.0/16") && resources.contains("10.0.0.0/8"), "{resources}");
+}
+
+#[test]
 fn a_consumer_group_does_not_get_the_role_of_an_acl_group() {
     let text = changed(KONG, "deny: [banned]", "allow: [group-g]");
     let resources = imported(Kong, &text).resources;
@@ -146,6 +195,7 @@ fn openapi_operations_that_cannot_be_read_are_not_opened() {
         ("/a: { get: { $ref: '#/x-ops/gone' } }", "cannot be followed"),
         ("/a: { $ref: '#/x-items/gone' }", "cannot be followed"),
         ("/a: { $ref: '#/x-items/a', get: {} }", "beside its `$ref`"),
+        ("/a: { $ref: '#/x-items/a', x-kong-plugin-acl: {} }, /b: { get: {} }", "`x-kong-plugin-acl`"),
         ("a: { get: {} }", "does not begin with a slash"),
         ("/a: { get: { security: [], security: [{ k: [] }] } }", "is written twice"),
         ("/a: { get: [{ security: [{ k: [] }] }] }", "is not a map"),
@@ -168,6 +218,9 @@ fn nginx_rules_that_are_not_read_are_reported() {
         (inside("location ^~ / { deny all; }"), "`location` is written twice"),
         (inside("limit_except GET { deny all; }"), "`limit_except` is not allowed here"),
         (inside("location ${ADMIN} { deny all; }"), "has a variable"),
+        (inside("location /$ADMIN { deny all; }"), "has a variable"),
+        (inside("if ($http_role ~ $BANNED) { return 403; }"), "two variables"),
+        (inside("if ($arg_a) { deny all; }"), "`deny` is not allowed here"),
         (inside("limit_conn a 1;"), "concurrency limits"),
         (format!("deny all; http {{ {server} }}"), "`deny` is not allowed here"),
         (format!("location /a {{ deny all; }} {server}"), "`location` is not allowed here"),

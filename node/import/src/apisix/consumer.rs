@@ -51,7 +51,7 @@ pub fn read<'a>(draft: &mut Draft, root: Lookup<'a>) -> PlanTable<'a> {
         }
     }
     for node in root.get("consumers").maps() {
-        let Some(wanted) = node.get("username").text() else { continue };
+        let Some(wanted) = node.get("username").literal() else { continue };
         let name = draft.new_consumer(&wanted);
         let mut remarks = Vec::new();
         let mut fields = Map::new();

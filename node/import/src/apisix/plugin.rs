@@ -228,7 +228,7 @@ pub fn planned_limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut Rout
 fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
     let is_open = route.guard.methods.is_empty();
-    let key = config.get("key").text().unwrap_or_else(|| "remote_addr".to_owned());
+    let key = config.get("key").template().unwrap_or_else(|| "remote_addr".to_owned());
     let kind = config.get("key_type").text();
     // APISIX counts by address if the key names no variable: `$name` under `var`, or `name` under `var_combination`.
     let variable = match (kind.as_deref(), key.strip_prefix('$')) {

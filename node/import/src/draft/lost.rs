@@ -22,6 +22,8 @@ pub struct LostRoute {
     /// The path patterns; empty if they are unknown.
     pub patterns: Vec<String>,
     pub guard: Guard,
+    /// The names of its rate limits.
+    pub limits: Vec<String>,
 }
 
 /// How the old gateway chose a route, where Quorate differs.
@@ -41,6 +43,8 @@ pub(super) struct OldRoute {
     pub file: Arc<str>,
     pub line: u32,
     pub guard: Guard,
+    /// The names of its rate limits.
+    pub limits: Vec<String>,
     pub matching: OldMatching,
 }
 
@@ -58,7 +62,7 @@ struct ExposureSearch<'d> {
 impl Draft {
     /// Records an omitted route. It is checked at the end, when all routes are known.
     pub fn lose(&mut self, route: LostRoute) {
-        if route.guard != Guard::default() {
+        if route.guard != Guard::default() || !route.limits.is_empty() {
             self.lost.push(route);
         }
     }
@@ -140,7 +144,9 @@ impl<'d> ExposureSearch<'d> {
             patterns => patterns.iter().any(|pattern| self.receives(other, host, &shape::of(pattern))),
         };
         let heir = self.others().find(|other| {
-            other.2.old.guard.admits_more_than(&lost.guard)
+            let OldRoute { guard, limits, .. } = &*other.2.old;
+            let lacks_limit = !guard.is_closed && lost.limits.iter().any(|limit| !limits.contains(limit));
+            (lacks_limit || guard.admits_more_than(&lost.guard))
                 && hosts.iter().take_while(|_| self.may_compare()).any(|host| takes(*other, &host.to_ascii_lowercase()))
         });
         heir.map(|(_, _, heir)| heir)

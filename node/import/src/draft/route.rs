@@ -74,14 +74,14 @@ pub struct RouteDraft {
 impl Draft {
     /// Whether `apply` protects a route.
     pub fn would_protect(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> bool {
-        self.protection_by(apply) != Guard::default()
+        self.scratch_route(apply).protection() != Guard::default()
     }
 
-    /// How `apply` protects a route. It runs on a scratch draft, so it leaves no resources or remarks behind.
-    pub fn protection_by(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> Guard {
+    /// What `apply` makes of a route. It runs on a scratch draft, so it leaves no resources or remarks behind.
+    pub fn scratch_route(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> RouteDraft {
         let mut route = RouteDraft { paths: path::below("/", None), ..RouteDraft::default() };
         apply(&mut Self { budget: Rc::clone(&self.budget), ..Self::new(self.source, &self.file) }, &mut route);
-        route.protection()
+        route
     }
 
     /// Closes a route if a value that was read for it has the wrong type, because the default may admit more.
@@ -118,7 +118,8 @@ impl Draft {
         }
         if route.has_lost_paths {
             let (name, hosts) = (route.name.clone(), route.hosts.clone());
-            self.lose(LostRoute { name, line: route.line, hosts, patterns: Vec::new(), guard: route.protection() });
+            let (guard, limits) = (route.protection(), route.limits.clone());
+            self.lose(LostRoute { name, line: route.line, hosts, patterns: Vec::new(), guard, limits });
         }
         let name = self.name(Section::Routes, &route.name);
         let remainders = self.without_overlaps(&mut route, &name);
@@ -202,7 +203,8 @@ impl Draft {
         let mut remainders = Remainders::new();
         let hosts = if route.hosts.is_empty() { vec![String::new()] } else { route.hosts.clone() };
         let file = Arc::clone(route.file.as_ref().unwrap_or(&self.file));
-        let old = Rc::new(OldRoute { file, line: route.line, guard: route.protection(), matching: route.matching });
+        let (guard, limits) = (route.protection(), route.limits.clone());
+        let old = Rc::new(OldRoute { file, line: route.line, guard, limits, matching: route.matching });
         let is_weaker = |other: &PathClaim| other.old.guard.admits_more_than(&old.guard);
         let mut lost: Vec<(String, String, bool, bool)> = Vec::new();
         route.paths.retain(|rule| {

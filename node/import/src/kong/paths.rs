@@ -9,6 +9,7 @@ use crate::{
     regex,
     remark::RemarkKind,
     shape,
+    variables::has_placeholder,
 };
 
 /// How a route and its service build the upstream path.
@@ -45,6 +46,7 @@ pub fn read(
         }
         let rank = rank(node, test, tests.is_empty());
         let (PathTest::Exact(text) | PathTest::Prefix(text) | PathTest::Regex(text)) = test;
+        is_lost |= has_placeholder(text);
         if !matches!(test, PathTest::Regex(_)) {
             if text.contains(['{', '}', '*']) {
                 let message = format!(

@@ -4,6 +4,7 @@ use super::{BlockScope, answer, is_redirect, syntax::Directive};
 use crate::{
     budget::ImportBudget,
     ordered::{METHODS, PathMap, RequestSet, SearchExpression, TestedValue, TextSet},
+    variables::has_placeholder,
 };
 use std::collections::BTreeSet;
 
@@ -44,6 +45,7 @@ pub fn read(
     let unreadable = || "its regular expression has a feature that routes lack".to_owned();
     let expression = |ignores_case| SearchExpression::new(written, ignores_case).ok_or_else(unreadable);
     let expression = match sign.trim_start_matches('!') {
+        _ if has_placeholder(written) => return Err("it compares two variables".to_owned()),
         "~" => Some(expression(false)?),
         "~*" => Some(expression(true)?),
         "" | "=" if !written.contains('$') => None,

@@ -89,6 +89,9 @@ const OF_UPSTREAMS: &DirectiveTable = &[
 /// Blocks that hold directives. Others, such as `map`, hold data.
 const CONTEXTS: [&str; 6] = ["http", "server", "upstream", "location", "if", "limit_except"];
 
+/// The context of an `if` outside any location. Its settings apply to no request.
+const SERVER_IF: &str = "if in server";
+
 /// Protecting directives that nginx allows once in a block. The importer reads only one.
 const SINGLE: &str =
     "auth_basic auth_request client_max_body_size limit_except limit_req_dry_run satisfy ssl_verify_client";
@@ -114,7 +117,8 @@ pub fn report_unknown(draft: &mut Draft, context: &str, level: &[Directive]) {
             draft.remark_once(remark(kind, directive, message));
         }
         if CONTEXTS.contains(&directive.name.as_str()) {
-            report_unknown(draft, &directive.name, directive.inside());
+            let inner = if context == "server" && directive.name == "if" { SERVER_IF } else { directive.name.as_str() };
+            report_unknown(draft, inner, directive.inside());
         }
     }
 }
@@ -122,19 +126,22 @@ pub fn report_unknown(draft: &mut Draft, context: &str, level: &[Directive]) {
 /// Reports the directives of a block that may protect something, and that stand where neither nginx nor the importer
 /// reads them.
 fn report_misplaced(draft: &mut Draft, context: &str, level: &[Directive]) {
-    let is_unread = context == "upstream" || level.iter().any(|one| one.name == "http");
+    let is_unread = matches!(context, "upstream" | SERVER_IF) || level.iter().any(|one| one.name == "http");
     let mut seen = BTreeSet::new();
     for directive in level {
         let name = directive.name.as_str();
         let is_misplaced = match name {
+            "http" => !context.is_empty(),
             "server" => !matches!(context, "" | "http" | "upstream"),
             "location" => !matches!(context, "server" | "location"),
             "limit_except" => context != "location",
-            "if" | "return" | "rewrite" => !matches!(context, "server" | "location" | "if"),
-            _ => is_unread && (guard::is_guard(name) || is_listed("allow deny limit_req ssl_verify_client", name)),
+            "if" | "return" | "rewrite" => !matches!(context, "server" | "location" | "if" | SERVER_IF),
+            "allow" | "deny" | "internal" | "limit_req" => is_unread,
+            _ => is_unread && (guard::is_guard(name) || is_listed(SINGLE, name)),
         };
         let subject = match name {
             "location" => Some(directive.words.concat().replace("^~", "")).filter(|path| !path.starts_with('~')),
+            "upstream" => Some(directive.word(0).to_owned()),
             "limit_req_zone" => {
                 directive.words.iter().find_map(|word| word.strip_prefix("zone=")?.split(':').next()).map(str::to_owned)
             }

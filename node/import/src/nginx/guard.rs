@@ -2,7 +2,7 @@
 //! rule here closes the route.
 
 use super::{BlockScope, directives, remark, syntax::Directive};
-use crate::{draft::RouteDraft, remark::RemarkKind};
+use crate::{draft::RouteDraft, network, remark::RemarkKind};
 use std::collections::BTreeSet;
 
 /// Directives that switch authentication on, in nginx itself and in common modules.
@@ -118,7 +118,11 @@ fn addresses(scope: &BlockScope<'_>, route: &mut RouteDraft) {
             "`satisfy any` is not imported: set `authenticate`, and permit the intended callers in a policy",
         ));
     } else if denies_rest && denied.is_empty() {
-        route.guard.allowed_networks = allowed;
+        // After `try_files`, the list of the first location applies too.
+        let earlier = std::mem::replace(&mut route.guard.allowed_networks, allowed);
+        if earlier != route.guard.allowed_networks && !earlier.is_empty() {
+            route.guard.requirements.push(network::in_any(&earlier).unwrap_or_else(|| "false".to_owned()));
+        }
     } else if !denies_rest
         && (allowed.is_empty() || !denied.is_empty() && rules.first().is_some_and(|rule| rule.name == "deny"))
     {

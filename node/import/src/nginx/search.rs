@@ -1,12 +1,12 @@
 //! The order in which nginx tries a server's locations. An exact location wins. Otherwise nginx takes the longest prefix,
 //! searches the locations inside it, and then lets the first matching expression override it, unless it has `^~`.
 
-use super::{BlockScope, remark, syntax::Directive};
+use super::{BlockScope, guard, remark, syntax::Directive};
 use crate::{
     draft::Draft,
     ordered::{PathMap, SearchExpression},
     remark::RemarkKind,
-    variables::has_variable,
+    variables::has_placeholder,
 };
 use std::{
     cmp::Reverse,
@@ -225,7 +225,7 @@ impl<'a> LocationSearch<'a> {
 /// Reports a location whose path is empty, or has a variable that a script fills in before nginx starts.
 fn report_placeholder(draft: &mut Draft, location: &NginxLocation<'_>) {
     let (_, path) = location.kind();
-    if path.is_empty() || has_variable(path) || (path.starts_with('$') && !location.is_expression()) {
+    if path.is_empty() || has_placeholder(path) || (path.starts_with('$') && !location.is_expression()) {
         let message = "location: its path is empty or has a variable, so other routes receive its requests: write the \
                        path, or import again with --env";
         let kind = if may_refuse(location) { RemarkKind::Exposed } else { RemarkKind::Missing };
@@ -249,7 +249,8 @@ pub fn is_pass(directive: &Directive) -> bool {
 /// Whether a location does anything but forward every request.
 fn may_refuse(location: &NginxLocation<'_>) -> bool {
     let rejects = |one: &&Directive| {
-        ["auth_", "access_by", "js_access", "limit_"].iter().any(|begin| one.name.starts_with(begin))
+        guard::is_guard(&one.name)
+            || one.name.starts_with("limit_")
             || ["deny", "if", "internal", "location"].contains(&one.name.as_str())
             || (one.name == "return" && !one.word(0).starts_with('2'))
     };

@@ -67,7 +67,7 @@ enum NginxToken {
 pub fn read(file: &str, text: &str, included: FindIncluded<'_>) -> Result<(Vec<Directive>, Vec<Remark>), Diagnostic> {
     let dumped = dumped_files(text);
     let find = |pattern: &str| match &dumped {
-        Some((_, files)) => Ok(matching(files, pattern)),
+        Some(((main, _), files)) => Ok(matching(files, main, pattern)),
         None => included(pattern),
     };
     let mut budget =
@@ -113,11 +113,12 @@ fn dumped_files(text: &str) -> Option<((String, String), BTreeMap<String, String
     Some((first, files.into_iter().collect()))
 }
 
-fn matching(files: &BTreeMap<String, String>, pattern: &str) -> Vec<(String, String)> {
-    let fits = |name: &str| {
-        // A relative pattern is resolved against the main file's folder.
-        if pattern.starts_with('/') { is_match(pattern, name) } else { is_match(&format!("*/{pattern}"), name) }
-    };
+/// A relative pattern is resolved against the folder of the main file, and a wildcard matches no slash.
+fn matching(files: &BTreeMap<String, String>, main: &str, pattern: &str) -> Vec<(String, String)> {
+    let folder = if pattern.starts_with('/') { "" } else { main.trim_end_matches(|letter: char| letter != '/') };
+    let pattern = format!("{folder}{pattern}");
+    let depth = pattern.matches('/').count();
+    let fits = |name: &str| name.matches('/').count() == depth && is_match(&pattern, name);
     files.iter().filter(|(name, _)| fits(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
 }
 
@@ -441,6 +442,8 @@ mod tests {
                     # configuration file /etc/nginx/nginx.conf:\nhttp { include /etc/nginx/conf.d/*.conf; include p; }\n\
                     # configuration file /etc/nginx/conf.d/a.conf:\na;\n# configuration file /etc/nginx/p:\nb;\n";
         assert_eq!(tree(text), "http[]{a[] b[]}");
+        let deeper = "# configuration file /etc/nginx/conf.d/d/c.conf:\nc;\n# configuration file /etc/nginx/d/p:\nd;\n";
+        assert_eq!(tree(&format!("{text}{deeper}")), "http[]{a[] b[]}");
     }
 
     #[test]

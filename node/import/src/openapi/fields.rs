@@ -36,6 +36,7 @@ const OF_GATEWAYS: [&str; 14] = [
 pub fn report_unknown(draft: &mut Draft, root: Lookup<'_>) {
     let mut owners = vec![(root, OF_DOCUMENT)];
     for (_, item) in root.get("paths").entries().filter(|(text, _)| text.starts_with('/')) {
+        owners.extend(item.get("$ref").is_there().then_some((item, OF_PATH)));
         let item = resolved(root, item);
         owners.push((item, OF_PATH));
         for (_, operation) in item.entries().filter(|(name, _)| METHODS.contains(name)) {

@@ -48,11 +48,11 @@ const GUARDS: [&str; 4] = ["allowedhosts", "sslredirect", "ssltemporaryredirect"
 pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
     let config = middleware.config;
     let custom =
-        |field| config.any_case(field).all_entries().map(|(name, value)| (name, value.text().unwrap_or_default()));
+        |field| config.any_case(field).all_entries().map(|(name, value)| (name, value.template().unwrap_or_default()));
     let mut response: Vec<(&str, String)> = custom("customResponseHeaders").collect();
     let switches = SWITCHES.iter().filter(|(field, ..)| config.any_case(field).truth() == Some(true));
     response.extend(switches.map(|(_, header, value)| (*header, (*value).to_owned())));
-    response.extend(TEXTS.iter().filter_map(|(field, header)| Some((*header, config.any_case(field).text()?))));
+    response.extend(TEXTS.iter().filter_map(|(field, header)| Some((*header, config.any_case(field).template()?))));
     if let Some(seconds) = config.any_case("stsSeconds").number().filter(|seconds| *seconds > 0) {
         let more = [("stsIncludeSubdomains", "; includeSubDomains"), ("stsPreload", "; preload")];
         let more = more.iter().filter(|(field, _)| config.any_case(field).truth() == Some(true)).map(|(_, text)| *text);

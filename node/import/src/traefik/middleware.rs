@@ -353,7 +353,7 @@ fn forward_auth(
     if let Some(field) = AUTH_GUARDS.into_iter().find(is_on) {
         return Err(format!("`{field}` is not supported"));
     }
-    let url = Url::parse(&config.any_case("address").text().unwrap_or_default()).ok();
+    let url = Url::parse(&config.any_case("address").literal().unwrap_or_default()).ok();
     let url = url.filter(|url| {
         matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none()
     });
@@ -416,7 +416,7 @@ fn compress(draft: &mut Draft, middleware: &TraefikMiddleware<'_>) -> Value {
 fn rate_limit(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
     let config = middleware.config;
     let criterion = config.any_case("sourceCriterion");
-    let per = match criterion.any_case("requestHeaderName").text().filter(|header| !header.is_empty()) {
+    let per = match criterion.any_case("requestHeaderName").literal().filter(|header| !header.is_empty()) {
         // Traefik has put the client's address there.
         Some(header) if header.eq_ignore_ascii_case("X-Real-IP") && !middleware.follows_real_ip => "ip".to_owned(),
         Some(header) => format!("header:{header}"),

@@ -3,6 +3,7 @@
 use crate::{
     budget::ImportBudget,
     ordered::{PathMap, RequestSet, SearchExpression, TestedValue, TextSet},
+    variables::has_upper_case_placeholder,
 };
 
 /// Maximum alternatives per rule, and exceptions per alternative.
@@ -138,6 +139,10 @@ impl TraefikRuleReader<'_> {
         while !self.takes(")") {
             arguments.push(self.argument()?);
             self.takes(",");
+        }
+        // A name such as `$filter` is an ordinary query parameter.
+        if arguments.iter().any(|text| text.starts_with("${") || has_upper_case_placeholder(text)) {
+            return Err("the rule has a variable: fill it in, or import again with --env".to_owned());
         }
         let found = self.matcher(name, &arguments)?;
         bounded(found.into_iter().map(|requests| RuleAlternative { requests, except: Vec::new() }).collect())

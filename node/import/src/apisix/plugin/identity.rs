@@ -53,7 +53,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
     }
     match options::translated(&plugin.name).unwrap_or_default() {
         "key-auth" => {
-            let header = config.get("header").text().unwrap_or_else(|| "apikey".to_owned());
+            let header = config.get("header").literal().unwrap_or_else(|| "apikey".to_owned());
             if route.guard.key_headers.iter().any(|other| *other != header) {
                 plugin.close(draft, route, "keys in two headers are required: set `key_headers` to one of them");
             }
@@ -64,7 +64,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
         }
         "basic-auth" => vec!["basic".to_owned()],
         "jwt-auth" => {
-            let header = config.get("header").text().unwrap_or_else(|| "Authorization".to_owned());
+            let header = config.get("header").literal().unwrap_or_else(|| "Authorization".to_owned());
             if header.eq_ignore_ascii_case("Authorization") {
                 let message = "a JWT in Authorization needs the prefix `Bearer`: clients that omit it must add it";
                 draft.remark_once(draft.remark(RemarkKind::Changed, plugin.line, message));
@@ -84,7 +84,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
 /// Translates `forward-auth`. It ran after the plugins that authenticate or rewrite, so call it after them.
 pub fn forward_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
-    let url = config.get("uri").text().and_then(|text| Url::parse(&text).ok());
+    let url = config.get("uri").literal().and_then(|text| Url::parse(&text).ok());
     let url = url.filter(|url| matches!(url.scheme(), "http" | "https") && url.username().is_empty());
     let is_get = config.get("request_method").text().is_none_or(|method| method == "GET");
     let Some(url) = url.filter(|_| is_get && route.guard.forward_auth.is_none()) else {

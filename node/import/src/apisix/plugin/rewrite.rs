@@ -133,7 +133,7 @@ fn edit_headers(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraf
     // A response's `add` is a list of header lines.
     let add = headers.get("add");
     let (lines, map) = if add.is_map() { (Vec::new(), add) } else { (add.items(), Lookup::default()) };
-    for line in lines.into_iter().filter_map(Lookup::text) {
+    for line in lines.into_iter().filter_map(Lookup::template) {
         let (name, value) = line.split_once(':').unwrap_or((&line, ""));
         set_header(draft, plugin, route, (name.trim(), Some(value.trim())), edits);
     }
@@ -156,7 +156,8 @@ pub fn set_headers(
     let entries: Vec<_> = headers.all_entries().collect();
     let mut is_complete = draft.budget.spend(entries.len(), entries.len());
     for (name, value) in entries.into_iter().take(if is_complete { usize::MAX } else { 0 }) {
-        let text = if value.is_there() { value.lenient().text() } else { Some(String::new()) };
+        let is_single = !value.is_there() || value.lenient().text().is_some();
+        let text = is_single.then(|| value.template().unwrap_or_default());
         is_complete &= set_header(draft, plugin, route, (name, text.as_deref()), edits);
     }
     is_complete

@@ -134,7 +134,7 @@ fn openid_connect(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDr
     // The plugin overwrote the headers that these options name, so upstreams trust them.
     for (option, value) in config.entries().filter(|(option, _)| option.starts_with("upstream_")) {
         let names = match option {
-            "upstream_headers" => value.maps().into_iter().filter_map(|one| one.get("header").text()).collect(),
+            "upstream_headers" => value.maps().into_iter().filter_map(|one| one.get("header").literal()).collect(),
             "upstream_headers_names" => value.texts(),
             _ if option.ends_with("_header") => value.texts(),
             _ => Vec::new(),

@@ -80,7 +80,7 @@ fn put(
             plugin.remark_once(draft, route, RemarkKind::Exposed, text);
             "ip".to_owned()
         }
-        Some("header") => match plugin.config.get("header_name").text() {
+        Some("header") => match plugin.config.get("header_name").literal() {
             Some(name) => plugin.subject_of_header(draft, route, &name),
             None => return plugin.close(draft, route, "`header_name` is missing: add it and import again"),
         },
