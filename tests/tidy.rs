@@ -247,7 +247,7 @@ fn comments_and_documents_use_plain_words() {
 
 #[test]
 fn every_requirement_of_http_has_a_test_that_exists() {
-    let text = fs::read_to_string(root().join("docs/http-conformance.md")).expect("the page");
+    let text = fs::read_to_string(root().join("docs/internals/http-conformance.md")).expect("the page");
     let code: String = sources().into_values().collect();
     let rows = text.lines().filter(|line| line.starts_with("| 9"));
     let mut count = 0;

@@ -103,7 +103,7 @@ const traffic = {
       'Client connections, by listener. connections_max bounds them.',
       { '{{instance}} {{listener}}': sum('instance, listener', one('quorate_connections')) }),
     graph('Connections evicted and rejected', 'cps',
-      'Idle connections closed to free capacity, and new connections rejected, by reason. docs/operate.md#connections has the bounds.',
+      'Idle connections closed to free capacity, and new connections rejected, by reason. docs/connections.md#connections has the bounds.',
       {
         'evicted: {{listener}}, {{reason}}': sum('listener, reason', rate('quorate_connections_evicted_total')),
         'rejected: {{listener}}, {{reason}}': sum('listener, reason', rate('quorate_connections_refused_total')),

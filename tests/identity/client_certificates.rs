@@ -1,5 +1,5 @@
 //! Client certificates that must be rejected. Each is created with openssl and presented to a real node, which must
-//! report the expected reason. `docs/hostile-certificates.md` lists them; `UPDATE_GOLDEN=1` regenerates it.
+//! report the expected reason. `docs/internals/hostile-certificates.md` lists them; `UPDATE_GOLDEN=1` regenerates it.
 
 use crate::traffic::https;
 use std::{
@@ -350,14 +350,14 @@ routes: {{ orders: {{ paths: [/orders], upstream: u, authenticate: [client_certi
 
     let text = format!(
         "# Hostile client certificates\n\n\
-         This table lists the [client certificates](resources.md#client-certificates) that are rejected, and why.\n\
-         A test creates each of them with openssl, presents it to a node and writes the table.\n\n\
+         This table lists the [client certificates](../authentication.md#client-certificates) that are rejected,\n\
+         and why. A test creates each of them with openssl, presents it to a node and writes the table.\n\n\
          If the handshake fails, the client learns only what TLS reports. Operators find the reason in\n\
          `quorate_tls_handshakes_failed_total`. A request with an `unknown-certificate`, or with a certificate that\n\
          the cluster has revoked, gets 401, and the access log has the reason.\n\n\
          | Defect in an otherwise valid certificate | reason |\n| --- | --- |\n{table}"
     );
-    let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/hostile-certificates.md");
+    let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/internals/hostile-certificates.md");
     if std::env::var_os("UPDATE_GOLDEN").is_some_and(|value| value == "1") {
         fs::write(&file, &text).unwrap();
     }

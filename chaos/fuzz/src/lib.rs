@@ -4,8 +4,8 @@
 //!
 //! The targets run in two ways. In every build, `tests/replay.rs` runs each one on the stable toolchain over its
 //! committed seeds, and over seeded mutations of them for a few seconds. With `cargo +nightly fuzz` (`guided/`),
-//! libFuzzer runs them for hours, guided by coverage; see docs/testing.md. Each finding is fixed, and its input is
-//! added to the seeds.
+//! libFuzzer runs them for hours, guided by coverage; see docs/internals/testing.md. Each finding is fixed, and its
+//! input is added to the seeds.
 
 #![allow(clippy::expect_used, clippy::panic, reason = "a target fails by panicking")]
 

@@ -66,7 +66,7 @@ fn three_regions_survive_their_leader() {
 
 #[test]
 fn a_seed_says_it_all() {
-    // On a busy machine, two simultaneous events can swap order: see docs/testing.md.
+    // On a busy machine, two simultaneous events can swap order: see docs/internals/testing.md.
     let _alone = MACHINE.write();
     let mut runs = Vec::new();
     let is_repeated = (0..6).any(|_| {

@@ -1,5 +1,5 @@
-//! Tokens that must be rejected, each with its reason. `docs/hostile-tokens.md` lists them; `UPDATE_GOLDEN=1` writes
-//! it.
+//! Tokens that must be rejected, each with its reason. `docs/internals/hostile-tokens.md` lists them;
+//! `UPDATE_GOLDEN=1` writes it.
 
 #![allow(clippy::indexing_slicing, clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -332,11 +332,11 @@ fn hostile_tokens_are_refused_each_for_its_reason() {
     assert!(wrong.is_empty(), "\n{wrong}");
     let text = format!(
         "# Hostile tokens\n\n\
-         This table lists the [tokens](tokens.md) that are rejected, and why. A test builds each of them and writes\n\
+         This table lists the [tokens](../tokens.md) that are rejected, and why. A test builds each of them and writes\n\
          the table.\n\n\
          | Defect in an otherwise valid token | reason |\n| --- | --- |\n{table}"
     );
-    let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/hostile-tokens.md");
+    let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/hostile-tokens.md");
     if std::env::var_os("UPDATE_GOLDEN").is_some_and(|value| value == "1") {
         fs::write(&file, &text).unwrap();
     }
