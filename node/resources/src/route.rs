@@ -76,7 +76,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             "paths",
             Is::List(&Is::Text),
             "Patterns. A segment is a literal, `{name}` (exactly one segment) or, at the end, `{*name}` (the \
-         rest of the path; `/a/{*rest}` matches `/a/` but not `/a`). From feature level 13, `/a{*rest}` matches \
+         rest of the path; `/a/{*rest}` matches `/a/` but not `/a`). `/a{*rest}` matches \
          every path that begins with `/a`.",
         )
         .required(),
