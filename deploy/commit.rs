@@ -20,9 +20,12 @@ fn main() -> Result<(), String> {
     let (mut commit, mut time) = (given("QUORATE_COMMIT"), given("QUORATE_COMMIT_TIME"));
     let mut version = env::var("CARGO_PKG_VERSION").unwrap_or_default();
     let mut is_tagged = false;
-    if commit.is_none() && env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+    // Sources that were unpacked inside another repository must not take its commit.
+    let is_clone = || git(&["rev-parse", "--show-cdup"]).is_some_and(|up| up == "../");
+    if commit.is_none() && env::var("PROFILE").is_ok_and(|profile| profile == "release") && is_clone() {
         commit = git(&["rev-parse", "HEAD"]);
-        time = git(&["log", "-1", "--no-show-signature", "--format=%cd", "--date=format-local:%Y%m%d%H%M%S"]);
+        time =
+            git(&["log", "--first-parent", "--no-show-signature", "--format=%ct"]).and_then(|log| ordered_time(&log));
         is_tagged = git(&["tag", "--points-at", "HEAD", &format!("v{version}")]).is_some_and(|tags| !tags.is_empty());
         // Each commit and each checkout adds a line to the first.
         for path in ["logs/HEAD", "refs/tags"] {
@@ -46,9 +49,26 @@ fn main() -> Result<(), String> {
     Ok(())
 }
 
+/// The time of the first commit in a log, moved forward until every commit is a second later than its parent. A rebase
+/// gives many commits the same second, and a committer's clock can be wrong.
+fn ordered_time(log: &str) -> Option<String> {
+    let seconds = (0..).zip(log.lines()).filter_map(|(depth, time)| Some(time.parse::<u64>().ok()? + depth)).max()?;
+    let (mut year, mut month, mut days) = (1970, 1, seconds / 86_400);
+    loop {
+        let length = match month {
+            2 => 28 + u64::from(year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)),
+            4 | 6 | 9 | 11 => 30,
+            _ => 31,
+        };
+        let Some(left) = days.checked_sub(length) else { break };
+        (year, month, days) = (year + month / 12, month % 12 + 1, left);
+    }
+    let (day, hour, minute, second) = (days + 1, seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
+    Some(format!("{year}{month:02}{day:02}{hour:02}{minute:02}{second:02}"))
+}
+
 /// What git says, if there is a git directory.
 fn git(arguments: &[&str]) -> Option<String> {
-    let said =
-        Command::new("git").args(arguments).env("TZ", "UTC").output().ok().filter(|said| said.status.success())?;
+    let said = Command::new("git").args(arguments).output().ok().filter(|said| said.status.success())?;
     Some(String::from_utf8(said.stdout).ok()?.trim().to_owned())
 }

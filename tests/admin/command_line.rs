@@ -55,14 +55,16 @@ fn the_version_of_a_release_build_includes_its_commit() {
         assert!(said.status.success(), "{said:?}");
         String::from_utf8(said.stdout).unwrap().trim().to_owned()
     };
-    let version = |profile: &str, given: Option<&str>| {
-        let mut command = Command::new(&script);
-        command.current_dir(folder.path()).env("PROFILE", profile).env("CARGO_PKG_VERSION", "1.2.3");
+    let version_in = |package: &str, profile: &str, given: Option<&str>| {
+        let (mut command, package) = (Command::new(&script), folder.path().join(package));
+        std::fs::create_dir_all(&package).unwrap();
+        command.current_dir(package).env("PROFILE", profile).env("CARGO_PKG_VERSION", "1.2.3");
         command.env_remove("QUORATE_COMMIT").envs(given.map(|commit| ("QUORATE_COMMIT", commit)));
         let said = String::from_utf8(command.output().unwrap().stdout).unwrap();
         let (_, version) = said.trim_end().split_once("cargo::rustc-env=QUORATE_VERSION=").expect("a version");
         (version.to_owned(), said.contains("rerun-if-changed"))
     };
+    let version = |profile, given| version_in("node", profile, given);
     assert_eq!(version("release", None), ("1.2.3".to_owned(), false));
     assert_eq!(version("release", Some("0123456789abcdef")).0, "1.2.3+0.g0123456 (0123456789ab)");
     git(&["init", "--quiet"]);
@@ -74,6 +76,11 @@ fn the_version_of_a_release_build_includes_its_commit() {
     git(&["tag", "v1.2.3"]);
     assert_eq!(version("release", None).0, format!("1.2.3 ({commit:.12})"));
     assert_eq!(version("debug", None), ("1.2.3".to_owned(), false));
+    for time in ["20270102020406", "20270102020407"] {
+        git(&["commit", "--quiet", "--allow-empty", "--message", "in the same second"]);
+        assert!(version("release", None).0.starts_with(&format!("1.2.3+{time}.g")), "{time}");
+    }
+    assert_eq!(version_in("vendor/quorate/node", "release", None).0, "1.2.3");
 }
 
 #[test]
