@@ -271,10 +271,13 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
         .await?;
     let written = Written::from_answer(reply.result)?;
     let level = format!("The cluster is at feature level {}.", reply.feature_level);
-    let enabled = reply.enabled_features.iter().map(|feature| format!("Enabled: {feature}"));
+    // After a retry, the node finds the level already raised, and lists nothing.
+    let enabled_features =
+        if reply.enabled_features.is_empty() { status.pending_features } else { reply.enabled_features };
+    let enabled = enabled_features.iter().map(|feature| format!("Enabled: {feature}"));
     let people = [level].into_iter().chain(enabled).chain([written.sentence()]).map(Block::Text).collect();
     let notices = written.notices();
-    let data = Data { feature_level: reply.feature_level, enabled_features: reply.enabled_features, written };
+    let data = Data { feature_level: reply.feature_level, enabled_features, written };
     Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 

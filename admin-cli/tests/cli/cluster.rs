@@ -34,7 +34,7 @@ impl Cluster for Node {
             feature_level_max: 1,
             nodes: vec![node(1, "leader"), node(2, "voter"), node(3, "learner")],
             admins_end_ms: 0,
-            pending_features: Vec::new(),
+            pending_features: vec!["Standing shares".into()],
         }))
     }
 
@@ -130,10 +130,7 @@ impl Cluster for Node {
     async fn finalize_upgrade(&self, request: Request<FinalizeUpgradeRequest>) -> Answer<FinalizeUpgradeReply> {
         let request = request.into_inner();
         let result = Some(self.write("cluster.finalize_upgrade", &request.write, &request).await?);
-        Ok(Response::new(FinalizeUpgradeReply {
-            result,
-            feature_level: 2,
-            enabled_features: vec!["Standing shares".into()],
-        }))
+        // The response to a retry, which lists nothing.
+        Ok(Response::new(FinalizeUpgradeReply { result, feature_level: 2, enabled_features: Vec::new() }))
     }
 }
