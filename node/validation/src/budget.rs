@@ -20,7 +20,7 @@ use std::{
 };
 
 /// Maximum estimate for one document.
-const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
+pub(crate) const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// What each byte of a document adds to the budget of all documents, so that any number of ordinary ones fits.
 const BYTES_PER_INPUT_BYTE: usize = 1024;
 /// Memory of a value, without its text and location.

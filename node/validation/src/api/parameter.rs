@@ -2,12 +2,7 @@
 //! then validated as JSON, like a body. A query is read twice if an upstream may take a name for that of a parameter: without
 //! such names, and with them.
 
-use super::{
-    path::ApiPathTemplate,
-    place::DocumentNode,
-    schema::{MessageSide, SchemaCompiler},
-    spelling::Spellings,
-};
+use super::{path::ApiPathTemplate, place::DocumentNode, schema::SchemaCompiler, spelling::Spellings};
 use crate::{
     BodySchema, InvalidBody, STEPS_MIN, STEPS_PER_VALUE, SchemaError, VIOLATIONS_MAX, Violation, metered::StepBudget,
     violation::ParameterPlace,
@@ -313,7 +308,9 @@ impl Parameter {
             // Each property is looked up as `name[property]`.
             place.meter.spend(properties.len() * name.len())?;
             let others = schema.clone().resolved()?.member("additionalProperties").ok().flatten();
-            additional = others.and_then(|others| ParameterStyle::of_additional(&others));
+            if let Some(others) = others {
+                additional = ParameterStyle::of_additional(&others, schemas)?;
+            }
         }
         // If an object declares no properties, they cannot be distinguished from other parameters.
         let is_found = !matches!(&form, ParameterStyle::Object(properties, _) if properties.is_empty());
@@ -414,6 +411,13 @@ impl ParameterStyle {
                 };
                 forms.push((name.clone(), form));
             }
+            // Deeper down, an object is a property, whose own properties a query cannot express.
+            let combines = ["allOf", "anyOf", "oneOf"].iter().any(|list| schema.value.get(list).is_some());
+            if combines && level < LEVELS_MAX - PROPERTY_LEVELS_MAX {
+                forms.extend(
+                    schemas.apart(&schema, |schemas| Self::inherited(&schema, level, schemas))?.unwrap_or_default(),
+                );
+            }
             return Ok(Self::Object(forms, false));
         }
         let mut types = ParameterTypes { number: is("integer") || is("number"), boolean: is("boolean"), object: false };
@@ -446,16 +450,32 @@ impl ParameterStyle {
     }
 
     /// The style of a value of `additionalProperties`. `None` if that allows everything.
-    fn of_additional(schema: &DocumentNode<'_>) -> Option<Self> {
+    fn of_additional<'d>(
+        schema: &DocumentNode<'d>,
+        schemas: &mut SchemaCompiler<'d>,
+    ) -> Result<Option<Self>, SchemaError> {
         if *schema.value == true || schema.object().is_some_and(serde_json::Map::is_empty) {
-            return None;
+            return Ok(None);
         }
-        // Stored documents must keep loading, so this has a count of its own and reports no error.
-        let mut count = SchemaCompiler::new(false, MessageSide::Client);
-        match Self::of(schema, LEVELS_MAX - ADDITIONAL_LEVELS_MAX, &mut count) {
-            Ok(Self::Object(..)) | Err(_) => Some(Self::Scalar(ParameterTypes::ANY)),
-            Ok(form) => Some(form),
+        let form = schemas.apart(schema, |schemas| Self::of(schema, LEVELS_MAX - ADDITIONAL_LEVELS_MAX, schemas))?;
+        Ok(Some(form.filter(|form| !matches!(form, Self::Object(..))).unwrap_or(Self::Scalar(ParameterTypes::ANY))))
+    }
+
+    /// The properties that an object takes from the schemas that it combines.
+    fn inherited<'d>(
+        schema: &DocumentNode<'d>,
+        level: usize,
+        schemas: &mut SchemaCompiler<'d>,
+    ) -> Result<Vec<(String, Self)>, SchemaError> {
+        let mut forms = Vec::new();
+        for list in ["allOf", "anyOf", "oneOf"] {
+            for part in schema.items(list)? {
+                if let Self::Object(more, _) = Self::of(&part, level + 1, schemas)? {
+                    forms.extend(more);
+                }
+            }
         }
+        Ok(forms)
     }
 
     /// Applies an OpenAPI `style` and `explode`. `None` if values cannot be parsed unambiguously in that style.

@@ -59,13 +59,22 @@ pub(super) struct SchemaCompiler<'d> {
     compiled: HashMap<String, Arc<BodySchema>>,
     /// How many more values may be compiled.
     left: usize,
+    /// The same for [`Self::apart`], or `None` while that runs.
+    left_apart: Option<usize>,
     /// The current schema, followed by the schemas that it references.
     definitions: Vec<DocumentNode<'d>>,
 }
 
 impl<'d> SchemaCompiler<'d> {
     pub(super) fn new(is_3_0: bool, sender: MessageSide) -> Self {
-        Self { is_3_0, sender, compiled: HashMap::new(), left: VALUES_MAX, definitions: Vec::new() }
+        Self {
+            is_3_0,
+            sender,
+            compiled: HashMap::new(),
+            left: VALUES_MAX,
+            left_apart: Some(VALUES_MAX),
+            definitions: Vec::new(),
+        }
     }
 
     /// Compiles the schema at this node.
@@ -191,6 +200,23 @@ impl<'d> SchemaCompiler<'d> {
             ))
         })?;
         Ok(())
+    }
+
+    /// Runs a search that a stored document may never have passed, with a count that all such searches share. If that
+    /// runs out, a new document is rejected, and a stored one loads without the result.
+    pub(super) fn apart<T>(
+        &mut self,
+        place: &DocumentNode<'_>,
+        search: impl FnOnce(&mut Self) -> Result<T, SchemaError>,
+    ) -> Result<Option<T>, SchemaError> {
+        let Some(apart) = self.left_apart.take() else { return search(self).map(Some) };
+        let left = std::mem::replace(&mut self.left, apart);
+        let found = search(self);
+        self.left_apart = Some(std::mem::replace(&mut self.left, left));
+        if self.left_apart == Some(0) {
+            place.meter.spend_with(crate::budget::DOCUMENT_BYTES_MAX, "simplify the schemas of object parameters")?;
+        }
+        Ok(found.ok())
     }
 
     fn each_member(&mut self, schemas: &DocumentNode<'d>) -> Result<Value, SchemaError> {

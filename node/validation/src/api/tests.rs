@@ -160,6 +160,31 @@ fn with_parameters(parameters: &Value) -> ApiRules {
 }
 
 #[test]
+fn inherited_properties_of_an_object_parameter_are_validated() {
+    let page = json!({"required": ["size"], "properties": {"size": {"type": "integer", "maximum": 9}}});
+    for (style, name) in [("deepObject", "f[size]"), ("form", "size")] {
+        for schema in [json!({"type": "object", "allOf": [page]}), json!({"properties": {"a": {}}, "allOf": [page]})] {
+            let api = with_parameters(&json!([{"name": "f", "in": "query", "style": style, "schema": schema}]));
+            assert!(wrong(&api, &format!("/x?{name}=9"), &[]).is_empty(), "{schema}");
+            assert_eq!(wrong(&api, &format!("/x?{name}=10"), &[]), ["Query f/size maximum"], "{schema}");
+        }
+    }
+}
+
+#[test]
+fn the_additional_properties_of_all_operations_share_one_bound() {
+    let schema = json!({"type": "object", "additionalProperties": {"anyOf": vec![json!({}); 4_000]}});
+    let operation = json!({"get": {"parameters": [{"$ref": "#/components/parameters/f"}]}});
+    let check = |operations: usize| {
+        let paths: Value = (0..operations).map(|at| (format!("/{at}"), operation.clone())).collect();
+        let parameters = json!({"f": {"name": "f", "in": "query", "style": "deepObject", "schema": schema}});
+        let document = json!({"openapi": "3.1.0", "paths": paths, "components": {"parameters": parameters}});
+        (crate::CompileBudget::default().check_requests(&document).is_ok(), ApiRules::compile(&document).is_ok())
+    };
+    assert_eq!([check(2), check(100)], [(true, true), (false, true)]);
+}
+
+#[test]
 fn names_that_an_upstream_may_take_for_a_parameter_are_validated() {
     let deep = |name: &str, others: Value| {
         let properties = json!({"size": {"type": "integer", "maximum": 9}, "range": {"type": "object"}});
