@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, VecDeque};
 const EVENTS_MAX: usize = 512;
 /// Maximum choices in one event, and parts in one choice, that are joined. Each can make the event be written again.
 const PIECES_MAX: usize = 8;
+/// Bytes at the end of a piece in which a value can begin that the next piece continues: the longest address, in escapes.
+const REACH_BYTES: usize = 4_096;
 /// The members of a `delta` that hold a piece of text.
 const DELTA_TEXTS: [&str; 10] = [
     "content",
@@ -41,9 +43,11 @@ pub(crate) struct DeltaJoiner {
     events: VecDeque<UnmaskedEvent>,
     /// The number of the first of `events` in the stream.
     first: usize,
-    /// The unfinished text of each choice, by its index.
-    open: BTreeMap<u64, Vec<TextDelta>>,
+    open: BTreeMap<TextLane, Vec<TextDelta>>,
 }
+
+/// The index of a choice, and a member of its deltas. Clients join the pieces that agree in both.
+type TextLane = (u64, &'static str);
 
 /// A piece of text in an event.
 #[derive(Debug)]
@@ -52,8 +56,6 @@ struct TextDelta {
     event: usize,
     /// The JSON pointer of the text.
     pointer: String,
-    /// Clients join the pieces of the same member.
-    member: &'static str,
     text: String,
 }
 
@@ -101,8 +103,8 @@ impl DeltaJoiner {
 
     /// Ends all texts.
     pub(crate) fn finish(&mut self) {
-        while let Some(index) = self.open.keys().next().copied() {
-            self.settle(index, true);
+        while let Some(lane) = self.open.keys().next().copied() {
+            self.settle(lane, true);
         }
     }
 
@@ -116,26 +118,39 @@ impl DeltaJoiner {
         places.extend(DELTA_TEXTS.map(|member| (member, format!("/delta/{member}"))));
         places.extend((0..parts.min(PIECES_MAX)).map(|part| ("parts", format!("/content/parts/{part}/text"))));
         let (index, event) = (index.unwrap_or(0), self.first + self.events.len() - 1);
+        let mut continued = Vec::new();
         for (member, pointer) in places {
             let Some(text) = choice.pointer(&pointer).and_then(Value::as_str).filter(|text| !text.is_empty()) else {
                 continue;
             };
-            if self.open.get(&index).and_then(|deltas| deltas.last()).is_some_and(|last| last.member != member) {
-                self.settle(index, true);
-            }
-            let delta = TextDelta { event, pointer: format!("{base}{pointer}"), member, text: text.to_owned() };
-            self.open.entry(index).or_default().push(delta);
+            continued.push(member);
+            let delta = TextDelta { event, pointer: format!("{base}{pointer}"), text: text.to_owned() };
+            self.open.entry((index, member)).or_default().push(delta);
         }
         let reason = choice.get("finish_reason").or_else(|| choice.get("finishReason")).and_then(Value::as_str);
-        self.settle(index, reason.is_some_and(|reason| !reason.is_empty()));
+        let is_end = reason.is_some_and(|reason| !reason.is_empty());
+        if is_end || !continued.is_empty() {
+            let lanes = self.open.range((index, "")..).map(|(lane, _)| *lane).take_while(|lane| lane.0 == index);
+            for lane in lanes.collect::<Vec<TextLane>>() {
+                // A text has ended when the choice goes on with another.
+                self.settle(lane, is_end || !continued.contains(&lane.1));
+            }
+        }
     }
 
-    /// Releases the pieces of a choice that no later piece can make part of a value.
-    fn settle(&mut self, index: u64, is_end: bool) {
-        let mut deltas = self.open.remove(&index).unwrap_or_default();
+    /// Releases the pieces of a text that no later piece can make part of a value.
+    fn settle(&mut self, lane: TextLane, is_end: bool) {
+        let mut deltas = self.open.remove(&lane).unwrap_or_default();
         let text: String = deltas.iter().map(|delta| delta.text.as_str()).collect();
-        let found = find::find(&self.kinds, &text);
-        let finished = if is_end { text.len() } else { find::unfinished_from(&self.kinds, &text) };
+        // A long piece may wait for many short ones, and only its end can be part of a value with them.
+        let reach = deltas.first().map_or(0, |first| first.text.len().saturating_sub(REACH_BYTES));
+        let from = (0..=reach).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0);
+        let searched = text.get(from..).unwrap_or_default();
+        let mut found = find::find(&self.kinds, searched);
+        for value in &mut found {
+            *value = from + value.start..from + value.end;
+        }
+        let finished = from + if is_end { searched.len() } else { find::unfinished_from(&self.kinds, searched) };
         // The end of each piece, moved behind the value that it splits.
         let (mut ends, mut end, mut count) = (Vec::new(), 0, 0);
         for delta in &deltas {
@@ -152,7 +167,7 @@ impl DeltaJoiner {
             start = end;
         }
         if !deltas.is_empty() {
-            self.open.insert(index, deltas);
+            self.open.insert(lane, deltas);
         }
     }
 
@@ -228,6 +243,17 @@ mod tests {
             let piece = |piece: &[char]| event(CHAT, &String::from_iter(piece).replace(' ', r"\u00a0"));
             let out = push(&mut masker(), &(text.chunks(size).map(piece).collect::<String>() + "data: [DONE]\n\n"));
             assert!(out.matches("***").count() == 2 && !out.contains(['W', '5']), "{size}: {out}");
+        }
+    }
+
+    #[test]
+    fn two_texts_in_the_same_events_are_both_joined_however_long_they_are() {
+        let both = r#"{"choices":[{"delta":{"reasoning":"TEXT","reasoning_content":"TEXT"}}]}"#;
+        for start in [String::new(), "é ".repeat(REACH_BYTES)] {
+            let events = [&format!("{start}ann"), "", "@example", ".com"].map(|piece| event(both, piece)).concat();
+            let out = push(&mut masker(), &(events + "data: [DONE]\n\n"));
+            assert!(out.matches("***.com").count() == 2 && !out.contains("example"), "{out}");
+            assert_eq!(out.matches('é').count(), 2 * start.matches('é').count());
         }
     }
 
