@@ -199,13 +199,12 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
             let message = format!("route {}: not imported: {reason}", route.name);
             draft.leave_out(Section::Routes, &route.name, vec![draft.remark(RemarkKind::Missing, route.line, message)]);
             let own: Vec<&PluginUse<'_>> = plugins.values().collect();
-            let tried = draft.scratch_route(|draft, route| plugin::apply_all(draft, &own, route));
-            let mut guard = tried.protection();
+            let (mut guard, limits) = draft.scratch_route(|draft, route| plugin::apply_all(draft, &own, route));
             guard.is_closed |= has_script || unresolved_reference(apisix, node).is_some();
             let is_known = !route.has_lost_paths;
             let patterns = route.paths.into_iter().filter(|_| is_known).map(|rule| rule.pattern).collect();
             let hosts = node.renamed("hosts", "host").texts();
-            draft.lose(LostRoute { name: route.name, line: route.line, hosts, patterns, guard, limits: tried.limits });
+            draft.lose(LostRoute { name: route.name, line: route.line, hosts, patterns, guard, limits });
             return Vec::new();
         }
     };

@@ -194,7 +194,7 @@ fn included(
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
     let parent = path.parent().unwrap_or(Path::new("")).to_path_buf();
     let mut files = Vec::new();
-    if name.contains(['*', '?']) {
+    if name.contains(['*', '?', '[']) {
         let entries = match fs::read_dir(&parent) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.map_err(|error| wrong(&parent, &error))?,

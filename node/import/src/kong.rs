@@ -105,14 +105,8 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> 
         if hosts.iter().any(|host| host.contains(".*")) {
             let patterns = paths.iter().map(|path| path.rule.pattern.clone()).collect();
             let (name, guard) = (one.name.clone(), one.protection());
-            draft.lose(LostRoute {
-                name,
-                line: one.line,
-                hosts: Vec::new(),
-                patterns,
-                guard,
-                limits: one.limits.clone(),
-            });
+            let limits = draft.limits_of(&one);
+            draft.lose(LostRoute { name, line: one.line, hosts: Vec::new(), patterns, guard, limits });
         }
         let patterns = tests.iter().flat_map(paths::matched_by_dots).collect();
         let (name, hosts, guard) = (one.name.clone(), one.hosts.clone(), one.protection());
@@ -188,8 +182,7 @@ fn plain_match(config: &Config<'_>, node: Lookup<'_>) -> MatchDraft {
 fn leave_out(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>, mut new: RouteDraft, reason: &str) {
     let remark = draft.remark(RemarkKind::Missing, new.line, format!("route {}: not imported: {reason}", new.name));
     draft.leave_out(Section::Routes, &new.name, vec![remark]);
-    let tried = draft.scratch_route(|draft, new| plugin::apply_all(draft, config, route, new));
-    let (guard, mut limits) = (tried.protection(), tried.limits);
+    let (guard, mut limits) = draft.scratch_route(|draft, new| plugin::apply_all(draft, config, route, new));
     // A global limit applies to the other routes too.
     if !config.plugins_for(route).iter().any(|one| plans::LIMITS.contains(&one.name.as_str()) && one.owner != "all") {
         limits.clear();

@@ -108,7 +108,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
     let rule = match rule::read(&text, &draft.budget) {
         Ok(rule) => rule,
         Err(reason) => {
-            let tried = draft.scratch_route(|draft, scratch| {
+            let (guard, _) = draft.scratch_route(|draft, scratch| {
                 let all = middleware::apply_all(draft, &middlewares, RequestSet::all(), route.clone());
                 // A service without servers, or one of Traefik's own, is the usual way to block requests.
                 service::apply(draft, http, router.any_case("service"), scratch);
@@ -120,7 +120,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
                 };
                 scratch.guard.is_closed |= all.iter().any(|(_, one)| rejects(one));
             });
-            let kind = if tried.protection().is_closed { RemarkKind::Exposed } else { RemarkKind::Missing };
+            let kind = if guard.is_closed { RemarkKind::Exposed } else { RemarkKind::Missing };
             let message = format!("router {name}: not imported, so other routes may receive its requests: {reason}");
             return draft.leave_out(Section::Routes, name, vec![draft.remark(kind, router.line(), message)]);
         }

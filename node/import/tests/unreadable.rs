@@ -161,6 +161,10 @@ fn a_route_that_loses_its_requests_is_listed_if_the_next_one_is_weaker() {
             warnings(&imported(source, &text)).contains("the open route all may receive its requests")
         };
         assert!(is_listed("", &format!("{left_out}, {limit}")) && is_listed("", variable), "{source}");
+        // The route has the name of its service, and so would its limit.
+        let text = text.replace(": a,", ": s,").replace("SHARED", &format!("{},", limit.replacen('5', "9", 1)));
+        let warned = warnings(&imported(source, &text.replace("OWN", &format!("{left_out}, {limit}"))));
+        assert!(warned.contains("may receive its requests"), "{source}: {warned}");
         assert!(!is_listed("", left_out) && !is_listed(&format!("{limit},"), left_out), "{source}");
     }
 }
@@ -210,7 +214,7 @@ fn nginx_rules_that_are_not_read_are_reported() {
     let server = "server { location / { proxy_pass http://u; } }";
     let inside = |more: &str| changed(server, "location", &format!("{more} location"));
     let dump = format!(
-        "# configuration file /n.conf:\ninclude /[ab]*.conf; {server}\n# configuration file /a.conf:\ndeny all;"
+        "# configuration file /n.conf:\ninclude /[ab]/*.conf; {server}\n# configuration file /a.conf:\ndeny all;"
     );
     for (text, warning) in [
         (inside("include acl/*.conf;"), "matches no file"),

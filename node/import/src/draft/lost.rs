@@ -1,7 +1,7 @@
 //! Finds requests that a protected route of the old gateway received, and that a weaker route receives now: because the
 //! route is left out, because its prefix ended inside a segment, or because routes are chosen in another order.
 
-use super::{Draft, Guard, PathClaim};
+use super::{Draft, DraftBody, Guard, PathClaim, Section};
 use crate::{
     ImportSource, path,
     remark::{Remark, RemarkKind, plain},
@@ -22,8 +22,8 @@ pub struct LostRoute {
     /// The path patterns; empty if they are unknown.
     pub patterns: Vec<String>,
     pub guard: Guard,
-    /// The names of its rate limits.
-    pub limits: Vec<String>,
+    /// Its rate limits. They have no names, because they may be missing from the resource file.
+    pub limits: Vec<DraftBody>,
 }
 
 /// How the old gateway chose a route, where Quorate differs.
@@ -143,9 +143,13 @@ impl<'d> ExposureSearch<'d> {
             [] => common_host(host, other.0).is_some(),
             patterns => patterns.iter().any(|pattern| self.receives(other, host, &shape::of(pattern))),
         };
+        let all = || self.draft.entries.get(&Section::Limits).into_iter().flatten();
+        let alike = |body: &DraftBody| all().filter(|limit| limit.body == *body).map(|limit| &limit.name).collect();
+        let needed: Vec<BTreeSet<&String>> = lost.limits.iter().map(alike).collect();
         let heir = self.others().find(|other| {
             let OldRoute { guard, limits, .. } = &*other.2.old;
-            let lacks_limit = !guard.is_closed && lost.limits.iter().any(|limit| !limits.contains(limit));
+            let lacks_limit =
+                !guard.is_closed && needed.iter().any(|alike| !limits.iter().any(|it| alike.contains(it)));
             (lacks_limit || guard.admits_more_than(&lost.guard))
                 && hosts.iter().take_while(|_| self.may_compare()).any(|host| takes(*other, &host.to_ascii_lowercase()))
         });

@@ -74,14 +74,21 @@ pub struct RouteDraft {
 impl Draft {
     /// Whether `apply` protects a route.
     pub fn would_protect(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> bool {
-        self.scratch_route(apply).protection() != Guard::default()
+        self.scratch_route(apply).0 != Guard::default()
     }
 
-    /// What `apply` makes of a route. It runs on a scratch draft, so it leaves no resources or remarks behind.
-    pub fn scratch_route(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> RouteDraft {
+    /// The guard and the limits that `apply` gives a route. It runs on a scratch draft, so it leaves no resources or remarks behind.
+    pub fn scratch_route(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> (Guard, Vec<DraftBody>) {
         let mut route = RouteDraft { paths: path::below("/", None), ..RouteDraft::default() };
-        apply(&mut Self { budget: Rc::clone(&self.budget), ..Self::new(self.source, &self.file) }, &mut route);
-        route
+        let mut scratch = Self { budget: Rc::clone(&self.budget), ..Self::new(self.source, &self.file) };
+        apply(&mut scratch, &mut route);
+        (route.protection(), scratch.limits_of(&route))
+    }
+
+    /// The limits of a route, without their names.
+    pub fn limits_of(&self, route: &RouteDraft) -> Vec<DraftBody> {
+        let named = |name: &String| self.entries.get(&Section::Limits)?.iter().rfind(|limit| limit.name == *name);
+        route.limits.iter().filter_map(named).map(|limit| limit.body.clone()).collect()
     }
 
     /// Closes a route if a value that was read for it has the wrong type, because the default may admit more.
@@ -118,7 +125,7 @@ impl Draft {
         }
         if route.has_lost_paths {
             let (name, hosts) = (route.name.clone(), route.hosts.clone());
-            let (guard, limits) = (route.protection(), route.limits.clone());
+            let (guard, limits) = (route.protection(), self.limits_of(&route));
             self.lose(LostRoute { name, line: route.line, hosts, patterns: Vec::new(), guard, limits });
         }
         let name = self.name(Section::Routes, &route.name);

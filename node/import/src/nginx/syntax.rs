@@ -122,26 +122,44 @@ fn matching(files: &BTreeMap<String, String>, main: &str, pattern: &str) -> Vec<
     files.iter().filter(|(name, _)| fits(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
 }
 
-/// Whether a name matches a glob pattern with `*` and `?`.
+/// Whether a name matches a glob pattern with `*`, `?` and `[a-z]`.
 pub fn is_match(pattern: &str, name: &str) -> bool {
     let (pattern, name): (Vec<char>, Vec<char>) = (pattern.chars().collect(), name.chars().collect());
     let (mut at, mut place) = (0, 0);
     let mut star: Option<(usize, usize)> = None;
     while place < name.len() {
-        match pattern.get(at) {
-            Some('*') => {
-                star = Some((at + 1, place));
-                at += 1;
-            }
-            Some(letter) if *letter == '?' || name.get(place) == Some(letter) => (at, place) = (at + 1, place + 1),
-            _ => {
-                let Some((after, from)) = star else { return false };
-                star = Some((after, from + 1));
-                (at, place) = (after, from + 1);
-            }
+        let rest = pattern.get(at..).unwrap_or_default();
+        if rest.first() == Some(&'*') {
+            star = Some((at + 1, place));
+            at += 1;
+        } else if let Some(length) = name.get(place).and_then(|letter| takes(rest, *letter)) {
+            (at, place) = (at + length, place + 1);
+        } else {
+            let Some((after, from)) = star else { return false };
+            star = Some((after, from + 1));
+            (at, place) = (after, from + 1);
         }
     }
     pattern.get(at..).is_some_and(|rest| rest.iter().all(|letter| *letter == '*'))
+}
+
+/// The length of the first element of a pattern, if it matches this character.
+fn takes(pattern: &[char], letter: char) -> Option<usize> {
+    let (is_negated, start) = if matches!(pattern, ['[', '!' | '^', ..]) { (true, 2) } else { (false, 1) };
+    // A class has at least one character, which may be `]`.
+    let end = pattern
+        .first()
+        .filter(|first| **first == '[')
+        .and_then(|_| pattern.iter().skip(start + 1).position(|it| *it == ']'));
+    let Some(end) = end.map(|end| start + 1 + end) else {
+        return pattern.first().filter(|first| **first == '?' || **first == letter).map(|_| 1);
+    };
+    let (mut class, mut is_member) = (pattern.get(start..end)?, false);
+    while let [low, '-', high, rest @ ..] | [low @ high, rest @ ..] = class {
+        is_member |= (*low..=*high).contains(&letter);
+        class = rest;
+    }
+    (is_member != is_negated).then_some(end + 1)
 }
 
 struct Budget<'a> {
@@ -253,7 +271,7 @@ impl Budget<'_> {
         }
         let files = self.found.get(pattern).cloned().unwrap_or_default();
         let is_lacking = files.is_empty() && !is_optional;
-        if is_lacking && !pattern.contains(['*', '?']) {
+        if is_lacking && !pattern.contains(['*', '?', '[']) {
             return wrong(format!(
                 "included file {pattern:?} not found: run the import where nginx's files are, or import the output of \
                  `nginx -T`"
@@ -261,8 +279,7 @@ impl Budget<'_> {
         }
         if is_lacking {
             // A stock configuration includes folders of servers that are often empty.
-            let is_plain = !pattern.contains('[')
-                && pattern.rsplit_once('/').is_none_or(|(folder, _)| !folder.contains(['*', '?']));
+            let is_plain = pattern.rsplit_once('/').is_none_or(|(folder, _)| !folder.contains(['*', '?', '[']));
             let kind = if is_outermost && is_plain { RemarkKind::Missing } else { RemarkKind::Exposed };
             let message = format!(
                 "include {pattern} matches no file here, so any rules in such files do not apply: import the output of \
@@ -452,6 +469,11 @@ mod tests {
             ("*.conf", "a.conf", true),
             ("*.conf", "a.conf~", false),
             ("a?c", "abc", true),
+            ("[a-d_].conf", "d.conf", true),
+            ("[a-d_].conf", "-.conf", false),
+            ("[!a]*", "b", true),
+            ("[!a]*", "ab", false),
+            ("a[", "a[", true),
             ("*", "", true),
             ("a*b*c", "aXbYbZc", true),
         ] {
