@@ -6,7 +6,7 @@ use crate::forward::headers::FORWARDED_FOR;
 use http::HeaderName;
 use resources::{
     compile::CompiledRoute,
-    document::{Method, Per, RequestVariable},
+    document::{Destination, Method, Per, RequestVariable},
     route::conditions::is_alike,
 };
 
@@ -51,6 +51,10 @@ impl VaryInput {
         let read = route.headers().response.0.iter().flat_map(|(_, action)| action.variables());
         let mut always: Vec<Self> = read.flat_map(|variable| Self::of_variable(route, variable)).collect();
         always.extend(route.cache.iter().flat_map(|cache| &cache.vary).cloned().map(Self::Header));
+        // A response rule can replace the `no-store` of a caller's own figures.
+        if matches!(route.destination(), Destination::Usage(_)) {
+            always.extend(Self::of_caller(route));
+        }
         for per in route.split_by().into_iter().flat_map(|by| by.per()) {
             match per {
                 Per::Key | Per::Consumer | Per::Claim(_) => always.extend(Self::of_caller(route)),

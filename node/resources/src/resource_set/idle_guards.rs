@@ -78,7 +78,7 @@ fn receivers(route: &Route) -> impl Iterator<Item = (&Name, &HeaderChanges, &[He
 fn replaced_by_credentials(upstream: &Upstream, rules: &HeaderChanges, copied: &[HeaderName]) -> Option<HeaderName> {
     let own = upstream.credentials.as_ref()?.header();
     let is_set = rules.0.iter().any(|(name, action)| action.value().is_some() && is_spelling(name.as_str(), &own));
-    let is_lost = is_set || (copied.contains(&own) && !reads(rules, &own));
+    let is_lost = is_set || copied.iter().any(|name| is_spelling(name.as_str(), &own) && !reads(rules, name));
     is_lost.then_some(own)
 }
 

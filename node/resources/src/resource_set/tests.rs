@@ -88,6 +88,7 @@ fn an_upstream_that_undoes_a_supplied_header_gets_a_warning() {
         ("remove_headers: ['X-*']", copying("X-A"), false),
         ("remove_headers: [X-A-B]", copying("X-A-*"), false),
         (BEARER, copying("Authorization"), true),
+        ("credentials: { header: { name: X_A, value: 'env:A' } }", copying("X-A"), true),
         (BEARER, format!("{}, {renamed}", copying("Authorization")), false),
         (BEARER, rules("set: { Authorization: a }"), true),
         (BEARER, rules("remove: [Authorization]"), false),
