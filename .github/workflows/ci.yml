@@ -44,7 +44,7 @@ jobs:
 
   packages:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
         with:
@@ -59,8 +59,10 @@ jobs:
               cp -r /source /quorate
               cd /quorate
               apt-get update
-              apt-get install --yes --no-install-recommends busybox-static jq
-              cargo build --locked --profile dist -p quorate -p quoratectl
+              apt-get install --yes --no-install-recommends busybox-static jq modsecurity-crs nodejs npm
+              rustup component add llvm-tools
+              npm ci --prefix tests/identity_provider --ignore-scripts
+              deploy/pgo/build.sh target/dist
               deploy/debian/build.sh target/dist /packages
               deploy/image/build.sh target/dist /packages/image
               install -D --target-directory /packages/programs target/dist/quorate target/dist/quoratectl'

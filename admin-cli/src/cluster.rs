@@ -262,7 +262,7 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
         [] => String::new(),
         features => format!("This enables: {}. ", features.join("; ")),
     };
-    session.confirm(&format!("{pending}After this, no node can be downgraded to the previous release. Continue?"))?;
+    session.confirm(&format!("{pending}After this, no node can be downgraded to a lower feature level. Continue?"))?;
     let reply = session
         .client
         .write("quoratectl cluster status", async |channel, write| {

@@ -58,7 +58,7 @@ Package: quorate
 Version: $version
 Architecture: $architecture
 Maintainer: The Quorate authors <quorate@localhost>
-Installed-Size: $(du -sk "$root" | cut -f 1)
+Installed-Size: $(find "$root" -printf '%y %s\n' | awk '{ kib += $1 == "f" ? int(($2 + 1023) / 1024) : 1 } END { print kib }')
 Depends: libc6 (>= ${libc#GLIBC_}), libgcc-s1, passwd
 Recommends: ca-certificates
 Section: net
