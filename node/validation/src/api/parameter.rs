@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::{
     borrow::Cow,
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     iter::repeat,
     sync::Arc,
 };
@@ -25,6 +25,8 @@ const LEVELS_MAX: usize = 8;
 const PROPERTY_LEVELS_MAX: usize = 3;
 /// The same for an additional property: enough for a list, or for a union of plain types.
 const ADDITIONAL_LEVELS_MAX: usize = 2;
+/// Bytes of a property's name that count as one value of the document.
+const NAME_BYTES_PER_VALUE: usize = 16;
 /// Headers that are ignored as parameters, because other parts of the document describe them.
 const OTHERWISE_DESCRIBED: [&str; 3] = ["accept", "authorization", "content-type"];
 
@@ -293,7 +295,18 @@ impl Parameter {
             (None, Some(schema)) => {
                 let style = place.text("style").unwrap_or(default_style);
                 let explodes = place.flag("explode").unwrap_or(style == "form");
-                let form = ParameterStyle::of(&schema, 0, schemas)?;
+                let mut form = ParameterStyle::of(&schema, 0, schemas)?;
+                let is_open = matches!(
+                    form,
+                    ParameterStyle::Object(..) | ParameterStyle::Scalar(ParameterTypes { object: true, .. })
+                );
+                if is_open
+                    && within == ParameterPlace::Query
+                    && (style == "deepObject" || (style == "form" && explodes))
+                {
+                    let all = schemas.apart(&schema, |schemas| ParameterStyle::properties(&schema, schemas))?;
+                    form = all.filter(|all| !all.is_empty()).map_or(form, |all| ParameterStyle::Object(all, false));
+                }
                 let form = form.written(within, style, explodes).ok_or_else(|| {
                     let what = if matches!(form, ParameterStyle::Object(..)) { "objects" } else { "values" };
                     place.wrong(format!("{what} of style {style:?}, with explode: {explodes}, cannot be checked here"))
@@ -405,18 +418,8 @@ impl ParameterStyle {
         if is("object") || (said.is_none() && properties.is_some()) {
             let mut forms = Vec::new();
             for (name, property) in properties.into_iter().flat_map(DocumentNode::members) {
-                let form = match Self::of(&property, level.max(LEVELS_MAX - PROPERTY_LEVELS_MAX - 1) + 1, schemas)? {
-                    form @ Self::Object(..) => Self::Scalar(form.types()),
-                    form => form,
-                };
+                let form = Self::of_property(&property, level, schemas)?;
                 forms.push((name.clone(), form));
-            }
-            // Deeper down, an object is a property, whose own properties a query cannot express.
-            let combines = ["allOf", "anyOf", "oneOf"].iter().any(|list| schema.value.get(list).is_some());
-            if combines && level < LEVELS_MAX - PROPERTY_LEVELS_MAX {
-                forms.extend(
-                    schemas.apart(&schema, |schemas| Self::inherited(&schema, level, schemas))?.unwrap_or_default(),
-                );
             }
             return Ok(Self::Object(forms, false));
         }
@@ -461,21 +464,54 @@ impl ParameterStyle {
         Ok(Some(form.filter(|form| !matches!(form, Self::Object(..))).unwrap_or(Self::Scalar(ParameterTypes::ANY))))
     }
 
-    /// The properties that an object takes from the schemas that it combines.
-    fn inherited<'d>(
+    /// The properties of an object: its own, and those of every schema that it refers to or combines.
+    fn properties<'d>(
+        schema: &DocumentNode<'d>,
+        schemas: &mut SchemaCompiler<'d>,
+    ) -> Result<Vec<(String, Self)>, SchemaError> {
+        let (mut pending, mut seen) = (vec![schema.clone()], HashSet::new());
+        let mut found: BTreeMap<&String, Self> = BTreeMap::new();
+        while let Some(part) = pending.pop() {
+            schemas.count(&part)?;
+            if !seen.insert(std::ptr::from_ref(part.value)) {
+                continue;
+            }
+            pending.extend(part.text("$ref").map(|reference| part.target(reference)).transpose()?);
+            for list in ["allOf", "anyOf", "oneOf"].into_iter().filter_map(|list| part.written(list)) {
+                let items = list.value.as_array().into_iter().flatten().enumerate();
+                pending.extend(items.map(|(index, item)| list.below(&index.to_string(), item)));
+            }
+            for (name, property) in part.written("properties").into_iter().flat_map(DocumentNode::members) {
+                // Every operation that shares the schema folds the name again.
+                (0..name.len() / NAME_BYTES_PER_VALUE).try_for_each(|_| schemas.count(&property))?;
+                let form = Self::of_property(&property, 0, schemas)?;
+                let known = found.remove(name);
+                found.insert(name, known.map_or_else(|| form.clone(), |known| known.and(&form)));
+            }
+        }
+        Ok(found.into_iter().map(|(name, form)| (name.clone(), form)).collect())
+    }
+
+    fn of_property<'d>(
         schema: &DocumentNode<'d>,
         level: usize,
         schemas: &mut SchemaCompiler<'d>,
-    ) -> Result<Vec<(String, Self)>, SchemaError> {
-        let mut forms = Vec::new();
-        for list in ["allOf", "anyOf", "oneOf"] {
-            for part in schema.items(list)? {
-                if let Self::Object(more, _) = Self::of(&part, level + 1, schemas)? {
-                    forms.extend(more);
-                }
+    ) -> Result<Self, SchemaError> {
+        Ok(match Self::of(schema, level.max(LEVELS_MAX - PROPERTY_LEVELS_MAX - 1) + 1, schemas)? {
+            form @ Self::Object(..) => Self::Scalar(form.types()),
+            form => form,
+        })
+    }
+
+    /// The style of a property that two schemas describe. One of them often only narrows the other, and names no type.
+    fn and(self, other: &Self) -> Self {
+        match (self, other) {
+            (Self::Scalar(one), Self::Scalar(other)) => {
+                Self::Scalar(ParameterTypes { object: one.object && other.object, ..one.or(*other) })
             }
+            (Self::Scalar(_), list) => list.clone(),
+            (list, _) => list,
         }
-        Ok(forms)
     }
 
     /// Applies an OpenAPI `style` and `explode`. `None` if values cannot be parsed unambiguously in that style.

@@ -59,8 +59,8 @@ pub(super) struct SchemaCompiler<'d> {
     compiled: HashMap<String, Arc<BodySchema>>,
     /// How many more values may be compiled.
     left: usize,
-    /// The same for [`Self::apart`], or `None` while that runs.
-    left_apart: Option<usize>,
+    /// The same for [`Self::apart`].
+    left_apart: usize,
     /// The current schema, followed by the schemas that it references.
     definitions: Vec<DocumentNode<'d>>,
 }
@@ -72,7 +72,7 @@ impl<'d> SchemaCompiler<'d> {
             sender,
             compiled: HashMap::new(),
             left: VALUES_MAX,
-            left_apart: Some(VALUES_MAX),
+            left_apart: VALUES_MAX,
             definitions: Vec::new(),
         }
     }
@@ -209,11 +209,10 @@ impl<'d> SchemaCompiler<'d> {
         place: &DocumentNode<'_>,
         search: impl FnOnce(&mut Self) -> Result<T, SchemaError>,
     ) -> Result<Option<T>, SchemaError> {
-        let Some(apart) = self.left_apart.take() else { return search(self).map(Some) };
-        let left = std::mem::replace(&mut self.left, apart);
+        std::mem::swap(&mut self.left, &mut self.left_apart);
         let found = search(self);
-        self.left_apart = Some(std::mem::replace(&mut self.left, left));
-        if self.left_apart == Some(0) {
+        std::mem::swap(&mut self.left, &mut self.left_apart);
+        if self.left_apart == 0 {
             place.meter.spend_with(crate::budget::DOCUMENT_BYTES_MAX, "simplify the schemas of object parameters")?;
         }
         Ok(found.ok())

@@ -172,6 +172,19 @@ fn inherited_properties_of_an_object_parameter_are_validated() {
 }
 
 #[test]
+fn properties_beside_a_reference_add_to_it_and_narrow_it() {
+    let schema = json!({"$ref": "#/components/schemas/B", "properties": {"ids": {"maxItems": 2}, "size": {"type": "integer", "maximum": 9}}});
+    let parameters = json!([{"name": "f", "in": "query", "schema": schema}]);
+    let base = json!({"type": "object", "properties": {"ids": {"type": "array", "items": {"type": "integer"}}}});
+    let document = json!({"openapi": "3.1.0", "paths": {"/x": {"get": {"parameters": parameters}}},
+        "components": {"schemas": {"B": base}}});
+    let api = ApiRules::compile(&document).unwrap();
+    assert!(wrong(&api, "/x?ids=1&ids=2&size=9", &[]).is_empty());
+    assert_eq!(wrong(&api, "/x?ids=1&ids=2&ids=3", &[]), ["Query f/ids maxItems"]);
+    assert_eq!(wrong(&api, "/x?size=10", &[]), ["Query f/size maximum"]);
+}
+
+#[test]
 fn the_additional_properties_of_all_operations_share_one_bound() {
     let schema = json!({"type": "object", "additionalProperties": {"anyOf": vec![json!({}); 4_000]}});
     let operation = json!({"get": {"parameters": [{"$ref": "#/components/parameters/f"}]}});
