@@ -157,14 +157,20 @@ impl DeltaJoiner {
             end += delta.text.len();
             let split = found.get(found.partition_point(|value| value.end <= end)).filter(|value| value.start < end);
             ends.push(split.map_or(end, |value| value.end));
-            if split.is_none() && end <= finished {
+            if split.map_or(end, |value| value.end) <= finished {
                 count = ends.len();
             }
         }
-        let mut start = 0;
+        let (mut start, mut released) = (0, 0);
         for (delta, end) in deltas.drain(..count).zip(ends) {
             self.rewrite(&delta, text.get(start..end).unwrap_or_default());
-            start = end;
+            (start, released) = (end, released + delta.text.len());
+        }
+        // The last value that was released may have ended in the next piece.
+        if let Some(next) = deltas.first_mut().filter(|_| start > released) {
+            let rest = next.text.get(start - released..).unwrap_or_default().to_owned();
+            self.rewrite(next, &rest);
+            next.text = rest;
         }
         if !deltas.is_empty() {
             self.open.insert(lane, deltas);
@@ -255,6 +261,14 @@ mod tests {
             assert!(out.matches("***.com").count() == 2 && !out.contains("example"), "{out}");
             assert_eq!(out.matches('é').count(), 2 * start.matches('é').count());
         }
+    }
+
+    #[test]
+    fn events_that_each_end_inside_a_value_do_not_pile_up() {
+        let mut masker = masker();
+        assert_eq!(push(&mut masker, &event(CHAT, "ann@exa")), "");
+        assert_eq!(push(&mut masker, &event(CHAT, "mple.com, ann@exa")), event(CHAT, "***.com"));
+        assert_eq!(push(&mut masker, &event(CHAT, "mple.com, ann@exa")), event(CHAT, ", ***.com"));
     }
 
     #[test]
