@@ -182,11 +182,7 @@ fn plain_match(config: &Config<'_>, node: Lookup<'_>) -> MatchDraft {
 fn leave_out(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>, mut new: RouteDraft, reason: &str) {
     let remark = draft.remark(RemarkKind::Missing, new.line, format!("route {}: not imported: {reason}", new.name));
     draft.leave_out(Section::Routes, &new.name, vec![remark]);
-    let (guard, mut limits) = draft.scratch_route(|draft, new| plugin::apply_all(draft, config, route, new));
-    // A global limit applies to the other routes too.
-    if !config.plugins_for(route).iter().any(|one| plans::LIMITS.contains(&one.name.as_str()) && one.owner != "all") {
-        limits.clear();
-    }
+    let (guard, limits) = draft.scratch_route(|draft, new| plugin::apply_all(draft, config, route, new));
     let known = plain_match(config, route.node);
     let paths = paths::read(draft, config, route.node, &known.paths, "", &mut new);
     let is_known = !route.node.get("expression").is_there() && !new.has_lost_paths;

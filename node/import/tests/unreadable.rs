@@ -145,6 +145,19 @@ fn a_key_with_a_variable_inside_is_not_imported() {
 }
 
 #[test]
+fn a_route_that_loses_a_global_limit_is_listed() {
+    let limit = |amount: u32| format!("plugins: [{{ name: rate-limiting, config: {{ minute: {amount} }} }}]");
+    for (own, is_listed) in [(limit(1_000), true), (String::new(), false)] {
+        let text = format!(
+            "{{ _format_version: '3.0', {}, services: [{{ name: s, url: 'http://a.test',
+             routes: [{{ name: all, paths: [/], {own} }}, {{ name: a, paths: [/a], snis: [a.test] }}] }}] }}",
+            limit(5)
+        );
+        assert_eq!(warnings(&imported(Kong, &text)).contains("may receive its requests"), is_listed, "{own}");
+    }
+}
+
+#[test]
 fn a_route_that_loses_its_requests_is_listed_if_the_next_one_is_weaker() {
     let kong = "{ _format_version: '3.0', services: [{ name: s, url: 'http://a.test', SHARED
         routes: [{ name: all, paths: [/] }, { name: a, OWN }] }] }";

@@ -7,6 +7,7 @@ use crate::{
 };
 use resources::Diagnostic;
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -17,6 +18,8 @@ const DEPTH_MAX: usize = 32;
 const DIRECTIVES_MAX: usize = 1_000_000;
 /// Maximum different `include` patterns, because each searches a folder or all files of a dump.
 const PATTERNS_MAX: usize = 10_000;
+/// Maximum steps of comparing all of them with the names in a dump.
+const MATCH_STEPS_MAX: usize = 100_000_000;
 /// The marker that `nginx -T` prints before each file.
 const DUMP_MARK: &str = "# configuration file ";
 /// Included files that usually do not affect routing. They may be missing on the machine that runs the import.
@@ -66,8 +69,9 @@ enum NginxToken {
 /// The first syntax error.
 pub fn read(file: &str, text: &str, included: FindIncluded<'_>) -> Result<(Vec<Directive>, Vec<Remark>), Diagnostic> {
     let dumped = dumped_files(text);
+    let steps_left = Cell::new(MATCH_STEPS_MAX);
     let find = |pattern: &str| match &dumped {
-        Some(((main, _), files)) => Ok(matching(files, main, pattern)),
+        Some(((main, _), files)) => matching(files, main, pattern, &steps_left),
         None => included(pattern),
     };
     let mut budget =
@@ -81,7 +85,7 @@ pub fn read(file: &str, text: &str, included: FindIncluded<'_>) -> Result<(Vec<D
     let read: BTreeSet<&str> = budget.found.values().flatten().map(|(own, _)| own.as_str()).chain([name]).collect();
     let unread = files.iter().filter(|(own, text)| !read.contains(own.as_str()) && text.lines().any(has_directive));
     let message = "no `include` matches this file of the dump, so its rules do not apply: name it in an `include` \
-                   without brackets or `..`, and import again";
+                   without `..`, and import again";
     let remark = |(own, _): (&String, &String)| Remark {
         kind: RemarkKind::Exposed,
         file: Arc::from(own.as_str()),
@@ -114,12 +118,27 @@ fn dumped_files(text: &str) -> Option<((String, String), BTreeMap<String, String
 }
 
 /// A relative pattern is resolved against the folder of the main file, and a wildcard matches no slash.
-fn matching(files: &BTreeMap<String, String>, main: &str, pattern: &str) -> Vec<(String, String)> {
+fn matching(
+    files: &BTreeMap<String, String>,
+    main: &str,
+    pattern: &str,
+    steps_left: &Cell<usize>,
+) -> Result<Vec<(String, String)>, String> {
     let folder = if pattern.starts_with('/') { "" } else { main.trim_end_matches(|letter: char| letter != '/') };
     let pattern = format!("{folder}{pattern}");
-    let depth = pattern.matches('/').count();
-    let fits = |name: &str| name.matches('/').count() == depth && is_match(&pattern, name);
-    files.iter().filter(|(name, _)| fits(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
+    let (start, wild) = pattern.split_at(pattern.find(['*', '?', '[']).unwrap_or(pattern.len()));
+    let candidates =
+        files.range(start.to_owned()..).map_while(|(name, text)| Some((name.strip_prefix(start)?, name, text)));
+    let mut found = Vec::new();
+    for (rest, name, text) in candidates.take(if wild.is_empty() { 1 } else { usize::MAX }) {
+        let steps = (wild.len() + 8) * (rest.len() + 8);
+        let left = steps_left.get().checked_sub(steps);
+        steps_left.set(left.ok_or("too many includes with wildcards to compare with the files: import it in parts")?);
+        if rest.matches('/').count() == wild.matches('/').count() && is_match(wild, rest) {
+            found.push((name.clone(), text.clone()));
+        }
+    }
+    Ok(found)
 }
 
 /// Whether a name matches a glob pattern with `*`, `?` and `[a-z]`.
