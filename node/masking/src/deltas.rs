@@ -172,7 +172,12 @@ impl DeltaJoiner {
             self.rewrite(next, &rest);
             next.text = rest;
         }
-        if !deltas.is_empty() {
+        if deltas.iter().skip(1).map(|delta| delta.text.len()).sum::<usize>() > REACH_BYTES {
+            // No value is this long, and each further piece would search it again.
+            for delta in &deltas {
+                self.rewrite(delta, COVER);
+            }
+        } else if !deltas.is_empty() {
             self.open.insert(lane, deltas);
         }
     }
@@ -269,6 +274,8 @@ mod tests {
         assert_eq!(push(&mut masker, &event(CHAT, "ann@exa")), "");
         assert_eq!(push(&mut masker, &event(CHAT, "mple.com, ann@exa")), event(CHAT, "***.com"));
         assert_eq!(push(&mut masker, &event(CHAT, "mple.com, ann@exa")), event(CHAT, ", ***.com"));
+        let endless = event(CHAT, &"m".repeat(REACH_BYTES / 2)).repeat(3);
+        assert_eq!(push(&mut masker, &(event(CHAT, "mple.co") + &endless)).matches("data:").count(), 4);
     }
 
     #[test]

@@ -127,6 +127,10 @@ fn emails(text: &str) -> Vec<Range<usize>> {
     for (at, _) in text.match_indices('@') {
         let (before, after) = (text.get(..at).unwrap_or_default(), text.get(at + 1..).unwrap_or_default());
         let local = local_length(before);
+        // The end of an escape such as `\n` is not part of the address.
+        let start = (at - local).checked_sub(1).and_then(|from| before.as_bytes().get(from..));
+        let escape = start.filter(|start| start.starts_with(b"\\")).and_then(gap::first_char);
+        let local = local.saturating_sub(escape.map_or(0, |(_, length)| length - 1));
         let domain: usize = after.chars().take_while(is_domain).map(char::len_utf8).sum();
         let domain = after.get(..domain).unwrap_or_default().trim_end_matches(['.', '-']);
         // A top-level domain begins with a letter, unlike the parts of `widget@4.17.21`.
@@ -191,13 +195,9 @@ fn cards(text: &str) -> Vec<Range<usize>> {
     let mut at = 0;
     while at < bytes.len() {
         let begins = matches!(bytes.get(at), Some(b'2'..=b'6' | b'8' | b'9')) && is_edge(bytes, at);
-        match begins.then(|| card_end(bytes, at)).flatten() {
-            Some(end) => {
-                found.push(at..end);
-                at = end;
-            }
-            None => at += 1,
-        }
+        // Candidates may overlap: a number before a card can pass the check together with the card's first groups.
+        found.extend(begins.then(|| card_end(bytes, at)).flatten().map(|end| at..end));
+        at += 1;
     }
     found
 }
@@ -303,6 +303,15 @@ mod tests {
             "Ask alice@example.com, <b.o'b+x@mail.example.co.uk>. or jürgen@müller.de; not a@b, @x.com, x@, a@b.c";
         let expected = ["alice@example.com", "b.o'b+x@mail.example.co.uk", "jürgen@müller.de"];
         assert_eq!(found(ValueKind::Email, text), expected);
+    }
+
+    #[test]
+    fn what_precedes_a_value_neither_hides_it_nor_is_broken() {
+        assert_eq!(found(ValueKind::Email, r"Hi\nann@example.com"), ["ann@example.com"]);
+        for area in 610..620 {
+            let text = format!("{area}-555-0123 4111 1111 1111 1111");
+            assert!(found(ValueKind::Card, &text).concat().ends_with("4111 1111 1111 1111"), "{text}");
+        }
     }
 
     #[test]

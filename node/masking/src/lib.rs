@@ -94,6 +94,10 @@ impl MaskRules {
     #[must_use]
     pub fn new(mut rules: Vec<MaskRule>) -> Self {
         rules.truncate(RULES_MAX);
+        for rule in &mut rules {
+            rule.find.sort_by_key(|kind| *kind as u8);
+            rule.find.dedup();
+        }
         Self(rules.into_iter().map(|rule| (rule, HashKey::default())).collect())
     }
 
@@ -225,7 +229,7 @@ impl MaskRules {
             if usize::from(next) >= length {
                 let rule = usize::from(pattern >> 8);
                 masked = Some(masked.map_or(rule, |other| other.min(rule)));
-            } else if !to.contains(&(pattern, next)) {
+            } else if !to.iter().rev().take_while(|(other, _)| *other == pattern).any(|(_, there)| *there == next) {
                 to.push((pattern, next));
             }
         };
