@@ -29,6 +29,8 @@ use std::collections::HashSet;
 const COMPILE_STACK_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum paths per document.
 const PATHS_MAX: usize = 10_000;
+/// Memory of one segment or parameter in the table of paths.
+const PATH_NODE_BYTES: usize = 512;
 /// Maximum servers per document, because each base path is tried for every request.
 const SERVERS_MAX: usize = 64;
 /// Maximum length of a server URL and of each value substituted into it.
@@ -103,6 +105,7 @@ impl ApiRules {
         let mut paths = PathTable::default();
         let (mut count, mut headers) = (0, HashSet::new());
         for (text, item) in path_items(document)? {
+            item.meter.spend(text.matches(['/', '{']).count() * PATH_NODE_BYTES)?;
             let template = ApiPathTemplate::new(text).map_err(|message| item.wrong(message))?;
             let described = item.clone().resolved()?;
             let mut operations = Vec::new();

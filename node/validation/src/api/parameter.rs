@@ -268,7 +268,7 @@ impl Parameter {
         schemas: &mut SchemaCompiler<'d>,
     ) -> Result<Option<Self>, SchemaError> {
         let Some(name) = place.text("name") else { return Err(place.wrong("name: is missing")) };
-        place.meter.spend(2 * name.len())?;
+        place.meter.spend(2 * name.len() + template.bytes())?;
         let (within, default_style) = match place.text("in") {
             Some("path") if !template.names().any(|there| there == name) => {
                 return Err(place.wrong(format!("the path has no {{{name}}}")));
@@ -431,8 +431,12 @@ impl ParameterStyle {
             for part in &parts {
                 match Self::of(part, level + 1, schemas)? {
                     Self::Scalar(more) => {
-                        types = types.or(more);
                         objects += usize::from(more.object);
+                        // A part that names no type only narrows the others.
+                        if more.is_any() && (list == "allOf" || said.is_some()) {
+                            continue;
+                        }
+                        types = types.or(more);
                     }
                     Self::List(items, separator) if list != "allOf" => {
                         let object = items.object || parts.iter().any(|part| may_be_object(part.value));
@@ -507,7 +511,12 @@ impl ParameterStyle {
     fn and(self, other: &Self) -> Self {
         match (self, other) {
             (Self::Scalar(one), Self::Scalar(other)) => {
-                Self::Scalar(ParameterTypes { object: one.object && other.object, ..one.or(*other) })
+                let types = match (one.is_any(), other.is_any()) {
+                    (true, false) => *other,
+                    (false, true) => one,
+                    _ => one.or(*other),
+                };
+                Self::Scalar(ParameterTypes { object: one.object && other.object, ..types })
             }
             (Self::Scalar(_), list) => list.clone(),
             (list, _) => list,
@@ -608,6 +617,10 @@ fn may_be_object(schema: &Value) -> bool {
 
 impl ParameterTypes {
     const ANY: Self = Self { number: true, boolean: true, object: true };
+
+    const fn is_any(self) -> bool {
+        self.number && self.boolean
+    }
 
     const fn or(self, other: Self) -> Self {
         Self {

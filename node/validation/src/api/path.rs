@@ -63,6 +63,10 @@ impl ApiPathTemplate {
         Ok(Self { text: text.to_owned(), segments })
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.text.len()
+    }
+
     /// The names of its parameters.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.segments.iter().flatten().filter_map(|piece| match piece {

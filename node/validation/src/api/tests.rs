@@ -172,6 +172,19 @@ fn inherited_properties_of_an_object_parameter_are_validated() {
 }
 
 #[test]
+fn a_string_that_another_schema_narrows_is_not_read_as_a_number() {
+    let (text, short, size) = (json!({"type": "string"}), json!({"maxLength": 5}), json!({"type": "integer"}));
+    for schema in [
+        json!({"properties": {"zip": {"allOf": [text, short]}, "size": size}}),
+        json!({"properties": {"zip": short}, "allOf": [{"properties": {"zip": text, "size": size}}]}),
+    ] {
+        let api = with_parameters(&json!([{"name": "f", "in": "query", "schema": schema}]));
+        assert!(wrong(&api, "/x?zip=12345&size=5", &[]).is_empty(), "{schema}");
+        assert_eq!(wrong(&api, "/x?zip=123456", &[]), ["Query f/zip maxLength"], "{schema}");
+    }
+}
+
+#[test]
 fn properties_beside_a_reference_add_to_it_and_narrow_it() {
     let schema = json!({"$ref": "#/components/schemas/B", "properties": {"ids": {"maxItems": 2}, "size": {"type": "integer", "maximum": 9}}});
     let parameters = json!([{"name": "f", "in": "query", "schema": schema}]);
