@@ -125,6 +125,12 @@ impl DocumentReader<'_> {
             ResourceKind::Document(Kind::Route) => self.route(node, path).map(|route| Resource::Route(Box::new(route))),
             ResourceKind::Document(Kind::Policy) => {
                 let text = self.text(node, path)?;
+                // Parsing takes some hundred times the memory of the text.
+                let bytes_max = Kind::Policy.bytes_max();
+                if text.trim_end().len() > bytes_max {
+                    self.wrong(node.position, path, format!("is too large (maximum {bytes_max} bytes): split it"));
+                    return None;
+                }
                 // Errors in a policy are positioned relative to its text.
                 self.note(node.position, &Path::Key(path, POLICY_TEXT));
                 // Trim the end, so that `|` and `|-` give the same policy.

@@ -138,6 +138,8 @@ fn parse(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
             max_nodes: NODES_MAX,
             max_aliases: ALIASES_MAX,
             max_anchors: ALIASES_MAX,
+            // Many routes often share one anchor.
+            enforce_alias_anchor_ratio: false,
             max_merge_keys: ALIASES_MAX,
             max_recorded_anchor_events: ALIAS_NODES_MAX,
             max_recorded_anchor_bytes: TEXT_BYTES_MAX,

@@ -151,6 +151,8 @@ fn copies_are_charged_across_all_files_of_a_call() {
     let titles = aliased("schemas", &format!("{{title: {}}}", "a".repeat(200_000)), 50);
     assert_eq!(last_error(&[&titles]), None);
     assert!(last_error(&[&titles, &titles]).unwrap().contains("copies that aliases make"));
+    assert_eq!(last_error(&[&aliased("schemas", "{title: a}", 900)]), None);
+    assert!(last_error(&[&aliased("policies", &"a".repeat(300_000), 0)]).unwrap().contains("is too large"));
     let policies = aliased("policies", &"a".repeat(100_000), 20);
     assert!(last_error(&[&policies]).unwrap().contains("copies that aliases make"));
     let named = String::from_iter((0..200).map(|number| format!("  s{number}: {{file: s.json}}\n")));

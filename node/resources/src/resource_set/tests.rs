@@ -41,6 +41,12 @@ fn route(options: &str) -> String {
 }
 
 #[test]
+fn an_environment_without_policies_gets_a_warning() {
+    assert!(warns(&[&route("attributes: { env: prod }, policies: off")], "another `env`"));
+    assert!(!warns(&[&route("attributes: { env: prod }")], "another `env`"));
+}
+
+#[test]
 fn an_option_that_reads_a_supplied_header_gets_a_warning() {
     const TEXT: &str = "as the client sent it";
     let limit = "limits: { l: { rate: 5/s, per: [route, 'header:X-User'], scope: node } }";
