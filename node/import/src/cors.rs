@@ -37,10 +37,10 @@ impl CorsDraft {
             }
             self.origins = vec!["*".to_owned()];
         }
-        let mut origins: Vec<String> = Vec::new();
+        let (mut origins, mut seen) = (Vec::new(), std::collections::BTreeSet::new());
         for origin in &self.origins {
             match OriginPattern::new(origin).map(|origin| origin.to_string()) {
-                Ok(origin) if origins.contains(&origin) => {}
+                Ok(origin) if !seen.insert(origin.clone()) => {}
                 Ok(origin) => origins.push(origin),
                 Err(error) => notes.push(error),
             }

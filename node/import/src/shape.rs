@@ -157,6 +157,14 @@ pub fn intersection(one: &str, other: &str) -> Option<String> {
     Some(common.join("/"))
 }
 
+/// The wildcard hosts that match a host, the longest first.
+pub fn wildcards_of(host: &str) -> impl Iterator<Item = String> {
+    /// DNS has no longer name.
+    const HOST_BYTES_MAX: usize = 253;
+    let domains = host.match_indices('.').filter_map(|(dot, _)| host.get(dot..));
+    domains.filter(|domain| domain.len() <= HOST_BYTES_MAX).map(|domain| format!("*{domain}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

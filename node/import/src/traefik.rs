@@ -35,6 +35,8 @@ struct RouterRules {
     reversed: Vec<OrderedRule>,
     /// Whether any router serves HTTPS. If none does, a proxy before Traefik may have, so routes match both schemes.
     has_tls: bool,
+    /// Whether an entry point itself has TLS. A router that names no entry points then serves HTTPS too.
+    has_secure_entry: bool,
 }
 
 /// Reads a configuration.
@@ -75,7 +77,8 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         (is_private(*router), Reverse(priority(*router)), middleware::names(*router).is_empty())
     });
     let has_tls = routers.iter().any(|(_, router)| is_secure(*router));
-    let mut rules = RouterRules { routes: OrderedRoutes::default(), reversed: Vec::new(), has_tls };
+    let has_secure_entry = routers.iter().any(|(_, router)| is_secure(*router) && !router.any_case("tls").is_set());
+    let mut rules = RouterRules { routes: OrderedRoutes::default(), reversed: Vec::new(), has_tls, has_secure_entry };
     for (name, router) in routers.into_iter().rev() {
         read_router(draft, root, name, router, &mut rules);
     }
@@ -119,6 +122,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
                         || one.body_bytes_max.is_some()
                 };
                 scratch.guard.is_closed |= all.iter().any(|(_, one)| rejects(one));
+                scratch.guard.is_closed |= draft.remarks.iter().any(|one| one.kind == RemarkKind::Exposed);
             });
             let kind = if guard.is_closed { RemarkKind::Exposed } else { RemarkKind::Missing };
             let message = format!("router {name}: not imported, so other routes may receive its requests: {reason}");
@@ -132,7 +136,8 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
     }
     certificates(draft, router.any_case("tls"), &rule);
     draft.close_if_unreadable(&mut route);
-    let is_on_both = entry_points(router).iter().any(|name| WEB_SECURE.contains(&name.as_str()));
+    let is_on_both = entry_points(router).iter().any(|name| WEB_SECURE.contains(&name.as_str()))
+        || (rules.has_secure_entry && entry_points(router).is_empty());
     let mut actions: BTreeMap<String, usize> = BTreeMap::new();
     for mut alternative in rule.alternatives.into_iter().rev() {
         alternative.requests.scheme =

@@ -61,7 +61,7 @@ fn has_reference(text: &str, takes_whole: bool) -> bool {
     let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let is_reference = |(at, _): (usize, &str)| {
         let (before, after) = text.split_at(at);
-        let name = after.trim_start_matches(['$', '{']);
+        let name = after.get(1..).unwrap_or_default().trim_start_matches('{');
         let (name, rest) = name.split_at(name.find(|letter| !is_of_name(letter)).unwrap_or(name.len()));
         let is_all = takes_whole && before.is_empty() && matches!(rest, "" | "}");
         // Inside a word, as in a password's hash, a dollar sign is an ordinary character.

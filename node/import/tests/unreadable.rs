@@ -145,6 +145,27 @@ fn a_key_with_a_variable_inside_is_not_imported() {
 }
 
 #[test]
+fn protection_that_depended_on_where_a_request_arrived_is_kept_or_listed() {
+    let open = "server { listen 443 ssl default_server; location / { proxy_pass http://u; } }";
+    for (other, expected) in [
+        ("server { listen 10.0.0.5:80; server_name a.test; location / { proxy_pass http://v; } }", "separate port"),
+        (r"server { listen 443 ssl; server_name ~^admin\.; return 403; }", "may reach another server"),
+    ] {
+        let warned = warnings(&imported(Nginx, &format!("{open} {other}")));
+        assert!(warned.contains(expected), "{other}: {warned}");
+    }
+    let kong =
+        "{ _format_version: '3.0', services: [{ name: s, url: 'http://a.test', routes: [{ name: all, paths: [/] },
+        { name: a, paths: ['~/admin/?'], strip_path: false, plugins: [{ name: key-auth }] }] }] }";
+    assert!(warnings(&imported(Kong, kong)).contains("/admin.json"));
+    let traefik = "http: { services: { s: { loadBalancer: { servers: [{ url: 'http://a.test' }] } } },
+        middlewares: { m: { ipAllowList: { sourceRange: [10.0.0.0/8] } } },
+        routers: { all: { rule: 'PathPrefix(`/`)', service: s, entryPoints: [websecure] },
+                   a: { rule: 'Path(`/admin`)', service: s, middlewares: [m] } } }";
+    assert!(!imported(Traefik, traefik).resources.replace("scheme: https", "").contains("scheme: http"));
+}
+
+#[test]
 fn a_route_that_loses_a_global_limit_is_listed() {
     let limit = |amount: u32| format!("plugins: [{{ name: rate-limiting, config: {{ minute: {amount} }} }}]");
     for (own, is_listed) in [(limit(1_000), true), (String::new(), false)] {

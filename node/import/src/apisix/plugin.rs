@@ -344,6 +344,7 @@ fn groups(draft: &Draft) -> Vec<String> {
 /// every caller. Returns false if neither list contains all entries of the other.
 fn narrow(allowed: &mut Vec<String>, other: Vec<String>) -> bool {
     let is_within = |inner: &[String], outer: &[String]| {
+        let outer: std::collections::BTreeSet<&String> = outer.iter().collect();
         outer.is_empty() || (!inner.is_empty() && inner.iter().all(|entry| outer.contains(entry)))
     };
     if is_within(&other, allowed.as_slice()) {

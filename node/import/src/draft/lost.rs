@@ -141,9 +141,12 @@ impl<'d> ExposureSearch<'d> {
         let hosts = if lost.hosts.is_empty() { &any[..] } else { &lost.hosts };
         let takes = |other: Claimed<'_>, host: &str| match lost.patterns.as_slice() {
             [] => common_host(host, other.0).is_some(),
-            patterns => patterns.iter().any(|pattern| self.receives(other, host, &shape::of(pattern))),
+            patterns => patterns
+                .iter()
+                .take_while(|_| self.may_compare())
+                .any(|pattern| self.receives(other, host, &shape::of(pattern))),
         };
-        let all = || self.draft.entries.get(&Section::Limits).into_iter().flatten();
+        let all = || self.draft.entries.get(&Section::Limits).into_iter().flatten().take_while(|_| self.may_compare());
         let alike = |body: &DraftBody| all().filter(|limit| limit.body == *body).map(|limit| &limit.name).collect();
         let needed: Vec<BTreeSet<&String>> = lost.limits.iter().map(alike).collect();
         let heir = self.others().find(|other| {
@@ -263,7 +266,7 @@ impl PathClaim {
 
 /// The host patterns that Quorate tries for a host, in order. The empty one matches any host.
 pub(super) fn hosts_tried(host: &str) -> impl Iterator<Item = String> {
-    let wildcards = host.match_indices('.').filter_map(|(dot, _)| Some(format!("*{}", host.get(dot..)?)));
+    let wildcards = crate::shape::wildcards_of(host);
     std::iter::once(host.to_owned()).chain(wildcards).chain([String::new()])
 }
 

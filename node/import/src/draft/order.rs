@@ -149,7 +149,7 @@ impl Draft {
                 (route.remarks, route.has_lost_paths) = (Vec::new(), false);
             }
             if !route.paths.is_empty() {
-                route.matching.is_wider = true;
+                (route.matching.is_wider, route.matching.has_string_prefixes) = (true, true);
                 // Its real order is unknown, so every weaker route that takes some of its requests is reported.
                 route.matching.priority = 1;
                 wider.push(route);

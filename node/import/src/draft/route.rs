@@ -82,7 +82,10 @@ impl Draft {
         let mut route = RouteDraft { paths: path::below("/", None), ..RouteDraft::default() };
         let mut scratch = Self { budget: Rc::clone(&self.budget), ..Self::new(self.source, &self.file) };
         apply(&mut scratch, &mut route);
-        (route.protection(), scratch.limits_of(&route))
+        let mut limits = scratch.limits_of(&route);
+        // A guard without an equivalent counts as a limit that no other route has.
+        limits.extend(route.remarks.iter().any(|one| one.kind == RemarkKind::Exposed).then_some(DraftBody::LeftOut));
+        (route.protection(), limits)
     }
 
     /// The limits of a route, without their names.

@@ -52,8 +52,11 @@ pub fn apply(
     say(pass, message);
     let hidden = of_module(scope, Some(pass), "hide_header").into_iter().map(|one| one.word(0));
     let passed = of_module(scope, Some(pass), "pass_header");
+    let count = hidden.len();
     for name in HIDDEN.into_iter().chain(hidden) {
-        if draft.budget.spend(passed.len(), 8) && !passed.iter().any(|one| one.word(0).eq_ignore_ascii_case(name)) {
+        if draft.budget.spend(passed.len() + count, 8)
+            && !passed.iter().any(|one| one.word(0).eq_ignore_ascii_case(name))
+        {
             route.response_headers.remove(name);
         }
     }

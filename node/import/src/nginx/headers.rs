@@ -97,7 +97,12 @@ fn entries<'a>(map: &'a Directive, budget: &ImportBudget) -> Option<Vec<(Request
 }
 
 pub fn of_request(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteDraft) {
-    for header in defaults::of_module(source.scope, location::pass(source.state), "set_header") {
+    let all = defaults::of_module(source.scope, location::pass(source.state), "set_header");
+    // Each edit is compared with the earlier ones.
+    if !draft.budget.spend(all.len(), all.len()) {
+        return;
+    }
+    for header in all {
         if !auth_request::copy(source.scope, header, route) {
             set_on_request(draft, source.scope, source.mapped, header, &mut route.request_headers);
         }

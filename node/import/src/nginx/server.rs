@@ -134,7 +134,8 @@ impl<'a> NginxServer<'a> {
                 hosts.extend([domain.to_owned(), format!("*.{domain}")]);
             } else if name.starts_with('~') || name.ends_with('*') || name.contains('$') {
                 has_lost_names = true;
-                let kind = if shared.has_several_servers { RemarkKind::Exposed } else { RemarkKind::Missing };
+                let may_block = shared.has_several_servers || !super::has_locations(directive);
+                let kind = if may_block { RemarkKind::Exposed } else { RemarkKind::Missing };
                 let message = format!(
                     "server_name {name} is not imported, so its requests may reach another server's routes: add exact \
                      names or a leading wildcard (*.example.com) to `hosts`"
@@ -281,8 +282,10 @@ fn host_groups(
 fn report_ports(draft: &mut Draft, servers: &[NginxServer<'_>], listeners: &BTreeMap<ListenAddress, NginxListener>) {
     let has_web_port = listeners.keys().any(|address| !address.is_local && !address.is_other_port);
     let main = |is_tls| listeners.iter().find(|(_, listener)| listener.is_tls == is_tls);
-    let mains =
-        [false, true].into_iter().filter_map(main).filter(|(address, _)| !has_web_port || !address.is_other_port);
+    let has_any_address = listeners.keys().any(|address| address.host.is_empty());
+    let mains = [false, true].into_iter().filter_map(main).filter(|(address, _)| {
+        (!has_web_port || !address.is_other_port) && (!has_any_address || address.host.is_empty())
+    });
     let public: BTreeSet<&usize> = mains.flat_map(|(_, listener)| &listener.servers).collect();
     for (_, server) in servers.iter().enumerate().filter(|(index, server)| !public.contains(index) && !server.is_local)
     {
@@ -297,7 +300,7 @@ fn report_ports(draft: &mut Draft, servers: &[NginxServer<'_>], listeners: &BTre
 
 /// The wildcards that match a host, the longest first.
 fn wider_hosts(host: &str) -> impl Iterator<Item = String> {
-    let all = host.match_indices('.').filter_map(|(dot, _)| Some(format!("*{}", host.get(dot..)?)));
+    let all = crate::shape::wildcards_of(host);
     all.filter(move |wildcard| wildcard != host)
 }
 

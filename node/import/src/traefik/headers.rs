@@ -60,13 +60,14 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
     }
     // A response passes the middlewares in reverse, so an earlier one has the last word.
     response.retain(|(name, _)| draft.budget.spend(1, ordered::cost(route)) && !route.response_headers.has(name));
-    let request = custom("customRequestHeaders").collect();
+    let request: Vec<_> = custom("customRequestHeaders").collect();
     for (edits, all, is_request) in
         [(&mut route.request_headers, request, true), (&mut route.response_headers, response, false)]
     {
+        let count = all.len();
         for (name, value) in all {
             match header::to_set(name, &value, false) {
-                _ if !draft.budget.spend(edits.0.len() + 1, 64) => return,
+                _ if !draft.budget.spend(1, count + (edits.0.len() + 1) * 64) => return,
                 _ if ordered::is_reserved_header(name) => {
                     middleware.say(draft, RemarkKind::Missing, &format!("header {name}: routes cannot change it"));
                 }

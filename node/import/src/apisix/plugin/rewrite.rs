@@ -133,6 +133,11 @@ fn edit_headers(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraf
     // A response's `add` is a list of header lines.
     let add = headers.get("add");
     let (lines, map) = if add.is_map() { (Vec::new(), add) } else { (add.items(), Lookup::default()) };
+    // Each edit is compared with the earlier ones.
+    let count = lines.len() + headers.get("remove").items().len();
+    if !draft.budget.spend(count, count) {
+        return;
+    }
     for line in lines.into_iter().filter_map(Lookup::template) {
         let (name, value) = line.split_once(':').unwrap_or((&line, ""));
         set_header(draft, plugin, route, (name.trim(), Some(value.trim())), edits);
