@@ -409,7 +409,7 @@ impl ParameterStyle {
             Some(one) => one == wanted,
             None => false,
         };
-        if is("array") {
+        if is("array") || (said.is_none() && schema.value.get("items").is_some()) {
             let items = schema.written("items").map(|items| Self::of(&items, level + 1, schemas)).transpose()?;
             let types = items.map_or(ParameterTypes::ANY, |items| items.types());
             return Ok(Self::List(ParameterTypes { object: types.object || is("object"), ..types }, None));
@@ -417,6 +417,8 @@ impl ParameterStyle {
         let properties = schema.written("properties");
         if is("object") || (said.is_none() && properties.is_some()) {
             let mut forms = Vec::new();
+            // The properties of a property are not read, because a query cannot express them.
+            let properties = properties.filter(|_| level < LEVELS_MAX - PROPERTY_LEVELS_MAX);
             for (name, property) in properties.into_iter().flat_map(DocumentNode::members) {
                 let form = Self::of_property(&property, level, schemas)?;
                 forms.push((name.clone(), form));
@@ -426,6 +428,7 @@ impl ParameterStyle {
         let mut types = ParameterTypes { number: is("integer") || is("number"), boolean: is("boolean"), object: false };
         let (mut says_nothing, mut object) = (said.is_none(), may_be_object(schema.value));
         let mut members: Option<Vec<(String, Self)>> = None;
+        let mut listed: Option<Self> = None;
         for list in ["allOf", "anyOf", "oneOf"] {
             let (parts, mut objects) = (schema.items(list)?, 0);
             for part in &parts {
@@ -443,11 +446,14 @@ impl ParameterStyle {
                         return Ok(Self::List(ParameterTypes { object, ..items }, separator));
                     }
                     Self::Object(more, _) => members.get_or_insert_default().extend(more),
-                    form => return Ok(form),
+                    form => listed = Some(listed.map_or_else(|| form.clone(), |known| known.and(&form))),
                 }
                 says_nothing = false;
             }
             object &= objects == parts.len() || (objects > 0 && list != "allOf");
+        }
+        if let Some(list) = listed {
+            return Ok(list);
         }
         Ok(match members {
             Some(members) => Self::Object(members, false),
@@ -510,14 +516,8 @@ impl ParameterStyle {
     /// The style of a property that two schemas describe. One of them often only narrows the other, and names no type.
     fn and(self, other: &Self) -> Self {
         match (self, other) {
-            (Self::Scalar(one), Self::Scalar(other)) => {
-                let types = match (one.is_any(), other.is_any()) {
-                    (true, false) => *other,
-                    (false, true) => one,
-                    _ => one.or(*other),
-                };
-                Self::Scalar(ParameterTypes { object: one.object && other.object, ..types })
-            }
+            (Self::Scalar(one), Self::Scalar(other)) => Self::Scalar(one.and(*other)),
+            (Self::List(one, separator), Self::List(other, _)) => Self::List(one.and(*other), separator),
             (Self::Scalar(_), list) => list.clone(),
             (list, _) => list,
         }
@@ -620,6 +620,15 @@ impl ParameterTypes {
 
     const fn is_any(self) -> bool {
         self.number && self.boolean
+    }
+
+    const fn and(self, other: Self) -> Self {
+        let types = match (self.is_any(), other.is_any()) {
+            (true, false) => other,
+            (false, true) => self,
+            _ => self.or(other),
+        };
+        Self { object: self.object && other.object, ..types }
     }
 
     const fn or(self, other: Self) -> Self {

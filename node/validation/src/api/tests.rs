@@ -185,6 +185,20 @@ fn a_string_that_another_schema_narrows_is_not_read_as_a_number() {
 }
 
 #[test]
+fn a_list_is_known_by_its_items_wherever_they_are_described() {
+    let api = with_parameters(&json!([{"name": "ids", "in": "query", "schema": {"items": {"type": "integer"}}}]));
+    assert!(wrong(&api, "/x?ids=1&ids=2", &[]).is_empty());
+    assert_eq!(wrong(&api, "/x?ids=a", &[]), ["Query ids/0 type"]);
+    let parent =
+        json!({"properties": {"tags": {"type": "array", "items": {"type": "string"}}, "size": {"type": "integer"}}});
+    let child = json!({"properties": {"tags": {"type": "array", "maxItems": 2}}});
+    for parts in [[&parent, &child], [&child, &parent]] {
+        let api = with_parameters(&json!([{"name": "f", "in": "query", "schema": {"allOf": parts}}]));
+        assert!(wrong(&api, "/x?tags=2026&size=5", &[]).is_empty(), "{parts:?}");
+    }
+}
+
+#[test]
 fn properties_beside_a_reference_add_to_it_and_narrow_it() {
     let schema = json!({"$ref": "#/components/schemas/B", "properties": {"ids": {"maxItems": 2}, "size": {"type": "integer", "maximum": 9}}});
     let parameters = json!([{"name": "f", "in": "query", "schema": schema}]);
