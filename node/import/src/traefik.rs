@@ -77,7 +77,8 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         (is_private(*router), Reverse(priority(*router)), middleware::names(*router).is_empty())
     });
     let has_tls = routers.iter().any(|(_, router)| is_secure(*router));
-    let has_secure_entry = routers.iter().any(|(_, router)| is_secure(*router) && !router.any_case("tls").is_set());
+    let has_secure_entry =
+        routers.iter().any(|(_, router)| names_secure_entry(*router) && !router.any_case("tls").is_set());
     let mut rules = RouterRules { routes: OrderedRoutes::default(), reversed: Vec::new(), has_tls, has_secure_entry };
     for (name, router) in routers.into_iter().rev() {
         read_router(draft, root, name, router, &mut rules);
@@ -136,8 +137,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
     }
     certificates(draft, router.any_case("tls"), &rule);
     draft.close_if_unreadable(&mut route);
-    let is_on_both = entry_points(router).iter().any(|name| WEB_SECURE.contains(&name.as_str()))
-        || (rules.has_secure_entry && entry_points(router).is_empty());
+    let is_on_both = names_secure_entry(router) || (rules.has_secure_entry && entry_points(router).is_empty());
     let mut actions: BTreeMap<String, usize> = BTreeMap::new();
     for mut alternative in rule.alternatives.into_iter().rev() {
         alternative.requests.scheme =
@@ -237,6 +237,10 @@ fn entry_points(router: Lookup<'_>) -> Vec<String> {
 fn is_private(router: Lookup<'_>) -> bool {
     let names = entry_points(router);
     !names.is_empty() && !names.iter().any(|name| WEB.contains(&name.as_str()) || WEB_SECURE.contains(&name.as_str()))
+}
+
+fn names_secure_entry(router: Lookup<'_>) -> bool {
+    entry_points(router).iter().any(|name| WEB_SECURE.contains(&name.as_str()))
 }
 
 fn is_secure(router: Lookup<'_>) -> bool {

@@ -14,6 +14,7 @@ use crate::{
     ordered::{OrderedRoutes, OrderedRule, RequestSet},
     remark::RemarkKind,
 };
+use std::net::IpAddr;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -281,11 +282,17 @@ fn host_groups(
 /// Reports the servers that a port of their own may have protected.
 fn report_ports(draft: &mut Draft, servers: &[NginxServer<'_>], listeners: &BTreeMap<ListenAddress, NginxListener>) {
     let has_web_port = listeners.keys().any(|address| !address.is_local && !address.is_other_port);
-    let main = |is_tls| listeners.iter().find(|(_, listener)| listener.is_tls == is_tls);
-    let has_any_address = listeners.keys().any(|address| address.host.is_empty());
-    let mains = [false, true].into_iter().filter_map(main).filter(|(address, _)| {
-        (!has_web_port || !address.is_other_port) && (!has_any_address || address.host.is_empty())
-    });
+    // A listener on all addresses is the most public one, and one on a private address the least.
+    let privacy = |address: &ListenAddress| match address.host.trim_matches(['[', ']']).parse() {
+        Ok(IpAddr::V4(ip)) if ip.is_private() || ip.is_loopback() => 2,
+        Ok(IpAddr::V6(ip)) if ip.is_unique_local() || ip.is_loopback() => 2,
+        _ => u8::from(!address.host.is_empty()),
+    };
+    let candidates = || listeners.iter().filter(|(address, _)| !has_web_port || !address.is_other_port);
+    let least = candidates().map(|(address, _)| privacy(address)).min();
+    let main =
+        |is_tls| candidates().find(|(address, listener)| listener.is_tls == is_tls && Some(privacy(address)) == least);
+    let mains = [false, true].into_iter().filter_map(main);
     let public: BTreeSet<&usize> = mains.flat_map(|(_, listener)| &listener.servers).collect();
     for (_, server) in servers.iter().enumerate().filter(|(index, server)| !public.contains(index) && !server.is_local)
     {
