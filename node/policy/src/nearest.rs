@@ -1,6 +1,6 @@
 //! Suggests corrections for misspelt words.
 
-/// Longer words get no suggestion: computing the distance costs the product of the lengths.
+/// Longer words get no suggestion.
 const LENGTH_MAX: usize = 64;
 
 /// The known word closest to a misspelt one: at most one edit away, or two for words of five or more letters.
@@ -8,39 +8,28 @@ pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
     let letters = word.chars().count();
     let mistakes_max = if letters < 5 { 1 } else { 2 };
     let close = |candidate: &&str| candidate.chars().count().abs_diff(letters) <= mistakes_max;
+    let folded = |text: &str| text.to_lowercase().chars().collect::<Vec<char>>();
+    let word = folded(word);
     known
         .into_iter()
         .filter(|candidate| letters <= LENGTH_MAX && letters > 1 && close(candidate))
-        .map(|candidate| (mistakes(&word.to_lowercase(), &candidate.to_lowercase()), candidate))
-        .filter(|(mistakes, _)| *mistakes <= mistakes_max)
+        .filter_map(|candidate| Some((mistakes(&word, &folded(candidate), mistakes_max)?, candidate)))
         .min()
         .map(|(_, candidate)| candidate)
 }
 
-/// The edit distance: deletions, insertions, substitutions and swaps of adjacent letters.
-fn mistakes(one: &str, other: &str) -> usize {
-    let other: Vec<char> = other.chars().collect();
-    let (mut before, mut above): (Vec<usize>, Vec<usize>) = (Vec::new(), (0..=other.len()).collect());
-    let mut previous = None;
-    for (row, letter) in one.chars().enumerate() {
-        let mut current = vec![row + 1];
-        for (column, wanted) in other.iter().enumerate() {
-            let at = |line: &[usize], column: usize| line.get(column).copied().unwrap_or(usize::MAX / 2);
-            let mut least = (at(&above, column) + usize::from(letter != *wanted))
-                .min(at(&above, column + 1) + 1)
-                .min(at(&current, column) + 1);
-            let neighbour = column.checked_sub(1);
-            let is_exchanged =
-                previous == Some(*wanted) && neighbour.is_some_and(|place| other.get(place) == Some(&letter));
-            if let (true, Some(place)) = (is_exchanged, neighbour) {
-                least = least.min(at(&before, place) + 1);
-            }
-            current.push(least);
-        }
-        previous = Some(letter);
-        before = std::mem::replace(&mut above, current);
+/// The edit distance, if it is at most `most`: deletions, insertions, substitutions and swaps of adjacent letters. For a
+/// small `most`, the work is linear.
+fn mistakes(one: &[char], other: &[char], most: usize) -> Option<usize> {
+    let same = one.iter().zip(other).take_while(|(one, other)| one == other).count();
+    let (one, other) = (one.get(same..)?, other.get(same..)?);
+    if one.is_empty() && other.is_empty() {
+        return Some(0);
     }
-    above.last().copied().unwrap_or_default()
+    let left = most.checked_sub(1)?;
+    let is_swapped = matches!((one, other), ([a, b, ..], [c, d, ..]) if a == d && b == c);
+    let edits = [(1, 1), (1, 0), (0, 1)].into_iter().chain(is_swapped.then_some((2, 2)));
+    edits.filter_map(|(from, to)| mistakes(one.get(from..)?, other.get(to..)?, left)).min().map(|rest| rest + 1)
 }
 
 #[cfg(test)]

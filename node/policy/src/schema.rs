@@ -242,8 +242,12 @@ fn words_of(policy: &Policy) -> BTreeSet<String> {
 impl Vocabulary {
     /// Whether a schema with all attributes costs too much to build for each policy.
     fn is_large(&self) -> bool {
-        const ATTRIBUTES_MAX: usize = 256;
-        self.consumer_attributes.iter().chain(&self.route_attributes).any(|known| known.len() > ATTRIBUTES_MAX)
+        // Cedar also compares each unknown name with all names in the schema, letter by letter.
+        const NAMES_BYTES_MAX: usize = 1_024;
+        let is_long = |known: &BTreeSet<String>| {
+            known.len() > NAMES_BYTES_MAX || known.iter().map(String::len).sum::<usize>() > NAMES_BYTES_MAX
+        };
+        self.consumer_attributes.iter().chain(&self.route_attributes).any(is_long)
     }
 
     /// Builds the schema, in Cedar's JSON form, for a policy that reads `reads` and names `methods`. It has all known
