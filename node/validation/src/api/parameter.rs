@@ -411,7 +411,12 @@ impl ParameterStyle {
         };
         if is("array") || (said.is_none() && schema.value.get("items").is_some()) {
             let items = schema.written("items").map(|items| Self::of(&items, level + 1, schemas)).transpose()?;
-            let types = items.map_or(ParameterTypes::ANY, |items| items.types());
+            let mut types = items.map_or(ParameterTypes::ANY, |items| items.types());
+            for part in schema.items("allOf")? {
+                if let Self::List(more, _) = Self::of(&part, level + 1, schemas)? {
+                    types = types.and(more);
+                }
+            }
             return Ok(Self::List(ParameterTypes { object: types.object || is("object"), ..types }, None));
         }
         let properties = schema.written("properties");
@@ -431,6 +436,7 @@ impl ParameterStyle {
         let mut listed: Option<Self> = None;
         for list in ["allOf", "anyOf", "oneOf"] {
             let (parts, mut objects) = (schema.items(list)?, 0);
+            let has_object = parts.iter().any(|part| may_be_object(part.value));
             for part in &parts {
                 match Self::of(part, level + 1, schemas)? {
                     Self::Scalar(more) => {
@@ -442,8 +448,8 @@ impl ParameterStyle {
                         types = types.or(more);
                     }
                     Self::List(items, separator) if list != "allOf" => {
-                        let object = items.object || parts.iter().any(|part| may_be_object(part.value));
-                        return Ok(Self::List(ParameterTypes { object, ..items }, separator));
+                        let items = ParameterTypes { object: items.object || has_object, ..items };
+                        listed = Some(Self::List(listed.map_or(items, |known| known.types().or(items)), separator));
                     }
                     Self::Object(more, _) => members.get_or_insert_default().extend(more),
                     form => listed = Some(listed.map_or_else(|| form.clone(), |known| known.and(&form))),

@@ -192,6 +192,14 @@ fn a_list_is_known_by_its_items_wherever_they_are_described() {
     let parent =
         json!({"properties": {"tags": {"type": "array", "items": {"type": "string"}}, "size": {"type": "integer"}}});
     let child = json!({"properties": {"tags": {"type": "array", "maxItems": 2}}});
+    let list = |item: Value| json!({"type": "array", "items": item});
+    let union = json!({"anyOf": [list(json!({"type": "string", "minLength": 9})), list(json!({"type": "integer"}))]});
+    let wrapped = json!({"type": "array", "allOf": [list(json!({"type": "string"}))]});
+    for tags in [union, wrapped] {
+        let schema = json!({"properties": {"tags": tags, "size": {"type": "integer"}}});
+        let api = with_parameters(&json!([{"name": "f", "in": "query", "schema": schema}]));
+        assert!(wrong(&api, "/x?tags=2026&size=5", &[]).is_empty(), "{schema}");
+    }
     for parts in [[&parent, &child], [&child, &parent]] {
         let api = with_parameters(&json!([{"name": "f", "in": "query", "schema": {"allOf": parts}}]));
         assert!(wrong(&api, "/x?tags=2026&size=5", &[]).is_empty(), "{parts:?}");
