@@ -159,10 +159,12 @@ fn protection_that_depended_on_where_a_request_arrived_is_kept_or_listed() {
         { name: a, paths: ['~/admin/?'], strip_path: false, plugins: [{ name: key-auth }] }] }] }";
     assert!(warnings(&imported(Kong, kong)).contains("/admin.json"));
     let server = |address: &str, name: &str| {
-        format!("server {{ listen {address}:80; server_name {name}; location / {{ proxy_pass http://u; }} }}")
+        format!("server {{ listen {address}; server_name {name}; location / {{ proxy_pass http://u; }} }}")
     };
-    let warned = warnings(&imported(Nginx, &(server("203.0.113.5", "www.test") + &server("10.0.0.1", "admin.test"))));
-    assert!(warned.contains("server admin.test") && !warned.contains("server www.test"), "{warned}");
+    for public in ["203.0.113.5:80", "8080"] {
+        let warned = warnings(&imported(Nginx, &(server(public, "www.test") + &server("10.0.0.1:80", "admin.test"))));
+        assert!(warned.contains("server admin.test") && !warned.contains("server www.test"), "{warned}");
+    }
     let traefik = "http: { services: { s: { loadBalancer: { servers: [{ url: 'http://a.test' }] } } },
         middlewares: { m: { ipAllowList: { sourceRange: [10.0.0.0/8] } } },
         routers: { all: { rule: 'PathPrefix(`/`)', service: s, entryPoints: [web, websecure] },

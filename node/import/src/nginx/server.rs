@@ -281,14 +281,16 @@ fn host_groups(
 
 /// Reports the servers that a port of their own may have protected.
 fn report_ports(draft: &mut Draft, servers: &[NginxServer<'_>], listeners: &BTreeMap<ListenAddress, NginxListener>) {
-    let has_web_port = listeners.keys().any(|address| !address.is_local && !address.is_other_port);
     // A listener on all addresses is the most public one, and one on a private address the least.
     let privacy = |address: &ListenAddress| match address.host.trim_matches(['[', ']']).parse() {
         Ok(IpAddr::V4(ip)) if ip.is_private() || ip.is_loopback() => 2,
         Ok(IpAddr::V6(ip)) if ip.is_unique_local() || ip.is_loopback() => 2,
         _ => u8::from(!address.host.is_empty()),
     };
-    let candidates = || listeners.iter().filter(|(address, _)| !has_web_port || !address.is_other_port);
+    let has_public = listeners.keys().any(|address| !address.is_local && privacy(address) < 2);
+    let reachable = || listeners.iter().filter(|(address, _)| !has_public || privacy(address) < 2);
+    let has_web_port = reachable().any(|(address, _)| !address.is_local && !address.is_other_port);
+    let candidates = || reachable().filter(|(address, _)| !has_web_port || !address.is_other_port);
     let least = candidates().map(|(address, _)| privacy(address)).min();
     let main =
         |is_tls| candidates().find(|(address, listener)| listener.is_tls == is_tls && Some(privacy(address)) == least);
