@@ -32,7 +32,7 @@ const COPIES_REMEDY: &str = "a part is compiled again for each chain of $id that
 const ALTERNATIVES_REMEDY: &str = "each alternative of anyOf and oneOf is expanded, so move what they share out of the list, and repeat no $ref in allOf";
 
 /// A step of the walk through a schema.
-enum Visit<'s, R> {
+enum ReferenceVisit<'s, R> {
     Enter(&'s Value, R, Draft),
     /// All that a subschema leads to has been visited.
     Leave(*const Value),
@@ -47,13 +47,13 @@ pub(crate) fn charge(schema: &Value, meter: &CompileMeter) -> Result<(), SchemaE
         builder.draft(draft).retrieve_known_draft_meta_schemas(true).skip_ignored_conditionals().prepare()
     });
     let Ok(registry) = registry else { return Ok(()) };
-    let mut open = vec![Visit::Enter(schema, registry.resolver(base), draft)];
+    let mut open = vec![ReferenceVisit::Enter(schema, registry.resolver(base), draft)];
     let (mut seen, mut copies) = (HashSet::new(), HashMap::<_, usize>::new());
     let mut entered = HashMap::<_, Vec<_>>::new();
     while let Some(visit) = open.pop() {
         let (node, resolver, draft) = match visit {
-            Visit::Enter(node, resolver, draft) => (node, resolver, draft),
-            Visit::Leave(address) => {
+            ReferenceVisit::Enter(node, resolver, draft) => (node, resolver, draft),
+            ReferenceVisit::Leave(address) => {
                 entered.entry(address).or_default().pop();
                 continue;
             }
@@ -65,7 +65,7 @@ pub(crate) fn charge(schema: &Value, meter: &CompileMeter) -> Result<(), SchemaE
             continue;
         }
         outer.push(resolver.dynamic_scope());
-        open.push(Visit::Leave(address));
+        open.push(ReferenceVisit::Leave(address));
         let count = copies.entry(address).or_default();
         *count += 1;
         let is_copy = *count > FREE_COPIES;
@@ -82,7 +82,9 @@ pub(crate) fn charge(schema: &Value, meter: &CompileMeter) -> Result<(), SchemaE
                 ("$recursiveRef", _) => resolver.lookup_recursive_ref().ok(),
                 _ => None,
             };
-            open.extend(target.map(|target| target.into_inner()).map(|(to, at, draft)| Visit::Enter(to, at, draft)));
+            open.extend(
+                target.map(|target| target.into_inner()).map(|(to, at, draft)| ReferenceVisit::Enter(to, at, draft)),
+            );
             if matches!(name.as_str(), "anyOf" | "oneOf") && parts.len() >= SEARCHED_ALTERNATIVES_MIN {
                 let free = parts.len() * ALTERNATIVE_FREE_BYTES;
                 AlternativeSearch { meter, free, maps: 0, names: HashMap::new() }.charge(
@@ -94,7 +96,7 @@ pub(crate) fn charge(schema: &Value, meter: &CompileMeter) -> Result<(), SchemaE
             }
             for part in parts.into_iter().rev() {
                 let inner = resolver.descend_into(draft.create_resource_ref(part));
-                open.extend(inner.ok().map(|inner| Visit::Enter(part, inner, draft.detect(part))));
+                open.extend(inner.ok().map(|inner| ReferenceVisit::Enter(part, inner, draft.detect(part))));
             }
         }
     }
