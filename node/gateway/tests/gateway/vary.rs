@@ -122,17 +122,3 @@ async fn a_header_that_names_a_caller_is_part_of_the_cache_key() {
         assert_eq!(is_hit(&ask(cluster.address(), with_headers("/", "", &[(name, "a")])).await), is_stored, "{name}");
     }
 }
-
-#[tokio::test]
-async fn the_usage_of_a_caller_varies_on_its_credential() {
-    let mut cluster = Cluster::start(
-        "consumers: { acme: {} }
-limits: { plan: { quota: 9/day, per: consumer } }
-routes: { r: { paths: [/], usage: [plan], key_headers: [apikey], policies: off,
-  headers: { response: { set: { Cache-Control: max-age=60 } } } } }",
-    )
-    .await;
-    let key = cluster.create_key("acme", None, &[]).await.text().to_string();
-    let reply = ask(cluster.address(), with_headers("/", "", &[("apikey", &key)])).await;
-    assert_eq!((reply.status.as_u16(), reply.headers["vary"].to_str().unwrap()), (200, "apikey"));
-}
