@@ -90,7 +90,7 @@ features! {
     Passwords: 7, "[Passwords](authentication.md#user-names-and-passwords)";
     Signing: 8, "[Tokens that the cluster signs](tokens.md#token-exchange)";
     Environments: 8, "[Separate environments](policies.md#staging-and-production)",
-        "Callers reach every environment. Before you finalize, compare the `env` of consumers and routes in \
+        "Callers reach every environment. Before you finalize, compare the environments of consumers and routes in \
          `quoratectl export`: `policies test` does not separate them yet.";
     Logins: 8, "[Operator logins](operators.md#single-sign-on), and the role `security`";
     Notes: 8, "The [key notice webhook](keys.md#expiry-notices)";
