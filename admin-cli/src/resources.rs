@@ -284,7 +284,7 @@ fn split(spec: &Value) -> String {
 
 /// Alternatives are separated by commas, and methods that must all succeed by `+`.
 fn authentication(spec: &Value) -> String {
-    let method = |method: &Value| match method.get("all_of") {
+    let method = |method: &Value| match method.get("all") {
         Some(all) => cell(Some(all), "-").replace(',', "+"),
         None => cell(Some(method), "-"),
     };

@@ -18,7 +18,7 @@ consumers:
 routes:
   keyed: { paths: [/keyed], upstream: old, policies: off }
   open: { paths: [/open], split: { new: 5, old: 95 }, authenticate: [none], policies: off }
-  twice: { paths: [/twice], upstream: old, authenticate: [{ all_of: [api_key, client_certificate] }, basic], policies: off }
+  twice: { paths: [/twice], upstream: old, authenticate: [{ all: [api_key, client_certificate] }, basic], policies: off }
 "#;
 
 #[test]
