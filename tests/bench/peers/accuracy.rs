@@ -4,7 +4,7 @@
 use crate::{
     load::{Load, Pace, Protocol, Shape, Target},
     options::Options,
-    peer::{Peer, Rule},
+    peer::{Peer, Rule, Together},
     site::Site,
 };
 use rustix::process::Signal;
@@ -42,35 +42,73 @@ impl Fault {
     }
 }
 
-/// Measures every peer that supports a shared limit, with each fault, and prints the table.
+/// The outcome of one round.
+struct Outcome {
+    /// The requests admitted in each second.
+    seconds: Vec<u64>,
+    admitted: u64,
+    /// The requests that were neither admitted nor limited.
+    other: u64,
+    /// The longest latency, in milliseconds.
+    longest: u64,
+}
+
+/// Measures every peer that supports a shared limit, with each fault, and prints the medians of the rounds. Also writes
+/// each second's admissions for `plot.py`: while the store is killed, or without a fault if a peer has no store.
 pub fn run(options: &Options) {
     let may = RULE.burst + RULE.rate * DURATION.as_secs();
     println!(
         "\n## A limit of {}/s over {} gateways, {OFFERED}/s offered for {} s: {may} may pass\n\n\
-         | | fault | admitted | of what may be | neither 200 nor 429 | longest ms |\n\
-         | --- | --- | ---: | ---: | ---: | ---: |",
+         | | fault | admitted | of what may be | neither 200 nor 429 | longest ms | admitted, worst round | neither, worst round |\n\
+         | --- | --- | ---: | ---: | ---: | ---: | ---: | ---: |",
         RULE.rate,
         RULE.gateways,
         DURATION.as_secs()
     );
-    for peer in options.peers.iter().filter(|peer| peer.version().is_some()) {
+    let mut lines = Vec::new();
+    for peer in options.peers.iter().filter(|peer| peer.version().is_some() && !peer.is_for_latency()) {
+        let mut plotted = Vec::new();
         for fault in [Fault::None, Fault::Killed, Fault::Stopped] {
-            match once(peer.as_ref(), fault, &options.gateway_core) {
-                None => {}
-                Some(Ok((admitted, other, longest))) => println!(
-                    "| {} | {} | {admitted} | {:.0} % | {other} | {longest:.0} |",
-                    peer.name(),
-                    fault.text(),
-                    admitted as f64 * 100.0 / may as f64
-                ),
-                Some(Err(text)) => println!("| {} | {} | void: {text} |", peer.name(), fault.text()),
+            let rounds = (0..options.rounds).map_while(|_| once(peer.as_ref(), fault, &options.gateway_core));
+            match rounds.collect::<Result<Vec<_>, _>>() {
+                Ok(rounds) if rounds.is_empty() => {}
+                Ok(rounds) => {
+                    let admitted = median(&rounds, |round| round.admitted);
+                    println!(
+                        "| {} | {} | {admitted} | {:.0} % | {} | {} | {} | {} |",
+                        peer.name(),
+                        fault.text(),
+                        admitted as f64 * 100.0 / may as f64,
+                        median(&rounds, |round| round.other),
+                        median(&rounds, |round| round.longest),
+                        rounds.iter().map(|round| round.admitted).max_by_key(|count| count.abs_diff(may)).unwrap(),
+                        rounds.iter().map(|round| round.other).max().unwrap(),
+                    );
+                    if fault != Fault::Stopped {
+                        plotted = rounds;
+                    }
+                }
+                Err(text) => println!("| {} | {} | void: {text} |", peer.name(), fault.text()),
             }
         }
+        for second in 0..plotted.first().map_or(0, |round| round.seconds.len()) {
+            let admitted = median(&plotted, |round| round.seconds[second]);
+            lines.push(format!("{},{second},{admitted}\n", peer.name()));
+        }
     }
+    let file = options.out.with_extension("csv");
+    std::fs::write(&file, lines.concat()).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+    println!("\nEach second is in {}.", file.display());
 }
 
-/// Returns the admitted requests, those neither admitted nor limited, and the longest latency in milliseconds.
-fn once(peer: &dyn Peer, fault: Fault, core: &str) -> Option<Result<(u64, u64, f64), String>> {
+fn median(rounds: &[Outcome], of: impl Fn(&Outcome) -> u64) -> u64 {
+    let mut all: Vec<u64> = rounds.iter().map(of).collect();
+    all.sort_unstable();
+    all[all.len() / 2]
+}
+
+/// One round. `None` if the peer has no shared limit, or no store for the fault.
+fn once(peer: &dyn Peer, fault: Fault, core: &str) -> Option<Result<Outcome, String>> {
     let site = Site::start(Shape::Small);
     let mut gateways = match peer.together(&RULE, &site, core)? {
         Ok(gateways) => gateways,
@@ -93,30 +131,48 @@ fn once(peer: &dyn Peer, fault: Fault, core: &str) -> Option<Result<(u64, u64, f
     };
     let began = Instant::now();
     load.record();
-    let until = |at: Duration| sleep(at.saturating_sub(began.elapsed()));
-    until(FAULT_AT);
-    match (fault, gateways.rests_on()) {
-        (Fault::Killed, Some(process)) => process.kill(),
-        (Fault::Stopped, Some(process)) => process.signal(Signal::STOP),
-        _ => {}
-    }
-    until(REPAIR_AT);
-    match (fault, gateways.rests_on()) {
-        (Fault::Killed, _) => {
-            if let Err(text) = gateways.repair() {
-                return Some(Err(text));
+    let (mut seconds, mut before) = (Vec::new(), load.count().done);
+    let ended = std::thread::scope(|scope| {
+        // On a thread of its own, because a repair can take longer than a second.
+        scope.spawn(|| {
+            for second in 1..=DURATION.as_secs() {
+                until(began, Duration::from_secs(second));
+                let done = load.count().done;
+                seconds.push(done - std::mem::replace(&mut before, done));
             }
-        }
-        (Fault::Stopped, Some(process)) => process.signal(Signal::CONT),
-        _ => {}
+        });
+        inflict(fault, gateways.as_mut(), began)
+    });
+    if let Err(text) = ended {
+        return Some(Err(text));
     }
-    until(DURATION);
     load.hold();
     sleep(GRACE);
     let count = load.count();
     let latencies = load.stop();
     // Rejected, lost, or still in flight.
     let other = count.offered - count.done - count.limited;
-    let longest = latencies.last().map_or(f64::NAN, |nanoseconds| *nanoseconds as f64 / 1e6);
-    Some(Ok((count.done, other, longest)))
+    let longest = latencies.last().map_or(0, |nanoseconds| nanoseconds.div_ceil(1_000_000));
+    Some(Ok(Outcome { seconds, admitted: count.done, other, longest }))
+}
+
+/// Applies the fault to the store, and repairs it.
+fn inflict(fault: Fault, gateways: &mut dyn Together, began: Instant) -> Result<(), String> {
+    until(began, FAULT_AT);
+    match (fault, gateways.rests_on()) {
+        (Fault::Killed, Some(process)) => process.kill(),
+        (Fault::Stopped, Some(process)) => process.signal(Signal::STOP),
+        _ => {}
+    }
+    until(began, REPAIR_AT);
+    match (fault, gateways.rests_on()) {
+        (Fault::Killed, _) => gateways.repair()?,
+        (Fault::Stopped, Some(process)) => process.signal(Signal::CONT),
+        _ => {}
+    }
+    Ok(())
+}
+
+fn until(began: Instant, at: Duration) {
+    sleep(at.saturating_sub(began.elapsed()));
 }

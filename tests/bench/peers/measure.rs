@@ -103,7 +103,7 @@ fn side_by_side(
     let mut contenders = Vec::new();
     let mut failed = Vec::new();
     for peer in peers {
-        if peer.version().is_none() {
+        if peer.version().is_none() || (peer.is_for_latency() && matches!(row.pace, Pace::Closed)) {
             continue;
         }
         let Some(solution) = peer.solve(row.stack, site) else { continue };

@@ -25,6 +25,7 @@ pub fn all() -> Vec<Box<dyn Peer>> {
     vec![
         Box::new(none::None),
         Box::new(quorate::Quorate::Current),
+        Box::new(quorate::Quorate::Apart),
         Box::new(quorate::Quorate::Baseline),
         Box::new(nginx::Nginx),
         Box::new(haproxy::Haproxy),
@@ -45,6 +46,11 @@ pub trait Peer {
 
     /// The command that installs it.
     fn install(&self) -> &'static str;
+
+    /// Whether it is measured only in the latency row.
+    fn is_for_latency(&self) -> bool {
+        false
+    }
 
     /// Configures the gateway for a stack; `None` if it has nothing comparable.
     fn solve(&self, stack: Stack, site: &Site) -> Option<Box<dyn Solution>>;

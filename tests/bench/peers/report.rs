@@ -90,18 +90,21 @@ fn latency_table(measured: &[Measured]) {
     let half: fn(&Round) -> f64 = |round| round.latency.map_or(f64::NAN, |latency| latency.0);
     let tail: fn(&Round) -> f64 = |round| round.latency.map_or(f64::NAN, |latency| latency.1);
     let direct = valid.iter().find(|measured| measured.peer == "none");
-    println!("| | p50 µs: least | median | added over none: least | median | p99 µs: least | CPU µs/request: least |");
-    println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: |");
+    println!(
+        "| | p50 µs: least | median | added over none: least | median | p99 µs: least | median | CPU µs/request: least |"
+    );
+    println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
     for one in &valid {
         let added = |of: Summary| direct.map_or(f64::NAN, |direct| of(&one.rounds, half) - of(&direct.rounds, half));
         println!(
-            "| {} | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} |",
+            "| {} | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} | {:.1} |",
             one.peer,
             least(&one.rounds, half),
             median(&one.rounds, half),
             added(least),
             added(median),
             least(&one.rounds, tail),
+            median(&one.rounds, tail),
             least(&one.rounds, Round::cost),
         );
     }

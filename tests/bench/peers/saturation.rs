@@ -56,7 +56,7 @@ pub fn run(options: &Options) {
         best * TIMES,
         PATIENCE.as_millis()
     );
-    for peer in options.peers.iter().filter(|peer| peer.version().is_some()) {
+    for peer in options.peers.iter().filter(|peer| peer.version().is_some() && !peer.is_for_latency()) {
         for stack in [Stack::Plain, Stack::Throttled] {
             let tasks = LocalSet::new();
             match runtime.block_on(tasks.run_until(once(peer.as_ref(), stack, best, &options.gateway_core))) {

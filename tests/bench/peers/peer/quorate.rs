@@ -16,6 +16,8 @@ const NAMES: [&str; NODES] = ["node 1", "node 2", "node 3"];
 pub enum Quorate {
     /// The build under test.
     Current,
+    /// The same, with the two voters that get no requests on the clients' core.
+    Apart,
     /// The binary in `QUORATE_BASELINE`, to compare two builds in one run.
     Baseline,
 }
@@ -23,7 +25,7 @@ pub enum Quorate {
 impl Quorate {
     fn program(&self) -> Option<PathBuf> {
         match self {
-            Self::Current => Some(programs::quorate().to_owned()),
+            Self::Current | Self::Apart => Some(programs::quorate().to_owned()),
             Self::Baseline => std::env::var_os("QUORATE_BASELINE").map(PathBuf::from),
         }
     }
@@ -33,6 +35,7 @@ impl Peer for Quorate {
     fn name(&self) -> &'static str {
         match self {
             Self::Current => "quorate",
+            Self::Apart => "quorate-apart",
             Self::Baseline => "baseline",
         }
     }
@@ -43,9 +46,13 @@ impl Peer for Quorate {
 
     fn install(&self) -> &'static str {
         match self {
-            Self::Current => "cargo build --profile dist -p quorate -p quoratectl; QUORATE_BIN_DIR",
+            Self::Current | Self::Apart => "cargo build --profile dist -p quorate -p quoratectl; QUORATE_BIN_DIR",
             Self::Baseline => "set QUORATE_BASELINE to another build of quorate",
         }
+    }
+
+    fn is_for_latency(&self) -> bool {
+        matches!(self, Self::Apart)
     }
 
     fn solve(&self, stack: Stack, site: &Site) -> Option<Box<dyn Solution>> {
@@ -99,6 +106,7 @@ impl Peer for Quorate {
             tls: stack.is_tls().then(|| (free_address(), format!("{}:{}", text(&site.certificate), text(&site.key)))),
             access_log: stack == Stack::Full,
             checks_keys: stack.checks_keys(),
+            is_apart: matches!(self, Self::Apart),
         }))
     }
 
@@ -150,6 +158,7 @@ struct Nodes {
     tls: Option<(SocketAddr, String)>,
     access_log: bool,
     checks_keys: bool,
+    is_apart: bool,
 }
 
 impl Solution for Nodes {
@@ -170,7 +179,10 @@ impl Solution for Nodes {
         let asked = format!("n{NODES}");
         let cluster = Cluster::start_changed(NODES, |node| {
             node.program.clone_from(&self.program);
-            node.under = super::words(&["taskset", "--cpu-list", core]);
+            // Otherwise a node inherits this program's core.
+            if !self.is_apart || node.name == asked {
+                node.under = super::words(&["taskset", "--cpu-list", core]);
+            }
             let mut set = |name, value: &str| node.environment.push((name, value.to_owned()));
             set("QUORATE_GATEWAY_WORKERS", "1");
             // The default. With the harness's short delay, listeners would not defer new connections.
