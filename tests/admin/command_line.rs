@@ -80,6 +80,13 @@ fn the_version_of_a_release_build_includes_its_commit() {
         git(&["commit", "--quiet", "--allow-empty", "--message", "in the same second"]);
         assert!(version("release", None).0.starts_with(&format!("1.2.3+{time}.g")), "{time}");
     }
+    for (date, time) in [("2028-02-29T23:59:59", "20280229235959"), ("2028-12-31T00:00:00", "20281231000000")] {
+        let mut later = Command::new("git");
+        later.current_dir(folder.path()).env("GIT_COMMITTER_DATE", format!("{date}Z"));
+        later.args(["-c", "user.name=a", "-c", "user.email=a@b.example", "commit", "-q", "--allow-empty", "-m", date]);
+        assert!(later.status().unwrap().success());
+        assert!(version("release", None).0.starts_with(&format!("1.2.3+{time}.g")), "{time}");
+    }
     assert_eq!(version_in("vendor/quorate/node", "release", None).0, "1.2.3");
 }
 

@@ -306,6 +306,22 @@ mod tests {
     }
 
     #[test]
+    fn a_stored_document_loads_however_many_parts_refine_its_lists() {
+        let parts = vec![json!({"minItems": 1}); 500];
+        let list = json!({"type": "array", "items": {"type": "integer"}});
+        let item = json!({"get": {"parameters": [{"name": "ids", "in": "query", "schema": {"$ref": "#/c"}}]}});
+        for schema in [
+            json!({"type": "array", "allOf": parts}),
+            json!({"items": {"allOf": parts}}),
+            json!({"anyOf": [list, {"allOf": parts}]}),
+        ] {
+            let api = json!({"openapi": "3.1.0", "paths": members(500, "/p", |_| item.clone()), "c": schema});
+            assert!(is_too_large(CompileBudget::default().check_requests(&api)));
+            assert_eq!(ApiRules::compile(&api).err(), None);
+        }
+    }
+
+    #[test]
     fn what_operations_share_counts_for_each_of_them() {
         let long = "x".repeat(300_000);
         let api = |count, item: &Value, shared: Value| json!({"openapi": "3.1.0", "paths": members(count, "/p", |_| item.clone()), "c": shared});

@@ -410,10 +410,10 @@ impl ParameterStyle {
             None => false,
         };
         if is("array") || (said.is_none() && schema.value.get("items").is_some()) {
-            let items = schema.written("items").map(|items| Self::of(&items, level + 1, schemas)).transpose()?;
-            let mut types = items.map_or(ParameterTypes::ANY, |items| items.types());
+            let items = schema.written("items").map(|items| Self::of_part(&items, level, !is("array"), schemas));
+            let mut types = items.transpose()?.flatten().map_or(ParameterTypes::ANY, |items| items.types());
             for part in schema.items("allOf")? {
-                if let Self::List(more, _) = Self::of(&part, level + 1, schemas)? {
+                if let Some(Self::List(more, _)) = Self::of_part(&part, level, true, schemas)? {
                     types = types.and(more);
                 }
             }
@@ -438,7 +438,8 @@ impl ParameterStyle {
             let (parts, mut objects) = (schema.items(list)?, 0);
             let has_object = parts.iter().any(|part| may_be_object(part.value));
             for part in &parts {
-                match Self::of(part, level + 1, schemas)? {
+                let Some(form) = Self::of_part(part, level, listed.is_some(), schemas)? else { continue };
+                match form {
                     Self::Scalar(more) => {
                         objects += usize::from(more.object);
                         // A part that names no type only narrows the others.
@@ -466,6 +467,18 @@ impl ParameterStyle {
             None if says_nothing => Self::Scalar(ParameterTypes { object, ..ParameterTypes::ANY }),
             None => Self::Scalar(ParameterTypes { object, ..types }),
         })
+    }
+
+    /// The style of a part of a schema at this level. A part that only refines a list is searched
+    /// [apart](SchemaCompiler::apart), so that it cannot keep a stored document from loading.
+    fn of_part<'d>(
+        part: &DocumentNode<'d>,
+        level: usize,
+        refines: bool,
+        schemas: &mut SchemaCompiler<'d>,
+    ) -> Result<Option<Self>, SchemaError> {
+        let search = |schemas: &mut SchemaCompiler<'d>| Self::of(part, level + 1, schemas);
+        if refines { schemas.apart(part, search) } else { search(schemas).map(Some) }
     }
 
     /// The style of a value of `additionalProperties`. `None` if that allows everything.

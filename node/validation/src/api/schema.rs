@@ -61,6 +61,8 @@ pub(super) struct SchemaCompiler<'d> {
     left: usize,
     /// The same for [`Self::apart`].
     left_apart: usize,
+    /// Whether a search of [`Self::apart`] is running.
+    is_apart: bool,
     /// The current schema, followed by the schemas that it references.
     definitions: Vec<DocumentNode<'d>>,
 }
@@ -73,6 +75,7 @@ impl<'d> SchemaCompiler<'d> {
             compiled: HashMap::new(),
             left: VALUES_MAX,
             left_apart: VALUES_MAX,
+            is_apart: false,
             definitions: Vec::new(),
         }
     }
@@ -209,11 +212,16 @@ impl<'d> SchemaCompiler<'d> {
         place: &DocumentNode<'_>,
         search: impl FnOnce(&mut Self) -> Result<T, SchemaError>,
     ) -> Result<Option<T>, SchemaError> {
+        if self.is_apart {
+            return search(self).map(Some);
+        }
         std::mem::swap(&mut self.left, &mut self.left_apart);
+        self.is_apart = true;
         let found = search(self);
+        self.is_apart = false;
         std::mem::swap(&mut self.left, &mut self.left_apart);
         if self.left_apart == 0 {
-            place.meter.spend_with(crate::budget::DOCUMENT_BYTES_MAX, "simplify the schemas of object parameters")?;
+            place.meter.spend_with(crate::budget::DOCUMENT_BYTES_MAX, "simplify the schemas of parameters")?;
         }
         Ok(found.ok())
     }
