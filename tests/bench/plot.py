@@ -8,7 +8,7 @@ import sys
 
 WIDTH, LEFT, RIGHT, TOP, PANEL, GAP = 720, 250, 20, 52, 84, 16
 # As in peers/accuracy.rs: the limit, the requests offered each second, and the seconds of the fault.
-LIMIT, OFFERED, FAULT = 100, 600, (10, 20)
+LIMIT, OFFERED, FAULT = 100, 600, (5, 10)
 TITLES = {
     "quorate": ("Quorate", "the leader is killed"),
     "nginx-redis-bucket": ("nginx with Lua and Redis", "Redis is killed"),

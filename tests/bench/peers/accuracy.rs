@@ -18,9 +18,9 @@ const RULE: Rule = Rule { gateways: 3, rate: 100, burst: 10 };
 const SETTLE: Duration = Duration::from_secs(5);
 /// Requests per second, over all gateways.
 const OFFERED: u32 = 600;
-const DURATION: Duration = Duration::from_secs(30);
-const FAULT_AT: Duration = Duration::from_secs(10);
-const REPAIR_AT: Duration = Duration::from_secs(20);
+const DURATION: Duration = Duration::from_secs(15);
+const FAULT_AT: Duration = Duration::from_secs(5);
+const REPAIR_AT: Duration = Duration::from_secs(10);
 /// How long to wait for requests still in flight at the end.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -36,8 +36,8 @@ impl Fault {
     fn text(self) -> &'static str {
         match self {
             Self::None => "none",
-            Self::Killed => "killed for 10 s",
-            Self::Stopped => "stopped for 10 s",
+            Self::Killed => "killed for 5 s",
+            Self::Stopped => "stopped for 5 s",
         }
     }
 }

@@ -103,7 +103,7 @@ fn help() -> String {
          \x20 --seconds S     how long each time (1.2)\n\
          \x20 --cores G,L     where gateways run, and where load and upstream (0,1)\n\
          \x20 --out FILE      where every round is written to, as JSON; {ACCURACY} writes a .csv beside it\n\n\
-         Rows:\n{}\n    {ACCURACY:<13} One limit over three gateways while its store fails (half a minute a round; only if named)\n    \
+         Rows:\n{}\n    {ACCURACY:<13} One limit over three gateways while its store fails (20 s a round; only if named)\n    \
          {SATURATION:<13} A backend that gets five times what it can do (half a minute each; only if named)\n\nPeers:\n{}\n\n\
          QUORATE_BIN_DIR names the folder of quorate and quoratectl (built in the profile of this program where it is not set), \
          QUORATE_BASELINE another build of quorate to compare with, \
