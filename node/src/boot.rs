@@ -568,7 +568,7 @@ fn load_trust(directory: &Directory, identity: &NodeIdentity, clock: SystemClock
             hex::encode(identity.cluster)
         )));
     }
-    let trust = Trust::load(store.clone())?;
+    let trust = Trust::load(store.clone())?.joined_at(identity.peers_revision);
     let ended = trust.shown()?.not_after_ms <= clock.utc_ms();
     if ended && identity.signed_outside {
         return Err(mixed(

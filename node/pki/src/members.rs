@@ -54,11 +54,17 @@ impl MemberKeys {
         let known = registry.members.values().filter(eligible).map(|member| (member.id, member.public_key.clone()));
         let mut known: BTreeMap<_, _> = known.collect();
         let mut told_at = None;
-        if registry.revision < self.told_at {
+        if self.is_before_join(registry) {
             known.extend(self.told.iter().map(|(id, key)| (*id, key.clone())));
             told_at = known.get(&id).filter(|known| **known == public_key).map(|_| self.told_at);
         }
         told_at.max(endorsed_at(chain, id, public_key, known, registry.revision))
+    }
+
+    /// Whether a registry is older than what this node was told when it joined.
+    #[must_use]
+    pub const fn is_before_join(&self, registry: &Registry) -> bool {
+        registry.revision < self.told_at
     }
 
     /// Checks whether `public_key` belongs to node `id` according to `registry`.

@@ -1,8 +1,8 @@
 //! The current TLS settings of the cluster port: which CAs are trusted, and which certificate this node presents. Both
 //! change at run time (CA rotation, renewal). Each new connection uses the settings of that moment.
 //!
-//! The trusted CAs are those in the registry. Until the node has applied a registry, it trusts the CAs that it received
-//! when it joined. An operator's certificate is recognized by its fingerprint in the registry, not by its issuer, so
+//! The trusted CAs are those in the registry. Until the node has applied the log up to its own join, it trusts the CAs
+//! that it received then. An operator's certificate is recognized by its fingerprint in the registry, not by its issuer, so
 //! operators keep their access when a CA is retired.
 
 use super::{
@@ -34,6 +34,8 @@ use tokio::sync::watch;
 #[derive(Clone)]
 pub struct Trust {
     shared: Arc<TrustState>,
+    /// The registry revision at which this node joined.
+    joined_at: u64,
 }
 
 struct TrustState {
@@ -88,7 +90,9 @@ pub struct ActiveCertificate {
 
 impl TrustedAuthority {
     fn chain(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
-        std::iter::once(&self.certificate).chain(&self.bridges)
+        // OpenSSL takes the first issuer that it finds. If that is the self-signed certificate, a client that knows
+        // only the previous CA never tries the bridge.
+        self.bridges.iter().chain([&self.certificate])
     }
 }
 
@@ -128,9 +132,16 @@ impl Trust {
         let made_from = Mutex::new(TrustInputs { node, authorities, revisions: BTreeMap::new() });
         let trust = Self {
             shared: Arc::new(TrustState { store, tls: ArcSwap::from_pointee(tls), made_from, view, certificate }),
+            joined_at: 0,
         };
         trust.publish_certificate();
         Ok(trust)
+    }
+
+    /// Keeps the stored CAs while the node replays the log before this revision, whose CAs may be retired.
+    #[must_use]
+    pub fn joined_at(self, revision: u64) -> Self {
+        Self { joined_at: revision, ..self }
     }
 
     /// The settings for the next connection.
@@ -191,6 +202,9 @@ impl Trust {
             return Ok(());
         }
         self.shared.view.store(Some(Arc::clone(view)));
+        if view.registry.revision < self.joined_at {
+            return Ok(());
+        }
         let mut made_from = self.shared.made_from.lock();
         let registered = &view.registry.authorities;
         let revisions = registered.iter().map(|(sha256, authority)| (*sha256, authority.revision)).collect();

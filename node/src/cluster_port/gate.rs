@@ -180,12 +180,11 @@ fn decide(
         Problem::new(Code::Unauthenticated, "unauthenticated", "this needs a client certificate of the cluster")
             .hint("use the context file that `quorate init` or `quoratectl operators create` wrote")
     })?;
-    // CAs may have been added or removed since the handshake.
-    let is_trusted = certificate
-        .sponsors
-        .iter()
-        .any(|authority| !view.registry.is_initialized() || view.registry.authorities.contains_key(authority))
-        || chains_to_current_ca(certificate, &view.registry);
+    // CAs may have been added or removed since the handshake. A joining node has newer ones than the log that it replays.
+    let replays = !view.registry.is_initialized() || this.keys.is_before_join(&view.registry);
+    let is_trusted =
+        certificate.sponsors.iter().any(|authority| replays || view.registry.authorities.contains_key(authority))
+            || chains_to_current_ca(certificate, &view.registry);
     match &certificate.speaker {
         Some(CertificateSubject::Node { cluster, id }) if *cluster == this.cluster && is_trusted => {
             check_node(access, *id, this.keys.check(&view.registry, *id, &certificate.public_key), &view.registry)?;
@@ -277,7 +276,7 @@ fn ask_voters(view: &View, node: NodeId) -> Problem {
 }
 
 /// Whether a certificate chains to the registry's CAs now, even if it did not at the handshake. This happens when a
-/// joining node replays the log across a CA rotation: it was admitted under the newest CA, temporarily knows only an
+/// restarted node replays its log across a CA rotation: it has stored the newest CA, temporarily knows only an
 /// older one, and trusts the newest through the bridge certificate that leads to it.
 fn chains_to_current_ca(certificate: &PeerCertificate, registry: &Registry) -> bool {
     let Some((leaf, others)) = certificate.chain.split_first() else { return false };
