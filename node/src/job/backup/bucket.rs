@@ -7,14 +7,16 @@ use super::{
     names::{BackupFile, BackupNames, too_many},
 };
 use crate::{config::BucketSettings, http_client::ServerClient};
+use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use clock::SystemClock;
-use futures::TryStreamExt;
+use futures::{Stream, StreamExt, TryStreamExt};
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Empty, Limited, StreamBody};
 use hyper::body::{Body, Frame, Incoming};
 use jiff::Timestamp;
 use machine::member::NodeId;
+use md5::{Digest, Md5};
 use raft::Backup;
 use resources::{compile::CompiledTarget, document::Target};
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle, actions::ListObjectsV2};
@@ -24,7 +26,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use storage::fs::{Fs, Real};
+use storage::fs::{File, Fs, Real};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use zeroize::Zeroizing;
@@ -37,6 +39,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum pages read of a listing: a hundred times more backups than are usually kept.
 const PAGES_MAX: usize = 10;
+/// The size of one read from the local file.
+const PIECE_BYTES: usize = 256 * 1024;
 /// Maximum size of the credentials file.
 const CREDENTIALS_BYTES_MAX: u64 = 64 * 1024;
 
@@ -48,7 +52,7 @@ pub(super) struct BackupBucket {
     /// The temporary name of a backup that is not verified yet. Each node has its own.
     unfinished: String,
     keep: usize,
-    /// The file into which a backup is read back.
+    /// The file from which a backup is uploaded, and into which it is read back.
     copy: PathBuf,
 }
 
@@ -90,7 +94,8 @@ impl BackupBucket {
         let file = BackupFile { made_s, revision: backup.revision, bytes: backup.bytes };
         let name = self.names.write(&file)?;
         let bucket = self.open().await?;
-        bucket.send(backup).await?;
+        // If this fails, the next backup replaces the leftover file.
+        bucket.send(backup).await.inspect_err(|_| drop(Real.remove(&self.copy)))?;
         let named = match bucket.check(file.bytes).await {
             Ok(()) => bucket.publish(&name).await,
             Err(error) => Err(error),
@@ -160,12 +165,28 @@ impl OpenBucket<'_> {
         Ok(files)
     }
 
+    /// Uploads a backup with its checksum, which a bucket with Object Lock requires before the first byte. The backup
+    /// therefore passes through a local file.
     async fn send(&self, backup: Backup) -> Result<(), BackupError> {
+        const CHECKSUM: &str = "content-md5";
         let (place, key) = (self.place_of(&self.of.unfinished), self.key(&self.of.unfinished));
-        let action = self.bucket.put_object(Some(&self.credentials), &key);
-        let pieces = ReceiverStream::new(backup.pieces).map_ok(Frame::data);
-        let length = [(header::CONTENT_LENGTH, HeaderValue::from(backup.bytes))];
-        let sending = self.ask(&action, StreamBody::new(pieces), &length, &place);
+        let (file, digest) = self.store(ReceiverStream::new(backup.pieces).err_into(), backup.bytes).await?;
+        let pieces = futures::stream::iter((0..backup.bytes).step_by(PIECE_BYTES)).then(move |at| {
+            let file = Arc::clone(&file);
+            blocking(move || {
+                let mut piece = vec![0; PIECE_BYTES];
+                let length = file.read_at(&mut piece, at).map_err(|error| BackupError::Broken(error.to_string()))?;
+                piece.truncate(length);
+                Ok(Frame::data(Bytes::from(piece)))
+            })
+        });
+        let checksum = BASE64_STANDARD.encode(digest);
+        let mut action = self.bucket.put_object(Some(&self.credentials), &key);
+        action.headers_mut().insert(CHECKSUM, checksum.clone());
+        let checksum = HeaderValue::from_str(&checksum).map_err(|error| broken(&place, error))?;
+        let headers =
+            [(header::CONTENT_LENGTH, HeaderValue::from(backup.bytes)), (HeaderName::from_static(CHECKSUM), checksum)];
+        let sending = self.ask(&action, StreamBody::new(pieces.boxed()), &headers, &place);
         timeout(TRANSFER_TIMEOUT, sending).await.map_err(|_| late(&place))?.map(drop)
     }
 
@@ -184,24 +205,35 @@ impl OpenBucket<'_> {
 
     async fn read_back(&self, bytes: u64) -> Result<(), BackupError> {
         let (place, key) = (self.place_of(&self.of.unfinished), self.key(&self.of.unfinished));
+        let action = self.bucket.get_object(Some(&self.credentials), &key);
+        let body = self.ask(&action, Empty::new(), &[], &place).await?.into_body();
+        self.store(body.into_data_stream().map_err(|error| broken(&place, error)), bytes).await.map(drop)
+    }
+
+    /// Writes a backup of this many bytes to the local file. Returns the file and its MD5 digest.
+    async fn store(
+        &self,
+        mut pieces: impl Stream<Item = Result<Bytes, BackupError>> + Unpin,
+        bytes: u64,
+    ) -> Result<(Arc<dyn File>, [u8; 16]), BackupError> {
         let file_failed = |source| BackupError::File { path: self.of.copy.clone(), source };
         // An existing file could have a different owner or mode.
         let _: io::Result<()> = Real.remove(&self.of.copy);
-        let file = Arc::new(Real.create(&self.of.copy).map_err(file_failed)?);
-        let action = self.bucket.get_object(Some(&self.credentials), &key);
-        let mut body = self.ask(&action, Empty::new(), &[], &place).await?.into_body();
-        let mut written = 0_u64;
-        while let Some(frame) = body.frame().await {
-            let Ok(piece) = frame.map_err(|error| broken(&place, error))?.into_data() else { continue };
+        let file: Arc<dyn File> = Real.create(&self.of.copy).map_err(file_failed)?.into();
+        let (mut written, mut digest) = (0_u64, Md5::new());
+        while let Some(piece) = pieces.try_next().await? {
             let (file, at) = (Arc::clone(&file), written);
             written = written.saturating_add(piece.len() as u64);
             if written > bytes {
-                return Err(broken(&place, "the stored object is larger than the uploaded backup"));
+                return Err(BackupError::Broken(format!("more than its {bytes} bytes")));
             }
-            let writing = move || Ok(file.write_at(&piece, at));
-            blocking(writing).await?.map_err(file_failed)?;
+            let writing = move || Ok(file.write_at(&piece, at).map(|()| digest.chain_update(&piece)));
+            digest = blocking(writing).await?.map_err(file_failed)?;
         }
-        if written == bytes { Ok(()) } else { Err(BackupError::Broken(format!("{written} bytes of {bytes}"))) }
+        if written < bytes {
+            return Err(BackupError::Broken(format!("{written} bytes of {bytes}")));
+        }
+        Ok((file, digest.finalize().into()))
     }
 
     /// Gives the verified backup its final name, using a server-side copy.
@@ -298,13 +330,14 @@ fn in_amazon_namespace(listing: String) -> String {
     format!("{before}{ROOT} xmlns=\"{NAMESPACE}\" {}>{content}", others.join(" "))
 }
 
-/// Describes an error response by its status and error code, such as `NoSuchBucket`.
+/// Describes an error response by its status, its error code, such as `NoSuchBucket`, and the start of its message.
 fn refusal(status: StatusCode, body: &str) -> String {
-    let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map(|(code, _)| code);
-    match code.filter(|code| code.len() < 100 && code.bytes().all(|byte| byte.is_ascii_alphanumeric())) {
-        Some(code) => format!("the response is {status}: {code}"),
-        None => format!("the response is {status}"),
-    }
+    let element = |name: &str| Some(body.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>"))?.0);
+    let code = element("Code").filter(|code| code.len() < 100 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    let Some(code) = code else { return format!("the response is {status}") };
+    let printable = |letter: char| if letter.is_ascii_graphic() { letter } else { ' ' };
+    let message: String = element("Message").unwrap_or_default().chars().take(200).map(printable).collect();
+    format!("the response is {status}: {code}{}{message}", if message.is_empty() { "" } else { ": " })
 }
 
 fn broken(place: &str, what: impl ToString) -> BackupError {
@@ -401,6 +434,9 @@ mod tests {
         let answer = move |request: Request<Incoming>| {
             let (method, path) = (request.method().clone(), request.uri().path().to_owned());
             assert!(request.uri().query().is_some_and(|query| query.contains("X-Amz-Signature=")), "it is signed");
+            if method == http::Method::PUT {
+                assert_eq!(request.headers()["content-md5"], "G39e96vK1BLMGS34kyqvsg==");
+            }
             asked.lock().push(format!("{method} {path}"));
             async move {
                 let _sent = request.into_body().collect().await?;
@@ -446,9 +482,9 @@ mod tests {
     }
 
     #[test]
-    fn an_error_response_is_reduced_to_its_status_and_code() {
-        let body = "<?xml version=\"1.0\"?><Error><Code>NoSuchBucket</Code><Message>…</Message></Error>";
-        assert_eq!(refusal(StatusCode::NOT_FOUND, body), "the response is 404 Not Found: NoSuchBucket");
+    fn an_error_response_is_reduced_to_its_status_code_and_message() {
+        let body = "<?xml version=\"1.0\"?><Error><Code>NoSuchBucket</Code><Message>No such\nbucket</Message></Error>";
+        assert_eq!(refusal(StatusCode::NOT_FOUND, body), "the response is 404 Not Found: NoSuchBucket: No such bucket");
         assert_eq!(refusal(StatusCode::FORBIDDEN, "<Code>a b</Code>"), "the response is 403 Forbidden");
     }
 }
