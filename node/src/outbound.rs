@@ -96,7 +96,9 @@ fn proxy_for(variables: &ProxyVariables, target: &CompiledTarget) -> Option<(Int
     let address = target.host.parse::<IpAddr>();
     let is_local = target.host.eq_ignore_ascii_case("localhost")
         || address.is_ok_and(|address| address.to_canonical().is_loopback() || is_link_local(address));
-    if variables.proxy.is_empty() || target.tls.is_none() || is_local {
+    // The matcher applies the star only to names.
+    let excepts_all = variables.exceptions.split([',', ' ']).any(|entry| entry == "*");
+    if variables.proxy.is_empty() || target.tls.is_none() || is_local || excepts_all {
         return None;
     }
     let server: Uri = format!("https://{}", target.authority.to_str().ok()?).parse().ok()?;
@@ -169,6 +171,9 @@ mod tests {
             assert_eq!(chosen(&format!("https://{direct}"), &listed), None, "{direct}");
         }
         assert!(chosen("https://id.test", &listed).is_some());
+        for direct in ["id.test", "10.1.2.3", "[2001:db8::1]"] {
+            assert_eq!(chosen(&format!("https://{direct}"), &[listed[0], ("NO_PROXY", "a.test, *")]), None, "{direct}");
+        }
         assert_eq!(chosen("http://id.test", &all), None);
         assert_eq!(chosen("https://id.test", &[]), None);
         assert_eq!(chosen("https://id.test", &[("HTTPS_PROXY", "socks5://proxy.test")]), None);

@@ -10,6 +10,8 @@ use std::{collections::BTreeSet, io::Write, path::PathBuf};
 const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 const PROTOCOL: &str = "OTEL_EXPORTER_OTLP_PROTOCOL";
 const CERTIFICATE: &str = "OTEL_EXPORTER_OTLP_CERTIFICATE";
+/// The port on which collectors take OTLP over HTTP.
+const HTTP_PORT: u16 = 4318;
 
 /// Settings for export to a collector.
 #[derive(Clone, Debug, PartialEq)]
@@ -74,6 +76,10 @@ fn settle_inherited(
             "{PROTOCOL}: {protocol:?} is not supported: using {}",
             if is_json { "http/protobuf" } else { "grpc" }
         ));
+    }
+    if is_inherited && endpoint.parse::<http::Uri>().is_ok_and(|uri| uri.port_u16() == Some(HTTP_PORT)) {
+        let is_said = variable(PROTOCOL).is_some_and(|value| !value.is_empty());
+        written.protocol = written.protocol.or((!is_said).then_some(OtlpProtocol::HttpProtobuf));
     }
     let target = match target(endpoint, written.protocol.unwrap_or_default()) {
         Err(_) if is_inherited => {
@@ -182,6 +188,14 @@ mod tests {
         assert_eq!((settings.unwrap().protocol, &*warnings), (OtlpProtocol::Grpc, ""));
         assert!(inherit("protocol = 'http/protobuf'", &[(ENDPOINT, "http://a.test/otlp")]).0.is_some());
         assert_eq!(inherit("", &all), (None, String::new()));
+    }
+
+    #[test]
+    fn an_inherited_endpoint_on_the_http_port_needs_no_protocol() {
+        let protocol = |all: &[(&str, &str)]| inherit("", all).0.unwrap().protocol;
+        assert_eq!(protocol(&[(ENDPOINT, "http://a.test:4318")]), OtlpProtocol::HttpProtobuf);
+        assert_eq!(protocol(&[(ENDPOINT, "http://a.test:4318"), (PROTOCOL, "grpc")]), OtlpProtocol::Grpc);
+        assert_eq!(protocol(&[(ENDPOINT, "http://a.test:4317")]), OtlpProtocol::Grpc);
     }
 
     #[test]
