@@ -22,6 +22,9 @@ image: { pullSecrets: [{ name: x }] }
 service: { type: LoadBalancer, externalTrafficPolicy: Local, annotations: { a: b } }
 nodeSelector: { role: edge }
 tolerations: [{ key: edge, operator: Exists }]
+extraEnv: [{ name: HTTPS_PROXY, value: "http://proxy.test:3128" }]
+envFrom: [{ secretRef: { name: upstreams } }]
+podAnnotations: { a: b }
 extraVolumes: [{ name: rules, configMap: { name: rules } }]
 extraVolumeMounts: [{ name: rules, mountPath: /etc/quorate/rules }]
 """
@@ -145,7 +148,18 @@ def test_placement_and_volumes_reach_every_pod():
         assert "gateway_tls_certificates" in environment(spec)
         for container in spec["containers"] + spec.get("initContainers", []):
             assert values["extraVolumeMounts"][0] in container["volumeMounts"]
+            assert values["extraEnv"][0] in container["env"]
+            assert container["envFrom"] == values["envFrom"]
+    for key in [("StatefulSet", "quorate"), ("Deployment", "quorate-pool")]:
+        assert documents[key]["spec"]["template"]["metadata"]["annotations"] == values["podAnnotations"]
     assert documents["Service", "quorate"]["spec"]["externalTrafficPolicy"] == "Local"
+
+
+def test_each_voter_needs_a_host_that_accepts_it() -> None:
+    hosts, zones = pod(render("{ replicas: 6, voters: 5 }"))["topologySpreadConstraints"]
+    assert (hosts["minDomains"], hosts["nodeTaintsPolicy"], zones["nodeTaintsPolicy"]) == (5, "Honor", "Honor")
+    # Kubernetes rejects `minDomains` beside ScheduleAnyway.
+    assert "minDomains" not in pod(render("spread: { hosts: ScheduleAnyway }"))["topologySpreadConstraints"][0]
 
 
 def test_pool_pods_serve_but_do_not_count_as_voters():

@@ -28,6 +28,12 @@ ipFamily: IPv4
 extraVolumes: []
 extraVolumeMounts: []
 
+# Further variables of the nodes, as `env` and `envFrom` of a container: HTTPS_PROXY, or those that `env:NAME` secrets read.
+extraEnv: []
+envFrom: []
+# Annotations of the nodes' pods.
+podAnnotations: {}
+
 # For all pods of the chart.
 nodeSelector: {}
 tolerations: []
@@ -62,7 +68,8 @@ tls:
 # so that the service has no endpoints when the majority is lost.
 readiness: /serving
 
-# What happens to a pod for which there is no other host, or no zone with fewer pods: DoNotSchedule or ScheduleAnyway.
+# What happens to a pod while there are fewer hosts than voters, or no host or zone with fewer pods:
+# DoNotSchedule or ScheduleAnyway.
 spread:
   hosts: DoNotSchedule
   zones: ScheduleAnyway

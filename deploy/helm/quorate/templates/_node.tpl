@@ -61,6 +61,21 @@ What the pods of the StatefulSet and of the pool share.
 {{- range $name, $value := include "settings" . | fromJson }}
 - { name: QUORATE_{{ upper $name }}, value: {{ quote $value }} }
 {{- end }}
+{{- with .Values.extraEnv }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- define "environment-sources" -}}
+{{- with .Values.envFrom }}
+envFrom: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- define "pod-annotations" -}}
+{{- with .Values.podAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
 {{- end }}
 
 {{- /* The port of the HTTPS listener, or nothing if the nodes have none. */}}
@@ -111,6 +126,7 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{- define "node-container" -}}
 image: {{ include "image" . }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- include "environment-sources" . }}
 ports:
   - { name: http, containerPort: 8080 }
   - { name: https, containerPort: {{ include "https-port" . | default 8443 }} }

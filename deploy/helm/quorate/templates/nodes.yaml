@@ -16,6 +16,7 @@ spec:
     matchLabels: {{- include "selector" . | nindent 6 }}
   template:
     metadata:
+      {{- include "pod-annotations" . | nindent 6 }}
       labels: {{- include "labels" . | nindent 8 }}
     spec:
       serviceAccountName: {{ .Release.Name }}
@@ -24,10 +25,17 @@ spec:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.hosts }}
+          {{- if eq .Values.spread.hosts "DoNotSchedule" }}
+          # Otherwise two voters share a host when there are fewer hosts than voters.
+          minDomains: {{ .Values.voters }}
+          {{- end }}
+          # Otherwise a host whose taint keeps the pods away counts as an empty one, and holds back further pods.
+          nodeTaintsPolicy: Honor
           labelSelector: {{- include "stateful-selector" . | nindent 12 }}
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.zones }}
+          nodeTaintsPolicy: Honor
           labelSelector: {{- include "stateful-selector" . | nindent 12 }}
       initContainers:
         - name: join
@@ -40,6 +48,7 @@ spec:
             - { name: QUORATE_VOTERS, value: {{ .Values.voters | quote }} }
             {{- include "settings-environment" . | nindent 12 }}
             {{- include "join-environment" . | nindent 12 }}
+          {{- include "environment-sources" . | nindent 10 }}
           securityContext: {{- include "container-security" . | nindent 12 }}
           resources:
             requests: { cpu: 50m, memory: 64Mi }

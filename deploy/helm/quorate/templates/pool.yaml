@@ -20,6 +20,7 @@ spec:
     matchLabels: {{- include "pool-selector" . | nindent 6 }}
   template:
     metadata:
+      {{- include "pod-annotations" . | nindent 6 }}
       labels: {{- include "labels" . | nindent 8 }}
         app.kubernetes.io/component: pool
     spec:
