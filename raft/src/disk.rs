@@ -42,7 +42,7 @@ impl Disk {
         if self.low.swap(low, Ordering::Relaxed) != low {
             if low {
                 let (dir, watermark) = (dir.display(), self.low_bytes);
-                tracing::error!(%dir, free, watermark, "this disk is nearly full: admin writes are rejected until space is freed");
+                tracing::error!(%dir, free, watermark, "this disk is nearly full: as the leader, this node cannot accept admin writes until space is freed");
             } else {
                 tracing::info!(free, "this disk has enough free space again");
             }

@@ -94,6 +94,9 @@ impl Node {
         if bytes > PROPOSAL_BYTES_MAX {
             return Err(LeaderError::TooLarge);
         }
+        if self.step_down_if_disk_low().await {
+            return Err(LeaderError::NotLeader);
+        }
         if self.disks_full(&leader_state) {
             return Err(LeaderError::DiskFull);
         }
@@ -207,7 +210,7 @@ impl Node {
     /// majority.
     fn disks_full(&self, leader_state: &LeaderState) -> bool {
         let voters = self.raft_status().voters.clone();
-        let full = |node: &NodeId| leader_state.heard(*node).is_some_and(|heard| heard.said.disk_low);
+        let full = |node: &NodeId| has_low_disk(leader_state, *node);
         self.disk_low() || voters.iter().filter(|node| full(node)).count() * 2 >= voters.len().max(1)
     }
 
@@ -317,6 +320,17 @@ impl Node {
         }
     }
 
+    /// Transfers leadership if this leader's disk is nearly full and another voter's is not. Returns whether it did.
+    pub(crate) async fn step_down_if_disk_low(&self) -> bool {
+        let Some(leader_state) = self.leader_state().filter(|_| self.disk.check()) else { return false };
+        let Some(heir) = self.heir(&leader_state).filter(|heir| !has_low_disk(&leader_state, *heir)) else {
+            return false;
+        };
+        tracing::warn!("this node's disk is nearly full: handing over leadership");
+        let handed = self.lead_transfer(Some(heir)).await;
+        handed.inspect_err(|kept| tracing::warn!(?kept, "leadership could not be handed over")).is_ok()
+    }
+
     /// The best voter to take over leadership.
     pub(crate) fn heir(&self, leader_state: &LeaderState) -> Option<NodeId> {
         let standing = self.raft_status();
@@ -331,8 +345,12 @@ impl Node {
             .copied()
             .filter(|node| *node != self.id && stays(node) && self.fit(leader_state, *node).is_ok())
             .filter(|node| !self.is_off(leader_state, *node))
-            .max_by_key(|node| self.engine.matched(*node))
+            .max_by_key(|node| (!has_low_disk(leader_state, *node), self.engine.matched(*node)))
     }
+}
+
+fn has_low_disk(leader_state: &LeaderState, node: NodeId) -> bool {
+    leader_state.heard(node).is_some_and(|heard| heard.said.disk_low)
 }
 
 fn observe(leader_state: &Arc<LeaderState>, node: NodeId, voter: bool, at: At) -> Observed {

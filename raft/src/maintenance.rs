@@ -42,7 +42,9 @@ pub(crate) async fn keep(node: Arc<Node>) {
             changed = stopping.changed() => if changed.is_err() { return },
         }
         if disk_at.elapsed() >= DISK_CHECK_INTERVAL {
-            node.disk.check();
+            if node.disk.check() {
+                node.step_down_if_disk_low().await;
+            }
             disk_at = Instant::now();
         }
         if !node.disk_low() {

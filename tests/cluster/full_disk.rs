@@ -86,6 +86,28 @@ fn fill_under_writes(cluster: &Cluster, filler: &Path) -> Vec<String> {
     })
 }
 
+#[test]
+fn a_leader_with_a_low_disk_hands_over_so_that_a_key_can_be_revoked() {
+    if !can_mount() {
+        return skip("mounting a small file system needs root");
+    }
+    let mut cluster = Cluster::start(3);
+    cluster.node_mut(1).stop();
+    let config = cluster.node(1).config();
+    fs::write(&config, format!("disk_free_min = \"32MiB\"\n{}", fs::read_to_string(&config).unwrap())).unwrap();
+    let filler = on_a_small_disk(cluster.node_mut(1));
+    let ctl = cluster.ctl();
+    ctl.apply("consumers: {acme: {}}");
+    let key = ctl.json(["keys", "create", "--consumer", "acme"]);
+    eventually("the first node leads", || {
+        let moved = ctl.run(["cluster", "transfer-leader", "n1"]);
+        if cluster.leader() == 1 { Ok(()) } else { Err(moved) }
+    });
+    fill(&filler, 16 * 1024 * 1024);
+    ctl.json(["keys", "revoke", text(&key, "id")]);
+    assert_ne!(cluster.leader(), 1);
+}
+
 /// A follower with a full disk stops appending log entries but keeps running. The other nodes make progress, and the
 /// follower catches up once space is freed.
 #[test]

@@ -233,8 +233,9 @@ impl From<ProposeError> for Problem {
             ProposeError::Learner => Self::new(Code::Unavailable, "learner", message),
             ProposeError::Unknown => Self::new(Code::DeadlineExceeded, "unknown_outcome", message),
             ProposeError::Overloaded => Self::new(Code::Unavailable, "overloaded", message),
-            ProposeError::DiskFull => Self::new(Code::ResourceExhausted, "disk_full", message)
-                .hint("free some space on the disk of the data directory, on the leader first"),
+            ProposeError::DiskFull => Self::new(Code::ResourceExhausted, "disk_full", message).hint(
+                "free some space for the data directory on each voter whose log says that its disk is nearly full",
+            ),
             ProposeError::TooLarge { .. } => Self::new(Code::InvalidArgument, "too_large", message),
             ProposeError::Stopped => Self::new(Code::Unavailable, "stopping", message).hint("ask another node"),
         }
