@@ -1,16 +1,21 @@
-//! The status of a certificate for the HTTPS listener, beyond its document: its names, its expiry, and why its last
-//! order failed.
+//! The status of a certificate for the HTTPS listener, beyond its document: its names, its expiry, why its last
+//! order failed, and whether it matches its key.
 
 use super::Admin;
-use machine::{Name, Registry, resource::Kind, secret};
-use pki::certificate;
+use machine::{
+    Name, Registry,
+    resource::{Change, Document, Kind},
+    secret,
+};
+use pki::{certificate, problem::Problem};
 use proto::admin::{CertificateState, ResourceInfo};
 use resources::{
     acme::{self, IssuedCertificate},
-    document::{CertificateDocument, Resource},
+    document::{CertificateDocument, Resource, SecretReference},
     resource_set,
 };
 use rustls_pki_types::CertificateDer;
+use std::sync::Arc;
 
 impl Admin {
     /// Adds the status to each certificate in `resources`. Other resources are unchanged.
@@ -23,9 +28,11 @@ impl Admin {
         for resource in resources {
             let Ok(name) = Name::new(&resource.name) else { continue };
             let document = registry.document(Kind::Certificate, &name);
-            let document = document.and_then(|document| resource_set::stored(Kind::Certificate, &name, document).ok());
-            let Some(Resource::Certificate(document)) = document else { continue };
+            let Some(document) = document.and_then(|document| read(&name, document)) else { continue };
             let mut state = CertificateState::default();
+            if let Some(problem) = self.key_problem(registry, &document) {
+                state.problem = format!("not served: {problem}");
+            }
             if let Some(leaf) = self.leaf(registry, &name, &document) {
                 state.names = certificate::names(&leaf);
                 state.not_after_ms = certificate::validity(&leaf).map_or(0, |validity| validity.not_after_ms);
@@ -38,6 +45,47 @@ impl Admin {
             }
             resource.certificate = Some(state);
         }
+    }
+
+    /// Rejects changes that upload a chain which no node could serve with its key.
+    pub(super) fn check_keys(&self, registry: &Registry, changes: &[Change]) -> Result<(), Problem> {
+        let Some(problem) = self.key_problems(registry, changes).into_iter().next() else { return Ok(()) };
+        let hint = "store the chain's private key with `quoratectl secrets set`, and apply again";
+        Err(Problem::refused("certificate_key", format!("nothing was changed: {problem}")).hint(hint))
+    }
+
+    /// A sentence for each chain in these changes that cannot be served with its key.
+    pub(super) fn key_problems(&self, registry: &Registry, changes: &[Change]) -> Vec<String> {
+        let problem = |change: &Change| {
+            let Change::PutDocument { kind: Kind::Certificate, name, bytes } = change else { return None };
+            let document = read(name, &Document { bytes: Arc::clone(bytes), revision: 0 })?;
+            Some(format!("certificates.{name}.key: {}", self.key_problem(registry, &document)?))
+        };
+        changes.iter().filter_map(problem).collect()
+    }
+
+    /// A notice for each stored certificate that cannot be served if `secret` has this value.
+    pub(super) fn key_notices(registry: &Registry, secret: &Name, value: &[u8]) -> Vec<String> {
+        let notice = |(name, document)| match read(name, document)? {
+            CertificateDocument::Uploaded { chain, key: SecretReference::Sealed(key) } if key == *secret => {
+                Some(format!(
+                    "for the certificate {name}, this secret {}: apply the matching chain now, because a node that \
+                     starts before then cannot serve the certificate",
+                    certificate::key_problem(&chain, value)?
+                ))
+            }
+            _ => None,
+        };
+        registry.documents_of(Kind::Certificate).filter_map(notice).collect()
+    }
+
+    /// Only a key in the cluster's secrets can be checked: files and variables differ from node to node.
+    fn key_problem(&self, registry: &Registry, document: &CertificateDocument) -> Option<String> {
+        let CertificateDocument::Uploaded { chain, key: SecretReference::Sealed(secret) } = document else {
+            return None;
+        };
+        let key = self.registrar.sealing().value(registry, secret).ok()?;
+        Some(format!("the secret {secret} {}", certificate::key_problem(chain, &key)?))
     }
 
     /// The leaf certificate, or `None` if it has not been issued or this node cannot unseal its secret.
@@ -55,5 +103,12 @@ impl Admin {
             }
         };
         chain.into_iter().next()
+    }
+}
+
+fn read(name: &Name, document: &Document) -> Option<CertificateDocument> {
+    match resource_set::stored(Kind::Certificate, name, document) {
+        Ok(Resource::Certificate(document)) => Some(document),
+        _ => None,
     }
 }

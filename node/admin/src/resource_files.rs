@@ -280,12 +280,17 @@ impl Admin {
         compare_access: bool,
     ) -> Result<ApplyReply, Problem> {
         let result = WriteResult { revision: view.registry.revision, ..WriteResult::default() };
+        // Only a warning, because the key is often stored between the preview and the change.
+        let mismatches = self.key_problems(&view.registry, &plan.changes).into_iter();
+        let mismatches: Vec<_> = mismatches.map(|message| Place { message, ..Place::default() }).collect();
         let impact = match compare_access {
             true => self.access_impact(caller, view, &plan.changes).await?,
             false => AccessImpact::default(),
         };
         let access = impact.differences.into_iter().map(access_change).collect();
-        Ok(ApplyReply { access, access_notes: impact.notes, ..reply(Some(plan), result) })
+        let mut preview = ApplyReply { access, access_notes: impact.notes, ..reply(Some(plan), result) };
+        preview.warnings.splice(..0, mismatches);
+        Ok(preview)
     }
 
     /// Plans changes against the current state and applies them. Plans again if the resources changed in between.
@@ -313,7 +318,8 @@ impl Admin {
                 }
                 // An earlier revision also rejects changes to consumers that were edited one at a time since then.
                 let against = view.registry.plan_revision().min(write.if_revision.unwrap_or(u64::MAX));
-                let (changes, planned) = plan(view).await?;
+                let (changes, planned) = plan(Arc::clone(&view)).await?;
+                self.check_keys(&view.registry, &changes)?;
                 (self.apply_changes(caller, &write, against, changes).await, Some(planned))
             };
             match outcome {

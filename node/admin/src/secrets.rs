@@ -29,8 +29,9 @@ impl Secrets for Admin {
         view.registry.require(Feature::Secrets).map_err(Problem::from)?;
         let key = self.registrar.key_to_seal_with(&view).await.map_err(no_key)?;
         let sealed = key.seal(&name, &value).map_err(|error| no_key(error.into()))?;
+        let notices = Self::key_notices(&view.registry, &name, &value);
         let command = Command::SetSecret { name, key: key.id(), sealed, precondition: write.precondition() };
-        Ok(Response::new(self.write(&caller, &write, command).await?.result()))
+        Ok(Response::new(WriteResult { notices, ..self.write(&caller, &write, command).await?.result() }))
     }
 
     async fn list(&self, request: Request<ListSecretsRequest>) -> Result<Response<ListSecretsReply>, Status> {

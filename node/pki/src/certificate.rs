@@ -4,7 +4,8 @@
 use super::{BACKDATE, PkiError, node_server_name};
 use data_encoding::BASE64;
 use machine::{Name, member::NodeId};
-use rustls_pki_types::{CertificateDer, pem::PemObject};
+use rustls::{InconsistentKeys, sign::CertifiedKey};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use std::time::Duration;
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, oid_registry::OID_X509_DESCRIPTION};
 
@@ -124,6 +125,18 @@ pub fn is_signed_by(der: &CertificateDer<'_>, authority: &CertificateDer<'_>) ->
 pub(super) fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<(&'a [u8], X509Certificate<'a>), PkiError> {
     x509_parser::parse_x509_certificate(der)
         .map_err(|_| PkiError::Certificate("the certificate cannot be read".to_owned()))
+}
+
+/// Why a chain cannot be served with a private key, both in PEM. The reason contains nothing of the key.
+#[must_use]
+pub fn key_problem(chain_pem: &str, key_pem: &[u8]) -> Option<&'static str> {
+    let key = PrivateKeyDer::from_pem_slice(key_pem).ok();
+    let Some(key) = key.and_then(|key| crate::trust::provider().key_provider.load_private_key(key).ok()) else {
+        return Some("holds no usable private key in PEM");
+    };
+    let matched = CertifiedKey::new(read_all(chain_pem).ok()?, key).keys_match();
+    matches!(matched, Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)))
+        .then_some("does not match the first certificate of the chain")
 }
 
 /// Parses all certificates in a PEM text, in order. Other content is skipped.
