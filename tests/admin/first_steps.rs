@@ -1,7 +1,7 @@
 //! A new user's first minutes: `quorate dev` before their own API, with their own file, and a second time.
 
 use std::{fs, path::Path, process::Command};
-use tests::{Dev, DevOptions, Upstream, client::get, cluster::quorate, eventually, programs};
+use tests::{Dev, DevOptions, Upstream, client::get, cluster::quorate, eventually, process::Process, programs};
 
 /// The address of the API in the README.
 const README_URL: &str = "http://127.0.0.1:8000";
@@ -37,6 +37,26 @@ fn the_readme_puts_a_key_and_a_limit_before_an_api() {
         let admitted = (0..=200).position(is_rejected).expect("a 429");
         assert!(admitted >= 95, "only {admitted} were admitted after at most 5 requests above");
     }
+}
+
+#[test]
+fn dev_starts_again_after_an_interrupted_first_start_and_names_a_revoked_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let options = DevOptions { data_dir: Some(data.clone()), ..DevOptions::default() };
+    let mut first = Process::start(Dev::command(&options, folder.path()), &folder.path().join("first"));
+    eventually("the first node has data", || if data.join("ca.pem").exists() { Ok(()) } else { Err("not yet") });
+    assert_eq!(first.stop(), Some(0));
+
+    let mut dev = Dev::start_with(options.clone());
+    dev.ctl().json(["keys", "revoke", dev.key().split('_').nth(1).unwrap()]);
+    dev.process().stop();
+    drop(dev);
+    let mut dev = Dev::start_with(options);
+    eventually("the warning", || {
+        let said = dev.process().stderr();
+        if said.contains("the key that dev created is revoked") { Ok(()) } else { Err(said) }
+    });
 }
 
 #[test]

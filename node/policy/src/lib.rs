@@ -28,7 +28,8 @@ pub use reach::{ForbidReach, RouteOutline};
 pub use schema::{CONTEXT_ATTRIBUTES, ENTITY_TYPES, PolicyChecker, SchemaReport, Vocabulary};
 
 use cedar_policy::{
-    Effect, EntityId, EntityTypeName, EntityUid, PolicyId, PolicySet, ResourceConstraint, ffi::DetailedError,
+    ActionConstraint, Effect, EntityId, EntityTypeName, EntityUid, PolicyId, PolicySet, PrincipalConstraint,
+    ResourceConstraint, ffi::DetailedError,
 };
 use machine::Name;
 use std::{str::FromStr, sync::LazyLock};
@@ -77,6 +78,23 @@ impl Statement {
     #[must_use]
     pub fn permits(&self) -> bool {
         self.cedar.effect() == Effect::Permit
+    }
+
+    /// The actions that its scope names. `None` if it applies to every action.
+    #[must_use]
+    pub fn actions(&self) -> Option<Vec<String>> {
+        let actions = match self.cedar.action_constraint() {
+            ActionConstraint::Any => return None,
+            ActionConstraint::Eq(action) => vec![action],
+            ActionConstraint::In(actions) => actions,
+        };
+        Some(actions.iter().map(|action| action.id().unescaped().to_owned()).collect())
+    }
+
+    /// Whether it applies to every caller, without a condition.
+    #[must_use]
+    pub fn is_unconditional(&self) -> bool {
+        self.cedar.principal_constraint() == PrincipalConstraint::Any && !self.cedar.has_non_scope_constraint()
     }
 }
 

@@ -9,8 +9,8 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use machine::{Name, resource::Kind};
-use policy::{Policy, RouteScope};
-use std::collections::BTreeSet;
+use policy::{Policy, RouteScope, Statement};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The field of a limit that admits an amount such as `100/min`. It is a quota unless the unit is too short for one: a
 /// rate of 100/min has a burst of 1, and would reject the second of two requests in a row.
@@ -41,32 +41,81 @@ impl Route {
 }
 
 impl ResourceFile {
-    /// Warns about the routes that reject every request unless the cluster has a policy that the file lacks.
+    /// Warns about the routes that reject every request: for lack of a `permit`, unless the cluster has one that the file
+    /// lacks, or because of a `forbid` without conditions.
     #[must_use]
     pub fn unpermitted_routes(&self) -> Vec<Diagnostic> {
         let documents = self.policy_texts();
-        let statements = Policy::read_all(&documents).flatten().flat_map(|policy| policy.statements);
-        let mut permitted = BTreeSet::new();
-        for statement in statements.filter(|statement| statement.permits()) {
-            match statement.scope {
-                RouteScope::Any => return Vec::new(),
-                RouteScope::One(route) => permitted.extend(Name::new(&route)),
-                RouteScope::Never => {}
+        let (mut permitted, mut forbidden) = (CoveredActions::default(), CoveredActions::default());
+        for statement in Policy::read_all(&documents).flatten().flat_map(|policy| policy.statements) {
+            if statement.permits() {
+                permitted.add(&statement);
+            } else if statement.is_unconditional() {
+                forbidden.add(&statement);
             }
         }
-        let routes = self.resources.iter().filter_map(|((_, name), resource)| match resource {
-            Resource::Route(route) if route.needs_permit() => Some(name),
-            _ => None,
-        });
-        let warning = |name: &Name| {
-            let message = format!(
-                "no policy in this file permits requests to this route: unless another does, every request will be \
-                 rejected (403); {}",
-                policy_remedy(name)
-            );
-            self.place(ResourceKind::Document(Kind::Route), name, "", None, message)
+        let warning = |((_, name), resource): (&(ResourceKind, Name), &Resource)| {
+            let Resource::Route(route) = resource else { return None };
+            // HEAD may be permitted where GET is not.
+            let head = route.methods.contains(&http::Method::GET).then_some("HEAD");
+            let methods: Vec<&str> = route.methods.iter().map(http::Method::as_str).chain(head).collect();
+            let message = if !route.needs_permit() {
+                return None;
+            } else if !permitted.has_any(name, &methods) {
+                format!(
+                    "no policy in this file permits requests to this route: unless another does, every request will be \
+                     rejected (403); {}",
+                    policy_remedy(name)
+                )
+            } else if forbidden.has_all(name, &methods) {
+                "a `forbid` without conditions covers this route, so every request will be rejected (403): narrow or \
+                 remove it"
+                    .to_owned()
+            } else {
+                return None;
+            };
+            Some(self.place(ResourceKind::Document(Kind::Route), name, "", None, message))
         };
-        routes.filter(|name| !permitted.contains(*name)).map(warning).collect()
+        self.resources.iter().filter_map(warning).collect()
+    }
+}
+
+/// The actions that statements name, by route. `None` stands for every route, and for every action.
+#[derive(Default)]
+struct CoveredActions(BTreeMap<Option<String>, BTreeSet<Option<String>>>);
+
+impl CoveredActions {
+    fn add(&mut self, statement: &Statement) {
+        let route = match &statement.scope {
+            RouteScope::Any => None,
+            RouteScope::One(route) => Some(route.clone()),
+            RouteScope::Never => return,
+        };
+        let actions = statement.actions().map_or_else(|| vec![None], |named| named.into_iter().map(Some).collect());
+        self.0.entry(route).or_default().extend(actions);
+    }
+
+    fn of(&self, route: &Name) -> impl Iterator<Item = &BTreeSet<Option<String>>> {
+        [None, Some(route.to_string())].into_iter().filter_map(|route| self.0.get(&route))
+    }
+
+    fn has(&self, route: &Name, method: Option<&str>) -> bool {
+        self.of(route).any(|actions| actions.contains(&None) || actions.contains(&method.map(str::to_owned)))
+    }
+
+    /// Whether any of a route's methods is covered. A route without `methods` has all.
+    fn has_any(&self, route: &Name, methods: &[&str]) -> bool {
+        match methods {
+            [] => self.of(route).next().is_some(),
+            _ => methods.iter().any(|method| self.has(route, Some(method))),
+        }
+    }
+
+    fn has_all(&self, route: &Name, methods: &[&str]) -> bool {
+        match methods {
+            [] => self.has(route, None),
+            _ => methods.iter().all(|method| self.has(route, Some(method))),
+        }
     }
 }
 
@@ -74,11 +123,7 @@ impl DocumentReader<'_> {
     /// Reads a reference to an upstream.
     pub(crate) fn upstream_name(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Name> {
         let Some(url) = server_in(node) else { return self.name(node, path) };
-        let message = format!(
-            "must be the name of an upstream, not its address: write `upstream: api` here, and add \
-             `upstreams: {{ api: {{ targets: [\"{url}\"] }} }}` to the file"
-        );
-        self.wrong(node.position, path, message);
+        self.wrong(node.position, path, address_remedy("upstream: api", &url));
         None
     }
 
@@ -116,15 +161,30 @@ impl DocumentReader<'_> {
     }
 }
 
-/// The server that a URL or `host:port` names. The rest of a URL is dropped, because it may hold a credential.
+/// The error for a URL in place of an upstream's name. `here` is what to write in its place.
+pub(crate) fn address_remedy(here: &str, url: &str) -> String {
+    format!(
+        "must be the name of an upstream, not its address: write `{here}` here, and add \
+         `upstreams: {{ api: {{ targets: [\"{url}\"] }} }}` to the file"
+    )
+}
+
 fn server_in(node: &YamlNode) -> Option<String> {
     let Value::Text(text) = &node.value else { return None };
+    server_of(text)
+}
+
+/// The server that a URL or `host:port` names. The rest of a URL is dropped, because it may hold a credential.
+pub(crate) fn server_of(text: &str) -> Option<String> {
     // No name has a colon.
     let url = match (text.contains("://"), text.contains(':')) {
-        (true, _) => text.clone(),
+        (true, _) => text.to_owned(),
         (false, true) => format!("http://{text}"),
         (false, false) => return None,
     };
+    let (scheme, rest) = url.split_once("://")?;
+    let authority = rest.split(['/', '?', '#']).next()?;
+    let url = format!("{scheme}://{}", authority.rsplit('@').next()?);
     let whole = UpstreamTarget::read(&url).map(|target| target.to_string());
     whole.ok().or_else(|| Target::of(&url.parse().ok()?).ok().map(|target| target.to_string()))
 }
@@ -169,6 +229,7 @@ mod tests {
             ("http://localhost:8000", "http://localhost:8000"),
             ("localhost:8000", "http://localhost:8000"),
             ("https://api.example.com/v1?token=hidden", "https://api.example.com"),
+            ("http://user:hidden@a:1/v1", "http://a:1"),
             ("dns://api.internal:8000", "dns://api.internal:8000"),
         ] {
             let message = only_error(&route(&format!("upstream: \"{address}\"")));
@@ -180,7 +241,8 @@ mod tests {
             let message = only_error(&route(&format!("upstream: u, {field}: {{ upstream: \"http://a:1\" }}")));
             assert!(message.contains("targets: [\"http://a:1\"]"), "{message}");
         }
-        assert!(!only_error(&route("upstream: \"http://user:hidden@a:1\"")).contains("hidden"));
+        let message = only_error(&route("split: { \"http://a:1\": 90, u: 10 }"));
+        assert!(message.contains("targets: [\"http://a:1\"]"), "{message}");
     }
 
     #[test]
@@ -208,6 +270,24 @@ mod tests {
         }
         let message = only_error("limits: { a: { quota: 100/min } }");
         parse("f", &format!("limits: {{ a: {{ quota: 100/min, {} }} }}", shown(&message)[0])).unwrap();
+    }
+
+    #[test]
+    fn a_route_is_closed_by_a_permit_for_other_methods_or_a_plain_forbid() {
+        let all = "permit(principal, action, resource);";
+        for (methods, policy, is_closed) in [
+            ("[GET]", "permit(principal, action == Action::\"POST\", resource);".to_owned(), true),
+            ("[GET, POST]", "permit(principal, action in [Action::\"POST\"], resource);".to_owned(), false),
+            ("[GET]", format!("{all} forbid(principal, action, resource == Route::\"r\");"), true),
+            ("[PUT]", format!("{all} forbid(principal, action == Action::\"PUT\", resource);"), true),
+            ("[GET, PUT]", format!("{all} forbid(principal, action == Action::\"PUT\", resource);"), false),
+            ("[GET]", format!("{all} forbid(principal in Role::\"a\", action, resource);"), false),
+            ("[GET]", format!("{all} forbid(principal, action, resource) unless {{ principal has a }};"), false),
+        ] {
+            let route = format!("{{ paths: [/], methods: {methods}, respond: {{ status: 204 }} }}");
+            let file = parse("f", &format!("routes: {{ r: {route} }}\npolicies: {{ p: '{policy}' }}")).unwrap();
+            assert_eq!(file.unpermitted_routes().len(), usize::from(is_closed), "{methods} {policy}");
+        }
     }
 
     #[test]

@@ -128,6 +128,10 @@ pub async fn run(options: &command_line::Dev) -> Result<(), DevError> {
         say("Stopping.\n");
     }
     children.stop().await;
+    // After an error, the nodes' logs are needed.
+    if ran.is_ok() {
+        home.remove_unfinished()?;
+    }
     home.close();
     ran
 }
@@ -193,7 +197,8 @@ async fn serve(
     operator.wait_until_whole(layout.nodes.len(), layout.voters(), START_TIMEOUT).await?;
 
     let source = current.as_ref().map(|current| &current.source);
-    let consumer = operator.consumer_of(ready::key_id(&api_key)).await?;
+    let key = operator.key(ready::key_id(&api_key)).await?;
+    let consumer = key.as_ref().map(|key| key.consumer.clone());
     let guide = ReadyGuide {
         consumer: consumer.unwrap_or_else(|| example::CONSUMER.to_owned()),
         requests: match (source, layout.nodes.first()) {
@@ -214,6 +219,10 @@ async fn serve(
         ready.write(file)?;
     }
     say(&text);
+    let state = key.as_ref().map_or("deleted", |key| &key.state);
+    if !["active", "rotating"].contains(&state) {
+        warn(&format!("the key that dev created is {state}, and gets 401: use `keys create` for another"));
+    }
     let watching = async {
         match current.filter(|_| options.watch) {
             Some(current) => configuration.watch(&current.source.path, current.versions).await,

@@ -6,6 +6,7 @@ use crate::{
     kind::limit::part,
     read::{DocumentReader, Fields, Path},
     route::CompiledRoute,
+    suggestion,
     tree::YamlNode,
 };
 use machine::Name;
@@ -107,7 +108,8 @@ impl DocumentReader<'_> {
             let path = Path::Key(path, &entry.key);
             self.note(entry.key_position, &path);
             let Ok(name) = Name::new(&entry.key) else {
-                self.wrong(entry.key_position, &path, machine::name::InvalidName.to_string());
+                let remedy = suggestion::server_of(&entry.key).map(|url| suggestion::address_remedy("api", &url));
+                self.wrong(entry.key_position, &path, remedy.unwrap_or_else(|| machine::name::InvalidName.to_string()));
                 continue;
             };
             // Weight 0 keeps an upstream ready without sending it requests.

@@ -78,6 +78,7 @@ impl Children {
         let output = self
             .command(folder, arguments)
             .stdin(Stdio::null())
+            .kill_on_drop(true)
             .output()
             .await
             .map_err(|source| DevError::System { what: "starting a node's process", source })?;

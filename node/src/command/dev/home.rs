@@ -133,6 +133,25 @@ impl DevDirectory {
         &self.path
     }
 
+    /// Removes what an interrupted first start has left, so that the folder can be used again. The nodes must have ended.
+    pub(super) fn remove_unfinished(&self) -> Result<(), DevError> {
+        if self.layout()?.is_some() {
+            return Ok(());
+        }
+        let failed = |source| DevError::File { file: self.path.clone(), source };
+        for entry in std::fs::read_dir(&self.path).map_err(failed)? {
+            let path = entry.map_err(failed)?.path();
+            match path.file_name().and_then(|name| name.to_str()).unwrap_or_default() {
+                "ca.pem" | "gateway.pem" | TOKEN => remove(&path)?,
+                name if name == "context" || name.starts_with("node-") => {
+                    std::fs::remove_dir_all(&path).map_err(failed)?
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Removes a temporary folder.
     pub(super) fn close(self) {
         if self.temporary {

@@ -77,10 +77,10 @@ impl DevOperator {
         .await
     }
 
-    /// The consumer of a key, or `None` if the key was deleted.
-    pub(super) async fn consumer_of(&self, key_id: &str) -> Result<Option<String>, DevError> {
+    /// A key, or `None` if it was deleted.
+    pub(super) async fn key(&self, key_id: &str) -> Result<Option<proto::admin::KeyInfo>, DevError> {
         self.ask(async |channel| match KeysClient::new(channel).show(ShowKeyRequest { id: key_id.to_owned() }).await {
-            Ok(key) => Ok(Some(key.into_inner().consumer)),
+            Ok(key) => Ok(Some(key.into_inner())),
             Err(status) if status.code() == Code::NotFound => Ok(None),
             Err(status) => Err(status),
         })

@@ -100,7 +100,7 @@ impl ReadyFile {
             );
         }
         if let Some(echo) = self.echo {
-            let _ = writeln!(text, "  echo     http://{echo}   (the upstream: echoes each request)");
+            let _ = writeln!(text, "  echo     http://{echo}   (an upstream that echoes each request)");
         }
         let consumer = &guide.consumer;
         match guide.requests.as_deref() {
