@@ -9,6 +9,7 @@ mod node_keys;
 mod outages;
 mod outside_authority;
 mod restart;
+mod rotations;
 mod scale;
 mod upgrade;
 mod wrong_date;

@@ -3,7 +3,8 @@
 
 use crate::command_line::CaVerb;
 use crate::context::TrustChange;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
+use crate::file;
 use crate::moment;
 use crate::render::{Block, CommandOutput};
 use crate::session::Session;
@@ -11,6 +12,7 @@ use crate::written::Written;
 use proto::admin::ca_client::CaClient;
 use proto::admin::{CaFinishRequest, CaRotateRequest, CaStatusReply, CaStatusRequest};
 use serde::Serialize;
+use std::path::Path;
 
 /// Digest characters to display: enough to distinguish a few CAs.
 const DIGEST_SHOWN: usize = 16;
@@ -24,12 +26,34 @@ pub async fn run(session: &Session, verb: CaVerb) -> Result<CommandOutput, Failu
             let tables = tables(&reply);
             Ok(CommandOutput::new(CaStatusData::from(reply), tables))
         }
+        CaVerb::Export { out } => export(session, out.as_deref()).await,
         CaVerb::Rotate { finish: false, .. } => rotate(session, RotationStep::Begin).await,
         CaVerb::Rotate { finish: true, force } => {
             session.confirm("Stop trusting the previous CA? Certificates that it signed will be rejected.")?;
             rotate(session, RotationStep::Finish { force }).await
         }
     }
+}
+
+async fn export(session: &Session, out: Option<&Path>) -> Result<CommandOutput, Failure> {
+    #[derive(Serialize)]
+    struct Data {
+        authorities_pem: String,
+    }
+    let authorities_pem = session.client.authorities_pem().await?;
+    if authorities_pem.is_empty() {
+        let message = "no voter names the cluster's CAs: the CA is external, or the voters run an older release";
+        let hint = "copy pki/authorities.pem from the data directory of a node";
+        return Err(Failure::new(Exit::Refused, "not_found", message, hint));
+    }
+    let text = match out {
+        Some(out) => {
+            file::replace(out, authorities_pem.as_bytes(), 0o644)?;
+            format!("The cluster's CAs are in {}.", out.display())
+        }
+        None => authorities_pem.trim_end().to_owned(),
+    };
+    Ok(CommandOutput::new(Data { authorities_pem }, vec![Block::Text(text)]))
 }
 
 #[derive(Clone, Copy)]
@@ -81,7 +105,8 @@ async fn rotate(session: &Session, step: RotationStep) -> Result<CommandOutput, 
     people.extend(tables(&status));
     if let Some(path) = &updated {
         people.push(Block::Text(format!(
-            "The trusted CAs in {path} are updated. Other operators' contexts must be changed too, before --finish."
+            "The trusted CAs in {path} are updated. Other contexts learn them with their next command. \
+             Before the next rotation, refresh PEM files with `quoratectl ca export --out FILE`."
         )));
     }
     people.push(Block::Text(written.sentence()));

@@ -62,6 +62,8 @@ pub struct AdminClient {
     voters: RefCell<Voters>,
     /// The voters' addresses, as last stored in the context.
     voter_addresses: RefCell<Vec<String>>,
+    /// The CAs in the last membership proof.
+    authorities_pem: RefCell<String>,
     /// Whether the endpoints come from the context, and not from `--endpoint`.
     follows_voters: bool,
     /// Whether to accept nodes that cannot prove that they are voters.
@@ -108,6 +110,7 @@ impl AdminClient {
             context: context.path.clone(),
             voters: RefCell::new(context.voters.clone()),
             voter_addresses: RefCell::new(context.voter_addresses.clone()),
+            authorities_pem: RefCell::default(),
             follows_voters,
             unproved: Cell::new(false),
         })
@@ -162,22 +165,33 @@ impl AdminClient {
     /// Forgets the voters known to the context and trusts those that the endpoints report. Returns their number.
     pub async fn trust_endpoints(&self) -> Result<usize, Failure> {
         self.voters.borrow_mut().clear();
-        // A learner responds too, but cannot prove who votes.
+        self.until_proved(|| !self.voters.borrow().is_empty()).await?;
+        let hint = "name a voter with --endpoint";
+        match self.voters.borrow().len() {
+            0 => Err(Failure::new(Exit::Refused, NOT_VOUCHED, "no responding node can prove that it may vote", hint)),
+            voters => Ok(voters),
+        }
+    }
+
+    /// The cluster's CAs in PEM, as a voter has signed for them. Empty if none does.
+    pub async fn authorities_pem(&self) -> Result<String, Failure> {
+        self.until_proved(|| !self.authorities_pem.borrow().is_empty()).await?;
+        Ok(self.authorities_pem.borrow().clone())
+    }
+
+    /// Connects to one endpoint after another, until a proof has told enough. A learner responds too, but has no proof.
+    async fn until_proved(&self, is_enough: impl Fn() -> bool) -> Result<(), Failure> {
         for _ in 0..self.endpoints_len() {
             self.elsewhere();
             match self.read(async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await).await
             {
                 // The call only makes the connection. A provisioner is denied it, after the node has given its proof.
                 Err(failure) if failure.kind != "not_permitted" => return Err(failure),
+                _ if is_enough() => break,
                 _ => {}
             }
-            let voters = self.voters.borrow().len();
-            if voters > 0 {
-                return Ok(voters);
-            }
         }
-        let hint = "name a voter with --endpoint";
-        Err(Failure::new(Exit::Refused, NOT_VOUCHED, "no responding node can prove that it may vote", hint))
+        Ok(())
     }
 
     /// Refreshes the voter set from the node used last. Called after a voter change, because the remaining voters may
@@ -331,14 +345,18 @@ impl AdminClient {
         let answer = tokio::time::timeout(self.remaining(), client.prove_membership(request)).await;
         let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")));
         let proof = answer.map_err(|status| self.unproved(&status))?.into_inner();
-        let (voters, addresses) = proof::check(&proof, &challenge, key, known).map_err(|why| Unusable {
-            failure: Failure::new(Exit::Unreachable, NOT_VOUCHED, format!("{}: {why}", self.endpoint()), ""),
-            passes: false,
-        })?;
+        let proof::ProvedCluster { voters, addresses, authorities_pem } = proof::check(&proof, &challenge, key, known)
+            .map_err(|why| Unusable {
+                failure: Failure::new(Exit::Unreachable, NOT_VOUCHED, format!("{}: {why}", self.endpoint()), ""),
+                passes: false,
+            })?;
         if voters != *self.voters.borrow() || addresses != *self.voter_addresses.borrow() {
             // If the context cannot be written, it keeps its old voter list.
             let _ = keep_voters(&self.context, &voters, &addresses);
         }
+        // If the context cannot be written, it keeps its CAs, which a bridge connects to the next one.
+        let _ = Context::learn_authorities(&self.context, &authorities_pem);
+        self.authorities_pem.replace(authorities_pem);
         self.voters.replace(voters);
         if self.follows_voters {
             self.learn(addresses.clone());

@@ -12,7 +12,9 @@ pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
 pub use history::{HistoryQuery, Rollback};
 pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
 pub use limits::{LimitGrant, LimitOverride, LimitReport, LimitUsage, LimitsVerb};
-pub use nodes::{ClusterVerb, JoinTokenVerb, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb};
+pub use nodes::{
+    ClusterVerb, JoinTokenVerb, LosingVote, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb,
+};
 pub use requests::RequestsVerb;
 pub use routes::RoutesVerb;
 
@@ -267,6 +269,12 @@ pub enum OperatorsVerb {
 pub enum CaVerb {
     /// Show the CAs, and which one signed each node's certificate.
     Status,
+    /// Print the cluster's CAs in PEM, for clients such as curl.
+    Export {
+        /// Replace this file instead, in one step.
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
     /// Add a new CA that signs all new certificates. The old CA stays trusted until --finish.
     Rotate {
         /// Finish the rotation: stop trusting the old CA.

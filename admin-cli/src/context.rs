@@ -171,6 +171,15 @@ impl Context {
         aside.publish()
     }
 
+    /// Adds the CAs of `bundle` that the context in this file does not trust yet.
+    pub fn learn_authorities(path: &Path, bundle: &str) -> Result<(), Failure> {
+        let context = Self::read(path)?;
+        if blocks(bundle).iter().any(|(authority, _)| !context.authorities.contains(authority)) {
+            context.trust(bundle, TrustChange::Also)?;
+        }
+        Ok(())
+    }
+
     /// Updates the context's trusted CAs. Returns the file that was changed, or `None` if it was already up to date.
     pub fn trust(&self, bundle: &str, trust: TrustChange) -> Result<Option<PathBuf>, Failure> {
         let merged = merge(&self.authorities_pem, bundle, trust);

@@ -1,6 +1,6 @@
 //! `quoratectl members`: cluster membership. Node health is shown by `cluster status`.
 
-use crate::command_line::{MemberArg, MembersVerb, NewJoinToken, Replace};
+use crate::command_line::{LosingVote, MemberArg, MembersVerb, NewJoinToken, Replace};
 use crate::exit::{Exit, Failure};
 use crate::join_tokens;
 use crate::moment;
@@ -18,12 +18,14 @@ pub async fn run(session: &Session, verb: MembersVerb) -> Result<CommandOutput, 
     match verb {
         MembersVerb::List => list(session).await,
         MembersVerb::Promote(member) => change(session, &member, MemberChange::Promote).await,
-        MembersVerb::Demote(member) => change(session, &member, MemberChange::Demote).await,
-        MembersVerb::Remove(member) => {
+        MembersVerb::Demote(LosingVote { member, force }) => {
+            change(session, &member, MemberChange::Demote { force }).await
+        }
+        MembersVerb::Remove(LosingVote { member, force }) => {
             if session.asks() {
                 session.confirm(&format!("Remove {} from the cluster?", described(session, &member.member).await?))?;
             }
-            change(session, &member, MemberChange::Remove).await
+            change(session, &member, MemberChange::Remove { force }).await
         }
         MembersVerb::Replace(replace) => self::replace(session, &replace).await,
     }
@@ -63,7 +65,7 @@ async fn replace(session: &Session, replace: &Replace) -> Result<CommandOutput, 
     let written = if node.role == "leaving" {
         None
     } else {
-        let removed = write(session, &node.id.to_string(), MemberChange::Remove).await?;
+        let removed = write(session, &node.id.to_string(), MemberChange::Remove { force: false }).await?;
         session.client.follow_voters().await;
         Some(Written::from(removed))
     };
@@ -134,8 +136,8 @@ async fn described(session: &Session, member: &str) -> Result<String, Failure> {
 #[derive(Clone, Copy)]
 enum MemberChange {
     Promote,
-    Demote,
-    Remove,
+    Demote { force: bool },
+    Remove { force: bool },
 }
 
 #[derive(Serialize)]
@@ -201,12 +203,12 @@ async fn write(session: &Session, member: &str, change: MemberChange) -> Result<
     session
         .client
         .write("quoratectl members list", async |channel, write| {
-            let request = MemberRequest { write: Some(write), member: member.to_owned() };
+            let request = |force| MemberRequest { write: Some(write), member: member.to_owned(), force };
             let mut client = MembersClient::new(channel);
             match change {
-                MemberChange::Promote => client.promote(request).await,
-                MemberChange::Demote => client.demote(request).await,
-                MemberChange::Remove => client.remove(request).await,
+                MemberChange::Promote => client.promote(request(false)).await,
+                MemberChange::Demote { force } => client.demote(request(force)).await,
+                MemberChange::Remove { force } => client.remove(request(force)).await,
             }
         })
         .await
@@ -217,8 +219,8 @@ async fn change(session: &Session, member: &MemberArg, change: MemberChange) -> 
     session.client.follow_voters().await;
     let done = match change {
         MemberChange::Promote => "may vote; it becomes a voter once it has caught up and another voter is needed.",
-        MemberChange::Demote => "will be a learner.",
-        MemberChange::Remove => "is leaving; it is dropped from the member list once that is safe.",
+        MemberChange::Demote { .. } => "will be a learner.",
+        MemberChange::Remove { .. } => "is leaving; it is dropped from the member list once that is safe.",
     };
     Ok(Written::from(result).answer(format!("Node {} {done}", member.member)))
 }

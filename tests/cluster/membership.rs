@@ -117,6 +117,52 @@ fn changes_to_unknown_members_or_the_last_voter_are_refused() {
 }
 
 #[test]
+fn a_running_voter_keeps_its_vote_while_another_is_down_and_a_forced_removal_can_be_survived() {
+    let mut cluster = Cluster::start(3);
+    let ctl = cluster.ctl();
+    ctl.apply("consumers: {acme: {}}");
+    let key = ctl.json(["keys", "create", "--consumer", "acme"]);
+    cluster.node_mut(3).kill();
+    eventually("the leader misses the third node", || {
+        let status = cluster.status();
+        let third = find(list(&status, "nodes"), "name", "n3").unwrap();
+        if third["reachable"] == false { Ok(()) } else { Err(status.to_string()) }
+    });
+    for (verb, name) in [("remove", "n1"), ("remove", "n2"), ("demote", "n2")] {
+        let refused = ctl.run_json(["members", verb, name]).refused(1);
+        assert_eq!(text(&refused, "type"), "voter_down", "{refused}");
+        assert!(text(&refused, "message").contains("without it and n3 the cluster has no majority"), "{refused}");
+    }
+
+    ctl.json(["members", "remove", "n2", "--force"]);
+    let first = cluster.ctl_at(1);
+    eventually("the dead voter is removed", || {
+        first.run(["cluster", "trust", "--yes"]);
+        let removed = first.run(["--timeout", "5s", "members", "remove", "n3"]);
+        if removed.code == 0 { Ok(()) } else { Err(removed) }
+    });
+    first.json_soon(&["keys", "revoke", text(&key, "id")]);
+    eventually("only the first node is left", || {
+        let members = first.json_soon(&["members", "list"]);
+        if list(&members, "").len() == 1 { Ok(()) } else { Err(members.to_string()) }
+    });
+}
+
+#[test]
+fn a_node_cannot_join_another_cluster_with_its_old_data() {
+    let (mut old, new) = (Cluster::first(""), Cluster::first_beside(""));
+    old.add(&[]);
+    let (own, token) = (old.token(), new.token());
+    // A restored cluster has the addresses of the old one.
+    let peers = format!("{},{}", old.node(1).cluster, new.peer());
+    old.node_mut(2).stop();
+    let joined = old.node(2).quorate("join", &["--peer", &peers, "--token", &token]);
+    assert!(joined.code != 0 && joined.stderr.contains("belongs to another cluster"), "{joined}");
+    let again = old.node(2).quorate("join", &["--peer", &peers, "--token", &own]);
+    assert!(again.code == 0 && again.stdout.contains("is already"), "{again}");
+}
+
+#[test]
 fn the_only_holder_of_the_ca_key_is_removed_only_after_it_has_handed_the_key_over() {
     let mut cluster = Cluster::first("");
     cluster.ctl().json(["cluster", "settings", "set", "--voters", "1"]);

@@ -32,14 +32,24 @@ pub fn sha256(bytes: &[u8]) -> String {
     })
 }
 
-/// Verifies the proof for `node` and returns the current voters and their addresses, or the reason for rejection. If
-/// `known` is empty, any signer is accepted.
+/// What a valid proof says about the cluster.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ProvedCluster {
+    /// The current voters.
+    pub voters: Voters,
+    /// Their addresses.
+    pub addresses: Vec<String>,
+    /// The trusted CAs in PEM. Empty with an external CA, and from older releases.
+    pub authorities_pem: String,
+}
+
+/// Verifies the proof for `node`. The error is the reason for rejection. If `known` is empty, any signer is accepted.
 pub fn check(
     proof: &ProveMembershipReply,
     challenge: &[u8],
     node: &str,
     known: &Voters,
-) -> Result<(Voters, Vec<String>), &'static str> {
+) -> Result<ProvedCluster, &'static str> {
     let signer = fingerprint(&proof.signer);
     if !known.is_empty() && !known.contains(&signer) {
         return Err("its membership proof is not signed by a known voter");
@@ -62,7 +72,11 @@ pub fn check(
         return Err("it is not eligible to vote");
     }
     let addresses = statement.addresses.iter().filter_map(|address| super::transport::endpoint(address).ok());
-    Ok((voters, addresses.take(VOTERS_MAX).collect()))
+    Ok(ProvedCluster {
+        voters,
+        addresses: addresses.take(VOTERS_MAX).collect(),
+        authorities_pem: statement.authorities_pem,
+    })
 }
 
 #[cfg(test)]
@@ -76,10 +90,14 @@ mod tests {
         fingerprint(&key.subject_public_key_info())
     }
 
+    fn proved(voters: &Voters) -> ProvedCluster {
+        ProvedCluster { voters: voters.clone(), ..ProvedCluster::default() }
+    }
+
     fn proof(signer: &KeyPair, member: &KeyPair, voters: &[&KeyPair]) -> ProveMembershipReply {
         let voters = voters.iter().map(|key| of(key)).collect();
         let statement =
-            MembershipStatement { challenge: CHALLENGE.to_vec(), member: of(member), voters, addresses: Vec::new() }
+            MembershipStatement { challenge: CHALLENGE.to_vec(), member: of(member), voters, ..Default::default() }
                 .encode_to_vec();
         let signature = signer.sign(&[MEMBERSHIP_LABEL, &statement].concat()).unwrap();
         ProveMembershipReply { statement, signature, signer: signer.subject_public_key_info() }
@@ -91,7 +109,7 @@ mod tests {
         let known = Voters::from([of(&first), of(&second), of(&removed)]);
         let check = |proof: &ProveMembershipReply, node: &KeyPair| check(proof, &CHALLENGE, &of(node), &known);
         let now = Voters::from([of(&first), of(&second)]);
-        assert_eq!(check(&proof(&second, &first, &[&first, &second]), &first), Ok((now, Vec::new())));
+        assert_eq!(check(&proof(&second, &first, &[&first, &second]), &first), Ok(proved(&now)));
 
         let forged = proof(&removed, &removed, &[&removed]);
         assert_eq!(check(&forged, &removed), Err("its membership proof is not signed by another voter"));
@@ -118,8 +136,8 @@ mod tests {
         let [only, newer] = [0; 2].map(|_| KeyPair::generate().unwrap());
         let proof = proof(&only, &only, &[&only, &newer]);
         let now = Voters::from([of(&only), of(&newer)]);
-        assert_eq!(check(&proof, &CHALLENGE, &of(&only), &Voters::from([of(&only)])), Ok((now.clone(), Vec::new())));
-        assert_eq!(check(&proof, &CHALLENGE, &of(&only), &Voters::new()), Ok((now.clone(), Vec::new())));
+        assert_eq!(check(&proof, &CHALLENGE, &of(&only), &Voters::from([of(&only)])), Ok(proved(&now)));
+        assert_eq!(check(&proof, &CHALLENGE, &of(&only), &Voters::new()), Ok(proved(&now)));
         assert!(check(&proof, &CHALLENGE, &of(&only), &now).is_err());
     }
 }

@@ -112,9 +112,9 @@ pub enum MembersVerb {
     /// Make a learner eligible to become a voter.
     Promote(MemberArg),
     /// Demote a voter to a learner. It keeps serving traffic, but never votes unless promoted.
-    Demote(MemberArg),
+    Demote(LosingVote),
     /// Remove a node from the cluster.
-    Remove(MemberArg),
+    Remove(LosingVote),
     /// Remove a dead node, and create a join token for a replacement with the same name.
     Replace(Replace),
 }
@@ -128,6 +128,17 @@ pub struct Replace {
     /// Lifetime of the join token.
     #[arg(long, value_parser = duration::parse_positive, default_value = "1h", value_name = "DURATION")]
     pub expires: Duration,
+}
+
+/// `members demote` and `members remove`.
+#[derive(Args, Debug)]
+pub struct LosingVote {
+    /// The member.
+    #[command(flatten)]
+    pub member: MemberArg,
+    /// Take the vote of a running voter although another voter is down. This can end the majority.
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// The member that a command acts on.

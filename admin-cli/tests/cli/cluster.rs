@@ -72,7 +72,7 @@ impl Cluster for Node {
             challenge,
             member: self.inner.key.clone(),
             voters: voters.clone(),
-            addresses: Vec::new(),
+            ..MembershipStatement::default()
         };
         let statement = statement.encode_to_vec();
         let signature = signer.sign(&[proto::MEMBERSHIP_LABEL, &statement].concat()).unwrap();

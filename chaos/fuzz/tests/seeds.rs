@@ -265,7 +265,7 @@ fn admin_messages() {
         name: "gold".to_owned(),
         owner: String::new(),
     };
-    let member = admin::MemberRequest { write: write.clone(), member: "n2".to_owned() };
+    let member = admin::MemberRequest { write: write.clone(), member: "n2".to_owned(), force: false };
     let token = admin::CreateJoinTokenRequest { write, ttl_ms: 1 << 41, learner: true, nodes: 0 };
     let spec = MemberSpec {
         name: Name::new("n9").unwrap(),

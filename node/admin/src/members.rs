@@ -14,7 +14,9 @@ use pki::{
 use proto::admin::{
     ListMembersReply, ListMembersRequest, MemberInfo, MemberRequest, WriteResult, members_server::Members,
 };
+use raft::Observation;
 use std::{collections::BTreeSet, time::Duration};
+use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 /// How long a removal waits for further holders of the CA key when this node is one. A dead voter must not delay it.
@@ -84,6 +86,9 @@ impl Admin {
             let object = machine::outcome::ObjectKind::Member;
             return Err(machine::ProposalRejection::Conflict { object, expected, actual: member.revision }.into());
         }
+        if standing != MemberStanding::Eligible && !request.force {
+            self.check_loss_of_vote(&view.registry, id).await?;
+        }
         let mut notices = Vec::new();
         let mut command = Command::SetStanding { id, standing };
         if standing == MemberStanding::Leaving {
@@ -95,6 +100,17 @@ impl Admin {
         }
         let done = self.write(&caller, &write, command).await?;
         Ok(Response::new(WriteResult { notices, ..done.result() }))
+    }
+
+    /// Runs [`check_quorum`] until it passes or the voters have had time to report to a new leader.
+    async fn check_loss_of_vote(&self, registry: &Registry, id: NodeId) -> Result<(), Problem> {
+        let deadline = Instant::now() + self.raft().timing().election_max;
+        loop {
+            match check_quorum(registry, &self.led(self.raft().observe()).await?, id) {
+                Err(_) if Instant::now() < deadline => tokio::time::sleep(self.raft().timing().heartbeat).await,
+                checked => return checked,
+            }
+        }
     }
 
     /// The voters that keep the CA key if the member `id` is removed. They fetch it now if necessary, while that member
@@ -173,6 +189,34 @@ impl Admin {
     }
 }
 
+/// Rejects taking the vote of a running voter while another is down, if the cluster then has no majority, or survives no
+/// further failure although it does now. A node that could take the vote does not count: the change needs this voter.
+fn check_quorum(registry: &Registry, observation: &Observation, id: NodeId) -> Result<(), Problem> {
+    let stays = |node| registry.members.get(&node).filter(|member| member.standing == MemberStanding::Eligible);
+    let voters = observation.members.iter().filter(|member| member.voter);
+    let voters =
+        voters.filter_map(|member| Some((stays(member.node)?, member.reachable || member.node == observation.leader)));
+    let (running, down): (Vec<_>, Vec<_>) = voters.partition(|(_, is_running)| *is_running);
+    let Some((member, _)) = running.iter().find(|(member, _)| member.id == id) else { return Ok(()) };
+    let Some(consequence) = loss(running.len(), down.len()) else { return Ok(()) };
+    let down = down.iter().map(|(member, _)| member.name.as_str()).collect::<Vec<_>>().join(", ");
+    let message =
+        format!("nothing was changed: {} is a running voter, and without it and {down} {consequence}", member.name);
+    let hint = format!("first start {down} again, or remove or replace what is gone; --force overrides this check");
+    Err(Problem::refused("voter_down", message).hint(hint))
+}
+
+/// What the cluster loses if one of its `running` voters stops being a voter while `down` others do not respond.
+const fn loss(running: usize, down: usize) -> Option<&'static str> {
+    // A cluster survives a failure while it has three more running voters than silent ones.
+    match running.saturating_sub(down) {
+        _ if down == 0 => None,
+        0 | 1 => Some("the cluster has no majority: no key could be revoked"),
+        3 => Some("one more failure ends the majority"),
+        _ => None,
+    }
+}
+
 /// Finds a member by id or name. If several share the name, prefers one that is not leaving.
 pub(super) fn find(registry: &Registry, text: &str) -> Result<NodeId, Problem> {
     if let Ok(id) = text.parse::<NodeId>()
@@ -191,5 +235,22 @@ const fn standing(standing: MemberStanding) -> &'static str {
         MemberStanding::Eligible => "eligible",
         MemberStanding::Learner => "learner",
         MemberStanding::Leaving => "leaving",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_may_go_unless_the_majority_or_the_last_tolerance_goes_with_it() {
+        // Failures that the cluster still survives; negative without a majority.
+        let spare = |running: i32, down: i32| running - ((running + down) / 2 + 1);
+        for (running, down) in (1..=7).flat_map(|running| (1..=7 - running).map(move |down| (running, down))) {
+            let (before, after) = (spare(running, down), spare(running - 1, down));
+            let found = loss(running.try_into().unwrap(), down.try_into().unwrap());
+            assert_eq!(found.is_some(), after < 0 || (after == 0 && before > 0), "{running} running, {down} down");
+        }
+        assert!((1..=7).all(|running| loss(running, 0).is_none()));
     }
 }

@@ -80,6 +80,17 @@ pub async fn dial_pinned(address: String, token: &JoinToken, timeout: Duration) 
     })
 }
 
+/// The cluster of the node at this address, if it responds and has the CA that a join token names.
+pub async fn cluster_at(address: &str, token: &JoinToken, timeout: Duration) -> Option<[u8; 16]> {
+    let config = Arc::new(pinned::client_config(token.clone()).ok()?.0);
+    let credentials = DialCredentials { shown: None, config, member: None };
+    let PeerConnection { tls, .. } = connect(address, ANY_NODE.to_owned(), credentials, timeout).await.ok()?;
+    match speaker(tls.get_ref().1.peer_certificates()?.first()?)? {
+        CertificateSubject::Node { cluster, .. } => Some(cluster),
+        CertificateSubject::Operator { .. } => None,
+    }
+}
+
 /// Dials whichever node is at this address, with these TLS settings and their client certificate, if any.
 ///
 /// # Errors

@@ -8,8 +8,9 @@ use crate::{
     directory::{Directory, DirectoryError},
 };
 use clock::SystemClock;
+use futures::future::join_all;
 use pki::{
-    PkiError,
+    PkiError, dial,
     enrol::newcomer::{self, Join, JoinError},
     identity::{NodeIdentity, Origin},
     token::{InvalidToken, JoinToken},
@@ -22,6 +23,8 @@ use zeroize::Zeroizing;
 
 /// Default time to keep retrying while no node responds.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a peer may take to show which cluster it belongs to.
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// A token has 83 characters, so a larger file is the wrong one.
 const TOKEN_FILE_BYTES_MAX: u64 = 4096;
 
@@ -93,7 +96,7 @@ pub async fn join(settings: &NodeConfig, joining: JoinOptions, clock: SystemCloc
     let join = needed(joining)?;
     let directory = Directory::open(settings)?;
     if let Some(identity) = &directory.identity {
-        return already(&directory, identity, &join);
+        return already(&directory, identity, &join).await;
     }
     directory.refuse_if_pending()?;
     let identity =
@@ -115,7 +118,7 @@ pub async fn request(
     let join = needed(joining)?;
     let directory = Directory::open(settings)?;
     if let Some(identity) = &directory.identity {
-        return already(&directory, identity, &join);
+        return already(&directory, identity, &join).await;
     }
     let pending = match directory.pending()? {
         Some(pending) if pending.token == Some(hex::encode(join.token.public_key())) => pending,
@@ -175,7 +178,7 @@ fn needed(joining: JoinOptions) -> Result<Join, JoinCommandError> {
     })
 }
 
-fn already(directory: &Directory, identity: &NodeIdentity, join: &Join) -> Result<Joined, JoinCommandError> {
+async fn already(directory: &Directory, identity: &NodeIdentity, join: &Join) -> Result<Joined, JoinCommandError> {
     let not_ours = |message: String| {
         JoinCommandError::Directory(DirectoryError::NotOurs { folder: directory.path().to_owned(), message })
     };
@@ -187,13 +190,23 @@ fn already(directory: &Directory, identity: &NodeIdentity, join: &Join) -> Resul
     }
     let trusted = directory.store.trusted()?;
     let same_cluster = trusted.iter().any(|authority| join.token.names_authority(&authority.sha256))
-        || join.peers.iter().any(|peer| identity.peers.iter().any(|known| known.address == *peer));
+        || may_be_own(identity, join).await;
     if !same_cluster {
         return Err(not_ours(format!(
-            "it belongs to {who}, and the join token belongs to another cluster: use another data_dir"
+            "it belongs to {who}, and the join token belongs to another cluster: move the contents of this folder away, or use another data_dir"
         )));
     }
     Ok(Joined { identity: identity.clone(), already: true, request: None })
+}
+
+/// Whether a token for a CA that this node does not trust may still be of its cluster, from before or after a rotation.
+/// A peer that has this CA settles it. Otherwise a known address counts, although a restored cluster has the same ones.
+async fn may_be_own(identity: &NodeIdentity, join: &Join) -> bool {
+    let asking = join.peers.iter().map(|peer| dial::cluster_at(peer, &join.token, ASK_TIMEOUT));
+    match join_all(asking).await.into_iter().flatten().next() {
+        Some(cluster) => cluster == identity.cluster,
+        None => join.peers.iter().any(|peer| identity.peers.iter().any(|known| known.address == *peer)),
+    }
 }
 
 fn read_token(file: PathBuf) -> Result<Zeroizing<String>, JoinCommandError> {

@@ -55,7 +55,7 @@ fn let_go(cluster: &Cluster, name: &str) -> Result<(), String> {
     for place in cluster.free() {
         let asked = cluster.operator.ask(place, PATIENCE / 2, async |channel| {
             let write = Some(tests::admin::write_options());
-            let message = MemberRequest { write, member: name.to_owned() };
+            let message = MemberRequest { write, member: name.to_owned(), force: true };
             MembersClient::new(channel).remove(within(message, PATIENCE / 2)).await
         });
         match asked {

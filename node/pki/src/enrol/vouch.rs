@@ -58,6 +58,15 @@ impl Registrar {
                 Err(error) => why = error,
             }
         }
+        // A client that knows no voter accepts any signer. It learns of this voter alone, because the others, which
+        // do not respond, could not vouch for its next command either.
+        if known.is_empty()
+            && let Some(own) = view.registry.members.get(&self.node)
+            && let Some(statement) = self.statement(view, self.node, &challenge).map_err(internal)?
+        {
+            let statement = MembershipStatement { voters: vec![statement.member.clone()], ..statement };
+            return Ok(reply(self.signed(&statement).map_err(internal)?, own));
+        }
         // This node may be able to vouch for a voter whose address the client lacks.
         let others = self.voters(view).iter().map(|voter| voter.address.clone()).collect();
         Err(Problem::new(Code::Unavailable, "not_vouched", format!("no voter vouches for this node: {why}"))
@@ -83,6 +92,10 @@ impl Registrar {
     /// # Errors
     /// This node's key cannot be used.
     pub fn vouch(&self, view: &View, node: NodeId, challenge: &[u8]) -> Result<Option<VouchReply>, PkiError> {
+        self.statement(view, node, challenge)?.map(|statement| self.signed(&statement)).transpose()
+    }
+
+    fn statement(&self, view: &View, node: NodeId, challenge: &[u8]) -> Result<Option<MembershipStatement>, PkiError> {
         let members = &view.registry.members;
         // A member that has not run yet is not a voter, and cannot respond either.
         let voting = self.raft().voters();
@@ -90,16 +103,20 @@ impl Registrar {
         let Some(member) = members.get(&node).filter(votes) else { return Ok(None) };
         let voters = members.values().filter(votes).map(|member| fingerprint(&member.public_key)).collect();
         let addresses = members.values().filter(votes).map(|member| member.address.clone()).collect();
-        let statement = MembershipStatement {
+        Ok(Some(MembershipStatement {
             challenge: challenge.to_vec(),
             member: fingerprint(&member.public_key),
             voters,
             addresses,
-        }
-        .encode_to_vec();
+            authorities_pem: if self.signed_outside { String::new() } else { Self::anchors_pem(view)? },
+        }))
+    }
+
+    fn signed(&self, statement: &MembershipStatement) -> Result<VouchReply, PkiError> {
+        let statement = statement.encode_to_vec();
         let signed = [MEMBERSHIP_LABEL, &statement].concat();
         let signature = authority::sign(&self.trust.store().node_key_pem()?, &signed)?;
-        Ok(Some(VouchReply { statement: statement.into(), signature: signature.into() }))
+        Ok(VouchReply { statement: statement.into(), signature: signature.into() })
     }
 }
 

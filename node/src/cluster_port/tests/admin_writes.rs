@@ -75,7 +75,11 @@ async fn a_retried_member_change_gets_the_outcome_of_its_first_attempt() {
     let port = Port::open().await;
     let mut client = MembersClient::new(port.channel(ADMIN).await);
     let id = port.ids[&Kind::Voter];
-    let change = |if_revision| MemberRequest { write: Some(options(request(), if_revision)), member: id.to_string() };
+    let change = |if_revision| MemberRequest {
+        write: Some(options(request(), if_revision)),
+        member: id.to_string(),
+        force: false,
+    };
     let revision = port.raft.read().await.unwrap().registry.members[&id].revision;
     let demote = change(Some(revision));
     let first = client.demote(demote.clone()).await.unwrap().into_inner();
