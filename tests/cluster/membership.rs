@@ -123,12 +123,8 @@ fn a_running_voter_keeps_its_vote_while_another_is_down_and_a_forced_removal_can
     ctl.apply("consumers: {acme: {}}");
     let key = ctl.json(["keys", "create", "--consumer", "acme"]);
     cluster.node_mut(3).kill();
-    eventually("the leader misses the third node", || {
-        let status = cluster.status();
-        let third = find(list(&status, "nodes"), "name", "n3").unwrap();
-        if third["reachable"] == false { Ok(()) } else { Err(status.to_string()) }
-    });
-    for (verb, name) in [("remove", "n1"), ("remove", "n2"), ("demote", "n2")] {
+    // The first attempt comes before the leader misses the third node.
+    for (verb, name) in [("remove", "n2"), ("remove", "n1"), ("demote", "n2")] {
         let refused = ctl.run_json(["members", verb, name]).refused(1);
         assert_eq!(text(&refused, "type"), "voter_down", "{refused}");
         assert!(text(&refused, "message").contains("without it and n3 the cluster has no majority"), "{refused}");

@@ -14,7 +14,7 @@ use pki::{
 use proto::admin::{
     ListMembersReply, ListMembersRequest, MemberInfo, MemberRequest, WriteResult, members_server::Members,
 };
-use raft::Observation;
+use raft::{Observation, Observed};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
@@ -102,12 +102,13 @@ impl Admin {
         Ok(Response::new(WriteResult { notices, ..done.result() }))
     }
 
-    /// Runs [`check_quorum`] until it passes or the voters have had time to report to a new leader.
+    /// Runs [`check_quorum`] until it passes, or the voters that have not reported since this call count as unreachable.
     async fn check_loss_of_vote(&self, registry: &Registry, id: NodeId) -> Result<(), Problem> {
-        let deadline = Instant::now() + self.raft().timing().election_max;
+        let (began, timing) = (Instant::now(), self.raft().timing());
         loop {
-            match check_quorum(registry, &self.led(self.raft().observe()).await?, id) {
-                Err(_) if Instant::now() < deadline => tokio::time::sleep(self.raft().timing().heartbeat).await,
+            let waited = began.elapsed();
+            match check_quorum(registry, &self.led(self.raft().observe()).await?, id, waited) {
+                Err(_) if waited < timing.silence => tokio::time::sleep(timing.report / 4).await,
                 checked => return checked,
             }
         }
@@ -191,11 +192,17 @@ impl Admin {
 
 /// Rejects taking the vote of a running voter while another is down, if the cluster then has no majority, or survives no
 /// further failure although it does now. A node that could take the vote does not count: the change needs this voter.
-fn check_quorum(registry: &Registry, observation: &Observation, id: NodeId) -> Result<(), Problem> {
+///
+/// Another voter counts as running only if it has reported `within` this time: one that has just died is still reachable.
+fn check_quorum(registry: &Registry, observation: &Observation, id: NodeId, within: Duration) -> Result<(), Problem> {
     let stays = |node| registry.members.get(&node).filter(|member| member.standing == MemberStanding::Eligible);
+    let is_running = |member: &Observed| match member.node {
+        node if node == observation.leader => true,
+        node if node == id => member.reachable,
+        _ => member.reachable && member.silent_ms.is_some_and(|silent| u128::from(silent) < within.as_millis()),
+    };
     let voters = observation.members.iter().filter(|member| member.voter);
-    let voters =
-        voters.filter_map(|member| Some((stays(member.node)?, member.reachable || member.node == observation.leader)));
+    let voters = voters.filter_map(|member| Some((stays(member.node)?, is_running(member))));
     let (running, down): (Vec<_>, Vec<_>) = voters.partition(|(_, is_running)| *is_running);
     let Some((member, _)) = running.iter().find(|(member, _)| member.id == id) else { return Ok(()) };
     let Some(consequence) = loss(running.len(), down.len()) else { return Ok(()) };
