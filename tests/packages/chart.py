@@ -159,7 +159,9 @@ def test_each_voter_needs_a_host_that_accepts_it() -> None:
     hosts, zones = pod(render("{ replicas: 6, voters: 5 }"))["topologySpreadConstraints"]
     assert (hosts["minDomains"], hosts["nodeTaintsPolicy"], zones["nodeTaintsPolicy"]) == (5, "Honor", "Honor")
     # Kubernetes rejects `minDomains` beside ScheduleAnyway.
-    assert "minDomains" not in pod(render("spread: { hosts: ScheduleAnyway }"))["topologySpreadConstraints"][0]
+    # A release that reuses the values of an earlier chart has no `hostPerVoter`, and may run on fewer hosts.
+    for values in ("spread: { hosts: ScheduleAnyway }", "spread: { hostPerVoter: null }"):
+        assert "minDomains" not in pod(render(values))["topologySpreadConstraints"][0]
 
 
 def test_pool_pods_serve_but_do_not_count_as_voters():

@@ -68,11 +68,12 @@ tls:
 # so that the service has no endpoints when the majority is lost.
 readiness: /serving
 
-# What happens to a pod while there are fewer hosts than voters, or no host or zone with fewer pods:
-# DoNotSchedule or ScheduleAnyway.
+# What happens to a pod for which there is no other host, or no zone with fewer pods: DoNotSchedule or ScheduleAnyway.
 spread:
   hosts: DoNotSchedule
   zones: ScheduleAnyway
+  # With `hosts: DoNotSchedule`, hold pods back while there are fewer hosts than voters.
+  hostPerVoter: true
 
 # Allowed sources for each listener, as `from` of a NetworkPolicy. An empty list allows all.
 networkPolicy:

@@ -25,7 +25,7 @@ spec:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.hosts }}
-          {{- if eq .Values.spread.hosts "DoNotSchedule" }}
+          {{- if and .Values.spread.hostPerVoter (eq .Values.spread.hosts "DoNotSchedule") }}
           # Otherwise two voters share a host when there are fewer hosts than voters.
           minDomains: {{ .Values.voters }}
           {{- end }}
