@@ -171,11 +171,14 @@ impl Context {
         aside.publish()
     }
 
-    /// Adds the CAs of `bundle` that the context in this file does not trust yet.
+    /// Makes the context in this file trust the CAs of `bundle`, unless that is empty. A separate file of CAs only gains
+    /// them, because other contexts may share it.
     pub fn learn_authorities(path: &Path, bundle: &str) -> Result<(), Failure> {
-        let context = Self::read(path)?;
-        if blocks(bundle).iter().any(|(authority, _)| !context.authorities.contains(authority)) {
-            context.trust(bundle, TrustChange::Also)?;
+        let (context, named) = (Self::read(path)?, blocks(bundle));
+        let is_inline = context.authorities_path.is_none();
+        let has_retired = is_inline && !named.is_empty() && context.authorities.len() > named.len();
+        if has_retired || named.iter().any(|(authority, _)| !context.authorities.contains(authority)) {
+            context.trust(bundle, if is_inline { TrustChange::Only } else { TrustChange::Also })?;
         }
         Ok(())
     }

@@ -65,5 +65,7 @@ fn contexts_learn_each_ca_by_use_and_pem_files_last_for_one_rotation() {
     assert!(!curl_connects(folder.path(), &node));
     shop.json(["ca", "export", "--out", &path("ca.pem")]);
     assert!(curl_connects(folder.path(), &node));
+    let context = std::fs::read_to_string(shop.context()).unwrap();
+    assert_eq!(context.matches("BEGIN CERTIFICATE").count(), 2, "the operator's, and the one CA that is not retired");
     assert_eq!(shop.run(["ca", "export"]).stdout, std::fs::read_to_string(path("ca.pem")).unwrap());
 }
