@@ -92,7 +92,7 @@ async fn rotate(session: &Session, step: RotationStep) -> Result<CommandOutput, 
     let written = Written::from_answer(reply.result)?;
     let notices = written.notices();
     // The cluster has already changed, so a failure to update the context must not look like a failed rotation.
-    let updated = match session.context.trust(&reply.authorities_pem, trust) {
+    let updated = match session.context.stored_authorities.trust(&reply.authorities_pem, trust) {
         Ok(updated) => updated.map(|path| path.display().to_string()),
         Err(failure) => {
             let text = format!("warning: the trusted CAs of the context were not updated: {}", failure.message);

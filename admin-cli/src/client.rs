@@ -9,7 +9,7 @@ pub mod transport;
 pub use problem::{NO_MAJORITY, failure as refused};
 pub use proof::{Voters, sha256};
 
-use crate::context::{Context, keep_voters};
+use crate::context::{Context, StoredAuthorities, keep_voters};
 use crate::duration;
 use crate::exit::{Exit, Failure};
 use crate::request::WriteId;
@@ -59,6 +59,7 @@ pub struct AdminClient {
     current: RefCell<CurrentEndpoint>,
     /// The context file, which stores the voters' key fingerprints.
     context: PathBuf,
+    stored_authorities: StoredAuthorities,
     voters: RefCell<Voters>,
     /// The voters' addresses, as last stored in the context.
     voter_addresses: RefCell<Vec<String>>,
@@ -108,6 +109,7 @@ impl AdminClient {
             wishes,
             current: RefCell::default(),
             context: context.path.clone(),
+            stored_authorities: context.stored_authorities.clone(),
             voters: RefCell::new(context.voters.clone()),
             voter_addresses: RefCell::new(context.voter_addresses.clone()),
             authorities_pem: RefCell::default(),
@@ -355,7 +357,7 @@ impl AdminClient {
             let _ = keep_voters(&self.context, &voters, &addresses);
         }
         // If the context cannot be written, it keeps its CAs, which a bridge connects to the next one.
-        let _ = Context::learn_authorities(&self.context, &authorities_pem);
+        let _ = self.stored_authorities.learn(&authorities_pem);
         self.authorities_pem.replace(authorities_pem);
         self.voters.replace(voters);
         if self.follows_voters {

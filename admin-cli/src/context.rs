@@ -80,10 +80,19 @@ pub struct Context {
     pub certificates: Vec<CertificateDer<'static>>,
     /// The operator's private key.
     pub key: PrivateKeyDer<'static>,
-    authorities_path: Option<PathBuf>,
-    authorities_pem: String,
+    /// Where `authorities` are stored.
+    pub stored_authorities: StoredAuthorities,
     /// The file that holds the private key.
     key_path: PathBuf,
+}
+
+/// A context's CAs as they were read, and the file that holds them.
+#[derive(Clone)]
+pub struct StoredAuthorities {
+    path: PathBuf,
+    /// Whether `path` is the context file, and not a separate file of CAs.
+    is_inline: bool,
+    pem: String,
 }
 
 /// How a new CA bundle changes the one in the context.
@@ -136,8 +145,11 @@ impl Context {
             authorities: certificates(name, "ca", &authorities_pem)?,
             certificates: certificates(name, "certificate", &certificate_pem)?,
             key,
-            authorities_path,
-            authorities_pem: authorities_pem.to_string(),
+            stored_authorities: StoredAuthorities {
+                is_inline: authorities_path.is_none(),
+                path: authorities_path.unwrap_or_else(|| path.to_owned()),
+                pem: authorities_pem.to_string(),
+            },
             key_path: key_file.unwrap_or_else(|| path.to_owned()),
         })
     }
@@ -170,35 +182,41 @@ impl Context {
         aside.write(text.as_bytes())?;
         aside.publish()
     }
+}
 
-    /// Makes the context in this file trust the CAs of `bundle`, unless that is empty. A separate file of CAs only gains
-    /// them, because other contexts may share it.
-    pub fn learn_authorities(path: &Path, bundle: &str) -> Result<(), Failure> {
-        let (context, named) = (Self::read(path)?, blocks(bundle));
-        let is_inline = context.authorities_path.is_none();
-        let has_retired = is_inline && !named.is_empty() && context.authorities.len() > named.len();
-        if has_retired || named.iter().any(|(authority, _)| !context.authorities.contains(authority)) {
-            context.trust(bundle, if is_inline { TrustChange::Only } else { TrustChange::Also })?;
+impl StoredAuthorities {
+    /// Trusts the CAs of `bundle`, unless that is empty. A separate file of CAs only gains them, because other contexts
+    /// may share it. A pipe is left alone: it cannot be read again.
+    pub fn learn(&self, bundle: &str) -> Result<(), Failure> {
+        let (known, named) = (blocks(&self.pem), blocks(bundle));
+        let has_retired = self.is_inline && !named.is_empty() && known.len() > named.len();
+        let has_new = named.iter().any(|(authority, _)| known.iter().all(|(other, _)| other != authority));
+        if (has_retired || has_new) && self.path.is_file() {
+            self.store(bundle, if self.is_inline { TrustChange::Only } else { TrustChange::Also }, mode(&self.path))?;
         }
         Ok(())
     }
 
     /// Updates the context's trusted CAs. Returns the file that was changed, or `None` if it was already up to date.
     pub fn trust(&self, bundle: &str, trust: TrustChange) -> Result<Option<PathBuf>, Failure> {
-        let merged = merge(&self.authorities_pem, bundle, trust);
+        self.store(bundle, trust, if self.is_inline { 0o600 } else { 0o644 })
+    }
+
+    fn store(&self, bundle: &str, trust: TrustChange, mode: u32) -> Result<Option<PathBuf>, Failure> {
+        let merged = merge(&self.pem, bundle, trust);
         if blocks(&merged).is_empty() {
             return Err(Failure::malformed("certificate authorities"));
         }
-        if merged == self.authorities_pem {
+        if merged == self.pem {
             return Ok(None);
         }
-        if let Some(path) = &self.authorities_path {
-            file::replace(path, merged.as_bytes(), 0o644)?;
-            return Ok(Some(path.clone()));
+        if !self.is_inline {
+            file::replace(&self.path, merged.as_bytes(), mode)?;
+            return Ok(Some(self.path.clone()));
         }
         let (mut table, name) = table(&self.path)?;
         table.insert("ca_pem".into(), toml::Value::String(merged));
-        file::replace(&self.path, Zeroizing::new(write_table(&table, &name)?).as_bytes(), 0o600)?;
+        file::replace(&self.path, Zeroizing::new(write_table(&table, &name)?).as_bytes(), mode)?;
         Ok(Some(self.path.clone()))
     }
 }
@@ -448,6 +466,28 @@ mod tests {
     }
 
     #[test]
+    fn learning_cas_keeps_the_mode_and_reads_no_pipe_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let ((old, key), (new, _)) = (certificate("old"), certificate("new"));
+        let text = format!("endpoints = ['a:1']\nca_pem = {old:?}\ncertificate_pem = {old:?}\nkey_pem = {key:?}\n");
+        let path = dir.path().join("context.toml");
+        fs::write(&path, &text).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+        let stored = Context::read(&path).unwrap().stored_authorities;
+        stored.learn(&old).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), text);
+        stored.learn(&new).unwrap();
+        assert_eq!(Context::read(&path).unwrap().authorities, certificates("", "", &new).unwrap());
+        assert_eq!(mode(&path), 0o640);
+
+        // A directory stands in for a pipe: reading it fails instead of blocking.
+        fs::remove_file(&path).unwrap();
+        fs::create_dir(&path).unwrap();
+        stored.learn(&old).unwrap();
+        stored.learn(&new).unwrap();
+    }
+
+    #[test]
     fn trusted_cas_can_be_added_and_removed() {
         let dir = tempfile::tempdir().unwrap();
         let (old, key) = certificate("old");
@@ -461,14 +501,17 @@ mod tests {
         };
         let path = dir.path().join("context.toml");
         fs::write(&path, toml::to_string_pretty(&inline).unwrap()).unwrap();
-        assert_eq!(Context::read(&path).unwrap().trust(&old, TrustChange::Also).unwrap(), None);
+        assert_eq!(Context::read(&path).unwrap().stored_authorities.trust(&old, TrustChange::Also).unwrap(), None);
         let both = format!("{old}{new}");
-        assert_eq!(Context::read(&path).unwrap().trust(&both, TrustChange::Also).unwrap(), Some(path.clone()));
+        assert_eq!(
+            Context::read(&path).unwrap().stored_authorities.trust(&both, TrustChange::Also).unwrap(),
+            Some(path.clone())
+        );
         assert_eq!(Context::read(&path).unwrap().authorities.len(), 2);
-        Context::read(&path).unwrap().trust(&new, TrustChange::Only).unwrap();
+        Context::read(&path).unwrap().stored_authorities.trust(&new, TrustChange::Only).unwrap();
         let context = Context::read(&path).unwrap();
         assert_eq!(context.authorities, certificates("", "", &new).unwrap());
-        assert!(context.trust("nothing", TrustChange::Only).is_err());
+        assert!(context.stored_authorities.trust("nothing", TrustChange::Only).is_err());
 
         let ca = dir.path().join("ca.pem");
         fs::write(&ca, &old).unwrap();
@@ -476,7 +519,7 @@ mod tests {
         fs::write(dir.path().join("op.key"), &key).unwrap();
         let files = "endpoints = ['a:1']\nca = 'ca.pem'\ncertificate = 'op.pem'\nkey = 'op.key'\n";
         fs::write(&path, files).unwrap();
-        assert_eq!(Context::read(&path).unwrap().trust(&new, TrustChange::Also).unwrap(), Some(ca));
+        assert_eq!(Context::read(&path).unwrap().stored_authorities.trust(&new, TrustChange::Also).unwrap(), Some(ca));
         assert_eq!(fs::read_to_string(&path).unwrap(), files);
         assert_eq!(Context::read(&path).unwrap().authorities.len(), 2);
     }

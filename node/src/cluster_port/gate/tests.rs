@@ -150,8 +150,11 @@ fn a_node_of_another_cluster_or_authority_is_refused() {
     // Until the log reaches this node's join, the handshake has checked the CA against newer ones than the view's.
     let of_newer = peer(Some(CertificateSubject::Node { cluster: CLUSTER, id: 1 }), [1; 32], Some([2; 32]));
     assert_eq!(code(APPEND, Some(&of_newer), &view), Code::Ok);
-    view.registry.revision = 9;
+    let of_none = peer(Some(CertificateSubject::Node { cluster: CLUSTER, id: 1 }), [1; 32], None);
+    assert_eq!(code(APPEND, Some(&of_none), &view), Code::Unauthenticated);
     let of_another = peer(Some(CertificateSubject::Node { cluster: [8; 16], id: 1 }), [1; 32], Some(AUTHORITY));
+    assert_eq!(code(APPEND, Some(&of_another), &view), Code::Unauthenticated);
+    view.registry.revision = 9;
     assert_eq!(code(APPEND, Some(&of_another), &view), Code::Unauthenticated);
     for authority in [None, Some([2; 32])] {
         let untrusted = peer(Some(CertificateSubject::Node { cluster: CLUSTER, id: 1 }), [1; 32], authority);
