@@ -376,7 +376,7 @@ async fn begin_consensus(
     listener: TcpListener,
 ) -> Result<Consensus, BootError> {
     let BootInputs { directory, identity, trust, .. } = prepared;
-    let keys = MemberKeys::told(&identity.peers, identity.peers_revision);
+    let keys = MemberKeys::told(&identity.peers, identity.peers_revision).trusted_at(trust.stored_at());
     let dial = dialer(trust.clone(), keys.clone(), timing.dial);
     let raft = raft::start(raft::Start {
         node: identity.node,

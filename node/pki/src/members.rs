@@ -16,6 +16,8 @@ pub struct MemberKeys {
     told: Arc<BTreeMap<NodeId, Vec<u8>>>,
     /// The registry revision at which the nodes in `told` were eligible to vote.
     told_at: u64,
+    /// See [`crate::trust::Trust::stored_at`].
+    trusted_at: u64,
 }
 
 /// The result of checking the public key that a node presents.
@@ -36,7 +38,19 @@ impl MemberKeys {
     #[must_use]
     pub fn told(peers: &[KnownPeer], revision: u64) -> Self {
         let told = peers.iter().map(|peer| (peer.node, peer.public_key.clone())).collect();
-        Self { told: Arc::new(told), told_at: revision }
+        Self { told: Arc::new(told), told_at: revision, trusted_at: revision }
+    }
+
+    /// Adds the revision of the CAs that this node has stored.
+    #[must_use]
+    pub fn trusted_at(self, revision: u64) -> Self {
+        Self { trusted_at: self.trusted_at.max(revision), ..self }
+    }
+
+    /// Whether a registry is older than the CAs that this node has stored.
+    #[must_use]
+    pub const fn has_newer_authorities(&self, registry: &Registry) -> bool {
+        registry.revision < self.trusted_at
     }
 
     /// The newest revision at which the node presenting `chain` is eligible to vote, if that is newer than the local
@@ -62,8 +76,7 @@ impl MemberKeys {
     }
 
     /// Whether a registry is older than what this node was told when it joined.
-    #[must_use]
-    pub const fn is_before_join(&self, registry: &Registry) -> bool {
+    const fn is_before_join(&self, registry: &Registry) -> bool {
         registry.revision < self.told_at
     }
 

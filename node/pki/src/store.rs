@@ -47,6 +47,8 @@ pub enum Permissions {
 
 const NODE: &str = "node.pem";
 const AUTHORITIES: &str = "authorities.pem";
+/// Starts the first line of that file. Readers of PEM skip text before a certificate (RFC 7468, section 2).
+const REVISION_LINE: &str = "Cluster revision: ";
 const ENDORSEMENTS: &str = "endorsements.pem";
 const JOINING: &str = "joining.pem";
 /// File name prefix of sealing keys.
@@ -134,7 +136,20 @@ impl Store {
     /// # Errors
     /// The file cannot be read.
     pub fn authorities(&self) -> Result<String, PkiError> {
-        Ok(read(&self.folder.join(AUTHORITIES))?.map(|text| text.to_string()).unwrap_or_default())
+        Ok(self.dated_authorities()?.1)
+    }
+
+    /// The trusted CAs in PEM, with the registry revision that they were taken from; 0 if they came with a join.
+    pub(super) fn dated_authorities(&self) -> Result<(u64, String), PkiError> {
+        let text = read(&self.folder.join(AUTHORITIES))?.unwrap_or_default();
+        let dated = text.strip_prefix(REVISION_LINE).and_then(|rest| rest.split_once('\n'));
+        let (revision, pem) = dated.unwrap_or(("0", text.as_str()));
+        Ok((revision.parse().unwrap_or(0), pem.to_owned()))
+    }
+
+    /// Stores the CAs of the registry at this revision.
+    pub(super) fn save_dated_authorities(&self, revision: u64, pem: &str) -> Result<(), PkiError> {
+        self.save_authorities(&format!("{REVISION_LINE}{revision}\n{pem}"))
     }
 
     /// The CAs that the node last trusted, parsed. Each is checked to be usable as a trust anchor.

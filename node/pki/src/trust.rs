@@ -1,8 +1,8 @@
 //! The current TLS settings of the cluster port: which CAs are trusted, and which certificate this node presents. Both
 //! change at run time (CA rotation, renewal). Each new connection uses the settings of that moment.
 //!
-//! The trusted CAs are those in the registry. Until the node has applied the log up to its own join, it trusts the CAs
-//! that it received then. An operator's certificate is recognized by its fingerprint in the registry, not by its issuer, so
+//! The trusted CAs are those in the registry. While the node replays entries from before its join or its restart,
+//! it keeps the newer CAs that it has stored. An operator's certificate is recognized by its fingerprint in the registry, not by its issuer, so
 //! operators keep their access when a CA is retired.
 
 use super::{
@@ -34,8 +34,8 @@ use tokio::sync::watch;
 #[derive(Clone)]
 pub struct Trust {
     shared: Arc<TrustState>,
-    /// The registry revision at which this node joined.
-    joined_at: u64,
+    /// The registry revision of the CAs that were stored when this node started.
+    stored_at: u64,
 }
 
 struct TrustState {
@@ -125,6 +125,7 @@ impl Trust {
             .node()?
             .ok_or_else(|| PkiError::Certificate("the data directory has no node certificate".to_owned()))?;
         let authorities = store.trusted()?;
+        let (stored_at, _) = store.dated_authorities()?;
         let view = Arc::new(ArcSwapOption::empty());
         // The CAs were validated above, so a failure here is due to the node's certificate or key.
         let tls = make(&node, &authorities, &view).map_err(|error| store.unusable_node(&error))?;
@@ -132,7 +133,7 @@ impl Trust {
         let made_from = Mutex::new(TrustInputs { node, authorities, revisions: BTreeMap::new() });
         let trust = Self {
             shared: Arc::new(TrustState { store, tls: ArcSwap::from_pointee(tls), made_from, view, certificate }),
-            joined_at: 0,
+            stored_at,
         };
         trust.publish_certificate();
         Ok(trust)
@@ -141,7 +142,13 @@ impl Trust {
     /// Keeps the stored CAs while the node replays the log before this revision, whose CAs may be retired.
     #[must_use]
     pub fn joined_at(self, revision: u64) -> Self {
-        Self { joined_at: revision, ..self }
+        Self { stored_at: self.stored_at.max(revision), ..self }
+    }
+
+    /// The revision of the stored CAs. An older registry is being replayed, and its CAs are not adopted.
+    #[must_use]
+    pub const fn stored_at(&self) -> u64 {
+        self.stored_at
     }
 
     /// The settings for the next connection.
@@ -202,7 +209,7 @@ impl Trust {
             return Ok(());
         }
         self.shared.view.store(Some(Arc::clone(view)));
-        if view.registry.revision < self.joined_at {
+        if view.registry.revision < self.stored_at {
             return Ok(());
         }
         let mut made_from = self.shared.made_from.lock();
@@ -214,7 +221,7 @@ impl Trust {
         let pem: String = registered.values().map(|authority| authority.certificate_pem.as_str()).collect();
         let authorities = authorities_from_pem(&pem)?;
         let tls = make(&made_from.node, &authorities, &self.shared.view)?;
-        self.shared.store.save_authorities(&pem)?;
+        self.shared.store.save_dated_authorities(view.registry.revision, &pem)?;
         made_from.authorities = authorities;
         made_from.revisions = revisions;
         self.shared.tls.store(Arc::new(tls));
@@ -422,16 +429,16 @@ impl ClientCertVerifier for CallerVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let is_operator = self
-            .view
-            .load()
-            .as_ref()
-            .is_some_and(|view| view.registry.operator_of_certificate(&sha256(end_entity)).is_some());
-        if is_operator {
+        let (view, fingerprint) = (self.view.load(), sha256(end_entity));
+        let registry = view.as_ref().map(|view| &view.registry);
+        if registry.is_some_and(|registry| registry.operator_of_certificate(&fingerprint).is_some()) {
             // Expiry is checked against the cluster's clock when the certificate is used.
             return Ok(ClientCertVerified::assertion());
         }
-        self.webpki.verify_client_cert(end_entity, intermediates, now)
+        // A revoked operator learns that it is revoked, also if a retired CA signed its certificate.
+        let is_revoked = registry.is_some_and(|registry| registry.operators_by_certificate.contains_key(&fingerprint));
+        let verified = self.webpki.verify_client_cert(end_entity, intermediates, now);
+        verified.map_err(|error| if is_revoked { rustls::CertificateError::Revoked.into() } else { error })
     }
 
     fn verify_tls12_signature(

@@ -180,8 +180,8 @@ fn decide(
         Problem::new(Code::Unauthenticated, "unauthenticated", "this needs a client certificate of the cluster")
             .hint("use the context file that `quorate init` or `quoratectl operators create` wrote")
     })?;
-    // CAs may have been added or removed since the handshake. A joining node has newer ones than the log that it replays.
-    let replays = !view.registry.is_initialized() || this.keys.is_before_join(&view.registry);
+    // CAs may have been added or removed since the handshake. A node has newer ones than a log that it replays.
+    let replays = !view.registry.is_initialized() || this.keys.has_newer_authorities(&view.registry);
     let is_trusted =
         certificate.sponsors.iter().any(|authority| replays || view.registry.authorities.contains_key(authority))
             || chains_to_current_ca(certificate, &view.registry);
@@ -291,8 +291,9 @@ fn not_permitted(message: impl Into<String>) -> Problem {
 }
 
 fn unknown(message: impl Into<String>) -> Problem {
-    Problem::new(Code::Unauthenticated, "unauthenticated", message)
-        .hint("an admin can create a new one with `quoratectl operators create`")
+    Problem::new(Code::Unauthenticated, "unauthenticated", message).hint(
+        "an admin can issue a new one with `quoratectl operators reissue`, or `operators create` for a new operator",
+    )
 }
 
 /// The layer that puts the gate in front of the services.

@@ -163,6 +163,25 @@ async fn trust_follows_the_registry_and_survives_a_restart() {
 }
 
 #[tokio::test]
+async fn replay_after_a_restart_does_not_bring_a_retired_ca_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let before = SigningAuthority::create(CLUSTER, now_ms()).unwrap();
+    let after = before.create_next(CLUSTER, now_ms()).unwrap();
+    let at = |revision, authority| {
+        let registry = Registry { revision, ..view(&[(authority, Phase::Active)], Vec::new()).registry.clone() };
+        Arc::new(View { registry, ..View::default() })
+    };
+    let node = trust(folder.path(), 1, &after, &[&before]);
+    node.follow(&at(9, &after)).unwrap();
+    let restarted = Trust::load(node.store().clone()).unwrap();
+    restarted.follow(&at(8, &before)).unwrap();
+    assert_eq!(restarted.tls().authorities, node.tls().authorities);
+    assert_eq!(restarted.store().authorities().unwrap(), after.certificates_pem());
+    restarted.follow(&at(10, &before)).unwrap();
+    assert_eq!(restarted.tls().authorities[0].sha256, before.sha256(), "a later registry decides");
+}
+
+#[tokio::test]
 async fn a_new_certificate_is_presented_and_watchers_are_notified() {
     let folder = tempfile::tempdir().unwrap();
     let before = SigningAuthority::create(CLUSTER, now_ms()).unwrap();
