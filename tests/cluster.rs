@@ -11,5 +11,6 @@ mod outside_authority;
 mod restart;
 mod rotations;
 mod scale;
+mod spares;
 mod upgrade;
 mod wrong_date;

@@ -2,6 +2,7 @@
 
 mod client_certificates;
 mod key_life;
+mod operator_changes;
 mod operator_login;
 mod passwords;
 mod revocation;

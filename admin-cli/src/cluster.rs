@@ -14,7 +14,7 @@ use proto::admin::{
     ClockRequest, FinalizeUpgradeRequest, GetSettingsRequest, NodeStatus, PutSettingsRequest, StatusRequest,
     TransferLeaderRequest,
 };
-use proto::{OWNERS_LEVEL, admin::cluster_client::ClusterClient};
+use proto::{UPKEEP_LEVEL, admin::cluster_client::ClusterClient};
 use serde::Serialize;
 
 /// `cluster status` warns this long before the last admin certificate expires.
@@ -41,11 +41,11 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, 
     }
 }
 
-/// Checks that the cluster has the feature level for owners. Every node then knows them.
-pub async fn check_owners_level(session: &Session) -> Result<(), Failure> {
+/// Checks that the cluster has a feature level. Below it, a node may ignore the fields of that level.
+pub async fn check_level(session: &Session, level: u32) -> Result<(), Failure> {
     let call = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
-    if session.client.read(call).await?.feature_level < OWNERS_LEVEL {
-        let message = format!("this needs feature level {OWNERS_LEVEL}");
+    if session.client.read(call).await?.feature_level < level {
+        let message = format!("this needs feature level {level}");
         let hint = "upgrade every node, then run `quoratectl cluster finalize-upgrade`";
         return Err(Failure::new(crate::exit::Exit::Refused, "feature_level", message, hint));
     }
@@ -147,6 +147,8 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
     if !reply.cluster.is_empty() {
         pairs.insert(0, ("cluster", reply.cluster.clone()));
     }
+    let spares: Vec<&str> = reply.nodes.iter().filter(|node| node.spare).map(|node| node.name.as_str()).collect();
+    pairs.extend((!spares.is_empty()).then(|| ("spares", spares.join(", "))));
     let data = StatusData {
         leader: Some(reply.leader).filter(|leader| *leader != 0),
         term: reply.term,
@@ -212,6 +214,7 @@ async fn settings(session: &Session) -> Result<CommandOutput, Failure> {
     struct Data {
         voters: u32,
         learner_expiry_ms: u64,
+        voter_timeout_ms: u64,
         audit_entries_max: u64,
         revision: u64,
     }
@@ -220,12 +223,17 @@ async fn settings(session: &Session) -> Result<CommandOutput, Failure> {
     let pairs = vec![
         ("voters", reply.voters.to_string()),
         ("learner expiry", duration::text(reply.learner_expiry_ms)),
+        (
+            "voter timeout",
+            if reply.voter_timeout_ms == 0 { "never".into() } else { duration::text(reply.voter_timeout_ms) },
+        ),
         ("audit entries", reply.audit_entries_max.to_string()),
         ("revision", reply.revision.to_string()),
     ];
     let data = Data {
         voters: reply.voters,
         learner_expiry_ms: reply.learner_expiry_ms,
+        voter_timeout_ms: reply.voter_timeout_ms,
         audit_entries_max: reply.audit_entries_max,
         revision: reply.revision,
     };
@@ -233,6 +241,9 @@ async fn settings(session: &Session) -> Result<CommandOutput, Failure> {
 }
 
 async fn put_settings(session: &Session, set: SettingsSet) -> Result<CommandOutput, Failure> {
+    if set.voter_timeout.is_some_and(|timeout| !timeout.is_zero()) {
+        check_level(session, UPKEEP_LEVEL).await?;
+    }
     let result = session
         .client
         .write("quoratectl cluster settings", async |channel, write| {
@@ -241,6 +252,7 @@ async fn put_settings(session: &Session, set: SettingsSet) -> Result<CommandOutp
                 voters: set.voters,
                 learner_expiry_ms: set.learner_expiry.map(duration::millis),
                 audit_entries_max: set.audit_entries,
+                voter_timeout_ms: set.voter_timeout.map(duration::millis),
             };
             ClusterClient::new(channel).put_settings(request).await
         })

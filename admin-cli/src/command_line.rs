@@ -5,6 +5,7 @@ mod history;
 mod keys;
 mod limits;
 mod nodes;
+mod operators;
 mod requests;
 mod routes;
 
@@ -15,6 +16,7 @@ pub use limits::{LimitGrant, LimitOverride, LimitReport, LimitUsage, LimitsVerb}
 pub use nodes::{
     ClusterVerb, JoinTokenVerb, LosingVote, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb,
 };
+pub use operators::{NewCertificate, OperatorsVerb};
 pub use requests::RequestsVerb;
 pub use routes::RoutesVerb;
 
@@ -211,57 +213,6 @@ pub enum RoleArg {
     Security,
     /// Also change members, operators, settings and certificates.
     Admin,
-}
-
-/// `operators`.
-#[derive(Debug, Subcommand)]
-pub enum OperatorsVerb {
-    /// Create an operator: generate a key pair locally, get a certificate and write a context file.
-    Create {
-        /// Name of the operator.
-        name: String,
-        /// Role of the operator.
-        #[arg(long, value_enum)]
-        role: RoleArg,
-        /// Expire the operator's access after this duration. By default the certificate is valid for 90 days and is
-        /// renewed while in use.
-        #[arg(long, value_parser = duration::parse_positive, value_name = "DURATION")]
-        expires: Option<Duration>,
-        /// Renew the certificate while in use, even with --expires. Access then expires after that long without use.
-        #[arg(long, requires = "expires")]
-        renew: bool,
-        /// Register a certificate for CN=NAME and OU=operator that was signed externally by the cluster CA. Its private
-        /// key is not needed.
-        #[arg(long, conflicts_with = "expires", value_name = "FILE")]
-        certificate: Option<PathBuf>,
-        /// Context file to write. Defaults to NAME.toml in the current directory.
-        #[arg(long, value_name = "FILE")]
-        out: Option<PathBuf>,
-        /// Also write ca.pem, operator.pem and operator.key into this folder, for curl and generated clients.
-        #[arg(long, conflicts_with = "certificate", value_name = "DIR")]
-        pem_dir: Option<PathBuf>,
-        /// Allow a provisioner to give consumers this role. Repeat it for several roles.
-        #[arg(long = "allow-role", value_name = "ROLE")]
-        allowed_roles: Vec<String>,
-    },
-    /// Replace the roles that a provisioner may give to consumers.
-    Update {
-        /// Name of the provisioner.
-        name: String,
-        /// Allow this role. Repeat it for several roles.
-        #[arg(long = "allow-role", value_name = "ROLE", required_unless_present = "no_roles")]
-        allowed_roles: Vec<String>,
-        /// Allow no roles.
-        #[arg(long, conflicts_with = "allowed_roles")]
-        no_roles: bool,
-    },
-    /// List operators.
-    List,
-    /// Revoke an operator's access.
-    Revoke {
-        /// Name of the operator.
-        name: String,
-    },
 }
 
 /// `ca`.

@@ -4,7 +4,7 @@
 
 mod pem_files;
 
-use crate::command_line::OperatorsVerb;
+use crate::command_line::{NewCertificate, OperatorsVerb, RoleArg};
 use crate::context::ContextFile;
 use crate::exit::Failure;
 use crate::file::{self, StagedFile};
@@ -16,7 +16,8 @@ use clap::ValueEnum;
 use pem_files::PemFiles;
 use proto::admin::operators_client::OperatorsClient;
 use proto::admin::{
-    CreateOperatorReply, CreateOperatorRequest, ListOperatorsRequest, RevokeOperatorRequest, UpdateOperatorRequest,
+    CreateOperatorReply, CreateOperatorRequest, ListOperatorsRequest, ReissueOperatorRequest, RevokeOperatorRequest,
+    UpdateOperatorRequest,
 };
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde::Serialize;
@@ -33,23 +34,57 @@ const CERTIFICATE_BYTES_MAX: u64 = 16 * 1024;
 /// Runs an `operators` subcommand.
 pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<CommandOutput, Failure> {
     match verb {
-        OperatorsVerb::Create { name, role, expires, renew, certificate, out, pem_dir, allowed_roles } => {
-            // First, because the context may be written into the same folder.
-            let pem_files = pem_dir.as_deref().map(PemFiles::open).transpose()?;
-            let out = new_file(&name, out)?;
-            let role = role.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
+        OperatorsVerb::Create { name, role, new, allowed_roles } => {
+            let role = role_name(role);
             let request = CreateOperatorRequest { name, role, allowed_roles, ..CreateOperatorRequest::default() };
-            match certificate {
-                Some(certificate) => register(session, request, &certificate, out).await,
-                None => create(session, request, expires.map(|life| (life, renew)), out, pem_files).await,
-            }
+            issue(session, Issuance::First, request, new).await
         }
-        OperatorsVerb::Update { name, allowed_roles, .. } => update(session, name, allowed_roles).await,
+        OperatorsVerb::Reissue { name, new, revoke_earlier } => {
+            if revoke_earlier {
+                session.confirm(&format!("Reject all present certificates of operator {name}?"))?;
+            }
+            let request = CreateOperatorRequest { name, ..CreateOperatorRequest::default() };
+            issue(session, Issuance::Further { revoke_earlier }, request, new).await
+        }
+        OperatorsVerb::Update { name, role, allowed_roles, no_roles } => {
+            let role = role.map(role_name).unwrap_or_default();
+            if role == "provisioner" && allowed_roles.is_empty() && !no_roles {
+                let hint = "add --allow-role for each of them, or --no-roles";
+                return Err(Failure::usage("a provisioner needs the list of roles that it may give", hint));
+            }
+            update(session, UpdateOperatorRequest { write: None, name, allowed_roles, role }).await
+        }
         OperatorsVerb::List => list(session).await,
         OperatorsVerb::Revoke { name } => {
             session.confirm(&format!("Revoke operator {name}?"))?;
             revoke(session, name).await
         }
+    }
+}
+
+fn role_name(role: RoleArg) -> String {
+    role.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}
+
+/// Whether a certificate is for a new operator or an existing one.
+#[derive(Clone, Copy)]
+enum Issuance {
+    First,
+    Further { revoke_earlier: bool },
+}
+
+async fn issue(
+    session: &Session,
+    issuance: Issuance,
+    request: CreateOperatorRequest,
+    new: NewCertificate,
+) -> Result<CommandOutput, Failure> {
+    // First, because the context may be written into the same folder.
+    let pem_files = new.pem_dir.as_deref().map(PemFiles::open).transpose()?;
+    let out = new_file(&request.name, new.out)?;
+    match new.certificate {
+        Some(certificate) => register(session, issuance, request, &certificate, out).await,
+        None => create(session, issuance, request, new.expires.map(|life| (life, new.renew)), out, pem_files).await,
     }
 }
 
@@ -74,10 +109,11 @@ fn new_file(name: &str, out: Option<PathBuf>) -> Result<(NewFile, PathBuf), Fail
     Ok((NewFile::open(&path)?, path))
 }
 
-/// Creates an operator with a locally generated key. `expires` holds the certificate's lifetime and whether it may
+/// Gets a certificate for a locally generated key. `expires` holds the certificate's lifetime and whether it may
 /// still be renewed.
 async fn create(
     session: &Session,
+    issuance: Issuance,
     request: CreateOperatorRequest,
     expires: Option<(Duration, bool)>,
     (file, path): (NewFile, PathBuf),
@@ -85,14 +121,15 @@ async fn create(
 ) -> Result<CommandOutput, Failure> {
     let (name, role) = (request.name.clone(), request.role.clone());
     let (key, certificate_request_pem) = key_pair(&name)?;
-    let check = format!("quoratectl operators list; if {name} is there, revoke it: its key was not kept");
+    let check =
+        format!("quoratectl operators list; if {name} is there, run operators reissue {name}: its key was not kept");
     let request = CreateOperatorRequest {
         certificate_request_pem,
         ttl_ms: expires.map_or(0, |(life, _)| duration::millis(life)),
         has_fixed_end: expires.is_some_and(|(_, renews)| !renews),
         ..request
     };
-    let reply = ask(session, &check, &request).await?;
+    let reply = ask(session, issuance, &check, &request).await?;
     let mut context = context(session, &name, &reply);
     context.key_pem = Some(key.to_string());
     let text = toml::to_string_pretty(&context).map_err(|error| Failure::local(format!("the context: {error}")))?;
@@ -109,6 +146,7 @@ async fn create(
 /// Registers an operator with an externally signed certificate. The private key is not needed.
 async fn register(
     session: &Session,
+    issuance: Issuance,
     request: CreateOperatorRequest,
     certificate: &Path,
     (file, path): (NewFile, PathBuf),
@@ -116,7 +154,7 @@ async fn register(
     let (name, role) = (request.name.clone(), request.role.clone());
     let (certificate_pem, _) = file::read_text(certificate, CERTIFICATE_BYTES_MAX)?;
     let request = CreateOperatorRequest { certificate_pem, ..request };
-    let reply = ask(session, "quoratectl operators list", &request).await?;
+    let reply = ask(session, issuance, "quoratectl operators list", &request).await?;
     let key = format!("{name}.key");
     let mut context = context(session, &name, &reply);
     context.key = Some(PathBuf::from(&key));
@@ -126,10 +164,27 @@ async fn register(
     answer(name, role, &path, context.endpoints, reply, &told)
 }
 
-async fn ask(session: &Session, check: &str, request: &CreateOperatorRequest) -> Result<CreateOperatorReply, Failure> {
+async fn ask(
+    session: &Session,
+    issuance: Issuance,
+    check: &str,
+    request: &CreateOperatorRequest,
+) -> Result<CreateOperatorReply, Failure> {
     let call = async |channel, write| {
         let request = CreateOperatorRequest { write: Some(write), ..request.clone() };
-        OperatorsClient::new(channel).create(request).await
+        let Issuance::Further { revoke_earlier } = issuance else {
+            return OperatorsClient::new(channel).create(request).await;
+        };
+        let request = ReissueOperatorRequest {
+            write: request.write,
+            name: request.name,
+            certificate_request_pem: request.certificate_request_pem,
+            ttl_ms: request.ttl_ms,
+            certificate_pem: request.certificate_pem,
+            has_fixed_end: request.has_fixed_end,
+            revoke_earlier,
+        };
+        OperatorsClient::new(channel).reissue(request).await
     };
     session.client.write(check, call).await
 }
@@ -158,6 +213,8 @@ fn answer(
     told: &str,
 ) -> Result<CommandOutput, Failure> {
     let written = Written::from_answer(reply.result)?;
+    // An older node does not name the role.
+    let role = if reply.role.is_empty() { role } else { reply.role };
     let people = vec![
         Block::Text(format!(
             "Operator {name} ({role}) until {}.\n{told}",
@@ -236,12 +293,15 @@ struct OperatorData {
     revision: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     allowed_roles: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    earlier_expires_at: Option<String>,
 }
 
 async fn list(session: &Session) -> Result<CommandOutput, Failure> {
     let call = async |channel| OperatorsClient::new(channel).list(ListOperatorsRequest {}).await;
     let reply = session.client.read(call).await?;
     let has_roles = reply.operators.iter().any(|operator| !operator.allowed_roles.is_empty());
+    let has_earlier = reply.operators.iter().any(|operator| operator.earlier_expires_at_ms != 0);
     let rows = reply
         .operators
         .iter()
@@ -253,6 +313,7 @@ async fn list(session: &Session) -> Result<CommandOutput, Failure> {
                 moment::text_or(operator.created_at_ms, "-"),
                 moment::text_or(operator.expires_at_ms, "never"),
             ];
+            row.extend(has_earlier.then(|| moment::text_or(operator.earlier_expires_at_ms, "-")));
             row.extend(has_roles.then(|| operator.allowed_roles.join(",")));
             row
         })
@@ -269,21 +330,31 @@ async fn list(session: &Session) -> Result<CommandOutput, Failure> {
             certificate_sha256: operator.certificate_sha256,
             revision: operator.revision,
             allowed_roles: operator.allowed_roles,
+            earlier_expires_at: moment::text(operator.earlier_expires_at_ms),
         })
         .collect();
     let mut columns = vec!["NAME", "ROLE", "STATE", "CREATED", "EXPIRES"];
+    columns.extend(has_earlier.then_some("EARLIER CERTIFICATE EXPIRES"));
     columns.extend(has_roles.then_some("ALLOWED ROLES"));
     Ok(CommandOutput::new(data, vec![Block::Table(columns, rows, "no operators")]))
 }
 
-async fn update(session: &Session, name: String, allowed_roles: Vec<String>) -> Result<CommandOutput, Failure> {
+async fn update(session: &Session, request: UpdateOperatorRequest) -> Result<CommandOutput, Failure> {
+    let UpdateOperatorRequest { name, role, allowed_roles, .. } = &request;
     let roles = if allowed_roles.is_empty() { "none".to_owned() } else { allowed_roles.join(", ") };
-    let request = UpdateOperatorRequest { write: None, name: name.clone(), allowed_roles };
+    let told = match role.as_str() {
+        "" => format!("The roles that {name} may give: {roles}."),
+        "provisioner" => format!("Operator {name} has the role {role}. The roles that it may give: {roles}."),
+        _ => format!("Operator {name} has the role {role}."),
+    };
+    if !role.is_empty() {
+        crate::cluster::check_level(session, proto::UPKEEP_LEVEL).await?;
+    }
     let call = async |channel, write| {
         OperatorsClient::new(channel).update(UpdateOperatorRequest { write: Some(write), ..request.clone() }).await
     };
     let result = session.client.write("quoratectl operators list", call).await?;
-    Ok(Written::from(result).answer(format!("The roles that {name} may give: {roles}.")))
+    Ok(Written::from(result).answer(told))
 }
 
 async fn revoke(session: &Session, name: String) -> Result<CommandOutput, Failure> {

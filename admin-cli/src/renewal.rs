@@ -49,6 +49,15 @@ async fn renew(session: &Session) -> Result<(), Failure> {
         OperatorsClient::new(channel).renew(RenewOperatorRequest { write: Some(write), certificate_request_pem }).await
     };
     let reply: RenewOperatorReply = session.client.write("quoratectl operators list", call).await?;
+    if reply.was_superseded {
+        let until = context.certificates.first().and_then(|der| validity(der)).map_or(0, |(_, end_ms)| end_ms);
+        session.printer.notice(&format!(
+            "warning: this copy of the context had a superseded certificate, which expires {}. If each run starts from \
+             the same copy, as from a CI secret, replace that copy before then: quoratectl operators reissue {}",
+            moment::text_or(until, "soon"),
+            context.operator
+        ));
+    }
     context.finish_renewal(aside, reply.certificate_pem, key.to_string())
 }
 

@@ -124,7 +124,7 @@ async fn request(
     session.client.restart();
     if owner.owner.is_some() {
         // A node of an older release would ignore the owner, and prune the resources of all teams.
-        crate::cluster::check_owners_level(session).await?;
+        crate::cluster::check_level(session, proto::OWNERS_LEVEL).await?;
     }
     let (owner, take_over) = (owner.owner.clone().unwrap_or_default(), owner.take_over);
     Ok(ApplyRequest { files, prune, owner, take_over, ..ApplyRequest::default() })

@@ -215,7 +215,15 @@ impl Provider {
             ResourceType::Set => set::plan(self.session()?, prior, proposed).await,
             ResourceType::Key => Ok(plan(key::ATTRIBUTES, prior, proposed, private)),
             ResourceType::LimitOverride => limit_override::plan(prior, proposed),
-            ResourceType::Operator => Ok(plan(operator::ATTRIBUTES, prior, proposed, private)),
+            ResourceType::Operator => {
+                // A new role is no reason for a replacement.
+                let same_role = if prior.is_nil() {
+                    Value::Nil
+                } else {
+                    with(prior.clone(), "role", get(&proposed, "role").clone())
+                };
+                Ok(plan(operator::ATTRIBUTES, &same_role, proposed, private))
+            }
             ResourceType::Secret => {
                 if prior.is_nil() {
                     self.planned_secrets.borrow_mut().insert(text(&proposed, "name").to_owned());
@@ -231,7 +239,10 @@ impl Provider {
         match ResourceType::of(kind)? {
             ResourceType::Document(kind) => document::apply(session, kind, planned).await,
             ResourceType::Set => set::apply(session, prior, planned).await,
-            // An update in place only records another spelling, or configured attributes of an imported resource that
+            ResourceType::Operator if !prior.is_nil() && !is_same(get(prior, "role"), get(&planned, "role")) => {
+                operator::set_role(session, planned).await
+            }
+            // Any other update in place only records another spelling, or configured attributes of an imported resource that
             // the cluster does not report.
             ResourceType::Key | ResourceType::Operator if !prior.is_nil() => Ok(ProviderResponse::state(planned)),
             ResourceType::Key => key::create(session, planned).await,

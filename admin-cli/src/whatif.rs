@@ -18,6 +18,7 @@ struct WhatIfData {
     voters_left: u32,
     writes_pause_ms: u64,
     lease_ms: u64,
+    tolerance_returns_ms: Option<u64>,
     limits: Vec<AffectedLimitData>,
 }
 
@@ -59,6 +60,7 @@ pub async fn run(session: &Session, lose: Vec<String>) -> Result<CommandOutput, 
         voters_left: reply.voters_left,
         writes_pause_ms: reply.writes_pause_ms,
         lease_ms: reply.lease_ms,
+        tolerance_returns_ms: reply.tolerance_returns_ms,
         limits: reply
             .limits
             .into_iter()
@@ -90,6 +92,13 @@ fn sentences(reply: &WhatIfReply, nodes: &[NodeStatus]) -> Vec<(&'static str, St
     if leader != 0 && reply.lease_ms > 0 {
         let lease = about(reply.lease_ms);
         pairs.push(("first write", format!("waits {lease} at most, until the leases of the lost nodes have expired")));
+    }
+    if leader != 0 && voters_left < voters {
+        let returns = match reply.tolerance_returns_ms {
+            Some(ms) => format!("returns after about {}, when spares have taken over the lost votes", about(ms)),
+            None => "stays reduced until the lost voters return or are replaced: there are too few spares".to_owned(),
+        };
+        pairs.push(("tolerance", returns));
     }
     if !reply.isolated.is_empty() {
         let isolated = list(nodes, &reply.isolated);

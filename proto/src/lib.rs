@@ -21,6 +21,9 @@ pub const MEMBERSHIP_LABEL: &[u8] = b"quorate membership statement 1\0";
 /// The feature level of owners and provisioners. `quoratectl` checks it, because older nodes would ignore their fields.
 pub const OWNERS_LEVEL: u32 = 14;
 
+/// The feature level of the voter timeout and of changes to an operator's role, which older nodes would ignore too.
+pub const UPKEEP_LEVEL: u32 = 16;
+
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
 impl Method {

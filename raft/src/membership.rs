@@ -5,6 +5,8 @@
 //! No step gives up the quorum: a majority of the resulting voters must be reachable. A removal that would break this
 //! rule waits, with a logged warning, until more nodes are up or the operator decides otherwise.
 
+mod takeover;
+
 use crate::{adapt::engine::ChangeError, lead::CAUGHT_UP_LAG_MAX, node::Node, session::leader_state::LeaderState};
 use machine::{
     Actor, Command, Outcome, Registry,
@@ -15,6 +17,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use takeover::Steadiness;
 
 /// Planning interval. The loop polls instead of reacting to entries: most entries do not concern membership, and
 /// members go silent or catch up without any entry.
@@ -39,6 +42,10 @@ struct ClusterView {
     voters_wanted: usize,
     /// A learner is removed after being silent for this long; 0 for never.
     learner_expiry_ms: u64,
+    /// A spare takes the vote of a voter that is silent for this long; 0 for never.
+    voter_timeout_ms: u64,
+    /// Members whose vote has gone to a spare.
+    former_voters: BTreeSet<NodeId>,
     /// The current voters.
     voters: BTreeSet<NodeId>,
     /// All nodes in Raft's membership.
@@ -50,6 +57,8 @@ struct ClusterView {
     /// How many log entries each node in Raft's membership lacks.
     behind: BTreeMap<NodeId, u64>,
     reachable: BTreeSet<NodeId>,
+    /// Members that have been reachable, with free disk space, for long enough to be a spare.
+    steady: BTreeSet<NodeId>,
     /// Members with a current endorsement, which lagging followers would accept as leader.
     endorsed: BTreeSet<NodeId>,
     silent_ms: BTreeMap<NodeId, u64>,
@@ -57,6 +66,24 @@ struct ClusterView {
     over: BTreeSet<NodeId>,
     /// Members whose self-reported spec differs from the registry.
     respecified: Vec<(NodeId, MemberSpec)>,
+}
+
+impl ClusterView {
+    fn is_eligible(&self, id: NodeId) -> bool {
+        self.wanted.get(&id) == Some(&MemberStanding::Eligible)
+    }
+
+    fn is_ready(&self, id: NodeId) -> bool {
+        let has_caught_up = self.behind.get(&id).is_some_and(|lack| *lack <= CAUGHT_UP_LAG_MAX);
+        self.is_eligible(id) && self.reachable.contains(&id) && has_caught_up
+    }
+
+    /// The non-voters that could vote now. Without an endorsement, lagging followers would reject a node as leader, and
+    /// a majority may need one of them.
+    fn fresh(&self) -> Vec<NodeId> {
+        let is_fresh = |id: &NodeId| !self.voters.contains(id) && self.is_ready(*id) && self.endorsed.contains(id);
+        self.known.iter().copied().filter(is_fresh).collect()
+    }
 }
 
 /// The next step towards the desired membership.
@@ -69,6 +96,8 @@ enum Step {
     Follow(NodeId),
     /// Make these the voters.
     Vote(BTreeSet<NodeId>),
+    /// Give a silent voter's vote to a spare.
+    MoveVote { from: NodeId, to: NodeId },
     /// Remove these non-voters from Raft's membership.
     LetGo(BTreeSet<NodeId>),
     /// Transfer leadership to this node, because the current leader is about to lose its vote.
@@ -82,11 +111,12 @@ enum Step {
 /// Reconciles Raft's membership with the registry until Raft stops.
 pub(crate) async fn follow(node: Arc<Node>) {
     let mut leader_states = node.watch_leader_state();
+    let mut steadiness = Steadiness::default();
     loop {
         let leader_state: Option<Arc<LeaderState>> = leader_states.borrow_and_update().clone();
         let (leads, mut pause) = (leader_state.is_some(), CHECK_INTERVAL);
         if let Some(leader_state) = leader_state {
-            let cluster = cluster(&node, &leader_state);
+            let cluster = cluster(&node, &leader_state, &mut steadiness);
             match plan(&cluster) {
                 Some(Step::Hold(why)) => {
                     if node.hold(why) != why {
@@ -114,16 +144,18 @@ pub(crate) async fn follow(node: Arc<Node>) {
     }
 }
 
-fn cluster(node: &Node, leader_state: &LeaderState) -> ClusterView {
+fn cluster(node: &Node, leader_state: &LeaderState, steadiness: &mut Steadiness) -> ClusterView {
     let standing = node.raft_status();
     let registry = &node.view().registry;
     let members: BTreeSet<NodeId> = registry.members.keys().chain(standing.peers.keys()).copied().collect();
     leader_state.set_members(&members);
-    let (reachable, silent_ms) = leader_state.with_table(|table, now_us| {
+    let (reachable, silent_ms): (BTreeSet<NodeId>, _) = leader_state.with_table(|table, now_us| {
         let reachable = members.iter().copied().filter(|id| *id == node.id || table.reachable(*id, now_us)).collect();
         let silent = members.iter().map(|id| (*id, table.silent_us(*id, now_us) / 1000)).collect();
         (reachable, silent)
     });
+    let has_space = |id: &NodeId| leader_state.heard(*id).is_some_and(|heard| !heard.said.disk_low);
+    let steady = steadiness.observe(reachable.iter().copied().filter(has_space), tokio::time::Instant::now());
     let is_endorsed = |id: &NodeId| {
         let heard = leader_state.heard(*id);
         let since = registry.members.get(id).map_or(u64::MAX, |member| member.revision);
@@ -140,12 +172,15 @@ fn cluster(node: &Node, leader_state: &LeaderState) -> ClusterView {
         zones: registry.members.iter().filter_map(|(id, member)| Some((*id, member.zone.clone()?))).collect(),
         voters_wanted: usize::from(registry.settings.voters),
         learner_expiry_ms: registry.settings.learner_expiry_ms,
+        voter_timeout_ms: registry.takeover.voter_timeout_ms,
+        former_voters: registry.takeover.former_voters.clone(),
         voters: standing.voters.clone(),
         known: standing.peers.keys().copied().collect(),
         joint: standing.joint,
         settled: standing.settled,
         behind: behind.collect(),
         reachable,
+        steady,
         endorsed: members.iter().copied().filter(is_endorsed).collect(),
         silent_ms,
         over: members.iter().copied().filter(|id| leader_state.is_over(*id)).collect(),
@@ -190,7 +225,7 @@ fn plan(cluster: &ClusterView) -> Option<Step> {
     if let Some(newcomer) = cluster.wanted.keys().find(|id| stays(id) && !cluster.known.contains(id)) {
         return Some(Step::Follow(*newcomer));
     }
-    match voters(cluster).or_else(|| forget(cluster)).or_else(|| expire(cluster)) {
+    match voters(cluster).or_else(|| takeover::plan(cluster)).or_else(|| forget(cluster)).or_else(|| expire(cluster)) {
         // Learners come last: one that keeps reporting a new spec must not block the other steps.
         idle @ (None | Some(Step::Hold(_))) => update(cluster, MemberStanding::Learner).or(idle),
         step => step,
@@ -205,18 +240,10 @@ fn update(cluster: &ClusterView, standing: MemberStanding) -> Option<Step> {
 
 /// Plans changes to the set of voters, and the removal of leaving non-voters.
 fn voters(cluster: &ClusterView) -> Option<Step> {
-    let eligible = |id: &NodeId| cluster.wanted.get(id) == Some(&MemberStanding::Eligible);
     let leaves = |id: &NodeId| cluster.wanted.get(id).is_none_or(|is| *is == MemberStanding::Leaving);
 
-    let keep: Vec<NodeId> = cluster.voters.iter().copied().filter(eligible).collect();
-    let ready = |id: &NodeId| {
-        eligible(id)
-            && cluster.reachable.contains(id)
-            && cluster.behind.get(id).is_some_and(|lack| *lack <= CAUGHT_UP_LAG_MAX)
-    };
-    // Without an endorsement, lagging followers would reject the node as leader, and a majority may need one of them.
-    let is_fresh = |id: &NodeId| !cluster.voters.contains(id) && ready(id) && cluster.endorsed.contains(id);
-    let fresh: Vec<NodeId> = cluster.known.iter().copied().filter(is_fresh).collect();
+    let keep: Vec<NodeId> = cluster.voters.iter().copied().filter(|id| cluster.is_eligible(*id)).collect();
+    let fresh = cluster.fresh();
     let voters = spread(cluster, &fresh, choose(cluster, &fresh, choose(cluster, &keep, BTreeSet::new())));
 
     if voters == cluster.voters {
@@ -230,7 +257,7 @@ fn voters(cluster: &ClusterView) -> Option<Step> {
     if voters.contains(&cluster.me) {
         return Some(change(cluster, voters));
     }
-    if let Some(heir) = voters.iter().copied().find(|id| cluster.voters.contains(id) && ready(id)) {
+    if let Some(heir) = voters.iter().copied().find(|id| cluster.voters.contains(id) && cluster.is_ready(*id)) {
         return Some(Step::HandOver(heir));
     }
     // The successor must become a voter before this leader can transfer leadership to it.
@@ -295,16 +322,16 @@ fn forget(cluster: &ClusterView) -> Option<Step> {
     Some(Step::Propose(cluster.me, Command::ForgetMember { id: *gone }))
 }
 
-/// Plans to remove a non-voter that has been silent for longer than the learner expiry.
+/// Plans to remove a non-voter that has been silent for longer than the learner expiry. A former voter may hold the CA
+/// key, so it waits for an operator, who is then told to rotate the CA.
 fn expire(cluster: &ClusterView) -> Option<Step> {
     if cluster.learner_expiry_ms == 0 {
         return None;
     }
     let vanished = |id: &NodeId| cluster.silent_ms.get(id).is_some_and(|silent| *silent > cluster.learner_expiry_ms);
-    let (gone, _) = cluster
-        .wanted
-        .iter()
-        .find(|(id, standing)| **standing != MemberStanding::Leaving && !cluster.voters.contains(id) && vanished(id))?;
+    let expires = |id: &NodeId| !cluster.voters.contains(id) && !cluster.former_voters.contains(id) && vanished(id);
+    let (gone, _) =
+        cluster.wanted.iter().find(|(id, standing)| **standing != MemberStanding::Leaving && expires(id))?;
     Some(Step::Propose(cluster.me, Command::SetStanding { id: *gone, standing: MemberStanding::Leaving }))
 }
 
@@ -321,247 +348,42 @@ async fn take(node: &Node, leader_state: &LeaderState, cluster: &ClusterView, st
             let handed = node.lead_transfer(Some(heir)).await;
             handed.map(drop).map_err(|why| ChangeError(format!("leadership was not handed over: {why:?}")))
         }
-        Step::Propose(actor, command) => {
-            let request = leader_state.request(leader_state.time(&cluster.voters).wall);
-            let forgotten = match &command {
-                Command::ForgetMember { id } => Some(*id),
-                _ => None,
-            };
-            let proposal = machine::Proposal { request, actor: Actor::Node(actor), command };
-            let bytes = crate::codec::encode(&proposal).map_err(|error| ChangeError(error.to_string()))?.len();
-            match node.lead_propose(proposal, bytes, node.timing.propose, Duration::ZERO).await {
-                Ok(committed) => match committed.outcome {
-                    Outcome::Refused(refusal) => {
-                        // Drop a rejected member spec, so that it does not block all other steps.
-                        leader_state.forget_spec(actor);
-                        Err(ChangeError(refusal.to_string()))
-                    }
-                    _ => {
-                        if let Some(id) = forgotten {
-                            leader_state.forget(id);
-                        }
-                        Ok(())
-                    }
-                },
-                Err(refused) => Err(ChangeError(format!("{refused:?}"))),
-            }
+        Step::MoveVote { from, to } => {
+            // The record comes first: without it, the learner expiry could remove the former voter.
+            propose(node, leader_state, cluster, cluster.me, Command::MoveVote { from, to }).await?;
+            tracing::warn!(from, to, "a spare takes the vote of a silent voter: repair or remove that node");
+            node.engine.set_voters(takeover::voters_after(cluster, from, to)).await
         }
+        Step::Propose(actor, command) => propose(node, leader_state, cluster, actor, command).await,
         Step::Hold(_) => Ok(()),
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A healthy cluster in which nodes 1 to 3 vote and node 1 leads.
-    fn three() -> ClusterView {
-        let all = BTreeSet::from([1, 2, 3]);
-        ClusterView {
-            me: 1,
-            wanted: all.iter().map(|id| (*id, MemberStanding::Eligible)).collect(),
-            voters_wanted: 3,
-            learner_expiry_ms: 60_000,
-            voters: all.clone(),
-            known: all.clone(),
-            settled: true,
-            behind: all.iter().map(|id| (*id, 0)).collect(),
-            reachable: all.clone(),
-            endorsed: all.clone(),
-            silent_ms: all.iter().map(|id| (*id, 0)).collect(),
-            ..ClusterView::default()
-        }
+async fn propose(
+    node: &Node,
+    leader_state: &LeaderState,
+    cluster: &ClusterView,
+    actor: NodeId,
+    command: Command,
+) -> Result<(), ChangeError> {
+    let request = leader_state.request(leader_state.time(&cluster.voters).wall);
+    let forgotten = match &command {
+        Command::ForgetMember { id } => Some(*id),
+        _ => None,
+    };
+    let proposal = machine::Proposal { request, actor: Actor::Node(actor), command };
+    let bytes = crate::codec::encode(&proposal).map_err(|error| ChangeError(error.to_string()))?.len();
+    let proposed = node.lead_propose(proposal, bytes, node.timing.propose, Duration::ZERO).await;
+    if let Outcome::Refused(refusal) = proposed.map_err(|refused| ChangeError(format!("{refused:?}")))?.outcome {
+        // Drop a rejected member spec, so that it does not block all other steps.
+        leader_state.forget_spec(actor);
+        return Err(ChangeError(refusal.to_string()));
     }
-
-    fn newcomer(cluster: &mut ClusterView, id: NodeId, standing: MemberStanding) {
-        cluster.wanted.insert(id, standing);
-        cluster.known.insert(id);
-        cluster.reachable.insert(id);
-        cluster.endorsed.insert(id);
-        cluster.behind.insert(id, 0);
-        cluster.silent_ms.insert(id, 0);
+    if let Some(id) = forgotten {
+        leader_state.forget(id);
     }
-
-    fn vote(voters: impl IntoIterator<Item = NodeId>) -> Option<Step> {
-        Some(Step::Vote(voters.into_iter().collect()))
-    }
-
-    #[test]
-    fn a_healthy_or_empty_cluster_needs_no_step() {
-        assert_eq!(plan(&three()), None);
-        assert_eq!(plan(&ClusterView::default()), None, "not even a first entry");
-    }
-
-    #[test]
-    fn a_newcomer_follows_first_and_votes_when_it_is_up_to_date() {
-        let mut cluster = ClusterView { voters: [1, 2].into(), known: [1, 2].into(), ..three() };
-        assert_eq!(plan(&cluster), Some(Step::Follow(3)));
-        cluster.known.insert(3);
-        cluster.behind.insert(3, CAUGHT_UP_LAG_MAX + 1);
-        assert_eq!(plan(&cluster), None);
-        cluster.behind.insert(3, CAUGHT_UP_LAG_MAX);
-        cluster.reachable.remove(&3);
-        assert_eq!(plan(&cluster), None);
-        cluster.reachable.insert(3);
-        cluster.endorsed.remove(&3);
-        assert_eq!(plan(&cluster), None, "those who lag would not follow it");
-        cluster.endorsed.insert(3);
-        assert_eq!(plan(&cluster), vote([1, 2, 3]));
-    }
-
-    #[test]
-    fn a_fourth_node_and_a_learner_do_not_vote() {
-        let mut cluster = three();
-        newcomer(&mut cluster, 4, MemberStanding::Eligible);
-        assert_eq!(plan(&cluster), None);
-        cluster.wanted.insert(3, MemberStanding::Learner);
-        assert_eq!(plan(&cluster), vote([1, 2, 4]), "demoted, and the fourth steps in");
-        cluster.wanted.insert(4, MemberStanding::Learner);
-        assert_eq!(plan(&cluster), vote([1, 2]));
-    }
-
-    #[test]
-    fn a_joint_configuration_is_completed_first() {
-        assert_eq!(plan(&ClusterView { joint: true, ..three() }), Some(Step::Settle));
-        assert_eq!(plan(&ClusterView { joint: true, settled: false, ..three() }), None, "it is on its way");
-    }
-
-    #[test]
-    fn a_leaving_voter_is_replaced_removed_and_forgotten() {
-        let mut cluster = three();
-        newcomer(&mut cluster, 4, MemberStanding::Eligible);
-        cluster.wanted.insert(2, MemberStanding::Leaving);
-        assert_eq!(plan(&cluster), vote([1, 3, 4]));
-        cluster.voters = [1, 3, 4].into();
-        assert_eq!(plan(&cluster), Some(Step::LetGo([2].into())));
-        cluster.known.remove(&2);
-        cluster.silent_ms.insert(2, 3_600_000);
-        assert_eq!(plan(&cluster), None, "it may still serve");
-        cluster.over.insert(2);
-        assert_eq!(plan(&cluster), Some(Step::Propose(1, Command::ForgetMember { id: 2 })));
-    }
-
-    #[test]
-    fn a_removed_leader_hands_over_first() {
-        let mut cluster = three();
-        cluster.wanted.insert(1, MemberStanding::Leaving);
-        assert_eq!(plan(&cluster), Some(Step::HandOver(2)));
-        cluster.behind.insert(2, 10_000);
-        assert_eq!(plan(&cluster), Some(Step::HandOver(3)));
-        cluster.reachable.remove(&3);
-        assert!(matches!(plan(&cluster), Some(Step::Hold(_))));
-    }
-
-    #[test]
-    fn the_last_voter_stays_until_another_can_take_over() {
-        let mut cluster = ClusterView { voters: [1].into(), known: [1].into(), ..three() };
-        cluster.wanted = BTreeMap::from([(1, MemberStanding::Leaving)]);
-        assert!(matches!(plan(&cluster), Some(Step::Hold(_))));
-        newcomer(&mut cluster, 2, MemberStanding::Eligible);
-        assert_eq!(plan(&cluster), vote([1, 2]), "it gets a vote, and then the lead");
-        cluster.voters.insert(2);
-        assert_eq!(plan(&cluster), Some(Step::HandOver(2)));
-    }
-
-    #[test]
-    fn a_removal_always_leaves_a_reachable_majority() {
-        let mut cluster = three();
-        cluster.reachable.remove(&3);
-        cluster.wanted.insert(2, MemberStanding::Leaving);
-        assert!(matches!(plan(&cluster), Some(Step::Hold(_))), "1 and 3 would be left, and 3 is not heard of");
-        cluster.wanted.insert(2, MemberStanding::Eligible);
-        cluster.wanted.insert(3, MemberStanding::Leaving);
-        assert_eq!(plan(&cluster), vote([1, 2]), "the one that is gone can go");
-    }
-
-    #[test]
-    fn reducing_voters_keeps_the_leader_and_reachable_nodes() {
-        let mut cluster = ClusterView { voters_wanted: 1, ..three() };
-        assert_eq!(plan(&cluster), vote([1]));
-        for id in [4, 5] {
-            newcomer(&mut cluster, id, MemberStanding::Eligible);
-        }
-        cluster.voters = [1, 2, 3, 4, 5].into();
-        cluster.voters_wanted = 3;
-        cluster.reachable.remove(&2);
-        assert_eq!(plan(&cluster), vote([1, 3, 4]));
-    }
-
-    #[test]
-    fn votes_are_spread_over_zones() {
-        let zones = |of: &[(NodeId, &str)]| of.iter().map(|(id, zone)| (*id, (*zone).to_owned())).collect();
-        let mut cluster = three();
-        for id in [4, 5] {
-            newcomer(&mut cluster, id, MemberStanding::Eligible);
-        }
-        // Two voter positions are free: each zone without a voter gets one.
-        cluster.voters = [1].into();
-        cluster.zones = zones(&[(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")]);
-        assert_eq!(plan(&cluster), vote([1, 4, 5]));
-        // One zone has a majority of the voters: it gives up one, but not the leader.
-        cluster.voters = [1, 2, 4].into();
-        assert_eq!(plan(&cluster), vote([1, 4, 5]));
-        cluster.voters = [1, 4, 5].into();
-        assert_eq!(plan(&cluster), None);
-        // With two zones, one always has a majority, so a swap gains nothing.
-        cluster.zones = zones(&[(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "b")]);
-        assert_eq!(plan(&cluster), None);
-        cluster.voters = [1, 2, 3].into();
-        assert_eq!(plan(&cluster), vote([1, 2, 4]));
-        // The voters stay spread over the zones when their number is reduced.
-        cluster.zones = zones(&[(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c")]);
-        cluster.voters = [1, 2, 3, 4, 5].into();
-        assert_eq!(plan(&cluster), vote([1, 3, 5]));
-    }
-
-    #[test]
-    fn a_silent_learner_is_removed_but_a_silent_voter_is_not() {
-        let mut cluster = three();
-        newcomer(&mut cluster, 4, MemberStanding::Learner);
-        cluster.silent_ms.extend([(2, 100_000), (4, 100_000)]);
-        cluster.reachable.remove(&4);
-        let step = Step::Propose(1, Command::SetStanding { id: 4, standing: MemberStanding::Leaving });
-        assert_eq!(plan(&cluster), Some(step));
-        cluster.learner_expiry_ms = 0;
-        assert_eq!(plan(&cluster), None);
-    }
-
-    #[test]
-    fn a_learner_that_keeps_changing_its_spec_delays_no_other_step() {
-        let spec = MemberSpec {
-            name: machine::Name::new("four").unwrap(),
-            address: "four:7400".into(),
-            gateway_address: String::new(),
-            gateway_tls_address: String::new(),
-            ops_address: String::new(),
-            zone: None,
-            version: "9".into(),
-            feature_level_max: 1,
-        };
-        let mut cluster = ClusterView { respecified: vec![(4, spec.clone())], ..three() };
-        newcomer(&mut cluster, 4, MemberStanding::Learner);
-        let update = Some(Step::Propose(4, Command::UpdateMember { id: 4, spec }));
-        assert_eq!(plan(&cluster), update);
-        cluster.wanted.insert(2, MemberStanding::Leaving);
-        assert_eq!(plan(&cluster), vote([1, 3]), "the removed voter loses its vote first");
-        cluster.reachable.remove(&3);
-        assert_eq!(plan(&cluster), update, "a removal that waits does not block the update");
-    }
-
-    #[test]
-    fn a_changed_member_address_is_proposed_as_an_update() {
-        let name = machine::Name::new("two").unwrap();
-        let spec = MemberSpec {
-            name,
-            address: "two:7400".into(),
-            gateway_address: String::new(),
-            gateway_tls_address: String::new(),
-            ops_address: String::new(),
-            zone: None,
-            version: "9".into(),
-            feature_level_max: 1,
-        };
-        let cluster = ClusterView { respecified: vec![(2, spec.clone())], ..three() };
-        assert_eq!(plan(&cluster), Some(Step::Propose(2, Command::UpdateMember { id: 2, spec })));
-    }
+    Ok(())
 }
+
+#[cfg(test)]
+mod tests;

@@ -164,6 +164,15 @@ def test_each_voter_needs_a_host_that_accepts_it() -> None:
         assert "minDomains" not in pod(render(values))["topologySpreadConstraints"][0]
 
 
+def test_spares_follow_the_voters() -> None:
+    for values, eligible in (("", 3), ("{ replicas: 6, spares: 2 }", 5)):
+        found = {one["name"]: one.get("value") for one in pod(render(values))["initContainers"][0]["env"]}
+        assert (found["QUORATE_VOTERS"], found["ELIGIBLE"]) == ("3", str(eligible))
+        assert len(found["VOTERS"].split(",")) == eligible
+    scaler = render("{ spares: 1, autoscaling: { enabled: true } }")["HorizontalPodAutoscaler", "quorate"]
+    assert scaler["spec"]["minReplicas"] == 4
+
+
 def test_pool_pods_serve_but_do_not_count_as_voters():
     documents = render(POOL)
     standalone = next(yaml.safe_load_all((DEPLOY / "kubernetes/pool.yaml").read_text()))["spec"]["template"]
@@ -210,6 +219,7 @@ def test_values_that_cannot_work_are_rejected():
     for values, message in (
         (POOL + "autoscaling: { enabled: true }", "either pool.enabled or autoscaling.enabled"),
         ("service: { externalTrafficPolicy: Local }", "needs service.type"),
+        ("spares: 1", "replicas must be at least 4"),
         ("settings: { gateway: { workers: 2 } }", "gateway"),
     ):
         done = helm(values, "template", "quorate", CHART)

@@ -102,6 +102,7 @@ resource "quorate_operator" "ann" {
 }
 resource "quorate_settings" "cluster" {
   learner_expiry = "36h"
+  voter_timeout  = "0s"
 }
 resource "quorate_resources" "internal" {
   files = [yamlencode({
@@ -241,9 +242,11 @@ fn terraform_creates_updates_and_destroys_cluster_resources() {
     ctl.run_with_input(["secrets", "set", "orders"], "another\n");
     let keys = ctl.json(["keys", "list"]);
     ctl.json(["keys", "revoke", text(&list(&keys, "")[0], "id")]);
+    ctl.json(["operators", "update", "ann", "--role", "operator"]);
     let drift = [
         ("quorate_key.acme", "create"),
         ("quorate_limit.burst", "update"),
+        ("quorate_operator.ann", "update"),
         ("quorate_resources.internal", "update"),
         ("quorate_secret.upstream", "update"),
     ];

@@ -152,7 +152,7 @@ pub fn certificate_refused(error: &(dyn Error + 'static)) -> Option<Failure> {
             let why = match alert {
                 Alert::CertificateExpired => "it has expired",
                 Alert::CertificateRevoked => "it is revoked",
-                Alert::UnknownCA => "it is not signed by a CA of the cluster",
+                Alert::UnknownCA => "it was replaced, or belongs to another cluster",
                 Alert::BadCertificate
                 | Alert::CertificateUnknown
                 | Alert::UnsupportedCertificate
@@ -165,7 +165,8 @@ pub fn certificate_refused(error: &(dyn Error + 'static)) -> Option<Failure> {
                 Exit::NotPermitted,
                 "certificate_refused",
                 format!("the cluster rejects this operator's certificate: {why}"),
-                "an admin can create a new one: quoratectl operators create NAME --role ROLE",
+                "an admin can issue a new one with `quoratectl operators reissue NAME`, or after a revocation, create \
+                 another operator with `quoratectl operators create`",
             ));
         }
         next = match io {

@@ -92,6 +92,9 @@ pub struct SettingsSet {
     /// How long a learner may be unreachable before it is removed.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
     pub learner_expiry: Option<Duration>,
+    /// How long a voter may be unreachable before a spare takes over its vote: at least 30s, or 0s for never.
+    #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
+    pub voter_timeout: Option<Duration>,
     /// Number of audit log entries to keep.
     #[arg(long, value_name = "N")]
     pub audit_entries: Option<u64>,

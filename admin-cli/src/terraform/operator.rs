@@ -6,7 +6,9 @@ use crate::exit::Failure;
 use crate::session::Session;
 use crate::{duration, moment};
 use proto::admin::operators_client::OperatorsClient;
-use proto::admin::{CreateOperatorRequest, ListOperatorsRequest, OperatorInfo, RevokeOperatorRequest};
+use proto::admin::{
+    CreateOperatorRequest, ListOperatorsRequest, OperatorInfo, RevokeOperatorRequest, UpdateOperatorRequest,
+};
 use terraform::value::{object, text, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
@@ -84,6 +86,18 @@ pub async fn create(session: &Session, planned: Value) -> Result<ProviderRespons
         "expires_at",
         moment::text(made.expires_at_ms).map_or(Value::Nil, Value::from),
     )))
+}
+
+/// Changes the operator's role.
+pub async fn set_role(session: &Session, planned: Value) -> Result<ProviderResponse, Failure> {
+    crate::cluster::check_level(session, proto::UPKEEP_LEVEL).await?;
+    let (name, role) = (text(&planned, "name").to_owned(), text(&planned, "role").to_owned());
+    let request = UpdateOperatorRequest { name, role, ..UpdateOperatorRequest::default() };
+    let call = async |channel, write| {
+        OperatorsClient::new(channel).update(UpdateOperatorRequest { write: Some(write), ..request.clone() }).await
+    };
+    session.client.write("quoratectl operators list", call).await?;
+    Ok(ProviderResponse::state(planned))
 }
 
 /// Revokes the operator.

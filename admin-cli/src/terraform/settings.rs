@@ -28,6 +28,13 @@ pub const ATTRIBUTES: &[Attribute] = &[
         is_sensitive: false,
     },
     Attribute {
+        name: "voter_timeout",
+        kind: "\"string\"",
+        description: "How long a voter may be unreachable before a spare takes over its vote: `5min`, or `0s` for never.",
+        value_source: AttributeSource::Both,
+        is_sensitive: false,
+    },
+    Attribute {
         name: "audit_entries_max",
         kind: "\"number\"",
         description: "How many entries the audit log keeps.",
@@ -36,21 +43,25 @@ pub const ATTRIBUTES: &[Attribute] = &[
     },
 ];
 
-fn expiry_ms(state: &Value) -> Result<Option<u64>, Failure> {
-    match text(state, "learner_expiry") {
+fn duration_ms(state: &Value, attribute: &str) -> Result<Option<u64>, Failure> {
+    match text(state, attribute) {
         "" => Ok(None),
         expiry => match duration::parse(expiry) {
             Ok(expiry) => Ok(Some(duration::millis(expiry))),
-            Err(error) => Err(Failure::usage(format!("learner_expiry: {error}"), "")),
+            Err(error) => Err(Failure::usage(format!("{attribute}: {error}"), "")),
         },
     }
 }
 
-async fn with_settings(session: &Session, state: Value) -> Result<ProviderResponse, Failure> {
+async fn with_settings(session: &Session, mut state: Value) -> Result<ProviderResponse, Failure> {
     let call = async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await;
-    let Settings { voters, learner_expiry_ms, audit_entries_max, .. } = session.client.read(call).await?;
-    let is_same = expiry_ms(&state)? == Some(learner_expiry_ms);
-    let state = if is_same { state } else { with(state, "learner_expiry", duration::text(learner_expiry_ms).into()) };
+    let Settings { voters, learner_expiry_ms, audit_entries_max, voter_timeout_ms, .. } =
+        session.client.read(call).await?;
+    for (attribute, ms) in [("learner_expiry", learner_expiry_ms), ("voter_timeout", voter_timeout_ms)] {
+        if duration_ms(&state, attribute)? != Some(ms) {
+            state = with(state, attribute, duration::text(ms).into());
+        }
+    }
     Ok(ProviderResponse::state(with(
         with(state, "voters", voters.into()),
         "audit_entries_max",
@@ -74,9 +85,13 @@ pub async fn put(session: &Session, planned: Value) -> Result<ProviderResponse, 
     let request = PutSettingsRequest {
         write: None,
         voters: get(&planned, "voters").as_u64().and_then(|voters| voters.try_into().ok()),
-        learner_expiry_ms: expiry_ms(&planned)?,
+        learner_expiry_ms: duration_ms(&planned, "learner_expiry")?,
+        voter_timeout_ms: duration_ms(&planned, "voter_timeout")?,
         audit_entries_max: get(&planned, "audit_entries_max").as_u64(),
     };
+    if request.voter_timeout_ms.is_some_and(|ms| ms != 0) {
+        crate::cluster::check_level(session, proto::UPKEEP_LEVEL).await?;
+    }
     let call = async |channel, write| {
         ClusterClient::new(channel).put_settings(PutSettingsRequest { write: Some(write), ..request }).await
     };
@@ -86,6 +101,6 @@ pub async fn put(session: &Session, planned: Value) -> Result<ProviderResponse, 
 
 /// Imports the settings. They are a singleton, so the import id is ignored.
 pub async fn import(session: &Session) -> Result<ProviderResponse, Failure> {
-    let nothing = [("voters", Value::Nil), ("learner_expiry", Value::Nil), ("audit_entries_max", Value::Nil)];
+    let nothing = ["voters", "learner_expiry", "voter_timeout", "audit_entries_max"].map(|name| (name, Value::Nil));
     with_settings(session, object(nothing)).await
 }

@@ -24,6 +24,7 @@ impl Cluster for Node {
             clock_offset_ms: (id != 3).then_some(-3),
             zone: String::new(),
             feature_level_max: if id == 3 { 1 } else { 2 },
+            spare: false,
         };
         Ok(Response::new(StatusReply {
             leader: 1,
@@ -61,6 +62,7 @@ impl Cluster for Node {
             better_leader: 0,
             limits: vec![lost("pace", false, 2000), lost("plan", true, DAY_MS)],
             limits_left_out: false,
+            tolerance_returns_ms: Some(301_200),
         }))
     }
 
@@ -119,7 +121,13 @@ impl Cluster for Node {
 
     async fn get_settings(&self, request: Request<GetSettingsRequest>) -> Answer<Settings> {
         self.gate("cluster.get_settings", None, &request.into_inner()).await?;
-        Ok(Response::new(Settings { voters: 3, learner_expiry_ms: DAY_MS, audit_entries_max: 1000, revision: 2 }))
+        Ok(Response::new(Settings {
+            voters: 3,
+            learner_expiry_ms: DAY_MS,
+            audit_entries_max: 1000,
+            revision: 2,
+            voter_timeout_ms: 300_000,
+        }))
     }
 
     async fn put_settings(&self, request: Request<PutSettingsRequest>) -> Answer<WriteResult> {

@@ -387,7 +387,12 @@ impl Operators for Node {
             authorities_pem: self.inner.authority.pem.clone(),
             addresses: vec![self.address.clone()],
             expires_at_ms: NOW_MS + request.ttl_ms,
+            role: String::new(),
         }))
+    }
+
+    async fn reissue(&self, _: Request<proto::admin::ReissueOperatorRequest>) -> Answer<CreateOperatorReply> {
+        Err(Status::unimplemented("a node of an older release"))
     }
 
     async fn list(&self, request: Request<ListOperatorsRequest>) -> Answer<ListOperatorsReply> {
@@ -401,6 +406,7 @@ impl Operators for Node {
             certificate_sha256: "ab".repeat(32),
             revision: 1,
             allowed_roles: Vec::new(),
+            earlier_expires_at_ms: 0,
         };
         Ok(Response::new(ListOperatorsReply { operators: vec![operator] }))
     }
@@ -419,7 +425,12 @@ impl Operators for Node {
         let request = request.into_inner();
         let result = Some(self.write("operators.renew", &request.write, &request).await?);
         let certificate_pem = self.inner.authority.certify(&request.certificate_request_pem);
-        Ok(Response::new(RenewOperatorReply { result, certificate_pem, expires_at_ms: NOW_MS + 90 * DAY_MS }))
+        Ok(Response::new(RenewOperatorReply {
+            result,
+            certificate_pem,
+            expires_at_ms: NOW_MS + 90 * DAY_MS,
+            was_superseded: false,
+        }))
     }
 }
 

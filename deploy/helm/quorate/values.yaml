@@ -2,6 +2,8 @@
 replicas: 3
 # 1, 3, 5 or 7. Read when the cluster is created; later change it here and with `quoratectl cluster settings set --voters`.
 voters: 3
+# This many pods after the voters are spares, which take over the vote of a dead voter. They count towards `replicas`.
+spares: 0
 
 image:
   # deploy/image/build.sh makes the images REPOSITORY:TAG and REPOSITORY:TAG-join.

@@ -2,11 +2,12 @@
 
 use super::{Admin, ReadFrom, caller, join_tokens::check_level, operators::admins_end, write::Write};
 use machine::{
-    Command, Feature, ProposalRejection, View, Wall,
+    Command, Feature, ProposalRejection, Registry, View, Wall,
     command::Precondition,
-    member::{Member, MemberStanding},
+    member::{Member, MemberStanding, NodeId},
     outcome::ObjectKind,
     settings::Settings as ClusterSettings,
+    spare::Takeover,
     token::token_id,
 };
 use pki::{
@@ -26,6 +27,8 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 const _: () = assert!(proto::OWNERS_LEVEL == Feature::Owners.level(), "quoratectl cannot read the table of features");
+const _: () =
+    assert!(proto::UPKEEP_LEVEL == Feature::Spares.level() && proto::UPKEEP_LEVEL == Feature::Reissue.level());
 
 /// Attempts for a write that must be redone, such as a settings change that conflicted with another one.
 const ATTEMPTS_MAX: usize = 8;
@@ -58,7 +61,10 @@ impl Cluster for Admin {
                 .members
                 .values()
                 .map(|member| match &observation {
-                    Some(observation) => observed_status(member, observation),
+                    Some(observation) => NodeStatus {
+                        spare: spares(registry, observation).any(|id| id == member.id),
+                        ..observed_status(member, observation)
+                    },
                     None => leaderless_status(member, &local, !silent.contains(&member.id)),
                 })
                 .collect(),
@@ -156,13 +162,17 @@ impl Cluster for Admin {
         let view = self.read().await?;
         let ClusterSettings { voters, learner_expiry_ms, audit_entries_max } = view.registry.settings;
         let revision = view.registry.settings_revision;
-        Ok(Response::new(Settings { voters: u32::from(voters), learner_expiry_ms, audit_entries_max, revision }))
+        let (voters, voter_timeout_ms) = (u32::from(voters), view.registry.takeover.voter_timeout_ms);
+        Ok(Response::new(Settings { voters, learner_expiry_ms, audit_entries_max, revision, voter_timeout_ms }))
     }
 
     async fn put_settings(&self, request: Request<PutSettingsRequest>) -> Result<Response<WriteResult>, Status> {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let mut write = Write::new(request.write.clone())?;
+        if !request.voter_timeout_ms.is_none_or(Takeover::accepts) {
+            return Err(Problem::invalid("voter_timeout: write a duration from 30s to 1y, or 0s for never").into());
+        }
         for attempt in 0..ATTEMPTS_MAX {
             let view = self.read().await?;
             let present = &view.registry.settings;
@@ -177,7 +187,15 @@ impl Cluster for Admin {
             // Settings that the client left out keep their current values. The precondition ensures that this does not
             // undo a concurrent change by another operator.
             let expected = write.if_revision.unwrap_or(view.registry.settings_revision);
-            let command = Command::PutSettings { settings, precondition: Precondition::Revision(expected) };
+            let precondition = Precondition::Revision(expected);
+            let command = match request.voter_timeout_ms.filter(|ms| *ms != view.registry.takeover.voter_timeout_ms) {
+                None => Command::PutSettings { settings, precondition },
+                Some(voter_timeout_ms) => {
+                    // Members of an older release could not read the entry.
+                    view.registry.require(Feature::Spares).map_err(Problem::from)?;
+                    Command::PutSettingsWithTimeout { settings, voter_timeout_ms, precondition }
+                }
+            };
             match self.write(&caller, &write, command).await {
                 Err(problem) if problem.is_conflict() && write.if_revision.is_none() => {
                     write = write.step(&format!("settings {attempt}"));
@@ -222,6 +240,14 @@ pub(super) fn crossed(object: ObjectKind) -> Problem {
         .message(format!("the {object} was changed concurrently on every attempt: try again"))
 }
 
+/// The running members that would take over a vote. None if the voter timeout is off.
+pub(super) fn spares(registry: &Registry, observation: &Observation) -> impl Iterator<Item = NodeId> {
+    let is_on = registry.takeover.voter_timeout_ms > 0;
+    let may_vote = |id: &NodeId| registry.members.get(id).is_some_and(|it| it.standing == MemberStanding::Eligible);
+    let running = observation.members.iter().filter(move |member| is_on && member.reachable && !member.voter);
+    running.map(|member| member.node).filter(may_vote)
+}
+
 /// A member's status as the leader sees it.
 fn observed_status(member: &Arc<Member>, observation: &Observation) -> NodeStatus {
     let unknown = Observed { node: member.id, ..Observed::default() };
@@ -239,6 +265,7 @@ fn observed_status(member: &Arc<Member>, observation: &Observation) -> NodeStatu
         clock_offset_ms: observed.clock_offset_ms,
         zone: member.zone.clone().unwrap_or_default(),
         feature_level_max: member.feature_level_max,
+        spare: false,
     }
 }
 
@@ -259,6 +286,7 @@ fn leaderless_status(member: &Arc<Member>, local: &raft::LocalStatus, reachable:
         clock_offset_ms: None,
         zone: member.zone.clone().unwrap_or_default(),
         feature_level_max: member.feature_level_max,
+        spare: false,
     }
 }
 

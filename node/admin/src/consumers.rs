@@ -158,6 +158,9 @@ fn check(caller: &CallingOperator, registry: &Registry, name: &Name, edit: &Cons
     owners::check_own(registry, ResourceKind::Consumer, name, API)
 }
 
+/// How many consumers a sign-up with an unlisted plan is compared with. The search runs for each such sign-up.
+const COMPARED_CONSUMERS_MAX: usize = 10_000;
+
 /// A warning for each attribute of the edit that looks like a setting, or names a plan or a day that no limit can use.
 fn warnings(registry: &Registry, edit: &ConsumerEdit) -> Vec<String> {
     let (ConsumerEdit::Create { attributes, .. }
@@ -171,6 +174,14 @@ fn warnings(registry: &Registry, edit: &ConsumerEdit) -> Vec<String> {
     let limits: Vec<_> = limits.filter_map(|(name, _)| usage::find(registry, name).ok()).collect();
     let spec = ConsumerSpec { attributes: attributes.clone(), ..ConsumerSpec::default() };
     let unusable = resource_set::plan_warnings(&Vec::from_iter(&limits), &spec).into_iter();
+    // A plan that other customers have is no typo: it is the name of the default amounts, such as `free`.
+    let is_in_use = |attribute: &Name| {
+        let mut some = registry.consumers.values().take(COMPARED_CONSUMERS_MAX);
+        some.any(|other| other.attributes.get(attribute) == attributes.get(attribute))
+    };
+    let selects_plan =
+        |attribute: &Name| limits.iter().any(|limit| limit.plans.attribute().as_ref() == Some(attribute));
+    let unusable = unusable.filter(|(attribute, _)| !(selects_plan(attribute) && is_in_use(attribute)));
     attributes.keys().filter_map(warning).chain(unusable.map(|(name, text)| format!("`{name}`: {text}"))).collect()
 }
 

@@ -92,7 +92,12 @@ impl CallingOperator {
                 Err(unknown(format!("the access of operator {name} has been revoked")))
             }
             Some(operator) if operator.end_of(&self.certificate_sha256).is_none_or(|end| now >= end) => {
-                Err(unknown(format!("the certificate of operator {name} has expired")))
+                let hint = if operator.logs_in {
+                    "run `quoratectl login`".to_owned()
+                } else {
+                    format!("an admin can issue a new one with `quoratectl operators reissue {name}`")
+                };
+                Err(unknown(format!("the certificate of operator {name} has expired")).hint(hint))
             }
             Some(operator) if operator.role < needed => Err(Problem::new(
                 Code::PermissionDenied,

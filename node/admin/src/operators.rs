@@ -1,7 +1,7 @@
 //! Operator accounts. The client generates the key pair. This service signs the certificate, or validates it if it was
 //! signed externally, and registers it.
 
-use super::{Admin, caller, cluster::now, consumers::names, name, write::Write};
+use super::{Admin, CallingOperator, caller, cluster::now, consumers::names, name, write::Write};
 use machine::{
     Command, Feature, Name, ProposalRejection, Registry, Wall,
     operator::{Operator, OperatorCertificate, Role},
@@ -16,8 +16,8 @@ use pki::{
 };
 use proto::admin::{
     CreateOperatorReply, CreateOperatorRequest, ListOperatorsReply, ListOperatorsRequest, OperatorInfo,
-    RenewOperatorReply, RenewOperatorRequest, RevokeOperatorRequest, UpdateOperatorRequest, WriteResult,
-    operators_server::Operators,
+    ReissueOperatorRequest, RenewOperatorReply, RenewOperatorRequest, RevokeOperatorRequest, UpdateOperatorRequest,
+    WriteResult, operators_server::Operators,
 };
 use std::time::Duration;
 use tonic::{Request, Response, Status};
@@ -29,10 +29,7 @@ impl Operators for Admin {
         let mut request = request.into_inner();
         let write = Write::new(request.write.take())?;
         let name = name(&request.name)?;
-        let role = Role::from_name(&request.role).ok_or_else(|| {
-            let known = Role::ALL.map(Role::as_str).join(", ");
-            Problem::invalid(format!("{:?} is not a role: the roles are {known}", request.role))
-        })?;
+        let role = role(&request.role)?;
         let roles = names("allowed_roles", &request.allowed_roles)?;
         if role == Role::Provisioner {
             // Members of an older release could not read the entry.
@@ -40,11 +37,13 @@ impl Operators for Admin {
         } else if !roles.is_empty() {
             return Err(only_provisioners(&name, role).into());
         }
-        let signed = if request.certificate_pem.is_empty() {
-            self.signed_here(&request, &name).await?
-        } else {
-            self.signed_outside(&request.certificate_pem, &name).await?
+        let wanted = WantedCertificate {
+            request_pem: &request.certificate_request_pem,
+            ttl_ms: request.ttl_ms,
+            has_fixed_end: request.has_fixed_end,
+            signed_pem: &request.certificate_pem,
         };
+        let signed = self.certificate_for(&name, &wanted).await?;
         let (sha256, not_after) = (signed.sha256, Wall(signed.not_after_ms));
         let command = if role == Role::Provisioner {
             Command::CreateProvisioner {
@@ -55,28 +54,29 @@ impl Operators for Admin {
         } else {
             Command::CreateOperator { name: name.clone(), role, certificate_sha256: sha256, not_after }
         };
-        let done = self.write(&caller, &write, command).await?;
-        let view = self.applied(done.index).await?;
-        let known = view.registry.operators.get(&name);
-        if known.is_none_or(|operator| operator.certificate_sha256 != signed.sha256) {
-            // A retry after a lost response: the first certificate is gone, and signing again gives a different one.
-            return Err(Problem::refused(
-                "unknown_secret",
-                format!("an earlier attempt of this request created operator {name}, but its certificate was lost"),
-            )
-            .hint(format!("revoke {name}, and create another operator"))
-            .into());
-        }
-        let mut addresses: Vec<String> =
-            view.registry.members.get(&self.registrar.node).map(|member| member.address.clone()).into_iter().collect();
-        addresses.extend(others(&view, self.registrar.node).map(|member| member.address.clone()));
-        Ok(Response::new(CreateOperatorReply {
-            result: Some(done.result()),
-            certificate_pem: signed.pem,
-            authorities_pem: Registrar::anchors_pem(&view).map_err(|error| Problem::internal(error.to_string()))?,
-            addresses,
-            expires_at_ms: signed.not_after_ms,
-        }))
+        Ok(Response::new(self.register(&caller, &write, command, &name, signed).await?))
+    }
+
+    async fn reissue(&self, request: Request<ReissueOperatorRequest>) -> Result<Response<CreateOperatorReply>, Status> {
+        let caller = caller(&request)?;
+        let mut request = request.into_inner();
+        let write = Write::new(request.write.take())?;
+        let name = name(&request.name)?;
+        check_amendable(&self.read().await?.registry, &name)?;
+        let wanted = WantedCertificate {
+            request_pem: &request.certificate_request_pem,
+            ttl_ms: request.ttl_ms,
+            has_fixed_end: request.has_fixed_end,
+            signed_pem: &request.certificate_pem,
+        };
+        let signed = self.certificate_for(&name, &wanted).await?;
+        let command = Command::ReissueOperator {
+            name: name.clone(),
+            certificate: OperatorCertificate { sha256: signed.sha256, not_after: Wall(signed.not_after_ms) },
+            revoke_earlier: request.revoke_earlier,
+            precondition: write.precondition(),
+        };
+        Ok(Response::new(self.register(&caller, &write, command, &name, signed).await?))
     }
 
     async fn list(&self, _: Request<ListOperatorsRequest>) -> Result<Response<ListOperatorsReply>, Status> {
@@ -96,6 +96,7 @@ impl Operators for Admin {
                 certificate_sha256: hex::encode(operator.certificate_sha256),
                 revision: operator.revision,
                 allowed_roles: allowed(&operator.name).map(ToString::to_string).collect(),
+                earlier_expires_at_ms: earlier_end(operator, now).map_or(0, |end| end.0),
             })
             .collect();
         Ok(Response::new(ListOperatorsReply { operators }))
@@ -126,6 +127,16 @@ impl Operators for Admin {
         let name = name(&request.name)?;
         let roles = names("allowed_roles", &request.allowed_roles)?;
         let view = self.read().await?;
+        if !request.role.is_empty() {
+            let role = role(&request.role)?;
+            if role != Role::Provisioner && !roles.is_empty() {
+                return Err(only_provisioners(&name, role).into());
+            }
+            check_amendable(&view.registry, &name)?;
+            let precondition = write.precondition();
+            let command = Command::SetOperatorRole { name, role, allowed_roles: roles, precondition };
+            return Ok(Response::new(self.write(&caller, &write, command).await?.result()));
+        }
         let operator = view.registry.operators.get(&name);
         let operator = operator.ok_or_else(|| Problem::not_found(ObjectKind::Operator, name.as_str()))?;
         // A provisioner exists only at a feature level at which every member can read the command.
@@ -142,10 +153,14 @@ impl Operators for Admin {
         let life = request.extensions().get::<OperatorLife>().copied();
         let request = request.into_inner();
         let write = Write::new(request.write)?;
-        self.raft().view().registry.require(Feature::Renewal).map_err(Problem::from)?;
+        let before = self.raft().view();
+        before.registry.require(Feature::Renewal).map_err(Problem::from)?;
+        let operator = before.registry.operators.get(&caller.name);
+        let was_superseded = operator.is_some_and(|operator| operator.certificate_sha256 != caller.certificate_sha256);
         let Some(OperatorLife::Renewable(life)) = life else {
             let message = format!("the access of operator {} expires with its certificate", caller.name);
-            return Err(Problem::refused("fixed_end", message).hint("an admin can create another operator").into());
+            let hint = "an admin can issue a new certificate with `quoratectl operators reissue`";
+            return Err(Problem::refused("fixed_end", message).hint(hint).into());
         };
         if life < LIFE_MIN {
             return Err(Problem::refused(
@@ -184,8 +199,40 @@ impl Operators for Admin {
             result: Some(done.result()),
             certificate_pem: signed.pem,
             expires_at_ms: signed.not_after_ms,
+            was_superseded,
         }))
     }
+}
+
+fn role(text: &str) -> Result<Role, Problem> {
+    Role::from_name(text).ok_or_else(|| {
+        let known = Role::ALL.map(Role::as_str).join(", ");
+        Problem::invalid(format!("{text:?} is not a role: the roles are {known}"))
+    })
+}
+
+/// Checks that an admin may give this operator another certificate or role.
+fn check_amendable(registry: &Registry, name: &Name) -> Result<(), Problem> {
+    // Members of an older release could not read the entry.
+    registry.require(Feature::Reissue)?;
+    match registry.operators.get(name) {
+        None => Err(Problem::not_found(ObjectKind::Operator, name.as_str())),
+        Some(operator) if operator.revoked_at.is_some() => {
+            let message = format!("operator {name} is revoked, and a revocation is final");
+            Err(Problem::refused("operator_revoked", message).hint("create an operator of another name"))
+        }
+        Some(operator) if operator.logs_in => {
+            let message = format!("operator {name} gets its certificates and its role by logging in");
+            Err(Problem::refused("operator_logs_in", message).hint("change its groups at the identity provider"))
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+/// When the first of an operator's other valid certificates expires.
+fn earlier_end(operator: &Operator, now: Wall) -> Option<Wall> {
+    let ends = operator.replaced.iter().map(|certificate| certificate.not_after);
+    ends.filter(|end| now < *end && operator.revoked_at.is_none()).min()
 }
 
 fn only_provisioners(name: &Name, role: Role) -> Problem {
@@ -195,9 +242,52 @@ fn only_provisioners(name: &Name, role: Role) -> Problem {
 /// Minimum lifetime of an operator's certificate.
 const LIFE_MIN: Duration = Duration::from_secs(1);
 
+/// The certificate that a request asks for: one that the cluster signs, or one that was signed externally.
+struct WantedCertificate<'r> {
+    request_pem: &'r str,
+    ttl_ms: u64,
+    has_fixed_end: bool,
+    signed_pem: &'r str,
+}
+
 impl Admin {
-    /// Signs a new operator's certificate request.
-    async fn signed_here(&self, request: &CreateOperatorRequest, name: &Name) -> Result<Signed, Problem> {
+    /// Writes the command that registers a certificate, and returns all that a context needs.
+    async fn register(
+        &self,
+        caller: &CallingOperator,
+        write: &Write,
+        command: Command,
+        name: &Name,
+        signed: Signed,
+    ) -> Result<CreateOperatorReply, Problem> {
+        let done = self.write(caller, write, command).await?;
+        let view = self.applied(done.index).await?;
+        let known = view.registry.operators.get(name).filter(|operator| operator.end_of(&signed.sha256).is_some());
+        let Some(operator) = known else {
+            // A retry after a lost response: the first certificate is gone, and signing again gives a different one.
+            let message =
+                format!("an earlier attempt of this request succeeded, but the certificate of {name} was lost");
+            let hint = format!("issue another one with `quoratectl operators reissue {name}`");
+            return Err(Problem::refused("unknown_secret", message).hint(hint));
+        };
+        let mut addresses: Vec<String> =
+            view.registry.members.get(&self.registrar.node).map(|member| member.address.clone()).into_iter().collect();
+        addresses.extend(others(&view, self.registrar.node).map(|member| member.address.clone()));
+        Ok(CreateOperatorReply {
+            result: Some(done.result()),
+            certificate_pem: signed.pem,
+            authorities_pem: Registrar::anchors_pem(&view).map_err(|error| Problem::internal(error.to_string()))?,
+            addresses,
+            expires_at_ms: signed.not_after_ms,
+            role: operator.role.as_str().to_owned(),
+        })
+    }
+
+    /// Signs an operator's certificate request, or validates its externally signed certificate.
+    async fn certificate_for(&self, name: &Name, request: &WantedCertificate<'_>) -> Result<Signed, Problem> {
+        if !request.signed_pem.is_empty() {
+            return self.signed_outside(request.signed_pem, name).await;
+        }
         let life = match request.ttl_ms {
             0 => OPERATOR_LIFE.duration(),
             ttl_ms => Duration::from_millis(ttl_ms),
@@ -208,7 +298,7 @@ impl Admin {
             ));
         }
         let life = if request.has_fixed_end { OperatorLife::Fixed(life) } else { OperatorLife::Renewable(life) };
-        Ok(self.registrar.sign_operator(&request.certificate_request_pem, name, life).await?)
+        Ok(self.registrar.sign_operator(request.request_pem, name, life).await?)
     }
 
     /// Validates a new operator's certificate that was signed externally, by a CA that the cluster trusts.

@@ -1,7 +1,7 @@
 //! Predicts the effect of losing nodes, zones, or links between them. The prediction is computed from the current
 //! voters and leader, and from the leases and allowances that nodes hold now. No fault is injected.
 
-use super::{Admin, members};
+use super::{Admin, cluster::spares, members};
 use machine::{Registry, member::NodeId};
 use pki::problem::Problem;
 use proto::admin::{LostTokens, WhatIfReply, WhatIfRequest};
@@ -47,7 +47,16 @@ impl Admin {
         let running: NodeSet = members.filter(|id| !gone.contains(id)).collect();
         let after = aftermath(&loss, &running, &voters, observation.leader);
 
+        let serves = |id: &NodeId| running.contains(id) && !after.isolated.contains(id);
+        let votes_lost = voters.iter().filter(|id| !serves(id)).count();
+        let is_taken_over = (1..=spares(&view.registry, &observation).filter(serves).count()).contains(&votes_lost);
+
         let timing = self.raft().timing();
+        // Twice the longest election timeout: the guaranteed bound after losing a leader.
+        let writes_pause_ms = match after.leader {
+            Some(leader) if leader != observation.leader => millis(timing.election_max * 2),
+            _ => 0,
+        };
         let cut_off: NodeSet = loss.nodes.union(&after.isolated).copied().collect();
         let leases = observation.members.iter().filter(|member| cut_off.contains(&member.node));
         let lease_ms = leases.filter_map(|member| member.authority_ms).max().unwrap_or(0);
@@ -68,11 +77,9 @@ impl Admin {
             leader: after.leader.unwrap_or(0),
             voters: count(voters.len()),
             voters_left: count(after.voters_left),
-            // Twice the longest election timeout: the guaranteed bound after losing a leader.
-            writes_pause_ms: match after.leader {
-                Some(leader) if leader != observation.leader => millis(timing.election_max * 2),
-                _ => 0,
-            },
+            writes_pause_ms,
+            tolerance_returns_ms: is_taken_over
+                .then(|| view.registry.takeover.voter_timeout_ms.saturating_add(writes_pause_ms)),
             lease_ms,
             better_leader: after.better_leader.unwrap_or(0),
             limits: limits.collect(),

@@ -157,6 +157,11 @@ impl From<ProposalRejection> for Problem {
                 "already_exists",
                 "if that node is permanently gone, remove it first with `quoratectl members remove`",
             ),
+            ProposalRejection::AlreadyExists { object: ObjectKind::Operator, .. } => (
+                Code::AlreadyExists,
+                "already_exists",
+                "`quoratectl operators reissue` gives it a new certificate; a revoked operator's name stays reserved",
+            ),
             ProposalRejection::AlreadyExists { .. } => (Code::AlreadyExists, "already_exists", ""),
             ProposalRejection::Conflict { .. } => {
                 (Code::Aborted, "conflict", "read the current version, then repeat the change")

@@ -143,6 +143,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::MembersDemote
         | Method::MembersRemove
         | Method::OperatorsUpdate
+        | Method::OperatorsReissue
         | Method::OperatorsCreate => MethodAccess::Write(Admin),
         Method::OperatorsRevoke | Method::CaRotate | Method::SecretsReseal | Method::CaFinish => {
             MethodAccess::Write(Security)

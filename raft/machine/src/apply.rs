@@ -179,6 +179,12 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::AllowRoles { name, roles, precondition } => {
             crate::provisioner::allow_roles(registry, name, roles, *precondition)
         }
+        Command::ReissueOperator { name, certificate, revoke_earlier, precondition } => {
+            operator::amend::reissue(registry, now, name, *certificate, *revoke_earlier, *precondition)
+        }
+        Command::SetOperatorRole { name, role, allowed_roles, precondition } => {
+            operator::amend::set_role(registry, now, name, *role, allowed_roles, *precondition)
+        }
         Command::RevokeOperator { name } => operator::revoke(registry, now, name),
         Command::RenewOperator { name, used, certificate_sha256, not_after } => {
             let new = OperatorCertificate { sha256: *certificate_sha256, not_after: *not_after };
@@ -194,7 +200,11 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::SetStanding { id, standing } => member::set_standing(registry, *id, *standing),
         Command::RemoveMember { id, key_holders } => member::remove(registry, *id, key_holders),
         Command::ForgetMember { id } => member::forget(registry, *id),
-        Command::PutSettings { settings, precondition } => settings::put(registry, settings, *precondition),
+        Command::PutSettings { settings, precondition } => settings::put(registry, settings, None, *precondition),
+        Command::PutSettingsWithTimeout { settings, voter_timeout_ms, precondition } => {
+            settings::put(registry, settings, Some(*voter_timeout_ms), *precondition)
+        }
+        Command::MoveVote { from, to } => crate::spare::move_vote(registry, *from, *to),
         Command::RaiseFeatureLevel { level } => cluster::raise_feature_level(registry, *level),
         Command::AddAuthority { sha256, certificate_pem } => authority::add(registry, now, *sha256, certificate_pem),
         Command::SetAuthorityPhase { sha256, phase } => authority::set_phase(registry, sha256, *phase),

@@ -1,6 +1,7 @@
 //! Cluster-wide commands: initializing, restoring, and raising the feature level.
 
 use crate::{
+    Feature,
     apply::Effect,
     authority::{self, Phase},
     command::{Initialize, Restore},
@@ -8,6 +9,7 @@ use crate::{
     operator::{self, Role},
     outcome::ProposalRejection,
     registry::Registry,
+    spare::VOTER_TIMEOUT_MS,
     text::Hex,
     time::Wall,
     token,
@@ -21,6 +23,9 @@ pub(crate) fn initialize(registry: &mut Registry, now: Wall, first: &Initialize)
     registry.settings_revision = registry.revision;
     registry.feature_level = first.feature_level;
     registry.next_member = 1;
+    if registry.has(Feature::Spares) {
+        registry.takeover.voter_timeout_ms = VOTER_TIMEOUT_MS;
+    }
     begin(registry, now, first)
 }
 
@@ -29,6 +34,7 @@ pub(crate) fn restore(registry: &mut Registry, now: Wall, restore: &Restore) -> 
     let first = &restore.first;
     first.settings.check()?;
     (registry.members, registry.authorities, registry.join_tokens) = Default::default();
+    registry.takeover.former_voters.clear();
     if let Some(replaced) = registry.operators.remove(&first.operator) {
         for certificate in replaced.certificates() {
             registry.operators_by_certificate.remove(&certificate.sha256);

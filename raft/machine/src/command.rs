@@ -436,6 +436,44 @@ pub enum Command {
         /// The provisioner's expected revision.
         precondition: Precondition,
     },
+    /// Like [`Command::PutSettings`], with the voter timeout. Only with [`crate::Feature::Spares`].
+    PutSettingsWithTimeout {
+        /// The complete new settings.
+        settings: Settings,
+        /// See [`crate::spare::Takeover::voter_timeout_ms`].
+        voter_timeout_ms: u64,
+        /// The expected revision of the settings.
+        precondition: Precondition,
+    },
+    /// Records that the leader gives a silent voter's vote to a spare. Only with [`crate::Feature::Spares`].
+    MoveVote {
+        /// The silent voter.
+        from: NodeId,
+        /// The spare.
+        to: NodeId,
+    },
+    /// Gives an operator, expired or not, a new certificate. Only with [`crate::Feature::Reissue`].
+    ReissueOperator {
+        /// The operator.
+        name: Name,
+        /// The new certificate.
+        certificate: crate::operator::OperatorCertificate,
+        /// Whether its earlier certificates stop being accepted.
+        revoke_earlier: bool,
+        /// The operator's expected revision.
+        precondition: Precondition,
+    },
+    /// Changes an operator's role. Only with [`crate::Feature::Reissue`].
+    SetOperatorRole {
+        /// The operator.
+        name: Name,
+        /// The new role.
+        role: Role,
+        /// For a provisioner, the roles that it may give to consumers.
+        allowed_roles: BTreeSet<Name>,
+        /// The operator's expected revision.
+        precondition: Precondition,
+    },
 }
 
 /// The initial state of a cluster.
@@ -522,6 +560,10 @@ impl Command {
             | Self::RemoveMember { .. }
             | Self::ForgetMember { .. }
             | Self::PutSettings { .. }
+            | Self::PutSettingsWithTimeout { .. }
+            | Self::MoveVote { .. }
+            | Self::ReissueOperator { .. }
+            | Self::SetOperatorRole { .. }
             | Self::RaiseFeatureLevel { .. }
             | Self::LogInOperator { .. }
             | Self::Restore(_)
@@ -552,6 +594,7 @@ impl Command {
             self,
             Self::AdmitMember { .. }
                 | Self::UpdateMember { .. }
+                | Self::MoveVote { .. }
                 | Self::SetStanding { .. }
                 | Self::ForgetMember { .. }
                 | Self::PutKeySet { .. }
@@ -574,6 +617,7 @@ impl Command {
         matches!(
             self,
             Self::PutKeySet { .. }
+                | Self::MoveVote { .. }
                 | Self::EndTenancy { .. }
                 | Self::PutNote { .. }
                 | Self::LogInOperator { .. }
@@ -612,7 +656,8 @@ impl Command {
             Self::ImportKeys(_) => "key.import",
             Self::EditConsumer { edit, .. } => edit.action(),
             Self::CreateOperator { .. } | Self::CreateProvisioner { .. } => "operator.create",
-            Self::AllowRoles { .. } => "operator.update",
+            Self::AllowRoles { .. } | Self::SetOperatorRole { .. } => "operator.update",
+            Self::ReissueOperator { .. } => "operator.reissue",
             Self::RevokeOperator { .. } => "operator.revoke",
             Self::RenewOperator { .. } => "operator.renew",
             Self::CreateJoinToken(_) | Self::CreatePoolToken { .. } => "join_token.create",
@@ -623,7 +668,8 @@ impl Command {
             Self::SetStanding { standing: MemberStanding::Learner, .. } => "member.demote",
             Self::SetStanding { standing: MemberStanding::Leaving, .. } | Self::RemoveMember { .. } => "member.remove",
             Self::ForgetMember { .. } => "member.forget",
-            Self::PutSettings { .. } => "settings.put",
+            Self::MoveVote { .. } => "member.vote_moved",
+            Self::PutSettings { .. } | Self::PutSettingsWithTimeout { .. } => "settings.put",
             Self::RaiseFeatureLevel { .. } => "cluster.finalize_upgrade",
             Self::AddAuthority { .. } => "authority.add",
             Self::SetAuthorityPhase { .. } => "authority.set_phase",

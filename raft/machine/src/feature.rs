@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: None, version: "0.3.0", level: 15 };
+const CURRENT: Release = Release { commit: None, version: "0.4.0", level: 16 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 9] = [
+pub const RELEASES: [Release; 10] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -31,6 +31,7 @@ pub const RELEASES: [Release; 9] = [
     Release { commit: Some("92c6f66"), version: "0.2.0", level: 13 },
     Release { commit: Some("baaab13"), version: "0.2.0", level: 14 },
     Release { commit: Some("ca172fa"), version: "0.2.0", level: 15 },
+    Release { commit: Some("e50cfea"), version: "0.3.0", level: 15 },
     CURRENT,
 ];
 
@@ -132,6 +133,8 @@ features! {
         "A node counts once its own release supports this level.";
     StickyShares: 15, "[Shares sized by the nodes that a caller uses](internals/limits.md#the-size-of-a-share)",
         "A share of a rate is `1/n` of it for n nodes, even if the caller stays on one node.";
+    Spares: 16, "[Spares](scale.md#spares) that take over a dead voter's vote";
+    Reissue: 16, "[`operators reissue` and `operators update --role`](operators.md)";
 }
 
 impl Feature {
@@ -169,7 +172,7 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 1] = [("0.3.0", 15)];
+    const PUBLISHED: [(&str, u32); 2] = [("0.3.0", 15), ("0.4.0", 16)];
 
     #[test]
     fn a_new_level_needs_a_new_version() {

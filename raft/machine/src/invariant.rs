@@ -61,6 +61,7 @@ pub(crate) fn find_broken_record(state: &State) -> Result<(), BrokenInvariant> {
     documents(registry)?;
     operators(registry)?;
     members(registry)?;
+    takeover(registry)?;
     authorities_and_tokens(registry)?;
     audit(state)?;
     history(state)?;
@@ -355,6 +356,12 @@ fn suspensions(registry: &Registry) -> Result<(), BrokenInvariant> {
     })?;
     let filed = registry.suspensions_by_end.len();
     rule("nothing else is filed under the end of a suspension", filed == registry.suspensions.len(), &filed)
+}
+
+fn takeover(registry: &Registry) -> Result<(), BrokenInvariant> {
+    let crate::spare::Takeover { voter_timeout_ms, former_voters } = &registry.takeover;
+    rule("the voter timeout is in range", crate::spare::Takeover::accepts(*voter_timeout_ms), voter_timeout_ms)?;
+    former_voters.iter().try_for_each(|id| rule("a former voter is a member", registry.members.contains_key(id), id))
 }
 
 fn owners(registry: &Registry) -> Result<(), BrokenInvariant> {

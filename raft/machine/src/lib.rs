@@ -44,6 +44,7 @@ pub mod resource;
 pub mod revocation;
 pub mod secret;
 pub mod settings;
+pub mod spare;
 pub mod split_return;
 pub mod stage;
 pub mod state;

@@ -243,6 +243,7 @@ pub(crate) fn forget(registry: &mut Registry, id: NodeId) -> Result<Effect, Prop
         return Err(ProposalRejection::MemberNotLeaving { id });
     }
     registry.members.remove(&id);
+    registry.takeover.former_voters.remove(&id);
     Ok(Effect::changed(id, Some(member.revision)))
 }
 

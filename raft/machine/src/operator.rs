@@ -1,5 +1,7 @@
 //! Operators: the people and programs that administer the cluster, identified by their client certificates.
 
+pub(crate) mod amend;
+
 use crate::{
     Feature,
     apply::Effect,
@@ -242,6 +244,7 @@ pub(crate) fn renew(
         registry.operators_by_certificate.insert(certificate.sha256, name.clone());
     }
     let from = operator.revision;
+    let renewed = if registry.has(Feature::Reissue) { amend::ending_with_last_certificate(renewed) } else { renewed };
     registry.operators.insert(name.clone(), Arc::new(renewed));
     Ok(Effect::changed(name, Some(from)))
 }
@@ -322,17 +325,20 @@ pub(crate) fn revoke(registry: &mut Registry, now: Wall, name: &Name) -> Result<
     if operator.revoked_at.is_some() {
         return Ok(Effect::Unchanged);
     }
-    // Admins with an expired certificate cannot act, and admins who log in depend on a provider, so neither counts.
-    let is_other_admin =
-        |other: &Operator| other.role == Role::Admin && other.is_in_force(now) && !other.logs_in && other.name != *name;
-    if operator.role == Role::Admin
-        && !operator.logs_in
-        && !registry.operators.values().any(|other| is_other_admin(other))
-    {
-        return Err(ProposalRejection::LastAdmin { name: name.clone() });
-    }
+    check_other_admin(registry, now, operator)?;
     let from = operator.revision;
     let revoked = Operator { revoked_at: Some(now), revision: registry.revision, ..Operator::clone(operator) };
     registry.operators.insert(name.clone(), Arc::new(revoked));
     Ok(Effect::changed(name, Some(from)))
+}
+
+/// Rejects taking access from an admin if it is the last one.
+fn check_other_admin(registry: &Registry, now: Wall, operator: &Operator) -> Result<(), ProposalRejection> {
+    // Admins with an expired certificate cannot act, and admins who log in depend on a provider, so neither counts.
+    let counts = |one: &Operator| one.role == Role::Admin && !one.logs_in;
+    let is_other_admin = |other: &Operator| counts(other) && other.is_in_force(now) && other.name != operator.name;
+    if counts(operator) && !registry.operators.values().any(|other| is_other_admin(other)) {
+        return Err(ProposalRejection::LastAdmin { name: operator.name.clone() });
+    }
+    Ok(())
 }

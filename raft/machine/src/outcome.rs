@@ -279,6 +279,8 @@ pub enum Field {
     SuspensionMs,
     /// Bytes of a note.
     NoteBytes,
+    /// The voter timeout.
+    VoterTimeout,
 }
 
 impl std::fmt::Display for ObjectKind {
@@ -328,6 +330,7 @@ impl std::fmt::Display for Field {
             Self::SecretBytes => "the size of a sealed secret in bytes",
             Self::SuspensionMs => "the length of a suspension in milliseconds (at least 1)",
             Self::NoteBytes => "the size of a note in bytes",
+            Self::VoterTimeout => "the voter timeout in milliseconds (0, or at least 30000)",
         })
     }
 }

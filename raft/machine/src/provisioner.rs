@@ -86,13 +86,13 @@ pub(crate) fn allow_roles(
 }
 
 /// Returns `false` if nothing changed.
-fn store(registry: &mut Registry, name: &Name, roles: &BTreeSet<Name>) -> Result<bool, ProposalRejection> {
+pub(crate) fn store(registry: &mut Registry, name: &Name, roles: &BTreeSet<Name>) -> Result<bool, ProposalRejection> {
     ProposalRejection::check_at_most(Field::Labels, roles.len(), LABELS_MAX)?;
     Ok(registry.allowed_roles.insert(name.clone(), roles.clone()).as_ref() != Some(roles))
 }
 
 /// The audit subject, such as `signup, may give role/customer`.
-fn subject(name: &Name, roles: &BTreeSet<Name>) -> String {
+pub(crate) fn subject(name: &impl ToString, roles: &BTreeSet<Name>) -> String {
     let given = roles.iter().map(|role| format!("may give role/{role}"));
     std::iter::once(name.to_string()).chain(given).collect::<Vec<_>>().join(crate::audit::SEPARATOR)
 }

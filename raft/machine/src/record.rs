@@ -23,6 +23,7 @@ use crate::{
     revocation::{Revocation, Revoked},
     secret::StoredSecret,
     settings::Settings,
+    spare::Takeover,
     stage::StagedPart,
     state::State,
     suspension::{Suspended, Suspension, SuspensionRule},
@@ -95,6 +96,8 @@ pub enum RecordKey {
     Owner(crate::owner::Ownable),
     /// The roles that a provisioner may give.
     AllowedRoles(Name),
+    /// The [`Record::Takeover`], if there is one.
+    Takeover,
 }
 
 /// A record. Indexes are not stored; they are rebuilt from the records.
@@ -172,6 +175,8 @@ pub enum Record {
     AllowedRoles(BTreeSet<Name>),
     /// The values that a resource change replaced, with the owners among them, under [`RecordKey::Replaced`].
     ReplacedWithOwners(Arc<ReplacedResources>, Vec<(crate::owner::Ownable, Option<Name>)>),
+    /// The voter timeout and the former voters.
+    Takeover(Takeover),
 }
 
 /// The scalars of the state.
@@ -252,6 +257,7 @@ impl State {
             .chain(self.billing_records())
             .chain(registry.owners.iter().map(crate::owner::record))
             .chain(registry.allowed_roles.iter().map(crate::provisioner::record))
+            .chain(registry.takeover.record())
     }
 
     /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
@@ -308,6 +314,9 @@ impl State {
         self.billing_changes(earlier, each);
         add_differences(each, &then.owners, &now.owners, crate::owner::record);
         add_differences(each, &then.allowed_roles, &now.allowed_roles, crate::provisioner::record);
+        if then.takeover != now.takeover {
+            each(RecordKey::Takeover, now.takeover.record().map(|(_, record)| record));
+        }
     }
 
     /// Builds a state from records in any order.
@@ -408,6 +417,9 @@ impl State {
                 (RecordKey::Owner(of), Record::Owner(it)) => state.registry.add_owner(&of, &it).is_none(),
                 (RecordKey::AllowedRoles(of), Record::AllowedRoles(it)) => {
                     state.registry.allowed_roles.insert(of, it).is_none()
+                }
+                (RecordKey::Takeover, Record::Takeover(it)) if it != Takeover::default() => {
+                    std::mem::replace(&mut state.registry.takeover, it) == Takeover::default()
                 }
                 _ => return Err(MISFILED),
             };

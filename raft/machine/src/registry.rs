@@ -44,6 +44,8 @@ pub struct Registry {
     pub settings: Settings,
     /// The revision of the last change of the settings.
     pub settings_revision: u64,
+    /// The voter timeout, which is one of the settings, and the voters that it has replaced.
+    pub takeover: crate::spare::Takeover,
     /// Callers.
     pub consumers: OrdMap<Name, Arc<Consumer>>,
     /// API keys.

@@ -6,6 +6,7 @@ use crate::{
     command::Precondition,
     outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
+    spare,
 };
 use serde::{Deserialize, Serialize};
 
@@ -39,16 +40,18 @@ impl Settings {
     }
 }
 
-/// Replaces all settings.
+/// Replaces all settings, and the voter timeout if one is given.
 pub(crate) fn put(
     registry: &mut Registry,
     settings: &Settings,
+    voter_timeout_ms: Option<u64>,
     precondition: Precondition,
 ) -> Result<Effect, ProposalRejection> {
     settings.check()?;
     let from = registry.settings_revision;
     precondition.check(ObjectKind::Settings, from)?;
-    if registry.settings == *settings {
+    let has_new_timeout = voter_timeout_ms.map_or(Ok(false), |timeout_ms| spare::set_timeout(registry, timeout_ms))?;
+    if registry.settings == *settings && !has_new_timeout {
         return Ok(Effect::Unchanged);
     }
     registry.settings = settings.clone();

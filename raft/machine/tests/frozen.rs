@@ -8,6 +8,7 @@
 mod billing;
 mod owners;
 mod quota;
+mod upkeep;
 mod values;
 
 use bincode::config::standard;
@@ -68,14 +69,17 @@ fn encodings_match_the_frozen_files() {
     frozen.check("entry", &values::entry());
     frozen.check_variants("actor", &values::actors());
     frozen.check_variants("precondition", &values::preconditions());
-    frozen.check_variants("command", &[values::commands(), billing::commands(), owners::commands()].concat());
+    frozen.check_variants(
+        "command",
+        &[values::commands(), billing::commands(), owners::commands(), upkeep::commands()].concat(),
+    );
     frozen.check_variants("change", &[values::later_changes(), vec![billing::change()], owners::changes()].concat());
     frozen.check_variants("suspended", &values::suspended());
     frozen.check_variants("revoked", &values::revoked());
     frozen.check_variants("outcome", &values::outcomes());
     frozen.check_variants("refusal", &[values::refusals(), vec![billing::rejections().remove(0).into()]].concat());
     frozen.check_variants("object", &values::nouns());
-    frozen.check_variants("field", &values::fields());
+    frozen.check_variants("field", &[values::fields(), upkeep::fields()].concat());
     frozen.check_variants("kind", &values::kinds());
     frozen.check_variants("role", &[values::roles(), owners::roles()].concat());
     frozen.check_variants("standing", &values::standings());
@@ -83,9 +87,12 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("key_origin", &values::key_origins());
     frozen.check_variants(
         "record_key",
-        &[values::record_keys(), vec![billing::record_key()], owners::record_keys()].concat(),
+        &[values::record_keys(), vec![billing::record_key()], owners::record_keys(), upkeep::record_keys()].concat(),
     );
-    frozen.check_variants("record", &[values::records(), vec![billing::record()], owners::records()].concat());
+    frozen.check_variants(
+        "record",
+        &[values::records(), vec![billing::record()], owners::records(), upkeep::records()].concat(),
+    );
     frozen.check("record-quota_bucket", &quota::plain_record());
     frozen.check_variants("rule", &values::rules());
     frozen.check_variants("window", &[values::windows(), billing::windows()].concat());

@@ -17,3 +17,4 @@ mod restore;
 mod scripts;
 mod sharing;
 mod sticky;
+mod upkeep;

@@ -17,7 +17,7 @@ use machine::{
 };
 
 /// Runs a command, and checks that the state is valid, and that its records and their changes describe it.
-fn run(state: &mut State, operator: &str, command: Command) -> Result<(), ProposalRejection> {
+pub(crate) fn run(state: &mut State, operator: &str, command: Command) -> Result<(), ProposalRejection> {
     let before = state.clone();
     let outcome = apply(state, Actor::Operator(name(operator)), command);
     invariant::check(state).unwrap();

@@ -7,6 +7,7 @@ short_description: An operator of a Quorate cluster
 description:
   - Ensures that an operator has access in this role, or has no access.
   - The private key is generated on the host and stored in the context file.
+  - An operator whose certificate has expired gets a new one, which replaces its context file.
 options:
   name:
     description: The operator's name.
@@ -45,6 +46,7 @@ out:
 """
 
 import os
+import tempfile
 
 from ansible_collections.quorate.gateway.plugins.module_utils.cluster import Cluster
 
@@ -57,21 +59,26 @@ def main():
         out={"type": "path"},
     )
     name, role = cluster.wants["name"], cluster.wants["role"]
-    known = [one for one in cluster.ask("operators", "list") if one["name"] == name and one["state"] == "active"]
+    known = [one for one in cluster.ask("operators", "list") if one["name"] == name and one["state"] != "revoked"]
     if cluster.wants["state"] == "absent":
         if known and not cluster.only_looks:
             cluster.ask("operators", "revoke", name, "--yes")
         cluster.done(bool(known), "- operator %s\n" % name if known else "")
-    if known:
-        if role not in (None, known[0]["role"]):
-            cluster.module.fail_json(msg="%s has the role %s: to change it, set `state: absent` first" % (name, known[0]["role"]))
-        cluster.done(False)
-    if role is None:
+    if not known and role is None:
         cluster.module.fail_json(msg="there is no operator %s: give the `role` of a new one" % name)
+    is_in_role = not known or role in (None, known[0]["role"])
+    if not is_in_role and not cluster.only_looks:
+        cluster.ask("operators", "update", name, "--role", role)
+    if known and known[0]["state"] == "active":
+        cluster.done(not is_in_role, "" if is_in_role else "~ operator %s (%s)\n" % (name, role))
     out = cluster.wants["out"] or os.path.join(os.path.dirname(cluster.wants["context"]), name + ".toml")
-    if not cluster.only_looks:
+    if known and not cluster.only_looks:
+        with tempfile.TemporaryDirectory(dir=os.path.dirname(os.path.abspath(out))) as folder:
+            cluster.ask("operators", "reissue", name, "--out", os.path.join(folder, "context"))
+            os.replace(os.path.join(folder, "context"), out)
+    elif not cluster.only_looks:
         cluster.ask("operators", "create", name, "--role", role, "--out", out)
-    cluster.done(True, "+ operator %s (%s)\n" % (name, role), out=out)
+    cluster.done(True, "+ operator %s (%s)\n" % (name, role or known[0]["role"]), out=out)
 
 
 if __name__ == "__main__":

@@ -13,6 +13,9 @@ options:
   learner_expiry:
     description: How long a non-voting node may be unreachable before it is removed, such as C(36h).
     type: str
+  voter_timeout:
+    description: How long a voter may be unreachable before a spare takes over its vote, such as C(5min). C(0s) means never.
+    type: str
   audit_entries:
     description: How many entries the audit log keeps.
     type: int
@@ -45,12 +48,14 @@ def milliseconds(text):
 
 
 def main():
-    cluster = Cluster(voters={"type": "int"}, learner_expiry={"type": "str"}, audit_entries={"type": "int"})
-    wants = {name: cluster.wants[name] for name in ("voters", "learner_expiry", "audit_entries") if cluster.wants[name] is not None}
+    types = {"voters": "int", "learner_expiry": "str", "voter_timeout": "str", "audit_entries": "int"}
+    cluster = Cluster(**{name: {"type": kind} for name, kind in types.items()})
+    wants = {name: cluster.wants[name] for name in types if cluster.wants[name] is not None}
     present = cluster.ask("cluster", "settings")
     is_so = {
         "voters": lambda value: value == present["voters"],
         "learner_expiry": lambda value: milliseconds(value) == present["learner_expiry_ms"],
+        "voter_timeout": lambda value: milliseconds(value) == present.get("voter_timeout_ms", 0),
         "audit_entries": lambda value: value == present["audit_entries_max"],
     }
     others = {name: value for name, value in wants.items() if not is_so[name](value)}

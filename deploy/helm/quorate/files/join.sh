@@ -81,7 +81,7 @@ join() {
       ;;
   esac
   # The last pods never vote, so that they can go without being missed.
-  control cluster join-token $([ "${QUORATE_NAME##*-}" -lt "$QUORATE_VOTERS" ] || echo --learner) >/tmp/token.json || return
+  control cluster join-token $([ "${QUORATE_NAME##*-}" -lt "$ELIGIBLE" ] || echo --learner) >/tmp/token.json || return
   QUORATE_JOIN_TOKEN=$(jq --raw-output .token /tmp/token.json) QUORATE_JOIN_PEER=$VOTERS quorate join
 }
 

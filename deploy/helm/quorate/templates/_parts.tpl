@@ -39,11 +39,16 @@ replicas: {{ . }}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion | toString | replace "+" "_" }}
 {{- end }}
 
-{{- /* The nodes that vote, for those that look for the cluster. */}}
+{{- /* The number of pods that may vote. A release that reuses older values has no `spares`. */}}
+{{- define "eligible" -}}
+{{- add .Values.voters (.Values.spares | default 0) }}
+{{- end }}
+
+{{- /* The nodes that may vote, for those that look for the cluster. */}}
 {{- define "voters" -}}
 {{- $root := . }}
 {{- $addresses := list }}
-{{- range until (int .Values.voters) }}
+{{- range until (int (include "eligible" .)) }}
 {{- $addresses = append $addresses (printf "%s-%d.%s-nodes.%s.svc:7400" $root.Release.Name . $root.Release.Name $root.Release.Namespace) }}
 {{- end }}
 {{- join "," $addresses }}
@@ -69,6 +74,7 @@ capabilities: { drop: [ALL] }
 {{- define "join-environment" -}}
 - { name: CLUSTER_SECRET, value: {{ .Release.Name }}-cluster }
 - { name: VOTERS, value: {{ include "voters" . | quote }} }
+- { name: ELIGIBLE, value: {{ include "eligible" . | quote }} }
 - name: POD_NAMESPACE
   valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
 {{- end }}

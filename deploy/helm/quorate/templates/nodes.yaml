@@ -1,3 +1,6 @@
+{{- if and .Values.spares (not .Values.autoscaling.enabled) (lt (int .Values.replicas) (int (include "eligible" .))) }}
+{{- fail (printf "replicas must be at least %s, the number of voters and spares" (include "eligible" .)) }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -92,7 +95,7 @@ metadata:
   labels: {{- include "labels" . | nindent 4 }}
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: StatefulSet, name: {{ .Release.Name }} }
-  minReplicas: {{ max .Values.replicas .Values.voters }}
+  minReplicas: {{ max .Values.replicas (include "eligible" .) }}
   maxReplicas: {{ .Values.autoscaling.maxReplicas }}
   metrics:
     - type: Resource

@@ -36,6 +36,9 @@ pub fn plan_warnings(limits: &[&LimitDocument], consumer: &ConsumerSpec) -> Vec<
     PlanAttributes::of(limits).warnings(consumer)
 }
 
+/// The usual names for the default amounts. They are no typos, although no limit lists them.
+const DEFAULT_PLAN_NAMES: [&str; 2] = ["free", "default"];
+
 /// The attributes of consumers that limits read.
 #[derive(Default)]
 struct PlanAttributes<'l> {
@@ -60,7 +63,9 @@ impl<'l> PlanAttributes<'l> {
     fn warnings(&self, consumer: &ConsumerSpec) -> Vec<(Name, String)> {
         let mut warnings = Vec::new();
         for (attribute, value) in &consumer.attributes {
-            if let Some(listed) = self.plans.get(attribute).filter(|listed| !listed.contains(value.as_str())) {
+            if let Some(listed) = self.plans.get(attribute).filter(|listed| !listed.contains(value.as_str()))
+                && !DEFAULT_PLAN_NAMES.contains(&value.as_str())
+            {
                 let listed = listed.iter().copied().take(10).collect::<Vec<_>>().join(", ");
                 let message = format!(
                     "no limit lists the plan {value:?}, so the consumer gets the default amounts; listed plans: {listed}"

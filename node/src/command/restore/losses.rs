@@ -100,6 +100,7 @@ impl Comparison<'_> {
             suspensions: _,
             split_returns: _,
             settings: _,
+            takeover: _,
             // Kept by `revocations`.
             keys: _,
             revocations: _,
@@ -277,8 +278,8 @@ impl Comparison<'_> {
     }
 
     fn settings(&self) -> Option<String> {
-        let is_changed =
-            self.survivor.is_news(self.later.settings_revision) && self.later.settings != self.backup.settings;
+        let [old, new] = [self.backup, self.later].map(|of| (&of.settings, of.takeover.voter_timeout_ms));
+        let is_changed = self.survivor.is_news(self.later.settings_revision) && old != new;
         is_changed.then(|| "settings/cluster".to_owned())
     }
 }

@@ -235,6 +235,19 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
             let settings = Settings { voters, learner_expiry_ms: 0, audit_entries_max: audit };
             Command::PutSettings { settings, precondition }
         }),
+        2 => (select(vec![0, 29_999, 30_000, u64::MAX]), preconditions()).prop_map(|(voter_timeout_ms, precondition)| {
+            Command::PutSettingsWithTimeout { settings: Settings::default(), voter_timeout_ms, precondition }
+        }),
+        2 => (0..6_u64, 0..6_u64).prop_map(|(from, to)| Command::MoveVote { from, to }),
+        3 => (prop_oneof![names(), Just(name("root"))], hashes(), walls(), any::<bool>(), preconditions()).prop_map(
+            |(name, sha256, not_after, revoke_earlier, precondition)| {
+                let certificate = machine::operator::OperatorCertificate { sha256, not_after };
+                Command::ReissueOperator { name, certificate, revoke_earlier, precondition }
+            }),
+        3 => (prop_oneof![names(), Just(name("root"))], select(Role::ALL.to_vec()), preconditions()).prop_map(
+            |(name, role, precondition)| {
+                Command::SetOperatorRole { allowed_roles: [name.clone()].into(), name, role, precondition }
+            }),
         1 => prop_oneof![0..4_u32, any::<u32>()].prop_map(|level| Command::RaiseFeatureLevel { level }),
         3 => (hashes(), labels())
             .prop_map(|(sha256, certificate_pem)| Command::AddAuthority { sha256, certificate_pem }),
