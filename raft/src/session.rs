@@ -4,8 +4,10 @@
 //! [`report`] is the node's side. [`server`] and [`leader_state`] are the leader's side: the member table, the lease
 //! table and the clocks, which all last for one leadership. [`table`] and the clocks are plain values. [`refresher`]
 //! decides which allowances the node requests. [`schedule`], [`rounds`] and [`progress`] keep an idle member cheap.
+//! [`date`] records and accepts large steps of the date.
 
 pub(crate) mod clock;
+pub(crate) mod date;
 pub(crate) mod leader_state;
 pub(crate) mod progress;
 pub(crate) mod refresher;

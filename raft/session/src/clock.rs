@@ -7,9 +7,13 @@
 //!
 //! `wall` never goes back and never stops. It follows the median of the UTC reported by a majority of the voters. When
 //! ahead of the median it runs slower, and when behind it jumps forward. A jump needs that majority, so one machine
-//! with a wrong date can neither expire every key nor reset every quota.
+//! with a wrong date can neither expire every key nor reset every quota. A jump of more than an hour must also
+//! last 15 minutes or be accepted: see [`crate::date`].
 
-use crate::DRIFT_PERCENT;
+use crate::{
+    DRIFT_PERCENT,
+    date::{ClusterDate, DateStep, STEP_FOLLOWED_MAX_MS, STEP_WAIT_MS},
+};
 use machine::{At, Tick, Wall};
 
 /// The wall clock's speed, in percent, while it is ahead of UTC.
@@ -28,6 +32,20 @@ pub struct ClusterClock {
     /// Local time at the anchor.
     anchored_us: u64,
     slewing: bool,
+    /// See [`ClusterDate::is_continuous`].
+    is_continuous: bool,
+    held: Option<HeldStep>,
+}
+
+/// The pending step.
+#[derive(Clone, Copy, Debug)]
+struct HeldStep {
+    /// The step when its wait began. Later sizes are compared with this one, so that small additions cannot add up.
+    first: DateStep,
+    /// Local time when the wait began.
+    since_us: u64,
+    /// The step's size at the last report.
+    ahead_ms: u64,
 }
 
 impl ClusterClock {
@@ -46,7 +64,31 @@ impl ClusterClock {
             wall_us: last.wall.0.saturating_mul(1_000),
             anchored_us: now_us,
             slewing: false,
+            is_continuous: false,
+            held: None,
         }
+    }
+
+    /// Continues an earlier leader's wall clock, which shows `wall` now. Without this, the first majority sets the
+    /// date freely, as it must after all nodes were down. A step to `presumed` begins its wait again.
+    pub fn resume(&mut self, now_us: u64, wall: Wall, presumed: Wall) {
+        self.jump(wall.0.saturating_sub(self.now(now_us).wall.0));
+        self.is_continuous = true;
+        self.hold(now_us, presumed.0.saturating_sub(self.now(now_us).wall.0));
+    }
+
+    /// The current cluster time, with the pending step.
+    #[must_use]
+    pub fn date(&self, now_us: u64) -> ClusterDate {
+        let step = self.held.map(|held| DateStep { ahead_ms: held.ahead_ms, ..held.first });
+        ClusterDate { at: self.now(now_us), step, is_continuous: self.is_continuous }
+    }
+
+    /// Follows the pending step without further waiting, and returns its size; 0 if there is none.
+    pub fn accept(&mut self) -> u64 {
+        let ahead_ms = self.held.take().map_or(0, |held| held.ahead_ms);
+        self.jump(ahead_ms);
+        ahead_ms
     }
 
     /// The current cluster time.
@@ -76,10 +118,36 @@ impl ClusterClock {
         let Some(median) = sorted.get((sorted.len() - 1) / 2).copied() else { return };
         let wall = self.now(now_us).wall.0;
         self.move_anchor(now_us, wall > median);
-        if median > wall.saturating_add(JUMP_MS) {
-            // Shift by the difference, because the anchor may lie in the past.
-            self.wall_us = self.wall_us.saturating_add(median.saturating_sub(wall).saturating_mul(1_000));
+        let ahead_ms = median.saturating_sub(wall);
+        if std::mem::replace(&mut self.is_continuous, true) {
+            self.hold(now_us, ahead_ms);
         }
+        // INVARIANT: the wall clock follows a step only after it has lasted (`only_a_step_that_has_lasted_is_followed`).
+        match self.held {
+            Some(held) if now_us.saturating_sub(held.since_us) / 1_000 >= STEP_WAIT_MS => {
+                self.accept();
+            }
+            None if ahead_ms > JUMP_MS => self.jump(ahead_ms),
+            _ => {}
+        }
+    }
+
+    /// Begins, continues or ends the wait, given how far the voters are ahead.
+    fn hold(&mut self, now_us: u64, ahead_ms: u64) {
+        self.held = match self.held {
+            _ if ahead_ms <= STEP_FOLLOWED_MAX_MS => None,
+            Some(held) if held.first.is_about(ahead_ms) => Some(HeldStep { ahead_ms, ..held }),
+            _ => Some(HeldStep {
+                first: DateStep { ahead_ms, since: self.now(now_us).wall },
+                since_us: now_us,
+                ahead_ms,
+            }),
+        };
+    }
+
+    /// Shifts the wall clock by a difference, because the anchor may lie in the past.
+    const fn jump(&mut self, by_ms: u64) {
+        self.wall_us = self.wall_us.saturating_add(by_ms.saturating_mul(1_000));
     }
 
     fn move_anchor(&mut self, now_us: u64, slewing: bool) {
@@ -130,6 +198,90 @@ mod tests {
         let mut clock = ClusterClock::anchor(at(0, 1_000_000), 0);
         clock.steer(900_000, 3, &[2_000_000, 2_000_000]);
         assert_eq!(clock.now(900_000).wall, Wall(2_000_000));
+    }
+
+    const START_MS: u64 = 1_800_000_000_000;
+    const MINUTE_MS: u64 = 60_000;
+    const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+
+    /// A clock that its only voter has set.
+    fn running() -> ClusterClock {
+        let mut clock = ClusterClock::anchor(at(0, START_MS), 0);
+        clock.steer(0, 1, &[START_MS]);
+        clock
+    }
+
+    /// Reports a UTC that is `error_ms` ahead at this minute. Returns how far the wall clock and the presumed date are
+    /// ahead.
+    fn report(clock: &mut ClusterClock, minute: u64, error_ms: u64) -> (u64, u64) {
+        let (now_us, true_ms) = (minute * MINUTE_MS * 1_000, START_MS + minute * MINUTE_MS);
+        clock.steer(now_us, 1, &[true_ms + error_ms]);
+        let date = clock.date(now_us);
+        (date.at.wall.0 - true_ms, date.presumed().0 - true_ms)
+    }
+
+    #[test]
+    fn a_step_is_followed_after_fifteen_minutes() {
+        let mut clock = running();
+        assert_eq!(report(&mut clock, 1, DAY_MS), (0, DAY_MS));
+        assert_eq!(clock.date(0).step.map(DateStep::accepted_at), Some(Wall(START_MS + 16 * MINUTE_MS)));
+        assert_eq!(report(&mut clock, 15, DAY_MS), (0, DAY_MS));
+        clock.steer(16 * MINUTE_MS * 1_000, 3, &[START_MS + DAY_MS]);
+        assert!(clock.date(0).step.is_some(), "only a majority can show that the step has lasted");
+        assert_eq!(report(&mut clock, 16, DAY_MS), (DAY_MS, DAY_MS));
+        assert_eq!(report(&mut running(), 1, 60 * MINUTE_MS), (60 * MINUTE_MS, 60 * MINUTE_MS));
+    }
+
+    #[test]
+    fn the_wait_begins_again_after_a_return_and_after_a_second_step() {
+        let mut clock = running();
+        report(&mut clock, 1, DAY_MS);
+        assert_eq!(report(&mut clock, 10, 0), (0, 0));
+        assert_eq!(report(&mut clock, 20, DAY_MS), (0, DAY_MS));
+        assert_eq!(report(&mut clock, 34, 2 * DAY_MS), (0, 2 * DAY_MS));
+        assert_eq!(report(&mut clock, 48, 2 * DAY_MS), (0, 2 * DAY_MS));
+        assert_eq!((clock.accept(), clock.accept()), (2 * DAY_MS, 0));
+        assert_eq!(report(&mut clock, 48, 2 * DAY_MS), (2 * DAY_MS, 2 * DAY_MS));
+    }
+
+    #[test]
+    fn only_a_resumed_clock_contradicts_the_first_majority() {
+        let mut clock = ClusterClock::anchor(at(0, START_MS), 0);
+        assert_eq!(report(&mut clock.clone(), 0, 7 * DAY_MS), (7 * DAY_MS, 7 * DAY_MS), "switched off for a week");
+        clock.resume(0, Wall(START_MS), Wall(START_MS + 7 * DAY_MS));
+        assert_eq!(clock.date(0).presumed(), Wall(START_MS + 7 * DAY_MS));
+        assert_eq!(report(&mut clock, 14, 7 * DAY_MS), (0, 7 * DAY_MS));
+    }
+
+    /// Every sequence of five events, eight minutes apart: one of five clock errors, with or without a new leader.
+    #[test]
+    fn only_a_step_that_has_lasted_is_followed() {
+        let errors = [0, 50 * MINUTE_MS, DAY_MS, DAY_MS + 50 * MINUTE_MS, DAY_MS + 100 * MINUTE_MS];
+        let mut followed = 0;
+        for sequence in 0..10_usize.pow(5) {
+            let (mut clock, mut reported) = (running(), vec![0, 0]);
+            for event in 0..5 {
+                let (choice, minute) = (sequence / 10_usize.pow(event) % 10, 8 * u64::from(event + 1));
+                let (now_us, true_ms) = (minute * MINUTE_MS * 1_000, START_MS + minute * MINUTE_MS);
+                let before = clock.date(now_us);
+                if choice >= errors.len() {
+                    clock = ClusterClock::anchor(at(0, START_MS), now_us);
+                    clock.resume(now_us, before.at.wall, before.presumed());
+                }
+                let error_ms = errors[choice % errors.len()];
+                reported.push(error_ms);
+                clock.steer(now_us, 1, &[true_ms + error_ms]);
+                let after = clock.date(now_us);
+                assert!(after.at.wall >= before.at.wall && after.presumed().0 >= true_ms + error_ms, "{sequence}");
+                if after.at.wall > before.at.wall.plus_ms(STEP_FOLLOWED_MAX_MS) {
+                    // All reports of the last 16 minutes were within an hour of the one that began the wait.
+                    let lasted = &reported[reported.len() - 3..];
+                    assert!(lasted.iter().all(|ms| ms + 2 * STEP_FOLLOWED_MAX_MS >= error_ms), "{sequence}");
+                    followed += 1;
+                }
+            }
+        }
+        assert!(followed > 0);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The pure half of the node–leader session: plain values, with the time passed in.
 //!
 //! - [`clock`]: the cluster's clocks, as the leader keeps them.
+//! - [`date`]: large steps of the date, which the clocks do not follow at once.
 //! - [`lease_table`]: which leases the leader has granted, and when a write is enforced everywhere.
 //! - [`lease`]: a node's right to admit requests.
 //! - [`ledger`]: a node's allowances, spent with an atomic decrement.
@@ -11,6 +12,7 @@
 //! minute through the same code that a node runs. Local times are microseconds of a node's CLOCK_BOOTTIME.
 
 pub mod clock;
+pub mod date;
 pub mod lease;
 pub mod lease_table;
 pub mod ledger;

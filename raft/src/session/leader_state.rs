@@ -7,6 +7,7 @@ use crate::{
     applied::AppliedState,
     lease_horizon::LeaseHorizon,
     session::{
+        date::{self, DateAcceptance},
         rounds::QuorumRounds,
         table::{LastReport, MemberReport, MemberTable},
     },
@@ -16,6 +17,7 @@ use crate::{
 };
 use ::session::{
     clock::ClusterClock,
+    date::ClusterDate,
     lease_table::{Fenced, LeaseTable},
 };
 use allowances::Clock;
@@ -34,7 +36,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::{broadcast, watch},
+    sync::{Notify, broadcast, watch},
     time::Instant,
 };
 
@@ -60,6 +62,8 @@ pub(crate) struct LeaderState {
     /// An index in the leader's own term. Everything committed by earlier leaders is at or before it.
     pub(crate) began_at: u64,
     pub(crate) rounds: QuorumRounds,
+    /// Notified when a step of the date begins or ends its wait.
+    pub(crate) step_changed: Notify,
     clock: Arc<dyn Clock>,
     inner: Mutex<LeaderTables>,
     news: watch::Sender<()>,
@@ -82,12 +86,12 @@ struct LeaderTables {
 }
 
 impl LeaderState {
-    /// Begins a leadership on this state. `heard` is the previous leader's wall clock, extrapolated to now. The leases
+    /// Begins a leadership on this state. `heard` is the previous leader's date, extrapolated to now. The leases
     /// of earlier leaders last for at most `earlier_us` more.
     fn begin(
         leader_term: LeaderTerm,
         applied: &AppliedState,
-        heard: Option<Wall>,
+        heard: Option<ClusterDate>,
         earlier_us: u64,
         timing: &Timing,
         clock: Arc<dyn Clock>,
@@ -99,12 +103,18 @@ impl LeaderState {
         let members = applied.state.registry.members.keys().copied();
         // Only the wall clock is carried forward. A tick that jumped forward would expire allowances that are still
         // being spent.
-        let wall = heard.map_or(last.wall, |heard| heard.max(last.wall));
+        let wall = heard.map_or(last.wall, |heard| heard.at.wall.max(last.wall));
+        let mut cluster_clock = ClusterClock::anchor(At { tick: last.tick, wall }, now_us);
+        if let Some(heard) = heard.filter(|heard| heard.is_continuous) {
+            cluster_clock.resume(now_us, wall, heard.presumed());
+        } else if date::is_noted(&applied.state.registry) {
+            cluster_clock.resume(now_us, wall, Wall(clock.utc_ms()));
+        }
         let inner = LeaderTables {
             table: MemberTable::open(now_us, timing.silence),
             leases: LeaseTable::succeeding(timing.lease_us(), earlier_us, now_us, members),
             granted_in: BTreeMap::new(),
-            clock: ClusterClock::anchor(At { tick: last.tick, wall }, now_us),
+            clock: cluster_clock,
             led: heard.is_some(),
             specs: BTreeMap::new(),
             ending: BTreeMap::new(),
@@ -114,6 +124,7 @@ impl LeaderState {
             leader_term,
             began_at,
             rounds: QuorumRounds::default(),
+            step_changed: Notify::new(),
             clock,
             inner: Mutex::new(inner),
             news: watch::Sender::new(()),
@@ -149,12 +160,45 @@ impl LeaderState {
 
     /// The cluster's current time, steered by the UTC that these voters report.
     pub(crate) fn time(&self, voters: &BTreeSet<NodeId>) -> At {
+        self.date(voters).at
+    }
+
+    /// Like [`LeaderState::time`], with the pending step of the date.
+    pub(crate) fn date(&self, voters: &BTreeSet<NodeId>) -> ClusterDate {
+        let now_us = self.clock.boot_us();
+        self.steer(&mut lock(&self.inner), voters, now_us)
+    }
+
+    /// Makes the wall clock follow the pending step, unless that differs from `expected_ms`.
+    pub(crate) fn accept_date(&self, voters: &BTreeSet<NodeId>, expected_ms: Option<u64>) -> DateAcceptance {
         let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
+        let step = self.steer(&mut inner, voters, now_us).step;
+        let unexpected = step.filter(|step| expected_ms.is_some_and(|expected_ms| !step.is_about(expected_ms)));
+        let accepted_ms = if unexpected.is_none() { inner.clock.accept() } else { 0 };
+        self.step_changed.notify_one();
+        let unexpected_ms = unexpected.map_or(0, |step| step.ahead_ms);
+        DateAcceptance { wall: inner.clock.now(now_us).wall, accepted_ms, unexpected_ms }
+    }
+
+    fn steer(&self, inner: &mut LeaderTables, voters: &BTreeSet<NodeId>, now_us: u64) -> ClusterDate {
+        let before = inner.clock.date(now_us);
+        if !before.is_continuous {
+            // This node has restarted, but another voter may have kept the time.
+            let kept =
+                voters.iter().filter_map(|voter| inner.table.heard(*voter)).map(|heard| heard.said.wall_ms).max();
+            if let Some(wall) = kept.filter(|wall_ms| *wall_ms > 0).map(Wall) {
+                inner.clock.resume(now_us, wall, wall);
+            }
+        }
         let reported = inner.table.utc_ms(voters.iter().copied(), now_us);
         inner.led |= reported.len() > voters.len() / 2;
         inner.clock.steer(now_us, voters.len(), &reported);
-        inner.clock.now(now_us)
+        let date = inner.clock.date(now_us);
+        if date.step.map(|step| step.since) != before.step.map(|step| step.since) {
+            self.step_changed.notify_one();
+        }
+        date
     }
 
     /// How many milliseconds a member's UTC is ahead of the voters' median. `None` unless the member and a majority of
@@ -344,7 +388,7 @@ pub(crate) async fn keep(
     leader_state: watch::Sender<Option<Arc<LeaderState>>>,
     mut standing: watch::Receiver<Arc<RaftStatus>>,
     mut applied: watch::Receiver<Arc<AppliedState>>,
-    heard: impl Fn() -> Option<Wall>,
+    heard: impl Fn() -> Option<ClusterDate>,
     horizon: Arc<LeaseHorizon>,
     timing: Timing,
     clock: Arc<dyn Clock>,

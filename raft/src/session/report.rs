@@ -19,6 +19,7 @@ use crate::{
     },
     status,
 };
+use ::session::date::{ClusterDate, DateStep};
 use allowances::inject_bug;
 use machine::{
     At, Tick, Wall,
@@ -133,10 +134,10 @@ async fn here(node: &Arc<Node>) {
                 has_renewed = true;
             }
             renewals = Some((held.leader_term, session, renewed));
-            let at = held.time(&node.raft_status().voters);
-            schedule.answered(Instant::now(), at.tick.0, has_renewed);
+            let date = held.date(&node.raft_status().voters);
+            schedule.answered(Instant::now(), date.at.tick.0, has_renewed);
             next = schedule.next();
-            node.hear(at, node.clock.boot_us(), held.began_at);
+            node.hear(date, node.clock.boot_us(), held.began_at);
             node.set_session_status(status::SessionStatus::Open);
         }
         if *stopping.borrow_and_update() {
@@ -266,12 +267,12 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
                 },
                 // The reply to the one report in flight. Its lease counts from when that report was sent.
                 Ok(Some(said)) if said.sequence == sequence => {
-                    let Advice { tick_us, wall_ms, committed, lease_ttl_us: ttl_us, read_index, .. } = said;
+                    let Advice { tick_us, committed, lease_ttl_us: ttl_us, read_index, .. } = said;
                     if ttl_us > 0 {
                         node.granted(sent_us, LeaseGrant { ttl_us, read_index });
                     }
                     let committed = *began_at.get_or_insert(committed);
-                    node.hear(At { tick: Tick(tick_us), wall: Wall(wall_ms) }, sent_us, committed);
+                    node.hear(date_of(&said), sent_us, committed);
                     node.set_session_status(status::SessionStatus::Open);
                     schedule.answered(Instant::now(), tick_us, ttl_us > 0);
                     answered = true;
@@ -319,6 +320,14 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
     }
 }
 
+fn date_of(said: &Advice) -> ClusterDate {
+    ClusterDate {
+        at: At { tick: Tick(said.tick_us), wall: Wall(said.wall_ms) },
+        step: (said.step_ms > 0).then_some(DateStep { ahead_ms: said.step_ms, since: Wall(said.step_since_ms) }),
+        is_continuous: !said.wall_is_from_log,
+    }
+}
+
 fn answer_of(said: &Advice) -> Result<AcquireReply, CodecError> {
     let answer: AcquireReply = codec::decode(&said.answer)?;
     let shares = if said.shares.is_empty() { Vec::new() } else { codec::decode(&said.shares)? };
@@ -334,9 +343,11 @@ fn ended(status: &tonic::Status) -> SessionEnd {
 
 fn said(node: &Node) -> MemberReport {
     let certificate = node.certificate.borrow().clone();
+    let date = node.date();
     MemberReport {
         enforced: node.enforced(),
         utc_ms: node.clock.utc_ms(),
+        wall_ms: if date.is_continuous { date.at.wall.0 } else { 0 },
         authority_sha256: certificate.authority_sha256,
         not_after_ms: certificate.not_after_ms,
         endorsed_at: certificate.endorsed_at,
@@ -356,6 +367,7 @@ fn message(node: &Node, sequence: u64, with_spec: bool) -> Report {
         node: node.id,
         enforced: said.enforced,
         utc_ms: said.utc_ms,
+        wall_ms: said.wall_ms,
         spec,
         certificate_authority_sha256: said.authority_sha256.into(),
         certificate_not_after_ms: said.not_after_ms,

@@ -17,19 +17,21 @@ use crate::{
     },
     status::{FenceState, Observed},
 };
+use ::session::date::ClusterDate;
 use bytes::Bytes;
 use futures::{
     future::BoxFuture,
     stream::{self, BoxStream, StreamExt},
 };
 use machine::{
-    Actor, Feature, Proposal,
+    Actor, Feature, Name, Proposal,
     allowance::{Acquire, Recall},
     member::{MemberSpec, NodeId},
 };
 use proto::peer::{
-    self, Advice, DepartReply, DepartRequest, Fenced, ObserveReply, ObserveRequest, ProposeReply, ProposeRequest,
-    ReadIndexReply, ReadIndexRequest, Report, TransferToReply, TransferToRequest, leader_server,
+    self, Advice, ConfirmDateReply, ConfirmDateRequest, DepartReply, DepartRequest, Fenced, ObserveReply,
+    ObserveRequest, ProposeReply, ProposeRequest, ReadIndexReply, ReadIndexRequest, Report, TransferToReply,
+    TransferToRequest, leader_server,
 };
 use std::{
     sync::{Arc, Weak},
@@ -214,6 +216,25 @@ impl leader_server::Leader for LeaderService {
         Ok(Response::new(reply))
     }
 
+    async fn confirm_date(&self, request: Request<ConfirmDateRequest>) -> Result<Response<ConfirmDateReply>, Status> {
+        let node = self.node()?;
+        let caller = AuthenticatedNode::of(&request)?;
+        if !node.raft_status().voters.contains(&caller.node) {
+            let what = format!("node {} does not vote and cannot act for an operator", caller.node);
+            return Err(Status::permission_denied(what));
+        }
+        let ConfirmDateRequest { operator, expected_ms } = request.into_inner();
+        let operator = Name::new(&operator).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let reply = if let Ok(done) = node.lead_accept_date(&operator, expected_ms).await {
+            let (accepted_ms, unexpected_ms) = (done.accepted_ms, done.unexpected_ms);
+            ConfirmDateReply { wall_ms: done.wall.0, accepted_ms, unexpected_ms, ..ConfirmDateReply::default() }
+        } else {
+            let (leader, leader_address) = node.leader_hint();
+            ConfirmDateReply { not_leader: true, leader, leader_address, ..ConfirmDateReply::default() }
+        };
+        Ok(Response::new(reply))
+    }
+
     async fn depart(&self, request: Request<DepartRequest>) -> Result<Response<DepartReply>, Status> {
         let node = self.node()?;
         let caller = AuthenticatedNode::of(&request)?;
@@ -311,6 +332,7 @@ impl MemberSession {
         let said = MemberReport {
             enforced: report.enforced,
             utc_ms: report.utc_ms,
+            wall_ms: report.wall_ms,
             authority_sha256: report.certificate_authority_sha256.into(),
             not_after_ms: report.certificate_not_after_ms,
             endorsed_at: report.endorsed_at,
@@ -329,13 +351,16 @@ impl MemberSession {
         Ok(Box::pin(async move {
             let grant = if renews { node.lead_grant(&leader_state, id, member, process).await } else { None };
             let standing = node.raft_status();
-            let at = leader_state.time(&standing.voters);
+            let ClusterDate { at, step, is_continuous } = leader_state.date(&standing.voters);
             Ok(Advice {
                 leader: node.id,
                 term: leader_state.leader_term.term,
                 committed: standing.committed,
                 tick_us: at.tick.0,
                 wall_ms: at.wall.0,
+                step_ms: step.map_or(0, |step| step.ahead_ms),
+                step_since_ms: step.map_or(0, |step| step.since.0),
+                wall_is_from_log: !is_continuous,
                 lease_ttl_us: grant.map_or(0, |grant| grant.ttl_us),
                 read_index: grant.map_or(0, |grant| grant.read_index),
                 sequence,

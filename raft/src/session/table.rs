@@ -18,6 +18,8 @@ pub(crate) struct MemberReport {
     pub(crate) enforced: u64,
     /// Its UTC at the time of the report, in milliseconds since the Unix epoch.
     pub(crate) utc_ms: u64,
+    /// Its estimate of the cluster's wall clock, if that is continuous; otherwise 0.
+    pub(crate) wall_ms: u64,
     /// SHA-256 of the CA that signed its certificate.
     pub(crate) authority_sha256: Vec<u8>,
     /// When its certificate expires.

@@ -1,0 +1,73 @@
+//! Steps of the date: the voters' UTC jumps forward, although no monotonic clock saw that much time pass.
+//!
+//! The cluster's wall clock never goes back, and it closes windows and deletes what has expired. It therefore does not
+//! follow a large step at once. While the step is *pending* there are two dates:
+//!
+//! - The *wall clock* runs on from before the step. It stamps log entries, so it decides all that cannot be undone.
+//! - The *presumed* date is the wall clock plus the step. Credentials are checked against it, because the step may be
+//!   right, as after a paused virtual machine. It goes back if the clocks do.
+//!
+//! For example, at noon on Monday all clocks jump to Wednesday. Monday's quotas stay spent. A key that expires on
+//! Tuesday is rejected, but not deleted. If the clocks return within 15 minutes, the key works again. Otherwise the
+//! wall clock jumps to Wednesday. [`crate::clock`] makes these decisions.
+
+use machine::{At, Wall};
+
+/// The largest step that the wall clock follows at once. Time synchronization corrects far less.
+pub const STEP_FOLLOWED_MAX_MS: u64 = 60 * 60 * 1_000;
+
+/// How long a larger step must last before the wall clock follows it.
+pub const STEP_WAIT_MS: u64 = 15 * 60 * 1_000;
+
+/// A step of the date that the cluster's wall clock has not followed yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DateStep {
+    /// How far the voters' median UTC is ahead of the wall clock.
+    pub ahead_ms: u64,
+    /// When the wait began, by the wall clock. It begins again with another step, and under a new leader.
+    pub since: Wall,
+}
+
+impl DateStep {
+    /// When the step is accepted if it lasts, by the wall clock before the step.
+    #[must_use]
+    pub const fn accepted_at(self) -> Wall {
+        self.since.plus_ms(STEP_WAIT_MS)
+    }
+
+    /// Whether a step of `ahead_ms` is this one, apart from a correction that would be followed at once.
+    #[must_use]
+    pub const fn is_about(self, ahead_ms: u64) -> bool {
+        self.ahead_ms.abs_diff(ahead_ms) <= STEP_FOLLOWED_MAX_MS
+    }
+}
+
+/// One reading of the cluster's clocks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterDate {
+    /// The cluster's time.
+    pub at: At,
+    /// The pending step, if any.
+    pub step: Option<DateStep>,
+    /// Whether monotonic clocks have carried the wall clock since a majority set it. Only then can it contradict a
+    /// step. After all nodes were down, the wall clock is merely that of the last write.
+    pub is_continuous: bool,
+}
+
+impl ClusterDate {
+    /// The date that credentials are checked against: the wall clock plus the pending step. It can go back.
+    #[must_use]
+    pub fn presumed(&self) -> Wall {
+        self.at.wall.plus_ms(self.step.map_or(0, |step| step.ahead_ms))
+    }
+
+    /// This reading with a time of at least `at`. The presumed date stays, unless the new time has reached it.
+    #[must_use]
+    pub fn at_least(self, at: At) -> Self {
+        let at = self.at.max(at);
+        let ahead_ms = self.presumed().0.saturating_sub(at.wall.0);
+        // Readings differ by network delay, so an accepted step can leave a small remainder.
+        let step = self.step.filter(|_| ahead_ms > STEP_FOLLOWED_MAX_MS / 2).map(|step| DateStep { ahead_ms, ..step });
+        Self { at, step, ..self }
+    }
+}
