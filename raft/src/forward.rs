@@ -8,17 +8,18 @@ use crate::{
     handle::{CommittedWrite, Fence, ProposeError, ReadError, TransferError, Usage},
     lead::{Committed, LeaderError, TransferFailure},
     node::Node,
+    session::date::DateAcceptance,
     status::{FenceState, Observation},
 };
 use allowances::inject_bug;
 use bytes::Bytes;
 use machine::{
-    Actor, At, Command, Outcome, Proposal, RequestId, State, Tick, View, Wall, allowance::BucketId, limit::Rule,
+    Actor, At, Command, Name, Outcome, Proposal, RequestId, State, Tick, View, Wall, allowance::BucketId, limit::Rule,
     member::NodeId,
 };
 use proto::peer::{
-    self, DepartRequest, ObserveRequest, ProposeReply, ProposeRequest, ReadIndexRequest, TransferToRequest,
-    leader_client::LeaderClient,
+    self, ConfirmDateRequest, DepartRequest, ObserveRequest, ProposeReply, ProposeRequest, ReadIndexRequest,
+    TransferToRequest, leader_client::LeaderClient,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -49,6 +50,8 @@ enum LeaderRequest {
     Transfer(Option<NodeId>),
     /// Remove this node, which is stopping.
     Depart,
+    /// Accept a step of the date for this admin, if it is the expected one.
+    AcceptDate(Name, Option<u64>),
 }
 
 /// The leader's response.
@@ -58,6 +61,7 @@ enum LeaderReply {
     Observation(Observation),
     Transferred(Result<NodeId, TransferFailure>),
     Departed(bool),
+    DateAccepted(DateAcceptance),
 }
 
 /// The result of one attempt.
@@ -280,6 +284,15 @@ impl Node {
         }
     }
 
+    /// See [`crate::Handle::accept_date`].
+    pub(crate) async fn accept_date(&self, admin: Name, expected_ms: Option<u64>) -> Result<DateAcceptance, ReadError> {
+        let deadline = Instant::now() + self.timing.propose;
+        match self.ask_until(deadline, LeaderRequest::AcceptDate(admin, expected_ms)).await {
+            Some(LeaderReply::DateAccepted(acceptance)) => Ok(acceptance),
+            _ => Err(self.why_no_answer()),
+        }
+    }
+
     /// Asks the cluster to remove this node, which is stopping. Returns whether it was removed.
     pub(crate) async fn depart(&self) -> bool {
         let deadline = Instant::now() + DEPART_TIMEOUT;
@@ -383,6 +396,9 @@ impl Node {
                 transferred => Some(LeaderReply::Transferred(transferred)),
             },
             LeaderRequest::Depart => self.lead_depart(self.id).await.ok().map(LeaderReply::Departed),
+            LeaderRequest::AcceptDate(admin, expected_ms) => {
+                self.lead_accept_date(&admin, expected_ms).await.ok().map(LeaderReply::DateAccepted)
+            }
         }
     }
 
@@ -445,6 +461,20 @@ impl Node {
                     return Ok(None);
                 }
                 Ok(Some(LeaderReply::Departed(reply.removed)))
+            }
+            LeaderRequest::AcceptDate(admin, expected_ms) => {
+                let reply =
+                    match client.confirm_date(ConfirmDateRequest { operator: admin.to_string(), expected_ms }).await {
+                        // An older release denies the unknown method, and follows every step at once.
+                        Err(status) if status.code() == Code::PermissionDenied && self.date().step.is_none() => {
+                            peer::ConfirmDateReply { wall_ms: self.time().wall.0, ..Default::default() }
+                        }
+                        reply => reply?.into_inner(),
+                    };
+                let peer::ConfirmDateReply { wall_ms, accepted_ms, unexpected_ms, .. } = reply;
+                let acceptance = DateAcceptance { wall: Wall(wall_ms), accepted_ms, unexpected_ms };
+                let leads = !self.leads_not(reply.not_leader, reply.leader, &reply.leader_address);
+                Ok(leads.then_some(LeaderReply::DateAccepted(acceptance)))
             }
         }
     }

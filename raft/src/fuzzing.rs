@@ -123,6 +123,7 @@ pub fn reports(reports: Vec<Report>) {
         let said = MemberReport {
             enforced: report.enforced,
             utc_ms: report.utc_ms,
+            wall_ms: report.wall_ms,
             authority_sha256: report.certificate_authority_sha256.into(),
             not_after_ms: report.certificate_not_after_ms,
             endorsed_at: report.endorsed_at,

@@ -8,11 +8,12 @@ use crate::{
     holdings::Holdings,
     majority::NoMajority,
     node::Node,
-    session::server::LeaderService,
+    session::{date::DateAcceptance, server::LeaderService},
     start::{Endorsed, PeerIdentity, Start, StartError},
     status::{FenceState, LocalStatus, Observation},
     timing::Timing,
 };
+use ::session::date::{ClusterDate, DateStep};
 use allowances::Allowances;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -262,6 +263,31 @@ impl Handle {
     #[must_use]
     pub fn time(&self) -> At {
         self.node.time()
+    }
+
+    /// Like [`Handle::time`], with the pending step. Check credentials against [`ClusterDate::presumed`].
+    #[must_use]
+    pub fn date(&self) -> ClusterDate {
+        self.node.date()
+    }
+
+    /// The step of the date that the cluster has not followed yet, as this node last heard it. It needs no leader.
+    #[must_use]
+    pub fn pending_date(&self) -> Option<DateStep> {
+        self.node.date().step
+    }
+
+    /// Has the leader follow the pending step, unless that differs from `expected_ms`. The new date is durable, and in
+    /// force on all nodes, after the next fenced write.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub fn accept_date(
+        &self,
+        admin: machine::Name,
+        expected_ms: Option<u64>,
+    ) -> BoxFuture<'_, Result<DateAcceptance, ReadError>> {
+        Box::pin(self.node.accept_date(admin, expected_ms))
     }
 
     /// The cluster's wall clock, if this node is the leader or has received it from one.

@@ -64,6 +64,7 @@ mod tenancies;
 mod timing;
 mod types;
 
+pub use ::session::date::{ClusterDate, DateStep};
 pub use adapt::{STOPPED_LOG_TARGETS, server::RaftService};
 pub use codec::first_layout::FirstLayoutInitialize;
 pub use digest::Digest;
@@ -77,7 +78,7 @@ pub use lease_horizon::{HORIZON_HEADER, LEASE_HEADER};
 pub use majority::NoMajority;
 pub use migration::Migration;
 pub use offline::Recovered;
-pub use session::server::LeaderService;
+pub use session::{date::DateAcceptance, server::LeaderService};
 pub use start::{
     Dial, DialError, Endorsed, Folders, PeerIdentity, Publish, ShownCertificate, Start, StartError, start,
 };

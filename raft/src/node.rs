@@ -26,6 +26,7 @@ use crate::{
     publish,
     session::{
         clock::FollowerClock,
+        date,
         leader_state::{self, LeaderState},
         refresher::{self, RequestQueue},
         report,
@@ -38,6 +39,7 @@ use crate::{
     timing::{Maintenance, Timing},
     types::lock,
 };
+use ::session::date::ClusterDate;
 use ::session::lease::{Lease, LeaseKeeper};
 use allowances::{AllowanceCaps, Allowances, Clock, inject_bug};
 use imbl::OrdMap;
@@ -206,7 +208,7 @@ impl Node {
         let (heard, clock) = (Arc::clone(&self.heard), Arc::clone(&self.clock));
         let heard_wall = move || {
             let time = lock(&heard).time;
-            time.is_heard().then(|| time.now(clock.boot_us()).wall)
+            time.is_heard().then(|| time.date(clock.boot_us()))
         };
         let mut tasks = lock(&self.tasks);
         tasks.spawn(leader_state::keep(
@@ -221,12 +223,13 @@ impl Node {
         tasks.spawn(Arc::clone(&self.horizon).keep());
         let (lease, keeper) = (Arc::clone(&self.lease), Arc::clone(&self.lease_keeper));
         let (allowances, mut limits) = (Arc::clone(&self.allowances), OrdMap::new());
-        let id = self.id;
+        let (id, heard, clock) = (self.id, Arc::clone(&self.heard), Arc::clone(&self.clock));
         let put_in_force = move |applied: &AppliedState| {
             // First drop the allowances and shares that this state ends, then activate a lease that waits for this
             // index.
             allowances.enforce(id, &limits, &applied.state);
             limits.clone_from(&applied.state.registry.limits);
+            lock(&heard).time.applied(applied.state.at, clock.boot_us());
             lock(&keeper).enforced(&lease, applied.index());
         };
         let sync = move || log.sync();
@@ -245,6 +248,7 @@ impl Node {
         tasks.spawn(refresher::ask(Arc::clone(self)));
         tasks.spawn(membership::follow(Arc::clone(self)));
         tasks.spawn(tenancies::follow(Arc::clone(self)));
+        tasks.spawn(date::follow(Arc::clone(self)));
         tasks.spawn(maintenance::keep(Arc::clone(self)));
     }
 
@@ -428,9 +432,9 @@ impl Node {
 
     /// Records the leader's reply to a report sent at `sent_us`. `committed` is the commit index at the session's
     /// start.
-    pub(crate) fn hear(&self, at: At, sent_us: u64, committed: u64) {
+    pub(crate) fn hear(&self, date: ClusterDate, sent_us: u64, committed: u64) {
         let mut heard = lock(&self.heard);
-        heard.time.hear(at, self.clock.boot_us());
+        heard.time.hear(date, self.clock.boot_us());
         heard.at_us = Some(sent_us);
         heard.committed = Some(committed);
     }
@@ -455,17 +459,18 @@ impl Node {
     }
 
     pub(crate) fn time(&self) -> At {
+        self.date().at
+    }
+
+    pub(crate) fn date(&self) -> ClusterDate {
         if let Some(leader_state) = self.leader_state() {
-            return leader_state.time(&self.raft_status().voters);
+            return leader_state.date(&self.raft_status().voters);
         }
         let heard = lock(&self.heard).time;
         if heard.is_heard() {
-            return heard.now(self.clock.boot_us());
+            return heard.date(self.clock.boot_us());
         }
-        // No leader has reported the time yet. Use the time in the log, or this machine's UTC if that is later, so that
-        // even a node that starts alone rejects an expired key.
-        let last = self.view().at;
-        At { tick: last.tick, wall: last.wall.max(Wall(self.clock.utc_ms())) }
+        date::without_leader(&self.view(), self.clock.utc_ms())
     }
 
     pub(crate) fn local(&self) -> LocalStatus {
