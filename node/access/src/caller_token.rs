@@ -1,6 +1,7 @@
 //! Short-lived tokens, signed by the cluster, that identify the caller to an upstream. An upstream that does not trust
 //! its network can verify such a token, whereas any host that reaches it could forge a plain header.
 
+use crate::kept_until::KeptUntil;
 use crate::{identify::Identity, recent::RecentMap};
 use http::HeaderValue;
 use machine::{Name, View, Wall};
@@ -22,7 +23,7 @@ pub struct CallerTokens(RecentMap<SignedToken>);
 
 struct SignedToken {
     text: HeaderValue,
-    renewed_from: Wall,
+    fresh: KeptUntil,
     /// The keys that signed the token. They may have been replaced since.
     keys: Arc<SigningKeys>,
 }
@@ -45,7 +46,7 @@ impl CallerTokens {
         let ends = identity.credential.expires(view).map_or(u64::MAX, |end| end.0);
         let text = serde_json::to_vec(&(&claims, ends)).map_err(|_| SigningError::Crypto)?;
         let digest = Sha256::digest(text).into();
-        let is_good = |signed: &&SignedToken| now < signed.renewed_from && Arc::ptr_eq(&signed.keys, keys);
+        let is_good = |signed: &&SignedToken| signed.fresh.holds(now) && Arc::ptr_eq(&signed.keys, keys);
         if let Some(signed) = self.0.get(&digest).filter(is_good) {
             return Ok(signed.text.clone());
         }
@@ -55,8 +56,8 @@ impl CallerTokens {
         let token = keys.sign(KIND, &claims, now.0)?;
         let mut text = HeaderValue::try_from(&token).map_err(|_| SigningError::Crypto)?;
         text.set_sensitive(true);
-        let renewed_from = now.plus_ms(LIFE_MS / 2);
-        let signed = SignedToken { text: text.clone(), renewed_from, keys: Arc::clone(keys) };
+        let fresh = KeptUntil::new(now, LIFE_MS / 2);
+        let signed = SignedToken { text: text.clone(), fresh, keys: Arc::clone(keys) };
         self.0.insert(digest, signed, token.len());
         Ok(text)
     }

@@ -14,6 +14,7 @@ mod fields;
 mod fingerprint;
 mod identify;
 mod impact;
+mod kept_until;
 mod limits;
 pub mod password;
 mod pending;

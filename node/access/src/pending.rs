@@ -5,6 +5,7 @@
 //! A recorded result does not mean that the credential is still valid. That is checked on every request, against the
 //! newest view.
 
+use crate::kept_until::KeptUntil;
 use crate::{credential::same, fingerprint::Fingerprint, identify::KnownToken, password, recent::RecentMap};
 use aws_lc_rs::rand;
 use machine::{
@@ -72,7 +73,7 @@ pub struct ResolvedCredentials {
     passwords: Mutex<Passwords>,
     tokens: Mutex<Tokens>,
     /// When tokens with an unknown key may wait for a fetch again.
-    next_key_wait: Mutex<Wall>,
+    next_key_wait: Mutex<KeptUntil>,
 }
 
 /// Password hashes, keyed by the digest of user name and password. Correct passwords are kept separately so that
@@ -101,7 +102,7 @@ struct IntrospectedToken {
     introspection: Arc<CompiledIntrospection>,
     said: Result<Arc<KnownToken>, TokenError>,
     /// When the result expires and the token is introspected again.
-    until: Wall,
+    until: KeptUntil,
 }
 
 impl PendingCredential {
@@ -136,12 +137,7 @@ impl Default for ResolvedCredentials {
         let passwords =
             Passwords { right: RecentMap::new(PASSWORDS_BYTES_MAX), wrong: RecentMap::new(PASSWORDS_BYTES_MAX) };
         let tokens = Tokens { active: RecentMap::new(TOKENS_BYTES_MAX), refused: RecentMap::new(REFUSED_BYTES_MAX) };
-        Self {
-            secret,
-            passwords: Mutex::new(passwords),
-            tokens: Mutex::new(tokens),
-            next_key_wait: Mutex::new(Wall(0)),
-        }
+        Self { secret, passwords: Mutex::new(passwords), tokens: Mutex::new(tokens), next_key_wait: Mutex::default() }
     }
 }
 
@@ -192,18 +188,18 @@ impl ResolvedCredentials {
         let mut tokens = self.tokens.lock();
         let Tokens { active, refused } = &mut *tokens;
         let known = active.get(digest).or_else(|| refused.get(digest))?;
-        let holds = now < known.until && Arc::ptr_eq(&known.introspection, introspection);
+        let holds = known.until.holds(now) && Arc::ptr_eq(&known.introspection, introspection);
         holds.then(|| known.said.clone())
     }
 
     /// Whether a token with an unknown key waits for a fetch.
     pub(crate) fn may_wait_for_keys(&self, now: Wall) -> bool {
-        now >= *self.next_key_wait.lock()
+        !self.next_key_wait.lock().holds(now)
     }
 
     /// Records that a wait for [`PendingCredential::SigningKeys`] brought no keys.
     pub fn record_key_wait(&self, now: Wall) {
-        *self.next_key_wait.lock() = now.plus_ms(KEY_WAIT_INTERVAL_MS);
+        *self.next_key_wait.lock() = KeptUntil::new(now, KEY_WAIT_INTERVAL_MS);
     }
 
     /// Whether the latest introspection of a token in flight rejected it.
@@ -240,7 +236,7 @@ impl ResolvedCredentials {
             Arc::new(known)
         });
         let holds = if said.is_ok() { introspection.cache } else { REFUSED_FOR.min(introspection.cache) };
-        let until = now.plus_ms(u64::try_from(holds.as_millis()).unwrap_or(u64::MAX));
+        let until = KeptUntil::new(now, u64::try_from(holds.as_millis()).unwrap_or(u64::MAX));
         let bytes = if said.is_ok() { answer.len() + question.token.len() + TOKEN_BYTES } else { TOKEN_BYTES };
         let mut tokens = self.tokens.lock();
         let Tokens { active, refused } = &mut *tokens;

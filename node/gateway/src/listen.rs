@@ -256,7 +256,7 @@ async fn secured(
         return None;
     }
     let (_, session) = stream.get_ref();
-    let identity = tls.identity(session, shared.clock.time().wall);
+    let identity = tls.identity(session, shared.clock.presumed());
     let identity = identity.map_err(|error| failed(Reason::ExpiredCertificate, &error)).ok()?;
     let protocol = if session.alpn_protocol() == Some(b"h2") { Protocol::Http2 } else { Protocol::Http1 };
     let shown = tls.shown(session.server_name(), identity);

@@ -23,8 +23,13 @@ pub trait GatewayClock: Send + Sync + 'static {
     /// Microseconds since boot, including time spent suspended. Used for durations and leases. Must never be a cached
     /// value, or after a pause a worker would run on an expired lease.
     fn boot_us(&self) -> u64;
-    /// The cluster's time. Its UTC dates key expiry and logs, and its tick orders events on different nodes.
+    /// The cluster's time. Its UTC dates limits, suspensions and logs, and its tick orders events on different nodes.
     fn time(&self) -> At;
+    /// The date for credentials and certificates: the cluster's UTC plus a step that it has not followed yet. It goes
+    /// back if the step was wrong, so nothing that is kept may rely on it.
+    fn presumed(&self) -> machine::Wall {
+        self.time().wall
+    }
 }
 
 /// Introspects opaque tokens at their issuer (RFC 7662).

@@ -29,7 +29,7 @@ pub(crate) fn write(
     let mut issuers = context.record.snapshot.plan.compiled.issuers.iter();
     let issuer = issuers.find(|issuer| issuer.settings.name == *name).ok_or(unavailable(Reason::NoSigningKey))?;
     let keys = worker.shared.signing_keys.load_full().ok_or(unavailable(Reason::NoSigningKey))?;
-    let now = worker.shared.clock.time().wall;
+    let now = worker.shared.clock.presumed();
     let token = worker.caller_tokens.lock().token(
         identity,
         &issuer.settings,

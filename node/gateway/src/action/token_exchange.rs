@@ -135,7 +135,7 @@ fn give(
     let keys = keys.ok_or(Rejection::new(ProblemType::IdentityUnavailable, Reason::NoSigningKey))?;
     let id = headers::hex_id([worker.random.next(), worker.random.next()]);
     let id = str::from_utf8(&id).unwrap_or_default();
-    let now = worker.shared.clock.time().wall;
+    let now = worker.shared.clock.presumed();
     let lifetime = exchange.lifetime.map_or(LIFETIME, units::Span::duration);
     let snapshot = &context.record.snapshot;
     let mut claims = exchange_claims(identity, &issuer.settings, wish, lifetime, id, &snapshot.view, now)?;

@@ -114,7 +114,7 @@ pub(super) fn permit<'s>(
         is_exchange: facts.exchange.is_some(),
         has_lease,
     };
-    let access = match access::decide(rules, request, || worker.shared.clock.time().wall) {
+    let access = match access::decide(rules, request, || worker.shared.clock.presumed()) {
         Ok(access) => access,
         Err(mut denied) => {
             let pending = denied.pending.take();

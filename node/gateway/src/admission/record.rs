@@ -162,7 +162,7 @@ impl AccessRecord {
             self.key = Some(key.id);
             self.key_end = shown.not_after.filter(|end| {
                 let notice_ms = u64::try_from(shared.settings.key_notice.as_millis()).unwrap_or(u64::MAX);
-                key.is_ending(*end, notice_ms, shared.clock.time().wall)
+                key.is_ending(*end, notice_ms, shared.clock.presumed())
             });
         } else {
             self.key = identity.key_id();

@@ -72,7 +72,7 @@ pub(crate) fn check_running(worker: &Worker) -> Vec<Arc<KnownToken>> {
         let served: HashSet<&Name> = served.map(|route| &route.name).collect();
         worker.in_flight.cut_off(|route| served.contains(route));
     }
-    worker.in_flight.check_expiry(&published.view, &shared.resolver.known, shared.clock.time().wall)
+    worker.in_flight.check_expiry(&published.view, &shared.resolver.known, shared.clock.presumed())
 }
 
 impl WaitingRequest<'_> {
@@ -82,7 +82,7 @@ impl WaitingRequest<'_> {
         let holds = |Identity { credential, .. }: &Identity| {
             // An issuer can report other claims for a token without any change of the view.
             !credential.tokens().any(|known| known.is_introspected())
-                && !credential.has_ended(&snapshot.view, &worker.shared.resolver.known, worker.shared.clock.time().wall)
+                && !credential.has_ended(&snapshot.view, &worker.shared.resolver.known, worker.shared.clock.presumed())
         };
         has_lease
             && record.has_lease
@@ -133,7 +133,7 @@ impl<'r> Recheck<'r> {
             return Ok(());
         }
         let mut again = AccessRecord::new(worker.current_view(), None);
-        let (snapshot, now) = (Arc::clone(&again.snapshot), worker.shared.clock.time().wall);
+        let (snapshot, now) = (Arc::clone(&again.snapshot), worker.shared.clock.presumed());
         let (view, compiled, resolved) = (&*snapshot.view, &*snapshot.plan.compiled, &worker.shared.resolver.known);
         let identity = match &waiting.access.identity {
             Some(first) => Some(first.confirmed(view, compiled, resolved, now).ok_or(CREDENTIAL_ENDED)?),

@@ -53,7 +53,7 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
                 let is_same = issuers.iter().map(Arc::as_ptr).eq(compiled.issuers.iter().map(Arc::as_ptr));
                 issuers.clone_from(&compiled.issuers);
                 let changed = (!is_same).then_some(compiled);
-                let (resolved, now) = (&worker.shared.resolver.known, worker.shared.clock.time().wall);
+                let (resolved, now) = (&worker.shared.resolver.known, worker.shared.clock.presumed());
                 worker.in_flight.check(&published.view, changed, resolved, now);
                 end(&worker).await;
                 let _ = done.send(());

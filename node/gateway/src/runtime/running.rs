@@ -192,7 +192,7 @@ pub fn start(
         token_exchange::find_keys(&shared, &first.view.registry);
     }
     if let Some(certificates) = &certificates {
-        let now = shared.clock.time().wall;
+        let now = shared.clock.presumed();
         certificates.find(&first.compiled.certificates, &first.view.registry, &*shared.settings.secrets, now);
     }
     let mut running = RunningGateway {
@@ -427,7 +427,7 @@ impl GatewayHandle {
     /// If the certificates cannot be used. The previous ones stay.
     pub fn reload_certificates(&self, certificates: Certificates) -> Result<(), CertificateError> {
         match &self.running().certificates {
-            Some(shown) => shown.reload(certificates, self.running().shared.clock.time().wall),
+            Some(shown) => shown.reload(certificates, self.running().shared.clock.presumed()),
             None => Ok(()),
         }
     }
@@ -565,7 +565,7 @@ impl RunningGateway {
                     token_exchange::find_keys(&shared, &view.registry);
                 }
                 if let Some(certificates) = certificates {
-                    let now = shared.clock.time().wall;
+                    let now = shared.clock.presumed();
                     certificates.find(&compiled.certificates, &view.registry, &*shared.settings.secrets, now);
                 }
             };

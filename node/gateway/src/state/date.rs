@@ -31,7 +31,7 @@ impl DateField {
     fn current(&self, clock: &dyn GatewayClock, now_us: u64) -> MutexGuard<'_, DatedLine> {
         let mut dated = self.0.lock();
         if now_us >= dated.until_us {
-            let now_ms = clock.time().wall.0;
+            let now_ms = clock.presumed().0;
             let now =
                 i64::try_from(now_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default();
             let text = now.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();

@@ -226,7 +226,7 @@ impl ResolverPermit {
         };
         // The new keys may be another issuer's, so a request that still lacks its key may wait again.
         if timeout(KEYS_WAIT, changed).await.is_err() {
-            self.shared.resolver.known.record_key_wait(self.shared.clock.time().wall);
+            self.shared.resolver.known.record_key_wait(self.shared.clock.presumed());
         }
     }
 
@@ -252,7 +252,7 @@ impl ResolverPermit {
                     tracing::info!(%issuer, "token introspection at an issuer has recovered");
                 }
                 count("token", "done");
-                shared.resolver.known.record_introspection(question, &answer, shared.clock.time().wall);
+                shared.resolver.known.record_introspection(question, &answer, shared.clock.presumed());
                 Ok(())
             }
             Err(error) => {
@@ -272,7 +272,7 @@ impl ResolverPermit {
 
     /// Parses a SAML assertion on a blocking thread, so that XML processing delays no request.
     async fn read_assertion(&self, question: &TokenQuestion, certificates: Arc<str>) -> Result<(), Rejection> {
-        let (token, now) = (question.token.clone(), self.shared.clock.time().wall);
+        let (token, now) = (question.token.clone(), self.shared.clock.presumed());
         let reading = tokio::task::spawn_blocking(move || saml::read(&token, &certificates, now.0));
         let read = reading.await.map_err(|_| overloaded(Reason::Stopping))?;
         let issuer = &question.introspection.issuer.settings.name;

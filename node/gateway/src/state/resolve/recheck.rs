@@ -37,7 +37,7 @@ impl TokenRechecks {
 
 async fn recheck(shared: Arc<Shared>, known: Arc<KnownToken>) {
     tokio::task::consume_budget().await;
-    let due = shared.resolver.known.due(&known, &shared.published.load().compiled, shared.clock.time().wall);
+    let due = shared.resolver.known.due(&known, &shared.published.load().compiled, shared.clock.presumed());
     let Some(pending) = due else { return };
     let view = Arc::clone(&shared.published.load().view);
     let is_done = match begin(&shared, &view, None, pending) {
