@@ -1,0 +1,87 @@
+//! The cluster's date: shows and accepts a pending step, and dates the writes that are made during one.
+
+use super::{Admin, caller, write::Write};
+use machine::{Command, Wall, operator::Role};
+use pki::problem::Problem;
+use proto::admin::{AcceptDateReply, AcceptDateRequest, GetDateReply, GetDateRequest, dates_server::Dates};
+use raft::DateStep;
+use tonic::{Request, Response, Status};
+use units::Span;
+
+#[tonic::async_trait]
+impl Dates for Admin {
+    async fn get_date(&self, _: Request<GetDateRequest>) -> Result<Response<GetDateReply>, Status> {
+        let date = self.raft().date();
+        Ok(Response::new(GetDateReply {
+            wall_ms: date.at.wall.0,
+            step_ms: date.step.map_or(0, |step| step.ahead_ms),
+            wait_ms: date.step.map_or(0, |step| step.accepted_at().0.saturating_sub(date.at.wall.0)),
+        }))
+    }
+
+    async fn accept_date(&self, request: Request<AcceptDateRequest>) -> Result<Response<AcceptDateReply>, Status> {
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        let mut write = Write::new(request.write)?;
+        // No command carries this admin's name to the replicated state, which would check the role again.
+        caller.check(&self.read().await?.registry, self.raft().date().presumed(), Role::Admin)?;
+        let accepted = self.led(self.raft().accept_date(caller.name.clone(), request.step_ms)).await?;
+        if accepted.unexpected_ms > 0 {
+            let message =
+                format!("the voters' clocks are now {} ahead: nothing was accepted", size(accepted.unexpected_ms));
+            return Err(Problem::refused("date_changed", message).hint("check the clocks, then try again").into());
+        }
+        // An empty write makes the date durable, and its fence brings the date to every node. The client's own request
+        // id may be outdated by the step.
+        write.request.issued = accepted.wall;
+        let done = self.write(&caller, &write, Command::ImportKeys(Vec::new())).await?;
+        self.applied(done.index).await?;
+        let wall = self.raft().state().at.wall;
+        if accepted.accepted_ms > 0 && wall < accepted.wall {
+            // The leader has changed before any entry had the new date.
+            return Err(Problem::from(raft::ProposeError::Unknown).into());
+        }
+        let reply = AcceptDateReply { result: Some(done.result()), wall_ms: wall.0, step_ms: accepted.accepted_ms };
+        Ok(Response::new(reply))
+    }
+}
+
+impl Admin {
+    /// The end of a credential that is created now and lasts `ttl_ms`. It counts from the date that credentials are
+    /// checked against, or one created during a step could be expired from the start.
+    pub(super) fn expiry_after(&self, ttl_ms: u64) -> Wall {
+        self.raft().date().presumed().plus_ms(ttl_ms)
+    }
+
+    /// An overlap as the replicated state must count it, whose date lacks the pending step.
+    pub(super) fn overlap_with_step(&self, overlap_ms: u64) -> u64 {
+        let step = self.raft().pending_date().filter(|_| overlap_ms > 0);
+        overlap_ms.saturating_add(step.map_or(0, |step| step.ahead_ms))
+    }
+}
+
+/// The notice on every write that is made during a step.
+pub(super) fn notice(step: DateStep) -> String {
+    format!(
+        "the voters' clocks have jumped {} ahead, and expiry times count from the new date: correct the clocks, or \
+         confirm the date with `quoratectl cluster accept-date`",
+        size(step.ahead_ms)
+    )
+}
+
+/// The failure of a revocation of all tokens "until now" during a step. The earlier date may miss tokens, and the later
+/// one may reject new tokens until that date, which cannot be undone.
+pub(super) fn revoked_in_part(step: DateStep) -> Problem {
+    let message = format!(
+        "the voters' clocks have jumped {} ahead: tokens are revoked up to the cluster's date, but not up to the new one",
+        size(step.ahead_ms)
+    );
+    Problem::refused("date_pending", message).hint(
+        "if the new date is right, repeat the command with `--issued-before`, or after `quoratectl cluster accept-date`",
+    )
+}
+
+/// A step's size, rounded to minutes.
+fn size(ms: u64) -> Span {
+    Span::from_ms(ms.saturating_add(30_000) / 60_000 * 60_000)
+}
