@@ -28,6 +28,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin/v1/common.proto",
         "admin/v1/cluster.proto",
         "admin/v1/members.proto",
+        "admin/v1/dates.proto",
         "admin/v1/operators.proto",
         "admin/v1/ca.proto",
         "admin/v1/snapshots.proto",

@@ -34,6 +34,7 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, 
         }
         ClusterVerb::JoinToken { verb, new } => join_tokens::run(session, verb, &new).await,
         ClusterVerb::Clock => clock(session).await,
+        ClusterVerb::AcceptDate => crate::dates::accept(session).await,
         ClusterVerb::Settings { verb: None | Some(SettingsVerb::Get) } => settings(session).await,
         ClusterVerb::Settings { verb: Some(SettingsVerb::Set(set)) } => put_settings(session, set).await,
         ClusterVerb::Trust => trust(session).await,

@@ -13,6 +13,7 @@ mod confirm;
 mod console;
 mod consumers;
 mod context;
+mod dates;
 mod duration;
 mod exit;
 mod explain;

@@ -33,6 +33,8 @@ pub enum ClusterVerb {
     },
     /// Show the cluster's clocks and each node's offset from them.
     Clock,
+    /// Confirm a forward step of the voters' clocks of more than an hour, instead of waiting 15 minutes. It cannot be undone.
+    AcceptDate,
     /// Show or change cluster-wide settings.
     Settings {
         /// An action on the settings. Without one, they are shown.

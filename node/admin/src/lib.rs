@@ -11,6 +11,7 @@ mod cluster;
 mod compliance;
 mod consent;
 mod consumers;
+mod dates;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod history;
@@ -50,8 +51,8 @@ use machine::{Name, Registry, View, Wall, operator::Role};
 use pki::{enrol::Registrar, problem::Problem};
 use proto::admin::{
     audit_server::AuditServer, ca_server::CaServer, cache_server::CacheServer, cluster_server::ClusterServer,
-    consumers_server::ConsumersServer, history_server::HistoryServer, keys_server::KeysServer,
-    limits_server::LimitsServer, lists_server::ListsServer, members_server::MembersServer,
+    consumers_server::ConsumersServer, dates_server::DatesServer, history_server::HistoryServer,
+    keys_server::KeysServer, limits_server::LimitsServer, lists_server::ListsServer, members_server::MembersServer,
     operators_server::OperatorsServer, resources_server::ResourcesServer, revocations_server::RevocationsServer,
     secrets_server::SecretsServer, snapshots_server::SnapshotsServer, suspensions_server::SuspensionsServer,
 };
@@ -206,6 +207,7 @@ fn add(
     let admin = Admin(Arc::new(Box::new(state)));
     routes
         .add_service(ClusterServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(DatesServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(MembersServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(OperatorsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(CaServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))

@@ -59,6 +59,7 @@ pub const fn access(method: Method) -> MethodAccess {
         // Raft checks the command: a learner may only report what it has served without the cluster.
         Method::LeaderPropose => MethodAccess::Member,
         Method::LeaderTransferTo
+        | Method::LeaderConfirmDate
         | Method::EnrolAuthorityKey
         | Method::EnrolHoldSealingKey
         | Method::EnrolEndorse
@@ -72,6 +73,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::ClusterListJoinTokens
         | Method::ClusterGetSettings
         | Method::MembersList
+        | Method::DatesGetDate
         | Method::OperatorsList
         | Method::CaStatus
         | Method::ConsumersGet
@@ -139,6 +141,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::ClusterRevokeJoinToken
         | Method::ClusterPutSettings
         | Method::ClusterFinalizeUpgrade
+        | Method::DatesAcceptDate
         | Method::MembersPromote
         | Method::MembersDemote
         | Method::MembersRemove
