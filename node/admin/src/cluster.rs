@@ -101,7 +101,7 @@ impl Cluster for Admin {
             check_level(&view.registry)?;
         }
         let authority = active_sha256(&view).ok_or_else(|| Problem::internal("the cluster has no CA"))?;
-        let not_after = self.raft().time().wall.plus_ms(ttl_ms);
+        let not_after = self.expiry_after(ttl_ms);
         for attempt in 0..ATTEMPTS_MAX {
             let token = JoinToken::create(authority).map_err(|error| Problem::internal(error.to_string()))?;
             let spec = token.spec(request.learner, not_after);

@@ -44,7 +44,7 @@ impl Keys for Admin {
         let consumer = name(&request.consumer)?;
         self.check_consumer(&caller, &consumer).await?;
         let (id, owner) = (KeyId(write.derive("key id")), consumer.clone());
-        let not_after = (request.ttl_ms != 0).then(|| self.raft().time().wall.plus_ms(request.ttl_ms));
+        let not_after = (request.ttl_ms != 0).then(|| self.expiry_after(request.ttl_ms));
         let scopes = scopes(&request.scopes)?;
         let is_password = !request.basic_user.is_empty() || !request.password.is_empty();
         let (credential, command) = if is_password {
@@ -150,8 +150,8 @@ impl Keys for Admin {
         let command = Command::RotateKey {
             id,
             hash: credential.hash(),
-            overlap_ms: request.overlap_ms,
-            not_after: (request.ttl_ms != 0).then(|| self.raft().time().wall.plus_ms(request.ttl_ms)),
+            overlap_ms: self.overlap_with_step(request.overlap_ms),
+            not_after: (request.ttl_ms != 0).then(|| self.expiry_after(request.ttl_ms)),
             precondition: write.precondition(),
         };
         let done = self.write(&caller, &write, command).await?;

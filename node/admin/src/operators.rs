@@ -218,7 +218,7 @@ impl Admin {
         }
         let view = Self::read(self).await?;
         Holder::Operator(name)
-            .take(certificate_pem, None, &authorities_pem(&view), self.registrar.now_ms())
+            .take(certificate_pem, None, &authorities_pem(&view), self.raft().date().presumed().0)
             .map_err(|error| Problem::invalid(format!("the certificate of operator {name} cannot be used: {error}")))
     }
 }

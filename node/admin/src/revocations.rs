@@ -35,10 +35,14 @@ impl Revocations for Admin {
         // A token that exists now can have an `iat` in the future, by as much as its issuer's clock may be ahead.
         let skew = trusted.iter().filter(|one| !one.has_own_keys()).map(Issuer::skew).max();
         let skew = skew.filter(|skew| is_by_time && request.issued_before_ms == 0 && !skew.is_zero());
+        let step = self.raft().pending_date();
         let ahead =
             skew.map(|skew| self.raft().time().wall.plus_ms(u64::try_from(skew.as_millis()).unwrap_or(u64::MAX)));
         let (issued_before, ends) = (given(request.issued_before_ms).or(ahead), given(request.ends_at_ms));
         let done = self.write(&caller, &write, Command::Revoke { what, issued_before, ends }).await?;
+        if let Some(step) = step.or(done.step).filter(|_| is_by_time && request.issued_before_ms == 0) {
+            return Err(super::dates::revoked_in_part(step).into());
+        }
         let mut result = done.result();
         result.notices.extend(skew.map(|skew| {
             format!("the issuer's clock may be ahead by its clock_skew, so tokens issued in the next {skew:?} are revoked too")

@@ -86,6 +86,8 @@ pub(super) struct CompletedWrite {
     /// The index of the write's log entry.
     pub index: u64,
     written: CommittedWrite,
+    /// The step of the date that was pending.
+    pub step: Option<raft::DateStep>,
 }
 
 impl CompletedWrite {
@@ -100,7 +102,7 @@ impl CompletedWrite {
                 .map(|(node, state)| FenceNode { node: *node, state: fence_state(*state).to_owned() })
                 .collect(),
             elapsed_ms: self.written.elapsed_ms,
-            notices: Vec::new(),
+            notices: self.step.map(super::dates::notice).into_iter().collect(),
         }
     }
 }
@@ -137,7 +139,7 @@ impl Admin {
         }
         caller.check_outcome(&self.raft().view().registry, &written.outcome)?;
         let revision = done(written.outcome.clone(), self.raft().time().wall)?;
-        Ok(CompletedWrite { revision, index: written.index, written })
+        Ok(CompletedWrite { revision, index: written.index, written, step: self.raft().pending_date() })
     }
 
     /// Whether an earlier attempt of this write has an outcome. Call this after reading the state and before checking

@@ -29,6 +29,21 @@ pub struct SigningAuthority {
     key: KeyPair,
 }
 
+/// When a node's certificate is issued. During a step of the date it must be valid both before and after the step.
+#[derive(Clone, Copy, Debug)]
+pub struct IssueDate {
+    /// The date without the step, in milliseconds since the Unix epoch.
+    pub now_ms: u64,
+    /// The size of the pending step; 0 if there is none.
+    pub step_ms: u64,
+}
+
+impl From<u64> for IssueDate {
+    fn from(now_ms: u64) -> Self {
+        Self { now_ms, step_ms: 0 }
+    }
+}
+
 /// A newly signed certificate.
 #[derive(Clone, Debug)]
 pub struct Signed {
@@ -147,8 +162,9 @@ impl SigningAuthority {
         cluster: [u8; 16],
         id: NodeId,
         address: &str,
-        now_ms: u64,
+        date: impl Into<IssueDate>,
     ) -> Result<Signed, PkiError> {
+        let IssueDate { now_ms, step_ms } = date.into();
         let mut names = vec![ANY_NODE.to_owned(), node_server_name(id)];
         names.extend(address_name::of(address, &self.certificates_pem).map(|name| name.to_str().into_owned()));
         let mut params = CertificateParams::new(names)?;
@@ -156,7 +172,7 @@ impl SigningAuthority {
         params.distinguished_name.push(DnType::CommonName, format!("node-{id}"));
         params.distinguished_name.push(DnType::OrganizationName, hex::encode(cluster));
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        self.sign(params, &public_key(request_pem)?, now_ms, NODE_LIFE)
+        self.sign(params, &public_key(request_pem)?, now_ms, NODE_LIFE.saturating_add(Duration::from_millis(step_ms)))
     }
 
     /// Signs an operator's CSR. The certificate grants no access until it is in the registry.

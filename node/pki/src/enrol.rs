@@ -130,6 +130,16 @@ impl Registrar {
         self.raft.heard_wall().map_or_else(|| self.clock.utc_ms(), |wall| wall.0)
     }
 
+    /// Like [`Self::now_ms`], with the pending step of the date.
+    #[must_use]
+    pub fn issue_date(&self) -> crate::authority::IssueDate {
+        let date = self.raft.date();
+        match date.step {
+            Some(step) => crate::authority::IssueDate { now_ms: date.at.wall.0, step_ms: step.ahead_ms },
+            None => self.now_ms().into(),
+        }
+    }
+
     /// The CA with this fingerprint, if this node holds its key.
     ///
     /// # Errors
@@ -194,7 +204,7 @@ impl Registrar {
         let view = self.raft.view();
         if let Some(authority) = self.active(&view)? {
             let address = view.registry.members.get(&self.node).map_or("", |member| &member.address);
-            return Ok(authority.sign_node_at(request_pem, self.cluster, self.node, address, self.now_ms())?.pem);
+            return Ok(authority.sign_node_at(request_pem, self.cluster, self.node, address, self.issue_date())?.pem);
         }
         let request = RenewRequest { certificate_request_pem: request_pem.to_owned() };
         self.ask_signers(self.voters(&view), move |mut client| {
@@ -216,6 +226,10 @@ impl Registrar {
             );
             return Err(SignError::SignedOutside { instead });
         }
+        // A fixed end counts from the new date during a step. A renewable life does not: every renewal would repeat it.
+        let step = std::time::Duration::from_millis(self.issue_date().step_ms);
+        let life =
+            if let OperatorLife::Fixed(life) = life { OperatorLife::Fixed(life.saturating_add(step)) } else { life };
         let view = self.raft.view();
         if let Some(authority) = self.active(&view)? {
             return Ok(authority.sign_operator(request_pem, name, life, self.now_ms())?);

@@ -8,7 +8,10 @@
 //! With an external CA, no node can renew certificates and there is no CA key to keep. This task then only logs a
 //! reminder when the certificate is due.
 
-use super::{address_name, authority, certificate::Validity, outside::time, trust::ActiveCertificate};
+use super::{
+    BACKDATE, NODE_LIFE, address_name, authority, authority::IssueDate, certificate::Validity, outside::time,
+    trust::ActiveCertificate,
+};
 use crate::enrol::{Registrar, SignError, active_sha256};
 use machine::{Feature, View, authority::Phase, member::MemberStanding};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -96,11 +99,12 @@ fn is_candidate(registrar: &Registrar, view: &View) -> bool {
     may_vote && !registrar.signed_outside && !registrar.raft().local().voter
 }
 
-/// What this task depends on: whether the node votes, its standing, and the CAs.
-fn concerns(registrar: &Registrar, view: &View) -> (bool, Option<MemberStanding>, Vec<FingerprintAndPhase>) {
+/// What this task depends on: whether the node votes, its standing, the CAs, and the day.
+fn concerns(registrar: &Registrar, view: &View) -> (bool, Option<MemberStanding>, Vec<FingerprintAndPhase>, u64) {
     let standing = view.registry.members.get(&registrar.node).map(|member| member.standing);
     let authorities = view.registry.authorities.values().map(|authority| (authority.sha256, authority.phase)).collect();
-    (registrar.raft().voters().contains(&registrar.node), standing, authorities)
+    let day = registrar.raft().date().presumed().0 / (24 * 60 * 60 * 1000);
+    (registrar.raft().voters().contains(&registrar.node), standing, authorities, day)
 }
 
 /// `without_vote` is how long this node has had no vote, or `None` for a voter.
@@ -135,8 +139,10 @@ async fn check(
     }
 
     let shown = registrar.trust().shown()?;
-    let is_due =
-        is_due(&shown, active_sha256(view), registrar.now_ms()) || lacks_address(registrar, view, &member.address);
+    let date = registrar.issue_date();
+    let is_due = is_due(&shown, active_sha256(view), date.now_ms)
+        || ends_out_of_step(&shown, date)
+        || lacks_address(registrar, view, &member.address);
     if member.standing != MemberStanding::Leaving && is_due {
         let key_pem = registrar.trust().store().node_key_pem()?;
         let certificate_pem = registrar.renew(&authority::csr_for_key(&key_pem)?).await?;
@@ -189,6 +195,12 @@ fn is_due(shown: &ActiveCertificate, active: Option<[u8; 32]>, now_ms: u64) -> b
     let life = validity.not_after_ms.saturating_sub(validity.not_before_ms);
     let due_ms = validity.not_before_ms.saturating_add(life / 3 * 2);
     now_ms < validity.not_before_ms || now_ms >= due_ms || active.is_some_and(|active| active != shown.authority_sha256)
+}
+
+/// Whether a certificate ends too soon for a pending step of the date, or was extended for a step that was withdrawn.
+fn ends_out_of_step(shown: &ActiveCertificate, date: IssueDate) -> bool {
+    let left = Duration::from_millis(shown.not_after_ms.saturating_sub(date.now_ms.saturating_add(date.step_ms)));
+    left > NODE_LIFE + BACKDATE || (date.step_ms > 0 && left < NODE_LIFE / 3)
 }
 
 #[cfg(test)]

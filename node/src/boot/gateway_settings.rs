@@ -35,6 +35,9 @@ impl gateway::GatewayClock for NodeClock {
     fn time(&self) -> At {
         self.raft.time()
     }
+    fn presumed(&self) -> machine::Wall {
+        self.raft.date().presumed()
+    }
 }
 
 pub(super) fn gateway_settings(

@@ -95,7 +95,7 @@ impl Gate {
     /// # Errors
     /// The peer is not an operator, or its access was revoked or has expired.
     pub fn operator(&self, peer: &ConnectedPeer) -> Result<admin::CallingOperator, Problem> {
-        let (view, now) = (self.view_for(Some(peer))?, self.raft.time().wall);
+        let (view, now) = (self.view_for(Some(peer))?, self.raft.date().presumed());
         match decide(Some(Method::ClusterStatus), Some(peer), &self.this, &view, now)? {
             Admitted::Operator(caller, _) => Ok(caller),
             Admitted::Anonymous | Admitted::Node(_) => Err(not_permitted("only operators may call this")),
@@ -127,7 +127,7 @@ impl Gate {
         let method = Method::of(request.uri().path());
         let peer = request.extensions().get::<ConnectedPeer>();
         let view = self.view_for(peer)?;
-        match decide(method, peer, &self.this, &view, self.raft.time().wall)? {
+        match decide(method, peer, &self.this, &view, self.raft.date().presumed())? {
             Admitted::Anonymous => Ok(None),
             Admitted::Node(id) => {
                 let caller = raft::PeerIdentity(id);
@@ -158,7 +158,7 @@ impl Gate {
                 }
                 request.extensions_mut().insert(caller.clone());
                 let raft = self.raft.clone();
-                let check = move || Ok(caller.check(&raft.view().registry, raft.time().wall, role)?);
+                let check = move || Ok(caller.check(&raft.view().registry, raft.date().presumed(), role)?);
                 Ok(method.is_some_and(Method::is_server_streaming).then(|| Box::new(check) as AccessCheck))
             }
         }

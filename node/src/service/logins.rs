@@ -243,7 +243,7 @@ impl OperatorLogins {
             },
             keys,
         };
-        let now = self.registrar.raft().time().wall;
+        let now = self.registrar.raft().date().presumed();
         let token = tokens::verify(token, [&issuer], now)
             .map_err(|error| refused(format!("the provider's token is not accepted: {error}")))?;
         identified(settings, &token).map_err(refused)

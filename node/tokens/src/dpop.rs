@@ -136,12 +136,11 @@ impl Replays {
     pub fn admit(&mut self, proof: Proof, now: Wall) -> bool {
         // A proof is accepted from one skew before its `iat` until the maximum age plus one skew after it.
         let usable_ms = AGE_MAX_MS + 2 * CLOCK_SKEW_MS;
+        // The date may step forward and return. The newer proofs therefore stay for one more period after any gap.
         if self.since.plus_ms(usable_ms) <= now {
-            let is_long_ago = self.since.plus_ms(2 * usable_ms) <= now;
             self.before = std::mem::take(&mut self.present);
-            if is_long_ago {
-                self.before.clear();
-            }
+            self.since = now;
+        } else if now.plus_ms(usable_ms) < self.since {
             self.since = now;
         }
         !self.before.contains(&proof) && self.present.len() < REMEMBERED_MAX && self.present.insert(proof)
@@ -178,5 +177,10 @@ mod tests {
         assert!(!replays.admit(proof(2), Wall(1_240_000)));
         assert!(replays.admit(proof(1), Wall(1_240_000)));
         assert!(replays.admit(proof(2), Wall(1_600_000)));
+
+        // The date steps forward and returns.
+        assert!(replays.admit(proof(3), Wall(900_000_000)));
+        assert!(!replays.admit(proof(2), Wall(1_600_001)));
+        assert!(replays.admit(proof(2), Wall(1_720_001)), "old proofs are still dropped");
     }
 }

@@ -153,7 +153,7 @@ impl EnrolService {
                     self.registrar.cluster,
                     id,
                     address,
-                    self.registrar.now_ms(),
+                    self.registrar.issue_date(),
                 )
                 .map(|signed| signed.pem)
                 .map_err(internal)?,
@@ -193,7 +193,9 @@ impl EnrolService {
             |authority: &[u8; 32]| authority.first_chunk::<16>().is_some_and(|half| half[..] == join.authority);
         match view.registry.join_tokens.get(key).filter(|_| view.registry.authorities.keys().any(is_named)) {
             None => refuse(ProposalRejection::TokenUnknown),
-            Some(known) if known.used_by.is_none() && self.registrar.raft().time().wall >= known.spec.not_after => {
+            Some(known)
+                if known.used_by.is_none() && self.registrar.raft().date().presumed() >= known.spec.not_after =>
+            {
                 refuse(ProposalRejection::TokenExpired)
             }
             Some(_) if !is_signed(key, &request.statement, &request.signature) => {
@@ -240,9 +242,9 @@ impl Enrol for EnrolService {
         let Some(member) = view.registry.members.get(&id).filter(|member| member.public_key == public_key) else {
             return Err(Problem::invalid(format!("the request is not for the registered key of node {id}")).into());
         };
-        let (request_pem, now_ms) = (&request.get_ref().certificate_request_pem, self.registrar.now_ms());
+        let (request_pem, date) = (&request.get_ref().certificate_request_pem, self.registrar.issue_date());
         let signed = authority
-            .sign_node_at(request_pem, self.registrar.cluster, id, &member.address, now_ms)
+            .sign_node_at(request_pem, self.registrar.cluster, id, &member.address, date)
             .map_err(|error| Problem::invalid(error.to_string()))?;
         Ok(Response::new(RenewReply { certificate_pem: signed.pem, authorities_pem: authorities_pem(&view) }))
     }
