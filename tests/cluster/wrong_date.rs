@@ -1,7 +1,23 @@
-//! A node with a temporarily wrong date: the cluster is not affected, and the node recovers once its date is correct.
+//! Temporarily wrong dates. One node's date does not affect the cluster, and a step of all clocks has no lasting effect
+//! until it is accepted.
 
-use std::fs;
-use tests::{Cluster, cluster::Node, eventually, json::text};
+use aws_lc_rs::hmac;
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use proto::admin::{AcceptDateRequest, dates_client::DatesClient};
+use serde_json::json;
+use std::{fs, ops::Range};
+use tests::{
+    Cluster, Upstream,
+    admin::{self, now_ms},
+    client::{Call, get},
+    cluster::Node,
+    eventually,
+    json::{Value, number, text},
+    runtime,
+};
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+const SECRET: &str = "a_secret_of_more_than_thirty_two_bytes";
 
 /// Five years.
 const AHEAD_MS: u64 = 5 * 365 * 24 * 60 * 60 * 1000;
@@ -24,7 +40,7 @@ fn run(node: &mut Node) {
 fn ends(cluster: &Cluster) -> Vec<u64> {
     (1..=3)
         .map(|place| {
-            let status = cluster.node(place).ops().send(tests::client::get("/status")).ok().json();
+            let status = cluster.node(place).ops().send(get("/status")).ok().json();
             status["certificate"]["not_after_ms"].as_u64().unwrap()
         })
         .collect()
@@ -52,4 +68,151 @@ fn a_node_with_a_wrong_date_reconnects_once_the_date_is_corrected() {
     cluster.ctl().json_soon(&["cluster", "status"]);
     let made = cluster.ctl_at(2).json_soon(&["cluster", "join-token"]);
     assert!(text(&made, "token").starts_with("qj_"));
+}
+
+fn tell_all(cluster: &Cluster, utc_offset_ms: u64) {
+    cluster.nodes.iter().for_each(|node| tell(node, utc_offset_ms));
+}
+
+/// Kills all nodes, and starts them with this clock offset.
+fn restart_all(cluster: &mut Cluster, utc_offset_ms: u64) {
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    tell_all(cluster, utc_offset_ms);
+    cluster.nodes.iter_mut().for_each(run);
+    for node in &mut cluster.nodes {
+        node.wait_ready();
+    }
+}
+
+/// Three nodes whose dates the test sets, and a key that has spent its quota on `/quota`.
+fn with_spent_quota(upstream: &Upstream, window: &str) -> (Cluster, String) {
+    let mut cluster = Cluster::start_with(3, &[("APP_SECRET", SECRET)]);
+    cluster.nodes.iter().for_each(Node::wait_for_authority_key);
+    restart_all(&mut cluster, 0);
+    cluster.ctl().apply(&format!(
+        "upstreams: {{ api: {{ targets: ['{}'] }} }}
+issuers: {{ app: {{ issuer: app, audiences: [api], shared_secret: 'env:APP_SECRET' }} }}
+consumers: {{ acme: {{}} }}
+limits: {{ quota: {{ quota: 1/{window}, per: consumer }} }}
+routes:
+  quota: {{ paths: [/quota], upstream: api, policies: off, limits: [quota] }}
+  free: {{ paths: [/free], upstream: api, policies: off, authenticate: [api_key, token] }}",
+        upstream.url()
+    ));
+    let key = text(&cluster.ctl().json(["keys", "create", "--consumer", "acme"]), "key").to_owned();
+    assert_eq!([1, 1].map(|place| status(&cluster, place, &get("/quota").key(&key))), [200, 429]);
+    (cluster, key)
+}
+
+/// A request with a token that was issued just now by a clock with this offset.
+fn with_token(utc_offset_ms: u64) -> Call {
+    let now = (now_ms() + utc_offset_ms) / 1000;
+    let claims = json!({ "iss": "app", "aud": "api", "sub": "alice", "iat": now, "exp": now + 900 });
+    let message = [json!({ "alg": "HS256" }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), message.as_bytes());
+    get("/free").header("authorization", &format!("Bearer {message}.{}", URL_SAFE_NO_PAD.encode(tag)))
+}
+
+/// The status of a request, which is repeated while the node has no lease.
+fn status(cluster: &Cluster, place: usize, call: &Call) -> u16 {
+    eventually("the node decides a request", || match cluster.node(place).client().send(call.clone()) {
+        answer if answer.status == 503 => Err(answer.to_string()),
+        answer => Ok(answer.status),
+    })
+}
+
+fn wait_for_status(cluster: &Cluster, call: &Call, wanted: u16) {
+    eventually(&format!("every node responds with {wanted}"), || {
+        let statuses = [1, 2, 3].map(|place| status(cluster, place, call));
+        if statuses == [wanted; 3] { Ok(()) } else { Err(format!("{statuses:?}")) }
+    });
+}
+
+/// Waits until every node's certificate ends within these days from now.
+fn wait_for_ends(cluster: &Cluster, days: Range<u64>) {
+    eventually("the nodes have renewed their certificates", || {
+        let left: Vec<u64> = ends(cluster).iter().map(|end| end.saturating_sub(now_ms()) / DAY_MS).collect();
+        if left.iter().all(|left| days.contains(left)) { Ok(()) } else { Err(format!("{left:?}")) }
+    });
+}
+
+fn days_ahead(cluster: &Cluster) -> u64 {
+    let wall_ms = number(&cluster.ctl().json_soon(&["cluster", "clock"]), "wall_ms");
+    (wall_ms + DAY_MS / 2 - now_ms()) / DAY_MS
+}
+
+#[test]
+fn a_step_of_all_clocks_that_is_corrected_loses_nothing() {
+    // Longer than a month, and than the life of the nodes' certificates.
+    const STEP_MS: u64 = 40 * DAY_MS;
+    let upstream = Upstream::echo();
+    let (mut cluster, key) = with_spent_quota(&upstream, "month");
+    let ctl = cluster.ctl();
+    let expiring = |life| ctl.json_soon(&["keys", "create", "--consumer", "acme", "--expires", life]);
+    let with_key = |created: &Value| get("/free").key(text(created, "key"));
+    let (earlier, spent) = (with_key(&expiring("1d")), get("/quota").key(&key));
+
+    // Credentials follow the new date, which may be right. Quotas do not.
+    tell_all(&cluster, STEP_MS);
+    wait_for_status(&cluster, &earlier, 401);
+    wait_for_ends(&cluster, 69..71);
+    let meanwhile = expiring("1h");
+    assert!(meanwhile["notices"].to_string().contains("40d ahead"), "{meanwhile}");
+    ctl.json_soon(&["keys", "rotate", text(&meanwhile, "id"), "--overlap", "10min"]);
+    let revoked = ctl.run_json(["tokens", "revoke", "--issuer", "app", "--subject", "bob"]).refused(1);
+    assert_eq!(text(&revoked, "type"), "date_pending");
+
+    for has_restarted in [false, true] {
+        if has_restarted {
+            restart_all(&mut cluster, STEP_MS);
+        }
+        let calls = [&spent, &earlier, &with_token(0), &with_token(STEP_MS), &with_key(&meanwhile)];
+        for place in 1..=3 {
+            assert_eq!(calls.map(|call| status(&cluster, place, call)), [429, 401, 401, 200, 200], "{has_restarted}");
+        }
+        assert_eq!(days_ahead(&cluster), 0);
+    }
+
+    tell_all(&cluster, 0);
+    wait_for_status(&cluster, &earlier, 200);
+    assert_eq!([&spent, &with_token(0)].map(|call| status(&cluster, 1, call)), [429, 200]);
+    wait_for_ends(&cluster, 29..31);
+    assert_eq!(days_ahead(&cluster), 0);
+}
+
+#[test]
+fn a_step_is_followed_when_an_admin_accepts_it_or_all_nodes_were_off() {
+    let upstream = Upstream::echo();
+    let (mut cluster, key) = with_spent_quota(&upstream, "day");
+    let accept = ["cluster", "accept-date", "--yes"];
+    let revision = number(&cluster.status(), "revision");
+    let unchanged = cluster.ctl().json(accept);
+    assert_eq!((number(&unchanged, "step_ms"), number(&unchanged, "revision")), (0, revision));
+
+    tell_all(&cluster, 2 * DAY_MS);
+    let leader = cluster.leader();
+    eventually("the leader logs the remedy", || {
+        let log = cluster.node(leader).process.as_ref().unwrap().stderr();
+        if log.contains("quoratectl cluster accept-date") { Ok(()) } else { Err(log) }
+    });
+
+    // A confirmation of that step does not cover a second one on top of it.
+    tell_all(&cluster, 4 * DAY_MS);
+    let follower = leader % 3 + 1;
+    let refused = runtime().block_on(async {
+        let channel = admin::connect(cluster.ctl().context(), &cluster.node(follower).cluster).await;
+        let request = AcceptDateRequest { write: Some(admin::write_options()), step_ms: Some(2 * DAY_MS) };
+        DatesClient::new(channel).accept_date(request).await.unwrap_err()
+    });
+    assert!(refused.message().contains("now 4d ahead"), "{refused}");
+    assert_eq!(days_ahead(&cluster), 0);
+
+    let accepted = cluster.ctl_at(follower).json(accept);
+    assert!(number(&accepted, "step_ms").abs_diff(4 * DAY_MS) < 60_000, "{accepted}");
+    assert_eq!(status(&cluster, 1, &get("/quota").key(&key)), 200);
+    let audit = cluster.ctl().run(["audit"]).stdout;
+    assert!(audit.contains("date-accepted"), "{audit}");
+
+    restart_all(&mut cluster, 11 * DAY_MS);
+    assert_eq!(days_ahead(&cluster), 11);
 }
