@@ -2,11 +2,12 @@
 
 use super::{
     charged,
+    clock::EPOCH_MS,
     record::{Admit, Known},
     seat::Key,
 };
 use chaos::{
-    history::History,
+    history::{History, What},
     invariant::{
         AckedSurvives, AppliedMonotonic, AuthorityIsExclusiveOfStale, ExactlyOnce, Invariant, LinearizableAdmin,
         RevokedStaysRevoked, RevokedStreamsEnd, SameIndexSameState, Verdict,
@@ -22,6 +23,7 @@ pub(super) fn all(known: &Known) -> Vec<String> {
     let checks = [
         no_rate_is_exceeded,
         no_quota_is_exceeded,
+        no_step_is_followed,
         acknowledged_is_enforced,
         reads_are_fresh,
         charged::accounts_bracket_the_use,
@@ -77,6 +79,13 @@ fn no_quota_is_exceeded(known: &Known) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// No step of the date lasts 15 minutes in a run, so none may end a window. Smaller errors stay far below a day.
+fn no_step_is_followed(known: &Known) -> Result<(), String> {
+    let is_ahead = |what: &What| matches!(what, What::Logged(logged) if logged.wall_ms > EPOCH_MS + 86_400_000);
+    let ahead = known.events.iter().find(|event| is_ahead(&event.what));
+    ahead.map_or(Ok(()), |event| Err(format!("G1: the cluster's date had followed a step by {} µs", event.at_us)))
 }
 
 /// G2: no request that started after a write was acknowledged was decided by the state before it.

@@ -1,5 +1,6 @@
 //! The plan derived from a seed: the number of nodes, network and disk behaviour, and the fault schedule.
 
+mod date_step;
 mod mixed;
 
 use super::{Mutation, record::Figures, shape::Shape};
@@ -181,6 +182,9 @@ impl Plan {
             plan.at(plan.work_ms / 3, Action::KillLeader);
         }
         plan.adversary(&mut random, mutation);
+        if shape.date_step {
+            plan.step_the_date(&mut random);
+        }
         if plan.first_level < FEATURE_LEVEL_MAX {
             plan.upgrade();
         }

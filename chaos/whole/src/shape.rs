@@ -31,6 +31,9 @@ pub(super) struct Shape {
     /// Inject no faults, and use fast disks and links.
     #[arg(long)]
     pub(super) calm: bool,
+    /// Inject no faults but these: all clocks jump 20 days ahead for some seconds, and all nodes restart meanwhile.
+    #[arg(long, conflicts_with_all = ["calm", "failover"])]
+    pub(super) date_step: bool,
     /// Inject no faults but one: kill the leader after a third of the work.
     #[arg(long, conflicts_with = "calm")]
     pub(super) failover: bool,
@@ -52,7 +55,7 @@ impl Shape {
 
     /// Whether the seed chooses faults, and slow disks, links and workers.
     pub(super) const fn is_hostile(&self) -> bool {
-        !self.calm && !self.failover
+        !self.calm && !self.date_step && !self.failover
     }
 
     /// The timing of all nodes; `None` if they differ.
@@ -91,6 +94,7 @@ impl Shape {
         let numbers = numbers.into_iter().filter_map(|(name, number)| Some(format!("--{name}={}", number?)));
         numbers
             .chain(timing.map(|timing| format!("--timing={}", timing.get_name())))
+            .chain(self.date_step.then(|| "--date-step".to_owned()))
             .chain(self.calm.then(|| "--calm".to_owned()))
             .chain(self.failover.then(|| "--failover".to_owned()))
             .collect()

@@ -56,6 +56,13 @@ fn an_idle_learner_only_reports_and_follows_the_next_leader() {
 }
 
 #[test]
+fn a_step_of_the_date_outlasts_a_failover_and_a_restart_without_being_followed() {
+    let (held, said) = whole(&["--seed", "1", "--date-step"]);
+    assert!(held, "{said}");
+    assert!(number_after(&said, "leaders=") >= 3, "{said}");
+}
+
+#[test]
 fn three_regions_survive_their_leader() {
     let (held, said) = whole(&["--seed", "1", "--nodes", "3", "--regions", "3", "--seconds", "6", "--failover"]);
     assert!(held, "{said}");
