@@ -64,7 +64,7 @@ mod tenancies;
 mod timing;
 mod types;
 
-pub use adapt::{STOPPED_LOG_TARGETS, server::RaftService};
+pub use adapt::{STOPPED_LOG_TARGETS, server::RaftService, vote_guard::SURVEY_HEADER};
 pub use codec::first_layout::FirstLayoutInitialize;
 pub use digest::Digest;
 pub use environment::{DiskPause, Environment, SimulatedEnvironment};
@@ -76,6 +76,7 @@ pub use inspect::{InspectError, Inspected, InspectedMember, audit_log, inspect};
 pub use lease_horizon::{HORIZON_HEADER, LEASE_HEADER};
 pub use majority::NoMajority;
 pub use migration::Migration;
+pub use node::remedy::rejoin_remedy;
 pub use offline::Recovered;
 pub use session::server::LeaderService;
 pub use start::{

@@ -5,6 +5,7 @@
 //! are applied, including those that this node does not know to be committed.
 
 use crate::{
+    adapt::lost_entries::LostEntries,
     applied::AppliedState,
     codec::{
         self,
@@ -119,7 +120,8 @@ impl Recovered {
         // Purge only after the snapshot is written. A log that ends before the state continues after it, but a state
         // that ends before the log begins counts as damage.
         let marker: Bytes = codec::encode(&last).map_err(StateStoreError::from)?;
-        durable(|done| log.purge_to(last.index, marker, done))
+        durable(|done| log.purge_to(last.index, marker, done))?;
+        LostEntries::new(folders, &Environment::System).unmark()
     }
 }
 
