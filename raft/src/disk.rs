@@ -5,6 +5,7 @@
 //! rejects everything it can, including entries from its leader, and keeps the rest of the reserve for its vote. Both
 //! conditions clear automatically once there is space.
 
+use crate::environment::Environment;
 use std::{
     path::PathBuf,
     sync::atomic::{AtomicBool, Ordering},
@@ -13,23 +14,26 @@ use storage::log::Shortage;
 
 /// The disk of the data directory.
 pub(crate) struct Disk {
-    /// `None` if the free space cannot be measured, as in a simulation.
-    dir: Option<PathBuf>,
+    dir: PathBuf,
+    environment: Environment,
     low_bytes: u64,
     low: AtomicBool,
     shortage: Shortage,
 }
 
 impl Disk {
-    pub(crate) fn new(dir: Option<PathBuf>, low_bytes: u64, shortage: Shortage) -> Self {
-        Self { dir, low_bytes, low: AtomicBool::new(false), shortage }
+    pub(crate) fn new(dir: PathBuf, environment: Environment, low_bytes: u64, shortage: Shortage) -> Self {
+        Self { dir, environment, low_bytes, low: AtomicBool::new(false), shortage }
     }
 
     /// Measures the free space now and returns whether it is low. This takes about a microsecond, and a disk can fill
     /// up between any two checks.
     pub(crate) fn check(&self) -> bool {
-        let Some(dir) = &self.dir else { return self.is_low() };
-        let free = match storage::free_bytes(dir) {
+        let measured = match &self.environment {
+            Environment::System => storage::free_bytes(&self.dir),
+            Environment::Simulated(simulated) => Ok(simulated.free_bytes.load(Ordering::Relaxed)),
+        };
+        let free = match measured {
             Ok(free) => free,
             Err(error) => {
                 tracing::warn!(%error, "the free disk space could not be measured");
@@ -41,7 +45,7 @@ impl Disk {
         let low = free < self.low_bytes || self.is_short();
         if self.low.swap(low, Ordering::Relaxed) != low {
             if low {
-                let (dir, watermark) = (dir.display(), self.low_bytes);
+                let (dir, watermark) = (self.dir.display(), self.low_bytes);
                 tracing::error!(%dir, free, watermark, "this disk is nearly full: as the leader, this node cannot accept admin writes until space is freed");
             } else {
                 tracing::info!(free, "this disk has enough free space again");

@@ -2,7 +2,11 @@
 //! system or from a simulation. In a simulation everything runs on the executor's single thread, so a seed determines
 //! the order of all events.
 
-use std::{fmt, io, sync::Arc, time::Duration};
+use std::{
+    fmt, io,
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
 use storage::fs::Fs;
 
 /// A node's runtime environment.
@@ -25,6 +29,8 @@ pub struct SimulatedEnvironment {
     pub files: Arc<dyn Fs>,
     /// The disk's latency.
     pub pause: DiskPause,
+    /// The free space that the disk reports.
+    pub free_bytes: Arc<AtomicU64>,
 }
 
 impl fmt::Debug for SimulatedEnvironment {

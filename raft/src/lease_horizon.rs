@@ -254,7 +254,11 @@ mod tests {
 
     fn open(disk: &SimulatedDisk, profile: Profile) -> (Arc<LeaseHorizon>, Arc<SetClock>) {
         let folders = Folders { log: "/d/log".into(), checkpoint: "/d/c".into(), snapshots: "/d/s".into() };
-        let environment = SimulatedEnvironment { files: Arc::new(disk.clone()), pause: Arc::new(|| Duration::ZERO) };
+        let environment = SimulatedEnvironment {
+            files: Arc::new(disk.clone()),
+            pause: Arc::new(|| Duration::ZERO),
+            free_bytes: Arc::default(),
+        };
         let clock = Arc::<SetClock>::default();
         let environment = Environment::Simulated(environment);
         let horizon = LeaseHorizon::open(&folders, &environment, &Timing::of(profile), Arc::clone(&clock) as _);
