@@ -7,10 +7,12 @@ pub(crate) mod engine;
 pub(crate) mod followers;
 mod heartbeat;
 pub(crate) mod log;
+pub(crate) mod lost_entries;
 pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod quiet;
 pub(crate) mod server;
+pub(crate) mod vote_guard;
 
 /// The log targets under which openraft reports an error for each call after it has stopped. Peers keep calling a node
 /// while it shuts down, and the node itself reports a failure of Raft.

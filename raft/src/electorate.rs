@@ -127,6 +127,11 @@ impl Electorate {
         Ok(())
     }
 
+    /// The voters, as far as this node knows.
+    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
+        self.raft_status.get().map(|raft_status| raft_status.borrow().voters.clone()).unwrap_or_default()
+    }
+
     fn term(&self) -> u64 {
         self.raft_status.get().map_or(0, |raft_status| raft_status.borrow().term)
     }

@@ -2,22 +2,24 @@
 //! `lead` (on the leader) and here (about this node).
 
 mod opened;
+pub(crate) mod remedy;
 
 use crate::{
     adapt::{
         engine::{Engine, RaftStatus, WriteError},
         followers::Followers,
         log::RaftLog,
+        lost_entries::LostEntries,
         machine::Machine,
         network::Network,
         server::RaftService,
+        vote_guard::VoteGuard,
     },
     applied::AppliedState,
     batch::{self, Batcher},
     digest::{Digest, Marks},
     disk::Disk,
     electorate::Electorate,
-    environment::Environment,
     handle::{AuditPage, Fence, ProposeError, Services},
     lead::LeaseGrant,
     lease_horizon::LeaseHorizon,
@@ -32,7 +34,7 @@ use crate::{
         server::LeaderService,
     },
     start::{ShownCertificate, Start, StartError},
-    state_store::{StateStore, StateStoreError},
+    state_store::StateStore,
     status::{LocalStatus, RaftRole, SessionStatus},
     tenancies,
     timing::{Maintenance, Timing},
@@ -88,6 +90,10 @@ pub(crate) struct Node {
     lease: Arc<Lease>,
     lease_keeper: Arc<Mutex<LeaseKeeper>>,
     pub(crate) horizon: Arc<LeaseHorizon>,
+    vote_guard: Arc<VoteGuard>,
+    lost_entries: Arc<LostEntries>,
+    /// How to replace this node's data.
+    remedy: String,
     allowances: Arc<Allowances>,
     request_queue: RequestQueue,
     leader_state: watch::Sender<Option<Arc<LeaderState>>>,
@@ -111,6 +117,15 @@ struct LeaderContact {
 
 impl Node {
     pub(crate) async fn start(start: Start) -> Result<Arc<Self>, StartError> {
+        let log = &start.folders.log;
+        let remedy = remedy::rejoin_remedy(start.spec.name.as_str(), log.parent().unwrap_or(log));
+        Self::assemble(start, remedy.clone()).await.map_err(|error| match error {
+            StartError::Damaged(what) => StartError::Damaged(format!("{what}. {remedy}")),
+            other => other,
+        })
+    }
+
+    async fn assemble(start: Start, remedy: String) -> Result<Arc<Self>, StartError> {
         let Start {
             node,
             spec,
@@ -140,8 +155,11 @@ impl Node {
         let marks = Arc::new(Marks::new(maintenance.digest_entries));
         let machine = Machine::new(&applied, Arc::clone(&state_store), Arc::clone(&marks));
         let (applied, views) = machine.watch();
+        let told = peers.iter().map(|(peer, _)| *peer).collect();
         let peers = Arc::new(Peers::new(dial, timing.dial, peers));
         let electorate = Arc::new(Electorate::new(applied.clone()));
+        let vote_guard =
+            Arc::new(VoteGuard::new(node, Arc::clone(&peers), Arc::clone(&electorate), told, timing.election_max));
         let network = Network {
             node,
             peers: Arc::clone(&peers),
@@ -150,10 +168,11 @@ impl Node {
             electorate: Arc::clone(&electorate),
             followers: Followers::default(),
             horizon: Arc::clone(&horizon),
+            vote_guard: Arc::clone(&vote_guard),
             stall: timing.election_max,
         };
-        let room = matches!(environment, Environment::System).then(|| folders.log.clone());
-        let disk = Arc::new(Disk::new(room, maintenance.disk_low_bytes, log.shortage()));
+        let disk =
+            Arc::new(Disk::new(folders.log.clone(), environment.clone(), maintenance.disk_low_bytes, log.shortage()));
         let engine = Engine::open(node, &timing, &maintenance, network, log.clone(), machine).await?;
         electorate.follow(engine.watch());
         let (batcher, intake) = Batcher::new();
@@ -187,6 +206,9 @@ impl Node {
             lease,
             lease_keeper: Arc::default(),
             horizon,
+            vote_guard,
+            lost_entries: Arc::new(LostEntries::new(&folders, &environment)),
+            remedy,
             allowances,
             request_queue: RequestQueue::default(),
             leader_state: watch::Sender::new(None),
@@ -501,7 +523,10 @@ impl Node {
     pub(crate) fn services(self: &Arc<Self>) -> Services {
         let (state_store, disk, electorate) =
             (Arc::clone(&self.state_store), Arc::clone(&self.disk), Arc::clone(&self.electorate));
-        let raft = RaftService::new(self.engine.raft(), state_store, disk, electorate, Arc::clone(&self.horizon));
+        let (horizon, vote_guard, lost_entries) =
+            (Arc::clone(&self.horizon), Arc::clone(&self.vote_guard), Arc::clone(&self.lost_entries));
+        let raft =
+            RaftService::new(self.engine.raft(), state_store, disk, electorate, horizon, vote_guard, lost_entries);
         Services { raft: raft.server(), leader: LeaderService::new(self).server() }
     }
 
@@ -536,18 +561,6 @@ impl Node {
     /// See [`crate::Handle::proof`].
     pub(crate) fn proof(&self, index: u64) -> io::Result<Option<Digest>> {
         self.marks.proof(index)
-    }
-
-    pub(crate) async fn failed(&self) -> String {
-        let mut standing = self.watch_raft_status();
-        let failed = standing.wait_for(|now| now.failed.is_some()).await.map(|now| now.failed.clone());
-        match lock(&self.log).as_ref().and_then(RaftLog::failure) {
-            Some(error) if error.is_full() => format!(
-                "{error}. Free space on that file system and start the node again: nothing that was acknowledged is \
-                 lost"
-            ),
-            _ => failed.ok().flatten().unwrap_or_else(|| "raft has stopped".to_owned()),
-        }
     }
 
     /// See [`crate::Handle::stop`] and [`crate::Handle::leave`]. Returns whether the cluster has removed this node.
@@ -636,18 +649,6 @@ async fn addresses(
         };
         if ended {
             return;
-        }
-    }
-}
-
-impl From<StateStoreError> for StartError {
-    fn from(error: StateStoreError) -> Self {
-        match error {
-            StateStoreError::Storage(
-                error @ (storage::Error::Io { .. } | storage::Error::Full { .. } | storage::Error::Locked { .. }),
-            ) => Self::Disk(error.to_string()),
-            newer @ StateStoreError::NewerRelease { .. } => Self::Settings(newer.to_string()),
-            other => Self::Damaged(other.to_string()),
         }
     }
 }

@@ -110,7 +110,8 @@ pub enum StartError {
     /// A disk operation failed: no space, no permission, or an I/O error.
     #[error("{0}")]
     Disk(String),
-    /// The data is damaged or inconsistent. The message says which file, where, and what to do. The node must rejoin.
+    /// The data is damaged or inconsistent. The message says which file and where. From [`start`], it also says how to
+    /// replace the data.
     #[error("{0}")]
     Damaged(String),
     /// A setting is invalid.

@@ -5,7 +5,7 @@
 //! - A stream ends without an error only when every request has a response.
 
 use crate::{
-    adapt::followers::Followers,
+    adapt::{followers::Followers, lost_entries::Acknowledgement},
     codec::{
         self, CodecError,
         form::{AppendForm, AppendedForm},
@@ -46,6 +46,8 @@ pub(super) enum StreamFailure {
     Unanswered(usize),
     /// A response has no request, or names an entry that its request does not.
     Unasked,
+    /// The peer is a voter, and lacks an entry that it has acknowledged.
+    LostEntries,
 }
 
 /// State shared by both directions of the stream.
@@ -66,6 +68,10 @@ pub(super) struct SentAppend {
     previous: Option<LogId>,
     /// The request's last entry; `previous` if it has none.
     last: Option<LogId>,
+    /// The term in which this node sent it.
+    term: u64,
+    /// What the peer had acknowledged before the request was sent.
+    acknowledged: Option<Acknowledgement>,
 }
 
 impl SentAppend {
@@ -73,12 +79,14 @@ impl SentAppend {
     pub(super) fn encode(
         request: &AppendEntriesRequest<TypeConfig>,
         asked_at: Instant,
+        acknowledged: Option<Acknowledgement>,
     ) -> Result<(Self, Message), StreamFailure> {
         let body = codec::encode(&AppendForm::from(request)).map_err(StreamFailure::Garbled)?;
         let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
-        Ok((Self { asked_at, bytes, previous, last }, Message { body }))
+        let term = request.vote.leader_id().term;
+        Ok((Self { asked_at, bytes, previous, last, term, acknowledged }, Message { body }))
     }
 
     /// Decodes and checks the response to this request, and records whether `peer` follows this leader.
@@ -92,6 +100,13 @@ impl SentAppend {
         let result: AppendResult<TypeConfig> = form.into();
         if !self.fits(&result) {
             return Err(StreamFailure::Unasked);
+        }
+        if self.acknowledged.is_some_and(|acknowledged| acknowledged.is_contradicted_by(self.term, &result)) {
+            followers.report_loss(peer);
+            return Err(StreamFailure::LostEntries);
+        }
+        if let Ok(Some(matched)) = &result {
+            followers.acknowledge(peer, Acknowledgement { term: self.term, index: matched.index() });
         }
         if !matches!(result, Err(AppendError::HigherVote(_))) {
             followers.followed(peer, self.asked_at);
@@ -140,7 +155,7 @@ where
     ) -> (Self, impl Stream<Item = Message> + Send + 'static) {
         let requests = Mutex::new(Some(requests));
         let shared = Arc::new(AppendState { requests, unanswered: Mutex::default(), stopped: Mutex::new(None) });
-        let appends = Self { shared: Arc::clone(&shared), stall, peer, followers };
+        let appends = Self { shared: Arc::clone(&shared), stall, peer, followers: followers.clone() };
         let messages = stream::poll_fn(move |context| {
             let mut requests = lock(&shared.requests);
             let Some(open) = requests.as_mut() else { return Poll::Ready(None) };
@@ -150,7 +165,7 @@ where
                 *requests = None;
                 return Poll::Ready(None);
             };
-            Poll::Ready(match SentAppend::encode(&request, asked_at) {
+            Poll::Ready(match SentAppend::encode(&request, asked_at, followers.acknowledged(peer)) {
                 Ok((sent, message)) => {
                     lock(&shared.unanswered).push_back(sent);
                     Some(message)

@@ -376,6 +376,8 @@ fn config(timing: &Timing, maintenance: &Maintenance) -> Result<Config, StartErr
         enable_pre_vote: Some(true),
         // Leadership must not survive a restart: the member table and the clocks belong to one leader's term.
         enable_leader_restore: Some(false),
+        // Lets a learner with an older disk catch up. A voter's conflict does not get this far: see `lost_entries`.
+        allow_log_reversion: Some(true),
         ..Config::default()
     };
     config.validate().map_err(|error| StartError::Settings(format!("the timing profile: {error}")))

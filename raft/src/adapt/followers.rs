@@ -3,12 +3,15 @@
 //!
 //! openraft tracks this too. Leases rest on this second check, which does not depend on how openraft matches responses to
 //! requests: a response that is read late, after a pause or on a slow network, must never confirm a deposed leader.
+//!
+//! Also tracks what each voter has acknowledged, for [`super::lost_entries`].
 
-use super::quiet::QuietLearners;
+use super::{lost_entries::Acknowledgement, quiet::QuietLearners};
+use crate::types::lock;
 use machine::member::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, Mutex},
 };
 use tokio::{sync::watch, time::Instant};
 
@@ -17,10 +20,43 @@ use tokio::{sync::watch, time::Instant};
 pub(crate) struct Followers {
     /// For each peer, the creation time of the newest request that it has accepted.
     accepted: Arc<watch::Sender<BTreeMap<NodeId, Instant>>>,
+    /// Each voter's newest acknowledgement, and whether the loss of that entry has been logged.
+    acknowledged: Arc<Mutex<BTreeMap<NodeId, (Acknowledgement, bool)>>>,
     pub(super) quiet: QuietLearners,
 }
 
 impl Followers {
+    /// Records an acknowledgement. Responses on different streams can arrive in any order.
+    pub(super) fn acknowledge(&self, peer: NodeId, acknowledgement: Acknowledgement) {
+        let is_learner = self.quiet.is_learner(peer);
+        let mut acknowledged = lock(&self.acknowledged);
+        if is_learner {
+            acknowledged.remove(&peer);
+        } else if acknowledged.get(&peer).is_none_or(|(newest, _)| *newest < acknowledgement) {
+            acknowledged.insert(peer, (acknowledgement, false));
+        }
+    }
+
+    /// The newest acknowledgement of `peer`, unless it is a learner.
+    pub(super) fn acknowledged(&self, peer: NodeId) -> Option<Acknowledgement> {
+        let newest = lock(&self.acknowledged).get(&peer).map(|(newest, _)| *newest);
+        newest.filter(|_| !self.quiet.is_learner(peer))
+    }
+
+    /// Logs, once, that a voter has lost entries. A node of an older release does not report that itself.
+    pub(super) fn report_loss(&self, peer: NodeId) {
+        if let Some((newest, is_logged @ false)) = lock(&self.acknowledged).get_mut(&peer) {
+            *is_logged = true;
+            tracing::error!(
+                node = peer,
+                acknowledged = newest.index,
+                "a voter has lost log entries that it acknowledged, and no longer counts: its data directory is an older \
+                 copy, or its disk lost synced writes. Remove it with `quoratectl members remove {peer}`, empty its data \
+                 directory, and join it again"
+            );
+        }
+    }
+
     /// Records that a peer accepted a request created at `asked_at`.
     pub(crate) fn followed(&self, peer: NodeId, asked_at: Instant) {
         self.accepted.send_if_modified(|followers| {

@@ -45,7 +45,7 @@ impl HeartbeatStream {
         peer: NodeId,
         followers: &Followers,
     ) -> Result<(AppendResult<TypeConfig>, Option<Self>), StreamFailure> {
-        let (sent, message) = SentAppend::encode(request, Instant::now())?;
+        let (sent, message) = SentAppend::encode(request, Instant::now(), followers.acknowledged(peer))?;
         // If the call has ended, the responses say why.
         let _: Result<_, _> = self.requests.try_send(message);
         let response = self.responses.next().await.ok_or(StreamFailure::Unanswered(1))?;
@@ -105,6 +105,19 @@ mod tests {
         }
         let ended = stream.exchange(&heartbeat(), 2, &followers).await;
         assert!(matches!(ended, Err(StreamFailure::Unanswered(1))));
+    }
+
+    #[tokio::test]
+    async fn a_voter_that_has_lost_an_acknowledged_entry_confirms_nothing_but_a_learner_may_catch_up() {
+        let followers = Followers::default();
+        let respond = async |form| responding(vec![form]).exchange(&heartbeat(), 2, &followers).await.map(drop);
+        respond(AppendedForm::Matched(Some(MATCHED))).await.unwrap();
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        let asked = Instant::now();
+        assert!(matches!(respond(AppendedForm::Conflict(MATCHED)).await, Err(StreamFailure::LostEntries)));
+        assert!(!confirms(&followers, asked));
+        followers.quiet.set_learners(Some(1), &[2].into());
+        respond(AppendedForm::Conflict(MATCHED)).await.unwrap();
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@ use super::{
     append::{Appends, StreamFailure},
     followers::Followers,
     heartbeat::HeartbeatStream,
+    vote_guard::VoteGuard,
 };
 use crate::{
     applied::AppliedState,
@@ -47,7 +48,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Extensions, Request, Response, Status, transport::Channel};
+use tonic::{Code, Extensions, Request, Response, Status, metadata::MetadataMap, transport::Channel};
 
 /// Maximum message size of the peer protocol. Any single log entry fits, and a batch of several entries stays below it
 /// too.
@@ -78,6 +79,8 @@ pub(crate) struct Network {
     pub(crate) followers: Followers,
     /// Sent with append streams, and extended by votes.
     pub(crate) horizon: Arc<LeaseHorizon>,
+    /// Decides whether this node may campaign.
+    pub(crate) vote_guard: Arc<VoteGuard>,
     /// An append stream fails if a request gets no response for this long.
     pub(crate) stall: Duration,
 }
@@ -95,6 +98,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             electorate: Arc::clone(&self.electorate),
             followers: self.followers.clone(),
             horizon: Arc::clone(&self.horizon),
+            vote_guard: Arc::clone(&self.vote_guard),
             stall: self.stall,
             is_for_heartbeats: false,
             heartbeats: Mutex::new(None),
@@ -116,6 +120,7 @@ pub(crate) struct PeerClient {
     electorate: Arc<Electorate>,
     followers: Followers,
     horizon: Arc<LeaseHorizon>,
+    vote_guard: Arc<VoteGuard>,
     stall: Duration,
     /// Whether openraft sends only heartbeats through this client, one at a time.
     is_for_heartbeats: bool,
@@ -132,6 +137,15 @@ impl PeerClient {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Ok((client, link))
+    }
+
+    /// The metadata of an append stream that opens now.
+    fn metadata(&self) -> MetadataMap {
+        let mut metadata = self.horizon.metadata();
+        if let Some(acknowledged) = self.followers.acknowledged(self.target) {
+            acknowledged.name_in(&mut metadata);
+        }
+        metadata
     }
 
     fn timed_out(&self, action: RPCTypes, timeout: Duration) -> RpcFailure {
@@ -165,6 +179,7 @@ impl PeerClient {
         preliminary: bool,
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
+        self.vote_guard.check(request.last_log_id).await.map_err(Unreachable::from_string)?;
         let body = codec::encode(&VoteRequestForm::new(request, preliminary)).map_err(garbled)?;
         let answer = self.ask(RPCTypes::Vote, option, |mut client| async move { client.vote(Message { body }).await });
         let answer = answer.await?;
@@ -207,6 +222,7 @@ impl PeerClient {
                 Unreachable::from_string(what).into()
             }
             StreamFailure::Unasked => Unreachable::from_string("the peer's response does not match the request").into(),
+            StreamFailure::LostEntries => Unreachable::from_string("the peer has lost acknowledged entries").into(),
         }
     }
 
@@ -220,7 +236,7 @@ impl PeerClient {
         let (client, link) = self.link().await?;
         let stream = match previous {
             Some((stream, on)) if on.is_same(&link) => stream,
-            _ => HeartbeatStream::new(client, self.horizon.metadata()),
+            _ => HeartbeatStream::new(client, self.metadata()),
         };
         let exchanged = stream.exchange(&request, self.target, &self.followers).await;
         let (result, reusable) = exchanged.map_err(|end| self.stream_failure(&link, end))?;
@@ -359,6 +375,7 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
             });
             return Box::pin(async { Ok(results.boxed()) });
         }
+        self.vote_guard.lift();
         // The previous stream may have lost a commit index, which only a heartbeat repeats.
         self.followers.quiet.release(self.target, Instant::now() + self.stall);
         Box::pin(async move {
@@ -371,7 +388,7 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
                     return Err(error);
                 }
             };
-            let requests = Request::from_parts(self.horizon.metadata(), Extensions::new(), requests);
+            let requests = Request::from_parts(self.metadata(), Extensions::new(), requests);
             let answers = match tokio::time::timeout(self.stall, client.append(requests)).await {
                 Ok(Ok(answers)) => answers.into_inner(),
                 Ok(Err(status)) => return Err(failure(&self.peers, &link, &status)),

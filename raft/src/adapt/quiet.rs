@@ -42,6 +42,11 @@ impl QuietLearners {
         });
     }
 
+    /// Whether this node leads, and `peer` neither votes nor may still think that it does.
+    pub(super) fn is_learner(&self, peer: NodeId) -> bool {
+        self.0.borrow().learners.contains_key(&peer)
+    }
+
     /// Holds back the heartbeats of `peer` until `until`, if it is a learner.
     pub(crate) fn hold(&self, peer: NodeId, until: Instant) {
         // A waiting heartbeat finds the new end when the old one has come, so it is not woken.

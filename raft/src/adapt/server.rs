@@ -1,7 +1,12 @@
 //! Raft calls from peers: the server side of `network`.
 
 use crate::{
-    adapt::network::MESSAGE_BYTES_MAX,
+    adapt::{
+        engine::LeaderTerm,
+        lost_entries::{Acknowledgement, LostEntries},
+        network::MESSAGE_BYTES_MAX,
+        vote_guard::{SURVEY_HEADER, VoteGuard},
+    },
     codec::{
         self, CodecError,
         form::{
@@ -14,7 +19,7 @@ use crate::{
     environment::Blocking,
     lease_horizon::{HORIZON_HEADER, LEASE_HEADER, LeaseHorizon, span_in},
     state_store::{IncomingSnapshot, StateStore},
-    types::{Raft, Vote},
+    types::{Raft, TypeConfig, Vote},
 };
 use futures::{
     StreamExt,
@@ -23,10 +28,13 @@ use futures::{
 use openraft::{
     Snapshot,
     async_runtime::watch::WatchReceiver,
-    raft::{AppendEntriesRequest, TransferLeaderRequest},
+    raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest},
 };
 use proto::peer::{Message, SnapshotPiece, raft_server};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{
+    Arc, Mutex, PoisonError,
+    atomic::{AtomicU64, Ordering},
+};
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
 /// The gRPC service for Raft calls from peers.
@@ -37,6 +45,8 @@ pub struct RaftService {
     disk: Arc<Disk>,
     electorate: Arc<Electorate>,
     horizon: Arc<LeaseHorizon>,
+    vote_guard: Arc<VoteGuard>,
+    lost_entries: Arc<LostEntries>,
 }
 
 impl RaftService {
@@ -46,14 +56,26 @@ impl RaftService {
         disk: Arc<Disk>,
         electorate: Arc<Electorate>,
         horizon: Arc<LeaseHorizon>,
+        vote_guard: Arc<VoteGuard>,
+        lost_entries: Arc<LostEntries>,
     ) -> Self {
-        Self { raft, state_store, disk, electorate, horizon }
+        Self { raft, state_store, disk, electorate, horizon, vote_guard, lost_entries }
     }
 
     pub(crate) fn server(self) -> raft_server::RaftServer<Self> {
         raft_server::RaftServer::new(self)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Learns from the result of an append whether this node's log is complete. `acknowledged` is what the leader named
+    /// when it opened the stream.
+    fn review(&self, leader: LeaderTerm, acknowledged: Option<Acknowledgement>, result: &AppendResult<TypeConfig>) {
+        if let Some(lost) = acknowledged.filter(|acknowledged| acknowledged.is_contradicted_by(leader.term, result)) {
+            self.lost_entries.stop(&self.raft, lost.index);
+        } else if matches!(result, Ok(Some(matched)) if leader.made(matched.into())) {
+            self.vote_guard.lift();
+        }
     }
 }
 
@@ -78,7 +100,7 @@ fn append_request(
     electorate: &Electorate,
     caller: AuthenticatedNode,
     message: &Message,
-) -> Result<AppendEntriesRequest<crate::types::TypeConfig>, Status> {
+) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
     let form: AppendForm = codec::decode(&message.body).map_err(garbled)?;
     electorate.check_call(caller, form.vote)?;
     form.try_into().map_err(invalid)
@@ -94,6 +116,10 @@ impl raft_server::Raft for RaftService {
         let (horizon, named_us) = (Arc::clone(&self.horizon), span_in(request.metadata(), LEASE_HEADER));
         let earlier_us = span_in(request.metadata(), HORIZON_HEADER).unwrap_or(0);
         horizon.adopt(earlier_us.max(horizon.leaders_lease_us(named_us))).await.map_err(disk)?;
+        let acknowledged = Acknowledgement::named_in(request.metadata());
+        // A stream belongs to one leadership, so all its requests have the same term.
+        let term = Arc::new(AtomicU64::new(0));
+        let (this, requested_in) = (self.clone(), Arc::clone(&term));
         let refused = Arc::new(Mutex::new(None));
         let (noted, room, electorate) = (Arc::clone(&refused), Arc::clone(&self.disk), Arc::clone(&self.electorate));
         // openraft's request stream cannot carry errors. An invalid request ends the stream, and its error is sent
@@ -108,13 +134,16 @@ impl raft_server::Raft for RaftService {
                 Ok(_) if !horizon.extend(horizon.leaders_lease_us(named_us)) => {
                     Err(Status::failed_precondition("this node must record the length of the leader's leases first"))
                 }
-                decoded => decoded,
+                decoded => {
+                    decoded.inspect(|request| requested_in.store(request.vote.leader_id().term, Ordering::Relaxed))
+                }
             };
             decoded.map_err(|status| *noted.lock().unwrap_or_else(PoisonError::into_inner) = Some(status)).ok()
         });
-        let answers = self.raft.stream_append(requests).map(|answer| match answer {
-            Ok(result) => message(&AppendedForm::from(&result)),
-            Err(fatal) => Err(stopped(fatal)),
+        let answers = self.raft.stream_append(requests).map(move |answer| {
+            let result = answer.map_err(stopped)?;
+            this.review(LeaderTerm { term: term.load(Ordering::Relaxed), node: caller.node }, acknowledged, &result);
+            message(&AppendedForm::from(&result))
         });
         let last = stream::once(async move { refused.lock().unwrap_or_else(PoisonError::into_inner).take() })
             .filter_map(async |status| status.map(Err));
@@ -123,9 +152,12 @@ impl raft_server::Raft for RaftService {
 
     async fn vote(&self, request: Request<Message>) -> Result<Response<Message>, Status> {
         let caller = AuthenticatedNode::of(&request)?;
-        let form: VoteRequestForm = codec::decode(&request.into_inner().body).map_err(garbled)?;
+        let form: VoteRequestForm = codec::decode(&request.get_ref().body).map_err(garbled)?;
         self.electorate.check_call(caller, form.vote)?;
         let preliminary = form.preliminary;
+        if !(preliminary && request.metadata().contains_key(SURVEY_HEADER)) {
+            self.vote_guard.check(form.last.map(Into::into)).await.map_err(Status::failed_precondition)?;
+        }
         let request = form.into_request(self.raft.metrics().borrow_watched().vote.leader_id().node_id);
         let answer = if preliminary { self.raft.pre_vote(request).await } else { self.raft.vote(request).await };
         let reply = message(&VoteReplyForm::from(&answer.map_err(stopped)?))?;

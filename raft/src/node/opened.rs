@@ -1,7 +1,7 @@
 //! Loads a node's log and state at startup, and refuses data with which the node must not run.
 
 use crate::{
-    adapt::log::RaftLog,
+    adapt::{log::RaftLog, lost_entries::LostEntries},
     applied::AppliedState,
     environment::Environment,
     start::{Folders, StartError},
@@ -33,6 +33,7 @@ pub(super) fn open(folders: &Folders, environment: &Environment, expect_data: bo
             (store, Some((stepper, Arc::clone(&environment.pause))))
         }
     };
+    LostEntries::new(folders, environment).refuse_if_marked()?;
     if store.torn_bytes() > 0 {
         tracing::info!(bytes = store.torn_bytes(), "an incomplete write from the last run was truncated from the log");
     }
@@ -48,18 +49,31 @@ pub(super) fn open(folders: &Folders, environment: &Environment, expect_data: bo
     let has_state = applied.last.is_some() || state_store.newest().is_some();
     if !log.has_vote() && (has_state || expect_data) {
         return Err(StartError::Damaged(format!(
-            "{}: the log is missing. This node may have lost votes and entries that it acknowledged: remove it from \
-             the cluster and join it again with an empty data directory",
+            "{}: the log is missing. This node may have lost votes and entries that it acknowledged",
             folders.log.display()
         )));
     }
     // openraft finds this gap only below the committed marker, which installing a snapshot does not advance.
     if purged > state_store.newest().map_or(0, |held| held.stored.index).max(applied.index()) {
         return Err(StartError::Damaged(format!(
-            "{}: the log begins after entry {purged}, and no readable snapshot or checkpoint reaches that entry: \
-             remove this node from the cluster and join it again with an empty data directory",
+            "{}: the log begins after entry {purged}, and no readable snapshot or checkpoint reaches that entry",
             folders.snapshots.display()
         )));
     }
     Ok(Opened { log, stepping, state_store: Arc::new(state_store), applied })
+}
+
+impl From<StateStoreError> for StartError {
+    fn from(error: StateStoreError) -> Self {
+        match error {
+            StateStoreError::Storage(
+                error @ (storage::Error::Io { .. } | storage::Error::Full { .. } | storage::Error::Locked { .. }),
+            ) => Self::Disk(error.to_string()),
+            error @ StateStoreError::NoThread(_) => Self::Disk(error.to_string()),
+            newer @ (StateStoreError::NewerRelease { .. } | StateStoreError::Storage(storage::Error::Newer { .. })) => {
+                Self::Settings(newer.to_string())
+            }
+            other => Self::Damaged(other.to_string()),
+        }
+    }
 }
