@@ -39,6 +39,7 @@ pub mod pinned;
 pub mod problem;
 pub mod question;
 pub mod renewal;
+pub mod retired;
 pub mod sealing;
 pub mod store;
 pub mod token;
