@@ -6,6 +6,7 @@ mod catching_up;
 mod departure;
 mod expiry;
 mod gateway_settings;
+mod locked_out;
 mod moved;
 mod publishing;
 mod signals;
@@ -196,9 +197,12 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
 
     let traces = telemetry.as_ref().and_then(Telemetry::traces);
     let beginning = begin_serving(&settings, &prepared, &registrar, &publishing, unknown_key, traces);
+    let locked_out =
+        locked_out::wait(raft.clone(), prepared.trust.clone(), &prepared.identity, prepared.directory.path());
+    let mut locked_out = Box::pin(locked_out);
     let begun = tokio::select! {
         begun = beginning => Ok(begun),
-        ended = signals.ending(&raft) => Err(ended),
+        ended = signals.ending(&raft, &mut locked_out) => Err(ended),
     };
     let (gateway, ended) = match begun {
         Ok(Ok(gateway)) => {
@@ -223,7 +227,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
             tasks.add(tokio::spawn(reloading));
             tasks.add(tokio::spawn(expiry::warn_before_expiry(gateway.clone(), SystemClock)));
             tasks.add(tokio::spawn(load::measure(settings.gateway.workers, SystemClock)));
-            (Some(gateway), signals.ending(&raft).await)
+            (Some(gateway), signals.ending(&raft, &mut locked_out).await)
         }
         Ok(Err(error)) => {
             raft.stop().await;
@@ -279,7 +283,13 @@ impl BootInputs {
 /// Opens the data directory and reads all keys. If the directory is new and `join` says how, joins the cluster first.
 async fn prepare(settings: &NodeConfig, join: Option<&Join>) -> Result<BootInputs, BootError> {
     let firewall = settings.gateway.firewall_rules.as_deref().map(firewall_rules).transpose()?.map(Arc::new);
-    let directory = Directory::open(settings)?;
+    let directory = Directory::open(settings).map_err(|error| match error {
+        DirectoryError::Storage(error @ storage::Error::Corrupt { .. }) => {
+            let remedy = raft::rejoin_remedy(settings.name.as_str(), &settings.data_dir);
+            raft::StartError::Damaged(format!("{error}. {remedy}")).into()
+        }
+        error => BootError::Directory(error),
+    })?;
     directory.refuse_if_pending()?;
     let identity = match (&directory.identity, join) {
         (Some(identity), _) => identity.clone(),
@@ -578,11 +588,10 @@ fn load_trust(directory: &Directory, identity: &NodeIdentity, clock: SystemClock
         ));
     }
     if ended && !revive(store, identity, &trust, clock)? {
-        return Err(mixed(
-            "its certificate, pki/node.pem, expired while the node was down, and the node cannot renew it: remove the node from \
-             the cluster, empty the data directory and join again"
-                .to_owned(),
-        ));
+        return Err(mixed(format!(
+            "its certificate, pki/node.pem, expired while the node was down, and the node cannot renew it. {}",
+            raft::rejoin_remedy(identity.name.as_str(), directory.path())
+        )));
     }
     Ok(trust)
 }
