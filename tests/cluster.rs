@@ -6,6 +6,7 @@ mod failover;
 mod full_disk;
 mod membership;
 mod node_keys;
+mod old_disk;
 mod outages;
 mod outside_authority;
 mod restart;

@@ -3,7 +3,7 @@
 use std::{path::Path, process::Command};
 use tests::{Cluster, ctl::Ctl, eventually, programs};
 
-fn rotate(ctl: &Ctl) {
+pub(super) fn rotate(ctl: &Ctl) {
     ctl.json(["--timeout", "60s", "ca", "rotate"]);
     eventually("the rotation finishes", || {
         let finished = ctl.run(["--timeout", "60s", "ca", "rotate", "--finish", "--yes"]);

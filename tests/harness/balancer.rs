@@ -69,13 +69,13 @@ impl Balancer {
             let port = node.ops.rsplit(':').next().expect("host:port");
             format!("{} port {port}", node.gateway)
         };
-        // Add extra nodes after the file's last server, in both of its server lists.
-        let last = format!("server node3 {}\n", PLACES[2]);
+        // Add extra nodes before the file's last server, in each of its server lists.
+        let last = "    server node3 ";
         let more = (4..).zip(nodes.iter().skip(3));
         let more: String =
             more.map(|(number, node)| format!("    server node{number} {}\n", served_at(node))).collect();
         if !more.is_empty() {
-            replace(&mut text, &last, &(last.clone() + &more));
+            replace(&mut text, last, &(more + last));
         }
         for (place, node) in PLACES.iter().zip(nodes) {
             replace(&mut text, place, &served_at(node));
