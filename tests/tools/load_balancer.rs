@@ -1,6 +1,7 @@
 //! The locally installed HAProxy and nginx, with the shipped configurations, in front of a real cluster. A node failure
 //! must not be visible to clients.
 
+use std::{process::Command, thread, time::Duration};
 use tests::{
     Client, Cluster, Upstream,
     balancer::Balancer,
@@ -9,7 +10,9 @@ use tests::{
     eventually,
     json::text,
     load::Load,
+    programs::skip,
     streams::{Backend, Talker},
+    upstream::Reply,
 };
 
 /// Kills the leader under steady load through the balancer, restarts it, and stops another node gracefully.
@@ -62,6 +65,67 @@ fn no_request_fails_behind_haproxy_when_nodes_are_killed_or_stopped() {
     let Some(balancer) = Balancer::haproxy(&cluster.nodes) else { return };
     cluster.apply_example(&upstream.url());
     no_request_fails(&mut cluster, &balancer);
+}
+
+/// Runs the calling test again in a network namespace of its own. Returns `true` there.
+fn is_in_own_network() -> bool {
+    const INSIDE: &str = "QUORATE_TEST_OWN_NETWORK";
+    if std::env::var_os(INSIDE).is_some() {
+        return true;
+    }
+    // The rule for local addresses moves back, so that others can precede it.
+    let script = "ip link set lo up && ip rule add pref 100 lookup local && ip rule del pref 0 && exec \"$@\"";
+    let unshared = || {
+        let mut command = Command::new("unshare");
+        command.args(["--net", "sh", "-c", script, "sh"]).env(INSIDE, "1");
+        command
+    };
+    if !unshared().arg("true").output().is_ok_and(|ran| ran.status.success()) {
+        skip("a network namespace needs root and iproute2");
+        return false;
+    }
+    let (program, test) = (std::env::current_exe().unwrap(), thread::current());
+    let ran = unshared().arg(program).args(["--exact", test.name().unwrap()]).output().unwrap();
+    let output = String::from_utf8_lossy(&ran.stdout);
+    assert!(output.contains("ok. 1 passed"), "{output}");
+    false
+}
+
+/// Each request takes longer than HAProxy needs to detect a dead connection, and the client gives up long before
+/// HAProxy's own 60 s.
+#[test]
+fn haproxy_repeats_the_requests_of_a_vanished_machine_and_keeps_those_of_a_draining_node() {
+    if !is_in_own_network() {
+        return;
+    }
+    let upstream = Upstream::with(|seen| {
+        let after = Duration::from_secs(if seen.target.ends_with("/slow") { 7 } else { 0 });
+        Reply { after, ..Reply::default() }
+    });
+    let mut cluster = Cluster::start_with(3, &[PATIENT]);
+    let Some(balancer) = Balancer::haproxy(&cluster.nodes) else { return };
+    cluster.apply_example(&upstream.url());
+    let client = Client::new(&balancer.address);
+    eventually("HAProxy uses every node", || {
+        client.try_send(get("/open/x"))?;
+        let unused = cluster.nodes.iter().find(|node| node.access_log().is_empty());
+        unused.map_or(Ok(()), |node| Err(node.name.clone()))
+    });
+    thread::scope(|scope| {
+        let requests = [(); 3].map(|()| scope.spawn(|| client.try_send(get("/open/slow"))));
+        let arrived = || upstream.seen().iter().filter(|seen| seen.target.ends_with("/slow")).count();
+        eventually("each node has a request", || if arrived() == 3 { Ok(()) } else { Err(arrived()) });
+        for address in [&cluster.node(2).gateway, &cluster.node(2).ops] {
+            let port = address.rsplit(':').next().unwrap();
+            let rule = Command::new("ip").args(["rule", "add", "pref", "10", "sport", port, "blackhole"]).status();
+            assert!(rule.unwrap().success());
+        }
+        assert_eq!(cluster.node_mut(3).stop(), Some(0));
+        for request in requests {
+            request.join().unwrap().unwrap().ok();
+        }
+        assert_eq!(arrived(), 4, "only the request of the vanished machine is repeated");
+    });
 }
 
 #[test]
