@@ -8,7 +8,7 @@ use std::{
     path::Path,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -18,9 +18,11 @@ use storage::fs::{File, Fs, Loss, SimulatedDisk};
 #[derive(Debug)]
 pub struct Disk {
     files: Mutex<SimulatedDisk>,
-    /// An older image of the disk, for an injected bug.
+    /// An older image of the disk.
     image: Mutex<Option<SimulatedDisk>>,
+    is_restored: AtomicBool,
     slowest_us: Arc<AtomicU64>,
+    free_bytes: Arc<AtomicU64>,
     random: Arc<Mutex<Random>>,
     mutation: Option<Mutation>,
 }
@@ -30,7 +32,9 @@ impl Disk {
         Self {
             files: Mutex::default(),
             image: Mutex::default(),
+            is_restored: AtomicBool::new(false),
             slowest_us: Arc::new(AtomicU64::new(slowest_us)),
+            free_bytes: Arc::new(AtomicU64::new(u64::MAX)),
             random: Arc::new(Mutex::new(Random::new(seed))),
             mutation,
         }
@@ -53,12 +57,17 @@ impl Disk {
             let most = slowest_us.load(Ordering::Relaxed);
             Duration::from_micros(lock(&random).between(most / 10, most))
         });
-        Environment::Simulated(Stands { files, pause })
+        Environment::Simulated(Stands { files, pause, free_bytes: Arc::clone(&self.free_bytes) })
     }
 
     /// Sets the maximum write latency from now on.
     pub(super) fn slow(&self, slowest_us: u64) {
         self.slowest_us.store(slowest_us, Ordering::Relaxed);
+    }
+
+    /// Makes the disk report no free space, or plenty. Writes still succeed.
+    pub(super) fn run_low(&self, is_low: bool) {
+        self.free_bytes.store(if is_low { 0 } else { u64::MAX }, Ordering::Relaxed);
     }
 
     /// Cuts the disk's power after `steps` more operations, in the middle of whatever is running.
@@ -85,15 +94,20 @@ impl Disk {
         *files = self.or_older(next);
     }
 
-    /// Saves an image of the disk, if the injected bug will restore it later.
+    /// Saves an image of the disk, which replaces it when the process ends.
     pub(super) fn keep_image(&self) {
-        if self.mutation == Some(Mutation::OldDisk) {
-            *lock(&self.image) = Some(lock(&self.files).copy());
-        }
+        *lock(&self.image) = Some(lock(&self.files).copy());
+    }
+
+    /// Whether an image has ever replaced the disk.
+    pub(super) fn is_restored(&self) -> bool {
+        self.is_restored.load(Ordering::Relaxed)
     }
 
     fn or_older(&self, next: SimulatedDisk) -> SimulatedDisk {
-        lock(&self.image).take().unwrap_or(next)
+        let image = lock(&self.image).take();
+        self.is_restored.fetch_or(image.is_some(), Ordering::Relaxed);
+        image.unwrap_or(next)
     }
 }
 

@@ -5,7 +5,7 @@ use super::{
     admin, charged,
     clock::now_us,
     gateway::Gateway,
-    network,
+    network, old_disk,
     seat::{Order, Phase, Seat, lock},
     streams::{ProcessStreams, Streams},
 };
@@ -32,7 +32,7 @@ const UPKEEP: Maintenance = Maintenance {
     snapshot_bytes: u64::MAX,
     snapshot_entries: 60,
     keep_entries: 20,
-    disk_low_bytes: 0,
+    disk_low_bytes: 1,
     digest_entries: 0,
 };
 
@@ -68,12 +68,13 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
     let handle = match raft::start(start).await {
         Ok(handle) => handle,
         Err(error) => {
-            if !seat.may_end.load(Ordering::Relaxed) {
+            if !old_disk::judge_stop(&seat, &error.to_string()) && !seat.may_end.load(Ordering::Relaxed) {
                 record.violated(format!("node {} does not start: {error}", seat.id));
             }
             return Ok(());
         }
     };
+    old_disk::judge_start(&seat);
     tokio::spawn(network::serve(listener, handle.services(), Arc::clone(&seat)));
     gateway.begin(&handle);
     for _ in 0..WORKERS {
@@ -89,7 +90,7 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
     }
     tokio::select! {
         why = handle.failed() => {
-            if !seat.may_end.load(Ordering::Relaxed) {
+            if !old_disk::judge_stop(&seat, &why) && !seat.may_end.load(Ordering::Relaxed) {
                 record.violated(format!("node {} has failed: {why}", seat.id));
             }
         }

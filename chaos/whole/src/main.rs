@@ -22,6 +22,7 @@ mod log;
 mod measure;
 mod mutation;
 mod network;
+mod old_disk;
 mod plan;
 mod record;
 mod run;
@@ -67,7 +68,7 @@ struct CommandLine {
 }
 
 fn main() -> anyhow::Result<ExitCode> {
-    let line = CommandLine::parse();
+    let mut line = CommandLine::parse();
     if line.mutation.as_deref() == Some("list") {
         for mutation in Mutation::ALL {
             println!("{}", mutation.as_str());
@@ -81,6 +82,7 @@ fn main() -> anyhow::Result<ExitCode> {
         }
         None => None,
     };
+    line.shape.old_disk |= mutation == Some(Mutation::SurveyUnanswered);
     if let (Some(voters), Some(nodes)) = (line.shape.voters, line.shape.nodes)
         && u64::from(voters) > nodes
     {

@@ -4,8 +4,10 @@
 sim::bugs! {
     /// The disk reports a sync without performing it.
     SyncLeftOut = "sync-left-out",
-    /// A node restarts with a disk image from a few seconds earlier.
+    /// Any number of nodes restart with a disk image from a few seconds earlier, during other faults.
     OldDisk = "old-disk",
+    /// A node that starts from an older disk cannot learn where the other voters' logs end.
+    SurveyUnanswered = "survey-unanswered",
     /// Workers admit requests without checking the lease.
     LeaseIgnored = "lease-ignored",
     /// A worker takes its View before it checks the lease.

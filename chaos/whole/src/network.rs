@@ -103,6 +103,9 @@ fn proved(cluster: &Cluster, mut request: Request<()>) -> Result<Request<()>, St
         request.metadata_mut().insert(raft::LEASE_HEADER, 0_u64.into());
         request.metadata_mut().remove(raft::HORIZON_HEADER);
     }
+    if cluster.is(Mutation::SurveyUnanswered) && request.metadata().contains_key(raft::SURVEY_HEADER) {
+        return Err(Status::failed_precondition("no response to a survey"));
+    }
     if let Some(seat) = lock(&cluster.seats).iter().find(|seat| seat.id == node) {
         let endorsed = Endorsed(seat.certificate.borrow().endorsed_at);
         request.extensions_mut().insert(endorsed);

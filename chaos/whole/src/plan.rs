@@ -1,6 +1,8 @@
 //! The plan derived from a seed: the number of nodes, network and disk behaviour, and the fault schedule.
 
+mod low_disk;
 mod mixed;
+mod old_disk;
 
 use super::{Mutation, record::Figures, shape::Shape};
 use machine::{FEATURE_LEVEL_MAX, cap::MEMBERS_MAX, feature::older_levels, member::MemberStanding};
@@ -101,8 +103,14 @@ pub(super) enum Action {
     Retime(usize, Profile),
     /// Stops the node's workers for this many milliseconds.
     Pause(usize, u64),
-    /// Saves a disk image that an injected bug restores later.
+    /// Saves a disk image, which replaces the disk when the process ends.
     Image(usize),
+    /// Kills a process whose disk has an image.
+    Restore(usize),
+    /// Makes the disk run low on space, or frees it.
+    LowDisk(usize, bool),
+    /// Checks that this node leads.
+    ExpectLeader(usize),
 }
 
 impl Action {
@@ -113,6 +121,8 @@ impl Action {
             Self::CutOneWay(_) => |figures| &mut figures.one_way_cuts,
             Self::Latency(_, most_ms) if *most_ms >= SLOW_MS => |figures| &mut figures.slow_links,
             Self::Kill(_) | Self::KillLeader => |figures| &mut figures.kills,
+            Self::Restore(_) => |figures| &mut figures.old_disks,
+            Self::LowDisk(_, true) => |figures| &mut figures.low_disks,
             Self::Power(..) => |figures| &mut figures.power_cuts,
             Self::DiskDies(..) => |figures| &mut figures.dying_disks,
             Self::SyncFails(..) => |figures| &mut figures.failing_syncs,
@@ -128,6 +138,8 @@ impl Action {
             Self::Join(_)
             | Self::Start(_)
             | Self::Image(_)
+            | Self::LowDisk(..)
+            | Self::ExpectLeader(_)
             | Self::Latency(..)
             | Self::Disk(..)
             | Self::Date(..)
@@ -180,6 +192,12 @@ impl Plan {
         if shape.failover {
             plan.at(plan.work_ms / 3, Action::KillLeader);
         }
+        if shape.old_disk {
+            plan.restore_an_old_disk(&mut random, mutation);
+        }
+        if shape.low_disk {
+            plan.fill_the_voters_disks(&mut random);
+        }
         plan.adversary(&mut random, mutation);
         if plan.first_level < FEATURE_LEVEL_MAX {
             plan.upgrade();
@@ -189,6 +207,9 @@ impl Plan {
         }
         if profile.is_none() {
             plan.mix_timings(&mut random, mutation);
+        }
+        if seed % 5 == 3 && shape.is_hostile() && mutation.is_none() {
+            plan.fill_some_disks(&mut random);
         }
         plan.work_ms *= stretch;
         for (_, action) in &mut plan.actions {

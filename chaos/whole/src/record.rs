@@ -109,6 +109,12 @@ figures! {
     dying_disks,
     /// Disks set to fail a sync.
     failing_syncs,
+    /// Disks replaced by an older copy.
+    old_disks,
+    /// Nodes that stopped for good, because their disk had lost acknowledged entries.
+    stopped_disks,
+    /// Disks that ran low on space.
+    low_disks,
     /// Disks made slow.
     slow_disks,
     /// Clocks made to run too fast or slow.
@@ -168,6 +174,8 @@ pub struct Known {
     shown: BTreeMap<u64, (Arc<View>, u64)>,
     /// The (term, node) pairs of all leaders.
     leaders: BTreeSet<(u64, u64)>,
+    /// The nodes that have stopped because they lost acknowledged entries.
+    pub stopped: BTreeSet<u64>,
     /// The counters.
     pub figures: Figures,
     /// What is measured for sizing.

@@ -34,6 +34,12 @@ pub(super) struct Shape {
     /// Inject no faults but one: kill the leader after a third of the work.
     #[arg(long, conflicts_with = "calm")]
     pub(super) failover: bool,
+    /// Inject no faults but one: start a node from an older copy of its disk, perhaps while another voter lags.
+    #[arg(long, conflicts_with_all = ["calm", "failover"])]
+    pub(super) old_disk: bool,
+    /// Inject no faults but one: the voters' disks run low, starting with the leader's.
+    #[arg(long, conflicts_with_all = ["calm", "failover", "old_disk"])]
+    pub(super) low_disk: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -52,7 +58,7 @@ impl Shape {
 
     /// Whether the seed chooses faults, and slow disks, links and workers.
     pub(super) const fn is_hostile(&self) -> bool {
-        !self.calm && !self.failover
+        !self.calm && !self.failover && !self.old_disk && !self.low_disk
     }
 
     /// The timing of all nodes; `None` if they differ.
@@ -93,6 +99,8 @@ impl Shape {
             .chain(timing.map(|timing| format!("--timing={}", timing.get_name())))
             .chain(self.calm.then(|| "--calm".to_owned()))
             .chain(self.failover.then(|| "--failover".to_owned()))
+            .chain(self.old_disk.then(|| "--old-disk".to_owned()))
+            .chain(self.low_disk.then(|| "--low-disk".to_owned()))
             .collect()
     }
 }

@@ -411,7 +411,7 @@ impl World<'_> {
                 }
                 !pairs.is_empty()
             }
-            Action::Kill(at) => self.end(at, Disk::killed),
+            Action::Kill(at) | Action::Restore(at) => self.end(at, Disk::killed),
             Action::KillLeader => {
                 let leader = self.seats.iter().position(|seat| seat.leads.load(Ordering::Relaxed));
                 leader.is_some_and(|at| self.end(at, Disk::killed))
@@ -430,6 +430,12 @@ impl World<'_> {
             Action::Retime(at, profile) => self.to(at, |seat| *lock(&seat.profile) = profile),
             Action::Pause(at, for_ms) => self.to(at, |seat| pause(seat, for_ms)),
             Action::Image(at) => self.to(at, |seat| seat.disk.keep_image()),
+            Action::LowDisk(at, is_low) => self.to(at, |seat| seat.disk.run_low(is_low)),
+            Action::ExpectLeader(at) => self.to(at, |seat| {
+                if !seat.leads.load(Ordering::Relaxed) {
+                    seat.cluster.record.violated(format!("node {} should lead: {}", seat.id, self.state()));
+                }
+            }),
             Action::Transfer(at) => self.tell(Order::Transfer(at as u64 + 1)),
             Action::Stand(at, standing) => {
                 self.seats.get(at).is_some_and(|seat| seat.is_admitted())
@@ -501,6 +507,7 @@ impl World<'_> {
             self.start(at);
             self.act(Action::Disk(at, self.plan.disk_us));
             self.act(Action::Date(at, 0));
+            self.carry_out(Action::LowDisk(at, false));
         }
     }
 }

@@ -65,6 +65,19 @@ fn three_regions_survive_their_leader() {
 }
 
 #[test]
+fn a_node_with_an_older_disk_catches_up_or_stops() {
+    let (held, said) = whole(&["--old-disk", "--first", "1", "--seeds", "3", "--jobs", "1"]);
+    assert!(held, "{said}");
+    assert!(said.contains(" 3 old_disks, 1 stopped_disks"), "{said}");
+}
+
+#[test]
+fn a_leader_with_a_low_disk_hands_over_to_a_voter_with_room() {
+    let (held, said) = whole(&["--low-disk", "--seed", "1"]);
+    assert!(held && number_after(&said, "leaders=") >= 2, "{said}");
+}
+
+#[test]
 fn a_seed_says_it_all() {
     // On a busy machine, two simultaneous events can swap order: see docs/internals/testing.md.
     let _alone = MACHINE.write();
@@ -102,6 +115,7 @@ macro_rules! finds {
 finds! {
     finds_a_sync_left_out: "sync-left-out" from "1" as "does not start",
     finds_an_old_disk: "old-disk" from "1" as "different states at index",
+    finds_a_vote_without_a_survey: "survey-unanswered" from "1" as "different states at index",
     finds_a_lease_that_is_ignored: "lease-ignored" from "14" as "G2",
     finds_a_view_taken_before_the_lease: "view-before-lease" from "14" as "G2",
     finds_a_fence_that_ends_early: "enforced-early" from "14" as "G2",
