@@ -65,7 +65,7 @@ mod timing;
 mod types;
 
 pub use ::session::date::{ClusterDate, DateStep};
-pub use adapt::{STOPPED_LOG_TARGETS, server::RaftService};
+pub use adapt::{STOPPED_LOG_TARGETS, server::RaftService, vote_guard::SURVEY_HEADER};
 pub use codec::first_layout::FirstLayoutInitialize;
 pub use digest::Digest;
 pub use environment::{DiskPause, Environment, SimulatedEnvironment};
@@ -77,6 +77,7 @@ pub use inspect::{InspectError, Inspected, InspectedMember, audit_log, inspect};
 pub use lease_horizon::{HORIZON_HEADER, LEASE_HEADER};
 pub use majority::NoMajority;
 pub use migration::Migration;
+pub use node::remedy::rejoin_remedy;
 pub use offline::Recovered;
 pub use session::{date::DateAcceptance, server::LeaderService};
 pub use start::{
