@@ -9,9 +9,11 @@ use protox::prost_reflect::prost_types::FileDescriptorProto;
 use std::{env, fs, path::Path};
 
 /// Messages that `quoratectl -o json` prints unchanged. Others contain timestamps, which it formats as dates.
-const PRINTED: [&str; 10] = [
+const PRINTED: [&str; 12] = [
     "AccessChange",
     "FenceNode",
+    "HealthProblem",
+    "HealthReply",
     "LimitUse",
     "NodeClock",
     "NodeStatus",
@@ -26,6 +28,7 @@ const PRINTED: [&str; 10] = [
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "admin/v1/common.proto",
+        "admin/v1/health.proto",
         "admin/v1/cluster.proto",
         "admin/v1/members.proto",
         "admin/v1/operators.proto",
@@ -48,6 +51,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin/v1/requests.proto",
         "admin/v1/console.proto",
         "peer/v1/peer.proto",
+        "peer/v1/health.proto",
     ];
 
     println!("cargo:rerun-if-changed=admin");

@@ -57,8 +57,8 @@ use proto::{
         traffic_server::TrafficServer, upstreams_server::UpstreamsServer,
     },
     peer::{
-        key_uses_server::KeyUsesServer, nodes_server::NodesServer, stored_answers_server::StoredAnswersServer,
-        targets_server::TargetsServer,
+        key_uses_server::KeyUsesServer, node_health_server::NodeHealthServer, nodes_server::NodesServer,
+        stored_answers_server::StoredAnswersServer, targets_server::TargetsServer,
     },
 };
 use publishing::Publishing;
@@ -407,7 +407,13 @@ async fn begin_consensus(
         .add_service(StoredAnswersServer::new(answers.clone()));
     let console = settings.console.as_ref().map(|listener| {
         let near = Routes::new(UpstreamsServer::new(local.clone()));
-        let near = admin::add_local_services(near, &registrar, allows, Arc::new(KeyUseReader::new(local.clone())));
+        let near = admin::add_local_services(
+            near,
+            &registrar,
+            allows,
+            Arc::new(KeyUseReader::new(local.clone())),
+            Arc::new(local.clone()),
+        );
         web_console::start(&settings.name, listener, &registrar, &gate, [&services, &near])
     });
     let services = services.add_service(web_console::SignIn::server(console.clone(), settings.name.clone()));
@@ -460,6 +466,7 @@ pub(crate) fn routes(
         .add_service(services.leader)
         .add_service(EnrolService::server(registrar.clone()))
         .add_service(issuers.server())
+        .add_service(NodeHealthServer::new(local.clone()))
         .add_service(NodesServer::new(local.clone()))
         .add_service(TargetsServer::new(LookAdapter(local.clone())))
         .add_service(TrafficServer::new(local.clone()))
@@ -468,7 +475,7 @@ pub(crate) fn routes(
         .add_service(UpstreamsServer::new(local.clone()))
         .add_service(KeyUsesServer::new(KeyUseReader::new(local.clone())))
         .add_service(LoginsServer::new(logins));
-    admin::add_services(routes, registrar, allows, Arc::new(KeyUseReader::new(local.clone())))
+    admin::add_services(routes, registrar, allows, Arc::new(KeyUseReader::new(local.clone())), Arc::new(local.clone()))
 }
 
 /// Joins consensus, waits until this node has every acknowledged write or is alone, then starts the gateway.

@@ -13,6 +13,7 @@ pub mod peer {
 }
 
 pub mod describe;
+pub mod health;
 
 /// Domain separation prefix for signing a [`admin::MembershipStatement`]: the same keys also sign TLS handshakes and
 /// certificates.

@@ -16,10 +16,10 @@ use pki::{
 };
 use proto::admin::{
     ClockReply, ClockRequest, CreateJoinTokenReply, CreateJoinTokenRequest, FinalizeUpgradeReply,
-    FinalizeUpgradeRequest, GetSettingsRequest, ListJoinTokensReply, ListJoinTokensRequest, NodeClock, NodeStatus,
-    ProveMembershipReply, ProveMembershipRequest, PutSettingsRequest, RevokeJoinTokenRequest, Settings, StatusReply,
-    StatusRequest, TransferLeaderReply, TransferLeaderRequest, WhatIfReply, WhatIfRequest, WriteResult,
-    cluster_server::Cluster,
+    FinalizeUpgradeRequest, GetSettingsRequest, HealthReply, HealthRequest, ListJoinTokensReply, ListJoinTokensRequest,
+    NodeClock, NodeStatus, ProveMembershipReply, ProveMembershipRequest, PutSettingsRequest, RevokeJoinTokenRequest,
+    Settings, StatusReply, StatusRequest, TransferLeaderReply, TransferLeaderRequest, WhatIfReply, WhatIfRequest,
+    WriteResult, cluster_server::Cluster,
 };
 use raft::{Observation, Observed};
 use std::sync::Arc;
@@ -64,6 +64,10 @@ impl Cluster for Admin {
                 .collect(),
             admins_end_ms: admins_end(registry).map_or(0, |end| end.0),
         }))
+    }
+
+    async fn health(&self, _: Request<HealthRequest>) -> Result<Response<HealthReply>, Status> {
+        Ok(Response::new(self.cluster_health().await))
     }
 
     async fn what_if(&self, request: Request<WhatIfRequest>) -> Result<Response<WhatIfReply>, Status> {

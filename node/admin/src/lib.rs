@@ -4,6 +4,7 @@
 //! The replicated state checks the role again.
 
 mod audit;
+mod busy_routes;
 mod ca;
 mod cache;
 mod certificates;
@@ -13,6 +14,7 @@ mod consent;
 mod consumers;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod health;
 mod history;
 mod jobs;
 mod join_tokens;
@@ -41,6 +43,7 @@ mod usage;
 mod whatif;
 mod write;
 
+pub use health::{ClusterHealth, HealthSource, cluster_health};
 pub use json_api::{JsonApi, WithJson};
 pub use key_uses::{KeyUseSource, NodeKeyUse};
 pub use operators::admins_end;
@@ -136,6 +139,7 @@ struct AdminState {
     low: Arc<parking_lot::Mutex<limits::LowSubjectIndexes>>,
     _stale_indexes: Arc<tokio_util::task::AbortOnDropHandle<()>>,
     uses: Arc<dyn KeyUseSource>,
+    health: Arc<dyn HealthSource>,
 }
 
 impl Admin {
@@ -168,8 +172,9 @@ pub fn add_services(
     registrar: &Registrar,
     settings: NodeCapabilities,
     uses: Arc<dyn KeyUseSource>,
+    health: Arc<dyn HealthSource>,
 ) -> Routes {
-    add(routes, registrar, (settings, ReadFrom::Cluster), uses)
+    add(routes, registrar, (settings, ReadFrom::Cluster), uses, health)
 }
 
 /// Adds the same services for readers that must not wait for the cluster: they respond from this node's applied state.
@@ -180,8 +185,9 @@ pub fn add_local_services(
     registrar: &Registrar,
     settings: NodeCapabilities,
     uses: Arc<dyn KeyUseSource>,
+    health: Arc<dyn HealthSource>,
 ) -> Routes {
-    add(routes, registrar, (settings, ReadFrom::ThisNode), uses)
+    add(routes, registrar, (settings, ReadFrom::ThisNode), uses, health)
 }
 
 fn add(
@@ -189,6 +195,7 @@ fn add(
     registrar: &Registrar,
     (settings, reads): (NodeCapabilities, ReadFrom),
     uses: Arc<dyn KeyUseSource>,
+    health: Arc<dyn HealthSource>,
 ) -> Routes {
     let (lists, low) = (Arc::default(), Arc::default());
     let stale_indexes = stale_indexes::start(registrar.raft().clone(), Arc::clone(&lists), Arc::clone(&low));
@@ -202,6 +209,7 @@ fn add(
         low,
         _stale_indexes: Arc::new(stale_indexes),
         uses,
+        health,
     };
     let admin = Admin(Arc::new(Box::new(state)));
     routes

@@ -47,6 +47,8 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::IssuersRefreshKeys
         | Method::StoredAnswersOutdate
         | Method::KeyUsesReport
+        | Method::NodeHealthReport
+        | Method::NodeHealthRouteUse
         | Method::NodesTargets
         | Method::NodesSplits
         | Method::NodesFirewall
@@ -67,6 +69,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::EnrolPrepareAuthority => MethodAccess::Voter,
 
         Method::ClusterStatus
+        | Method::ClusterHealth
         | Method::ClusterClock
         | Method::ClusterWhatIf
         | Method::ClusterListJoinTokens
