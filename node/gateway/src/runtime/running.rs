@@ -438,6 +438,20 @@ impl GatewayHandle {
         self.running().certificates.as_ref().map(|shown| shown.tls.load().expiries()).unwrap_or_default()
     }
 
+    /// Each certificate that the cluster stores: its name, when the version that is served expires, and why the current
+    /// version cannot be used. May block.
+    #[must_use]
+    pub fn stored_certificates(&self) -> Vec<(machine::Name, Option<u64>, Option<String>)> {
+        self.running().certificates.as_ref().map(|shown| shown.stored()).unwrap_or_default()
+    }
+
+    /// The view that the workers decide by, and its compiled resources.
+    #[must_use]
+    pub fn published(&self) -> (Arc<View>, Arc<Compiled>) {
+        let published = self.running().shared.published.load();
+        (Arc::clone(&published.view), Arc::clone(&published.compiled))
+    }
+
     /// Reopens the file of the access log, after a rotation has renamed it.
     pub fn reopen_access_log(&self) {
         self.running().log.reopen();

@@ -95,6 +95,14 @@ impl ListenerCertificates {
         }
     }
 
+    /// See [`crate::GatewayHandle::stored_certificates`].
+    pub(crate) fn stored(&self) -> Vec<(Name, Option<u64>, Option<String>)> {
+        let status = |(name, kept): (&Name, &LastGoodCertificate)| {
+            (name.clone(), kept.certificate.as_ref().map(|served| served.not_after_ms), kept.problem.clone())
+        };
+        self.sources.lock().kept.iter().map(status).collect()
+    }
+
     fn show(&self, sources: &Sources, now: Wall) -> Result<(), CertificateError> {
         let (before, chosen) = (self.tls.load_full(), sources.chosen(now));
         self.tls.store(Arc::new(WorkerTls::new(chosen, sources.files.clients.as_ref(), Some(&before))?));
