@@ -18,6 +18,7 @@ pub mod history;
 pub mod key_header;
 mod kind;
 pub mod link_local;
+pub mod lost_requests;
 mod owner;
 mod parse;
 mod pattern;

@@ -106,6 +106,19 @@ impl RouteConditions {
         ]
     }
 
+    /// Whether it is certain that a request which meets these conditions also meets `others`.
+    pub(crate) fn imply(&self, others: &Self) -> bool {
+        let implies = |own: &ValueTest, other: &ValueTest| match (own, other) {
+            (ValueTest::OneOf(own), ValueTest::OneOf(other)) => own.iter().all(|it| other.binary_search(it).is_ok()),
+            (ValueTest::OneOf(_) | ValueTest::Regex(_), ValueTest::Present(true)) => true,
+            _ => own == other,
+        };
+        others
+            .0
+            .iter()
+            .all(|other| self.0.iter().any(|own| own.subject == other.subject && implies(&own.test, &other.test)))
+    }
+
     /// The headers that the conditions test.
     pub(crate) fn headers(&self) -> impl Iterator<Item = &HeaderName> {
         self.0.iter().filter_map(|condition| match &condition.subject {
