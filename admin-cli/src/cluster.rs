@@ -3,6 +3,7 @@
 use crate::command_line::{ClusterVerb, SettingsSet, SettingsVerb};
 use crate::duration;
 use crate::exit::Failure;
+use crate::health;
 use crate::join_tokens;
 use crate::members;
 use crate::moment;
@@ -11,19 +12,17 @@ use crate::session::Session;
 use crate::whatif;
 use crate::written::Written;
 use proto::admin::{
-    ClockRequest, FinalizeUpgradeRequest, GetSettingsRequest, NodeStatus, PutSettingsRequest, StatusRequest,
-    TransferLeaderRequest,
+    ClockRequest, FinalizeUpgradeRequest, GetSettingsRequest, HealthProblem, NodeStatus, PutSettingsRequest,
+    StatusRequest, TransferLeaderRequest,
 };
 use proto::{OWNERS_LEVEL, admin::cluster_client::ClusterClient};
 use serde::Serialize;
-
-/// `cluster status` warns this long before the last admin certificate expires.
-const ADMINS_END_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
 /// Runs a `cluster` subcommand.
 pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, Failure> {
     match verb {
         ClusterVerb::Status => status(session).await,
+        ClusterVerb::Health => health::run(session).await,
         ClusterVerb::Whatif { lose } => whatif::run(session, lose).await,
         ClusterVerb::TransferLeader { to } => {
             let to = match to {
@@ -79,6 +78,8 @@ struct StatusData {
     #[serde(skip_serializing_if = "Option::is_none")]
     admins_end: Option<String>,
     nodes: Vec<NodeStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problems: Option<Vec<HealthProblem>>,
 }
 
 async fn status(session: &Session) -> Result<CommandOutput, Failure> {
@@ -95,6 +96,11 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         }
         answer => answer?,
     };
+    // The only notice so far is that the node has no proof.
+    let health = health::ask(session, !notices.is_empty()).await.unwrap_or_else(|failure| {
+        notices.push(format!("warning: the cluster's problems are unknown: {}", failure.message));
+        None
+    });
     let mut rows: Vec<Vec<String>> = reply
         .nodes
         .iter()
@@ -131,13 +137,6 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         notices.push("every node supports a higher feature level: run quoratectl cluster finalize-upgrade".into());
     }
     notices.extend(upgrade_waits_for(&reply.nodes));
-    if reply.admins_end_ms != 0 && reply.admins_end_ms < moment::now_ms().saturating_add(ADMINS_END_MS) {
-        notices.push(format!(
-            "warning: the last admin certificate expires at {}: after that no operator can administer this cluster; \
-             create another admin now: quoratectl operators create NAME --role admin",
-            moment::text_or(reply.admins_end_ms, "now"),
-        ));
-    }
     let mut pairs = vec![
         ("leader", if reply.leader == 0 { "none".into() } else { reply.leader.to_string() }),
         ("term", reply.term.to_string()),
@@ -147,6 +146,8 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
     if !reply.cluster.is_empty() {
         pairs.insert(0, ("cluster", reply.cluster.clone()));
     }
+    let mut blocks = vec![Block::Pairs(pairs), Block::Table(columns, rows, "no nodes")];
+    blocks.extend(health.as_ref().and_then(|health| health::block(&health.problems)));
     let data = StatusData {
         leader: Some(reply.leader).filter(|leader| *leader != 0),
         term: reply.term,
@@ -157,9 +158,9 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         pending_features: reply.pending_features,
         admins_end: moment::text(reply.admins_end_ms),
         nodes: reply.nodes,
+        problems: health.map(|health| health.problems),
     };
-    Ok(CommandOutput::new(data, vec![Block::Pairs(pairs), Block::Table(columns, rows, "no nodes")])
-        .with_notices(notices))
+    Ok(CommandOutput::new(data, blocks).with_notices(notices))
 }
 
 /// Names the nodes that run an older release than the others. New features are unavailable until these nodes are

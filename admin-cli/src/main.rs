@@ -18,6 +18,7 @@ mod exit;
 mod explain;
 mod file;
 mod firewall;
+mod health;
 mod history;
 mod join_tokens;
 mod keys;

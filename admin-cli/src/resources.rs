@@ -181,7 +181,7 @@ struct CertificateData {
 
 impl CertificateData {
     fn of(state: CertificateState) -> Self {
-        let CertificateState { ordered, names, not_after_ms, problem, retry_at_ms } = state;
+        let CertificateState { ordered, names, not_after_ms, problem, retry_at_ms, .. } = state;
         let problem = Some(problem).filter(|problem| !problem.is_empty());
         Self { names, ordered, not_after: moment::text(not_after_ms), problem, retry_at: moment::text(retry_at_ms) }
     }

@@ -9,6 +9,8 @@ use std::time::Duration;
 pub enum ClusterVerb {
     /// Show the role, term, applied index, lag and version of each node, including unreachable nodes.
     Status,
+    /// Judge the cluster as ok, degraded or failing, and list its problems. Exits with 1 unless it is ok.
+    Health,
     /// Show the impact of losing nodes, zones or links, based on the current state of the cluster.
     Whatif {
         /// Node (ID or name), `zone:NAME`, or `link:A/B` between two nodes or zones. Can be repeated.

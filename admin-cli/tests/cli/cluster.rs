@@ -38,6 +38,12 @@ impl Cluster for Node {
         }))
     }
 
+    async fn health(&self, _: Request<HealthRequest>) -> Answer<HealthReply> {
+        let down =
+            proto::health::HealthCode::NodeDown.problem("node-3", "node-3 has no contact with the leader".into());
+        Ok(Response::new(HealthReply::of(vec![down])))
+    }
+
     async fn what_if(&self, request: Request<WhatIfRequest>) -> Answer<WhatIfReply> {
         let WhatIfRequest { lose } = request.into_inner();
         self.gate("cluster.what_if", None, &lose).await?;
