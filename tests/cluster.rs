@@ -4,6 +4,7 @@ mod disaster;
 mod draining;
 mod failover;
 mod full_disk;
+mod health;
 mod membership;
 mod node_keys;
 mod outages;

@@ -48,6 +48,17 @@ fn the_page_of_metrics_is_current() {
 }
 
 #[test]
+fn the_page_of_health_problems_is_current() {
+    let rows = proto::health::HealthCode::ALL.iter().map(|code| {
+        let words = code.description();
+        let (first, rest) = words.remedy.split_at(1);
+        let remedy = format!("{}{rest}.", first.to_uppercase());
+        ("Problems", row(&[&format!("`{}`", words.code), words.severity.as_str(), words.meaning, &remedy]))
+    });
+    assert_current("health.md", &Vec::from_iter(rows));
+}
+
+#[test]
 fn the_lists_of_releases_and_features_are_current() {
     assert_eq!(RELEASES.last().unwrap().version, env!("CARGO_PKG_VERSION"), "a new version needs a row in RELEASES");
     let releases = RELEASES.iter().map(|release| {
