@@ -29,6 +29,37 @@ groups:
       - record: kind:quorate_unusual_callers:increase1h
         expr: sum by (cluster, kind) (increase(quorate_unusual_callers_total[1h]))
 
+  - name: quorate-health
+    rules:
+      - alert: QuorateHealthFailing
+        # A single isolated node reports `no_leader` too. QuorateNoMajority fires only if all do.
+        expr: max by (cluster, code) (quorate_health_problems{severity="critical", code!~"no_leader|route_lost"}) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "the cluster is failing with {{ $labels.code }}: run quoratectl cluster health"
+          runbook: docs/alerts.md#quoratehealthfailing
+      - alert: QuorateHealthDegraded
+        expr: max by (cluster, code) (quorate_health_problems{severity="warning", code!="vote_moved"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the cluster is degraded by {{ $labels.code }}: run quoratectl cluster health"
+          runbook: docs/alerts.md#quoratehealthdegraded
+      - alert: QuorateRouteLost
+        expr: max by (cluster) (quorate_route_lost_revision) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'revision {{ $value | printf "%.0f" }} took a route away from requests that keep arriving'
+          runbook: docs/alerts.md#quorateroutelost
+      - alert: QuorateVoteMoved
+        expr: max by (cluster) (quorate_health_problems{code="vote_moved"}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "a spare has taken the vote of a node that was down: repair or remove that node, and add a new spare"
+          runbook: docs/alerts.md#quoratevotemoved
+
   - name: quorate-cluster
     rules:
       - alert: QuorateNoMajority

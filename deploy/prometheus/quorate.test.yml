@@ -3,6 +3,51 @@
 rule_files: [quorate.rules.yml]
 evaluation_interval: 5m
 tests:
+  - name: QuorateHealthFailing
+    interval: 1m
+    # One isolated node is not enough.
+    input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
+      - { series: 'quorate_health_problems{instance="n2",code="no_leader",severity="critical"}', values: '1x40' }
+      - { series: 'quorate_health_problems{instance="n1",code="writes_blocked",severity="critical"}', values: '0x10 1x30' }
+    promql_expr_test:
+      - { expr: 'group by (alertname, code) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
+      - { expr: 'group by (alertname, code) (ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ labels: '{alertname="QuorateHealthFailing",code="writes_blocked"}', value: 1 }] }
+  - name: QuorateHealthDegraded
+    interval: 1m
+    # The leader changes meanwhile.
+    input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
+      - { series: 'quorate_health_problems{instance="n1",code="settings_differ",severity="warning"}', values: '0x10 1x11 0x18' }
+      - { series: 'quorate_health_problems{instance="n2",code="settings_differ",severity="warning"}', values: '0x22 1x18' }
+    promql_expr_test:
+      - { expr: 'group by (alertname, code) (ALERTS{alertstate="firing"})', eval_time: 25m, exp_samples: [] }
+      - { expr: 'group by (alertname, code) (ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ labels: '{alertname="QuorateHealthDegraded",code="settings_differ"}', value: 1 }] }
+  - name: QuorateRouteLost
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
+      - { series: 'quorate_health_problems{instance="n1",code="route_lost",severity="critical"}', values: '0x10 1x30' }
+      - { series: 'quorate_route_lost_revision{instance="n1"}', values: '0x10 1234567x30' }
+    promql_expr_test:
+      - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
+      - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ labels: '{alertname="QuorateRouteLost"}', value: 1 }] }
+    alert_rule_test:
+      - alertname: QuorateRouteLost
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: revision 1234567 took a route away from requests that keep arriving
+              runbook: docs/alerts.md#quorateroutelost
+  - name: QuorateVoteMoved
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
+      - { series: 'quorate_health_problems{instance="n1",code="vote_moved",severity="warning"}', values: '0x10 1x30' }
+    promql_expr_test:
+      - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
+      - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ labels: '{alertname="QuorateVoteMoved"}', value: 1 }] }
   - name: QuorateNoMajority
     interval: 1m
     # One node that is cut off is not enough.

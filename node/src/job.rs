@@ -5,6 +5,7 @@ mod adjustments;
 pub(crate) mod backup;
 pub mod canary;
 pub(crate) mod certificates;
+mod health;
 pub mod issuers;
 pub(crate) mod key_notices;
 mod runner;
@@ -26,9 +27,12 @@ pub(crate) fn start(
     local: &LocalGateway,
 ) -> JobRunner {
     let (raft, client) = (registrar.raft(), OutboundClient::new(settings.gateway.link_local_upstreams));
-    let mut jobs = JobRunner::new(raft.clone());
-    jobs.add(backup::ScheduledBackups::new(raft.clone(), identity, settings));
-    let webhook = key_notices::KeyNotices::new(registrar.clone(), &settings.key_notices, client.clone());
+    let (mut jobs, findings) = (JobRunner::new(raft.clone()), local.health.findings.clone());
+    local.health.configure(settings);
+    jobs.add_task(health::export(local.clone()));
+    jobs.add_task(health::sample_routes(local.clone()));
+    jobs.add(backup::ScheduledBackups::new(raft.clone(), identity, settings, findings.clone()));
+    let webhook = key_notices::KeyNotices::new(registrar.clone(), &settings.key_notices, client.clone(), findings);
     jobs.add(webhook.clone().map(|webhook| usage_notices::UsageNotices::new(registrar.clone(), webhook)));
     jobs.add(webhook);
     jobs.add(Some(adjustments::AdjustmentExpiry(registrar.clone())));

@@ -2,6 +2,7 @@
 
 pub mod cache_invalidation;
 pub(crate) mod failed_requests;
+pub(crate) mod health;
 pub mod key_uses;
 pub mod local_gateway;
 pub mod logins;

@@ -112,7 +112,8 @@ impl Resources for Admin {
             admin.add_certificate_state(&view.registry, &mut resources);
             resources
         };
-        let resources = self.jobs.run(&caller, listing).await?;
+        let mut resources = self.jobs.run(&caller, listing).await?;
+        self.add_unserved(&mut resources).await;
         Ok(Response::new(ListResourcesReply { resources }))
     }
 
@@ -128,6 +129,7 @@ impl Resources for Admin {
         let mut info = info(&view.registry, object, &request.name)
             .ok_or_else(|| Problem::not_found(subject(object), &request.name))?;
         self.add_certificate_state(&view.registry, std::slice::from_mut(&mut info));
+        self.add_unserved(std::slice::from_mut(&mut info)).await;
         Ok(Response::new(info))
     }
 
@@ -145,7 +147,7 @@ impl Resources for Admin {
         let expected = write.if_revision;
         // The precondition applies to this one resource. Concurrent changes to others are handled by planning again.
         let write = write.without_precondition();
-        let (done, _) = self
+        let (done, warnings) = self
             .apply_planned(&caller, write, |view| {
                 let (name, caller, owner) = (name.clone(), &caller, &owner);
                 async move {
@@ -160,13 +162,16 @@ impl Resources for Admin {
                         return Err(ProposalRejection::Conflict { object: subject(object), expected, actual }.into());
                     }
                     // Runs as a job, because it scans every resource that could refer to this one.
-                    let delete = move |_: &_| deleted(&view.registry, object, &name);
-                    let changes = self.jobs.run(caller, delete).await??;
-                    Ok((changes, ()))
+                    let scanned = Arc::clone(&view);
+                    let changes = self.jobs.run(caller, move |_| deleted(&scanned.registry, object, &name)).await??;
+                    let warnings = self.busy_route_warnings(caller, &view, &changes).await?;
+                    Ok((changes, warnings))
                 }
             })
             .await?;
-        Ok(Response::new(done.result()))
+        let mut result = done.result();
+        result.notices.extend(warnings.into_iter().flatten().map(|(_, message)| message));
+        Ok(Response::new(result))
     }
 
     async fn set_consumer_enabled(
@@ -429,13 +434,15 @@ impl Admin {
         removal: &Removal,
         claim: &OwnerClaim,
     ) -> Result<ChangePlan, Problem> {
-        let (view, file, removal, claim) = (Arc::clone(view), Arc::clone(file), removal.clone(), claim.clone());
         let level = view.registry.feature_level;
-        let latest = Arc::clone(&self.latest);
-        let plan = move |_: &_| {
-            resources::plan_indexed(Some(&latest.index(&view.registry)), &view.registry, &file, &removal, &claim)
+        let plan = {
+            let (view, file, removal, claim) = (Arc::clone(view), Arc::clone(file), removal.clone(), claim.clone());
+            let latest = Arc::clone(&self.latest);
+            move |_: &_| {
+                resources::plan_indexed(Some(&latest.index(&view.registry)), &view.registry, &file, &removal, &claim)
+            }
         };
-        let plan = self.jobs.run(caller, plan).await?.map_err(|error| match error {
+        let mut plan = self.jobs.run(caller, plan).await?.map_err(|error| match error {
             PlanError::Invalid(places) => wrong(places),
             PlanError::Owned(places) => owned(places),
         })?;
@@ -448,10 +455,13 @@ impl Admin {
             Change::SetOwner { .. } => Feature::Owners.level(),
             _ => 0,
         });
-        match needed.max() {
-            Some(needed) if needed > level => Err(ProposalRejection::NeedsFeatureLevel { needed }.into()),
-            _ => Ok(plan),
+        if let Some(needed) = needed.max().filter(|needed| *needed > level) {
+            return Err(ProposalRejection::NeedsFeatureLevel { needed }.into());
         }
+        let busy = self.busy_route_warnings(caller, view, &plan.changes).await?.into_iter();
+        let route = ResourceKind::Document(Kind::Route);
+        plan.warnings.splice(..0, busy.map(|(name, message)| file.place(route, &name, "", None, message)));
+        Ok(plan)
     }
 }
 

@@ -2,16 +2,16 @@
 
 use crate::{
     html::{Html, html},
-    outlook::WriteOutlook,
     pages::{PAGES, Visit, attention},
     parts::notice,
 };
+use proto::admin::HealthReply;
 
 /// A cheap page, polled in place of a form's result to refresh the cluster state in the header.
 const REFRESHED: &str = "/policies";
 
 /// A page for a signed-in operator. `path` selects the current entry in the navigation.
-pub(crate) fn inside(visit: &Visit, path: &str, title: &str, outlook: &WriteOutlook, content: &Html) -> Html {
+pub(crate) fn inside(visit: &Visit, path: &str, title: &str, health: Option<&HealthReply>, content: &Html) -> Html {
     let mut group = "";
     let mut pages = Html::default();
     for page in PAGES {
@@ -22,7 +22,7 @@ pub(crate) fn inside(visit: &Visit, path: &str, title: &str, outlook: &WriteOutl
         let current = if page.path == path { html!(" aria-current=\"page\"") } else { Html::default() };
         pages.push(&html!("<li><a href=\"{}\"{}>{}</a></li>", page.path, current, page.title));
     }
-    let (kind, state) = attention::state(visit, outlook);
+    let (kind, state) = attention::state(visit, health);
     let body = html!(
         "<a class=\"skip\" href=\"#main\">Skip to content</a>\
          <header class=\"top\"><a class=\"brand\" href=\"/\"><img src=\"/icon.svg\" alt=\"\" width=\"22\" height=\"22\">Quorate</a>\

@@ -18,7 +18,6 @@ mod harm;
 mod history;
 mod html;
 mod layout;
-mod outlook;
 mod pages;
 mod parts;
 mod recent;
@@ -78,8 +77,6 @@ pub struct LocalNode {
     pub id: u64,
     /// The node's name.
     pub name: String,
-    /// The leader, as far as this node knows.
-    pub leader: Option<u64>,
     /// Time since this node last heard from a leader or, on the leader, from a majority.
     pub leader_heard_ms: Option<u64>,
     /// Time left on the node's lease to admit requests.
@@ -88,10 +85,6 @@ pub struct LocalNode {
     pub revision: u64,
     /// The node's estimate of the cluster's wall-clock time.
     pub now_ms: u64,
-    /// Why consensus has stopped here, if it has.
-    pub failed: Option<String>,
-    /// Whether free disk space is below the low watermark.
-    pub disk_low: bool,
 }
 
 /// One member's response to a request for its recent traffic.

@@ -27,7 +27,6 @@ use crate::{
     api::{Api, ApiFailure},
     html::Html,
     layout,
-    outlook::WriteOutlook,
     request::FormFields,
     respond::{PageResponse, page},
 };
@@ -202,12 +201,11 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
             ("Not found", "", Box::pin(std::future::ready(Err(missing))) as PageFuture<'_>)
         }
     };
-    let (status, content) = futures::join!(visit.console.recent.status(&visit.admin), content);
-    let outlook = WriteOutlook::new(&visit.here, status.as_ref());
+    let (health, content) = futures::join!(visit.console.recent.health(&visit.admin), content);
     let (code, shown) = match content {
         Ok(shown) => (StatusCode::OK, shown),
         Err(trouble) => (trouble.status, trouble.to_html().into()),
     };
     let title = shown.title.as_deref().unwrap_or(title);
-    page(code, layout::inside(&visit, place, title, &outlook, &shown.content))
+    page(code, layout::inside(&visit, place, title, health.as_deref(), &shown.content))
 }

@@ -14,6 +14,15 @@ pub(crate) fn notice(kind: &'static str, title: &str, text: &dyn Show) -> Html {
     html!("<div class=\"notice {}\" role=\"{}\"><strong>{}</strong><div>{}</div></div>", kind, role, title, text)
 }
 
+/// `a, b and c`
+pub(crate) fn list(names: &[String]) -> String {
+    match names {
+        [] => String::new(),
+        [one] => one.clone(),
+        [first @ .., last] => format!("{} and {last}", first.join(", ")),
+    }
+}
+
 /// A short status label.
 pub(crate) fn badge(kind: &'static str, word: &str) -> Html {
     html!("<span class=\"badge {}\">{}</span>", kind, word)

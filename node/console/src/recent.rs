@@ -3,7 +3,9 @@
 //! response with its age.
 
 use crate::api::{Api, ReadAt};
-use proto::admin::{StatusReply, StatusRequest, UpstreamHealthReply, UpstreamHealthRequest};
+use proto::admin::{
+    HealthReply, HealthRequest, StatusReply, StatusRequest, UpstreamHealthReply, UpstreamHealthRequest,
+};
 use std::{
     sync::{
         Arc,
@@ -24,12 +26,15 @@ const PATIENCE: Duration = Duration::from_millis(400);
 const FIRST_RESPONSE_WAIT: Duration = Duration::from_millis(2_500);
 
 /// Timeout for a query. It is long because a node without a majority asks the others one by one.
-const ASK_TIMEOUT: Duration = Duration::from_secs(8);
+const ASK_TIMEOUT: Duration = Duration::from_secs(15);
+/// An older verdict on health says nothing about the present.
+const HEALTH_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// The latest responses about other nodes.
 #[derive(Default)]
 pub(crate) struct RecentResponses {
     status: Arc<RecentResponse<StatusReply>>,
+    health: Arc<RecentResponse<HealthReply>>,
     targets: Arc<RecentResponse<UpstreamHealthReply>>,
 }
 
@@ -58,6 +63,14 @@ impl RecentResponses {
     pub(crate) async fn status(&self, admin: &Api) -> Option<Dated<StatusReply>> {
         let mut client = admin.cluster(ReadAt::Here);
         self.status.get(async move { client.status(StatusRequest {}).await.ok().map(Response::into_inner) }).await
+    }
+
+    /// The verdict on the cluster's health, unless it is outdated.
+    pub(crate) async fn health(&self, admin: &Api) -> Option<Arc<HealthReply>> {
+        let mut client = admin.cluster(ReadAt::Here);
+        let health =
+            self.health.get(async move { client.health(HealthRequest {}).await.ok().map(Response::into_inner) });
+        health.await.filter(|health| health.age < HEALTH_AGE_MAX).map(|health| health.answer)
     }
 
     /// The health of upstream targets, as each node sees it.

@@ -226,6 +226,10 @@ metrics! {
     "The node" {
         BUILD_INFO: "quorate_build_info", ["version", "commit"],
             "Always 1. The labels identify the [build](upgrade.md#versions). `commit` is empty in an unoptimised one.";
+        HEALTH_PROBLEMS: "quorate_health_problems", ["code", "severity"],
+            "The [problems](health.md#problems) that `quoratectl cluster health` lists, updated every 10 s. 0 on a follower that has a lease: take the maximum over all nodes.";
+        ROUTE_LOST_REVISION: "quorate_route_lost_revision", [],
+            "The newest revision that [took a route away](health.md#lost-routes) from current traffic, or 0. Take the maximum over all nodes.";
         LEADER_JOB_FAILURES_TOTAL: "quorate_leader_job_failures_total", ["job_name"],
             "Leader jobs that ended unexpectedly and were restarted: `adjustment_expiry`, `backup`, `canary`, `certificates`, `issuer_keys`, `key_notices`, `split_rollback` or `usage_notices`. Any increase is a bug: see the log.";
         CANARY_SECONDS: "quorate_canary_seconds", [],
@@ -243,7 +247,7 @@ metrics! {
         DISK_FREE_BYTES: "quorate_disk_free_bytes", [],
             "Free space on the disk of the data directory.";
         DISK_LOW: "quorate_disk_low", [],
-            "1 if free space is below `disk_free_min`, or the log is using its reserved space. Admin writes are then rejected.";
+            "1 if free space is below `disk_free_min`, or the log is using its reserved space. A leader then hands over to a voter that has space. Admin writes are rejected only if there is none, or if half of the voters are affected.";
         BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS: "quorate_backup_last_success_timestamp_seconds", [],
             "Time of the newest [backup](backup.md) that this node knows of; 0 if it knows of none. Absent on nodes without `[backup]` settings. Only the leader takes backups: use the maximum over all nodes.";
         BACKUP_LAST_SUCCESS_BYTES: "quorate_backup_last_success_bytes", [],

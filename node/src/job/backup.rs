@@ -9,7 +9,10 @@ mod folder;
 mod names;
 
 use super::runner::{LeaderJob, uncancelled};
-use crate::config::{BackupTarget, NodeConfig};
+use crate::{
+    config::{BackupTarget, NodeConfig},
+    service::health::SharedFindings,
+};
 use bucket::BackupBucket;
 use folder::BackupFolder;
 use metrics::{counter, gauge};
@@ -17,7 +20,10 @@ use names::BackupFile;
 use pki::identity::NodeIdentity;
 use raft::{InspectError, RaftRole, ReadError};
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
-use tokio::{sync::Mutex, time::sleep};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
 
 /// How often the leader checks whether a backup is due.
 const TICK: Duration = Duration::from_secs(1);
@@ -81,6 +87,7 @@ pub(crate) struct ScheduledBackups {
     /// Consecutive failed attempts. Locked while the store is in use, because a backup outlives its leader's term, and
     /// all attempts of a node share one temporary name.
     failures: Arc<Mutex<u32>>,
+    findings: SharedFindings,
 }
 
 impl LeaderJob for ScheduledBackups {
@@ -88,6 +95,7 @@ impl LeaderJob for ScheduledBackups {
 
     /// Makes backups as they fall due.
     async fn lead(self) {
+        self.findings.lock().backup_due = Some(Instant::now());
         sleep(TICK).await;
         // If the location cannot be listed, a backup is due now, and its failure is reported.
         let files = {
@@ -95,8 +103,12 @@ impl LeaderJob for ScheduledBackups {
             self.check().await.unwrap_or_default()
         };
         let mut due_ms = next_due(&files, self.raft.time().wall.0, self.interval_ms);
+        if due_ms > self.raft.time().wall.0 {
+            self.findings.lock().backup_due = None;
+        }
         loop {
             if self.raft.time().wall.0 >= due_ms {
+                self.findings.lock().backup_due.get_or_insert_with(Instant::now);
                 // A cancelled backup would leave its temporary file or object behind.
                 due_ms = uncancelled(self.clone().attempt()).await;
             }
@@ -104,7 +116,8 @@ impl LeaderJob for ScheduledBackups {
         }
     }
 
-    /// Checks the location, so that an unusable one is found before this node becomes the leader.
+    /// Checks the location, so that an unusable one is found before this node becomes the leader. After a failure
+    /// it checks again, so that a repaired location stops being a health problem.
     async fn on_every_node(self) {
         // Start the counter at 0: Prometheus only detects an increase in a series that already exists.
         counter!(metric_names::BACKUP_FAILURES_TOTAL).increment(0);
@@ -112,13 +125,29 @@ impl LeaderJob for ScheduledBackups {
         if let Err(error) = self.check().await {
             self.failed(&error, &mut failures);
         }
+        drop(failures);
+        loop {
+            sleep(RETRY).await;
+            let _in_use = self.failures.lock().await;
+            // Only a backup can clear the failure of a backup that is still due.
+            let is_retried = self.raft.local().role == RaftRole::Leader && self.findings.lock().backup_due.is_some();
+            let has_failed = self.findings.lock().backup_error.is_some();
+            if has_failed && !is_retried && self.check().await.is_ok() {
+                self.findings.lock().backup_error = None;
+            }
+        }
     }
 }
 
 impl ScheduledBackups {
     /// `None` if the settings schedule no backups. A backup that is read back from a bucket is stored temporarily in
     /// the data directory.
-    pub(crate) fn new(raft: raft::Handle, identity: &NodeIdentity, config: &NodeConfig) -> Option<Self> {
+    pub(crate) fn new(
+        raft: raft::Handle,
+        identity: &NodeIdentity,
+        config: &NodeConfig,
+        findings: SharedFindings,
+    ) -> Option<Self> {
         let (settings, data_dir) = (config.backup.as_ref()?, &config.data_dir);
         let (cluster, node) = (&identity.cluster, identity.node);
         let store = match &settings.target {
@@ -130,7 +159,7 @@ impl ScheduledBackups {
             }
         };
         let interval_ms = u64::try_from(settings.interval.as_millis()).unwrap_or(u64::MAX);
-        Some(Self { raft, store, interval_ms, failures: Arc::default() })
+        Some(Self { raft, store, interval_ms, failures: Arc::default(), findings })
     }
 
     /// Makes one backup. Returns when the next is due, in cluster time.
@@ -139,7 +168,7 @@ impl ScheduledBackups {
         let now_ms = self.raft.time().wall.0;
         let wait_ms = match self.save(now_ms).await {
             Ok(saved) => {
-                Self::succeeded(&saved, &mut failures);
+                self.succeeded(&saved, &mut failures);
                 self.interval_ms
             }
             // This node lost leadership meanwhile, so backups are no longer its job.
@@ -175,7 +204,7 @@ impl ScheduledBackups {
         }
     }
 
-    fn succeeded(saved: &Saved, failures: &mut u32) {
+    fn succeeded(&self, saved: &Saved, failures: &mut u32) {
         let file = &saved.place;
         report(saved.file.made_ms(), saved.file.bytes);
         if *failures > 0 {
@@ -187,11 +216,14 @@ impl ScheduledBackups {
             tracing::warn!(%error, "a backup was created, but older ones cannot be removed: remove them before the disk is full");
         }
         *failures = 0;
+        let mut findings = self.findings.lock();
+        (findings.backup_error, findings.backup_due) = (None, None);
     }
 
     /// Counts a failure. Only the first of consecutive failures is logged.
     fn failed(&self, error: &BackupError, failures: &mut u32) {
         counter!(metric_names::BACKUP_FAILURES_TOTAL).increment(1);
+        self.findings.lock().backup_error = Some(error.to_string());
         if *failures == 0 {
             match &self.store {
                 BackupStore::Folder(folder) => tracing::warn!(

@@ -5,7 +5,7 @@
 //! Without [`machine::Feature::Canary`] there is no canary key. A log entry that changes nothing takes the place of the revocation.
 
 use super::{propose, runner::LeaderJob};
-use crate::service::local_gateway::LocalGateway;
+use crate::service::{health::SharedFindings, local_gateway::LocalGateway};
 use access::credential::Credential;
 use bytes::Bytes;
 use machine::{Command, Feature};
@@ -26,6 +26,8 @@ const DIGEST_PART: u32 = 100;
 const FENCE: Duration = Duration::from_secs(15);
 /// How long a node may take for its report, for which it reads its whole state.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A running node that sends no digest in this many rounds in a row is a health problem.
+const MISSED_MAX: u32 = 3;
 
 /// Runs the rounds while this node leads.
 #[derive(Clone)]
@@ -42,13 +44,15 @@ struct CanaryReport {
     reply: CanaryState,
 }
 
-/// Resets the gauges that only the leader reports, when it is dropped.
-struct CanaryGauges;
+/// Resets the gauges and the findings that only the leader reports, when it is dropped.
+struct CanaryGauges(SharedFindings);
 
 impl Drop for CanaryGauges {
     fn drop(&mut self) {
         gauge!(metric_names::CANARY_SECONDS).set(0.0);
         gauge!(metric_names::STATES_DIFFERING).set(0.0);
+        let mut findings = self.0.lock();
+        (findings.comparison_due, findings.differing, findings.uncompared) = Default::default();
     }
 }
 
@@ -57,21 +61,28 @@ impl LeaderJob for Canary {
 
     /// Runs a round a minute. A cancelled round may leave its key issued, until the next leader's round replaces it.
     async fn lead(self) {
-        let _gauges = CanaryGauges;
+        let findings = &self.local.health.findings;
+        let _gauges = CanaryGauges(Arc::clone(findings));
+        findings.lock().comparison_due = Some(Instant::now());
+        let mut missed = BTreeMap::new();
         sleep(FIRST_DELAY).await;
         loop {
             let began = Instant::now();
-            let digest_time = self.round().await.unwrap_or_else(|error| {
-                tracing::debug!(%error, "the canary was not written");
-                Duration::ZERO
-            });
-            sleep_until(began + INTERVAL.max(digest_time.saturating_mul(DIGEST_PART))).await;
+            let mut next = began + INTERVAL;
+            match self.round(&mut missed).await {
+                Ok(digest_time) => {
+                    next = next.max(began + digest_time.saturating_mul(DIGEST_PART));
+                    findings.lock().comparison_due = Some(next);
+                }
+                Err(error) => tracing::debug!(%error, "the canary was not written"),
+            }
+            sleep_until(next).await;
         }
     }
 
     async fn on_every_node(self) {
         gauge!(metric_names::CANARY_LAST_SUCCESS_TIMESTAMP_SECONDS).set(0.0);
-        drop(CanaryGauges);
+        drop(CanaryGauges(Arc::default()));
     }
 }
 
@@ -81,7 +92,8 @@ impl Canary {
     }
 
     /// Issues and revokes a key, and sets the metrics. Returns how long the nodes took to report their digests.
-    async fn round(&self) -> anyhow::Result<Duration> {
+    /// `missed` counts the rounds in a row in which a running node sent none.
+    async fn round(&self, missed: &mut BTreeMap<String, u32>) -> anyhow::Result<Duration> {
         let key = Credential::generate()?;
         let text = key.text();
         let mut differing = Vec::new();
@@ -105,6 +117,17 @@ impl Canary {
         differing.sort_unstable();
         differing.dedup();
         gauge!(metric_names::STATES_DIFFERING).set(u32::try_from(differing.len()).unwrap_or(u32::MAX));
+        let before = std::mem::take(missed);
+        for node in self.without_digest(&revoked, &reports) {
+            let rounds = before.get(&node).map_or(1, |rounds| rounds.saturating_add(1));
+            missed.insert(node, rounds);
+        }
+        {
+            let mut findings = self.local.health.findings.lock();
+            findings.differing = differing.iter().map(ToString::to_string).collect();
+            findings.uncompared =
+                missed.iter().filter(|(_, rounds)| **rounds >= MISSED_MAX).map(|(node, _)| node.clone()).collect();
+        }
         if !differing.is_empty() {
             tracing::error!(
                 index = revoked.index,
@@ -116,6 +139,16 @@ impl Canary {
             gauge!(metric_names::CANARY_LAST_SUCCESS_TIMESTAMP_SECONDS).set(seconds(self.local.registrar.now_ms()));
         }
         Ok(began.elapsed())
+    }
+
+    /// The names of the nodes that enforce the write, and have not sent their digest of it.
+    fn without_digest(&self, written: &CommittedWrite, reports: &[CanaryReport]) -> Vec<String> {
+        let view = self.local.registrar.raft().view();
+        let has_digest =
+            |name: &String| reports.iter().any(|one| *one.node == **name && !one.reply.state_digest.is_empty());
+        let enforcing =
+            view.registry.members.values().filter(|member| written.fence.contains(&(member.id, FenceState::Applied)));
+        enforcing.map(|member| member.name.to_string()).filter(|name| !has_digest(name)).collect()
     }
 
     /// Proposes a command and waits for its fence.

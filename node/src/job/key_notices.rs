@@ -11,6 +11,7 @@ use super::{
 use crate::{
     config::KeyNoticeSettings,
     http_client::{OutboundClient, success},
+    service::health::SharedFindings,
 };
 use aws_lc_rs::hmac;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -57,6 +58,7 @@ pub(crate) struct KeyNotices {
     secret_file: std::path::PathBuf,
     /// Consecutive failed attempts.
     failures: u32,
+    pub(super) findings: SharedFindings,
 }
 
 /// The progress of notices: the expiry and id of the last key reported. Stored in the replicated state.
@@ -104,6 +106,7 @@ impl LeaderJob for KeyNotices {
 
     /// Sends notices as they fall due.
     async fn lead(mut self) {
+        self.findings.lock().key_notice_error = None;
         let mut pause = TICK;
         // The keys that were last scanned, and when the next notice is due. A whole view would keep old consumers alive.
         let mut checked: Option<(Tree<Key>, u64)> = None;
@@ -123,6 +126,7 @@ impl LeaderJob for KeyNotices {
             let Ok(due) = scanning.await else { continue };
             pause = TICK.max(began.elapsed() * SCAN_PART);
             let Some(last) = due.keys.last().copied() else {
+                self.findings.lock().key_notice_error = None;
                 checked = Some((view.registry.keys.clone(), due.next_ms));
                 continue;
             };
@@ -144,10 +148,15 @@ impl LeaderJob for KeyNotices {
 
 impl KeyNotices {
     /// `None` if the settings name no webhook.
-    pub(crate) fn new(registrar: Registrar, settings: &KeyNoticeSettings, client: OutboundClient) -> Option<Self> {
+    pub(crate) fn new(
+        registrar: Registrar,
+        settings: &KeyNoticeSettings,
+        client: OutboundClient,
+        findings: SharedFindings,
+    ) -> Option<Self> {
         let (url, secret_file) = settings.webhook.clone()?;
         let before_ms = u64::try_from(settings.before.as_millis()).unwrap_or(u64::MAX);
-        Some(Self { registrar, client, before_ms, url, secret_file, failures: 0 })
+        Some(Self { registrar, client, before_ms, url, secret_file, failures: 0, findings })
     }
 
     /// The stored cursor and its revision.
@@ -213,6 +222,7 @@ impl KeyNotices {
     }
 
     fn succeeded(&mut self) {
+        self.findings.lock().key_notice_error = None;
         if std::mem::take(&mut self.failures) > 0 {
             tracing::info!(host = self.url.host(), "key expiry notices are being delivered again");
         }
@@ -221,6 +231,7 @@ impl KeyNotices {
     /// Counts a failure and returns the backoff. Only the first of consecutive failures is logged.
     fn failed(&mut self, error: &str) -> Duration {
         counter!(metric_names::KEY_NOTICES_TOTAL, "result" => "failed").increment(1);
+        self.findings.lock().key_notice_error = Some(error.to_owned());
         if self.failures == 0 {
             // Only the host: the path of a webhook is often its secret.
             tracing::warn!(host = self.url.host(), %error, "a key expiry notice could not be sent: retrying");

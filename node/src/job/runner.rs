@@ -59,6 +59,11 @@ impl JobRunner {
         Self { leading, tasks }
     }
 
+    /// Adds a task that runs whether this node leads or not.
+    pub(super) fn add_task(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(task);
+    }
+
     /// Adds a job. `None` is a job that the settings turn off.
     pub(super) fn add(&mut self, job: Option<impl LeaderJob>) {
         if let Some(job) = job {

@@ -42,11 +42,14 @@ impl LeaderJob for UsageNotices {
         let mut backoff: Option<Duration> = None;
         loop {
             if self.registrar.raft().state().buckets.usage.notices.is_empty() {
+                self.webhook.findings.lock().usage_notice_error = None;
                 sleep(TICK).await;
                 continue;
             }
             let notices = self.clone();
-            match uncancelled(async move { notices.deliver().await }).await {
+            let delivery = uncancelled(async move { notices.deliver().await }).await;
+            self.webhook.findings.lock().usage_notice_error = delivery.clone().err();
+            match delivery {
                 Ok(()) => backoff = None,
                 Err(error) => {
                     counter!(metric_names::USAGE_NOTICES_TOTAL, "result" => "failed").increment(1);

@@ -25,9 +25,10 @@ static COUNTS: [f64; 10] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 512.0, 
 /// a million years.
 const SUM_SCALE: f64 = 1e6;
 
-/// The counters and gauges that consoles read every few seconds. They have an exporter of their own, so that a reading
+/// The counters and gauges that consoles and health reports read. They have an exporter of their own, so that a reading
 /// does not render the six counters that even an idle route has.
-const WATCHED: [&str; 3] = [
+const WATCHED: [&str; 4] = [
+    metric_names::GATEWAY_CERTIFICATES_UNUSABLE,
     metric_names::ROUTE_ERRORS_TOTAL,
     metric_names::GATEWAY_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS,
     metric_names::ISSUER_KEYS_FETCHED_TIMESTAMP_SECONDS,

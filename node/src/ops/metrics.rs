@@ -43,7 +43,7 @@ impl Metrics {
         super::help::explain(&text)
     }
 
-    /// Only the counters and gauges that consoles read.
+    /// Only the counters and gauges that consoles and health reports read.
     pub(crate) fn render_watched(&self) -> String {
         self.watched.render()
     }

@@ -1,7 +1,7 @@
 //! This node's gateway as the services and jobs see it, and its responses to the questions of other nodes. The gateway
 //! starts after the cluster port, and until then it has nothing to report.
 
-use crate::service::traffic;
+use crate::service::{health::LocalHealth, traffic};
 use bytes::Bytes;
 use gateway::{FirewallStatus, GatewayHandle, SplitStatus, TargetStatus};
 use machine::{Name, allowance::BucketId, member::Member};
@@ -31,6 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct LocalGateway {
     pub(crate) registrar: Registrar,
+    pub(crate) health: Arc<LocalHealth>,
     /// Behind `dyn`, so that the compiler need not walk the gateway's types to see that each async method is `Send`.
     running: Arc<dyn Deref<Target = OnceLock<GatewayHandle>> + Send + Sync>,
 }
@@ -39,7 +40,7 @@ impl LocalGateway {
     /// Creates the handle before the gateway is running.
     #[must_use]
     pub fn new(registrar: Registrar) -> Self {
-        Self { registrar, running: Arc::new(Box::new(OnceLock::new())) }
+        Self { registrar, health: Arc::default(), running: Arc::new(Box::new(OnceLock::new())) }
     }
 
     /// Registers the running gateway.

@@ -57,13 +57,10 @@ impl ConsoleHost for Host {
         LocalNode {
             id: local.node,
             name: self.name.to_string(),
-            leader: local.leader,
             leader_heard_ms: local.leader_heard_ms,
             authority_ms: local.authority_ms,
             revision: view.registry.revision,
             now_ms: view.at.wall.max(local.at.wall).0,
-            failed: local.failed,
-            disk_low: local.disk_low,
         }
     }
 

@@ -1,27 +1,28 @@
 //! The problems at the top of the overview, ranked by their harm to traffic, and the badge that sums them up on every
-//! page. Red means that requests fail now.
+//! page. The problems of the cluster are those of `quoratectl cluster health`. The console adds only what it sees in its
+//! graphs: failing routes and upstreams.
 
-use super::{Visit, certificates, resource, route, traffic, upstreams};
+use super::{Visit, resource, route, traffic, upstreams};
 use crate::{
-    api::{ReadAt, read},
+    api::{ReadAt, read, sentence},
     graph::{percent, rate},
     harm::{HarmKind, RouteHarm},
     html::{Html, html},
-    outlook::WriteOutlook,
-    parts::{ago, count, link, notice, span},
+    parts::{count, link, notice, span},
     report::ErrorClass,
 };
-use proto::admin::{ListSuspensionsRequest, StatusReply, UpstreamHealthReply};
+use proto::{
+    admin::{HealthProblem, HealthReply, ListSuspensionsRequest, UpstreamHealthReply},
+    health::HealthCode,
+};
 
-/// Warn this long before the last admin certificate expires.
-const ADMINS_END_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 /// Maximum notices of one urgency. A node that loses its network ejects every target.
 const NOTICES_MAX: usize = 5;
 
 /// How much a problem harms traffic, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
-    /// No request can be served, which is also the cause of any failing route.
+    /// A critical problem of the cluster, which may be the cause of any failing route.
     Cluster,
     /// Requests fail now.
     Requests,
@@ -46,16 +47,17 @@ impl Concern {
 }
 
 /// The colour and the text of the badge in the header.
-pub(crate) fn state(visit: &Visit, outlook: &WriteOutlook) -> (&'static str, String) {
-    if matches!(outlook, WriteOutlook::Impossible { .. }) {
-        return outlook.state();
+pub(crate) fn state(visit: &Visit, health: Option<&HealthReply>) -> (&'static str, String) {
+    let problem = health.and_then(|health| health.problems.first());
+    if let Some(problem) = problem.filter(|problem| problem.is_critical()) {
+        return ("bad", title(problem).to_owned());
     }
     let harmed = harmed(visit);
     let Some(worst) = harmed.iter().map(|harm| harm.kind).min().filter(|kind| *kind != HarmKind::Rejecting) else {
-        return match outlook {
-            WriteOutlook::Flows if visit.here.disk_low => ("warn", "Disk nearly full".to_owned()),
-            WriteOutlook::Flows => unmeasured(visit).map_or_else(|| outlook.state(), |text| ("idle", text)),
-            _ => outlook.state(),
+        return match (health, problem) {
+            (None, _) => ("idle", "Querying the other nodes".to_owned()),
+            (_, Some(problem)) => ("warn", title(problem).to_owned()),
+            (_, None) => unmeasured(visit).map_or_else(|| ("good", "Healthy".to_owned()), |text| ("idle", text)),
         };
     };
     let routes = harmed.iter().filter(|harm| harm.kind == worst && !harm.route.is_empty()).count();
@@ -84,21 +86,15 @@ fn harmed(visit: &Visit) -> Vec<RouteHarm> {
 /// All problems, worst first.
 pub(super) async fn notices(
     visit: &Visit,
-    status: Option<&StatusReply>,
+    health: Option<&HealthReply>,
     targets: Option<&UpstreamHealthReply>,
-    outlook: &WriteOutlook,
 ) -> Html {
     let mut suspensions = visit.admin.suspensions(ReadAt::Here);
-    let (routes, certificates, suspended) = futures::join!(
-        route_concerns(visit),
-        certificates::concerns(visit),
-        read(suspensions.list(ListSuspensionsRequest {})),
-    );
-    let mut concerns = cluster_concerns(visit, outlook);
+    let (routes, suspended) = futures::join!(route_concerns(visit), read(suspensions.list(ListSuspensionsRequest {})));
+    let problems = health.iter().flat_map(|health| &health.problems);
+    let mut concerns: Vec<Concern> = problems.map(|problem| cluster_concern(visit, problem)).collect();
     concerns.extend(routes);
     concerns.extend(targets.into_iter().flat_map(upstreams::concerns));
-    concerns.extend(certificates);
-    concerns.extend(status.and_then(|status| admins_end(status, visit.here.now_ms)));
     let suspended = suspended.map_or(0, |reply| reply.suspensions.len() as u64);
     if suspended > 0 {
         let (title, more) =
@@ -107,20 +103,15 @@ pub(super) async fn notices(
     }
     concerns.sort_by_key(|concern| concern.urgency);
     let mut shown = Html::default();
-    if state(visit, outlook).0 == "good" && concerns.iter().all(|concern| concern.urgency == Urgency::Harmless) {
-        shown.push(&notice(
-            "good",
-            "Nothing needs attention",
-            &format!("No route is failing. {}", outlook.explanation()),
-        ));
+    if state(visit, health).0 == "good" && concerns.iter().all(|concern| concern.urgency == Urgency::Harmless) {
+        shown.push(&notice("good", "Nothing needs attention", &"The cluster is healthy, and no route is failing."));
     }
     for group in concerns.chunk_by(|a, b| a.urgency == b.urgency) {
         group.iter().take(NOTICES_MAX).for_each(|concern| shown.push(&concern.notice));
         if group.len() > NOTICES_MAX {
-            let pages = ["Traffic", "Upstreams", "Certificates"];
-            let [a, b, c] = pages.map(|page| link(&format!("/{}", page.to_lowercase()), &[], page));
+            let [a, b] = ["Traffic", "Upstreams"].map(|page| link(&format!("/{}", page.to_lowercase()), &[], page));
             let more = group.len() - NOTICES_MAX;
-            shown.push(&html!("<p class=\"quiet more\">{} more like these: see {}, {} and {}.</p>", more, a, b, c));
+            shown.push(&html!("<p class=\"quiet more\">{} more like these: see {}, {} and <code>quoratectl cluster health</code>.</p>", more, a, b));
         }
     }
     shown
@@ -177,29 +168,27 @@ pub(super) fn harm_notice(visit: &Visit, harm: &RouteHarm, links: &Html) -> Html
     notice(harm.kind.label().0, &title, &html!("{}<p class=\"links\">{}</p>", reason, links))
 }
 
-/// Problems of this node and of consensus.
-fn cluster_concerns(visit: &Visit, outlook: &WriteOutlook) -> Vec<Concern> {
-    let mut concerns = Vec::new();
-    if let Some(reason) = &visit.here.failed {
-        let title = format!("Consensus has stopped on {}", visit.here.name);
-        concerns.push(Concern::new(
-            Urgency::Cluster,
-            "bad",
-            &title,
-            &html!("See its log, then restart it. {}", reason),
-        ));
-    }
-    if !matches!(outlook, WriteOutlook::Flows | WriteOutlook::Unknown) {
-        let urgency = if matches!(outlook, WriteOutlook::Impossible { .. }) { Urgency::Cluster } else { Urgency::Soon };
-        let (kind, title) = outlook.state();
-        concerns.push(Concern::new(urgency, kind, &title, &html!("{}{}", outlook.explanation(), cut_off(visit))));
-    }
-    if visit.here.disk_low {
-        let title = format!("The disk of {} is nearly full", visit.here.name);
-        let text = html!("Admin writes are rejected until disk space is freed.");
-        concerns.push(Concern::new(Urgency::Soon, "warn", &title, &text));
-    }
-    concerns
+fn cluster_concern(visit: &Visit, problem: &HealthProblem) -> Concern {
+    let more = match problem.kind() {
+        Some(HealthCode::NoLeader) => cut_off(visit),
+        Some(HealthCode::RouteLost) => html!("<p class=\"links\">{}</p>", link("/history", &[], "What was changed")),
+        _ => Html::default(),
+    };
+    // The message may begin with a node's name, which must keep its case.
+    let text = html!("{}. {}{}", with_code(&problem.message), with_code(&sentence(&problem.remedy)), more);
+    let (urgency, kind) = if problem.is_critical() { (Urgency::Cluster, "bad") } else { (Urgency::Soon, "warn") };
+    Concern::new(urgency, kind, title(problem), &text)
+}
+
+fn title(problem: &HealthProblem) -> &str {
+    problem.kind().map_or(problem.code.as_str(), |code| code.description().title)
+}
+
+/// Shows the parts between backticks as code.
+fn with_code(text: &str) -> Html {
+    let part =
+        |(place, part): (usize, &str)| if place % 2 == 0 { html!("{}", part) } else { html!("<code>{}</code>", part) };
+    text.split('`').enumerate().map(part).collect()
 }
 
 /// Explains how losing the leader affects this node, and how stale its pages are.
@@ -219,16 +208,4 @@ fn cut_off(visit: &Visit) -> Html {
         visit.here.name,
         heard
     )
-}
-
-fn admins_end(status: &StatusReply, now_ms: u64) -> Option<Concern> {
-    let end = status.admins_end_ms;
-    (end > 0 && end < now_ms + ADMINS_END_MS).then(|| {
-        let text = html!(
-            "The last one expires {}. After that no operator can change the cluster. \
-             <code>quoratectl operators create NAME --role admin</code> creates another one.",
-            ago(end, now_ms)
-        );
-        Concern::new(Urgency::Soon, "warn", "Admin certificates expire soon", &text)
-    })
 }

@@ -1,15 +1,10 @@
 //! The certificates page: those that the cluster stores or orders, and those that the nodes serve, by their expiry.
 
-use super::{
-    PageContent, Visit,
-    attention::{Concern, Urgency},
-    resource, routes,
-};
+use super::{PageContent, Visit, resource, routes};
 use crate::{
     api::{ApiFailure, ReadAt, sentence},
     html::{Html, html},
-    outlook::list,
-    parts::{ago, badge, empty, facts, link, moment, section, table_with_caption},
+    parts::{ago, badge, empty, facts, link, list, moment, section, table_with_caption},
 };
 use proto::admin::{CertificateState, ResourceInfo};
 use std::collections::BTreeMap;
@@ -76,32 +71,11 @@ async fn one(visit: &Visit, name: &str) -> Result<PageContent, ApiFailure> {
         ("Expires", expires),
         ("Hosts", html!("{}", state.names.join(", "))),
         ("Renewal", html!("{}", renewal(&state))),
-        ("Last order", html!("{}", sentence(&state.problem))),
+        ("Problem", html!("{}", sentence(&state.problem))),
         ("Next attempt", ago(state.retry_at_ms, now_ms)),
     ]);
     let text = resource::one(visit, "certificate", name).await?;
     Ok(PageContent::titled(format!("Certificate {name}"), html!("{}{}", section("about", "Status", &about), text)))
-}
-
-/// The certificates that have expired, expire soon, or cannot be ordered, for the overview.
-pub(super) async fn concerns(visit: &Visit) -> Vec<Concern> {
-    let (stored, now_ms) = (stored(visit).await.unwrap_or_default(), visit.here.now_ms);
-    let concern = |name: &str, state: &CertificateState, see: Html| {
-        let (urgency, kind, what) = match judge(state, now_ms) {
-            CertificateHealth::Expired => (Urgency::Imminent, "bad", "has expired"),
-            CertificateHealth::OrderFailed => (Urgency::Soon, "warn", "could not be ordered"),
-            CertificateHealth::Expiring => (Urgency::Soon, "warn", "expires soon"),
-            _ => return None,
-        };
-        let verb = if state.not_after_ms > now_ms { "expires" } else { "expired" };
-        let expiry = (state.not_after_ms > 0).then(|| html!("It {} {}. ", verb, ago(state.not_after_ms, now_ms)));
-        let text = html!("{}{} {}", expiry, sentence(&state.problem), see);
-        Some(Concern::new(urgency, kind, &format!("Certificate {name} {what}"), &text))
-    };
-    let see = |name: &str| link("/certificates", &[("name", name)], "See the certificate");
-    let files = from_files(visit, &stored);
-    let files = files.iter().filter_map(|(state, _)| concern(&state.names.join(", "), state, see("")));
-    stored.iter().filter_map(|(name, state)| concern(name, state, see(name))).chain(files).collect()
 }
 
 /// The cluster's certificates, by expiry.
@@ -132,6 +106,8 @@ fn from_files(visit: &Visit, stored: &[(String, CertificateState)]) -> Vec<(Cert
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CertificateHealth {
     Expired,
+    /// A node cannot use its current version.
+    NotServed,
     OrderFailed,
     /// No certificate has been issued yet, or this node cannot read it.
     Missing,
@@ -142,6 +118,9 @@ enum CertificateHealth {
 fn judge(state: &CertificateState, now_ms: u64) -> CertificateHealth {
     match state.not_after_ms {
         at_ms if at_ms > 0 && at_ms <= now_ms => CertificateHealth::Expired,
+        _ if !state.not_served_by.is_empty() || (!state.ordered && !state.problem.is_empty()) => {
+            CertificateHealth::NotServed
+        }
         _ if !state.problem.is_empty() => CertificateHealth::OrderFailed,
         0 => CertificateHealth::Missing,
         // An ordered certificate may live for only a few days.
@@ -153,6 +132,7 @@ fn judge(state: &CertificateState, now_ms: u64) -> CertificateHealth {
 fn label(state: &CertificateState, now_ms: u64) -> Html {
     match judge(state, now_ms) {
         CertificateHealth::Expired => badge("bad", "Expired"),
+        CertificateHealth::NotServed => badge("warn", "Not served"),
         CertificateHealth::OrderFailed => badge("warn", "Order failed"),
         CertificateHealth::Missing => badge("idle", "Not issued yet"),
         CertificateHealth::Expiring => badge("warn", "Expires soon"),
@@ -177,6 +157,7 @@ mod tests {
         assert_eq!(health(false, 2_000 + EXPIRY_WARNING_MS, ""), CertificateHealth::Valid);
         assert_eq!(health(true, 2_000, ""), CertificateHealth::Valid);
         assert_eq!(health(true, 2_000, "refused"), CertificateHealth::OrderFailed);
+        assert_eq!(health(false, 2_000, "wrong key"), CertificateHealth::NotServed);
         assert_eq!(health(true, 999, "refused"), CertificateHealth::Expired);
         assert_eq!(health(true, 0, ""), CertificateHealth::Missing);
     }

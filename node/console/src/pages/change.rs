@@ -6,8 +6,7 @@ use super::{PageContent, Visit, adjust, history, resource};
 use crate::{
     api::{ApiFailure, ReadAt, read, write, write_options},
     html::{Html, html},
-    outlook::list,
-    parts::{diff, hidden, link, notice, still, table},
+    parts::{diff, hidden, link, list, notice, still, table},
 };
 use http::StatusCode;
 use proto::admin::{

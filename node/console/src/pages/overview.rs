@@ -4,7 +4,6 @@ use super::{PageContent, Visit, attention, audit, explain, traffic};
 use crate::{
     api::ApiFailure,
     html::{Html, html},
-    outlook::{LAG_USUAL, WriteOutlook},
     parts::{badge, link, section, span, still, table_with_caption},
     recent::Dated,
 };
@@ -13,6 +12,8 @@ use std::time::Duration;
 
 /// A cluster status at least this old is shown with its age.
 const OLD: Duration = Duration::from_secs(3);
+/// The number of log entries that a healthy node may lag behind.
+const LAG_USUAL: u64 = 32;
 /// The number of recent changes shown.
 const CHANGES: usize = 5;
 /// The number of objects shown for one change.
@@ -26,14 +27,13 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         is_brief: true,
         ..audit::AuditFilter::default()
     };
-    let (status, targets, changes) = futures::join!(
+    let (health, status, targets, changes) = futures::join!(
+        recent.health(&visit.admin),
         recent.status(&visit.admin),
         recent.targets(&visit.admin),
         audit::newest(visit, &wanted, CHANGES),
     );
-    let outlook = WriteOutlook::new(&visit.here, status.as_ref());
-    let (answer, targets) = (status.as_ref().map(|status| &*status.answer), targets.as_ref().map(|all| &*all.answer));
-    let attention = attention::notices(visit, answer, targets, &outlook).await;
+    let attention = attention::notices(visit, health.as_deref(), targets.as_ref().map(|all| &*all.answer)).await;
     let changes = match changes {
         Ok(changes) if changes.is_empty() => html!("<p class=\"quiet\">Nothing was changed in the last 24 hours.</p>"),
         Ok(changes) => audit::entries(&changes.into_iter().map(shortened).collect::<Vec<_>>(), visit.here.now_ms),
@@ -53,7 +53,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         "{}{}{}{}{}",
         section("attention", "Attention", &attention),
         section("traffic", "Traffic", &graphs),
-        section("nodes", "Nodes", &nodes(visit, status.as_ref(), &outlook)),
+        section("nodes", "Nodes", &nodes(visit, status.as_ref())),
         section("changes", "Recent changes", &changes),
         still("why", "Why is a request rejected?", &explain::form(visit)),
     )
@@ -67,11 +67,11 @@ fn shortened(mut change: AuditEntry) -> AuditEntry {
     change
 }
 
-fn nodes(visit: &Visit, status: Option<&Dated<StatusReply>>, outlook: &WriteOutlook) -> Html {
+fn nodes(visit: &Visit, status: Option<&Dated<StatusReply>>) -> Html {
     let Some(Dated { answer, age }) = status else {
         return html!("<p class=\"quiet\">{} is querying the other nodes.</p>", visit.here.name);
     };
-    let rows: Vec<Vec<Html>> = answer.nodes.iter().map(|node| row(node, answer.leader, outlook)).collect();
+    let rows: Vec<Vec<Html>> = answer.nodes.iter().map(|node| row(node, answer.leader)).collect();
     // Rows always have a zone cell. It is not rendered if no node has a zone.
     let columns = ["Node", "State", "Role", "Lag", "Lease", "Clock", "Version", "Zone"];
     let has_zones = answer.nodes.iter().any(|node| !node.zone.is_empty());
@@ -104,9 +104,10 @@ fn upgrade_waits_for(nodes: &[NodeStatus]) -> Html {
     html!("<p>The upgrade waits for {}, with an older release than the others.</p>", names.join(", "))
 }
 
-fn row(node: &NodeStatus, leader: u64, outlook: &WriteOutlook) -> Vec<Html> {
-    let holds = matches!(outlook, WriteOutlook::Waits(held) if held.iter().any(|held| held.node == node.name));
-    let state = match (node.reachable, holds) {
+fn row(node: &NodeStatus, leader: u64) -> Vec<Html> {
+    // A write waits for every node that may still admit requests under the previous state.
+    let holds = if node.reachable { node.lag > LAG_USUAL } else { node.authority_ms.is_some_and(|ms| ms > 0) };
+    let state = match (node.reachable, holds && leader != 0) {
         (true, false) => badge("good", "Reachable"),
         (true, true) => badge("warn", "Reachable, delays writes"),
         (false, true) => badge("bad", "Unreachable, delays writes"),

@@ -8,8 +8,7 @@ use crate::{
     graph::{GraphAxis, latency, latency_graph, percent, rate_graph},
     history::{ClusterTraffic, PERCENTILES, TrafficSeries},
     html::{Html, html},
-    outlook::list,
-    parts::{badge, code, count, empty, link, section, span, table, table_with_caption},
+    parts::{badge, code, count, empty, link, list, section, span, table, table_with_caption},
     report::{CountedError, ErrorClass, RequestCounts},
 };
 use reasons::Reason;

@@ -8,8 +8,7 @@ use super::{
 use crate::{
     api::ApiFailure,
     html::{Html, html},
-    outlook::list,
-    parts::{badge, code, empty, link, section, span, table, table_with_caption},
+    parts::{badge, code, empty, link, list, section, span, table, table_with_caption},
 };
 use proto::admin::UpstreamHealthReply;
 use reasons::Reason;

@@ -1,0 +1,155 @@
+//! The one verdict on the cluster's health. This file asks the leader and the nodes, `facts` turns their responses into
+//! plain data, and `rules` judges it. The table of problems is `proto::health`.
+//!
+//! To add a problem, give it a row in that table, a field in `facts` or in the nodes' report, and a rule.
+
+mod facts;
+mod rules;
+
+use super::{Admin, ReadFrom};
+use facts::HealthFacts;
+use futures::future::{BoxFuture, join_all};
+use machine::member::{Member, NodeId};
+use pki::{ask::ask_members, enrol::Registrar, question::ask};
+use proto::{
+    admin::{HealthReply, ResourceInfo},
+    peer::{MetricsRequest, NodeHealthReport, NodeHealthRequest, node_health_client::NodeHealthClient},
+};
+use raft::Observation;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status, transport::Channel};
+
+/// How long a node that reports to the leader may take for its own report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same where a report only adds detail to another response, and the node may be down.
+pub(super) const DETAIL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause between two observations, while a node or a membership change is catching up.
+const OBSERVE_AGAIN: Duration = Duration::from_millis(50);
+
+/// What only this node's gateway, jobs and settings know.
+pub trait HealthSource: Send + Sync + 'static {
+    /// This node's report.
+    fn own_health(&self) -> BoxFuture<'static, NodeHealthReport>;
+    /// The requests that each of these routes has had on this node in the last five minutes.
+    fn own_route_use(&self, routes: Vec<String>) -> BoxFuture<'static, Vec<u64>>;
+}
+
+/// The verdict, and the newest revision that took a route away from current traffic.
+#[derive(Clone, Debug)]
+pub struct ClusterHealth {
+    /// As the admin API returns it.
+    pub reply: HealthReply,
+    /// `None` without the problem `route_lost`.
+    pub route_lost_in: Option<u64>,
+}
+
+/// The leader's information, after nodes that lag have had time to catch up.
+struct SettledObservation {
+    observation: Observation,
+    /// The end of the log when the wait began. A node that does not enforce it yet stays behind.
+    expected_index: u64,
+}
+
+/// Judges the cluster from this node. Without `seeks_leader`, it assumes that there is no leader instead of waiting
+/// for one.
+pub async fn cluster_health(registrar: &Registrar, source: &dyn HealthSource, seeks_leader: bool) -> ClusterHealth {
+    let raft = registrar.raft();
+    let settled = if seeks_leader { observe_settled(raft).await } else { None };
+    let silent = match &settled {
+        Some(settled) => settled.observation.members.iter().filter(|one| !one.reachable).map(|one| one.node).collect(),
+        None => raft.silent_peers().await,
+    };
+    let view = raft.view();
+    let asked = view.registry.members.values().filter(|member| !member.is_leaving() && !silent.contains(&member.id));
+    let reports =
+        join_all(asked.map(|member| async move { Some((member.id, report(registrar, source, member).await?)) }));
+    let reports: BTreeMap<NodeId, NodeHealthReport> = reports.await.into_iter().flatten().collect();
+    let facts = HealthFacts::gather(registrar, &view, settled.as_ref(), &silent, reports);
+    let route_lost_in = rules::lost_routes(&facts).iter().map(|lost| lost.revision).max();
+    ClusterHealth { reply: HealthReply::of(rules::problems(&facts)), route_lost_in }
+}
+
+impl Admin {
+    pub(super) async fn cluster_health(&self) -> HealthReply {
+        let is_cut_off = self.reads == ReadFrom::ThisNode && self.raft().local().authority_ms == 0;
+        cluster_health(&self.registrar, &*self.health, !is_cut_off).await.reply
+    }
+
+    /// Notes on each certificate in `resources` which nodes do not serve it. Only they can tell, if its key is in a file
+    /// or a variable.
+    pub(super) async fn add_unserved(&self, resources: &mut [ResourceInfo]) {
+        if resources.iter().all(|resource| resource.certificate.is_none()) {
+            return;
+        }
+        let reports = ask_members(&self.registrar, DETAIL_TIMEOUT, |channel| async move {
+            let Some(channel) = channel else { return Ok(self.health.own_health().await) };
+            Ok(NodeHealthClient::new(channel).report(NodeHealthRequest {}).await?.into_inner())
+        });
+        let mut unserved: BTreeMap<String, (Vec<String>, String)> = BTreeMap::new();
+        for (member, report) in reports.await {
+            for one in report.unwrap_or_default().unserved {
+                unserved.entry(one.name).or_insert((Vec::new(), one.reason)).0.push(member.name.to_string());
+            }
+        }
+        for ResourceInfo { name, certificate, .. } in resources {
+            let (Some(state), Some((nodes, reason))) = (certificate, unserved.remove(name)) else { continue };
+            if state.problem.is_empty() {
+                state.problem = format!("not served by {}: {reason}", nodes.join(", "));
+            }
+            state.not_served_by = nodes;
+        }
+    }
+}
+
+/// `None` if there is no leader. Waits for at most `silence`, and only while something is catching up.
+async fn observe_settled(raft: &raft::Handle) -> Option<SettledObservation> {
+    let mut observation = observe(raft).await?;
+    let (expected_index, until) = (observation.last_index, Instant::now() + raft.timing().silence);
+    let is_catching_up = |now: &Observation| {
+        !now.settled || now.members.iter().any(|member| member.reachable && member.enforced < expected_index)
+    };
+    while is_catching_up(&observation) && Instant::now() < until {
+        sleep(OBSERVE_AGAIN).await;
+        observation = observe(raft).await?;
+    }
+    Some(SettledObservation { observation, expected_index })
+}
+
+async fn observe(raft: &raft::Handle) -> Option<Observation> {
+    tokio::select! {
+        biased;
+        observation = raft.observe() => observation.ok(),
+        _ = raft.majority_lost() => None,
+    }
+}
+
+async fn report(registrar: &Registrar, source: &dyn HealthSource, member: &Arc<Member>) -> Option<NodeHealthReport> {
+    if member.id == registrar.node {
+        return Some(source.own_health().await);
+    }
+    let asking = async {
+        let channel = registrar.dial(member).await?;
+        match NodeHealthClient::new(channel.clone()).report(NodeHealthRequest {}).await {
+            // The cluster port denies a method that it does not know.
+            Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => {
+                report_from_metrics(channel).await
+            }
+            reply => reply.map(tonic::Response::into_inner),
+        }
+    };
+    timeout(REPORT_TIMEOUT, asking).await.ok()?.ok()
+}
+
+/// The part of a report that an older release has in its metrics. The rest counts as healthy, so that a rolling
+/// upgrade can wait for `ok` after each node.
+async fn report_from_metrics(channel: Channel) -> Result<NodeHealthReport, Status> {
+    let metrics = [metric_names::DISK_LOW, metric_names::LEASE_REMAINING_SECONDS].map(str::to_owned).into();
+    let values = ask(channel, MetricsRequest { metrics }).await?.values;
+    let value = |metric: &str| values.iter().find(|one| one.metric == metric).map(|one| one.value);
+    Ok(NodeHealthReport {
+        disk_low: value(metric_names::DISK_LOW).is_some_and(|low| low > 0.0),
+        rejects_requests: value(metric_names::LEASE_REMAINING_SECONDS).is_some_and(|left| left <= 0.0),
+        ..NodeHealthReport::default()
+    })
+}

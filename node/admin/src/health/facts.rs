@@ -1,0 +1,187 @@
+//! The plain data that `rules` judges, and how it is read from the registry and the leader's observation. Nothing here
+//! decides whether a fact is a problem.
+
+use super::SettledObservation;
+use crate::{admins_end, cluster::now};
+use machine::{
+    Registry, View,
+    authority::Phase,
+    member::{Member, MemberStanding, NodeId},
+    operator::Role,
+    resource::Kind,
+};
+use pki::{
+    certificate::{Validity, validity},
+    enrol::Registrar,
+    trust::authorities_from_pem,
+};
+use proto::peer::NodeHealthReport;
+use std::collections::BTreeMap;
+
+/// Everything that the verdict depends on. Times are the cluster's, in milliseconds since 1970.
+#[derive(Clone, Debug, Default)]
+pub(super) struct HealthFacts {
+    pub now_ms: u64,
+    /// The name of the node that was asked.
+    pub here: String,
+    /// The members, and leaving ones that still vote.
+    pub nodes: Vec<NodeFacts>,
+    pub has_leader: bool,
+    pub voters_wanted: usize,
+    /// Why the leader holds a membership change back; empty if it does not.
+    pub membership_held: String,
+    pub is_changing_voters: bool,
+    pub authority: AuthorityFacts,
+    /// When the last admin certificate expires; `None` if an admin uses single sign-on.
+    pub admins_end_ms: Option<u64>,
+    /// The operators with a certificate that is valid now, and the time from their creation to its expiry.
+    pub operators: Vec<(String, Validity)>,
+    /// The name of a stored certificate, if there is one and no node has an HTTPS listener.
+    pub certificate_without_listener: Option<String>,
+    /// The certificates whose last order failed, with the error.
+    pub failed_orders: Vec<(String, String)>,
+    /// When the oldest undelivered notice of a quota was queued.
+    pub oldest_notice_ms: Option<u64>,
+    /// The size of a forward step of the date that the cluster has not accepted yet.
+    pub date_step_ms: Option<u64>,
+    /// The names of the members whose vote has moved to a spare.
+    pub former_voters: Vec<String>,
+}
+
+/// One member.
+#[derive(Clone, Debug, Default)]
+pub(super) struct NodeFacts {
+    pub name: String,
+    pub role: NodeRole,
+    pub is_leaving: bool,
+    pub joined_ms: u64,
+    /// Whether it reports to the leader or, if there is none, responds to this node.
+    pub is_reachable: bool,
+    /// The log entries that it did not enforce in time.
+    pub entries_behind: u64,
+    pub clock_offset_ms: Option<i64>,
+    /// When its certificate for the cluster port expires.
+    pub certificate_end_ms: Option<u64>,
+    /// Whether that certificate is not known to be from the active CA.
+    pub has_other_authority: bool,
+    /// `None` if it was not asked, or did not respond.
+    pub report: Option<NodeHealthReport>,
+}
+
+/// A member's part in elections. Each role includes the rights of those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum NodeRole {
+    #[default]
+    Learner,
+    /// It may vote, and does not now.
+    Eligible,
+    Voter,
+    Leader,
+}
+
+/// The cluster's CAs.
+#[derive(Clone, Debug, Default)]
+pub(super) struct AuthorityFacts {
+    pub is_external: bool,
+    pub active: Option<Validity>,
+    /// When a CA was added that does not sign yet.
+    pub incoming_since_ms: Option<u64>,
+    /// When the active CA was added, if its predecessor is still trusted.
+    pub retiring_since_ms: Option<u64>,
+}
+
+impl HealthFacts {
+    pub(super) fn gather(
+        registrar: &Registrar,
+        view: &View,
+        settled: Option<&SettledObservation>,
+        silent: &[NodeId],
+        mut reports: BTreeMap<NodeId, NodeHealthReport>,
+    ) -> Self {
+        let (raft, registry) = (registrar.raft(), &view.registry);
+        let (now, voters) = (now(view, raft), raft.voters());
+        let nodes = registry.members.values().map(|member| NodeFacts {
+            is_reachable: !silent.contains(&member.id),
+            report: reports.remove(&member.id),
+            ..NodeFacts::of(registry, member, voters.contains(&member.id), settled)
+        });
+        let operators = || registry.operators.values().filter(|operator| operator.revoked_at.is_none());
+        let has_sign_on = operators().any(|operator| operator.logs_in && operator.role == Role::Admin);
+        let with_certificate = operators().filter(|operator| !operator.logs_in && operator.is_in_force(now));
+        let has_listener = registry.members.values().any(|member| !member.gateway_tls_address.is_empty());
+        let certificate = registry.documents_of(Kind::Certificate).next().filter(|_| !has_listener);
+        let mut failed_orders = resources::acme::failed_orders(registry);
+        failed_orders.retain(|name, order| {
+            registry.document(Kind::Certificate, name).is_some_and(|it| it.revision == order.revision)
+        });
+        Self {
+            now_ms: now.0,
+            here: registry
+                .members
+                .get(&registrar.node)
+                .map_or_else(|| "this node".to_owned(), |it| it.name.to_string()),
+            nodes: nodes.filter(|node| !node.is_leaving || node.role >= NodeRole::Voter).collect(),
+            has_leader: settled.is_some(),
+            voters_wanted: usize::from(registry.settings.voters),
+            membership_held: settled.map(|settled| settled.observation.held.clone()).unwrap_or_default(),
+            is_changing_voters: settled.is_some_and(|settled| !settled.observation.settled),
+            authority: AuthorityFacts::of(registry, registrar.signed_outside),
+            admins_end_ms: (!has_sign_on).then(|| admins_end(registry).map_or(0, |end| end.0)),
+            operators: with_certificate
+                .map(|it| {
+                    (it.name.to_string(), Validity { not_before_ms: it.created_at.0, not_after_ms: it.not_after.0 })
+                })
+                .collect(),
+            certificate_without_listener: certificate.map(|(name, _)| name.to_string()),
+            failed_orders: failed_orders.into_iter().map(|(name, order)| (name.to_string(), order.error)).collect(),
+            oldest_notice_ms: raft.state().buckets.usage.notices.get_min().map(|(_, notice)| notice.at.0),
+            date_step_ms: None,
+            former_voters: Vec::new(),
+        }
+    }
+}
+
+impl NodeFacts {
+    /// `is_voter` is according to this node's log, and counts only without a leader.
+    fn of(registry: &Registry, member: &Member, is_voter: bool, settled: Option<&SettledObservation>) -> Self {
+        let observed = settled.and_then(|settled| settled.observation.members.iter().find(|one| one.node == member.id));
+        let role = if settled.is_some_and(|settled| settled.observation.leader == member.id) {
+            NodeRole::Leader
+        } else if observed.map_or(is_voter, |observed| observed.voter) {
+            NodeRole::Voter
+        } else if member.standing == MemberStanding::Eligible {
+            NodeRole::Eligible
+        } else {
+            NodeRole::Learner
+        };
+        let both = settled.zip(observed);
+        let authority = observed.zip(registry.active_authority());
+        Self {
+            name: member.name.to_string(),
+            role,
+            is_leaving: member.is_leaving(),
+            joined_ms: member.joined_at.0,
+            entries_behind: both.map_or(0, |(settled, one)| settled.expected_index.saturating_sub(one.enforced)),
+            clock_offset_ms: observed.and_then(|observed| observed.clock_offset_ms),
+            certificate_end_ms: observed.map(|observed| observed.certificate_not_after_ms).filter(|end| *end > 0),
+            has_other_authority: authority
+                .is_some_and(|(one, active)| one.certificate_authority_sha256 != active.sha256),
+            ..Self::default()
+        }
+    }
+}
+
+impl AuthorityFacts {
+    fn of(registry: &Registry, is_external: bool) -> Self {
+        let in_phase = |phase: Phase| registry.authorities.values().find(|authority| authority.phase == phase);
+        let active = in_phase(Phase::Active);
+        Self {
+            is_external,
+            active: active.and_then(|active| {
+                validity(&authorities_from_pem(&active.certificate_pem).ok()?.first()?.certificate).ok()
+            }),
+            incoming_since_ms: in_phase(Phase::Incoming).map(|incoming| incoming.added_at.0),
+            retiring_since_ms: in_phase(Phase::Retiring).and(active).map(|active| active.added_at.0),
+        }
+    }
+}

@@ -1,0 +1,339 @@
+//! Finds the problems in the facts. This is the only place that judges the cluster's health, and it is pure.
+//!
+//! INVARIANT: without a problem, a key can be revoked, and a node can join and serve. A cluster that was built small is
+//! not a problem: only a loss is. `every_code_has_facts_that_cause_it` watches that no row of the table is unused.
+
+#[cfg(test)]
+mod tests;
+
+use super::facts::{HealthFacts, NodeFacts, NodeRole};
+use machine::cap::MEMBERS_MAX;
+use pki::{certificate::Validity, outside::time};
+use proto::{
+    admin::HealthProblem,
+    health::HealthCode as Code,
+    peer::{NodeHealthReport, UnroutedTraffic},
+};
+use std::collections::BTreeMap;
+use units::{Span, credentials::redacted};
+
+const MINUTE_MS: u64 = 60_000;
+const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+/// A node whose clock is off by more than this does not lead while another one can.
+const CLOCK_OFFSET_MS_MAX: u64 = 1_000;
+/// How long after a join the voters may still be changing.
+const JOIN_MS: u64 = MINUTE_MS;
+/// How long a CA rotation may take until it can be finished. Nodes renew within a minute.
+const ROTATION_MS: u64 = 2 * MINUTE_MS;
+/// Fewer requests a minute without a route are stray ones.
+const UNROUTED_MIN: u64 = 3;
+/// Maximum problems with one code: one for each member.
+const PER_CODE_MAX: usize = MEMBERS_MAX;
+
+/// All problems, in no defined order.
+pub(super) fn problems(facts: &HealthFacts) -> Vec<HealthProblem> {
+    let mut found = FoundProblems::default();
+    for rule in [consensus, membership, nodes, disks, settings, authority, operators, certificates, jobs, traffic] {
+        rule(facts, &mut found);
+    }
+    found.0.into_values().flatten().collect()
+}
+
+/// The traffic that has lost its route, summed over all nodes.
+pub(super) fn lost_routes(facts: &HealthFacts) -> Vec<UnroutedTraffic> {
+    let mut sums: BTreeMap<(u64, &str), UnroutedTraffic> = BTreeMap::new();
+    for one in facts.reports().flat_map(|(_, report)| &report.unrouted) {
+        let sum = sums.entry((one.revision, &one.route)).or_insert(UnroutedTraffic { requests: 0, ..one.clone() });
+        sum.requests = sum.requests.saturating_add(one.requests);
+    }
+    sums.into_values().rev().filter(|sum| sum.requests >= UNROUTED_MIN).collect()
+}
+
+#[derive(Default)]
+struct FoundProblems(BTreeMap<Code, Vec<HealthProblem>>);
+
+impl FoundProblems {
+    fn add(&mut self, code: Code, node: &str, message: impl AsRef<str>) {
+        let same = self.0.entry(code).or_default();
+        if same.len() < PER_CODE_MAX {
+            same.push(code.problem(node, redacted(message.as_ref())));
+        }
+    }
+}
+
+fn consensus(facts: &HealthFacts, found: &mut FoundProblems) {
+    let (voters, needed) = (facts.voters().count(), facts.voters().count() / 2 + 1);
+    if !facts.has_leader {
+        let silent: Vec<&str> = facts.voters().filter(|node| !node.is_reachable).map(|node| &*node.name).collect();
+        let why = match silent.as_slice() {
+            [] => format!("{needed} of {voters} voters must agree on one"),
+            [one] => format!("{needed} of {voters} voters must respond, and {one} does not"),
+            several => format!("{needed} of {voters} voters must respond, and {} do not", list(several)),
+        };
+        found.add(Code::NoLeader, "", format!("{} reaches no leader, so nothing can be changed: {why}", facts.here));
+        return;
+    }
+    let missing: Vec<&str> =
+        facts.voters().filter(|node| !node.is_reachable || node.entries_behind > 0).map(|node| &*node.name).collect();
+    if !missing.is_empty() && voters.saturating_sub(missing.len()) <= needed {
+        let message = format!("without {}, the cluster stops if one more of its {voters} voters fails", list(&missing));
+        found.add(Code::NoFailureTolerance, only(&missing), message);
+    }
+    if let Some(step_ms) = facts.date_step_ms {
+        found.add(Code::DatePending, "", format!("the clocks have stepped forward by {}", span(step_ms)));
+    }
+}
+
+fn membership(facts: &HealthFacts, found: &mut FoundProblems) {
+    let is_new = |node: &NodeFacts| facts.age_ms(node.joined_ms) < JOIN_MS;
+    let lacks_voters = facts.has_leader && facts.voters().count() < facts.voters_wanted;
+    let waiting = facts.nodes.iter().find(|node| node.role == NodeRole::Eligible && node.is_reachable && !is_new(node));
+    if !facts.membership_held.is_empty() {
+        let leaving: Vec<&str> = facts.nodes.iter().filter(|node| node.is_leaving).map(|node| &*node.name).collect();
+        found.add(
+            Code::MembershipStuck,
+            only(&leaving),
+            format!("the voters cannot change: {}", facts.membership_held),
+        );
+    } else if facts.is_changing_voters && !facts.nodes.iter().any(is_new) {
+        found.add(Code::MembershipStuck, "", "a change of voters has begun, and does not finish");
+    } else if let Some(NodeFacts { name, .. }) = waiting.filter(|_| lacks_voters) {
+        found.add(Code::MembershipStuck, name, format!("the cluster needs another voter, and {name} has no vote yet"));
+    }
+    if facts.nodes.len() >= MEMBERS_MAX {
+        found.add(Code::ClusterFull, "", format!("the cluster has its maximum of {MEMBERS_MAX} members"));
+    }
+    for name in &facts.former_voters {
+        found.add(Code::VoteMoved, name, format!("{name} was down for too long, and its vote has moved to a spare"));
+    }
+}
+
+fn nodes(facts: &HealthFacts, found: &mut FoundProblems) {
+    for node in facts.nodes.iter().filter(|node| !node.is_leaving) {
+        let name = &node.name;
+        if !node.is_reachable {
+            let whom = if facts.has_leader { "the leader" } else { &facts.here };
+            found.add(Code::NodeDown, name, format!("{name} has no contact with {whom}"));
+            continue;
+        }
+        if node.entries_behind > 0 {
+            found.add(Code::NodeBehind, name, format!("{name} stays {} log entries behind", node.entries_behind));
+        } else if facts.has_leader && node.report.as_ref().is_some_and(|report| report.rejects_requests) {
+            found.add(Code::NodeBehind, name, format!("{name} is not ready, and rejects requests"));
+        }
+        if let Some(offset_ms) = node.clock_offset_ms.filter(|ms| ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX) {
+            let (size, way) = (span(offset_ms.unsigned_abs()), if offset_ms > 0 { "ahead of" } else { "behind" });
+            found.add(Code::ClockOff, name, format!("the clock of {name} is {size} {way} the cluster's"));
+        }
+        if let Some(end_ms) = node.certificate_end_ms.filter(|end_ms| facts.left_ms(*end_ms) < 5 * DAY_MS) {
+            found.add(Code::NodeCertificateExpiring, name, format!("the certificate of {name} {}", facts.ends(end_ms)));
+        }
+        let Some(NodeHealthReport { secrets_unreadable: secrets, resources_unreadable: resources, .. }) = node.report
+        else {
+            found.add(Code::NoReport, name, format!("{name} does not respond to {}", facts.here));
+            continue;
+        };
+        if secrets > 0 {
+            found.add(Code::SecretsUnreadable, name, format!("{name} cannot decrypt {secrets} of the secrets"));
+        }
+        if resources > 0 {
+            found.add(Code::ResourcesUnreadable, name, format!("{name} cannot read {resources} of the resources"));
+        }
+    }
+}
+
+fn disks(facts: &HealthFacts, found: &mut FoundProblems) {
+    let low: Vec<&NodeFacts> = facts.reports().filter(|(_, report)| report.disk_low).map(|(node, _)| node).collect();
+    for NodeFacts { name, .. } in &low {
+        found.add(Code::DiskLow, name, format!("the disk of {name} is nearly full"));
+    }
+    let voters: Vec<&str> = low.iter().filter(|node| node.role >= NodeRole::Voter).map(|node| &*node.name).collect();
+    let is_half = !voters.is_empty() && voters.len() * 2 >= facts.voters().count();
+    if is_half || low.iter().any(|node| node.role == NodeRole::Leader) {
+        let message = format!("admin writes are rejected, because disk space is low on {}", list(&voters));
+        found.add(Code::WritesBlocked, only(&voters), message);
+    }
+}
+
+/// Names the nodes that differ from the most common value. In a tie, the leader's value counts as that.
+fn settings(facts: &HealthFacts, found: &mut FoundProblems) {
+    let mut all: BTreeMap<&str, BTreeMap<&str, Vec<&NodeFacts>>> = BTreeMap::new();
+    for (node, report) in facts.reports() {
+        for one in report.settings.iter().filter(|one| !one.is_for_voters || node.role >= NodeRole::Eligible) {
+            all.entry(&one.name).or_default().entry(&one.value).or_default().push(node);
+        }
+    }
+    for (setting, values) in all {
+        let common = values.iter().max_by_key(|(_, nodes)| (nodes.len(), nodes.iter().map(|node| node.role).max()));
+        let Some((common, Some(other))) = common.map(|(value, nodes)| (value, nodes.first())) else { continue };
+        for (value, nodes) in values.iter().filter(|(value, _)| *value != common) {
+            for NodeFacts { name, .. } in nodes {
+                let message = format!("`{setting}` is {value} on {name}, but {common} on {}", other.name);
+                found.add(Code::SettingsDiffer, name, message);
+            }
+        }
+    }
+}
+
+fn authority(facts: &HealthFacts, found: &mut FoundProblems) {
+    let authority = &facts.authority;
+    let may_sign =
+        |node: &NodeFacts| node.is_reachable && node.report.as_ref().is_none_or(|it| !it.lacks_authority_key);
+    if facts.has_leader && !authority.is_external && !facts.voters().any(may_sign) {
+        found.add(Code::CaKeyUnavailable, "", "no reachable voter holds the key of the CA, so no node can join");
+    }
+    if let Some(active) = authority.active.filter(|active| facts.is_ending(*active, 90 * DAY_MS)) {
+        found.add(Code::CaExpiring, "", format!("the cluster's CA {}", facts.ends(active.not_after_ms)));
+    }
+    let is_late = |since_ms: Option<u64>| since_ms.is_some_and(|since_ms| facts.age_ms(since_ms) > ROTATION_MS);
+    if is_late(authority.incoming_since_ms) {
+        found.add(Code::CaRotationStuck, "", "a rotation was interrupted: the new CA is trusted, but does not sign");
+    }
+    if is_late(authority.retiring_since_ms) {
+        for NodeFacts { name, .. } in facts.nodes.iter().filter(|node| node.has_other_authority && !node.is_leaving) {
+            found.add(
+                Code::CaRotationStuck,
+                name,
+                format!("{name} is not known to have a certificate from the new CA"),
+            );
+        }
+    }
+}
+
+fn operators(facts: &HealthFacts, found: &mut FoundProblems) {
+    if let Some(end_ms) = facts.admins_end_ms.filter(|end_ms| facts.left_ms(*end_ms) < 21 * DAY_MS) {
+        let message = match end_ms {
+            0 => "every admin is revoked".to_owned(),
+            _ => format!("the last admin certificate {}", facts.ends(end_ms)),
+        };
+        found.add(Code::AdminAccessExpiring, "", message);
+    }
+    for (name, validity) in facts.operators.iter().filter(|(_, validity)| facts.is_ending(*validity, 14 * DAY_MS)) {
+        let message = format!("the certificate of the operator {name} {}", facts.ends(validity.not_after_ms));
+        found.add(Code::OperatorExpiring, "", message);
+    }
+}
+
+fn certificates(facts: &HealthFacts, found: &mut FoundProblems) {
+    let mut ending: BTreeMap<(u64, &str), Vec<&str>> = BTreeMap::new();
+    for (NodeFacts { name, .. }, report) in facts.reports() {
+        for one in &report.unserved {
+            let message = format!("{name} does not serve the stored certificate {}: {}", one.name, one.reason);
+            found.add(Code::CertificateNotServed, name, message);
+        }
+        if report.has_unusable_certificate_files {
+            let message = format!("{name} cannot use some files of its HTTPS listener: `quorate check` names them");
+            found.add(Code::CertificateNotServed, name, message);
+        }
+        for one in &report.served {
+            let warning_ms = if one.is_uploaded { 14 * DAY_MS } else { (one.lifetime_ms / 6).min(14 * DAY_MS) };
+            if facts.left_ms(one.not_after_ms) <= warning_ms {
+                ending.entry((one.not_after_ms, &one.host)).or_default().push(name);
+            }
+        }
+    }
+    for ((end_ms, host), nodes) in ending {
+        let code = if end_ms <= facts.now_ms { Code::CertificateExpired } else { Code::CertificateExpiring };
+        found.add(code, only(&nodes), format!("the certificate for {host} on {} {}", list(&nodes), facts.ends(end_ms)));
+    }
+    if let Some(name) = &facts.certificate_without_listener {
+        let message = format!("the certificate {name} is stored, but no node has the setting `gateway_tls.bind`");
+        found.add(Code::CertificateNotServed, "", message);
+    }
+    for (name, error) in &facts.failed_orders {
+        found.add(Code::CertificateOrderFailed, "", format!("the certificate {name} was not issued: {error}"));
+    }
+}
+
+fn jobs(facts: &HealthFacts, found: &mut FoundProblems) {
+    let is_running = |name: &&String| facts.nodes.iter().any(|node| node.name == **name && node.is_reachable);
+    let mut notices = facts
+        .oldest_notice_ms
+        .filter(|at_ms| facts.age_ms(*at_ms) > MINUTE_MS)
+        .map(|at_ms| ("", format!("a notice of a quota has been waiting for {}", span(facts.age_ms(at_ms)))));
+    for (node, jobs) in facts.reports().filter_map(|(node, report)| Some((node, report.jobs.as_ref()?))) {
+        let name = &node.name;
+        if node.role >= NodeRole::Eligible && !jobs.backup_error.is_empty() {
+            found.add(Code::BackupFailing, name, format!("{name} cannot make backups: {}", jobs.backup_error));
+        }
+        if node.role != NodeRole::Leader {
+            continue;
+        }
+        if jobs.backup_late_ms > 10 * MINUTE_MS {
+            found.add(Code::BackupOverdue, name, format!("a backup has been due for {}", span(jobs.backup_late_ms)));
+        }
+        if !jobs.notice_error.is_empty() {
+            notices = Some((name, format!("{name} cannot deliver notices to the webhook: {}", jobs.notice_error)));
+        }
+        if jobs.comparison_late_ms > 3 * MINUTE_MS {
+            let message =
+                format!("a comparison of the nodes' states has been due for {}", span(jobs.comparison_late_ms));
+            found.add(Code::StatesNotCompared, name, message);
+        }
+        for other in jobs.uncompared.iter().filter(is_running) {
+            found.add(Code::StatesNotCompared, other, format!("{other} does not send the digest of its state"));
+        }
+        for other in jobs.differing.iter().filter(is_running) {
+            found.add(Code::StatesDiffer, other, format!("the state of {other} differs from that of the other nodes"));
+        }
+    }
+    if let Some((node, message)) = notices {
+        found.add(Code::NoticesUndelivered, node, message);
+    }
+}
+
+fn traffic(facts: &HealthFacts, found: &mut FoundProblems) {
+    for UnroutedTraffic { revision, route, requests, example } in lost_routes(facts) {
+        let message = format!(
+            "revision {revision} took {example} from the route {route}: at least {requests} such requests found no \
+             route in the last minute"
+        );
+        found.add(Code::RouteLost, "", message);
+    }
+}
+
+impl HealthFacts {
+    fn voters(&self) -> impl Iterator<Item = &NodeFacts> {
+        self.nodes.iter().filter(|node| node.role >= NodeRole::Voter)
+    }
+
+    fn reports(&self) -> impl Iterator<Item = (&NodeFacts, &NodeHealthReport)> {
+        self.nodes.iter().filter_map(|node| Some((node, node.report.as_ref()?)))
+    }
+
+    const fn age_ms(&self, since_ms: u64) -> u64 {
+        self.now_ms.saturating_sub(since_ms)
+    }
+
+    const fn left_ms(&self, end_ms: u64) -> u64 {
+        end_ms.saturating_sub(self.now_ms)
+    }
+
+    /// Whether a period ends within this time, and is in its last sixth. A short period is not a problem from its start.
+    fn is_ending(&self, period: Validity, within_ms: u64) -> bool {
+        self.left_ms(period.not_after_ms) <= within_ms.min(period.not_after_ms.saturating_sub(period.not_before_ms) / 6)
+    }
+
+    fn ends(&self, end_ms: u64) -> String {
+        format!("{} at {}", if end_ms > self.now_ms { "expires" } else { "expired" }, time(end_ms / 1_000 * 1_000))
+    }
+}
+
+/// The node to name in a problem that these nodes cause.
+const fn only<'n>(names: &[&'n str]) -> &'n str {
+    if let [one] = names { one } else { "" }
+}
+
+/// `a, b and c`
+fn list(names: &[&str]) -> String {
+    match names {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        _ => names.concat(),
+    }
+}
+
+/// Rounds to the largest unit that fits twice.
+fn span(ms: u64) -> Span {
+    let unit = [DAY_MS, 60 * MINUTE_MS, MINUTE_MS, 1_000].into_iter().find(|unit| ms >= 2 * unit).unwrap_or(1);
+    Span::from_ms(ms.saturating_add(unit / 2) / unit * unit)
+}

@@ -1,0 +1,138 @@
+//! Finds the requests that an earlier version of a route matched, and that no route matches now. It makes up a request
+//! for each host, path and method of that version, and looks it up in the current table.
+
+use crate::{
+    common_path::{CATCH_ALL, PARAMETER},
+    document::{Resource, Route},
+    pattern::PathPattern,
+    resource_set,
+    route::conditions::ConditionOutcome,
+    table::{RouteMatch, RouteTable},
+};
+use http::Method;
+use machine::{
+    Name,
+    resource::{Document, Kind},
+};
+
+/// The methods that are tried for a route that accepts any.
+const METHODS: [Method; 7] =
+    [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::HEAD, Method::OPTIONS];
+/// Maximum pairs of a path and a method that are kept for one route.
+const LOST_MAX: usize = 256;
+
+/// The requests that a route has lost to no other route.
+#[derive(Clone, Debug)]
+pub struct LostRequests {
+    /// The first of them, such as `GET api.example.com/v1/{*rest}`.
+    pub example: String,
+    /// Whether the route also tested hosts or conditions, so that a path and a method do not prove a match.
+    pub is_ambiguous: bool,
+    lost: Vec<(PathPattern, Method)>,
+}
+
+impl LostRequests {
+    /// `None` if `table` has a route for all requests of `route`.
+    #[must_use]
+    pub fn of(route: &Route, table: &RouteTable) -> Option<Self> {
+        let hosts: Vec<String> =
+            route.hosts.iter().map(ToString::to_string).chain(route.hosts.is_empty().then(String::new)).collect();
+        let any = METHODS;
+        let methods = if route.methods.is_empty() { any.as_slice() } else { &route.methods };
+        let requests = route.paths.iter().flat_map(|path| methods.iter().map(move |method| (path, method)));
+        let mut lost = requests
+            .filter_map(|(path, method)| {
+                Some((hosts.iter().find(|host| !is_routed(table, route, host, path, method))?, path, method))
+            })
+            .peekable();
+        let example = lost.peek().map(|(host, path, method)| format!("{method} {host}{path}"))?;
+        Some(Self {
+            example,
+            is_ambiguous: !route.hosts.is_empty() || route.conditions.is_some(),
+            lost: lost.take(LOST_MAX).map(|(_, path, method)| (path.clone(), method.clone())).collect(),
+        })
+    }
+
+    /// Whether a request that found no route is one of these.
+    #[must_use]
+    pub fn include(&self, method: &str, path: &str) -> bool {
+        self.lost.iter().any(|(pattern, lost)| lost.as_str() == method && pattern.captures(path).is_some())
+    }
+}
+
+/// Whether a route is deleted, or no longer matches some requests that it matched before.
+#[must_use]
+pub fn is_narrowed(before: &Route, after: Option<&Route>) -> bool {
+    let Some(after) = after else { return true };
+    let is_same = (&before.hosts, &before.paths, &before.methods, &before.conditions)
+        == (&after.hosts, &after.paths, &after.methods, &after.conditions);
+    !is_same && LostRequests::of(before, &RouteTable::build([after].into_iter()).0).is_some()
+}
+
+/// A stored route; `None` if this release cannot read it.
+#[must_use]
+pub fn stored_route(name: &Name, document: &Document) -> Option<Route> {
+    match resource_set::stored(Kind::Route, name, document) {
+        Ok(Resource::Route(route)) => Some(*route),
+        _ => None,
+    }
+}
+
+/// No literal equals `*.domain` or `{p}`, so a made-up request matches only its own pattern and less specific ones.
+fn is_routed(table: &RouteTable, route: &Route, host: &str, path: &PathPattern, method: &Method) -> bool {
+    // Only a catch-all matches both one segment and two.
+    [PARAMETER.to_owned(), format!("{PARAMETER}/{PARAMETER}")].iter().all(|rest| {
+        let found = table.find_by(host, &path.shape().replace(CATCH_ALL, rest), method, |other| {
+            let is_met = route.conditions.as_ref().is_some_and(|own| own.imply(&other.conditions));
+            if is_met { ConditionOutcome::Met } else { other.assume_unmet() }
+        });
+        matches!(found, RouteMatch::Route(_))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn route(fields: &str) -> Route {
+        let bytes = format!(r#"{{{fields}, "upstream": "u"}}"#).into_bytes().into();
+        stored_route(&Name::new("r").unwrap(), &Document { bytes, revision: 1 }).unwrap()
+    }
+
+    fn lost(before: &str, after: &[&str]) -> Option<LostRequests> {
+        let after: Vec<Route> = after.iter().map(|fields| route(fields)).collect();
+        LostRequests::of(&route(before), &RouteTable::build(after.iter()).0)
+    }
+
+    const V1: &str = r#""paths": ["/v1/{*rest}"]"#;
+
+    #[test]
+    fn a_changed_path_host_method_or_condition_loses_requests() {
+        let with = |more: &str| format!("{V1}, {more}");
+        let header = |values: &str| with(&format!(r#""match": {{"headers": {{"x-v": {values}}}}}"#));
+        for (before, after, example) in [
+            (V1.to_owned(), r#""paths": ["/vl/{*rest}"]"#.to_owned(), "GET /v1/{*rest}"),
+            (V1.to_owned(), r#""paths": ["/v1/{id}"]"#.to_owned(), "GET /v1/{*rest}"),
+            (V1.to_owned(), with(r#""methods": ["GET"]"#), "POST /v1/{*rest}"),
+            (V1.to_owned(), with(r#""hosts": ["a.test"]"#), "GET /v1/{*rest}"),
+            (with(r#""hosts": ["*.a.test"]"#), with(r#""hosts": ["x.a.test"]"#), "GET *.a.test/v1/{*rest}"),
+            (V1.to_owned(), header(r#""1""#), "GET /v1/{*rest}"),
+            (header(r#"["1", "2"]"#), header(r#""1""#), "GET /v1/{*rest}"),
+        ] {
+            assert_eq!(lost(&before, &[&after]).unwrap().example, example, "{after}");
+            assert!(is_narrowed(&route(&before), Some(&route(&after))));
+            // The opposite change widens the route, unless it changes the path to another one.
+            assert_eq!(lost(&after, &[&before]).is_some(), after.contains("/vl/"), "{after}");
+        }
+    }
+
+    #[test]
+    fn requests_that_another_route_takes_are_not_lost() {
+        assert!(lost(V1, &[r#""paths": ["/{*all}"]"#]).is_none());
+        let halves = ["GET", "POST"].map(|method| format!(r#"{V1}, "methods": ["{method}"]"#));
+        let both = format!(r#"{V1}, "methods": ["GET", "POST"]"#);
+        assert!(lost(&both, &[&halves[0], &halves[1]]).is_none());
+        let lost = lost(&both, &[&halves[0]]).unwrap();
+        assert!(lost.include("POST", "/v1/a/b") && !lost.include("GET", "/v1/a") && !lost.include("POST", "/v2/a"));
+    }
+}

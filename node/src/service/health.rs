@@ -1,0 +1,194 @@
+//! This node's report on its own health. It states facts: the crate `admin` judges them. `routes` finds the traffic of
+//! routes, and `job/health.rs` exports the verdict as metrics.
+
+mod routes;
+
+use crate::{
+    config::{NodeConfig, value::TimingProfile},
+    ops::{
+        samples::{MetricLine, MetricSample, read},
+        start_metrics,
+    },
+    service::local_gateway::LocalGateway,
+};
+use admin::HealthSource;
+use futures::future::BoxFuture;
+use gateway::GatewayHandle;
+use parking_lot::Mutex;
+use proto::peer::{
+    ComparedSetting, JobsReport, NodeHealthReport, NodeHealthRequest, RouteUseReport, RouteUseRequest,
+    ServedCertificate, UnservedCertificate, node_health_server::NodeHealth,
+};
+use resources::document::CertificateDocument;
+use routes::RouteWatch;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+};
+use tokio::{task::spawn_blocking, time::Instant};
+use tonic::{Request, Response, Status};
+use units::Span;
+
+/// Maximum certificates of each list in a report.
+const CERTIFICATES_MAX: usize = 100;
+
+/// What a node keeps for its reports.
+#[derive(Default)]
+pub(crate) struct LocalHealth {
+    pub(crate) findings: SharedFindings,
+    settings: OnceLock<Vec<ComparedSetting>>,
+    /// Locked only on blocking threads.
+    routes: Mutex<RouteWatch>,
+}
+
+/// The findings, shared by the jobs and the reports.
+pub(crate) type SharedFindings = Arc<Mutex<JobFindings>>;
+
+/// What the leader jobs have found. Each job resets its fields when it starts to lead.
+#[derive(Default)]
+pub(crate) struct JobFindings {
+    pub(crate) backup_error: Option<String>,
+    /// When the backup fell due that has not succeeded yet.
+    pub(crate) backup_due: Option<Instant>,
+    pub(crate) key_notice_error: Option<String>,
+    pub(crate) usage_notice_error: Option<String>,
+    /// When the next comparison of states is due.
+    pub(crate) comparison_due: Option<Instant>,
+    pub(crate) differing: Vec<String>,
+    pub(crate) uncompared: Vec<String>,
+}
+
+impl LocalHealth {
+    /// Records the settings that must be equal on all nodes.
+    pub(crate) fn configure(&self, config: &NodeConfig) {
+        let timing = match config.timing {
+            TimingProfile::Lan => "lan",
+            TimingProfile::Wan => "wan",
+        };
+        // Each node may have a backup folder of its own.
+        let backup = config.backup.as_ref().map(|it| format!("every {}, keeping {}", Span::from(it.interval), it.keep));
+        // Only the host: the path of a webhook is often its secret.
+        let notices = config.key_notices.webhook.as_ref().map(|(url, _)| {
+            format!("{}, {} ahead", url.host().unwrap_or_default(), Span::from(config.key_notices.before))
+        });
+        let login = config.operator_login.as_ref().map(|login| {
+            let digest = hex::encode(pki::sha256(format!("{login:?}").as_bytes()));
+            format!("{} (digest {digest:.8})", login.issuer)
+        });
+        let for_voters = [("backup", backup), ("key_notices", notices), ("operator_login", login)];
+        let for_voters = for_voters.map(|(name, value)| setting(name, value.as_deref().unwrap_or("off"), true));
+        // A node starts its jobs once.
+        let _ = self.settings.set([setting("timing", timing, false)].into_iter().chain(for_voters).collect());
+    }
+}
+
+impl JobFindings {
+    fn report(&self) -> JobsReport {
+        let late_ms = |due: Option<Instant>| due.map_or(0, |due| Span::from(due.elapsed()).ms());
+        JobsReport {
+            backup_error: self.backup_error.clone().unwrap_or_default(),
+            backup_late_ms: late_ms(self.backup_due),
+            notice_error: self.key_notice_error.clone().or_else(|| self.usage_notice_error.clone()).unwrap_or_default(),
+            comparison_late_ms: late_ms(self.comparison_due),
+            differing: self.differing.clone(),
+            uncompared: self.uncompared.clone(),
+        }
+    }
+}
+
+impl LocalGateway {
+    /// Counts the requests of each route since the last call. Blocks.
+    pub(crate) fn sample_routes(&self) {
+        if let Some(gateway) = self.running() {
+            self.health.routes.lock().sample(gateway);
+        }
+    }
+
+    /// Blocks.
+    fn health_report(&self) -> NodeHealthReport {
+        let (registrar, raft) = (&self.registrar, self.registrar.raft());
+        let (local, view) = (raft.local(), raft.view());
+        let mut report = NodeHealthReport {
+            rejects_requests: self.running().is_none() || local.authority_ms == 0,
+            disk_low: local.disk_low,
+            lacks_authority_key: !matches!(registrar.active(&view), Ok(Some(_))),
+            secrets_unreadable: registrar.sealing().closed(&view.registry).len() as u64,
+            settings: self.health.settings.get().cloned().unwrap_or_default(),
+            jobs: Some(self.health.findings.lock().report()),
+            ..NodeHealthReport::default()
+        };
+        let Some(gateway) = self.running() else { return report };
+        let rules = gateway.firewall().digest;
+        report.settings.push(setting("gateway.firewall_rules", if rules.is_empty() { "off" } else { &rules }, false));
+        report.resources_unreadable = gateway.status().unreadable.len() as u64;
+        report.unrouted = self.health.routes.lock().unrouted(gateway, raft);
+        if gateway.addresses().tls.is_some() {
+            add_certificates(gateway, &mut report);
+        }
+        report
+    }
+}
+
+fn setting(name: &str, value: &str, is_for_voters: bool) -> ComparedSetting {
+    ComparedSetting { name: name.to_owned(), value: value.to_owned(), is_for_voters }
+}
+
+fn add_certificates(gateway: &GatewayHandle, report: &mut NodeHealthReport) {
+    let (_, compiled) = gateway.published();
+    let uploaded = compiled.certificates.iter().filter(|(_, it)| matches!(it, CertificateDocument::Uploaded { .. }));
+    let uploaded: BTreeSet<_> = uploaded.map(|(name, _)| name).collect();
+    let mut uploaded_ends = BTreeSet::new();
+    for (name, not_after_ms, problem) in gateway.stored_certificates() {
+        uploaded_ends.extend(not_after_ms.filter(|_| uploaded.contains(&name)));
+        report.unserved.extend(problem.map(|reason| UnservedCertificate { name: name.to_string(), reason }));
+    }
+    report.unserved.truncate(CERTIFICATES_MAX);
+
+    // Among certificates with the same first name, the one presented comes first.
+    let mut hosts = BTreeSet::new();
+    let presented = gateway.expiries().into_iter().filter(|one| hosts.insert(one.certificate.clone()));
+    report.served.extend(presented.map(|one| ServedCertificate {
+        is_uploaded: uploaded_ends.contains(&one.not_after_ms),
+        host: one.certificate,
+        not_after_ms: one.not_after_ms,
+        lifetime_ms: one.lifetime_ms,
+    }));
+    report.served.sort_by_key(|one| one.not_after_ms);
+    report.served.truncate(CERTIFICATES_MAX);
+
+    let metrics = start_metrics().map(|metrics| metrics.render_watched()).unwrap_or_default();
+    report.has_unusable_certificate_files = read(&metrics).any(|line| {
+        matches!(line, MetricLine::Sample(MetricSample { name: metric_names::GATEWAY_CERTIFICATES_UNUSABLE, value, .. }) if value > 0.0)
+    });
+}
+
+impl HealthSource for LocalGateway {
+    fn own_health(&self) -> BoxFuture<'static, NodeHealthReport> {
+        let this = self.clone();
+        Box::pin(async move {
+            let failed = |_| NodeHealthReport { rejects_requests: true, ..NodeHealthReport::default() };
+            spawn_blocking(move || this.health_report()).await.unwrap_or_else(failed)
+        })
+    }
+
+    fn own_route_use(&self, routes: Vec<String>) -> BoxFuture<'static, Vec<u64>> {
+        let this = self.clone();
+        let count = move || {
+            this.sample_routes();
+            let watch = this.health.routes.lock();
+            routes.iter().map(|route| watch.requests(route)).collect()
+        };
+        Box::pin(async move { spawn_blocking(count).await.unwrap_or_default() })
+    }
+}
+
+#[tonic::async_trait]
+impl NodeHealth for LocalGateway {
+    async fn report(&self, _: Request<NodeHealthRequest>) -> Result<Response<NodeHealthReport>, Status> {
+        Ok(Response::new(self.own_health().await))
+    }
+
+    async fn route_use(&self, request: Request<RouteUseRequest>) -> Result<Response<RouteUseReport>, Status> {
+        Ok(Response::new(RouteUseReport { requests: self.own_route_use(request.into_inner().routes).await }))
+    }
+}

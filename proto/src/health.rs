@@ -1,0 +1,213 @@
+//! The one table of health problems. Nodes, `quoratectl`, the console, the metrics and `docs/health.md` take their codes
+//! and words from it. The rules that find the problems are in `node/admin/src/health/rules.rs`.
+
+use crate::admin::{HealthProblem, HealthReply};
+
+/// How much a problem harms the cluster, worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HealthSeverity {
+    /// Requests, admin writes or joins fail now.
+    Critical,
+    /// The cluster works, and an operator must act.
+    Warning,
+}
+
+/// One row of the table.
+#[derive(Clone, Copy, Debug)]
+pub struct HealthDescription {
+    /// The stable name.
+    pub code: &'static str,
+    /// The same for every problem with this code.
+    pub severity: HealthSeverity,
+    /// A few words, for the console.
+    pub title: &'static str,
+    /// When the problem is reported, in Markdown.
+    pub meaning: &'static str,
+    /// What to do about it.
+    pub remedy: &'static str,
+}
+
+macro_rules! problems {
+    ($($variant:ident: $code:literal, $severity:ident, $title:literal, $meaning:literal, $remedy:literal;)+) => {
+        /// A kind of health problem.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum HealthCode {
+            $(#[doc = $meaning] $variant,)+
+        }
+
+        impl HealthCode {
+            /// All codes. Within a severity, problems are listed in this order.
+            pub const ALL: &[Self] = &[$(Self::$variant,)+];
+
+            /// The code's row.
+            #[must_use]
+            pub const fn description(self) -> HealthDescription {
+                match self {
+                    $(Self::$variant => HealthDescription {
+                        code: $code,
+                        severity: HealthSeverity::$severity,
+                        title: $title,
+                        meaning: $meaning,
+                        remedy: $remedy,
+                    },)+
+                }
+            }
+        }
+    };
+}
+
+problems! {
+    NoResponse: "no_response", Critical, "No node responds",
+        "`quoratectl` reached no node, or none accepted its certificate.",
+        "check that the nodes run, that their cluster port can be reached, and that the context is valid";
+    NoLeader: "no_leader", Critical, "No leader: read only",
+        "The node that was asked reaches no leader.",
+        "start the missing voters, or repair the network between them; if their addresses have changed, list the new ones in `cluster.peers`";
+    WritesBlocked: "writes_blocked", Critical, "Admin writes are rejected",
+        "The disk of the leader, or of half of the voters, is low. No key can be revoked.",
+        "free up space on these disks, or enlarge them";
+    StatesDiffer: "states_differ", Critical, "A node's state differs",
+        "A node holds another state than the others after the same log entry.",
+        "take the node out of the load balancer, keep a copy of its data for a bug report, remove it, and join it again with an empty data directory";
+    CaKeyUnavailable: "ca_key_unavailable", Critical, "No node can sign certificates",
+        "No reachable voter holds the key of the active CA. No node can join or renew its certificate.",
+        "start a node that was a voter and still has the key; if none is left, restore a backup";
+    ClusterFull: "cluster_full", Warning, "No node can join",
+        "The cluster has its maximum of 100 members.",
+        "remove a member with `quoratectl members remove`";
+    RouteLost: "route_lost", Critical, "Traffic has lost its route",
+        "[Requests find no route](#lost-routes), and had one before a revision.",
+        "undo the revision with `quoratectl rollback`, or move the callers to the new route";
+    CertificateExpired: "certificate_expired", Critical, "A certificate has expired",
+        "An HTTPS listener presents an expired certificate.",
+        "apply a new certificate, or replace the node's files and reload the node";
+    ResourcesUnreadable: "resources_unreadable", Critical, "A node cannot read resources",
+        "A node's release cannot read some resources, so it rejects the requests that need them.",
+        "upgrade the node to the release of the others";
+    NodeDown: "node_down", Warning, "A node is down",
+        "A member does not report to the leader.",
+        "start the node or repair its network; if it is lost, remove it with `quoratectl members remove`";
+    NodeBehind: "node_behind", Warning, "A node is behind",
+        "A running node has no lease, or does not enforce a log entry within 2 s (4 s with `wan`).",
+        "wait if the node has just started; otherwise check its log, its disk and its network";
+    NoFailureTolerance: "no_failure_tolerance", Warning, "No failure tolerance",
+        "A voter is down or behind, and one more failure would stop the cluster.",
+        "bring the voter back, or replace it";
+    NoReport: "no_report", Warning, "A node's health is unknown",
+        "A node reports to the leader, but does not respond to the node that was asked.",
+        "check the node's load, its advertised address, and the network between the two nodes";
+    OlderRelease: "older_release", Warning, "No node can report health",
+        "Every node that `quoratectl` reached runs a release without `cluster health`.",
+        "upgrade the nodes, or name an upgraded one with `--endpoint`";
+    DiskLow: "disk_low", Warning, "A disk is nearly full",
+        "A node has less free space than `disk_free_min`.",
+        "free up space or enlarge the disk; never delete files under `data_dir`";
+    MembershipStuck: "membership_stuck", Warning, "A membership change is stuck",
+        "A removal or a change of voters cannot finish, or a node does not get the vote that the cluster needs.",
+        "bring back the voters that are down, or add or promote a node; the leader's log has the details";
+    VoteMoved: "vote_moved", Warning, "A vote has moved to a spare",
+        "A voter was down for longer than the voter timeout, and a spare took its vote.",
+        "repair or remove the former voter, and add a new spare";
+    DatePending: "date_pending", Warning, "A step of the date is pending",
+        "The clocks have stepped forward, and the cluster has not accepted the new date yet.",
+        "run `quoratectl cluster accept-date` if the new date is right; otherwise correct the clocks";
+    ClockOff: "clock_off", Warning, "A clock is wrong",
+        "A node's clock differs from the cluster's by more than a second.",
+        "restore time synchronization on the node";
+    SettingsDiffer: "settings_differ", Warning, "Settings differ between nodes",
+        "Nodes differ in `timing` or in their firewall rules, or nodes that may vote differ in `[backup]`, `[key_notices]` or `[operator_login]`.",
+        "give the nodes the same settings, and restart them one at a time";
+    SecretsUnreadable: "secrets_unreadable", Warning, "A node cannot decrypt secrets",
+        "A node lacks the key that decrypts some secrets.",
+        "start a node that has the key, or store the secrets again with `quoratectl secrets set`";
+    CertificateNotServed: "certificate_not_served", Warning, "A certificate is not served",
+        "A node cannot use a stored certificate or one of its own certificate files, or no node has an HTTPS listener.",
+        "give the certificate a valid chain and its matching key on every node; a node that restarts before then cannot serve it";
+    CertificateOrderFailed: "certificate_order_failed", Warning, "A certificate could not be ordered",
+        "The last order of a certificate from an ACME CA failed.",
+        "check that the certificate's domains lead to the gateway on port 80";
+    CertificateExpiring: "certificate_expiring", Warning, "A certificate expires soon",
+        "A served certificate expires within 14 days. One that is ordered or comes from files must also be in the last sixth of its lifetime.",
+        "apply a new certificate, or replace the node's files and reload the node";
+    NodeCertificateExpiring: "node_certificate_expiring", Warning, "A node's certificate expires soon",
+        "A node's certificate for the cluster port expires within five days.",
+        "look for the failed renewal in the node's log; with an external CA, run `quorate certificate request` on the node";
+    CaExpiring: "ca_expiring", Warning, "The cluster's CA expires soon",
+        "The active CA expires within 90 days, and is in the last sixth of its lifetime.",
+        "run `quoratectl ca rotate`, or renew the external CA";
+    CaRotationStuck: "ca_rotation_stuck", Warning, "A CA rotation cannot finish",
+        "After two minutes, the new CA does not sign yet, or a node has no certificate from it.",
+        "start or remove the nodes that are down; if the new CA does not sign yet, run `quoratectl ca rotate` again";
+    AdminAccessExpiring: "admin_access_expiring", Warning, "Admin access expires soon",
+        "The last admin certificate expires within 21 days, or has expired, and no admin uses single sign-on.",
+        "create another admin with `quoratectl operators create NAME --role admin`; if it is too late, see recover.md";
+    OperatorExpiring: "operator_expiring", Warning, "An operator's certificate expires soon",
+        "An operator's newest certificate expires within 14 days, and within a sixth of the time since the operator was created.",
+        "give the operator a new certificate with `quoratectl operators reissue`, or revoke it if it is no longer needed";
+    BackupFailing: "backup_failing", Warning, "Backups fail",
+        "The leader's last backup failed, or a node that may vote cannot use its backup location.",
+        "repair the folder or the bucket; until then, take backups with `quoratectl snapshot save`";
+    BackupOverdue: "backup_overdue", Warning, "A backup is overdue",
+        "A backup has been due for ten minutes.",
+        "check the leader's log and its backup location; until then, take backups with `quoratectl snapshot save`";
+    NoticesUndelivered: "notices_undelivered", Warning, "Notices are not delivered",
+        "The webhook did not accept the last notice, or a quota's notice has waited for a minute.",
+        "repair the webhook, or configure it under `[key_notices]` on every node that may vote";
+    StatesNotCompared: "states_not_compared", Warning, "States are not compared",
+        "The leader's comparison of states is three minutes late, or a running node has missed three of them.",
+        "check the load and the log of the node, and restart it if the problem stays";
+}
+
+impl HealthSeverity {
+    /// The name in JSON and in metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+impl HealthCode {
+    /// A problem with this code. `node` is a node's name, or empty.
+    #[must_use]
+    pub fn problem(self, node: &str, message: String) -> HealthProblem {
+        let HealthDescription { code, severity, remedy, .. } = self.description();
+        HealthProblem {
+            code: code.to_owned(),
+            severity: severity.as_str().to_owned(),
+            node: node.to_owned(),
+            message,
+            remedy: remedy.to_owned(),
+        }
+    }
+}
+
+impl HealthProblem {
+    /// The problem's kind; `None` if only a newer release knows it.
+    #[must_use]
+    pub fn kind(&self) -> Option<HealthCode> {
+        HealthCode::ALL.iter().copied().find(|code| code.description().code == self.code)
+    }
+
+    /// Whether the problem makes the cluster `failing`.
+    #[must_use]
+    pub fn is_critical(&self) -> bool {
+        self.severity == HealthSeverity::Critical.as_str()
+    }
+}
+
+impl HealthReply {
+    /// The verdict on these problems.
+    #[must_use]
+    pub fn of(mut problems: Vec<HealthProblem>) -> Self {
+        problems.sort_by_cached_key(|problem| (!problem.is_critical(), problem.kind()));
+        let state = match problems.first() {
+            None => "ok",
+            Some(worst) if worst.is_critical() => "failing",
+            Some(_) => "degraded",
+        };
+        Self { state: state.to_owned(), problems }
+    }
+}

@@ -1,0 +1,158 @@
+//! The one verdict on health: `cluster health`, `cluster status` and the metrics agree, name the cause, and return to
+//! `ok` once it is gone.
+
+use std::fs;
+use tests::{
+    Cluster,
+    client::get,
+    ctl::Ctl,
+    eventually,
+    free_port::free_port,
+    json::{Value, find, list, number, text},
+};
+
+/// Also checks the exit code.
+fn health(ctl: &Ctl) -> Value {
+    let ran = ctl.run_json(["cluster", "health"]);
+    let health: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran}"));
+    assert_eq!(ran.code, i32::from(health["state"] != "ok"), "{ran}");
+    health
+}
+
+/// Waits for this state and exactly these problems, each as `code node`.
+fn becomes(ctl: &Ctl, state: &str, problems: &[&str]) -> Value {
+    eventually(&format!("the cluster is {state} with {problems:?}"), || {
+        let health = health(ctl);
+        let found = list(&health, "problems").iter().map(|one| format!("{} {}", text(one, "code"), text(one, "node")));
+        let found: Vec<String> = found.map(|one| one.trim().to_owned()).collect();
+        if health["state"] == state && found == problems { Ok(health) } else { Err(health.to_string()) }
+    })
+}
+
+fn exports(cluster: &Cluster, line: &str) {
+    eventually(&format!("a node exports {line}"), || {
+        let mut running = cluster.nodes.iter().filter(|node| node.process.is_some());
+        let has_line = running.any(|node| node.ops().send(get("/metrics")).text().lines().any(|one| one == line));
+        if has_line { Ok(()) } else { Err("no node does") }
+    });
+}
+
+fn restart(cluster: &mut Cluster, place: usize, environment: &[(&'static str, &str)]) {
+    let node = cluster.node_mut(place);
+    if node.process.is_some() {
+        node.kill();
+    }
+    node.environment = environment.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
+    node.run();
+}
+
+#[test]
+fn faults_of_nodes_are_named_until_they_heal() {
+    let mut cluster = Cluster::start(3);
+    let ctl = cluster.ctl();
+    becomes(&ctl, "ok", &[]);
+
+    cluster.node_mut(3).kill();
+    let down = becomes(&ctl, "degraded", &["node_down n3", "no_failure_tolerance n3"]);
+    assert_eq!(cluster.status()["problems"], down["problems"]);
+    assert!(ctl.run(["cluster", "status"]).stdout.contains("warning (node_down): n3 "));
+
+    restart(&mut cluster, 3, &[("QUORATE_TIMING", "wan"), ("QUORATE_DISK_FREE_MIN", "1000000GiB")]);
+    let unequal = becomes(&ctl, "degraded", &["disk_low n3", "settings_differ n3"]);
+    assert!(text(&unequal["problems"][1], "message").contains("`timing` is wan on n3, but lan"), "{unequal}");
+    exports(&cluster, "quorate_health_problems{code=\"disk_low\",severity=\"warning\"} 1");
+    restart(&mut cluster, 3, &[]);
+    becomes(&ctl, "ok", &[]);
+
+    (2..=3).for_each(|place| cluster.node_mut(place).kill());
+    becomes(&ctl, "failing", &["no_leader", "node_down n2", "node_down n3"]);
+    cluster.node_mut(1).kill();
+    becomes(&ctl, "failing", &["no_response"]);
+}
+
+#[test]
+fn a_cluster_that_cannot_revoke_or_sign_is_failing() {
+    let mut cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    assert_eq!(health(&ctl), serde_json::json!({ "state": "ok", "problems": [] }));
+    let viewer = cluster.node(1).directory.join("viewer.toml");
+    ctl.json(["operators", "create", "monitor", "--role", "viewer", "--out", viewer.to_str().unwrap()]);
+    let viewer = Ctl::new(viewer);
+
+    restart(&mut cluster, 1, &[("QUORATE_DISK_FREE_MIN", "1000000GiB")]);
+    becomes(&viewer, "failing", &["writes_blocked n1", "disk_low n1"]);
+
+    let mut files = fs::read_dir(cluster.node(1).data_dir().join("pki")).unwrap().map(|file| file.unwrap().path());
+    let key = files.find(|file| file.file_name().unwrap().to_str().unwrap().starts_with("authority-")).unwrap();
+    fs::remove_file(key).unwrap();
+    restart(&mut cluster, 1, &[]);
+    becomes(&viewer, "failing", &["ca_key_unavailable"]);
+}
+
+#[test]
+fn failing_backups_and_unserved_certificates_are_reported_until_they_are_repaired() {
+    let folder = tempfile::tempdir().unwrap();
+    let (backups, key_file) = (folder.path().join("backups"), folder.path().join("key.pem"));
+    let cluster = Cluster::start_with(
+        1,
+        &[
+            ("QUORATE_BACKUP_FOLDER", backups.to_str().unwrap()),
+            ("QUORATE_GATEWAY_SECRET_FILES", folder.path().to_str().unwrap()),
+            ("QUORATE_GATEWAY_TLS_BIND", &format!("127.0.0.1:{}", free_port())),
+        ],
+    );
+    let ctl = cluster.ctl();
+    let [right, wrong] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap());
+    fs::write(&key_file, wrong.signing_key.serialize_pem()).unwrap();
+    let site = serde_json::json!({ "chain": right.cert.pem(), "key": format!("file:{}", key_file.display()) });
+    ctl.apply(&serde_json::json!({ "certificates": { "site": site } }).to_string());
+    becomes(&ctl, "degraded", &["certificate_not_served n1", "backup_failing n1"]);
+    let listed = ctl.run(["certificates", "list"]);
+    assert!(listed.stdout.contains("not served by n1"), "{listed}");
+
+    fs::create_dir(&backups).unwrap();
+    fs::write(&key_file, right.signing_key.serialize_pem()).unwrap();
+    becomes(&ctl, "ok", &[]);
+}
+
+#[test]
+fn a_busy_path_that_loses_its_route_is_warned_of_and_reported() {
+    let cluster = Cluster::start(2);
+    // The traffic is on the node that is not asked.
+    let (ctl, client) = (cluster.ctl_at(1), cluster.node(2).client());
+    let routes = |routes: &[(&str, &str)]| {
+        let open = "respond: { status: 200 }, authenticate: [none], policies: off";
+        let lines = routes.iter().map(|(name, path)| format!("  {name}: {{ paths: ['{path}/{{*rest}}'], {open} }}\n"));
+        format!("routes:\n{}", lines.collect::<String>())
+    };
+    let warnings = |reply: &Value| -> Vec<String> {
+        let all = list(reply, "warnings").iter().map(|one| text(one, "message").to_owned());
+        all.filter(|message| message.contains("lose their route")).collect()
+    };
+    let diff = |of: &[(&str, &str)], more: &[&str]| warnings(&ctl.run_file("diff", &routes(of), more).done());
+    let call = |path: &str, status: u16| (0..10).for_each(|_| assert_eq!(client.send(get(path)).status, status));
+    ctl.apply(&routes(&[("api", "/v1"), ("idle", "/idle")]));
+    call("/v1/orders", 200);
+
+    assert_eq!(diff(&[("idle", "/moved")], &[]), [""; 0]);
+    assert_eq!(diff(&[("api", "/vl"), ("heir", "/v1")], &[]), [""; 0]);
+    assert_eq!(diff(&[("idle", "/idle")], &["--prune"]).len(), 1);
+    let typo = [("api", "/vl"), ("idle", "/moved")];
+    let previewed = diff(&typo, &[]);
+    assert!(previewed.concat().contains("GET /v1/{*rest}") && previewed.concat().contains("api had 10 requests"));
+    let applied = ctl.apply(&routes(&typo));
+    assert_eq!(warnings(&applied), previewed);
+
+    // A client that tries the idle route's former path raises no alarm.
+    call("/idle/x", 404);
+    let revision = number(&applied, "revision");
+    call("/v1/orders", 404);
+    let lost = becomes(&ctl, "failing", &["route_lost"]);
+    let message = text(find(list(&lost, "problems"), "code", "route_lost").unwrap(), "message");
+    assert!(message.starts_with(&format!("revision {revision} took GET /v1/{{*rest}} from the route api")), "{lost}");
+    exports(&cluster, &format!("quorate_route_lost_revision {revision}"));
+
+    assert_eq!(diff(&[("api", "/v1")], &[]), [""; 0], "the mistyped path never had a request");
+    ctl.json(["rollback", &revision.to_string()]);
+    assert!(find(list(&health(&ctl), "problems"), "code", "route_lost").is_none());
+}
