@@ -19,6 +19,7 @@ mod exit;
 mod explain;
 mod file;
 mod firewall;
+mod health;
 mod history;
 mod join_tokens;
 mod keys;
