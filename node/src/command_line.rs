@@ -13,6 +13,9 @@ pub struct NodeCommandLine {
     /// The command to run.
     #[command(subcommand)]
     pub command: NodeCommand,
+    /// Run the command with the faults listed in this file. For testing only: unsafe for any other use.
+    #[arg(long, hide = true, value_name = "FILE")]
+    pub unsafe_test_faults: Option<PathBuf>,
 }
 
 /// The command to run.

@@ -1,5 +1,5 @@
-//! Fault injection for tests, controlled by a file that the test changes while the node runs. Only `quorate run
-//! --unsafe-test-faults FILE` enables it. No setting or environment variable can.
+//! Fault injection for tests, controlled by a file that the test changes while the node runs. Only
+//! `--unsafe-test-faults FILE` enables it, after `run` or before another command. No setting or environment variable can.
 //!
 //! This module has the file format and the thread that polls it. The faulty clocks are in `clock`, the faulty syncs in
 //! `storage`.

@@ -23,7 +23,8 @@ fn main() -> ExitCode {
         Ok(line) => line,
         Err(error) => return misused(&error),
     };
-    match perform(line.command) {
+    let obeyed = line.unsafe_test_faults.map_or(Ok(()), faults::obey);
+    match obeyed.map_err(anyhow::Error::from).and_then(|()| perform(line.command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // If standard error is closed, there is nowhere to report the failure.
