@@ -30,6 +30,7 @@ const KEPT_WITHOUT_VOTE: Duration = Duration::from_secs(60);
 
 /// Interval between reminders.
 const REMIND_MS: u64 = 60 * 60 * 1000;
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The fingerprint of a CA, and its phase.
 type FingerprintAndPhase = ([u8; 32], Phase);
@@ -96,11 +97,12 @@ fn is_candidate(registrar: &Registrar, view: &View) -> bool {
     may_vote && !registrar.signed_outside && !registrar.raft().local().voter
 }
 
-/// What this task depends on: whether the node votes, its standing, and the CAs.
-fn concerns(registrar: &Registrar, view: &View) -> (bool, Option<MemberStanding>, Vec<FingerprintAndPhase>) {
+/// What this task depends on: whether the node votes, its standing, the CAs, and the cluster's day. When the date steps
+/// forward, as after a pause of the machines, little of the certificate's life may be left.
+fn concerns(registrar: &Registrar, view: &View) -> (bool, Option<MemberStanding>, Vec<FingerprintAndPhase>, u64) {
     let standing = view.registry.members.get(&registrar.node).map(|member| member.standing);
     let authorities = view.registry.authorities.values().map(|authority| (authority.sha256, authority.phase)).collect();
-    (registrar.raft().voters().contains(&registrar.node), standing, authorities)
+    (registrar.raft().voters().contains(&registrar.node), standing, authorities, registrar.now_ms() / DAY_MS)
 }
 
 /// `without_vote` is how long this node has had no vote, or `None` for a voter.
