@@ -1,12 +1,13 @@
 //! `cargo run -p chaos -- run --seed S` injects faults into a cluster of real processes. `… -- sim --seeds N` does the
 //! same to the pure core alone, in simulation. `… -- soak --minutes M` runs a long load test without faults.
+//! `… -- life --seed S` lets an operator work on a cluster for simulated years.
 #![allow(clippy::print_stdout, reason = "a command line tool")]
 
 use anyhow::{Context as _, bail};
 use chaos::{
     history::History,
     invariant::{self, Verdict},
-    mutations,
+    life, mutations,
     run::{self, Options},
     soak,
 };
@@ -47,6 +48,9 @@ enum What {
     /// Inject faults into a cluster of real processes and check its guarantees. Exit codes: 0 all checks passed, 1 a
     /// check failed, 2 inconclusive (a fault never took effect, or the machine failed).
     Run(Box<RunOptions>),
+    /// Let an operator take random steps on a cluster of real processes, while the calendar moves by days. Exit codes are
+    /// the same as for `run`.
+    Life(LifeOptions),
     /// Inject known bugs one at a time, and check that the expected invariant detects each. Exits with 1 if a bug goes
     /// undetected.
     Mutations(MutationOptions),
@@ -64,6 +68,35 @@ enum What {
         #[arg(long)]
         only: Option<String>,
     },
+}
+
+#[derive(Args)]
+struct LifeOptions {
+    /// Seed for the steps.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Number of steps. A step takes eight simulated days on average.
+    #[arg(long, default_value_t = 500)]
+    steps: u64,
+    /// Path to the `quorate` binary under test, with `quoratectl` beside it.
+    /// [default: built by cargo with this program's profile, or `quorate` in $QUORATE_BIN_DIR]
+    #[arg(long, value_name = "PROGRAM")]
+    quorate: Option<PathBuf>,
+    /// Binary of an older release, with its `quoratectl` beside it. The cluster starts with it, and is upgraded.
+    #[arg(long, value_name = "PROGRAM")]
+    from: Option<PathBuf>,
+    /// Take only these steps, separated by commas. [default: all]
+    #[arg(long, value_delimiter = ',', value_name = "STEPS")]
+    only: Vec<String>,
+    /// Never take these steps, separated by commas.
+    #[arg(long, value_delimiter = ',', value_name = "STEPS")]
+    without: Vec<String>,
+    /// Seconds that a condition may take before it counts as violated.
+    #[arg(long, default_value_t = 90, value_name = "SECONDS")]
+    patience: u64,
+    /// Print each step, and keep the logs even if the run passes.
+    #[arg(long)]
+    verbose: bool,
 }
 
 #[derive(Args)]
@@ -234,6 +267,7 @@ fn main() -> anyhow::Result<ExitCode> {
         What::Figures => measure()?,
         What::Check { folder, only } => check(&folder, only.as_deref())?,
         What::Run(options) => return Ok(on_processes(*options)),
+        What::Life(options) => return Ok(live(options)),
         What::Mutations(MutationOptions { quorate, only, seed, seeds }) => {
             return Ok(ExitCode::from(u8::from(!mutations::prove(&quorate, &only, seed, seeds)?)));
         }
@@ -269,6 +303,17 @@ fn on_processes(options: RunOptions) -> ExitCode {
             ExitCode::from(run::Conclusion::Void.code())
         }
     }
+}
+
+fn live(options: LifeOptions) -> ExitCode {
+    let LifeOptions { seed, steps, quorate, from, only, without, patience, verbose } = options;
+    let patience = Duration::from_secs(patience);
+    let conclusion = life::run(&life::Options { seed, steps, quorate, from, only, without, patience, verbose });
+    let conclusion = conclusion.unwrap_or_else(|error| {
+        println!("Void: {error:#}");
+        run::Conclusion::Void
+    });
+    ExitCode::from(conclusion.code())
 }
 
 fn simulate(scenario: Scenario, first: u64, seeds: u64, mutation: Option<&str>) -> anyhow::Result<()> {

@@ -126,7 +126,7 @@ pub fn run(options: &Options) -> anyhow::Result<Conclusion> {
     let folder = folder(options)?;
     let quorate = match &options.quorate {
         Some(quorate) => quorate.clone(),
-        None => build()?,
+        None => build(&["quorate"])?,
     };
     let (recorder, writer) = Recorder::begin(&folder)?;
     let wanted = Wanted {
@@ -221,8 +221,8 @@ fn folder(options: &Options) -> anyhow::Result<PathBuf> {
     Ok(folder)
 }
 
-/// Builds `quorate` with the same cargo profile as this program, and returns its path.
-fn build() -> anyhow::Result<PathBuf> {
+/// Builds these packages with the same cargo profile as this program, and returns the path of `quorate`.
+pub(crate) fn build(packages: &[&str]) -> anyhow::Result<PathBuf> {
     if let Some(folder) = std::env::var_os("QUORATE_BIN_DIR") {
         return Ok(PathBuf::from(folder).join("quorate"));
     }
@@ -235,7 +235,8 @@ fn build() -> anyhow::Result<PathBuf> {
         Some(profile) => profile,
     };
     let status = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-        .args(["build", "--quiet", "--package", "quorate", "--profile", profile])
+        .args(["build", "--quiet", "--profile", profile])
+        .args(packages.iter().flat_map(|package| ["--package", package]))
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .env("CARGO_TARGET_DIR", folder.parent().context("target")?)
         .status()

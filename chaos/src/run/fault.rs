@@ -3,7 +3,7 @@
 
 mod clock;
 mod cut;
-mod disk;
+pub(crate) mod disk;
 mod kill;
 mod loss;
 pub(super) mod member;

@@ -308,7 +308,7 @@ fn run(program: &str, arguments: &[&std::ffi::OsStr]) -> anyhow::Result<()> {
 }
 
 /// Unmounts file systems left by harness processes that no longer exist.
-fn sweep() {
+pub(crate) fn sweep() {
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     for at in mounts.lines().filter_map(|line| line.split(' ').nth(1)) {
         let run_folder = at.split('/').find_map(|part| part.strip_prefix("quorate-chaos-"));

@@ -1,0 +1,147 @@
+//! What the operator does: one file for each family of steps, and one line in [`ALL`] for each step. A step checks its
+//! own effect. It does nothing if the cluster's state gives it nothing to do.
+
+pub(super) mod access;
+pub(super) mod disaster;
+pub(super) mod faults;
+pub(super) mod keys;
+pub(super) mod members;
+mod resources;
+pub(super) mod rolling;
+
+pub(super) use access::Colleague;
+pub(super) use keys::Key;
+
+use super::{
+    calendar::ACCEPT_DATE,
+    catalog::TOKEN_SECRET,
+    operator::{Life, output, string},
+    programs::Need::{self, DatedCommands, Disks, Help, Namespaces, OlderRelease},
+};
+use std::time::Duration;
+
+/// One kind of step.
+#[derive(Debug)]
+pub struct Step {
+    /// Its name in reports, and for `--only` and `--without`.
+    pub name: &'static str,
+    pub(super) need: Need,
+    /// How often it is drawn, relative to the others. Slow steps are rarer.
+    pub(super) weight: usize,
+    is_routine: bool,
+    action: fn(&mut Life) -> anyhow::Result<()>,
+}
+
+/// Every step.
+pub const ALL: &[Step] = &[
+    routine("sign-up", keys::sign_up),
+    routine("change-plan", keys::change_plan),
+    routine("disable-customer", keys::disable_customer),
+    routine("delete-customer", keys::delete_customer),
+    routine("create-key", keys::create),
+    routine("import-key", keys::import),
+    routine("rotate-key", keys::rotate),
+    routine("renew-keys", keys::renew),
+    routine("revoke-key", keys::revoke),
+    routine("revoke-token", keys::revoke_token),
+    routine("revoke-certificate", keys::revoke_certificate),
+    lasting("revoke-streams", 2, keys::revoke_with_streams),
+    routine("apply", resources::apply),
+    routine("rollback", resources::rollback),
+    routine("delete-route", resources::delete_route),
+    routine("purge-cache", resources::purge_cache),
+    routine("adjust-quota", resources::adjust_quota),
+    routine("lift-suspension", resources::lift_suspension),
+    routine("renew-https", resources::renew_https),
+    routine("reseal", resources::reseal),
+    routine("check-files", resources::check_files),
+    lasting("mismatched-key", 2, resources::mismatched_key),
+    routine("create-operator", access::create_operator),
+    routine("revoke-operator", access::revoke_operator),
+    routine("stale-context", access::use_stale_context),
+    routine("allow-roles", access::allow_roles),
+    routine("change-role", access::change_role).needs(Help("operators update", "--role")),
+    routine("reissue-operator", access::reissue).needs(Help("operators", "reissue")),
+    lasting("rescue-admin", 2, access::rescue_admin).needs(DatedCommands),
+    lasting("rotate-ca", 4, access::rotate_ca),
+    lasting("join", 3, members::join),
+    lasting("pool", 1, members::pool),
+    lasting("remove", 4, members::remove),
+    lasting("replace", 1, members::replace),
+    lasting("demote", 2, members::demote),
+    lasting("promote", 2, members::promote),
+    lasting("transfer-leader", 6, members::transfer_leader),
+    lasting("cluster-settings", 2, members::change_settings),
+    lasting("move-vote", 1, members::move_vote).needs(Help("cluster settings set", "--voter-timeout")),
+    lasting("restart", 2, rolling::restart),
+    lasting("setting", 3, rolling::change_setting),
+    lasting("timing", 3, rolling::change_timing),
+    lasting("renumber", 1, rolling::renumber),
+    lasting("upgrade", 4, rolling::upgrade).needs(OlderRelease),
+    lasting("finalize", 2, rolling::finalize),
+    lasting("kill", 3, faults::kill),
+    lasting("pause", 1, faults::pause),
+    lasting("cut", 4, faults::cut).needs(Namespaces),
+    lasting("fill-disk", 2, faults::fill_disk).needs(Disks),
+    lasting("wrong-clock", 1, faults::wrong_clock),
+    lasting("wrong-date", 1, faults::wrong_date).needs(ACCEPT_DATE),
+    lasting("old-disk", 3, faults::old_disk),
+    lasting("power-cut", 1, disaster::power_cut),
+    lasting("serve-isolated", 1, disaster::serve_isolated),
+    lasting("recover", 1, disaster::recover).needs(DatedCommands),
+    lasting("restore", 1, disaster::restore).needs(DatedCommands),
+];
+
+/// A cheap step that changes no node, member or CA.
+const fn routine(name: &'static str, action: fn(&mut Life) -> anyhow::Result<()>) -> Step {
+    Step { name, need: Need::Nothing, weight: 6, is_routine: true, action }
+}
+
+const fn lasting(name: &'static str, weight: usize, action: fn(&mut Life) -> anyhow::Result<()>) -> Step {
+    Step { name, need: Need::Nothing, weight, is_routine: false, action }
+}
+
+impl Step {
+    const fn needs(self, need: Need) -> Self {
+        Self { need, ..self }
+    }
+
+    /// Takes the step alone, twice, with an interruption, or during a new fault. An earlier fault may still last.
+    pub(super) fn take(&self, life: &mut Life) -> anyhow::Result<()> {
+        life.journal.begin("fault", false, life.calendar.days);
+        if life.random.chance(300) {
+            faults::heal(life)?;
+        }
+        let manner = life.random.between(0, 99);
+        if manner < if self.is_routine { 4 } else { 15 } {
+            faults::any(life)?;
+        }
+        life.journal.begin(self.name, self.is_routine, life.calendar.days);
+        if !life.site.meets(self.need) {
+            return Ok(());
+        }
+        // A command takes about 0.1 s, so it is killed before, during or after its write.
+        life.interruption = (70..85).contains(&manner).then(|| Duration::from_millis(life.random.between(20, 300)));
+        for _ in 0..if manner < 85 { 1 } else { 2 } {
+            (self.action)(life)?;
+        }
+        life.interruption = None;
+        life.watch()
+    }
+}
+
+/// Installs three nodes, and the resources that every later step relies on.
+pub(super) fn install(life: &mut Life) -> anyhow::Result<()> {
+    let first = life.site.provision()?;
+    let made = life.offline(first, "init -o json --context-dir admin")?;
+    life.context = string(&output(&made).map_err(anyhow::Error::msg)?["context"]);
+    life.site.machines[first].is_member = true;
+    life.site.start(first, "");
+    life.wait_serving(first)?;
+    members::tend(life)?;
+    life.quietly(|life| {
+        life.write_with("secrets set tokens", TOKEN_SECRET)?;
+        resources::renew_https(life)?;
+        keys::open_accounts(life)
+    })
+}
