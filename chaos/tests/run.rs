@@ -1,6 +1,9 @@
 //! A short seeded run on real processes. Use `cargo run -p chaos -- run` for longer ones.
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
+#[path = "run/life.rs"]
+mod life;
+
 use chaos::run::{Conclusion, Options, run};
 use std::time::Duration;
 

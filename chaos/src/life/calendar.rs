@@ -1,7 +1,7 @@
 //! The date that all nodes and commands share. It moves by whole days, and never past a running node's certificate:
-//! in a real life the node would have had those days to renew it.
+//! in a real life the node would have had those days to renew it. Only a killed voter's certificate may expire.
 
-use super::{operator::Life, programs::Need, site::Fault};
+use super::{operator::Life, programs::Need};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub const HOUR_MS: i64 = 60 * 60 * 1_000;
@@ -11,6 +11,8 @@ pub const ACCEPT_DATE: Need = Need::Help("cluster", "accept-date");
 const STEP_DAYS_MAX: u64 = 16;
 /// The longest move. An operator's certificate renews in its last 30 days, so one command falls into them.
 const MOVE_DAYS_MAX: u64 = 25;
+/// A move costs two commands, so the days of short steps are collected.
+const OWED_DAYS_MIN: u64 = 16;
 
 /// How far the calendar has moved.
 #[derive(Debug, Default)]
@@ -30,16 +32,20 @@ impl Life {
 
     /// The whole days for which a node's certificate stays valid; 0 if the node does not say.
     pub fn certificate_days(&self, place: usize) -> u64 {
-        let end_ms = self.site.machines[place].status()["certificate"]["not_after_ms"].as_i64().unwrap_or(0);
+        let machine = &self.site.machines[place];
+        let end_ms = if machine.is_awake() { machine.certificate_end_ms() } else { machine.wakes_before_ms };
         u64::try_from((end_ms - self.now_ms()) / DAY_MS).unwrap_or(0)
     }
 }
 
-/// Lets the days of one step pass. A node that is down or cut off sleeps through them, and its certificate may expire.
+/// Lets the days of one step pass.
 pub fn advance(life: &mut Life) -> anyhow::Result<()> {
     life.calendar.owed += life.random.between(0, STEP_DAYS_MAX);
-    let connected = life.site.places(|machine| machine.is_awake() && machine.fault != Some(Fault::Cut));
-    let room = connected.iter().map(|place| life.certificate_days(*place).saturating_sub(1)).min().unwrap_or(0);
+    if life.calendar.owed < OWED_DAYS_MIN {
+        return Ok(());
+    }
+    let members = life.site.members();
+    let room = members.iter().map(|place| life.certificate_days(*place).saturating_sub(1)).min().unwrap_or(0);
     let days = life.calendar.owed.min(room).min(MOVE_DAYS_MAX);
     if days == 0 {
         return Ok(());

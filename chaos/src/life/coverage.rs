@@ -214,12 +214,16 @@ pub const CHANGES: &[&[(&str, &str)]] = &[
     ],
 ];
 
-/// The settings and options of `quorate run` that are not in [`CHANGES`]. A name that ends in `_` stands for a section.
+/// The settings and options of `quorate run` that are not in [`CHANGES`].
 pub const OTHER_SETTINGS: &[(&str, Row)] = &[
     ("QUORATE_CONFIG", Row::Always("it names each node's settings file")),
     ("QUORATE_NAME", Row::Step("replace")),
     ("QUORATE_DATA_DIR", Row::Step("restore")),
-    ("QUORATE_JOIN_", Row::Step("join")),
+    ("QUORATE_JOIN_PEER", Row::Step("join")),
+    ("QUORATE_JOIN_TOKEN", Row::Step("join")),
+    ("QUORATE_JOIN_TOKEN_FILE", Row::Step("join")),
+    ("QUORATE_JOIN_LEARNER", Row::Step("join")),
+    ("QUORATE_JOIN_TIMEOUT", Row::Step("join")),
     ("QUORATE_GATEWAY_BIND", Row::Step("renumber")),
     ("QUORATE_GATEWAY_TLS_BIND", Row::Step("renumber")),
     ("QUORATE_CLUSTER_BIND", Row::Step("renumber")),
@@ -231,5 +235,14 @@ pub const OTHER_SETTINGS: &[(&str, Row)] = &[
     ("QUORATE_BACKUP_REGION", Row::Omitted(NO_STORE)),
     ("QUORATE_BACKUP_CREDENTIALS_FILE", Row::Omitted(NO_STORE)),
     ("QUORATE_BACKUP_CA", Row::Omitted(NO_STORE)),
-    ("QUORATE_OPERATOR_LOGIN_", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_ISSUER", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_CLIENT_ID", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_SCOPE", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_NAME", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_GROUPS", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_VIEWERS", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_OPERATORS", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_SECURITY", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_ADMINS", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_EXPIRES", Row::Omitted(NO_PROVIDER)),
 ];

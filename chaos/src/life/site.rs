@@ -59,6 +59,8 @@ pub struct Machine {
     pub fault: Option<Fault>,
     /// Whether there is an earlier copy of this node's data directory.
     pub has_copy: bool,
+    /// The date that the calendar does not pass while the node is killed or paused.
+    pub wakes_before_ms: i64,
     pub process: Option<Process>,
     pub gateway: String,
     pub gateway_tls: String,
@@ -96,6 +98,11 @@ impl Machine {
     pub fn status(&self) -> Value {
         let answer = Client::new(&self.ops).patience(STATUS_PATIENCE).try_send(get("/status"));
         answer.ok().and_then(|answer| serde_json::from_slice(&answer.body).ok()).unwrap_or_default()
+    }
+
+    /// When the node's certificate expires; 0 if the node does not say.
+    pub fn certificate_end_ms(&self) -> i64 {
+        self.status()["certificate"]["not_after_ms"].as_i64().unwrap_or(0)
     }
 
     /// Whether it has a process that can respond.
@@ -319,7 +326,12 @@ impl Site {
 
     /// Injects a fault.
     pub fn harm(&mut self, place: usize, fault: Fault) -> anyhow::Result<()> {
-        self.machines[place].fault = Some(fault);
+        let machine = &mut self.machines[place];
+        // A voter that starts with an expired certificate signs a new one. A paused one keeps the date that it had, and
+        // a real cluster would have removed a learner long before.
+        let may_expire = fault == Fault::Killed && machine.status()["raft"]["voter"] == true;
+        machine.wakes_before_ms = if may_expire { i64::MAX } else { machine.certificate_end_ms() };
+        machine.fault = Some(fault);
         match fault {
             Fault::Killed => self.machines[place].kill(),
             Fault::Paused => self.machines[place].signal(Signal::STOP),

@@ -6,10 +6,10 @@ use crate::life::{
     operator::{Life, list, output, string},
     probe::{self, Promise},
     programs::Need,
-    site::{COMMAND_LIMIT, Fault, MEMBERS_MAX},
+    site::{COMMAND_LIMIT, Fault, MEMBERS_MAX, text},
 };
 use serde_json::Value;
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 /// The voters that the operator keeps.
 const VOTERS: usize = 3;
@@ -70,17 +70,21 @@ pub fn join(life: &mut Life) -> anyhow::Result<()> {
     add(life, options).map(drop)
 }
 
-/// Joins an empty machine with a token that has these options, and waits until it serves.
+/// Joins an empty machine with options that `join-token` and `join` both take, and waits until it serves.
 pub fn add(life: &mut Life, options: &str) -> anyhow::Result<usize> {
     let token = life.quietly(|life| life.write(&format!("cluster join-token {options}")))?;
     let place = life.site.provision()?;
-    enter(life, place, &string(&token["token"]))?;
+    enter(life, place, &string(&token["token"]), options)?;
     Ok(place)
 }
 
-fn enter(life: &mut Life, place: usize, token: &str) -> anyhow::Result<()> {
+fn enter(life: &mut Life, place: usize, token: &str, options: &str) -> anyhow::Result<()> {
     life.site.machines[place].changes = life.changes.clone();
-    let joining = format!("--peer {} --join-timeout 100s --token {token}", peers(life));
+    let file = life.site.folder.join("files/token");
+    fs::write(&file, token)?;
+    let shown =
+        if life.random.chance(500) { format!("--token {token}") } else { format!("--token-file {}", text(&file)) };
+    let joining = format!("--peer {} --join-timeout 100s {options} {shown}", peers(life));
     if life.site.meets(Need::DatedCommands) && life.random.chance(600) {
         life.offline(place, &format!("join {joining}"))?;
         life.site.start(place, "");
@@ -102,7 +106,7 @@ fn peers(life: &Life) -> String {
 pub fn pool(life: &mut Life) -> anyhow::Result<()> {
     let token = life.write("cluster join-token --nodes 2 --expires 2d")?;
     let place = life.site.provision()?;
-    enter(life, place, &string(&token["token"]))?;
+    enter(life, place, &string(&token["token"]), "")?;
     life.stop(place)?;
     forget(life, place)?;
     life.write(&format!("cluster join-token revoke {}", string(&token["id"])))?;
@@ -177,7 +181,7 @@ pub fn replace(life: &mut Life) -> anyhow::Result<()> {
     let place = life.site.provision()?;
     life.site.machines[place].name = name;
     life.site.renumber(place)?;
-    enter(life, place, &string(&replaced["token"]))
+    enter(life, place, &string(&replaced["token"]), "")
 }
 
 pub fn demote(life: &mut Life) -> anyhow::Result<()> {

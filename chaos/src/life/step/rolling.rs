@@ -60,13 +60,23 @@ fn toggle(life: &mut Life, change: usize) {
 
 /// Restarts some or all of the healthy nodes whose settings are outdated, in any order.
 fn roll_some(life: &mut Life) -> anyhow::Result<()> {
-    let count = life.random.between(1, 4);
+    let (count, mut last) = (life.random.between(1, 4), None);
     for _ in 0..count {
         let mut outdated = life.site.healthy();
         outdated.retain(|place| life.site.machines[*place].changes != life.changes);
         let Some(place) = life.pick(&outdated) else { break };
         life.site.machines[place].changes = life.changes.clone();
         life.restart(place)?;
+        last = Some(place);
+    }
+    last.map_or(Ok(()), |place| may_lead(life, place))
+}
+
+/// Often lets a node that has just changed lead, so that each side of a mixed cluster meets the faults as its leader.
+fn may_lead(life: &mut Life, place: usize) -> anyhow::Result<()> {
+    if life.random.chance(500) {
+        // Refused if the node has no vote.
+        life.attempt(&format!("cluster transfer-leader {}", life.name(place)), "").map(drop)?;
     }
     Ok(())
 }
@@ -81,7 +91,9 @@ pub fn upgrade(life: &mut Life) -> anyhow::Result<()> {
     let goes_back = life.random.chance(250);
     let mut candidates = life.site.healthy();
     candidates.retain(|place| life.site.machines[*place].is_older != goes_back);
-    life.pick(&candidates).map_or(Ok(()), |place| install(life, place, goes_back))
+    let Some(place) = life.pick(&candidates) else { return Ok(()) };
+    install(life, place, goes_back)?;
+    may_lead(life, place)
 }
 
 fn install(life: &mut Life, place: usize, is_older: bool) -> anyhow::Result<()> {
