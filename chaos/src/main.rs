@@ -75,8 +75,8 @@ struct LifeOptions {
     /// Seed for the steps.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Number of steps. A step takes eight simulated days on average.
-    #[arg(long, default_value_t = 500)]
+    /// Number of steps. A step takes ten simulated days on average.
+    #[arg(long, default_value_t = 400)]
     steps: u64,
     /// Path to the `quorate` binary under test, with `quoratectl` beside it.
     /// [default: built by cargo with this program's profile, or `quorate` in $QUORATE_BIN_DIR]

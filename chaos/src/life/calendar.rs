@@ -7,12 +7,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub const HOUR_MS: i64 = 60 * 60 * 1_000;
 pub const DAY_MS: i64 = 24 * HOUR_MS;
 pub const ACCEPT_DATE: Need = Need::Help("cluster", "accept-date");
-/// The most days that a step takes. With a mean of 8, 500 steps are eleven years.
-const STEP_DAYS_MAX: u64 = 16;
+/// The most days that a step takes. With a mean of 10, 400 steps are eleven years.
+const STEP_DAYS_MAX: u64 = 20;
 /// The longest move. An operator's certificate renews in its last 30 days, so one command falls into them.
 const MOVE_DAYS_MAX: u64 = 25;
 /// A move costs two commands, so the days of short steps are collected.
-const OWED_DAYS_MIN: u64 = 16;
+const OWED_DAYS_MIN: u64 = 20;
 
 /// How far the calendar has moved.
 #[derive(Debug, Default)]

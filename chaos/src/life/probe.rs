@@ -12,7 +12,7 @@ use super::{
 use serde_json::Value;
 use std::{fmt, fs, os::unix::fs::MetadataExt as _, path::Path};
 
-const HEALTH: Need = Need::Help("cluster", "health");
+pub(super) const HEALTH: Need = Need::Help("cluster", "health");
 /// What the probes leave out if the programs lack it.
 pub(super) const NEEDS: [(&str, Need); 3] = [
     ("the invariant Truthful health", HEALTH),
@@ -106,9 +106,7 @@ pub(super) fn all(life: &mut Life, is_last: bool) -> anyhow::Result<()> {
         life.quietly(keys::tend)?;
         wait_for_health(life, "health is ok", |health| health["state"] == "ok")?;
     } else if rolling::has_mixed_timing(life) && life.site.meets(HEALTH) {
-        wait_for_health(life, "health reports the unequal timing", |health| {
-            health["state"] != "ok" && health["problems"].to_string().contains("timing")
-        })?;
+        health_mentions(life, "timing")?;
     }
     Ok(())
 }
@@ -156,6 +154,13 @@ pub(super) fn health_names(life: &mut Life, place: usize) -> anyhow::Result<()> 
                 || message.split(|letter: char| !letter.is_alphanumeric()).any(|word| word == name)
         };
         health["state"] != "ok" && list(&health["problems"]).iter().any(|problem| is_named(problem) && is_told(problem))
+    })
+}
+
+/// Waits until `cluster health` is not `ok`, and a problem has this word.
+pub(super) fn health_mentions(life: &mut Life, word: &str) -> anyhow::Result<()> {
+    wait_for_health(life, &format!("health reports the {word}"), |health| {
+        health["state"] != "ok" && health["problems"].to_string().contains(word)
     })
 }
 

@@ -253,6 +253,8 @@ impl Site {
         let machine = &self.machines[place];
         let mut command = self.network.command(place, &self.programs(place).quorate);
         command.env("QUORATE_CONFIG", machine.folder.join("node.toml"));
+        // A backtrace would push a panic's message out of the lines that a report shows.
+        command.env("RUST_BACKTRACE", "0");
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
         let host: IpAddr = self.network.host(place);
         for (variable, value) in machine.changes.iter().flat_map(|change| CHANGES[*change]) {

@@ -16,6 +16,7 @@ use super::{
     calendar::ACCEPT_DATE,
     catalog::TOKEN_SECRET,
     operator::{Life, output, string},
+    probe::HEALTH,
     programs::Need::{self, DatedCommands, Disks, Help, Namespaces, OlderRelease},
 };
 use std::time::Duration;
@@ -56,6 +57,7 @@ pub const ALL: &[Step] = &[
     routine("reseal", resources::reseal),
     routine("check-files", resources::check_files),
     lasting("mismatched-key", 2, resources::mismatched_key),
+    lasting("new-key-first", 1, resources::new_key_first).needs(HEALTH),
     routine("create-operator", access::create_operator),
     routine("revoke-operator", access::revoke_operator),
     routine("stale-context", access::use_stale_context),

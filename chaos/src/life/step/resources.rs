@@ -2,7 +2,7 @@
 
 use crate::life::{
     operator::{Life, list},
-    probe::Promise,
+    probe::{self, Promise},
     traffic::{self, is_pending},
 };
 use serde_json::Value;
@@ -101,10 +101,12 @@ pub fn adjust_quota(life: &mut Life) -> anyhow::Result<()> {
 pub fn lift_suspension(life: &mut Life) -> anyhow::Result<()> {
     // The address is only claimed in a header, by a trusted proxy.
     let client = format!("192.0.2.{}", life.random.between(1, 250));
+    life.journal.note(format!("{client} guesses keys"));
     let (place, call) = (life.any_healthy()?, get("/free/valid").header("x-forwarded-for", &client));
     let id = life.until("a client that guesses keys is suspended", |life| {
         for _ in 0..5 {
-            life.send(place, call.clone().key("a-guess"))?;
+            let guess = life.fresh("guess");
+            life.send(place, call.clone().key(&guess))?;
         }
         let suspensions = life.ask("suspensions list")?;
         let found =
@@ -133,26 +135,36 @@ pub fn renew_https(life: &mut Life) -> anyhow::Result<()> {
     life.wait_for_handshake(place)
 }
 
-/// Installs half of a new pair, or deletes the key in use. If that is accepted, a restarted node must still shake hands.
+/// Applies a chain for another key, or deletes the key in use.
 pub fn mismatched_key(life: &mut Life) -> anyhow::Result<()> {
-    let (pair, secret) = (life.catalog.issue("localhost")?, life.catalog.key_secret.clone());
-    let outcome = match life.random.between(0, 2) {
-        0 => {
-            let right = std::mem::replace(&mut life.catalog.chain, pair.chain);
-            life.write_resources()?;
-            life.catalog.chain = right;
-            life.attempt("apply -f resources.json", "")?
-        }
-        1 => life.attempt(&format!("secrets set {secret}"), &pair.key)?,
-        _ => life.attempt(&format!("secrets delete {secret}"), "")?,
+    let line = if life.random.chance(600) {
+        let other = life.catalog.issue("localhost")?.chain;
+        let right = std::mem::replace(&mut life.catalog.chain, other);
+        life.write_resources()?;
+        life.catalog.chain = right;
+        "apply -f resources.json".to_owned()
+    } else {
+        format!("secrets delete {}", life.catalog.key_secret)
     };
-    if outcome.is_ok() {
-        let place = life.any_healthy()?;
-        life.restart(place)?;
-        life.under(Promise::NoSurprise, |life| life.wait_for_handshake(place))?;
-        renew_https(life)?;
+    if life.attempt(&line, "")?.is_ok() { restart_without_a_pair(life) } else { Ok(()) }
+}
+
+/// Starts a renewal with the new key under the old name, and stops before the new chain. Health must report that.
+pub fn new_key_first(life: &mut Life) -> anyhow::Result<()> {
+    let key = life.catalog.issue("localhost")?.key;
+    if life.attempt(&format!("secrets set {}", life.catalog.key_secret), &key)?.is_err() {
+        return Ok(());
     }
-    Ok(())
+    probe::health_mentions(life, "certificate")?;
+    restart_without_a_pair(life)
+}
+
+/// The cluster has accepted a chain and a key that do not match. A restarted node must still complete handshakes.
+fn restart_without_a_pair(life: &mut Life) -> anyhow::Result<()> {
+    let place = life.any_healthy()?;
+    life.restart(place)?;
+    life.under(Promise::NoSurprise, |life| life.wait_for_handshake(place))?;
+    renew_https(life)
 }
 
 pub fn reseal(life: &mut Life) -> anyhow::Result<()> {
