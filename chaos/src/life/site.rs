@@ -199,6 +199,10 @@ impl Site {
         self.places(|machine| machine.is_member && machine.fault.is_none() && machine.process.is_some())
     }
 
+    pub fn has_older_member(&self) -> bool {
+        self.machines.iter().any(|machine| machine.is_member && machine.is_older)
+    }
+
     pub fn faulty(&self) -> Vec<usize> {
         self.places(|machine| machine.fault.is_some())
     }
@@ -207,7 +211,7 @@ impl Site {
     pub fn provision(&mut self) -> anyhow::Result<usize> {
         let place = *self.places(|machine| machine.name.is_empty()).first().context("no machine is free")?;
         self.names += 1;
-        let has_older = self.machines.iter().any(|machine| machine.is_member && machine.is_older);
+        let has_older = self.has_older_member();
         let machine = &mut self.machines[place];
         machine.name = format!("n{}", self.names);
         machine.is_older = self.older.is_some() && (has_older || self.names == 1);

@@ -30,6 +30,8 @@ pub struct Step {
     /// How often it is drawn, relative to the others. Slow steps are rarer.
     pub(super) weight: usize,
     is_routine: bool,
+    /// Whether it is a mistake that an older release may not guard against. It then waits for the upgrade.
+    is_mistake: bool,
     action: fn(&mut Life) -> anyhow::Result<()>,
 }
 
@@ -56,7 +58,7 @@ pub const ALL: &[Step] = &[
     routine("renew-https", resources::renew_https),
     routine("reseal", resources::reseal),
     routine("check-files", resources::check_files),
-    lasting("mismatched-key", 2, resources::mismatched_key),
+    lasting("mismatched-key", 2, resources::mismatched_key).mistake(),
     lasting("new-key-first", 1, resources::new_key_first).needs(HEALTH),
     routine("create-operator", access::create_operator),
     routine("revoke-operator", access::revoke_operator),
@@ -68,9 +70,9 @@ pub const ALL: &[Step] = &[
     lasting("rotate-ca", 4, access::rotate_ca),
     lasting("join", 3, members::join),
     lasting("pool", 1, members::pool),
-    lasting("remove", 4, members::remove),
+    lasting("remove", 4, members::remove).mistake(),
     lasting("replace", 1, members::replace),
-    lasting("demote", 2, members::demote),
+    lasting("demote", 2, members::demote).mistake(),
     lasting("promote", 2, members::promote),
     lasting("transfer-leader", 6, members::transfer_leader),
     lasting("cluster-settings", 2, members::change_settings),
@@ -84,10 +86,10 @@ pub const ALL: &[Step] = &[
     lasting("kill", 3, faults::kill),
     lasting("pause", 1, faults::pause),
     lasting("cut", 4, faults::cut).needs(Namespaces),
-    lasting("fill-disk", 2, faults::fill_disk).needs(Disks),
+    lasting("fill-disk", 2, faults::fill_disk).mistake().needs(Disks),
     lasting("wrong-clock", 1, faults::wrong_clock),
     lasting("wrong-date", 1, faults::wrong_date).needs(ACCEPT_DATE),
-    lasting("old-disk", 3, faults::old_disk),
+    lasting("old-disk", 3, faults::old_disk).mistake(),
     lasting("power-cut", 1, disaster::power_cut),
     lasting("serve-isolated", 1, disaster::serve_isolated),
     lasting("recover", 1, disaster::recover).needs(DatedCommands),
@@ -96,16 +98,20 @@ pub const ALL: &[Step] = &[
 
 /// A cheap step that changes no node, member or CA.
 const fn routine(name: &'static str, action: fn(&mut Life) -> anyhow::Result<()>) -> Step {
-    Step { name, need: Need::Nothing, weight: 6, is_routine: true, action }
+    Step { name, need: Need::Nothing, weight: 6, is_routine: true, is_mistake: false, action }
 }
 
 const fn lasting(name: &'static str, weight: usize, action: fn(&mut Life) -> anyhow::Result<()>) -> Step {
-    Step { name, need: Need::Nothing, weight, is_routine: false, action }
+    Step { name, need: Need::Nothing, weight, is_routine: false, is_mistake: false, action }
 }
 
 impl Step {
     const fn needs(self, need: Need) -> Self {
         Self { need, ..self }
+    }
+
+    const fn mistake(self) -> Self {
+        Self { is_mistake: true, ..self }
     }
 
     /// Takes the step alone, twice, with an interruption, or during a new fault. An earlier fault may still last.
@@ -119,7 +125,7 @@ impl Step {
             faults::any(life)?;
         }
         life.journal.begin(self.name, self.is_routine, life.calendar.days);
-        if !life.site.meets(self.need) {
+        if !life.site.meets(self.need) || (self.is_mistake && life.site.has_older_member()) {
             return Ok(());
         }
         // A command takes about 0.1 s, so it is killed before, during or after its write.

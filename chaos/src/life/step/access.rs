@@ -162,6 +162,10 @@ pub fn rescue_admin(life: &mut Life) -> anyhow::Result<()> {
 /// Starts a rotation and mostly finishes it, or finishes the one that is open. A faulty node may prevent the finish.
 pub fn rotate_ca(life: &mut Life) -> anyhow::Result<()> {
     if !is_rotating(life)? {
+        // A node of `ca172fa` cannot join after two rotations.
+        if life.site.has_older_member() && life.journal.has("rotate-ca") {
+            return Ok(());
+        }
         // It needs the voters to hold the new key, so a fault may prevent it.
         let is_started = life.attempt("ca rotate", "")?.is_ok() || is_rotating(life)?;
         if !is_started && life.site.faulty().is_empty() {
