@@ -33,6 +33,7 @@ const KEPT_WITHOUT_VOTE: Duration = Duration::from_secs(60);
 
 /// Interval between reminders.
 const REMIND_MS: u64 = 60 * 60 * 1000;
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The fingerprint of a CA, and its phase.
 type FingerprintAndPhase = ([u8; 32], Phase);
@@ -103,7 +104,7 @@ fn is_candidate(registrar: &Registrar, view: &View) -> bool {
 fn concerns(registrar: &Registrar, view: &View) -> (bool, Option<MemberStanding>, Vec<FingerprintAndPhase>, u64) {
     let standing = view.registry.members.get(&registrar.node).map(|member| member.standing);
     let authorities = view.registry.authorities.values().map(|authority| (authority.sha256, authority.phase)).collect();
-    let day = registrar.raft().date().presumed().0 / (24 * 60 * 60 * 1000);
+    let day = registrar.raft().date().presumed().0 / DAY_MS;
     (registrar.raft().voters().contains(&registrar.node), standing, authorities, day)
 }
 
