@@ -38,6 +38,7 @@ pub const fn method(method: Method) -> Option<Row> {
         Method::SecretsReseal => Row::Step("reseal"),
         Method::OperatorsCreate => Row::Step("create-operator"),
         Method::OperatorsRevoke => Row::Step("revoke-operator"),
+        Method::OperatorsReissue => Row::Step("reissue-operator"),
         Method::OperatorsUpdate => Row::Step("allow-roles"),
         Method::CaRotate | Method::CaFinish => Row::Step("rotate-ca"),
         Method::ClusterCreateJoinToken | Method::EnrolJoin => Row::Step("join"),

@@ -119,6 +119,14 @@ async fn carry_out(seat: &Arc<Seat>, handle: &Handle, order: Order) {
         Order::Stop => {}
         Order::Transfer(to) => drop(handle.transfer_leader(Some(to)).await),
         Order::Stand(id, standing) => drop(ask(seat, handle, Command::SetStanding { id, standing }).await),
+        Order::ShortenVoterTimeout => {
+            let command = Command::PutSettingsWithTimeout {
+                settings: handle.view().registry.settings.clone(),
+                voter_timeout_ms: machine::spare::VOTER_TIMEOUT_MS_MIN,
+                precondition: machine::command::Precondition::Any,
+            };
+            ask(seat, handle, command).await;
+        }
         Order::FinalizeUpgrade => {
             let is_news = handle.view().registry.feature_level < machine::FEATURE_LEVEL_MAX;
             let command = Command::RaiseFeatureLevel { level: machine::FEATURE_LEVEL_MAX };

@@ -4,6 +4,7 @@ mod date_step;
 mod low_disk;
 mod mixed;
 mod old_disk;
+mod takeover;
 
 use super::{Mutation, record::Figures, shape::Shape};
 use machine::{FEATURE_LEVEL_MAX, cap::MEMBERS_MAX, feature::older_levels, member::MemberStanding};
@@ -112,6 +113,10 @@ pub(super) enum Action {
     LowDisk(usize, bool),
     /// Checks that this node leads.
     ExpectLeader(usize),
+    /// Sets the shortest voter timeout.
+    ShortenVoterTimeout,
+    /// Checks that a write was acknowledged in this many milliseconds before now.
+    ExpectWriteWithin(u64),
 }
 
 impl Action {
@@ -141,6 +146,8 @@ impl Action {
             | Self::Image(_)
             | Self::LowDisk(..)
             | Self::ExpectLeader(_)
+            | Self::ShortenVoterTimeout
+            | Self::ExpectWriteWithin(_)
             | Self::Latency(..)
             | Self::Disk(..)
             | Self::Date(..)
@@ -195,6 +202,9 @@ impl Plan {
         }
         if shape.old_disk {
             plan.restore_an_old_disk(&mut random, mutation);
+        }
+        if shape.takeover {
+            plan.lose_voters_one_timeout_apart(&mut random);
         }
         if shape.low_disk {
             plan.fill_the_voters_disks(&mut random);

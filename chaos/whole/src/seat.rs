@@ -51,6 +51,8 @@ pub(super) enum Order {
     Transfer(u64),
     /// Sets a member's standing.
     Stand(u64, MemberStanding),
+    /// Sets the shortest voter timeout.
+    ShortenVoterTimeout,
     /// Raises the feature level.
     FinalizeUpgrade,
     /// Admits this seat's node, as a learner if the flag is set.

@@ -43,6 +43,9 @@ pub(super) struct Shape {
     /// Inject no faults but one: the voters' disks run low, starting with the leader's.
     #[arg(long, conflicts_with_all = ["calm", "failover", "old_disk"])]
     pub(super) low_disk: bool,
+    /// Inject no faults but these: voters die one voter timeout apart. Needs more nodes than voters.
+    #[arg(long, requires = "nodes", conflicts_with_all = ["calm", "failover", "old_disk", "low_disk", "date_step", "regions", "timing"])]
+    pub(super) takeover: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -61,7 +64,7 @@ impl Shape {
 
     /// Whether the seed chooses faults, and slow disks, links and workers.
     pub(super) const fn is_hostile(&self) -> bool {
-        !self.calm && !self.date_step && !self.failover && !self.old_disk && !self.low_disk
+        !self.calm && !self.date_step && !self.failover && !self.old_disk && !self.low_disk && !self.takeover
     }
 
     /// The timing of all nodes; `None` if they differ.
@@ -105,6 +108,7 @@ impl Shape {
             .chain(self.failover.then(|| "--failover".to_owned()))
             .chain(self.old_disk.then(|| "--old-disk".to_owned()))
             .chain(self.low_disk.then(|| "--low-disk".to_owned()))
+            .chain(self.takeover.then(|| "--takeover".to_owned()))
             .collect()
     }
 }

@@ -441,6 +441,14 @@ impl World<'_> {
                 self.seats.get(at).is_some_and(|seat| seat.is_admitted())
                     && self.tell(Order::Stand(at as u64 + 1, standing))
             }
+            Action::ShortenVoterTimeout => self.to(0, |seat| seat.order(Order::ShortenVoterTimeout)),
+            Action::ExpectWriteWithin(ms) => {
+                let (record, since_us) = (&self.cluster.record, (self.now_ms - ms) * 1_000);
+                if record.note(|known| known.acknowledged.iter().all(|write| write.at_us < since_us)) {
+                    record.violated(format!("G5: no write was acknowledged for {ms} ms: {}", self.state()));
+                }
+                true
+            }
             Action::FinalizeUpgrade => self.tell(Order::FinalizeUpgrade),
             Action::Admit(at, learner) => {
                 let newcomer = self.seats.get(at).map(Arc::clone);

@@ -63,6 +63,14 @@ fn a_step_of_the_date_outlasts_a_failover_and_a_restart_without_being_followed()
 }
 
 #[test]
+fn only_a_spare_keeps_writes_going_when_a_second_voter_dies() {
+    let (held, said) = whole(&["--seed", "1", "--nodes", "4", "--takeover"]);
+    assert!(held, "{said}");
+    let (held, said) = whole(&["--seed", "1", "--nodes", "3", "--takeover"]);
+    assert!(!held && said.contains("no write was acknowledged"), "{said}");
+}
+
+#[test]
 fn three_regions_survive_their_leader() {
     let (held, said) = whole(&["--seed", "1", "--nodes", "3", "--regions", "3", "--seconds", "6", "--failover"]);
     assert!(held, "{said}");

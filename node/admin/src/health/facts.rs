@@ -34,7 +34,8 @@ pub(super) struct HealthFacts {
     pub authority: AuthorityFacts,
     /// When the last admin certificate expires; `None` if an admin uses single sign-on.
     pub admins_end_ms: Option<u64>,
-    /// The operators with a certificate that is valid now, and the time from their creation to its expiry.
+    /// The operators with a certificate that is valid now, and the time from their creation, or the end of their
+    /// previous certificate, to its expiry.
     pub operators: Vec<(String, Validity)>,
     /// The name of a stored certificate, if there is one and no node has an HTTPS listener.
     pub certificate_without_listener: Option<String>,
@@ -44,7 +45,7 @@ pub(super) struct HealthFacts {
     pub oldest_notice_ms: Option<u64>,
     /// The size of a forward step of the date that the cluster has not accepted yet.
     pub date_step_ms: Option<u64>,
-    /// The names of the members whose vote has moved to a spare.
+    /// The names of the members whose vote has moved to a spare, and which are still down.
     pub former_voters: Vec<String>,
 }
 
@@ -110,6 +111,10 @@ impl HealthFacts {
         let with_certificate = operators().filter(|operator| !operator.logs_in && operator.is_in_force(now));
         let has_listener = registry.members.values().any(|member| !member.gateway_tls_address.is_empty());
         let certificate = registry.documents_of(Kind::Certificate).next().filter(|_| !has_listener);
+        let former_voters =
+            registry.takeover.former_voters.iter().filter(|id| silent.contains(id) && !voters.contains(id));
+        let former_voters =
+            former_voters.filter_map(|id| registry.members.get(id)).filter(|member| !member.is_leaving());
         let mut failed_orders = resources::acme::failed_orders(registry);
         failed_orders.retain(|name, order| {
             registry.document(Kind::Certificate, name).is_some_and(|it| it.revision == order.revision)
@@ -129,14 +134,15 @@ impl HealthFacts {
             admins_end_ms: (!has_sign_on).then(|| admins_end(registry).map_or(0, |end| end.0)),
             operators: with_certificate
                 .map(|it| {
-                    (it.name.to_string(), Validity { not_before_ms: it.created_at.0, not_after_ms: it.not_after.0 })
+                    let began = it.replaced.iter().map(|earlier| earlier.not_after).fold(it.created_at, Ord::max);
+                    (it.name.to_string(), Validity { not_before_ms: began.0, not_after_ms: it.not_after.0 })
                 })
                 .collect(),
             certificate_without_listener: certificate.map(|(name, _)| name.to_string()),
             failed_orders: failed_orders.into_iter().map(|(name, order)| (name.to_string(), order.error)).collect(),
             oldest_notice_ms: raft.state().buckets.usage.notices.get_min().map(|(_, notice)| notice.at.0),
-            date_step_ms: None,
-            former_voters: Vec::new(),
+            date_step_ms: raft.pending_date().map(|step| step.ahead_ms),
+            former_voters: former_voters.map(|member| member.name.to_string()).collect(),
         }
     }
 }
