@@ -50,12 +50,18 @@ pub const fn method(method: Method) -> Option<Row> {
         Method::ClusterPutSettings => Row::Step("cluster-settings"),
         Method::ClusterFinalizeUpgrade => Row::Step("finalize"),
         Method::SnapshotsSave => Row::Step("restore"),
+        Method::DatesAcceptDate => Row::Always("the calendar confirms each move"),
         Method::OperatorsRenew => Row::Always("the operator's certificate renews as the calendar moves"),
         Method::ClusterProveMembership => Row::Always("quoratectl calls it before a command"),
         Method::LoginsBegin | Method::LoginsFinish => Row::Omitted(NO_PROVIDER),
 
         // Reads, and the protocol between nodes.
         Method::ClusterStatus
+        | Method::ClusterHealth
+        | Method::DatesGetDate
+        | Method::LeaderConfirmDate
+        | Method::NodeHealthReport
+        | Method::NodeHealthRouteUse
         | Method::ClusterClock
         | Method::ClusterWhatIf
         | Method::ClusterListJoinTokens
