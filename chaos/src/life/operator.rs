@@ -54,6 +54,8 @@ pub struct Life {
     pub interruption: Option<Duration>,
     /// Whether the last write had a try with an unknown outcome. It may then have been applied twice.
     pub is_unsure: bool,
+    /// What the last write has printed to standard error.
+    pub warnings: String,
     /// The promise that a failed command or wait breaks.
     pub at_stake: Promise,
     pub patience: Duration,
@@ -83,6 +85,7 @@ impl Life {
             changes: BTreeSet::new(),
             interruption: None,
             is_unsure: false,
+            warnings: String::new(),
             at_stake: Promise::NoDeadEnd,
             patience: options.patience,
             names: 0,
@@ -195,6 +198,7 @@ impl Life {
             if is_transient { Err(complaint(&ran)) } else { Ok(ran) }
         })?;
         let outcome = output(&ran);
+        self.warnings = ran.stderr;
         if let Err(refusal) = &outcome {
             self.journal.note(format!("refused: {}", refusal.chars().take(160).collect::<String>()));
         }

@@ -17,7 +17,7 @@ pub(super) const HEALTH: Need = Need::Help("cluster", "health");
 pub(super) const NEEDS: [(&str, Need); 3] = [
     ("the invariant Truthful health", HEALTH),
     ("confirming each new date", ACCEPT_DATE),
-    ("`quorate join`, and an admin's access to a restored backup", Need::DatedCommands),
+    ("`quorate join`, and restoring the probes' backups", Need::DatedCommands),
 ];
 
 /// What `docs/capacity.md` allows a node with a small state: 29 MiB, 16 and 80 for the checkpoint, and 10 for the log.

@@ -111,20 +111,20 @@ fn resume(life: &mut Life) -> anyhow::Result<()> {
 /// Restores a new backup on a free machine, as a drill. It must admit a valid key, and reject a revoked one.
 pub fn rehearse(life: &mut Life) -> anyhow::Result<()> {
     let revision = save(life)?;
+    // A backup from the future cannot be restored.
+    if life.site.lacks(Need::DatedCommands).is_some() {
+        return Ok(());
+    }
     let place = life.site.provision()?;
     life.site.machines[place].is_older = false;
     let context = restore_on(life, place, &revision, "")?;
     for secret in life.revoked.clone() {
         life.status_for(place, &Credential::Key(secret), "revoked-at-a-restored-node");
     }
-    if life.site.lacks(Need::DatedCommands).is_none() {
-        life.until("an admin can use a restored cluster", |life| {
-            let line = format!("keys revoke {}", life.doomed.id);
-            output(
-                &life.site.quoratectl(&context, &[], &line, "", COMMAND_LIMIT).map_err(|error| format!("{error:#}"))?,
-            )
-        })?;
-    }
+    life.until("an admin can use a restored cluster", |life| {
+        let line = format!("keys revoke {}", life.doomed.id);
+        output(&life.site.quoratectl(&context, &[], &line, "", COMMAND_LIMIT).map_err(|error| format!("{error:#}"))?)
+    })?;
     life.watch()?;
     life.site.vacate(place)
 }

@@ -130,6 +130,7 @@ pub fn remove(life: &mut Life) -> anyhow::Result<()> {
         let is_removed = life.attempt(&format!("members remove {name}"), "")?.is_ok() || !is_listed(life, &name)?;
         if is_removed {
             life.site.machines[place].is_member = false;
+            heed_warning(life)?;
             forget(life, place)?;
             probe::can_revoke(life)?;
         }
@@ -198,10 +199,13 @@ pub fn promote(life: &mut Life) -> anyhow::Result<()> {
 }
 
 fn change_votes(life: &mut Life, line: &str) -> anyhow::Result<()> {
-    life.under(
-        Promise::NoSurprise,
-        |life| if life.attempt(line, "")?.is_ok() { probe::can_revoke(life) } else { Ok(()) },
-    )
+    life.under(Promise::NoSurprise, |life| {
+        if life.attempt(line, "")?.is_err() {
+            return Ok(());
+        }
+        heed_warning(life)?;
+        probe::can_revoke(life)
+    })
 }
 
 pub fn transfer_leader(life: &mut Life) -> anyhow::Result<()> {
@@ -221,12 +225,22 @@ pub fn change_settings(life: &mut Life) -> anyhow::Result<()> {
     // The manual asks for `cluster trust` afterwards, because no other voter can vouch for the last one.
     faults::heal(life)?;
     life.quietly(|life| life.attempt(&line, ""))?.map_err(|refusal| Promise::NoDeadEnd.broken(refusal))?;
-    life.journal.note(format!("{line}; cluster trust"));
+    life.journal.note(line);
+    trust_the_last_voter(life)?;
+    life.under(Promise::NoSurprise, probe::can_revoke)
+}
+
+/// Runs `cluster trust` if the last write has warned that it is needed. Without a warning, a lock-out is a surprise.
+fn heed_warning(life: &mut Life) -> anyhow::Result<()> {
+    if life.warnings.contains("cluster trust") { trust_the_last_voter(life) } else { Ok(()) }
+}
+
+fn trust_the_last_voter(life: &mut Life) -> anyhow::Result<()> {
+    life.journal.note("cluster trust");
     life.until("one voter is left, and trusted", |life| {
         let voters = life.site.places(|machine| machine.is_member && machine.status()["raft"]["voter"] == true);
         if voters.len() == 1 { trust(life, &voters) } else { Err(format!("{} nodes vote", voters.len())) }
-    })?;
-    life.under(Promise::NoSurprise, probe::can_revoke)
+    })
 }
 
 /// Makes the context trust the voters that these nodes report.
