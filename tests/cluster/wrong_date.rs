@@ -13,7 +13,7 @@ use tests::{
     cluster::Node,
     eventually,
     json::{Value, number, text},
-    runtime,
+    runtime::runtime,
 };
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
