@@ -207,6 +207,8 @@ fn a_step_is_followed_when_an_admin_accepts_it_or_all_nodes_were_off() {
     assert!(refused.message().contains("now 4d ahead"), "{refused}");
     assert_eq!(days_ahead(&cluster), 0);
 
+    // The node then remembers the denial, which must end with the window.
+    assert_eq!(status(&cluster, 1, &get("/quota").key(&key)), 429);
     let accepted = cluster.ctl_at(follower).json(accept);
     assert!(number(&accepted, "step_ms").abs_diff(4 * DAY_MS) < 60_000, "{accepted}");
     assert_eq!(status(&cluster, 1, &get("/quota").key(&key)), 200);

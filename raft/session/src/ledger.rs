@@ -124,6 +124,8 @@ pub struct Ledger {
     accepted: u64,
     /// The registry that the node enforces, and its time. Empty until the cluster supports plans.
     enforced: (Registry, Wall),
+    /// How far the wall clock of that state was ahead of local time, in milliseconds.
+    wall_offset_ms: i128,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -204,6 +206,7 @@ impl Ledger {
             check_requests: Arc::default(),
             accepted: 0,
             enforced: Default::default(),
+            wall_offset_ms: 0,
         }
     }
 

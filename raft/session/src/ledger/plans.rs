@@ -17,6 +17,9 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
+/// A smaller gain of the date over local time may only be a delay in applying the log.
+const DATE_JUMP_MIN_MS: i128 = 10_000;
+
 /// A [`TokenPlan`] that workers read without a lock. Only the ledger changes the plan.
 #[derive(Debug, Default)]
 pub(super) struct TokenPlanCell {
@@ -59,6 +62,7 @@ impl Ledger {
     ///
     /// Call it before [`Ledger::limit_changed`], and before a lease that requires this state takes effect.
     pub fn enforce_subjects(&mut self, registry: &Registry, wall: Wall, now_us: u64) {
+        self.follow_date(wall, now_us);
         if !registry.has(Feature::Plans) {
             return;
         }
@@ -71,6 +75,18 @@ impl Ledger {
         let mut numbers: BTreeSet<u64> = adjusted.iter().filter_map(|id| self.numbers.get(id).copied()).collect();
         numbers.extend(self.of_changed_consumers(&before));
         numbers.into_iter().for_each(|number| self.retire(number, now_us));
+    }
+
+    /// Forgets all denials if the cluster's date has jumped. A quota's denial lasts until the end of its window by local
+    /// time, so it would outlast a window that the jump has ended.
+    fn follow_date(&mut self, wall: Wall, now_us: u64) {
+        let offset_ms = i128::from(wall.0) - i128::from(now_us / 1_000);
+        if offset_ms - std::mem::replace(&mut self.wall_offset_ms, offset_ms) > DATE_JUMP_MIN_MS {
+            for account in self.accounts.values_mut() {
+                account.slot.refused_until_us.store(0, Ordering::Release);
+                account.outdated_request = self.requests;
+            }
+        }
     }
 
     /// The accounts of limits with plans whose consumer has changed in any way. Comparing plans would not do: the node
