@@ -64,11 +64,13 @@ fn three_regions_survive_their_leader() {
     assert!(said.contains("requests that failed: 0 without a lease, 0 without tokens"), "{said}");
 }
 
+/// Seed 19 restores a follower. Seed 11 restores the leader while a voter lags, which fails without the survey.
 #[test]
 fn a_node_with_an_older_disk_catches_up_or_stops() {
-    let (held, said) = whole(&["--old-disk", "--first", "1", "--seeds", "3", "--jobs", "1"]);
-    assert!(held, "{said}");
-    assert!(said.contains(" 3 old_disks, 1 stopped_disks"), "{said}");
+    for (seed, stopped) in [("19", 1), ("11", 0)] {
+        let (held, said) = whole(&["--old-disk", "--seed", seed]);
+        assert!(held && said.contains(&format!(" old_disks=1 stopped_disks={stopped} ")), "{said}");
+    }
 }
 
 #[test]
@@ -115,7 +117,7 @@ macro_rules! finds {
 finds! {
     finds_a_sync_left_out: "sync-left-out" from "1" as "does not start",
     finds_an_old_disk: "old-disk" from "1" as "different states at index",
-    finds_a_vote_without_a_survey: "survey-unanswered" from "1" as "different states at index",
+    finds_a_vote_without_a_survey: "survey-unanswered" from "11" as "has failed" | "different states at index",
     finds_a_lease_that_is_ignored: "lease-ignored" from "14" as "G2",
     finds_a_view_taken_before_the_lease: "view-before-lease" from "14" as "G2",
     finds_a_fence_that_ends_early: "enforced-early" from "14" as "G2",
