@@ -62,7 +62,8 @@ impl Streams {
                 let expiry_us = handle.lease().expiry_us();
                 let without_us = u128::from(seat.clock.boot_us().saturating_sub(expiry_us));
                 let least_us = handle.timing().lease.as_micros() * u128::from(OUTLASTS_PERCENT) / 100;
-                if cut > 0 && expiry_us > 0 && (without_us < least_us || !cluster.shape.is_hostile()) {
+                let has_partitions = cluster.shape.is_hostile() || cluster.shape.old_disk;
+                if cut > 0 && expiry_us > 0 && (without_us < least_us || !has_partitions) {
                     cluster
                         .record
                         .violated(format!("G5: node {} cut its streams {without_us} µs after its lease", seat.id));
