@@ -42,7 +42,7 @@ fn two_of_four_nodes_die_one_timeout_apart() {
     assert_eq!(ctl.json(["cluster", "whatif", "--lose", "n3", "--lose", "n4"])["tolerance_returns_ms"], Value::Null);
 
     cluster.node_mut(3).kill();
-    eventually_within("the spare votes", TAKEOVER, || {
+    eventually_within(TAKEOVER, "the spare votes", || {
         let spare = node(&cluster, "n4");
         if spare["role"] == "learner" { Err(spare) } else { Ok(()) }
     });
