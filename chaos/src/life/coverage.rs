@@ -135,7 +135,7 @@ pub const fn method(method: Method) -> Option<Row> {
 }
 
 const NO_PROVIDER: &str = "it needs an identity provider that follows the calendar";
-const NO_CLUSTER: &str = "it only prints text, and touches no cluster";
+const NO_CLUSTER: &str = "it only writes text, and touches no cluster";
 const NO_STORE: &str = "it needs an object store that follows the calendar";
 const EXTERNAL_CA: &str = "it is for a cluster with an external CA, and a life has the built-in one";
 
@@ -152,6 +152,8 @@ pub const COMMANDS: &[(&str, Row)] = &[
     ("operators create", Row::Step("rescue-admin")),
     ("snapshot audit", Row::Omitted(NO_CLUSTER)),
     ("schema", Row::Omitted(NO_CLUSTER)),
+    ("completions", Row::Omitted(NO_CLUSTER)),
+    ("man", Row::Omitted(NO_CLUSTER)),
     ("import", Row::Omitted(NO_CLUSTER)),
     ("certificate request", Row::Omitted(EXTERNAL_CA)),
     ("certificate install", Row::Omitted(EXTERNAL_CA)),
