@@ -48,8 +48,8 @@ enum What {
     /// Inject faults into a cluster of real processes and check its guarantees. Exit codes: 0 all checks passed, 1 a
     /// check failed, 2 inconclusive (a fault never took effect, or the machine failed).
     Run(Box<RunOptions>),
-    /// Let an operator take random steps on a cluster of real processes, while the calendar moves by days. Exit codes are
-    /// the same as for `run`.
+    /// Let an operator take random steps on a cluster of real processes, while the calendar moves by days. Exit codes
+    /// are the same as for `run`.
     Life(LifeOptions),
     /// Inject known bugs one at a time, and check that the expected invariant detects each. Exits with 1 if a bug goes
     /// undetected.

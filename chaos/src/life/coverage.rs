@@ -1,5 +1,5 @@
-//! Which step uses each admin write, each command of `quorate` and each node setting, or why none does. A method without
-//! a row does not compile. For commands and settings, a test compares the tables with the program's `--help`.
+//! Which step uses each admin write, each command of `quorate` and each node setting, or why none does. A method
+//! without a row does not compile. For commands and settings, a test compares the tables with `--help`.
 
 use proto::Method;
 
