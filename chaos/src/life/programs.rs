@@ -4,6 +4,7 @@ use anyhow::{Context as _, ensure};
 use std::{
     cell::RefCell,
     collections::BTreeMap,
+    fs,
     io::Write as _,
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -82,7 +83,8 @@ pub fn faketime_library() -> anyhow::Result<String> {
 /// Runs a command in a folder, and kills it after `limit`. `shown` stands for it in messages.
 pub fn complete(command: &Command, folder: &Path, input: &str, limit: Duration, shown: &str) -> anyhow::Result<Ran> {
     let mut limited = Command::new("timeout");
-    limited.args(["--signal=KILL", &format!("{:.3}", limit.as_secs_f64()), "env"]);
+    limited.args(["--signal=KILL", &format!("{:.3}", limit.as_secs_f64())]);
+    limited.args(["sh", "-c", "echo $$ > command.pid; exec env \"$@\"", "sh"]);
     // Through `env`, so that `timeout` itself keeps the true time.
     for (name, value) in command.get_envs() {
         limited.arg(format!("{}={}", name.display(), value.unwrap_or_default().display()));
@@ -94,6 +96,13 @@ pub fn complete(command: &Command, folder: &Path, input: &str, limit: Duration, 
         let _ = stdin.write_all(input.as_bytes());
     }
     let output = child.wait_with_output()?;
+    if output.status.code().is_none() {
+        // A killed process leaves faketime's shared memory behind, which fails a later one with the same id.
+        let pid = fs::read_to_string(folder.join("command.pid")).unwrap_or_default();
+        for name in ["faketime_shm", "sem.faketime_sem"] {
+            let _ = fs::remove_file(format!("/dev/shm/{name}_{}", pid.trim()));
+        }
+    }
     Ok(Ran {
         arguments: shown.to_owned(),
         code: output.status.code().unwrap_or(-1),

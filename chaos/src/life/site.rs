@@ -306,7 +306,7 @@ impl Site {
     ) -> anyhow::Result<Ran> {
         let mut command = Command::new(&self.newer.quoratectl);
         command.env("LD_PRELOAD", &self.faketime).env("FAKETIME", format!("{:+}", self.ahead_ms / 1_000));
-        command.envs(["FAKETIME_DONT_FAKE_MONOTONIC", "FAKETIME_DISABLE_SHM", "NO_FAKE_STAT"].map(|name| (name, "1")));
+        command.envs(["FAKETIME_DONT_FAKE_MONOTONIC", "NO_FAKE_STAT"].map(|name| (name, "1")));
         command.args(["--context", context, "-o", "json", "--yes", "--timeout", "20s"]);
         for place in endpoints {
             command.args(["--endpoint", &self.machines[*place].cluster]);
