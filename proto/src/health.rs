@@ -122,7 +122,7 @@ problems! {
         "start a node that has the key, or store the secrets again with `quoratectl secrets set`";
     CertificateNotServed: "certificate_not_served", Warning, "A certificate is not served",
         "A node cannot use a stored certificate or one of its own certificate files, or no node has an HTTPS listener.",
-        "give the certificate a valid chain and its matching key on every node; a node that restarts before then cannot serve it";
+        "give the certificate a valid chain and its matching key on every node; a node that restarts before then may not serve it";
     CertificateOrderFailed: "certificate_order_failed", Warning, "A certificate could not be ordered",
         "The last order of a certificate from an ACME CA failed.",
         "check that the certificate's domains lead to the gateway on port 80";

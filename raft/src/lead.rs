@@ -371,5 +371,6 @@ fn observe(leader_state: &Arc<LeaderState>, node: NodeId, voter: bool, at: At) -
         certificate_not_after_ms: heard.said.not_after_ms,
         silent_ms: Some(silent_us / 1000),
         authority_ms,
+        disk_low: heard.said.disk_low,
     }
 }

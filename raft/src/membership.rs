@@ -57,6 +57,8 @@ struct ClusterView {
     /// How many log entries each node in Raft's membership lacks.
     behind: BTreeMap<NodeId, u64>,
     reachable: BTreeSet<NodeId>,
+    /// Members whose disk is low. Writes are rejected once half of the voters are among them.
+    low_disks: BTreeSet<NodeId>,
     /// Members that have been reachable, with free disk space, for long enough to be a spare.
     steady: BTreeSet<NodeId>,
     /// Members with a current endorsement, which lagging followers would accept as leader.
@@ -75,7 +77,7 @@ impl ClusterView {
 
     fn is_ready(&self, id: NodeId) -> bool {
         let has_caught_up = self.behind.get(&id).is_some_and(|lack| *lack <= CAUGHT_UP_LAG_MAX);
-        self.is_eligible(id) && self.reachable.contains(&id) && has_caught_up
+        self.is_eligible(id) && self.reachable.contains(&id) && has_caught_up && !self.low_disks.contains(&id)
     }
 
     /// The non-voters that could vote now. Without an endorsement, lagging followers would reject a node as leader, and
@@ -154,8 +156,9 @@ fn cluster(node: &Node, leader_state: &LeaderState, steadiness: &mut Steadiness)
         let silent = members.iter().map(|id| (*id, table.silent_us(*id, now_us) / 1000)).collect();
         (reachable, silent)
     });
-    let has_space = |id: &NodeId| leader_state.heard(*id).is_some_and(|heard| !heard.said.disk_low);
-    let steady = steadiness.observe(reachable.iter().copied().filter(has_space), tokio::time::Instant::now());
+    let is_low = |id: &NodeId| leader_state.heard(*id).is_some_and(|heard| heard.said.disk_low);
+    let low_disks: BTreeSet<NodeId> = members.iter().copied().filter(is_low).collect();
+    let steady = steadiness.observe(reachable.difference(&low_disks).copied(), tokio::time::Instant::now());
     let is_endorsed = |id: &NodeId| {
         let heard = leader_state.heard(*id);
         let since = registry.members.get(id).map_or(u64::MAX, |member| member.revision);
@@ -180,6 +183,7 @@ fn cluster(node: &Node, leader_state: &LeaderState, steadiness: &mut Steadiness)
         settled: standing.settled,
         behind: behind.collect(),
         reachable,
+        low_disks,
         steady,
         endorsed: members.iter().copied().filter(is_endorsed).collect(),
         silent_ms,
@@ -268,13 +272,13 @@ fn voters(cluster: &ClusterView) -> Option<Step> {
     Some(change(cluster, with_me))
 }
 
-/// Adds candidates until there are enough voters. Prefers the leader, then reachable nodes, then nodes whose zone has
+/// Adds candidates until there are enough voters. Prefers the leader, then reachable nodes with disk space, then nodes whose zone has
 /// the fewest voters.
 fn choose(cluster: &ClusterView, candidates: &[NodeId], mut chosen: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     while chosen.len() < cluster.voters_wanted {
         let left = candidates.iter().copied().filter(|id| !chosen.contains(id));
-        let rank =
-            |id: &NodeId| (*id != cluster.me, !cluster.reachable.contains(id), in_zone_of(cluster, &chosen, *id), *id);
+        let is_unfit = |id: &NodeId| !cluster.reachable.contains(id) || cluster.low_disks.contains(id);
+        let rank = |id: &NodeId| (*id != cluster.me, is_unfit(id), in_zone_of(cluster, &chosen, *id), *id);
         let Some(next) = left.min_by_key(rank) else { break };
         chosen.insert(next);
     }

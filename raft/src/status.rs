@@ -107,6 +107,8 @@ pub struct Observed {
     pub silent_ms: Option<u64>,
     /// The longest that it may still hold a lease; `None` if it certainly holds none.
     pub authority_ms: Option<u64>,
+    /// Whether its disk was low at its last report.
+    pub disk_low: bool,
 }
 
 /// Whether a node enforces a write.

@@ -61,6 +61,8 @@ fn faults_of_nodes_are_named_until_they_heal() {
     let unequal = becomes(&ctl, "degraded", &["disk_low n3", "settings_differ n3"]);
     assert!(text(&unequal["problems"][1], "message").contains("`timing` is wan on n3, but lan"), "{unequal}");
     exports(&cluster, "quorate_health_problems{code=\"disk_low\",severity=\"warning\"} 1");
+    let refused = ctl.run_json(["members", "remove", "n2"]).refused(1);
+    assert_eq!(refused["type"], "voter_down", "half of the remaining voters would have a low disk");
     restart(&mut cluster, 3, &[]);
     becomes(&ctl, "ok", &[]);
 

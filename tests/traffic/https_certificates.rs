@@ -189,7 +189,7 @@ fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     assert!(ctl.run_file("apply", &early, &[]).refused(1).to_string().contains(mismatch));
     // While the new key does not match the certificate, the old pair stays in use.
     let stored = ctl.run_with_input(["secrets", "set", "shop"], &second.2);
-    assert!(stored.code == 0 && stored.stderr.contains("apply the matching chain now"), "{stored}");
+    assert!(stored.code == 0 && stored.stderr.contains("apply the matching chain"), "{stored}");
     assert!(ctl.json(["certificates", "list"]).to_string().contains(mismatch));
     everywhere("shop.test", &first.0);
     upload(&second.1);

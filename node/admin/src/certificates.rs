@@ -69,14 +69,32 @@ impl Admin {
         let notice = |(name, document)| match read(name, document)? {
             CertificateDocument::Uploaded { chain, key: SecretReference::Sealed(key) } if key == *secret => {
                 Some(format!(
-                    "for the certificate {name}, this secret {}: apply the matching chain now, because a node that \
-                     starts before then cannot serve the certificate",
+                    "for the certificate {name}, this secret {}: apply the matching chain, because nodes \
+                     serve the previous certificate until then",
                     certificate::key_problem(&chain, value)?
                 ))
             }
             _ => None,
         };
         registry.documents_of(Kind::Certificate).filter_map(notice).collect()
+    }
+
+    /// The names under which to keep the present value of `secret`, if it is the key of stored chains and `value` is not.
+    /// A node that starts before the new chain is applied serves the old chain with it.
+    pub(super) fn places_for_replaced_key(
+        registry: &Registry,
+        secret: &Name,
+        present: &[u8],
+        value: &[u8],
+    ) -> Vec<Name> {
+        let place = |(name, document)| match read(name, document)? {
+            CertificateDocument::Uploaded { chain, key: SecretReference::Sealed(key) } if key == *secret => {
+                let fits = |key| certificate::key_problem(&chain, key).is_none();
+                secret::of_certificate(name).filter(|_| fits(present) && !fits(value))
+            }
+            _ => None,
+        };
+        registry.documents_of(Kind::Certificate).filter_map(place).collect()
     }
 
     /// Only a key in the cluster's secrets can be checked: files and variables differ from node to node.

@@ -174,6 +174,7 @@ impl Cluster for Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let mut write = Write::new(request.write.clone())?;
+        let leaves_one_voter = request.voters == Some(1) && self.raft().voters().len() > 1;
         if !request.voter_timeout_ms.is_none_or(Takeover::accepts) {
             return Err(Problem::invalid("voter_timeout: write a duration from 30s to 1y, or 0s for never").into());
         }
@@ -204,7 +205,11 @@ impl Cluster for Admin {
                 Err(problem) if problem.is_conflict() && write.if_revision.is_none() => {
                     write = write.step(&format!("settings {attempt}"));
                 }
-                written => return Ok(Response::new(written?.result())),
+                written => {
+                    let mut result = written?.result();
+                    result.notices.extend(leaves_one_voter.then(|| super::members::ONE_VOTER_LEFT.to_owned()));
+                    return Ok(Response::new(result));
+                }
             }
         }
         Err(crossed(ObjectKind::Settings).into())

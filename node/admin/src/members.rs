@@ -22,6 +22,10 @@ use tonic::{Code, Request, Response, Status};
 /// How long a removal waits for further holders of the CA key when this node is one. A dead voter must not delay it.
 const FURTHER_HOLDERS_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A context accepts a node only if another voter that it knows vouches for it.
+pub(super) const ONE_VOTER_LEFT: &str =
+    "one voter is left, and no other can vouch for it: run `quoratectl cluster trust` with each context";
+
 #[tonic::async_trait]
 impl Members for Admin {
     async fn list(&self, _: Request<ListMembersRequest>) -> Result<Response<ListMembersReply>, Status> {
@@ -97,6 +101,10 @@ impl Admin {
                 command = Command::RemoveMember { id, key_holders };
             }
             notices = self.after_removal(&view.registry, id);
+        }
+        if standing != MemberStanding::Eligible && self.raft().voters().contains(&id) && eligible(&view, id).len() == 1
+        {
+            notices.push(ONE_VOTER_LEFT.to_owned());
         }
         let done = self.write(&caller, &write, command).await?;
         Ok(Response::new(WriteResult { notices, ..done.result() }))
@@ -197,6 +205,8 @@ impl Admin {
 fn check_quorum(registry: &Registry, observation: &Observation, id: NodeId, within: Duration) -> Result<(), Problem> {
     let stays = |node| registry.members.get(&node).filter(|member| member.standing == MemberStanding::Eligible);
     let is_running = |member: &Observed| match member.node {
+        // Writes need more than half of the voters to have space, just as they need them to run.
+        _ if member.disk_low => false,
         node if node == observation.leader => true,
         node if node == id => member.reachable,
         _ => member.reachable && member.silent_ms.is_some_and(|silent| u128::from(silent) < within.as_millis()),
@@ -209,7 +219,9 @@ fn check_quorum(registry: &Registry, observation: &Observation, id: NodeId, with
     let down = down.iter().map(|(member, _)| member.name.as_str()).collect::<Vec<_>>().join(", ");
     let message =
         format!("nothing was changed: {} is a running voter, and without it and {down} {consequence}", member.name);
-    let hint = format!("first start {down} again, or remove or replace what is gone; --force overrides this check");
+    let hint = format!(
+        "first start {down} again or free its disk, or remove or replace what is gone; --force overrides this check"
+    );
     Err(Problem::refused("voter_down", message).hint(hint))
 }
 

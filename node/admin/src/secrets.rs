@@ -29,6 +29,15 @@ impl Secrets for Admin {
         view.registry.require(Feature::Secrets).map_err(Problem::from)?;
         let key = self.registrar.key_to_seal_with(&view).await.map_err(no_key)?;
         let sealed = key.seal(&name, &value).map_err(|error| no_key(error.into()))?;
+        if let Ok(present) = self.registrar.sealing().value(&view.registry, &name) {
+            for place in Self::places_for_replaced_key(&view.registry, &name, &present, &value) {
+                let sealed = key.seal(&place, &present).map_err(|error| no_key(error.into()))?;
+                let write = write.step(place.as_str()).without_fence();
+                let command =
+                    Command::SetSecret { name: place, key: key.id(), sealed, precondition: Precondition::Any };
+                self.write(&caller, &write, command).await?;
+            }
+        }
         let notices = Self::key_notices(&view.registry, &name, &value);
         let command = Command::SetSecret { name, key: key.id(), sealed, precondition: write.precondition() };
         Ok(Response::new(WriteResult { notices, ..self.write(&caller, &write, command).await?.result() }))

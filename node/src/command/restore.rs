@@ -75,6 +75,14 @@ pub fn restore(
     let directories = survivor::read_all(wish.surviving)?;
     let (file, mut restored) = choice::backup(wish.file, &directories, &mut warnings)?;
     let backup = restored.state.clone();
+    if backup.at.wall > Wall(clock.utc_ms()).plus_ms(machine::cap::REQUEST_AGE_MAX_MS) {
+        return Err(InitError::Request(format!(
+            "the backup is dated {}, but this machine's clock shows {}: correct the clock, or choose a backup from \
+             before the cluster's date was wrong",
+            pki::outside::time(backup.at.wall.0),
+            pki::outside::time(clock.utc_ms())
+        )));
+    }
     let (survivors, keys) = survivor::relate(directories, &backup, &mut warnings)?;
     let now = backup.at.wall.max(Wall(clock.utc_ms()));
     let quotas = quotas::plan(wish.quotas, (&file, &backup), &survivors, now);

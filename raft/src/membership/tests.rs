@@ -212,3 +212,14 @@ fn a_changed_member_address_is_proposed_as_an_update() {
     let cluster = ClusterView { respecified: vec![(2, spec.clone())], ..three() };
     assert_eq!(plan(&cluster), Some(Step::Propose(2, Command::UpdateMember { id: 2, spec })));
 }
+
+#[test]
+fn a_node_with_a_low_disk_gets_no_vote_and_loses_its_vote_first() {
+    let mut cluster = ClusterView { voters: [1].into(), low_disks: [2].into(), ..three() };
+    assert_eq!(plan(&cluster), vote([1, 3]));
+    for id in [4, 5] {
+        newcomer(&mut cluster, id, MemberStanding::Eligible);
+    }
+    cluster.voters = [1, 2, 3, 4, 5].into();
+    assert_eq!(plan(&cluster), vote([1, 3, 4]));
+}

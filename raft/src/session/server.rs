@@ -432,6 +432,7 @@ impl From<Observed> for peer::Observed {
             certificate_not_after_ms: observed.certificate_not_after_ms,
             silent_ms: observed.silent_ms,
             authority_ms: observed.authority_ms,
+            disk_low: observed.disk_low,
         }
     }
 }
@@ -448,6 +449,7 @@ impl From<peer::Observed> for Observed {
             certificate_not_after_ms: observed.certificate_not_after_ms,
             silent_ms: observed.silent_ms,
             authority_ms: observed.authority_ms,
+            disk_low: observed.disk_low,
         }
     }
 }

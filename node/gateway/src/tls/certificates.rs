@@ -162,7 +162,11 @@ impl LastGoodCertificate {
                 }
                 (!is_valid).then(|| "it has expired or is not valid yet: clients reject it".to_owned())
             }
-            Err(reason) => Some(reason),
+            Err(reason) => {
+                self.certificate =
+                    self.certificate.take().or_else(|| with_previous_key(name, document, registry, source));
+                Some(reason)
+            }
         };
         match &problem {
             Some(reason) if self.problem != problem => {
@@ -177,6 +181,18 @@ impl LastGoodCertificate {
         }
         self.problem = problem;
     }
+}
+
+/// An uploaded chain with the key that `secrets set` has replaced, for a node that starts in the middle of a renewal.
+fn with_previous_key(
+    name: &Name,
+    document: &CertificateDocument,
+    registry: &Registry,
+    source: &dyn SecretSource,
+) -> Option<Arc<ServerCertificate>> {
+    let secret = secret::of_certificate(name).filter(|secret| registry.secrets.contains_key(secret))?;
+    let key = source.value(registry, &SecretReference::Sealed(secret)).ok()?;
+    read(document, &key).ok().map(Arc::new)
 }
 
 fn digest_of(document: &CertificateDocument, secret: &[u8]) -> Vec<u8> {
