@@ -40,6 +40,7 @@ pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<CommandOutput
             issue(session, Issuance::First, request, new).await
         }
         OperatorsVerb::Reissue { name, new, revoke_earlier } => {
+            crate::cluster::check_level(session, proto::UPKEEP_LEVEL).await?;
             if revoke_earlier {
                 session.confirm(&format!("Reject all present certificates of operator {name}?"))?;
             }

@@ -107,7 +107,7 @@ problems! {
         "bring back the voters that are down, or add or promote a node; the leader's log has the details";
     VoteMoved: "vote_moved", Warning, "A vote has moved to a spare",
         "A voter was down for longer than the voter timeout, and a spare took its vote.",
-        "repair or remove the former voter, and add a new spare";
+        "repair or remove the former voter, and keep a spare";
     DatePending: "date_pending", Warning, "A step of the date is pending",
         "The clocks have stepped forward, and the cluster has not accepted the new date yet.",
         "run `quoratectl cluster accept-date` if the new date is right; otherwise correct the clocks";
@@ -142,7 +142,7 @@ problems! {
         "The last admin certificate expires within 21 days, or has expired, and no admin uses single sign-on.",
         "create another admin with `quoratectl operators create NAME --role admin`; if it is too late, see recover.md";
     OperatorExpiring: "operator_expiring", Warning, "An operator's certificate expires soon",
-        "An operator's newest certificate expires within 14 days, and within a sixth of the time since the operator was created.",
+        "An operator's newest certificate expires within 14 days, and within a sixth of the time since the operator was created or its previous certificate expired.",
         "give the operator a new certificate with `quoratectl operators reissue`, or revoke it if it is no longer needed";
     BackupFailing: "backup_failing", Warning, "Backups fail",
         "The leader's last backup failed, or a node that may vote cannot use its backup location.",

@@ -192,6 +192,10 @@ fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     assert!(stored.code == 0 && stored.stderr.contains("apply the matching chain"), "{stored}");
     assert!(ctl.json(["certificates", "list"]).to_string().contains(mismatch));
     everywhere("shop.test", &first.0);
+    cluster.node_mut(3).kill();
+    cluster.node_mut(3).run();
+    cluster.node_mut(3).wait_ready();
+    everywhere("shop.test", &first.0);
     upload(&second.1);
     everywhere("shop.test", &second.0);
     let listed = ctl.json(["certificates", "list"]);

@@ -30,6 +30,9 @@ const _: () = assert!(proto::OWNERS_LEVEL == Feature::Owners.level(), "quoratect
 const _: () =
     assert!(proto::UPKEEP_LEVEL == Feature::Spares.level() && proto::UPKEEP_LEVEL == Feature::Reissue.level());
 
+/// A member that is further behind is not listed as a spare. Reports are a fraction of a second old.
+const SPARE_LAG_MAX: u64 = 1_000;
+
 /// Attempts for a write that must be redone, such as a settings change that conflicted with another one.
 const ATTEMPTS_MAX: usize = 8;
 
@@ -253,7 +256,10 @@ pub(super) fn crossed(object: ObjectKind) -> Problem {
 pub(super) fn spares(registry: &Registry, observation: &Observation) -> impl Iterator<Item = NodeId> {
     let is_on = registry.takeover.voter_timeout_ms > 0;
     let may_vote = |id: &NodeId| registry.members.get(id).is_some_and(|it| it.standing == MemberStanding::Eligible);
-    let running = observation.members.iter().filter(move |member| is_on && member.reachable && !member.voter);
+    let is_fit = |member: &&Observed| {
+        member.reachable && !member.disk_low && observation.last_index.saturating_sub(member.enforced) <= SPARE_LAG_MAX
+    };
+    let running = observation.members.iter().filter(move |member| is_on && !member.voter).filter(is_fit);
     running.map(|member| member.node).filter(may_vote)
 }
 

@@ -63,6 +63,9 @@ impl Operators for Admin {
         let write = Write::new(request.write.take())?;
         let name = name(&request.name)?;
         check_amendable(&self.read().await?.registry, &name)?;
+        if request.revoke_earlier {
+            self.check_other_admin_after_step(&name)?;
+        }
         let wanted = WantedCertificate {
             request_pem: &request.certificate_request_pem,
             ttl_ms: request.ttl_ms,
@@ -116,6 +119,7 @@ impl Operators for Admin {
                 return Err(Problem::from(conflict).into());
             }
         }
+        self.check_other_admin_after_step(&name)?;
         let command = Command::RevokeOperator { name };
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }
@@ -133,6 +137,9 @@ impl Operators for Admin {
                 return Err(only_provisioners(&name, role).into());
             }
             check_amendable(&view.registry, &name)?;
+            if role != Role::Admin {
+                self.check_other_admin_after_step(&name)?;
+            }
             let precondition = write.precondition();
             let command = Command::SetOperatorRole { name, role, allowed_roles: roles, precondition };
             return Ok(Response::new(self.write(&caller, &write, command).await?.result()));
@@ -251,6 +258,20 @@ struct WantedCertificate<'r> {
 }
 
 impl Admin {
+    /// Rejects taking access from the only admin that is valid by a pending step of the date. The replicated state
+    /// checks this by the old date, at which an admin that is rejected now may still count.
+    fn check_other_admin_after_step(&self, name: &Name) -> Result<(), Problem> {
+        let (view, date) = (self.raft().view(), self.raft().date());
+        let admins =
+            view.registry.operators.values().filter(|operator| operator.role == Role::Admin && !operator.logs_in);
+        let valid: Vec<&Name> =
+            admins.filter(|admin| admin.is_in_force(date.presumed())).map(|admin| &admin.name).collect();
+        if date.step.is_some() && valid == [name] {
+            return Err(ProposalRejection::LastAdmin { name: name.clone() }.into());
+        }
+        Ok(())
+    }
+
     /// Writes the command that registers a certificate, and returns all that a context needs.
     async fn register(
         &self,

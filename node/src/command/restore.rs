@@ -10,6 +10,7 @@
 
 mod choice;
 mod losses;
+mod operators;
 mod quotas;
 mod report;
 mod revocations;

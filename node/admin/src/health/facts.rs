@@ -4,7 +4,7 @@
 use super::SettledObservation;
 use crate::{admins_end, cluster::now};
 use machine::{
-    Registry, View,
+    Registry, View, Wall,
     authority::Phase,
     member::{Member, MemberStanding, NodeId},
     operator::Role,
@@ -134,7 +134,10 @@ impl HealthFacts {
             admins_end_ms: (!has_sign_on).then(|| admins_end(registry).map_or(0, |end| end.0)),
             operators: with_certificate
                 .map(|it| {
-                    let began = it.replaced.iter().map(|earlier| earlier.not_after).fold(it.created_at, Ord::max);
+                    // A renewal outlasts its predecessor by most of a lifetime. An early reissue says nothing about it.
+                    let is_renewed = |end: &Wall| it.not_after.0.saturating_sub(end.0) >= end.0.saturating_sub(now.0);
+                    let ends = it.replaced.iter().map(|earlier| earlier.not_after);
+                    let began = ends.filter(is_renewed).fold(it.created_at, Ord::max);
                     (it.name.to_string(), Validity { not_before_ms: began.0, not_after_ms: it.not_after.0 })
                 })
                 .collect(),

@@ -121,7 +121,10 @@ fn nodes(facts: &HealthFacts, found: &mut FoundProblems) {
         } else if facts.has_leader && node.report.as_ref().is_some_and(|report| report.rejects_requests) {
             found.add(Code::NodeBehind, name, format!("{name} is not ready, and rejects requests"));
         }
-        if let Some(offset_ms) = node.clock_offset_ms.filter(|ms| ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX) {
+        // A clock that has made the pending step may be right.
+        let step_ms = facts.date_step_ms.and_then(|ms| i64::try_from(ms).ok()).unwrap_or(0);
+        let is_off = |ms: &i64| ms.unsigned_abs().min(ms.abs_diff(step_ms)) > CLOCK_OFFSET_MS_MAX;
+        if let Some(offset_ms) = node.clock_offset_ms.filter(is_off) {
             let (size, way) = (span(offset_ms.unsigned_abs()), if offset_ms > 0 { "ahead of" } else { "behind" });
             found.add(Code::ClockOff, name, format!("the clock of {name} is {size} {way} the cluster's"));
         }

@@ -206,14 +206,18 @@ impl Comparison<'_> {
             } = &**new;
             let allowed = self.later.allowed_roles.get(name);
             let is_withdrawn = |one: OperatorCertificate| self.now < one.not_after && new.end_of(&one.sha256).is_none();
+            let is_kept = super::operators::is_amendable(self.backup, old);
             let remark = if revoked_at.is_some() || !self.survivor.is_news(*revision) {
                 return None;
-            } else if *role != old.role {
+            } else if *role > old.role || (*role < old.role && !is_kept) {
                 format!("last had the role {}", role.as_str())
-            } else if allowed != self.backup.allowed_roles.get(name) {
+            } else if *role == old.role && allowed != self.backup.allowed_roles.get(name) {
                 let roles: Vec<&str> = allowed.into_iter().flatten().map(Name::as_str).collect();
                 format!("last could give the roles [{}]", roles.join(", "))
             } else if old.certificates().any(is_withdrawn) {
+                if is_kept {
+                    return None;
+                }
                 "a replaced certificate is accepted again".to_owned()
             } else if *not_after < old.not_after {
                 format!("last expired at {}", time(not_after.0))

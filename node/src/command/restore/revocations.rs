@@ -61,7 +61,10 @@ pub(super) fn revocations(backup: &State, survivors: &[Survivor], first_operator
         operator.name != *first_operator && operator.revoked_at.is_none() && survivors.iter().any(is_gone)
     });
     let (any, key) = (Precondition::Any, |id: KeyId| Command::RevokeKey { id, precondition: Precondition::Any });
-    keys.map(|one| key(one.id))
+    // Operators first: a revoked one can no longer be changed.
+    let narrowed = super::operators::narrowed(registry, survivors, first_operator).into_iter();
+    narrowed
+        .chain(keys.map(|one| key(one.id)))
         .chain(consumers.map(|one| Command::SetConsumerEnabled {
             name: one.name.clone(),
             enabled: false,

@@ -69,6 +69,25 @@ fn an_operator_with_a_lower_role_or_a_withdrawn_certificate_is_named() {
 }
 
 #[test]
+fn an_operator_does_not_regain_a_role_or_a_leaked_certificate() {
+    let (ci, not_after, precondition) = (name("ci"), machine::Wall(u64::MAX / 2), Precondition::Any);
+    let create =
+        Command::CreateOperator { name: ci.clone(), role: Role::Admin, certificate_sha256: [71; 32], not_after };
+    let backup = after(&cluster(), create);
+    let certificate = machine::operator::OperatorCertificate { sha256: [72; 32], not_after };
+    let reissue = Command::ReissueOperator { name: ci.clone(), certificate, revoke_earlier: true, precondition };
+    let demote =
+        Command::SetOperatorRole { name: ci.clone(), role: Role::Viewer, allowed_roles: [].into(), precondition };
+    let survivor = after(&after(&backup, reissue), demote);
+    assert!(lost_changes(&backup, std::slice::from_ref(&survivor)).is_empty());
+    let registry = restored(&backup, survivor.clone());
+    assert!(registry.operator_of_certificate(&[71; 32]).is_none());
+    assert_eq!(registry.operator_of_certificate(&[72; 32]).unwrap().role, Role::Viewer);
+    let revoked = after(&survivor, Command::RevokeOperator { name: ci.clone() });
+    assert!(restored(&backup, revoked).operators[&ci].revoked_at.is_some());
+}
+
+#[test]
 fn a_revoked_login_stays_revoked_after_a_second_restore() {
     let survivor = after(&logged_in(&cluster(), Role::Admin, 10), Command::RevokeOperator { name: name("eve") });
     let twice = restored(&cluster(), restored_as(3, &cluster(), &[survivor]));
