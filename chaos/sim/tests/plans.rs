@@ -58,12 +58,25 @@ fn nodes_that_keep_their_tokens_and_denials_fail_the_checks() {
     assert!(failures.iter().any(|failure| failure.starts_with("G5")), "{failures:?}");
 }
 
+#[test]
+fn edits_of_the_kind_of_a_limit_neither_add_nor_remove_reported_use() {
+    let level = Feature::LastingUsage.level();
+    let run = |seed, level| PlanRun::with_levels(seed, RunLevels::only(level)).edit_kinds();
+    for seed in 0..SEEDS {
+        assert_eq!(run(seed, level), Ok(()), "seed {seed}");
+    }
+    let before = (0..SEEDS).find_map(|seed| run(seed, level - 1).err());
+    assert!(before.as_ref().is_some_and(|failure| failure.starts_with("G6")), "{before:?}");
+}
+
 struct PlanRun {
     random: Random,
     /// Off for the mutation check.
     retires: bool,
     /// Whether this run has crashes and lost messages.
     has_faults: bool,
+    /// Whether the quota's kind changes, so that its amount is not checked.
+    edits_kinds: bool,
     levels: RunLevels,
     now_us: u64,
     state: State,
@@ -169,11 +182,16 @@ impl PlanNode {
 
 impl PlanRun {
     fn new(seed: u64, retires: bool) -> Self {
+        Self { retires, ..Self::with_levels(seed, RunLevels::of(seed / 2, Feature::Plans.level())) }
+    }
+
+    fn with_levels(seed: u64, levels: RunLevels) -> Self {
         let mut run = Self {
             random: Random::new(seed),
-            retires,
+            retires: true,
             has_faults: seed % 2 == 1,
-            levels: RunLevels::of(seed / 2, Feature::Plans.level()),
+            edits_kinds: false,
+            levels,
             now_us: 0,
             state: State::default(),
             nodes: (1..=3).map(|node| PlanNode::new(node, node)).collect(),
@@ -231,6 +249,38 @@ impl PlanRun {
         }
         machine::invariant::check(&self.state)?;
         self.check_accounts(!self.has_faults)
+    }
+
+    /// G6, while the quota becomes a rate or gets another window about every three seconds.
+    fn edit_kinds(mut self) -> Result<(), String> {
+        let day = Rate { tokens: 4_000, period_us: 86_400 * SECOND_US, burst: 4_000 };
+        let rules = [quota(4_000), Rule::Quota(Quota { amount: 4_000, window: Window::Month }), Rule::Rate(day)];
+        let mut reported = 0;
+        self.edits_kinds = true;
+        while self.now_us < BUSY_US {
+            self.now_us += STEP_US;
+            for node in 0..3 {
+                self.enforce(node);
+                self.exchange(node);
+                self.serve(node)?;
+            }
+            if self.random.chance(3) {
+                let rule = *self.random.pick(&rules).unwrap();
+                self.apply_resources(vec![limit("quota", |_| rule)]);
+            } else if self.has_faults && self.random.chance(1) {
+                self.crash();
+            }
+            if self.now_us.is_multiple_of(SECOND_US / 2) {
+                let rows = self.state.usage_report(&name("quota"), ReportedWindow::All, None, 999, self.at()).rows;
+                let (used, admitted) = (rows.iter().map(|(_, it)| it.used).sum(), self.admitted.values().sum::<u64>());
+                if !(reported..=admitted).contains(&used) {
+                    return Err(format!("G6: {used} of {admitted} are reported, after {reported}: {rows:?}"));
+                }
+                reported = used;
+            }
+        }
+        machine::invariant::check(&self.state)?;
+        if reported > 0 { Ok(()) } else { Err("no use was reported".to_owned()) }
     }
 
     fn at(&self) -> At {
@@ -394,7 +444,7 @@ impl PlanRun {
         *self.admitted.entry(self.now_us / SECOND_US / 60).or_default() += 1;
         let most = self.written.quota().max(self.before.map_or(0, |before| before.quota()));
         let count = self.admitted_now() - self.cleared;
-        if count > most && !self.written.is_resetting {
+        if count > most && !self.written.is_resetting && !self.edits_kinds {
             return Err(format!("G1: {count} were admitted of a quota of {most} at {} µs", self.now_us));
         }
         Ok(())
@@ -417,7 +467,8 @@ impl PlanRun {
 
     /// G5: without faults, a caller with most of its quota left is not rejected.
     fn quota_refused(&self, began_us: u64) -> Result<(), String> {
-        let is_settled = !self.has_faults && self.before.is_none() && began_us > self.acknowledged_us;
+        let is_settled =
+            !self.has_faults && !self.edits_kinds && self.before.is_none() && began_us > self.acknowledged_us;
         let is_inside_window = (3..57).contains(&(self.now_us / SECOND_US % 60));
         let (count, amount) = (self.admitted_now() - self.cleared, self.written.quota());
         if is_settled && is_inside_window && count + 100 < amount / 2 {

@@ -135,6 +135,8 @@ features! {
         "A share of a rate is `1/n` of it for n nodes, even if the caller stays on one node.";
     Spares: 16, "[Spares](scale.md#spares) that take over a dead voter's vote";
     Reissue: 16, "[`operators reissue` and `operators update --role`](operators.md)";
+    LastingUsage: 16, "[Reports](billing.md#reports) that outlast an edit of a limit's kind",
+        "A rate that becomes a quota is billed for its missing tokens, and shorter windows displace the history.";
 }
 
 impl Feature {

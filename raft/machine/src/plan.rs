@@ -16,6 +16,7 @@ use crate::{
     registry::Registry,
     resource::{self, Kind},
     time::{Tick, Wall},
+    usage::Retention,
 };
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
@@ -95,6 +96,8 @@ pub struct SubjectLimit {
     pub(crate) token_plan: Option<TokenPlan>,
     /// Whether the cluster has reached [`crate::Feature::Plans`].
     pub(crate) keeps_usage: bool,
+    /// Whether it has reached [`crate::Feature::LastingUsage`].
+    pub(crate) outlasts_edits: bool,
     pub(crate) thresholds: u128,
     pub(crate) windows_kept: u8,
 }
@@ -106,6 +109,11 @@ pub trait LimitSource {
 
     /// Whether closed windows go into the usage history.
     fn keeps_usage(&self) -> bool {
+        false
+    }
+
+    /// Whether reports stay correct when a limit becomes another kind of limit.
+    fn outlasts_edits(&self) -> bool {
         false
     }
 
@@ -148,12 +156,17 @@ impl LimitSource for Registry {
         self.has(Feature::Plans)
     }
 
+    fn outlasts_edits(&self) -> bool {
+        self.has(Feature::LastingUsage)
+    }
+
     fn consumer_name(&self, subject: &[u8]) -> Option<&Name> {
         self.consumers.get_key_value(std::str::from_utf8(subject).ok()?).map(|(name, _)| name)
     }
 
     fn tailor(&self, limit: Limit, id: &BucketId, now: Wall, token: Option<TokenPlan>) -> SubjectLimit {
-        let mut subject = SubjectLimit { keeps_usage: self.keeps_usage(), ..SubjectLimit::plain(limit) };
+        let (keeps_usage, outlasts_edits) = (self.keeps_usage(), self.outlasts_edits());
+        let mut subject = SubjectLimit { keeps_usage, outlasts_edits, ..SubjectLimit::plain(limit) };
         let (mut rule, mut day) = (limit.rule, 1);
         if let Some(plans) = self.limit_plans.get(&id.limit) {
             let consumer = plans.consumer_part.and_then(|part| self.consumer_of(part, &id.subject));
@@ -204,9 +217,14 @@ impl SubjectLimit {
             knows_plan: false,
             token_plan: None,
             keeps_usage: false,
+            outlasts_edits: false,
             thresholds: 0,
             windows_kept: WINDOWS_KEPT,
         }
+    }
+
+    pub(crate) const fn retention(&self) -> Retention {
+        Retention { windows: self.windows_kept, outlasts_edits: self.outlasts_edits }
     }
 
     /// Whether a plan or an override lifts the limit for this subject.

@@ -8,8 +8,10 @@
 
 mod report;
 mod restored;
+mod retention;
 
 pub use report::{ReportPage, ReportedWindow};
+pub(crate) use retention::Retention;
 
 use crate::{
     allowance::{Acquire, BucketId},
@@ -17,7 +19,7 @@ use crate::{
     limit::Window,
     member::NodeId,
     name::Name,
-    plan::{SubjectLimit, WINDOWS_KEPT_MAX},
+    plan::{LimitSource, SubjectLimit, WINDOWS_KEPT_MAX},
     time::Wall,
 };
 use imbl::OrdMap;
@@ -36,8 +38,6 @@ pub const NOTICE_KEPT_MS: u64 = 7 * 24 * 3_600_000;
 pub const LATE_REPORTS_MS: u64 = 60_000;
 /// Covers entries that were stamped, but not yet applied, when a reader read its clock.
 const IN_FLIGHT_MS: u64 = 2_000;
-/// The shortest time for which a history outlives its last window.
-const HISTORY_KEPT_MIN_MS: u64 = 3_600_000;
 
 /// One subject's accounts in one window of a quota.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -206,13 +206,13 @@ impl LateAllowance {
 }
 
 impl UsageBook {
-    /// Adds a closed window, and drops the oldest ones beyond `kept`.
-    pub(crate) fn add(&mut self, id: &BucketId, mut usage: WindowUsage, window: Window, kept: u8) {
-        if kept == 0 {
+    /// Adds a closed window, and drops those that are no longer kept.
+    pub(crate) fn add(&mut self, id: &BucketId, mut usage: WindowUsage, window: Window, kept: Retention) {
+        if kept.windows == 0 {
             return;
         }
-        let mut windows = match self.histories.get(id) {
-            Some(history) => history.windows.clone(),
+        let (mut windows, promised) = match self.histories.get(id) {
+            Some(history) => (history.windows.clone(), history.kept_until),
             None => {
                 let (most, dropped) = match window.calendar() {
                     Window::Month => (HISTORIES_MAX, &mut self.counters.dropped_monthly),
@@ -222,24 +222,24 @@ impl UsageBook {
                     *dropped = usage.end.max(*dropped);
                     return;
                 }
-                Vec::new()
+                (Vec::new(), Wall(0))
             }
         };
         let place = windows.partition_point(|there| there.until() <= usage.until());
         windows.iter().take(place).for_each(|before| usage.follow(before));
         self.counters.late_until = self.counters.late_until.max(usage.late_until());
         windows.insert(place, usage);
-        windows.drain(..windows.len().saturating_sub(kept.into()));
+        kept.trim(&mut windows, window);
         windows.shrink_to_fit();
-        let kept_ms = window.longest_ms().saturating_mul(kept.into()).max(HISTORY_KEPT_MIN_MS);
-        let kept_until = windows.iter().map(|usage| usage.end.plus_ms(kept_ms)).max().unwrap_or_default();
+        let kept_until = kept.until(&windows, window, promised);
         self.histories.insert(id.clone(), Arc::new(UsageHistory { windows, window, kept_until }));
     }
 
     /// The windows to keep of a bucket whose limit is deleted: all that it has, and one more.
-    pub(crate) fn kept_without_limit(&self, id: &BucketId) -> u8 {
+    pub(crate) fn kept_without_limit(&self, limits: &impl LimitSource, id: &BucketId) -> Retention {
         let has = self.histories.get(id).map_or(0, |history| history.windows.len());
-        u8::try_from(has + 1).unwrap_or(u8::MAX).clamp(crate::plan::WINDOWS_KEPT, WINDOWS_KEPT_MAX)
+        let windows = u8::try_from(has + 1).unwrap_or(u8::MAX).clamp(crate::plan::WINDOWS_KEPT, WINDOWS_KEPT_MAX);
+        Retention { windows, outlasts_edits: limits.outlasts_edits() }
     }
 
     /// Books the reports about allowances of windows that have just closed.
@@ -272,7 +272,7 @@ impl UsageBook {
         }
         let (start, plan) = (window.start(Wall(end.0.saturating_sub(1))), subject.plan.clone());
         let usage = WindowUsage { start, end, plan, used, unconfirmed, closed: Some(end), ..WindowUsage::default() };
-        self.add(id, usage, window, subject.windows_kept);
+        self.add(id, usage, window, subject.retention());
     }
 
     /// Queues a notice for each threshold that a bucket has newly reached.

@@ -6,8 +6,9 @@ use crate::{
     restore::{apply, at_level, name},
 };
 use machine::{
-    Actor, At, Command, Feature, State, Tick, Wall,
+    Actor, At, Command, Entry, Feature, Outcome, Proposal, RequestId, State, Tick, Wall,
     allowance::BucketId,
+    bucket::Terms,
     command::{Initialize, Restore},
     limit::{Quota, Rule, Window},
     resource::Change,
@@ -92,4 +93,81 @@ fn a_restore_takes_over_closed_windows_unless_they_confirm_less() {
     assert_eq!(restored(empty.clone(), &with_use(15, 0)), [(15, 0)]);
     assert_eq!(restored(with_use(6, 90), &with_use(2, 0)), [(6, 90)]);
     assert_eq!(restored(with_use(6, 90), &empty), [(6, 90)]);
+}
+
+/// One subject of a quota whose window is edited.
+struct EditedQuota(State);
+
+impl EditedQuota {
+    /// With one request in each of `months` closed months, and in the open one.
+    fn monthly(level: u32, months: usize) -> Self {
+        let mut quota = Self(at_level(level));
+        quota.edit(Window::Month);
+        quota.live(Window::Month, months);
+        quota.pass(DAY_MS);
+        quota.request(Window::Month);
+        quota
+    }
+
+    fn edit(&mut self, window: Window) {
+        let (state, rule) = (&mut self.0, Rule::Quota(Quota { amount: 1_000, window }));
+        let changes = vec![Change::PutLimit { name: name("m"), bytes: b"{}".as_slice().into(), rule }];
+        let proposal = Proposal {
+            request: RequestId { issued: state.at.wall, random: (1_000 + state.registry.revision).into() },
+            actor: Actor::Operator(name("root")),
+            command: Command::ApplyResources { validated_against: state.registry.resources_revision, changes },
+        };
+        let outcome = state.apply(1, state.at, &proposal).outcome;
+        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+    }
+
+    fn request(&mut self, window: Window) {
+        let (state, id) = (&mut self.0, BucketId { limit: name("m"), subject: b"acme".as_slice().into() });
+        state.buckets.book_local(&state.registry, state.at, &id, window.end(state.at.wall), 1, 0);
+    }
+
+    fn pass(&mut self, ms: u64) {
+        let at = At { tick: Tick(self.0.at.tick.0 + ms * 1_000), wall: self.0.at.wall.plus_ms(ms) };
+        self.0.apply_entry(1, &Entry { at, terms: Terms::default(), proposals: Vec::new(), acquires: Vec::new() });
+    }
+
+    /// Makes one request in each of `count` windows.
+    fn live(&mut self, window: Window, count: usize) {
+        for _ in 0..count {
+            self.request(window);
+            self.pass(window.end(self.0.at.wall).0 - self.0.at.wall.0 + 1);
+        }
+    }
+
+    fn reported(&self) -> u64 {
+        let rows = self.0.usage_report(&name("m"), ReportedWindow::All, None, 999, self.0.at).rows;
+        rows.iter().map(|(_, usage)| usage.used).sum()
+    }
+}
+
+#[test]
+fn a_shorter_window_that_is_rolled_back_loses_no_month() {
+    let level = Feature::LastingUsage.level();
+    // The 13 closed months, the open one, and as many of the minutes as are kept.
+    for (level, minutes, kept) in [(level, 1, 15), (level, 20, 27), (level - 1, 1, 0)] {
+        let mut quota = EditedQuota::monthly(level, 13);
+        quota.edit(Window::Minute);
+        quota.live(Window::Minute, minutes);
+        quota.edit(Window::Month);
+        quota.pass(DAY_MS);
+        assert_eq!(quota.reported(), kept, "level {level}, {minutes} minutes");
+    }
+}
+
+#[test]
+fn a_history_keeps_its_count_of_windows_and_then_expires() {
+    let mut quota = EditedQuota::monthly(Feature::LastingUsage.level(), 20);
+    assert_eq!(quota.reported(), 13 + 1);
+    quota.edit(Window::Minute);
+    quota.live(Window::Minute, 5);
+    quota.edit(Window::Month);
+    quota.live(Window::Month, 14);
+    assert_eq!(quota.reported(), 13, "the minutes are older than 13 months");
+    quota.pass(14 * 31 * DAY_MS);
+    assert_eq!(quota.reported(), 0);
 }

@@ -291,7 +291,7 @@ impl<'a> Allocator<'a> {
             let Some(asked) = self.acquires.get(report.acquire) else { continue };
             let Some(entry) = self.entries.get_mut(report.entry) else { continue };
             let tenant = tenants.get(report.acquire).copied().unwrap_or_default();
-            let allotment = report.allotment(&mut self.allotments);
+            let (allotment, limit) = (report.allotment(&mut self.allotments), entry.limit.as_ref());
             match report.spent.meaning() {
                 BucketReport::Used { allowance, .. } | BucketReport::Closed { allowance, .. } => {
                     let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
@@ -303,7 +303,8 @@ impl<'a> Allocator<'a> {
                         allotment.returned = Some(u64::from(share.burst).saturating_sub(close.spent));
                     }
                     entry.is_changed |= bucket.book(asked.node, asked.incarnation, report.spent)
-                        || (tenant.holds && bucket.close_share_exactly(asked.node, close, fraction));
+                        || (tenant.holds
+                            && bucket.end_share(limit, |it| it.close_share_exactly(asked.node, close, fraction)));
                 }
                 BucketReport::Held { allowance, kept } => {
                     let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
@@ -314,7 +315,7 @@ impl<'a> Allocator<'a> {
                         (allotment.is_light, allotment.quota_share) = (true, None);
                     }
                     let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
-                    entry.is_changed |= bucket.disown_share(asked.node);
+                    entry.is_changed |= bucket.end_share(limit, |it| it.disown_share(asked.node));
                 }
                 BucketReport::Quota(of_quota) if entry.tallies => {
                     if let QuotaReport::WantsShare { target, call } = of_quota
@@ -391,7 +392,7 @@ impl<'a> Allocator<'a> {
             let Some(mut bucket) = entry.bucket else { continue };
             if let Some(limit) = &entry.limit {
                 if let Some((closed, window)) = entry.closed {
-                    usage.add(&limits.shared_id(entry.id), closed, window, limit.windows_kept);
+                    usage.add(&limits.shared_id(entry.id), closed, window, limit.retention());
                 }
                 if limit.thresholds != 0 {
                     usage.notify(entry.id, Arc::make_mut(&mut bucket), limit, now);

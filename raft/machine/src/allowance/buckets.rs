@@ -295,7 +295,7 @@ impl Buckets {
             let (closed, kept, is_over) = match limits.subject_limit(id, at.wall, bucket.token_plan()) {
                 Some(subject) => {
                     let closed = now.advance(&subject, at, &self.tenancies, false);
-                    ([closed, None], subject.windows_kept, now.is_absent())
+                    ([closed, None], subject.retention(), now.is_absent())
                 }
                 // The limit was deleted. Keep the bucket until no node holds its tokens, because a limit recreated
                 // before then must count them.
@@ -305,7 +305,7 @@ impl Buckets {
                     now.expire(at, &self.tenancies);
                     let is_over = now.outstanding() == 0 && now.shares().is_empty();
                     let last = billed.filter(|_| is_over).and_then(|_| now.closed_usage(at.wall));
-                    ([closed, last], self.usage.kept_without_limit(id), is_over)
+                    ([closed, last], self.usage.kept_without_limit(limits, id), is_over)
                 }
             };
             let is_changed = closed.iter().any(Option::is_some) || now.billing() != bucket.billing();
@@ -337,8 +337,8 @@ impl Buckets {
         for (id, bucket) in self.buckets.iter().filter(|_| limits.keeps_usage()) {
             let kept = match limits.subject_limit(id, now, None) {
                 Some(_) if now < bucket.window_end() => continue,
-                Some(subject) => subject.windows_kept,
-                None => usage.kept_without_limit(id),
+                Some(subject) => subject.retention(),
+                None => usage.kept_without_limit(limits, id),
             };
             if let Some((closed, window)) = bucket.closed_usage(now).zip(bucket.rule().window()) {
                 usage.add(id, closed, window, kept);

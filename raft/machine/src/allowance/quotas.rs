@@ -127,7 +127,7 @@ impl Buckets {
             return false;
         }
         if let Some((closed, window)) = closed.zip(closed_kind) {
-            self.usage.add(id, closed, window, subject.windows_kept);
+            self.usage.add(id, closed, window, subject.retention());
         }
         self.usage.notify(id, &mut bucket, &subject, now);
         self.shares = self.shares.saturating_sub(before.unwrap_or(0)).saturating_add(bucket.shares().len());

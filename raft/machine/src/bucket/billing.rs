@@ -29,7 +29,7 @@ pub struct BucketBilling {
     granted: u64,
     /// Use that a reset has taken off the meter. It is still reported.
     cleared: u64,
-    /// Use on the meter that an earlier window has already reported, because the kind of window changed.
+    /// Use on the meter that is not this window's: an earlier kind of window has reported it, or it is that of a rate.
     reported: u64,
     /// Allowances with a lower id were granted before the last reset.
     reset_below: AllowanceId,
@@ -127,12 +127,34 @@ impl Bucket {
         if raised > 0 {
             self.meter.give_back(raised, self.held());
         }
-        if tallies {
+        let was_rate = subject.outlasts_edits && old.window().is_none() && self.is_quota();
+        if tallies || was_rate {
             self.begin_tally();
         }
         self.expire(at, tenancies);
+        if was_rate {
+            self.leave_unbilled(self.quota_use().used);
+        }
         self.note_subject(subject, at.wall);
         closed
+    }
+
+    /// Step 3, for a share that `end` closes or disowns. The share may be of a rate that has become a quota since.
+    pub(crate) fn end_share(&mut self, subject: Option<&SubjectLimit>, end: impl FnOnce(&mut Self) -> bool) -> bool {
+        let was_rate = self.is_quota() && self.shares.iter().any(|share| share.one_of > 0);
+        if !was_rate || !subject.is_some_and(|subject| subject.outlasts_edits) {
+            return end(self);
+        }
+        let before = self.quota_use().used;
+        let has_ended = end(self);
+        self.leave_unbilled(self.quota_use().used.saturating_sub(before));
+        has_ended
+    }
+
+    /// Keeps tokens that a rate was missing out of the report. They count against the quota, but are no measure of use:
+    /// an earlier quota may have reported them, or a crashed node may have lost them.
+    fn leave_unbilled(&mut self, tokens: u64) {
+        self.edit_billing(|own| own.reported = own.reported.saturating_add(tokens));
     }
 
     /// Switches to a subject's new rate, and returns the tokens that a larger burst adds. The time of the change is

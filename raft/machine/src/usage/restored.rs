@@ -26,13 +26,13 @@ impl State {
         closed.forget_all(&later.registry, now);
         let histories = &mut self.buckets.usage.histories;
         for (id, theirs) in closed.usage.histories.range(first..).take_while(|(id, _)| id.limit == *limit) {
-            let kept = self.registry.subject_limit(id, now, None).map_or(0, |subject| subject.windows_kept);
+            let Some(kept) = self.registry.subject_limit(id, now, None).map(|it| it.retention()) else { continue };
             let own = histories.get(id);
-            if kept == 0 || own == Some(theirs) || (own.is_none() && histories.len() >= HISTORIES_MAX) {
+            if kept.windows == 0 || own == Some(theirs) || (own.is_none() && histories.len() >= HISTORIES_MAX) {
                 continue;
             }
             let mut windows = merged(own.map_or(&[], |own| own.windows.as_slice()), &theirs.windows);
-            windows.drain(..windows.len().saturating_sub(kept.into()));
+            kept.trim(&mut windows, theirs.window);
             let kept_until = own.map_or(theirs.kept_until, |own| own.kept_until.max(theirs.kept_until));
             histories.insert(id.clone(), Arc::new(UsageHistory { windows, window: theirs.window, kept_until }));
         }
