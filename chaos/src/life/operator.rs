@@ -54,7 +54,7 @@ pub struct Life {
     pub interruption: Option<Duration>,
     /// Whether the last write had a try with an unknown outcome. It may then have been applied twice.
     pub is_unsure: bool,
-    /// What the last write has printed to standard error.
+    /// The notices of the last write.
     pub warnings: String,
     /// The promise that a failed command or wait breaks.
     pub at_stake: Promise,
@@ -198,7 +198,7 @@ impl Life {
             if is_transient { Err(complaint(&ran)) } else { Ok(ran) }
         })?;
         let outcome = output(&ran);
-        self.warnings = ran.stderr;
+        self.warnings = outcome.as_ref().map(|output| output["notices"].to_string()).unwrap_or_default();
         if let Err(refusal) = &outcome {
             self.journal.note(format!("refused: {}", refusal.chars().take(160).collect::<String>()));
         }

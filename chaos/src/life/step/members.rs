@@ -126,6 +126,7 @@ pub fn remove(life: &mut Life) -> anyhow::Result<()> {
     let Some(place) = life.pick(&life.site.members()) else { return Ok(()) };
     let name = life.name(place);
     life.site.machines[place].may_end = true;
+    await_warning(life)?;
     let is_removed = life.under(Promise::NoSurprise, |life| {
         let is_removed = life.attempt(&format!("members remove {name}"), "")?.is_ok() || !is_listed(life, &name)?;
         if is_removed {
@@ -199,6 +200,7 @@ pub fn promote(life: &mut Life) -> anyhow::Result<()> {
 }
 
 fn change_votes(life: &mut Life, line: &str) -> anyhow::Result<()> {
+    await_warning(life)?;
     life.under(Promise::NoSurprise, |life| {
         if life.attempt(line, "")?.is_err() {
             return Ok(());
@@ -228,6 +230,15 @@ pub fn change_settings(life: &mut Life) -> anyhow::Result<()> {
     life.journal.note(line);
     trust_the_last_voter(life)?;
     life.under(Promise::NoSurprise, probe::can_revoke)
+}
+
+/// Lets the next command finish if it may leave one voter, because an interrupted one prints no warning.
+fn await_warning(life: &mut Life) -> anyhow::Result<()> {
+    let interruption = life.interruption.take();
+    if voters(life)?.len() > 2 {
+        life.interruption = interruption;
+    }
+    Ok(())
 }
 
 /// Runs `cluster trust` if the last write has warned that it is needed. Without a warning, a lock-out is a surprise.
