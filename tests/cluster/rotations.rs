@@ -1,7 +1,7 @@
 //! Repeated rotations of the cluster's CA: new nodes, other operators' contexts and clients with PEM files outlast them.
 
 use std::{path::Path, process::Command};
-use tests::{Cluster, ctl::Ctl, eventually, programs};
+use tests::{Cluster, ctl::Ctl, eventually, json::text, programs};
 
 pub(super) fn rotate(ctl: &Ctl) {
     ctl.json(["--timeout", "60s", "ca", "rotate"]);
@@ -68,4 +68,21 @@ fn contexts_learn_each_ca_by_use_and_pem_files_last_for_one_rotation() {
     let context = std::fs::read_to_string(shop.context()).unwrap();
     assert_eq!(context.matches("BEGIN CERTIFICATE").count(), 2, "the operator's, and the one CA that is not retired");
     assert_eq!(shop.run(["ca", "export"]).stdout, std::fs::read_to_string(path("ca.pem")).unwrap());
+}
+
+#[test]
+fn a_rotation_names_the_join_tokens_that_it_ends() {
+    let cluster = Cluster::first("");
+    let ctl = cluster.ctl();
+    let pool = || text(&ctl.json(["cluster", "join-token", "--nodes", "2"]), "id").to_owned();
+    let listed = || ctl.run(["cluster", "join-token", "list"]).stdout;
+    let earlier = pool();
+    let begun = ctl.json(["--timeout", "60s", "ca", "rotate"])["notices"].to_string();
+    assert!(begun.contains(&earlier) && begun.contains("stop working"), "{begun}");
+    let later = pool();
+    assert!(listed().contains(&earlier));
+    let finished =
+        ctl.json_soon(&["--timeout", "60s", "ca", "rotate", "--finish", "--yes", "--force"])["notices"].to_string();
+    assert!(finished.contains(&earlier) && !finished.contains(&later), "{finished}");
+    assert_eq!([&earlier, &later].map(|id| listed().contains(id)), [false, true]);
 }

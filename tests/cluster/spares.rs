@@ -51,6 +51,9 @@ fn two_of_four_nodes_die_one_timeout_apart() {
     let audit = ctl.run(["audit"]).stdout;
     assert!(audit.contains("member.vote_moved") && audit.contains("3 n3 to 4 n4"), "{audit}");
 
+    let problems = || ctl.run_json(["cluster", "health"]).stdout;
+    assert!(problems().contains("vote_moved"), "{}", problems());
+
     cluster.node_mut(1).kill();
     served_with(200);
     cluster.ctl().json_soon(&["keys", "revoke", text(&key, "id")]);
@@ -61,4 +64,13 @@ fn two_of_four_nodes_die_one_timeout_apart() {
     cluster.node_mut(3).run();
     cluster.node_mut(3).wait_ready();
     assert_eq!((&cluster.status()["term"], &node(&cluster, "n3")["spare"]), (&term, &true.into()));
+
+    // No vote moves if the repaired node stops again.
+    cluster.node_mut(3).kill();
+    let down = eventually("health names the node", || {
+        Some(cluster.ctl().run_json(["cluster", "health"]).stdout)
+            .filter(|it| it.contains("n3 has no contact"))
+            .ok_or("no")
+    });
+    assert!(!down.contains("n3 was down for too long"), "{down}");
 }

@@ -4,6 +4,7 @@
 use aws_lc_rs::hmac;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use proto::admin::{AcceptDateRequest, dates_client::DatesClient};
+use rustix::process::Signal;
 use serde_json::json;
 use std::{fs, ops::Range};
 use tests::{
@@ -151,6 +152,18 @@ fn a_step_of_all_clocks_that_is_corrected_loses_nothing() {
     let expiring = |life| ctl.json_soon(&["keys", "create", "--consumer", "acme", "--expires", life]);
     let with_key = |created: &Value| get("/free").key(text(created, "key"));
     let (earlier, spent) = (with_key(&expiring("1d")), get("/quota").key(&key));
+    let deputy = cluster.node(1).directory.join("deputy.toml");
+    ctl.json([
+        "operators",
+        "create",
+        "deputy",
+        "--role",
+        "admin",
+        "--expires",
+        "1d",
+        "--out",
+        deputy.to_str().unwrap(),
+    ]);
 
     // Credentials follow the new date, which may be right. Quotas do not.
     tell_all(&cluster, STEP_MS);
@@ -161,6 +174,9 @@ fn a_step_of_all_clocks_that_is_corrected_loses_nothing() {
     ctl.json_soon(&["keys", "rotate", text(&meanwhile, "id"), "--overlap", "10min"]);
     let revoked = ctl.run_json(["tokens", "revoke", "--issuer", "app", "--subject", "bob"]).refused(1);
     assert_eq!(text(&revoked, "type"), "date_pending");
+    // The deputy has expired by the new date, so it cannot take over.
+    let demoted = ctl.run_json(["operators", "update", "admin", "--role", "viewer"]).refused(1);
+    assert_eq!(text(&demoted, "type"), "last_admin");
 
     for has_restarted in [false, true] {
         if has_restarted {
@@ -217,4 +233,37 @@ fn a_step_is_followed_when_an_admin_accepts_it_or_all_nodes_were_off() {
 
     restart_all(&mut cluster, 11 * DAY_MS);
     assert_eq!(days_ahead(&cluster), 11);
+}
+
+#[test]
+fn a_voter_that_was_paused_beyond_its_certificate_reconnects() {
+    let upstream = Upstream::echo();
+    let (mut cluster, key) = with_spent_quota(&upstream, "month");
+    let paused = cluster.leader() % 3 + 1;
+    cluster.node_mut(paused).process.as_mut().unwrap().signal(Signal::STOP);
+    tell_all(&cluster, 40 * DAY_MS);
+    // A restart closes the connections to the paused node, which its certificate no longer opens.
+    let others = || (1..=3).filter(|place| *place != paused);
+    others().for_each(|place| cluster.node_mut(place).kill());
+    others().for_each(|place| run(cluster.node_mut(place)));
+    for place in others() {
+        cluster.node_mut(place).wait_ready();
+    }
+    cluster.node_mut(paused).process.as_mut().unwrap().signal(Signal::CONT);
+    wait_for_ends(&cluster, 69..71);
+    wait_for_status(&cluster, &get("/free").key(&key), 200);
+}
+
+#[test]
+fn an_acceptance_that_a_low_disk_rejects_leaves_the_date() {
+    let mut cluster = Cluster::first("");
+    cluster.node_mut(1).environment.push(("QUORATE_DISK_FREE_MIN", "1000000GiB".to_owned()));
+    restart_all(&mut cluster, 0);
+    tell_all(&cluster, 2 * DAY_MS);
+    eventually("the step is pending", || {
+        let health = cluster.ctl().run_json(["cluster", "health"]);
+        if health.stdout.contains("date_pending") { Ok(()) } else { Err(health) }
+    });
+    assert_eq!(cluster.ctl().run_json(["cluster", "accept-date", "--yes"]).refused(1)["type"], "disk_full");
+    assert_eq!(days_ahead(&cluster), 0);
 }

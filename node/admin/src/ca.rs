@@ -190,8 +190,10 @@ impl Admin {
         let view = self.applied(done.index).await?;
         // The write succeeded, so a failure to get the status must not fail the call.
         let observation = self.raft().observe().await.ok();
+        let mut result = done.result();
+        result.notices.extend(self.rotation_notice());
         Ok(CaRotateReply {
-            result: Some(done.result()),
+            result: Some(result),
             status: observation.map(|observation| status(&view, &observation)),
             authorities_pem: Registrar::anchors_pem(&view).map_err(|error| Problem::internal(error.to_string()))?,
         })

@@ -25,6 +25,9 @@ impl Dates for Admin {
         let mut write = Write::new(request.write)?;
         // No command carries this admin's name to the replicated state, which would check the role again.
         caller.check(&self.read().await?.registry, self.raft().date().presumed(), Role::Admin)?;
+        // The acceptance cannot be undone, so whatever rejects writes, such as a low disk, must do so before it.
+        write.request.issued = self.raft().date().at.wall;
+        self.write(&caller, &write.step("check"), Command::ImportKeys(Vec::new())).await?;
         let accepted = self.led(self.raft().accept_date(caller.name.clone(), request.step_ms)).await?;
         if accepted.unexpected_ms > 0 {
             let message =
@@ -34,12 +37,14 @@ impl Dates for Admin {
         // An empty write makes the date durable, and its fence brings the date to every node. The client's own request
         // id may be outdated by the step.
         write.request.issued = accepted.wall;
-        let done = self.write(&caller, &write, Command::ImportKeys(Vec::new())).await?;
+        let unknown = || Problem::from(raft::ProposeError::Unknown);
+        let done = self.write(&caller, &write, Command::ImportKeys(Vec::new())).await;
+        let done = done.map_err(|problem| if accepted.accepted_ms > 0 { unknown() } else { problem })?;
         self.applied(done.index).await?;
         let wall = self.raft().state().at.wall;
         if accepted.accepted_ms > 0 && wall < accepted.wall {
             // The leader has changed before any entry had the new date.
-            return Err(Problem::from(raft::ProposeError::Unknown).into());
+            return Err(unknown().into());
         }
         let reply = AcceptDateReply { result: Some(done.result()), wall_ms: wall.0, step_ms: accepted.accepted_ms };
         Ok(Response::new(reply))

@@ -2,12 +2,14 @@
 
 use super::{Admin, caller, cluster::now, write::Write};
 use machine::{
-    Command, Feature, Registry,
+    Command, Feature, Registry, State, Wall,
+    authority::Phase,
     outcome::ObjectKind,
     token::{StoredJoinToken, token_id},
 };
 use pki::problem::Problem;
 use proto::admin::{JoinTokenInfo, ListJoinTokensReply, RevokeJoinTokenRequest, WriteResult};
+use std::collections::BTreeSet;
 use tonic::Request;
 
 impl Admin {
@@ -15,7 +17,9 @@ impl Admin {
     pub(super) async fn join_tokens(&self) -> Result<ListJoinTokensReply, Problem> {
         let view = self.read().await?;
         let (registry, now) = (&view.registry, now(&view, self.raft()));
-        let is_good = |token: &&StoredJoinToken| token.used_by.is_none() && now < token.spec.not_after;
+        let ended = if is_rotating(registry) { BTreeSet::new() } else { of_earlier_ca(&self.raft().state(), now) };
+        let is_good =
+            |token: &&StoredJoinToken| is_unspent(token, now) && !ended.contains(&token_id(&token.spec.public_key));
         let told = |token: &StoredJoinToken| JoinTokenInfo {
             id: token_id(&token.spec.public_key),
             learner: token.spec.learner,
@@ -24,6 +28,21 @@ impl Admin {
             expires_at_ms: token.spec.not_after.0,
         };
         Ok(ListJoinTokensReply { tokens: registry.join_tokens.values().filter(is_good).map(told).collect() })
+    }
+
+    /// Names the tokens that a CA rotation will end, or has ended.
+    pub(super) fn rotation_notice(&self) -> Option<String> {
+        let state = self.raft().state();
+        let ids = Vec::from_iter(of_earlier_ca(&state, self.raft().date().at.wall));
+        let fate =
+            if is_rotating(&state.registry) { "stop working when the rotation is finished" } else { "have ended" };
+        (!ids.is_empty()).then(|| {
+            format!(
+                "the join tokens from before the rotation {fate} ({}): create new ones with `quoratectl cluster \
+                 join-token`, and replace them in machine templates",
+                ids.join(", ")
+            )
+        })
     }
 
     /// Revokes a token, so that no further node can join with it.
@@ -46,6 +65,30 @@ impl Admin {
 pub(super) fn check_level(registry: &Registry) -> Result<(), Problem> {
     registry.require(Feature::Pools)?;
     Ok(())
+}
+
+fn is_unspent(token: &StoredJoinToken, now: Wall) -> bool {
+    token.used_by.is_none() && now < token.spec.not_after
+}
+
+fn is_rotating(registry: &Registry) -> bool {
+    registry.authorities.values().any(|authority| authority.phase == Phase::Retiring)
+}
+
+/// The ids of the unspent tokens that name an earlier CA than the active one. A stored token says neither its CA nor
+/// its age, so this reads the audit log. The result is empty once that no longer reaches back to the rotation.
+fn of_earlier_ca(state: &State, now: Wall) -> BTreeSet<String> {
+    let unspent = state.registry.join_tokens.values().filter(|token| is_unspent(token, now));
+    let mut ids: BTreeSet<String> = unspent.map(|token| token_id(&token.spec.public_key)).collect();
+    let Some(active) = state.registry.active_authority() else { return BTreeSet::new() };
+    let activation = Command::SetAuthorityPhase { sha256: active.sha256, phase: Phase::Active }.action();
+    for entry in state.audit.values().rev().take_while(|entry| entry.to_revision >= active.revision) {
+        if ids.is_empty() || (entry.to_revision == active.revision && entry.action == activation) {
+            return ids;
+        }
+        ids.remove(&entry.subject);
+    }
+    BTreeSet::new()
 }
 
 fn members_of(registry: &Registry, token: &[u8; 32]) -> Vec<u64> {

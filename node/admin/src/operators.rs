@@ -4,6 +4,7 @@
 use super::{Admin, CallingOperator, caller, cluster::now, consumers::names, name, write::Write};
 use machine::{
     Command, Feature, Name, ProposalRejection, Registry, Wall,
+    cap::CERTIFICATES_PER_OPERATOR_MAX,
     operator::{Operator, OperatorCertificate, Role},
     outcome::ObjectKind,
 };
@@ -21,6 +22,12 @@ use proto::admin::{
 };
 use std::time::Duration;
 use tonic::{Request, Response, Status};
+
+/// With this many fresh certificates, a superseded one is not renewed. That leaves room for it and for a reissue.
+const FRESH_CERTIFICATES_MAX: usize = CERTIFICATES_PER_OPERATOR_MAX - 2;
+
+/// Covers the difference between the clocks of the nodes that sign.
+const SIGNING_SKEW_MS: u64 = 60_000;
 
 #[tonic::async_trait]
 impl Operators for Admin {
@@ -163,7 +170,6 @@ impl Operators for Admin {
         let before = self.raft().view();
         before.registry.require(Feature::Renewal).map_err(Problem::from)?;
         let operator = before.registry.operators.get(&caller.name);
-        let was_superseded = operator.is_some_and(|operator| operator.certificate_sha256 != caller.certificate_sha256);
         let Some(OperatorLife::Renewable(life)) = life else {
             let message = format!("the access of operator {} expires with its certificate", caller.name);
             let hint = "an admin can issue a new certificate with `quoratectl operators reissue`";
@@ -176,6 +182,9 @@ impl Operators for Admin {
             )
             .into());
         }
+        let now = self.raft().date().at.wall;
+        let was_superseded =
+            operator.map_or(Ok(false), |operator| check_renewal(operator, &caller.certificate_sha256, life, now))?;
         let signed = self
             .registrar
             .sign_operator(
@@ -216,6 +225,25 @@ fn role(text: &str) -> Result<Role, Problem> {
         let known = Role::ALL.map(Role::as_str).join(", ");
         Problem::invalid(format!("{text:?} is not a role: the roles are {known}"))
     })
+}
+
+/// Whether the certificate `used`, with the lifetime `life`, may have been renewed before. Fails if it has been so
+/// often, as by a pipeline that discards each renewal, that another one would displace a certificate that is needed.
+fn check_renewal(operator: &Operator, used: &[u8; 32], life: Duration, now: Wall) -> Result<bool, Problem> {
+    let Some(end) = operator.end_of(used).filter(|_| operator.certificate_sha256 != *used) else { return Ok(false) };
+    let life_ms = u64::try_from(life.as_millis()).unwrap_or(u64::MAX);
+    // A certificate that ends later than a renewal would is a reissue with another lifetime.
+    let latest = now.plus_ms(life_ms).plus_ms(SIGNING_SKEW_MS);
+    let later = || operator.certificates().filter(|it| it.sha256 != *used && (end..=latest).contains(&it.not_after));
+    if later().filter(|it| it.not_after > end.plus_ms(life_ms / 3)).count() < FRESH_CERTIFICATES_MAX {
+        return Ok(later().next().is_some());
+    }
+    let message = format!(
+        "it is superseded, and has been renewed {FRESH_CERTIFICATES_MAX} times. If each run starts from the same copy \
+         of the context, as from a CI secret, replace that copy: quoratectl operators reissue {} --expires 1y",
+        operator.name
+    );
+    Err(Problem::refused("superseded", message))
 }
 
 /// Checks that an admin may give this operator another certificate or role.
@@ -383,5 +411,33 @@ mod tests {
             registry.operators.insert(name, Arc::new(operator));
         }
         assert_eq!(admins_end(&registry), Some(Wall(500)));
+    }
+
+    #[test]
+    fn a_pipeline_that_discards_its_renewals_leaves_room_for_a_reissue() {
+        const DAY_MS: u64 = 86_400_000;
+        let ending = |number: u8, day: u64| OperatorCertificate { sha256: [number; 32], not_after: Wall(day * DAY_MS) };
+        // Certificate 0 lasts 90 days, and is renewed on day 61. The others end on these days.
+        let check = |ends: &[u64]| {
+            let mut replaced: Vec<_> = (0..).zip([&[90], ends].concat()).map(|(it, day)| ending(it, day)).collect();
+            let last = replaced.pop().unwrap();
+            let operator = Operator {
+                name: Name::new("ci").unwrap(),
+                role: Role::Viewer,
+                certificate_sha256: last.sha256,
+                not_after: last.not_after,
+                created_at: Wall(0),
+                revoked_at: None,
+                revision: 1,
+                replaced,
+                logs_in: false,
+            };
+            check_renewal(&operator, &[0; 32], Duration::from_millis(90 * DAY_MS), Wall(61 * DAY_MS)).ok()
+        };
+        assert_eq!(check(&[]), Some(false));
+        assert_eq!(check(&[365]), Some(false), "a reissue with a longer lifetime is no renewal");
+        assert_eq!(check(&[150; 5]), Some(true));
+        assert_eq!(check(&[150; 6]), None);
+        assert_eq!(check(&[91, 92, 93, 150, 150, 150]), Some(true), "four copies renew independently");
     }
 }

@@ -39,6 +39,8 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tonic::{Status, transport::Channel};
 use zeroize::Zeroizing;
 
+/// A smaller step of the date cannot have ended a certificate, which is renewed ten days before its end.
+const MISSED_STEP_MS_MIN: u64 = 24 * 60 * 60 * 1000;
 /// Timeout for a call to one member, after which the next member is tried.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a prepared CA may be reused. A rotation registers the CA right after preparing it, so one that is not
@@ -140,6 +142,16 @@ impl Registrar {
         }
     }
 
+    /// Like [`Self::issue_date`], for this node's own certificate. A node without a leader may have missed a step, as
+    /// after a long pause, and cannot learn of it with an expired certificate. Its own clock then stands in for the step.
+    pub(crate) fn own_issue_date(&self) -> crate::authority::IssueDate {
+        let date = self.issue_date();
+        let ahead_ms = self.clock.utc_ms().saturating_sub(date.now_ms);
+        let is_alone = self.raft.local().session == raft::SessionStatus::Seeking;
+        let has_missed_step = is_alone && ahead_ms > date.step_ms.saturating_add(MISSED_STEP_MS_MIN);
+        if has_missed_step { crate::authority::IssueDate { step_ms: ahead_ms, ..date } } else { date }
+    }
+
     /// The CA with this fingerprint, if this node holds its key.
     ///
     /// # Errors
@@ -204,7 +216,9 @@ impl Registrar {
         let view = self.raft.view();
         if let Some(authority) = self.active(&view)? {
             let address = view.registry.members.get(&self.node).map_or("", |member| &member.address);
-            return Ok(authority.sign_node_at(request_pem, self.cluster, self.node, address, self.issue_date())?.pem);
+            return Ok(authority
+                .sign_node_at(request_pem, self.cluster, self.node, address, self.own_issue_date())?
+                .pem);
         }
         let request = RenewRequest { certificate_request_pem: request_pem.to_owned() };
         self.ask_signers(self.voters(&view), move |mut client| {

@@ -140,7 +140,7 @@ async fn check(
     }
 
     let shown = registrar.trust().shown()?;
-    let date = registrar.issue_date();
+    let date = registrar.own_issue_date();
     let is_due = is_due(&shown, active_sha256(view), date.now_ms)
         || ends_out_of_step(&shown, date)
         || lacks_address(registrar, view, &member.address);

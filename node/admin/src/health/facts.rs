@@ -9,6 +9,7 @@ use machine::{
     member::{Member, MemberStanding, NodeId},
     operator::Role,
     resource::Kind,
+    spare::VOTER_TIMEOUT_MS_MIN,
 };
 use pki::{
     certificate::{Validity, validity},
@@ -111,8 +112,13 @@ impl HealthFacts {
         let with_certificate = operators().filter(|operator| !operator.logs_in && operator.is_in_force(now));
         let has_listener = registry.members.values().any(|member| !member.gateway_tls_address.is_empty());
         let certificate = registry.documents_of(Kind::Certificate).next().filter(|_| !has_listener);
-        let former_voters =
-            registry.takeover.former_voters.iter().filter(|id| silent.contains(id) && !voters.contains(id));
+        // A former voter that has been repaired may restart like any node.
+        let timeout_ms = Some(registry.takeover.voter_timeout_ms).filter(|ms| *ms > 0).unwrap_or(VOTER_TIMEOUT_MS_MIN);
+        let is_gone = |id: &NodeId| {
+            let observed = settled.and_then(|it| it.observation.members.iter().find(|one| one.node == *id));
+            silent.contains(id) && observed.is_some_and(|one| one.silent_ms.is_none_or(|ms| ms >= timeout_ms))
+        };
+        let former_voters = registry.takeover.former_voters.iter().filter(|id| is_gone(id) && !voters.contains(id));
         let former_voters =
             former_voters.filter_map(|id| registry.members.get(id)).filter(|member| !member.is_leaving());
         let mut failed_orders = resources::acme::failed_orders(registry);

@@ -224,7 +224,7 @@ async fn ask(peer: &str, token: &JoinToken, request: JoinRequest) -> Result<Join
     let channel = dial_pinned(peer.to_owned(), token, DIAL_TIMEOUT).await.map_err(|error| match error {
         PinnedError::OtherCluster => JoinAttempt::Refused(format!(
             "the certificate of the node at {peer} does not chain to the CA that the join token names ({}): the token \
-             was mistyped, or belongs to another cluster",
+             was mistyped, is older than the last CA rotation, or belongs to another cluster",
             token.authority()
         )),
         PinnedError::Failed(error) => JoinAttempt::Again(error),
