@@ -166,9 +166,11 @@ pub fn rotate_ca(life: &mut Life) -> anyhow::Result<()> {
         if life.site.has_older_member() && life.journal.has("rotate-ca") {
             return Ok(());
         }
-        // It needs the voters to hold the new key, so a fault may prevent it.
-        let is_started = life.attempt("ca rotate", "")?.is_ok() || is_rotating(life)?;
-        if !is_started && life.site.faulty().is_empty() {
+        if !life.site.faulty().is_empty() {
+            // Every reachable voter must fetch the new key. One with a wrong clock cannot, so the command may time out.
+            life.journal.note("ca rotate");
+            let _ = life.ask("ca rotate");
+        } else if life.attempt("ca rotate", "")?.is_err() && !is_rotating(life)? {
             return Err(Promise::NoDeadEnd.broken("a healthy cluster refuses `ca rotate`".to_owned()));
         }
         if life.random.chance(250) {
