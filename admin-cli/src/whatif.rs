@@ -96,7 +96,11 @@ fn sentences(reply: &WhatIfReply, nodes: &[NodeStatus]) -> Vec<(&'static str, St
     if leader != 0 && voters_left < voters {
         let returns = match reply.tolerance_returns_ms {
             Some(ms) => format!("returns after about {}, when spares have taken over the lost votes", about(ms)),
-            None => "stays reduced until the lost voters return or are replaced: there are too few spares".to_owned(),
+            None => {
+                "stays reduced until the lost voters return or are replaced: the voter timeout is off, or there are \
+                     too few spares"
+                    .to_owned()
+            }
         };
         pairs.push(("tolerance", returns));
     }

@@ -85,4 +85,8 @@ fn a_rotation_names_the_join_tokens_that_it_ends() {
         ctl.json_soon(&["--timeout", "60s", "ca", "rotate", "--finish", "--yes", "--force"])["notices"].to_string();
     assert!(finished.contains(&earlier) && !finished.contains(&later), "{finished}");
     assert_eq!([&earlier, &later].map(|id| listed().contains(id)), [false, true]);
+
+    let second = ctl.json(["--timeout", "60s", "ca", "rotate"])["notices"].to_string();
+    assert!(!second.contains(&earlier) && second.contains(&later), "{second}");
+    assert_eq!([&earlier, &later].map(|id| listed().contains(id)), [false, true]);
 }

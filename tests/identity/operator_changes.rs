@@ -60,6 +60,21 @@ fn a_context_that_is_copied_for_each_run_warns_before_it_expires() {
 }
 
 #[test]
+fn discarded_renewals_do_not_displace_a_reissued_certificate() {
+    let cluster = Cluster::first("");
+    let folder = tempfile::tempdir().unwrap();
+    let [secret, copy, next] = ["secret", "copy", "next"].map(|name| folder.path().join(name));
+    let create = ["operators", "create", "ci", "--role", "viewer", "--expires", "20min", "--renew", "--out"];
+    cluster.ctl().json(create.into_iter().chain(secret.to_str()));
+    cluster.ctl().json(["operators", "reissue", "ci", "--expires", "20min", "--out"].into_iter().chain(next.to_str()));
+    for _ in 0..10 {
+        fs::copy(&secret, &copy).unwrap();
+        Ctl::new(&copy).json(["members", "list"]);
+    }
+    Ctl::new(&next).json(["members", "list"]);
+}
+
+#[test]
 fn a_sign_up_warns_of_a_mistyped_plan_but_not_of_a_usual_one() {
     let cluster = Cluster::first("");
     let ctl = cluster.ctl();

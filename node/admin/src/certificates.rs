@@ -68,9 +68,12 @@ impl Admin {
     pub(super) fn key_notices(registry: &Registry, secret: &Name, value: &[u8]) -> Vec<String> {
         let notice = |(name, document)| match read(name, document)? {
             CertificateDocument::Uploaded { chain, key: SecretReference::Sealed(key) } if key == *secret => {
+                let meanwhile = match secret::of_certificate(name) {
+                    Some(_) => "nodes serve the previous certificate",
+                    None => "its name is too long to keep the previous key, so a node that starts does not serve it",
+                };
                 Some(format!(
-                    "for the certificate {name}, this secret {}: apply the matching chain, because nodes \
-                     serve the previous certificate until then",
+                    "for the certificate {name}, this secret {}: apply the matching chain, because {meanwhile} until then",
                     certificate::key_problem(&chain, value)?
                 ))
             }

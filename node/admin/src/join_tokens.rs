@@ -2,7 +2,7 @@
 
 use super::{Admin, caller, cluster::now, write::Write};
 use machine::{
-    Command, Feature, Registry, State, Wall,
+    Actor, Command, Feature, Registry, State, Wall,
     authority::Phase,
     outcome::ObjectKind,
     token::{StoredJoinToken, token_id},
@@ -17,7 +17,7 @@ impl Admin {
     pub(super) async fn join_tokens(&self) -> Result<ListJoinTokensReply, Problem> {
         let view = self.read().await?;
         let (registry, now) = (&view.registry, now(&view, self.raft()));
-        let ended = if is_rotating(registry) { BTreeSet::new() } else { of_earlier_ca(&self.raft().state(), now) };
+        let ended = before_rotation(&self.raft().state(), now, if is_rotating(registry) { 2 } else { 1 });
         let is_good =
             |token: &&StoredJoinToken| is_unspent(token, now) && !ended.contains(&token_id(&token.spec.public_key));
         let told = |token: &StoredJoinToken| JoinTokenInfo {
@@ -32,8 +32,8 @@ impl Admin {
 
     /// Names the tokens that a CA rotation will end, or has ended.
     pub(super) fn rotation_notice(&self) -> Option<String> {
-        let state = self.raft().state();
-        let ids = Vec::from_iter(of_earlier_ca(&state, self.raft().date().at.wall));
+        let (state, now) = (self.raft().state(), self.raft().date().at.wall);
+        let ids = Vec::from_iter(&before_rotation(&state, now, 1) - &before_rotation(&state, now, 2));
         let fate =
             if is_rotating(&state.registry) { "stop working when the rotation is finished" } else { "have ended" };
         (!ids.is_empty()).then(|| {
@@ -75,15 +75,17 @@ fn is_rotating(registry: &Registry) -> bool {
     registry.authorities.values().any(|authority| authority.phase == Phase::Retiring)
 }
 
-/// The ids of the unspent tokens that name an earlier CA than the active one. A stored token says neither its CA nor
-/// its age, so this reads the audit log. The result is empty once that no longer reaches back to the rotation.
-fn of_earlier_ca(state: &State, now: Wall) -> BTreeSet<String> {
+/// The ids of the unspent tokens from before the `nth` newest CA rotation. A stored token says neither its CA nor its
+/// age, so this reads the audit log. The result is empty once that no longer reaches back to the rotation.
+fn before_rotation(state: &State, now: Wall, nth: usize) -> BTreeSet<String> {
     let unspent = state.registry.join_tokens.values().filter(|token| is_unspent(token, now));
     let mut ids: BTreeSet<String> = unspent.map(|token| token_id(&token.spec.public_key)).collect();
-    let Some(active) = state.registry.active_authority() else { return BTreeSet::new() };
-    let activation = Command::SetAuthorityPhase { sha256: active.sha256, phase: Phase::Active }.action();
-    for entry in state.audit.values().rev().take_while(|entry| entry.to_revision >= active.revision) {
-        if ids.is_empty() || (entry.to_revision == active.revision && entry.action == activation) {
+    let activation = Command::SetAuthorityPhase { sha256: [0; 32], phase: Phase::Active }.action();
+    let mut rotations = 0;
+    // Entries before a restore are those of another cluster.
+    for entry in state.audit.values().rev().take_while(|entry| entry.actor != Actor::Bootstrap) {
+        rotations += usize::from(entry.action == activation);
+        if ids.is_empty() || rotations == nth {
             return ids;
         }
         ids.remove(&entry.subject);

@@ -26,6 +26,9 @@ use tonic::{Request, Response, Status};
 /// With this many fresh certificates, a superseded one is not renewed. That leaves room for it and for a reissue.
 const FRESH_CERTIFICATES_MAX: usize = CERTIFICATES_PER_OPERATOR_MAX - 2;
 
+/// Every command renews a certificate that lasts no longer than this, because its hour of backdating counts as age.
+const ALWAYS_RENEWED_MAX: Duration = Duration::from_secs(30 * 60);
+
 /// Covers the difference between the clocks of the nodes that sign.
 const SIGNING_SKEW_MS: u64 = 60_000;
 
@@ -235,7 +238,9 @@ fn check_renewal(operator: &Operator, used: &[u8; 32], life: Duration, now: Wall
     // A certificate that ends later than a renewal would is a reissue with another lifetime.
     let latest = now.plus_ms(life_ms).plus_ms(SIGNING_SKEW_MS);
     let later = || operator.certificates().filter(|it| it.sha256 != *used && (end..=latest).contains(&it.not_after));
-    if later().filter(|it| it.not_after > end.plus_ms(life_ms / 3)).count() < FRESH_CERTIFICATES_MAX {
+    // Other copies of the context have certificates of about the same age, which do not count.
+    let fresh_from = if life <= ALWAYS_RENEWED_MAX { end } else { end.plus_ms(life_ms / 3) };
+    if later().filter(|it| it.not_after >= fresh_from).count() < FRESH_CERTIFICATES_MAX {
         return Ok(later().next().is_some());
     }
     let message = format!(

@@ -62,6 +62,14 @@ async fn run(registrar: Registrar, mut views: watch::Receiver<Arc<View>>) {
         let wait = match checked {
             Ok(()) if is_candidate(&registrar, &view) => WITHOUT_VOTE,
             Ok(()) => EVERY,
+            Err(error) if has_expired(&registrar) => {
+                tracing::error!(
+                    %error,
+                    "the node's certificate has expired, so no other node accepts it. If this machine's date is right, \
+                     remove the member with `quoratectl members remove`, and join it again with an empty data directory"
+                );
+                AFTER_FAILURE
+            }
             Err(error) => {
                 tracing::warn!(%error, "the node's certificate or the CA key could not be renewed: retrying");
                 AFTER_FAILURE
@@ -71,6 +79,11 @@ async fn run(registrar: Registrar, mut views: watch::Receiver<Arc<View>>) {
             return;
         }
     }
+}
+
+fn has_expired(registrar: &Registrar) -> bool {
+    let date = registrar.own_issue_date();
+    registrar.trust().shown().is_ok_and(|shown| shown.not_after_ms <= date.now_ms.saturating_add(date.step_ms))
 }
 
 /// Waits for `wait`, or until a new value `matters`. Fails if the sender is gone.

@@ -113,7 +113,13 @@ fn nodes(facts: &HealthFacts, found: &mut FoundProblems) {
         let name = &node.name;
         if !node.is_reachable {
             let whom = if facts.has_leader { "the leader" } else { &facts.here };
-            found.add(Code::NodeDown, name, format!("{name} has no contact with {whom}"));
+            let has_expired = node.certificate_end_ms.is_some_and(|end_ms| end_ms <= facts.now_ms);
+            let cause = if has_expired && node.role < NodeRole::Voter && !facts.authority.is_external {
+                ", and its certificate has expired: remove it, and join it again"
+            } else {
+                ""
+            };
+            found.add(Code::NodeDown, name, format!("{name} has no contact with {whom}{cause}"));
             continue;
         }
         if node.entries_behind > 0 {

@@ -156,3 +156,13 @@ fn low_disks_block_writes_on_half_of_the_voters() {
     assert_eq!(after(3, |it| report(it, 2).disk_low = true), ["disk_low n2"]);
     assert_eq!(after(2, |it| report(it, 2).disk_low = true), ["writes_blocked n2", "disk_low n2"]);
 }
+
+#[test]
+fn only_a_node_without_a_vote_must_join_again_after_its_certificate_has_expired() {
+    for (role, must_join) in [(NodeRole::Eligible, true), (NodeRole::Voter, false)] {
+        let mut facts = healthy(4);
+        stop(&mut facts, 4);
+        (facts.nodes[3].role, facts.nodes[3].certificate_end_ms) = (role, Some(NOW_MS));
+        assert_eq!(problems(&facts).iter().any(|problem| problem.message.contains("join it again")), must_join);
+    }
+}
