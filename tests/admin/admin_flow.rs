@@ -260,7 +260,7 @@ fn an_operators_certificate_is_renewed_while_it_is_used() {
     // The old certificate stays valid until it expires. A copy of the context still works and also renews, without
     // invalidating the original context.
     let ran = copy.run(["keys", "list"]);
-    assert!(ran.code == 0 && ran.stderr.is_empty(), "{ran}");
+    assert!(ran.code == 0 && ran.stderr.contains("superseded"), "{ran}");
     assert_ne!(fingerprint(), first);
     let audit = operator.run(["audit", "--actor", "renewed"]);
     assert!(audit.code == 0 && audit.stdout.contains("operator.renew"), "{audit}");
