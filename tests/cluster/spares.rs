@@ -74,3 +74,19 @@ fn two_of_four_nodes_die_one_timeout_apart() {
     });
     assert!(!down.contains("n3 was down for too long"), "{down}");
 }
+
+#[test]
+fn more_voters_do_not_include_a_spare_that_has_just_died() {
+    let mut cluster = Cluster::start(4);
+    let leader = cluster.leader();
+    let (ctl, down) = (cluster.ctl_at(leader), leader % 3 + 1);
+    cluster.node_mut(down).kill();
+    eventually("the voter is unreachable", || {
+        let voter = node(&cluster, &format!("n{down}"));
+        if voter["reachable"] == false { Ok(()) } else { Err(voter) }
+    });
+    cluster.node_mut(4).kill();
+    ctl.json_soon(&["cluster", "settings", "set", "--voters", "5"]);
+    ctl.json_soon(&["consumers", "create", "acme"]);
+    assert_eq!(node(&cluster, "n4")["role"], "learner");
+}

@@ -181,6 +181,9 @@ impl Cluster for Admin {
         if !request.voter_timeout_ms.is_none_or(Takeover::accepts) {
             return Err(Problem::invalid("voter_timeout: write a duration from 30s to 1y, or 0s for never").into());
         }
+        if request.voters.is_some() {
+            self.hear_members().await?;
+        }
         for attempt in 0..ATTEMPTS_MAX {
             let view = self.read().await?;
             let present = &view.registry.settings;

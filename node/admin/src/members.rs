@@ -90,6 +90,7 @@ impl Admin {
             let object = machine::outcome::ObjectKind::Member;
             return Err(machine::ProposalRejection::Conflict { object, expected, actual: member.revision }.into());
         }
+        self.hear_members().await?;
         if standing != MemberStanding::Eligible && !request.force {
             self.check_loss_of_vote(&view.registry, id).await?;
         }
@@ -108,6 +109,22 @@ impl Admin {
         }
         let done = self.write(&caller, &write, command).await?;
         Ok(Response::new(WriteResult { notices, ..done.result() }))
+    }
+
+    /// Waits until each member has reported since this call, or counts as unreachable. The leader chooses voters among
+    /// the reachable members, and a node that has just died is one of them for a few seconds.
+    pub(super) async fn hear_members(&self) -> Result<(), Problem> {
+        let (began, timing) = (Instant::now(), self.raft().timing());
+        while began.elapsed() < timing.silence {
+            let waited_ms = began.elapsed().as_millis();
+            let observation = self.led(self.raft().observe()).await?;
+            let mut others = observation.members.iter().filter(|it| it.reachable && it.node != observation.leader);
+            if others.all(|member| member.silent_ms.is_some_and(|silent| u128::from(silent) < waited_ms)) {
+                break;
+            }
+            tokio::time::sleep(timing.report / 4).await;
+        }
+        Ok(())
     }
 
     /// Runs [`check_quorum`] until it passes, or the voters that have not reported since this call count as unreachable.

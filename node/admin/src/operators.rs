@@ -244,8 +244,8 @@ fn check_renewal(operator: &Operator, used: &[u8; 32], life: Duration, now: Wall
         return Ok(later().next().is_some());
     }
     let message = format!(
-        "it is superseded, and has been renewed {FRESH_CERTIFICATES_MAX} times. If each run starts from the same copy \
-         of the context, as from a CI secret, replace that copy: quoratectl operators reissue {} --expires 1y",
+        "the operator has {FRESH_CERTIFICATES_MAX} newer ones. If each run starts from the same superseded copy of the \
+         context, as from a CI secret, replace that copy: quoratectl operators reissue {} --expires 1y",
         operator.name
     );
     Err(Problem::refused("superseded", message))
