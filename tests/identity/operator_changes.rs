@@ -78,7 +78,7 @@ fn discarded_renewals_do_not_displace_a_reissued_certificate() {
 fn a_sign_up_warns_of_a_mistyped_plan_but_not_of_a_usual_one() {
     let cluster = Cluster::first("");
     let ctl = cluster.ctl();
-    ctl.apply("limits: { plan: { quota: 10/month, per: consumer, plans: { pro: 100/month } } }");
+    ctl.apply("limits: { plan: { quota: 10/month, per: consumer, plans: { pro: { quota: 100/month } } } }");
     let warns = |name: &str, plan: &str| {
         let ran = ctl.run(["consumers", "create", name, "--set", plan]);
         assert_eq!(ran.code, 0, "{ran}");
