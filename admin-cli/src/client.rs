@@ -28,6 +28,10 @@ use tonic::{Response, Status};
 pub const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// A node that does not complete the handshake in this time is skipped in favour of the others.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Attempts to learn the voters after a change of them, during which a node may briefly be unable to read.
+const FOLLOW_ATTEMPTS: usize = 3;
+/// The pause after each of those attempts.
+const FOLLOW_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum endpoints per command, including those learned from other nodes. A cluster has at most seven voters.
 const ENDPOINTS_MAX: usize = 64;
 /// Shorter connect timeout for the first round over the endpoints: if some machines are down, another usually responds.
@@ -204,9 +208,14 @@ impl AdminClient {
             (current.channel.clone(), current.key.clone())
         };
         if let Some(channel) = channel {
-            // This node has already proved that it is a voter, so its own signature is enough. A failure is ignored
-            // because the next command will run into it again.
-            let _ = self.prove(&channel, &key, &Voters::from([key.clone()])).await;
+            // This node has already proved that it is a voter, so its own signature is enough. A lasting failure is
+            // ignored because the next command will run into it again.
+            for _ in 0..FOLLOW_ATTEMPTS {
+                if self.prove(&channel, &key, &Voters::from([key.clone()])).await.is_ok() {
+                    return;
+                }
+                tokio::time::sleep(FOLLOW_PAUSE).await;
+            }
         }
     }
 
