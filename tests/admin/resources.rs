@@ -140,5 +140,5 @@ fn a_file_is_applied_compared_and_exported() {
         answer if answer.status == 503 => Err(answer.to_string()),
         answer => Ok(answer.ok()),
     });
-    assert!(list(&ctl.run_file("diff", &exported, &["--prune"]).done(), "changes").is_empty());
+    assert!(list(&until_done(&|| ctl.run_file("diff", &exported, &["--prune"])), "changes").is_empty());
 }

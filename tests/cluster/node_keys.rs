@@ -127,7 +127,7 @@ fn a_removed_node_is_refused_even_with_certificates_forged_with_the_ca_key() {
     });
     assert_eq!(authority_files(cluster.node(1)).len(), 2);
 
-    let removed = cluster.ctl().json(["members", "remove", "n2"]);
+    let removed = cluster.ctl_at(1).json(["members", "remove", "n2"]);
     assert!(removed["notices"].to_string().contains("quoratectl ca rotate"), "{removed}");
     eventually("the removed node leaves the member list", || {
         let members = cluster.ctl_at(1).json_soon(&["members", "list"]);
