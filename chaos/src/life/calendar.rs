@@ -1,7 +1,7 @@
 //! The date that all nodes and commands share. It moves by whole days, and never past a running node's certificate:
 //! in a real life the node would have had those days to renew it. Only a killed voter's certificate may expire.
 
-use super::{operator::Life, programs::Need};
+use super::{operator::Life, programs::Need, site::COMMAND_LIMIT};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub const HOUR_MS: i64 = 60 * 60 * 1_000;
@@ -56,10 +56,17 @@ pub fn advance(life: &mut Life) -> anyhow::Result<()> {
     // To about noon, so that no window of a quota ends during a step.
     let to_noon_ms = (12 - life.now_ms() % DAY_MS / HOUR_MS) * HOUR_MS;
     set_clocks(life, life.site.ahead_ms + days.cast_signed() * DAY_MS + to_noon_ms)?;
-    let confirms = life.site.lacks(ACCEPT_DATE).is_none();
+    // A node of an older release lacks the method. If it leads, the date follows without a confirmation.
+    let mut newer = life.site.healthy();
+    newer.retain(|place| !life.site.machines[*place].is_older);
+    let confirms = life.site.lacks(ACCEPT_DATE).is_none() && !newer.is_empty();
     life.until("the cluster has the new date", |life| {
-        // During an upgrade, the node that is asked may lack the method.
-        let confirmed = confirms.then(|| life.ask("cluster accept-date"));
+        let confirmed = confirms.then(|| {
+            let endpoints =
+                if life.site.has_older_member() || !life.site.faulty().is_empty() { &newer[..] } else { &[] };
+            let ran = life.site.quoratectl(&life.context, endpoints, "cluster accept-date", "", COMMAND_LIMIT);
+            ran.map(|ran| ran.stderr)
+        });
         let clock = life.ask("cluster clock")?;
         let is_there = clock["wall_ms"].as_i64().unwrap_or(0) > life.now_ms() - HOUR_MS;
         if is_there { Ok(()) } else { Err(format!("it has {}; accept-date: {confirmed:?}", clock["wall"])) }
