@@ -62,7 +62,9 @@ impl Streams {
                 let expiry_us = handle.lease().expiry_us();
                 let without_us = u128::from(seat.clock.boot_us().saturating_sub(expiry_us));
                 let least_us = handle.timing().lease.as_micros() * u128::from(OUTLASTS_PERCENT) / 100;
-                let has_partitions = cluster.shape.is_hostile() || cluster.shape.old_disk;
+                // Without a spare, the second death of a takeover costs the majority.
+                let lacks_spare = cluster.shape.takeover && cluster.shape.nodes == Some(3);
+                let has_partitions = cluster.shape.is_hostile() || cluster.shape.old_disk || lacks_spare;
                 if cut > 0 && expiry_us > 0 && (without_us < least_us || !has_partitions) {
                     cluster
                         .record

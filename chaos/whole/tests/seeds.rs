@@ -67,8 +67,7 @@ fn only_a_spare_keeps_writes_going_when_a_second_voter_dies() {
     let (held, said) = whole(&["--seed", "1", "--nodes", "4", "--takeover"]);
     assert!(held, "{said}");
     let (held, said) = whole(&["--seed", "1", "--nodes", "3", "--takeover"]);
-    // Without a majority, streams are cut and writes stop. The run ends at whichever comes first.
-    assert!(!held && said.contains(": G5: "), "{said}");
+    assert!(!held && said.contains("no write was acknowledged"), "{said}");
 }
 
 #[test]
