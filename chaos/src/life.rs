@@ -8,6 +8,7 @@
     reason = "into JSON, where a missing field is null, and into the machines, by a place that the site has listed"
 )]
 
+mod billing;
 mod calendar;
 mod catalog;
 pub mod coverage;
@@ -144,6 +145,7 @@ fn live(life: &mut Life, options: &Options, steps: &[&'static Step]) -> anyhow::
         step.take(life)?;
         life.journal.begin("calendar", true, life.calendar.days);
         traffic::spend(life, 2);
+        billing::note_crashes(life);
         calendar::advance(life)?;
         if number == probes_at || number == options.steps {
             probe::all(life, number == options.steps)?;

@@ -32,7 +32,10 @@ pub const fn method(method: Method) -> Option<Row> {
         Method::HistoryRollback => Row::Step("rollback"),
         Method::ResourcesDelete => Row::Step("delete-route"),
         Method::CachePurge => Row::Step("purge-cache"),
-        Method::LimitsOverride | Method::LimitsGrant | Method::ResourcesResetLimit => Row::Step("adjust-quota"),
+        Method::LimitsOverride | Method::ResourcesResetLimit => Row::Step("adjust-quota"),
+        Method::LimitsGrant => Row::Step("sell-credit"),
+        Method::LimitsTakeBack => Row::Step("take-back"),
+        Method::UsageCorrect => Row::Step("correct-usage"),
         Method::SuspensionsLift => Row::Step("lift-suspension"),
         Method::SecretsSet | Method::SecretsDelete => Row::Step("renew-https"),
         Method::SecretsReseal => Row::Step("reseal"),
@@ -86,6 +89,7 @@ pub const fn method(method: Method) -> Option<Row> {
         | Method::HistoryExport
         | Method::SecretsList
         | Method::LimitsReport
+        | Method::UsageRecords
         | Method::LimitsRunningOut
         | Method::LimitsOfConsumer
         | Method::ListsResources

@@ -2,6 +2,7 @@
 
 use super::{
     Options,
+    billing::Billing,
     calendar::Calendar,
     catalog::Catalog,
     journal::Journal,
@@ -37,6 +38,7 @@ pub struct Life {
     pub random: Random,
     pub catalog: Catalog,
     pub bill: Bill,
+    pub billing: Billing,
     pub sizes: Sizes,
     /// The operator's context file, relative to the run's folder.
     pub context: String,
@@ -75,6 +77,7 @@ impl Life {
             journal: Journal::new(options.verbose),
             random: Random::new(options.seed),
             bill: Bill::default(),
+            billing: Billing::default(),
             sizes: Sizes::default(),
             context: String::new(),
             customers: Vec::new(),
@@ -246,6 +249,10 @@ impl Life {
         if !status.success() {
             let last = last_lines(&process.stderr(), 8);
             return Err(self.at_stake.broken(format!("{name} was told to stop, and ended with {status}:\n{last}")));
+        }
+        // During a fault, its last report may find no majority.
+        if self.site.faulty().is_empty() && self.site.machines[place].is_member {
+            self.billing.note_stop(process.pid());
         }
         Ok(())
     }

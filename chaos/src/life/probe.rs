@@ -2,6 +2,7 @@
 //! the absence of surprises themselves, at the moment when a command returns.
 
 use super::{
+    billing::LEDGER,
     calendar::{ACCEPT_DATE, HOUR_MS},
     operator::{Life, list},
     programs::Need,
@@ -14,7 +15,8 @@ use std::{fmt, fs, os::unix::fs::MetadataExt as _, path::Path};
 
 pub(super) const HEALTH: Need = Need::Help("cluster", "health");
 /// What the probes leave out if the programs lack it.
-pub(super) const NEEDS: [(&str, Need); 3] = [
+pub(super) const NEEDS: [(&str, Need); 4] = [
+    ("comparing the usage records with the upstream", LEDGER),
     ("the invariant Truthful health", HEALTH),
     ("confirming each new date", ACCEPT_DATE),
     ("`quorate join`, and restoring the probes' backups", Need::DatedCommands),
@@ -34,7 +36,7 @@ const CERTIFICATE_DAYS_MIN: u64 = 9;
 pub enum Promise {
     /// A revoked credential starts no request after the command returns, and its streams end within the stated bound.
     Fence,
-    /// A quota's figures agree with what the upstream received.
+    /// A quota's figures and usage records agree with what the upstream received.
     Bill,
     /// With a majority of healthy voters, an admin can revoke a key, an empty node can join and serve, any node can
     /// restart and complete handshakes, and a backup restores.

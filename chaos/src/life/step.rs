@@ -4,6 +4,7 @@
 pub(super) mod access;
 pub(super) mod disaster;
 pub(super) mod faults;
+mod invoices;
 pub(super) mod keys;
 pub(super) mod members;
 mod resources;
@@ -13,6 +14,7 @@ pub(super) use access::Colleague;
 pub(super) use keys::Key;
 
 use super::{
+    billing::LEDGER,
     calendar::ACCEPT_DATE,
     catalog::TOKEN_SECRET,
     operator::{Life, output, string},
@@ -54,6 +56,11 @@ pub const ALL: &[Step] = &[
     routine("delete-route", resources::delete_route),
     routine("purge-cache", resources::purge_cache),
     routine("adjust-quota", resources::adjust_quota),
+    lasting("mistype-quota", 3, invoices::mistype_quota).needs(LEDGER),
+    lasting("customer-leaves", 3, invoices::leave).needs(LEDGER),
+    lasting("correct-usage", 3, invoices::correct).needs(LEDGER),
+    lasting("sell-credit", 2, invoices::sell_credit).needs(LEDGER),
+    lasting("take-back", 2, invoices::take_back).needs(LEDGER),
     routine("lift-suspension", resources::lift_suspension),
     routine("renew-https", resources::renew_https),
     routine("reseal", resources::reseal),

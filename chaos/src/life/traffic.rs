@@ -1,6 +1,7 @@
 //! The clients and the upstream, and the two invariants that compare them with the cluster: the fence and the bill.
 
 use super::{
+    billing::{self, LEDGER},
     operator::{Life, list, string},
     probe::Promise,
 };
@@ -182,16 +183,22 @@ pub fn is_pending(reply: &Value) -> bool {
 pub fn spend(life: &mut Life, requests: u64) {
     for _ in 0..requests {
         let Ok(place) = life.any_healthy() else { return };
-        let answer = life.send(place, get(&format!("/paid/{}", life.bill.payer)).key(&life.bill.key));
-        life.bill.doubtful += u64::from(!answer.is_ok_and(|answer| matches!(answer.status, 200 | 401 | 429)));
+        let (payer, key) = (life.bill.payer.clone(), life.bill.key.clone());
+        let status = billing::send(life, place, &payer, &key);
+        life.bill.doubtful += u64::from(!matches!(status, 200 | 401 | 429));
     }
+}
+
+/// Checks the usage records, or the payer's report if the cluster has no ledger yet.
+pub fn check_bill(life: &mut Life) -> anyhow::Result<()> {
+    if life.site.meets(LEDGER) { billing::check(life, &[]) } else { check_report(life) }
 }
 
 /// Checks the payer's report over all windows: `used ≤ admitted ≤ used + held + unconfirmed + forgiven`.
 ///
 /// Windows are added up, because a date that steps over a window's end blurs which side a request was on.
-pub fn check_bill(life: &mut Life) -> anyhow::Result<()> {
-    let received = life.backend.received(&format!("/paid/{}", life.bill.payer));
+fn check_report(life: &mut Life) -> anyhow::Result<()> {
+    let received = life.backend.received(&billing::paid_path(&life.bill.payer));
     life.under(Promise::Bill, |life| {
         life.until("the report agrees with the upstream", |life| {
             let report = life.ask("limits report monthly --window all")?;

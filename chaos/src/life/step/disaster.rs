@@ -1,7 +1,8 @@
 //! Steps in which the majority is lost, and the way back that `docs/recover.md` and `docs/outages.md` describe.
 
-use super::{faults, keys, members};
+use super::{faults, invoices, keys, members};
 use crate::life::{
+    billing::{self, LEDGER},
     operator::{Life, output, string},
     probe::{self, Promise},
     programs::Need,
@@ -64,6 +65,7 @@ pub fn serve_isolated(life: &mut Life) -> anyhow::Result<()> {
 /// The other machines are lost for good, and the survivor continues as the only member.
 pub fn recover(life: &mut Life) -> anyhow::Result<()> {
     let Some(survivor) = lose_majority(life)? else { return Ok(()) };
+    billing::note_disaster(life);
     for place in life.site.members().into_iter().filter(|place| *place != survivor) {
         life.site.vacate(place)?;
     }
@@ -81,7 +83,13 @@ pub fn restore(life: &mut Life) -> anyhow::Result<()> {
     faults::heal(life)?;
     traffic::check_bill(life)?;
     let revision = save(life)?;
+    if life.site.meets(LEDGER) {
+        // The backup lacks this customer's record. The surviving directory has it, so the cursor stays valid.
+        life.quietly(invoices::leave)?;
+        traffic::spend(life, 5);
+    }
     probe::can_revoke(life)?;
+    billing::note_disaster(life);
     let survivor = life.any_healthy()?;
     life.stop(survivor)?;
     site::copy(&life.site.machines[survivor].data(), &life.site.folder.join("surviving"))?;
@@ -105,15 +113,22 @@ fn resume(life: &mut Life) -> anyhow::Result<()> {
         life.write(&format!("consumers delete {}", life.bill.payer))?;
         keys::open_accounts(life)
     })?;
-    members::tend(life)
+    members::tend(life)?;
+    traffic::check_bill(life)
 }
 
-/// Restores a new backup on a free machine, as a drill. It must admit a valid key, and reject a revoked one.
+/// Restores a new backup on a free machine, as a drill. It must admit a valid key, reject a revoked one, and tell the
+/// billing job if it lacks records.
 pub fn rehearse(life: &mut Life) -> anyhow::Result<()> {
     let revision = save(life)?;
     // A backup from the future cannot be restored.
     if life.site.lacks(Need::DatedCommands).is_some() {
         return Ok(());
+    }
+    let has_ledger = life.site.meets(LEDGER);
+    let loses_records = has_ledger && life.random.chance(500);
+    if loses_records {
+        invoices::correct(life)?;
     }
     let place = life.site.provision()?;
     life.site.machines[place].is_older = false;
@@ -125,6 +140,9 @@ pub fn rehearse(life: &mut Life) -> anyhow::Result<()> {
         let line = format!("keys revoke {}", life.doomed.id);
         output(&life.site.quoratectl(&context, &[], &line, "", COMMAND_LIMIT).map_err(|error| format!("{error:#}"))?)
     })?;
+    if has_ledger {
+        billing::check_restored(life, &context, loses_records)?;
+    }
     life.watch()?;
     life.site.vacate(place)
 }

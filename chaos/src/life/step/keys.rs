@@ -2,6 +2,7 @@
 
 use super::faults;
 use crate::life::{
+    billing,
     calendar::DAY_MS,
     catalog::TOKEN_SECRET,
     operator::{Life, list, string},
@@ -18,7 +19,6 @@ use std::{
     net::TcpStream,
     time::Duration,
 };
-use tests::client::get;
 
 /// The most customers and keys at a time, so that the same resources remain after any number of steps.
 const CUSTOMERS_MAX: usize = 4;
@@ -89,11 +89,11 @@ pub fn sign_up(life: &mut Life) -> anyhow::Result<()> {
     life.write(&format!("consumers create {name}"))?;
     life.customers.push(name.clone());
     let key = add_key(life, &name)?;
-    let (path, sent) = (format!("/paid/{name}"), life.random.between(1, 40));
+    let (path, sent) = (billing::paid_path(&name), life.random.between(1, 40));
     for _ in 0..sent {
         let place = life.any_healthy()?;
         // A failed request may or may not be charged, which the bounds below allow for.
-        let _ = life.send(place, get(&path).key(&key.secret));
+        billing::send(life, place, &name, &key.secret);
     }
     let received = life.backend.received(&path);
     life.under(Promise::Bill, |life| {
@@ -120,6 +120,7 @@ pub fn disable_customer(life: &mut Life) -> anyhow::Result<()> {
 pub fn delete_customer(life: &mut Life) -> anyhow::Result<()> {
     let Some(name) = life.random.pick(&life.customers).cloned() else { return Ok(()) };
     let reply = life.write(&format!("consumers delete {name}"))?;
+    billing::note_deletion(life, &name);
     life.customers.retain(|customer| *customer != name);
     let gone: Vec<Key> = life.keys.extract_if(.., |key| key.consumer == name).collect();
     gone.iter().try_for_each(|key| life.bury(&reply, &key.secret))
