@@ -8,6 +8,7 @@ use machine::{
     bucket::{AllowanceId, Limit, Terms},
     limit::Rule,
     member::NodeId,
+    plan::LimitSource,
     time::Wall,
 };
 use std::sync::Arc;
@@ -63,6 +64,19 @@ pub struct Replica {
     sums: OrdMap<AllowanceId, u64>,
     /// Only with [`Mutation::QuotaReturnsIntoNextWindow`]: the amounts of past windows' allowances.
     past: OrdMap<AllowanceId, u64>,
+}
+
+/// Bare rules, under which the meter behaves as it does at a feature level.
+struct RulesAtLevel<'a>(&'a OrdMap<Name, Limit>, u32);
+
+impl LimitSource for RulesAtLevel<'_> {
+    fn rules(&self) -> &OrdMap<Name, Limit> {
+        self.0
+    }
+
+    fn has_ledger(&self) -> bool {
+        Feature::UsageLedger.is_at(self.1)
+    }
 }
 
 /// The entry that finalizes an upgrade.
@@ -176,7 +190,8 @@ impl Replica {
 
     pub(super) fn serve_soundly(&mut self, acquires: &[Acquire]) -> Served {
         let sharing = Sharing::at_level(self.level(), self.sharers());
-        self.buckets.serve(&self.limits, self.at, TERMS, sharing, acquires)
+        let limits = RulesAtLevel(&self.limits, self.level());
+        self.buckets.serve(&limits, self.at, TERMS, sharing, acquires)
     }
 
     /// The injected bug: processes expiries or reports before the refill instead of after it.

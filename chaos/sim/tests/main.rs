@@ -2,6 +2,7 @@
 
 mod crowd;
 mod figures;
+mod ledger;
 mod local_use;
 mod plans;
 mod seeds;

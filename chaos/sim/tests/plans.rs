@@ -28,11 +28,11 @@ use std::{collections::BTreeMap, sync::Arc};
 const SECOND_US: u64 = 1_000_000;
 const STEP_US: u64 = 10_000;
 /// The start of a minute.
-const START_MS: u64 = 1_800_000_000_000;
+pub(crate) const START_MS: u64 = 1_800_000_000_000;
 /// Requests and faults last for this time, which spans three windows.
 const BUSY_US: u64 = 130 * SECOND_US;
 const SEEDS: u64 = 24;
-const PACE: RefreshSettings = RefreshSettings {
+pub(crate) const PACE: RefreshSettings = RefreshSettings {
     cycle_us: 5_000,
     renew_us: SECOND_US,
     election_us: 900_000,
@@ -114,7 +114,7 @@ struct PlanNode {
     replies: Vec<(u64, u64, AcquireReply)>,
 }
 
-fn name(text: &str) -> Name {
+pub(crate) fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
@@ -143,7 +143,7 @@ fn limit(limit: &str, rule: impl Fn(usize) -> Rule) -> Change {
     Change::PutPlannedLimit { name: name(limit), bytes: b"{}".as_slice().into(), rule: rule(0), plans: plans.into() }
 }
 
-fn member(number: u8) -> MemberSpec {
+pub(crate) fn member(number: u8) -> MemberSpec {
     MemberSpec {
         name: name(&format!("n{number}")),
         address: format!("n{number}:7400"),
@@ -156,8 +156,25 @@ fn member(number: u8) -> MemberSpec {
     }
 }
 
-const fn token(number: u8) -> TokenSpec {
+pub(crate) const fn token(number: u8) -> TokenSpec {
     TokenSpec { public_key: [number; 32], reply_key: [0; 32], learner: false, not_after: Wall(START_MS + 3_600_000) }
+}
+
+pub(crate) fn initialize(level: u32) -> Command {
+        let first = Initialize {
+            cluster: [1; 16],
+            feature_level: level,
+            settings: Settings::default(),
+            authority_sha256: [2; 32],
+            authority_pem: String::new(),
+            member: member(1),
+            public_key: Vec::new(),
+            operator: name("root"),
+            operator_certificate_sha256: [3; 32],
+            operator_not_after: Wall(u64::MAX),
+            join_token: token(1),
+        };
+Command::Initialize(Box::new(first))
 }
 
 impl WrittenAmounts {
@@ -203,20 +220,7 @@ impl PlanRun {
             acknowledged_us: 0,
             proposals: 0,
         };
-        let first = Initialize {
-            cluster: [1; 16],
-            feature_level: run.levels.first,
-            settings: Settings::default(),
-            authority_sha256: [2; 32],
-            authority_pem: String::new(),
-            member: member(1),
-            public_key: Vec::new(),
-            operator: name("root"),
-            operator_certificate_sha256: [3; 32],
-            operator_not_after: Wall(u64::MAX),
-            join_token: token(1),
-        };
-        run.propose(Actor::Bootstrap, Command::Initialize(Box::new(first)));
+        run.propose(Actor::Bootstrap, initialize(run.levels.first));
         for number in [2, 3] {
             run.write(Command::CreateJoinToken(token(number)));
             let (token, spec) = ([number; 32], member(number));

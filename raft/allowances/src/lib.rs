@@ -18,7 +18,7 @@ pub use session::{
 
 use imbl::OrdMap;
 use machine::{
-    At, Name, State,
+    At, Feature, Name, State, Wall,
     allowance::{Acquire, AcquireReply, BucketId, Recall, Refill},
     bucket::{Bucket, Incarnation, Limit},
     member::NodeId,
@@ -357,6 +357,12 @@ impl Allowances {
     #[must_use]
     pub fn peek(&self, id: &BucketId, at: At) -> Option<Bucket> {
         self.outage.with_ledger(|_, state| state.buckets.peek(&state.registry, state.at.max(at), id))
+    }
+
+    /// The ledger's count of a subject's use in the window that ends at `end`; `None` unless the cluster keeps one.
+    #[must_use]
+    pub fn counted(&self, id: &BucketId, end: Wall) -> Option<u64> {
+        self.outage.with_ledger(|_, state| state.buckets.ledger.counted(id, end).filter(|_| state.registry.has(Feature::UsageLedger)))
     }
 
     /// Returns recalled standing shares, because requests are waiting for their tokens.

@@ -203,6 +203,13 @@ impl LocalReservation {
         self.end(Some(cost));
     }
 
+    /// Settles a call that reported no cost.
+    pub fn settle_estimate(mut self, cost: u64) {
+        if let Some(tokens) = self.tokens.take() {
+            self.outage.with_ledger(|ledger, _| ledger.settle_estimate(tokens, cost, self.outage.clock.boot_us()));
+        }
+    }
+
     fn end(&mut self, cost: Option<u64>) {
         if let Some(tokens) = self.tokens.take() {
             let cost = cost.unwrap_or(tokens.tokens);

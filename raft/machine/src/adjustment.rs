@@ -1,5 +1,9 @@
-//! What operators change for one subject of a limit: overrides, grants and resets. Adjustments are part of the
+//! What operators change for one subject of a limit: overrides, grants, credit and resets. Adjustments are part of the
 //! registry, so a change is fenced like any other, and nodes see which subject it concerns.
+
+mod credit;
+
+pub use credit::GrantOrder;
 
 use crate::{
     Feature,
@@ -13,6 +17,7 @@ use crate::{
     registry::Registry,
     resource::Kind,
     time::{At, Wall},
+    usage_ledger::Bookkeeper,
 };
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
@@ -65,6 +70,18 @@ pub enum AdjustmentAction {
     },
     /// Makes a quota available again. The history keeps what was used.
     Reset,
+    /// Adds to a balance that outlives windows. Only with [`crate::Feature::UsageLedger`].
+    Credit {
+        /// The tokens to add.
+        amount: u64,
+        /// As for a grant.
+        id: Option<String>,
+    },
+    /// Takes back what is left of a grant or of credit. Only with [`crate::Feature::UsageLedger`].
+    TakeBack {
+        /// Its id, which stays used.
+        id: String,
+    },
 }
 
 /// Why an adjustment or a plan is rejected.
@@ -96,6 +113,21 @@ pub enum AdjustmentRejection {
     /// The cluster has too many adjustments or buckets.
     #[error("the cluster has no room for another adjusted subject: remove overrides, or use plans")]
     NoRoom,
+    /// No grant of the subject has this id.
+    #[error("the subject has no grant with this id: only those of the last 100 days, since feature level 17, can be taken back")]
+    UnknownId,
+    /// No such record is kept.
+    #[error("there is no such usage record, or it has expired")]
+    UnknownRecord,
+    /// A correction is 0, or would make the use negative.
+    #[error("by: must not be 0, or take the record's use of {used} below 0")]
+    NotCorrectable {
+        /// The record's use, with its earlier corrections.
+        used: u64,
+    },
+    /// The id belongs to another correction.
+    #[error("this id was already used for another correction of this subject: give each correction its own id")]
+    CorrectionIdReused,
 }
 
 impl From<AdjustmentRejection> for ProposalRejection {
@@ -121,6 +153,12 @@ pub struct Adjustment {
     kept_until: Wall,
     /// The cluster revision of the last change by an operator.
     pub revision: u64,
+    /// The balance of credit. Serialized separately, so that an adjustment without any keeps its original encoding.
+    #[serde(skip)]
+    pub credit: u64,
+    /// More about the `receipts` of grants that can be taken back. Serialized with the credit.
+    #[serde(skip)]
+    orders: Vec<GrantOrder>,
 }
 
 /// The adjustments of all limits.
@@ -140,7 +178,8 @@ impl AdjustmentAction {
     pub(crate) const fn name(&self) -> &'static str {
         match self {
             Self::Override { .. } | Self::RemoveOverride => "limit.override",
-            Self::Grant { .. } => "limit.grant",
+            Self::Grant { .. } | Self::Credit { .. } => "limit.grant",
+            Self::TakeBack { .. } => "limit.take_back",
             Self::Reset => "limit.reset",
         }
     }
@@ -160,7 +199,7 @@ impl Adjustment {
     }
 
     fn is_empty(&self) -> bool {
-        self.rule.is_none() && self.granted == 0 && self.receipts.is_empty()
+        self.rule.is_none() && self.granted == 0 && self.credit == 0 && self.receipts.is_empty()
     }
 
     fn next_end(&self) -> Wall {
@@ -173,11 +212,15 @@ impl Adjustment {
     /// A copy for a change at `now`, without the parts that have expired.
     fn renewed(&self, now: Wall) -> Self {
         let rule = self.override_at(now);
+        let receipts: Vec<_> = self.receipts.iter().filter(|(.., until)| now < *until).cloned().collect();
+        // Both lists are in the order of the grants.
+        let is_forgotten = |order: &&GrantOrder| receipts.iter().all(|(id, ..)| *id != order.id);
         Self {
+            orders: self.orders.iter().skip_while(is_forgotten).cloned().collect(),
             rule,
             rule_until: rule.and(self.rule_until),
             granted: self.granted_at(now),
-            receipts: self.receipts.iter().filter(|(.., until)| now < *until).cloned().collect(),
+            receipts,
             kept_until: now.plus_ms(EMPTY_KEPT_MS),
             consumer: self.consumer.clone(),
             ..*self
@@ -199,7 +242,8 @@ impl Adjustment {
     /// Whether it could have been made for a limit with the rule `own`.
     pub(crate) fn fits(&self, limit: &Name, own: &Rule) -> bool {
         self.rule.is_none_or(|rule| plan::check_like(limit, &rule, own).is_ok())
-            && self.receipts.len() <= GRANT_IDS_MAX
+            && self.receipts.len().max(self.orders.len()) <= GRANT_IDS_MAX
+            && self.credit <= LIMIT_TOKENS_MAX
             && self.receipts.iter().all(|(id, ..)| id.len() <= GRANT_ID_BYTES_MAX)
     }
 }
@@ -313,19 +357,46 @@ pub(crate) fn forget_deleted_consumers(registry: &mut Registry, before: &Registr
     }
 }
 
-/// Carries out [`crate::Command::AdjustLimit`]. The buckets change only if it succeeds.
+/// Carries out [`crate::Command::AdjustLimit`]. The buckets change only if it changes the registry.
 pub(crate) fn adjust(
+    registry: &mut Registry,
+    buckets: &mut Buckets,
+    at: At,
+    wanted: &LimitAdjustment,
+) -> Result<Effect, ProposalRejection> {
+    let id = &wanted.bucket;
+    check(registry, buckets, id, wanted.consumer.as_ref(), &wanted.action)?;
+    let mut changed = buckets.clone();
+    if let Some(mut keeper) = Bookkeeper::of(registry, &mut changed, at) {
+        keeper.prepare(id);
+        if wanted.action == AdjustmentAction::Reset {
+            keeper.reset(id);
+        }
+    }
+    let forgiven = |registry: &Registry, buckets: &Buckets| buckets.peek_quota(registry, at, id).map_or(0, |it| it.quota_use().forgiven);
+    let before = forgiven(registry, &changed);
+    let effect = change(registry, &mut changed, at, wanted)?;
+    let forgiven = forgiven(registry, &changed).saturating_sub(before);
+    if matches!(effect, Effect::Changed { .. }) {
+        Bookkeeper::of(registry, &mut changed, at).into_iter().for_each(|mut keeper| keeper.adjusted(id, forgiven));
+        *buckets = changed;
+    }
+    Ok(effect)
+}
+
+fn change(
     registry: &mut Registry,
     buckets: &mut Buckets,
     at: At,
     LimitAdjustment { bucket: id, subject, consumer, action }: &LimitAdjustment,
 ) -> Result<Effect, ProposalRejection> {
-    let own = check(registry, buckets, id, consumer.as_ref(), action)?;
+    let has_ledger = registry.has(Feature::UsageLedger);
     let before = registry.adjustments.get(&id.limit, &id.subject).cloned();
     let mut after = before.as_deref().unwrap_or(&Adjustment::default()).renewed(at.wall);
     let what = match action {
         AdjustmentAction::Override { rule, text, lasts_ms } => {
-            plan::check_like(&id.limit, rule, &own)?;
+            rule.check_new(has_ledger)?;
+            plan::check_like(&id.limit, rule, registry.limits.get(&id.limit).map_or(rule, |own| &own.rule))?;
             let wanted = (Some(*rule), lasts_ms.map(|ms| at.wall.plus_ms(ms)));
             if (after.rule, after.rule_until) == wanted {
                 return Ok(Effect::Unchanged);
@@ -338,19 +409,28 @@ pub(crate) fn adjust(
             (after.rule, after.rule_until) = (None, None);
             "removed".to_owned()
         }
-        AdjustmentAction::Grant { amount, id: order } => {
+        AdjustmentAction::Grant { amount, id: order } | AdjustmentAction::Credit { amount, id: order } => {
             if !order.as_ref().map_or(Ok(true), |order| after.remember(order, *amount, at.wall))? {
                 return Ok(Effect::Unchanged);
             }
-            after.granted = after.granted.saturating_add(*amount);
-            if *amount == 0 || after.granted > LIMIT_TOKENS_MAX {
+            let is_credit = matches!(action, AdjustmentAction::Credit { .. });
+            let sum = if is_credit { &mut after.credit } else { &mut after.granted };
+            *sum = sum.saturating_add(*amount);
+            if *amount == 0 || *sum > LIMIT_TOKENS_MAX {
                 return Err(ProposalRejection::OutOfBounds { what: Field::LimitAmount, max: LIMIT_TOKENS_MAX });
             }
             after.granted_until = buckets.open_window_end(registry, at, id).unwrap_or(at.wall);
+            let until = (!is_credit).then_some(after.granted_until);
+            after.orders.extend(order.clone().filter(|_| has_ledger).map(|id| GrantOrder { id, until, is_void: false }));
             // Before the grant, so that a quota that a restore has used up gains the granted tokens.
             buckets.update_quota(registry, at, id, |_| ());
-            order.as_ref().map_or_else(|| format!("{amount} more"), |order| format!("{amount} more with id {order:?}"))
+            let what = format!("{amount} {}", if is_credit { "of credit" } else { "more" });
+            order.as_ref().map_or_else(|| what.clone(), |order| format!("{what} with id {order:?}"))
         }
+        AdjustmentAction::TakeBack { id: order } => match after.take_back(order, buckets.ledger.credit_taken(id), at.wall)? {
+            Some(amount) => format!("{amount} taken back of id {order:?}"),
+            None => return Ok(Effect::Unchanged),
+        },
         AdjustmentAction::Reset => {
             let next = buckets.next_allowance;
             let used = buckets.update_quota(registry, at, id, |bucket| {
@@ -363,28 +443,29 @@ pub(crate) fn adjust(
     };
     (after.consumer, after.revision) = (consumer.clone(), registry.revision);
     registry.adjustments.put(id, Arc::new(after));
-    if matches!(action, AdjustmentAction::Grant { .. }) {
+    if matches!(action, AdjustmentAction::Grant { .. } | AdjustmentAction::Credit { .. }) {
         buckets.update_quota(registry, at, id, |_| ());
     }
     Ok(Effect::changed(format_args!("limit/{} for {subject}: {what}", id.limit), before.map(|it| it.revision)))
 }
 
-/// Checks everything that does not depend on earlier adjustments, and returns the limit's own rule.
+/// Checks everything that does not depend on earlier adjustments.
 fn check(
     registry: &Registry,
     buckets: &Buckets,
     id: &BucketId,
     consumer: Option<&Name>,
     action: &AdjustmentAction,
-) -> Result<Rule, ProposalRejection> {
-    registry.require(Feature::Plans)?;
+) -> Result<(), ProposalRejection> {
+    let is_of_ledger = matches!(action, AdjustmentAction::Credit { .. } | AdjustmentAction::TakeBack { .. });
+    registry.require(if is_of_ledger { Feature::UsageLedger } else { Feature::Plans })?;
     ProposalRejection::check_at_most(Field::LabelBytes, id.subject.len(), SUBJECT_BYTES_MAX)?;
     let limit = registry.document(Kind::Limit, &id.limit).and(registry.limits.get(&id.limit));
     let own = limit.ok_or_else(|| ProposalRejection::not_found(ObjectKind::Document(Kind::Limit), &id.limit))?.rule;
     if let Some(deleted) = consumer.filter(|name| !registry.consumers.contains_key(*name)) {
         return Err(ProposalRejection::not_found(ObjectKind::Consumer, deleted));
     }
-    let needs_bucket = matches!(action, AdjustmentAction::Grant { .. } | AdjustmentAction::Reset);
+    let needs_bucket = matches!(action, AdjustmentAction::Grant { .. } | AdjustmentAction::Credit { .. } | AdjustmentAction::Reset);
     if needs_bucket && own.window().is_none() {
         return Err(AdjustmentRejection::NotAQuota { limit: id.limit.clone() }.into());
     }
@@ -394,5 +475,5 @@ fn check(
     if lacks_bucket || (is_new && registry.adjustments.len() >= ADJUSTMENTS_MAX) {
         return Err(AdjustmentRejection::NoRoom.into());
     }
-    Ok(own)
+    Ok(())
 }

@@ -173,7 +173,7 @@ impl BucketId {
 
 impl Want {
     /// Whether the number of parts and every bucket id are within bounds.
-    fn is_sound(&self) -> bool {
+    pub(crate) fn is_sound(&self) -> bool {
         (1..=PARTS_PER_WANT_MAX).contains(&self.parts.len()) && self.parts.iter().all(|part| part.bucket.is_sound())
     }
 }

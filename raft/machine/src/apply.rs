@@ -27,7 +27,11 @@ use crate::{
     suspension,
     time::At,
     token,
+    usage_ledger::{self, Bookkeeper},
 };
+
+/// Notices that one command forgets.
+const NOTICES_PER_ENTRY_MAX: usize = 4_096;
 
 /// What a command did to the registry.
 pub(crate) enum Effect {
@@ -98,6 +102,11 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
             allowance::forgive_unconfirmed(&mut registry, &mut state.buckets, state.at, bucket, subject)
         }
         Command::AdjustLimit(wanted) => adjustment::adjust(&mut registry, &mut state.buckets, state.at, wanted),
+        Command::CorrectUsage(wanted) => usage_ledger::correct(&mut registry, &mut state.buckets, state.at.wall, wanted),
+        Command::Restore(_) => change(&mut registry, state.at, &proposal.command).inspect(|_| {
+            // The import reads the buckets, which a restore forgets.
+            state.keep_ledger(|keeper| keeper.continue_import(usize::MAX));
+        }),
         command => change(&mut registry, state.at, command),
     };
     match effect? {
@@ -110,8 +119,11 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
             match &proposal.command {
                 Command::ForgetMember { id } => state.buckets.forget(*id),
                 // Absent buckets count as full, or as used up if the limit's `spent_until` says so.
-                Command::Restore(_) => state.buckets.forget_all(&state.registry, state.at.wall),
-                _ => {}
+                Command::Restore(_) => {
+                    state.buckets.forget_all(&state.registry, state.at.wall);
+                    state.keep_ledger(|keeper| keeper.restored(before.cluster));
+                }
+                _ => state.keep_ledger(|keeper| keeper.follow(&before)),
             }
             state.record_change(proposal, &subject, from_revision);
             Ok(match admitted {
@@ -136,6 +148,13 @@ fn change_unaudited(state: &mut State, command: &Command) -> Option<Result<(), P
         Command::ForgetUsageNotices { below } => {
             state.buckets.usage.forget_notices(crate::usage::NOTICES_MAX, |number, _| number < *below);
             Ok(())
+        }
+        Command::ForgetNotices(numbers) => state.registry.require(Feature::UsageLedger).map(|()| {
+            numbers.iter().take(NOTICES_PER_ENTRY_MAX).for_each(|number| drop(state.buckets.usage.notices.remove(number)));
+        }),
+        Command::ClosePeriods => {
+            state.keep_ledger(|keeper| keeper.sweep(CROWDED_SWEEP_PER_ENTRY_MAX));
+            state.registry.require(Feature::UsageLedger)
         }
         _ => return None,
     })
@@ -218,6 +237,9 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         | Command::ForgiveUnconfirmed { .. }
         | Command::AdjustLimit(_)
         | Command::ForgetUsageNotices { .. }
+        | Command::ForgetNotices(_)
+        | Command::CorrectUsage(_)
+        | Command::ClosePeriods
         | Command::IssueCanary { .. }
         | Command::RevokeCanary { .. } => Ok(Effect::Unchanged),
         Command::Restore(restore) => cluster::restore(registry, now, restore),
@@ -244,12 +266,28 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
 }
 
 impl State {
-    /// Serves the nodes' requests. A removed or leaving node is granted nothing. Its reports are still recorded,
-    /// because they only say what became of its tokens.
+    /// Books the nodes' reports in the ledger, and serves their requests.
     pub(crate) fn acquire(&mut self, terms: Terms, acquires: &[Acquire]) -> Served {
         if acquires.is_empty() {
             return Served::default();
         }
+        let first = self.buckets.next_allowance;
+        self.keep_ledger(|keeper| keeper.book_reports(acquires));
+        let served = self.serve(terms, acquires);
+        self.keep_ledger(|keeper| keeper.book_grants(&served.answers, first));
+        served
+    }
+
+    /// Changes the ledger, if the cluster keeps one.
+    pub(crate) fn keep_ledger(&mut self, change: impl FnOnce(&mut Bookkeeper<'_>)) {
+        if let Some(mut keeper) = Bookkeeper::of(&mut self.registry, &mut self.buckets, self.at) {
+            change(&mut keeper);
+        }
+    }
+
+    /// Serves the nodes' requests. A removed or leaving node is granted nothing. Its reports are still recorded,
+    /// because they only say what became of its tokens.
+    fn serve(&mut self, terms: Terms, acquires: &[Acquire]) -> Served {
         let members = self.registry.members.values().filter(|member| !member.is_leaving()).count();
         let sharing = Sharing::at_level(self.registry.feature_level, u32::try_from(members).unwrap_or(u32::MAX));
         let (at, registry) = (self.at, &self.registry);
@@ -294,7 +332,12 @@ impl State {
     /// Removes a bounded number of expired items. `before` and `buckets_before` are the time and the number of buckets
     /// before the entry.
     pub(crate) fn sweep(&mut self, before: At, buckets_before: usize) {
-        self.sweep_buckets(buckets_before);
+        let created = self.buckets.buckets.len().saturating_sub(buckets_before);
+        self.keep_ledger(|keeper| keeper.sweep(SWEEP_PER_ENTRY_MAX.saturating_add(created)));
+        // Sweeping a bucket ends its window, whose use the import must read first.
+        if !self.buckets.ledger.is_importing() {
+            self.sweep_buckets(buckets_before);
+        }
         self.buckets.usage.sweep(self.at.wall, SWEEP_PER_ENTRY_MAX);
         self.registry.adjustments.forget_ended(self.at.wall, SWEEP_PER_ENTRY_MAX);
         self.forget_requests(SWEEP_PER_ENTRY_MAX);

@@ -2,7 +2,7 @@
 //! [`crate::Feature::Plans`] on, so an earlier state has the same records as in the release that wrote it.
 
 use crate::{
-    adjustment::{ADJUSTMENTS_MAX, Adjustment},
+    adjustment::{ADJUSTMENTS_MAX, Adjustment, GrantOrder},
     allowance::BucketId,
     bucket::{Bucket, BucketBilling, QuotaTally, Shares},
     cap::SUBJECT_BYTES_MAX,
@@ -12,6 +12,7 @@ use crate::{
     resource::Kind,
     state::State,
     usage::{HISTORIES_MAX, NOTICES_MAX, UsageCounters, UsageHistory, UsageNotice},
+    usage_ledger::{LedgerCounters, LimitMarks, SubjectRecords, UsageAccount},
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -29,6 +30,14 @@ pub enum BillingKey {
     Notice(u64),
     /// The one [`BillingRecord::Counters`].
     Counters,
+    /// A subject's periods that can still change.
+    Account(BucketId),
+    /// A subject's usage records.
+    Records(BucketId),
+    /// What the ledger remembers of a limit.
+    Marks(Name),
+    /// The one [`BillingRecord::LedgerCounters`].
+    LedgerCounters,
 }
 
 /// The content of [`Record::Billing`]. Add new variants at the end.
@@ -46,6 +55,16 @@ pub enum BillingRecord {
     Counters(Box<UsageCounters>),
     /// A bucket with all its parts, under [`RecordKey::Bucket`].
     Bucket(Arc<Bucket>, Shares, Option<Box<QuotaTally>>, Box<BucketBilling>),
+    /// A subject's periods that can still change.
+    Account(Arc<UsageAccount>),
+    /// A subject's usage records.
+    Records(Arc<SubjectRecords>),
+    /// What the ledger remembers of a limit.
+    Marks(LimitMarks),
+    /// The scalars of the ledger. Absent while they have their default values.
+    LedgerCounters(Box<LedgerCounters>),
+    /// An adjustment with its credit and orders, under [`BillingKey::Adjustment`].
+    Credit(Arc<Adjustment>, u64, Vec<GrantOrder>),
 }
 
 impl BillingRecord {
@@ -65,6 +84,7 @@ impl State {
             .chain(usage.histories.iter().map(history))
             .chain(usage.notices.iter().map(notice))
             .chain(counters(&usage.counters).map(|record| (RecordKey::Billing(BillingKey::Counters), record)))
+            .chain(self.buckets.ledger.stored())
     }
 
     /// Adds the changes of those records since `earlier`, in the order of their keys.
@@ -81,6 +101,7 @@ impl State {
         if now.counters != then.counters {
             each(RecordKey::Billing(BillingKey::Counters), counters(&now.counters));
         }
+        self.buckets.ledger.changes_since(&earlier.buckets.ledger, each);
     }
 
     /// Adds a record that was read. Returns whether its key was new, or `None` if the key does not fit it.
@@ -92,6 +113,9 @@ impl State {
             }
             (RecordKey::Billing(BillingKey::Adjustment(id)), BillingRecord::Adjustment(it)) => {
                 self.registry.adjustments.put(&id, it)
+            }
+            (RecordKey::Billing(BillingKey::Adjustment(id)), BillingRecord::Credit(it, credit, orders)) => {
+                self.registry.adjustments.put(&id, Arc::new(Arc::unwrap_or_clone(it).with_orders(credit, orders)))
             }
             (RecordKey::Billing(BillingKey::History(id)), BillingRecord::History(it)) => {
                 usage.histories.insert(self.registry.shared_id(&id), it).is_none()
@@ -110,6 +134,7 @@ impl State {
                 }
                 self.add_bucket(&id, Arc::new(bucket))
             }
+            (RecordKey::Billing(key), record) => self.buckets.ledger.add_stored(key, record, |id| self.registry.shared_id(id))?,
             _ => return None,
         })
     }
@@ -135,6 +160,9 @@ impl State {
         if usage.histories.len() > HISTORIES_MAX || !usage.histories.iter().all(is_bounded) {
             return Some("the usage history is bounded");
         }
+        if !self.buckets.ledger.check() {
+            return Some("the usage ledger is bounded, and its records are in order");
+        }
         let is_counted = usage.notices.get_max().is_none_or(|(last, _)| *last < usage.counters.next_notice);
         (usage.notices.len() > NOTICES_MAX || !is_counted).then_some("notices are counted, and bounded")
     }
@@ -145,7 +173,11 @@ fn plans((name, plans): (&Name, &Arc<LimitPlans>)) -> (RecordKey, Record) {
 }
 
 fn adjustment(id: BucketId, adjustment: &Arc<Adjustment>) -> (RecordKey, Record) {
-    (RecordKey::Billing(BillingKey::Adjustment(id)), Record::Billing(BillingRecord::Adjustment(Arc::clone(adjustment))))
+    let record = match adjustment.has_orders() {
+        true => BillingRecord::Credit(Arc::clone(adjustment), adjustment.credit, adjustment.orders()),
+        false => BillingRecord::Adjustment(Arc::clone(adjustment)),
+    };
+    (RecordKey::Billing(BillingKey::Adjustment(id)), Record::Billing(record))
 }
 
 fn history((id, history): (&BucketId, &Arc<UsageHistory>)) -> (RecordKey, Record) {

@@ -22,7 +22,7 @@ pub use allowances::AllowanceList;
 pub use billing::BucketBilling;
 pub use meter::{Meter, MeterLevel};
 pub(crate) use report::TAGGED_VALUE_MAX;
-pub use report::{BucketReport, QuotaReport};
+pub use report::{BucketReport, QuotaReport, UNCOVERED_TOKENS_MAX, UseReport};
 pub use shares::{Share, Shares, WHOLE_RATE};
 pub use sticky::TOKEN_FRACTIONS;
 pub(crate) use tally::QuotaShareWanted;

@@ -1,6 +1,8 @@
 //! The commands of the replicated state. A released variant never changes shape, because bincode identifies variants
 //! and fields by position. Add new commands at the end, and add a new variant instead of changing one.
 
+mod rights;
+
 use crate::{
     allowance::Acquire,
     authority::Phase,
@@ -474,6 +476,12 @@ pub enum Command {
         /// The operator's expected revision.
         precondition: Precondition,
     },
+    /// Corrects a usage record. Only with [`crate::Feature::UsageLedger`].
+    CorrectUsage(Box<crate::usage_ledger::UsageCorrection>),
+    /// Forgets the delivered notices with these numbers. Only with [`crate::Feature::UsageLedger`].
+    ForgetNotices(Vec<u64>),
+    /// Writes more records of ended periods than any other entry does. Only with [`crate::Feature::UsageLedger`].
+    ClosePeriods,
 }
 
 /// The initial state of a cluster.
@@ -521,179 +529,6 @@ impl Precondition {
                 Err(ProposalRejection::Conflict { object, expected, actual })
             }
             Self::Any | Self::Revision(_) => Ok(()),
-        }
-    }
-}
-
-impl Command {
-    /// The lowest operator role that may propose this command.
-    #[must_use]
-    pub const fn role_needed(&self) -> Role {
-        match self {
-            Self::ApplyResources { .. }
-            | Self::StageChanges { .. }
-            | Self::ApplyStaged { .. }
-            | Self::SetConsumerEnabled { .. }
-            | Self::EditConsumer { .. }
-            | Self::CreateKey { .. }
-            | Self::CreatePassword { .. }
-            | Self::RotateKey { .. }
-            | Self::RevokeKey { .. }
-            | Self::ImportKeys(_)
-            | Self::SetSecret { .. }
-            | Self::DeleteSecret { .. }
-            | Self::PurgeCache { .. }
-            | Self::LiftSuspension { .. }
-            | Self::ForgiveUnconfirmed { .. }
-            | Self::AdjustLimit(_)
-            | Self::Revoke { .. } => Role::Operator,
-            Self::Initialize(_)
-            | Self::CreateOperator { .. }
-            | Self::CreateProvisioner { .. }
-            | Self::AllowRoles { .. }
-            | Self::CreateJoinToken(_)
-            | Self::CreatePoolToken { .. }
-            | Self::RevokeJoinToken { .. }
-            | Self::AdmitMember { .. }
-            | Self::UpdateMember { .. }
-            | Self::SetStanding { .. }
-            | Self::RemoveMember { .. }
-            | Self::ForgetMember { .. }
-            | Self::PutSettings { .. }
-            | Self::PutSettingsWithTimeout { .. }
-            | Self::MoveVote { .. }
-            | Self::ReissueOperator { .. }
-            | Self::SetOperatorRole { .. }
-            | Self::RaiseFeatureLevel { .. }
-            | Self::LogInOperator { .. }
-            | Self::Restore(_)
-            | Self::PutKeySet { .. }
-            | Self::EndTenancy { .. }
-            | Self::PutNote { .. }
-            | Self::ReturnSplit { .. }
-            | Self::IssueCanary { .. }
-            | Self::BookLocalUse(_)
-            | Self::RecordServeIsolated { .. }
-            | Self::ForgetUsageNotices { .. }
-            | Self::RevokeCanary { .. }
-            | Self::Nothing => Role::Admin,
-            // This role exists with [`crate::Feature::Logins`]. Before that, only admins qualify.
-            Self::RevokeOperator { .. }
-            | Self::AddAuthority { .. }
-            | Self::SetAuthorityPhase { .. }
-            | Self::RemoveAuthority { .. } => Role::Security,
-            // Only for the operator's own certificate: see `operator::permit`.
-            Self::RenewOperator { .. } => Role::Viewer,
-        }
-    }
-
-    /// Whether a node may propose this command on behalf of the cluster.
-    #[must_use]
-    pub const fn is_for_nodes(&self) -> bool {
-        matches!(
-            self,
-            Self::AdmitMember { .. }
-                | Self::UpdateMember { .. }
-                | Self::MoveVote { .. }
-                | Self::SetStanding { .. }
-                | Self::ForgetMember { .. }
-                | Self::PutKeySet { .. }
-                | Self::EndTenancy { .. }
-                | Self::PutNote { .. }
-                | Self::LogInOperator { .. }
-                | Self::ReturnSplit { .. }
-                | Self::IssueCanary { .. }
-                | Self::BookLocalUse(_)
-                | Self::RecordServeIsolated { .. }
-                | Self::ForgetUsageNotices { .. }
-                | Self::RevokeCanary { .. }
-                | Self::Nothing
-        )
-    }
-
-    /// Whether only a node may propose this command. An operator must not supply keys that an issuer does not have, and
-    /// cannot know that a process has lost its lease, how requests fared, or what the cluster's tasks have done.
-    pub(crate) const fn is_for_nodes_alone(&self) -> bool {
-        matches!(
-            self,
-            Self::PutKeySet { .. }
-                | Self::MoveVote { .. }
-                | Self::EndTenancy { .. }
-                | Self::PutNote { .. }
-                | Self::LogInOperator { .. }
-                | Self::ReturnSplit { .. }
-                | Self::IssueCanary { .. }
-                | Self::BookLocalUse(_)
-                | Self::RecordServeIsolated { .. }
-                | Self::ForgetUsageNotices { .. }
-                | Self::RevokeCanary { .. }
-        )
-    }
-
-    /// Whether the command reports what its proposer has served. Learners serve too, so they may propose it.
-    #[must_use]
-    pub const fn is_own_report(&self) -> bool {
-        matches!(self, Self::BookLocalUse(_) | Self::RecordServeIsolated { .. })
-    }
-
-    /// Whether the command permanently revokes something, which makes it idempotent.
-    pub(crate) const fn is_final(&self) -> bool {
-        matches!(self, Self::RevokeKey { .. } | Self::RevokeOperator { .. } | Self::Revoke { .. })
-    }
-
-    /// The command's name in the audit log and metrics: `object.verb`.
-    #[must_use]
-    pub const fn action(&self) -> &'static str {
-        match self {
-            Self::Initialize(_) => "cluster.initialize",
-            Self::ApplyResources { .. } | Self::ApplyStaged { .. } => "resources.apply",
-            Self::StageChanges { .. } => "resources.stage",
-            Self::SetConsumerEnabled { enabled: true, .. } => "consumer.enable",
-            Self::SetConsumerEnabled { enabled: false, .. } => "consumer.disable",
-            Self::CreateKey { .. } | Self::CreatePassword { .. } => "key.create",
-            Self::RotateKey { .. } => "key.rotate",
-            Self::RevokeKey { .. } => "key.revoke",
-            Self::ImportKeys(_) => "key.import",
-            Self::EditConsumer { edit, .. } => edit.action(),
-            Self::CreateOperator { .. } | Self::CreateProvisioner { .. } => "operator.create",
-            Self::AllowRoles { .. } | Self::SetOperatorRole { .. } => "operator.update",
-            Self::ReissueOperator { .. } => "operator.reissue",
-            Self::RevokeOperator { .. } => "operator.revoke",
-            Self::RenewOperator { .. } => "operator.renew",
-            Self::CreateJoinToken(_) | Self::CreatePoolToken { .. } => "join_token.create",
-            Self::RevokeJoinToken { .. } => "join_token.revoke",
-            Self::AdmitMember { .. } => "member.admit",
-            Self::UpdateMember { .. } => "member.update",
-            Self::SetStanding { standing: MemberStanding::Eligible, .. } => "member.promote",
-            Self::SetStanding { standing: MemberStanding::Learner, .. } => "member.demote",
-            Self::SetStanding { standing: MemberStanding::Leaving, .. } | Self::RemoveMember { .. } => "member.remove",
-            Self::ForgetMember { .. } => "member.forget",
-            Self::MoveVote { .. } => "member.vote_moved",
-            Self::PutSettings { .. } | Self::PutSettingsWithTimeout { .. } => "settings.put",
-            Self::RaiseFeatureLevel { .. } => "cluster.finalize_upgrade",
-            Self::AddAuthority { .. } => "authority.add",
-            Self::SetAuthorityPhase { .. } => "authority.set_phase",
-            Self::RemoveAuthority { .. } => "authority.remove",
-            Self::Nothing => "nothing",
-            Self::Restore(_) => "cluster.restore",
-            Self::PutKeySet { .. } => "issuer.keys",
-            Self::Revoke { what: Revoked::Certificate(_), .. } => "certificate.revoke",
-            Self::Revoke { .. } => "token.revoke",
-            Self::EndTenancy { .. } => "tenancy.end",
-            Self::SetSecret { .. } => "secret.set",
-            Self::DeleteSecret { .. } => "secret.delete",
-            Self::PurgeCache { .. } => "cache.purge",
-            Self::LiftSuspension { .. } => "suspension.lift",
-            Self::ForgiveUnconfirmed { .. } => "limit.reset",
-            Self::AdjustLimit(adjustment) => adjustment.action.name(),
-            Self::ForgetUsageNotices { .. } => "limit.notified",
-            Self::PutNote { .. } => "note.put",
-            Self::LogInOperator { .. } => "operator.log_in",
-            Self::ReturnSplit { .. } => "split.return",
-            Self::IssueCanary { .. } => "canary.issue",
-            Self::RevokeCanary { .. } => "canary.revoke",
-            Self::BookLocalUse(_) => "limit.book_local",
-            Self::RecordServeIsolated { .. } => "member.serve_isolated",
         }
     }
 }

@@ -135,7 +135,9 @@ impl Registry {
             own.attributes.share(near.iter().map(|other| &other.attributes));
         }
         let name = if name == consumer.name { consumer.name.clone() } else { name };
-        self.consumers.insert(name, consumer).is_none()
+        let before = self.consumers.insert(name, Arc::clone(&consumer));
+        self.index_sharer(before.as_deref(), Some(&consumer));
+        before.is_none()
     }
 
     /// A name equal to `name`, which takes no further memory if such a consumer exists.
@@ -222,7 +224,8 @@ pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> 
 
 /// Deletes a consumer and all its keys.
 pub(crate) fn delete(registry: &mut Registry, name: &Name) -> Result<(), ProposalRejection> {
-    registry.consumers.remove(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
+    let gone = registry.consumers.remove(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
+    registry.index_sharer(Some(&gone), None);
     lifecycle::delete_all(registry, name);
     registry.owners.remove(&Ownable::Consumer(name.clone()));
     Ok(())

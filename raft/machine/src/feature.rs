@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: None, version: "0.4.0", level: 16 };
+const CURRENT: Release = Release { commit: None, version: "0.5.0", level: 17 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 10] = [
+pub const RELEASES: [Release; 11] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -32,6 +32,7 @@ pub const RELEASES: [Release; 10] = [
     Release { commit: Some("baaab13"), version: "0.2.0", level: 14 },
     Release { commit: Some("ca172fa"), version: "0.2.0", level: 15 },
     Release { commit: Some("e50cfea"), version: "0.3.0", level: 15 },
+    Release { commit: Some("4c1232f"), version: "0.4.0", level: 16 },
     CURRENT,
 ];
 
@@ -137,6 +138,9 @@ features! {
     Reissue: 16, "[`operators reissue` and `operators update --role`](operators.md)";
     LastingUsage: 16, "[Reports](billing.md#reports) that outlast an edit of a limit's kind",
         "A rate that becomes a quota is billed for its missing tokens, and shorter windows displace the history.";
+    UsageLedger: 17, "[Usage records](billing.md#records), credit, `overage`, `0/month`, and `attribute:` and `issuer` in `per`",
+        "Reports are derived from the limits' counts. The stored history becomes records when you finalize.";
+    QuotaErrors: 17, "[`errors`](responses.md) that tell a spent quota from a rate, or set headers";
 }
 
 impl Feature {
@@ -174,7 +178,7 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 2] = [("0.3.0", 15), ("0.4.0", 16)];
+    const PUBLISHED: [(&str, u32); 3] = [("0.3.0", 15), ("0.4.0", 16), ("0.5.0", 17)];
 
     #[test]
     fn a_new_level_needs_a_new_version() {

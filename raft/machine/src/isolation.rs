@@ -28,6 +28,7 @@ pub(crate) fn book(state: &mut State, uses: &[LocalUse]) -> Result<(), ProposalR
     state.registry.require(Feature::Isolation)?;
     for one in uses.iter().take(LOCAL_USES_MAX).filter(|one| one.bucket.subject.len() <= SUBJECT_BYTES_MAX) {
         let LocalUse { bucket, window_end, used, unconfirmed } = one;
+        state.keep_ledger(|keeper| keeper.book_local(bucket, *window_end, *used, *unconfirmed));
         state.buckets.book_local(&state.registry, state.at, bucket, *window_end, *used, *unconfirmed);
     }
     Ok(())

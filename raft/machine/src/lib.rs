@@ -27,6 +27,7 @@ pub mod isolation;
 pub mod key;
 pub mod key_set;
 pub mod limit;
+pub mod limit_terms;
 pub mod member;
 pub mod name;
 pub mod note;
@@ -54,6 +55,7 @@ pub mod time;
 pub mod token;
 pub mod tree;
 pub mod usage;
+pub mod usage_ledger;
 pub mod view;
 
 pub use command::{Actor, Command, Entry, Proposal};

@@ -86,7 +86,7 @@ impl Rule {
         }
     }
 
-    /// Rejects values that are 0, or so large that bucket arithmetic could overflow.
+    /// Rejects a rate of 0, and values so large that bucket arithmetic could overflow.
     pub(crate) fn check(&self) -> Result<(), ProposalRejection> {
         let within = |what: Field, value: u64, max: u64| {
             if (1..=max).contains(&value) { Ok(()) } else { Err(ProposalRejection::OutOfBounds { what, max }) }
@@ -97,8 +97,16 @@ impl Rule {
                 within(Field::LimitPeriod, *period_us, LIMIT_PERIOD_MAX_US)?;
                 within(Field::LimitBurst, *burst, LIMIT_TOKENS_MAX)
             }
-            Self::Quota(Quota { amount, .. }) => within(Field::LimitAmount, *amount, LIMIT_TOKENS_MAX),
+            Self::Quota(Quota { amount, .. }) => within(Field::LimitAmount, (*amount).max(1), LIMIT_TOKENS_MAX),
         }
+    }
+
+    /// Like `check`, for a rule that is to be stored. A quota of 0 is only for credit.
+    pub(crate) fn check_new(&self, has_credit: bool) -> Result<(), ProposalRejection> {
+        if !has_credit && matches!(self, Self::Quota(Quota { amount: 0, .. })) {
+            return Err(ProposalRejection::OutOfBounds { what: Field::LimitAmount, max: LIMIT_TOKENS_MAX });
+        }
+        self.check()
     }
 }
 
@@ -194,6 +202,15 @@ impl Window {
             Self::Day => DAY_MS,
             Self::Week => WEEK_MS,
             Self::Month | Self::MonthFrom(_) => 31 * DAY_MS,
+        }
+    }
+
+    /// The window of this kind, with the billing day on which one ends at `end`.
+    pub(crate) fn ending_at(self, end: Wall) -> Self {
+        let day = (end.0.saturating_sub(Self::Month.start(end).0) / DAY_MS).saturating_add(1);
+        match (self.calendar(), u8::try_from(day)) {
+            (Self::Month, Ok(day @ 2..)) => Self::MonthFrom(day),
+            (calendar, _) => calendar,
         }
     }
 

@@ -8,6 +8,7 @@ use crate::{
     Feature,
     allowance::BucketId,
     bucket::{BucketReport, Limit, Spent, TAGGED_VALUE_MAX},
+    cap::LIMIT_TOKENS_MAX,
     consumer::Consumer,
     key::KeyId,
     limit::{Rule, Window},
@@ -15,12 +16,15 @@ use crate::{
     outcome::{Field, ProposalRejection},
     registry::Registry,
     resource::{self, Kind},
+    text::Hex,
     time::{Tick, Wall},
     usage::Retention,
 };
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -33,6 +37,10 @@ pub const WINDOWS_KEPT: u8 = 13;
 pub const WINDOWS_KEPT_MAX: u8 = 120;
 /// Separates the parts of a bucket's subject.
 pub const SUBJECT_SEPARATOR: u8 = 0x1f;
+/// Starts the [`attribute_part`] of a caller that lacks the attribute.
+pub const OWN_PART_PREFIX: &str = "consumer:";
+/// A longer value of an attribute is hashed, which leaves room for the other parts of a subject.
+const ATTRIBUTE_PART_BYTES_MAX: usize = 128;
 
 /// What the core must know of a limit besides its rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,12 +60,14 @@ pub struct LimitPlans {
 }
 
 /// The position of the part of a subject that leads to its consumer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConsumerPart {
     /// The part is the consumer's name.
     Name(u8),
     /// The part is the id of one of its keys.
     Key(u8),
+    /// The part is the [`attribute_part`] of this attribute. Only with [`crate::Feature::UsageLedger`].
+    Attribute(u8, Name),
 }
 
 /// The plan that a token names. A subject may use several tokens at a time, and the newest one decides.
@@ -83,7 +93,7 @@ pub enum AmountSource {
 /// A limit as it applies to one subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubjectLimit {
-    /// The limit, with the subject's rule. A quota's amount includes `granted`.
+    /// The limit, with the subject's rule. A quota's amount is the sum of `included`, `credit` and `overage`.
     pub limit: Limit,
     /// Where the rule comes from.
     pub source: AmountSource,
@@ -91,6 +101,17 @@ pub struct SubjectLimit {
     pub plan: Option<Name>,
     /// Tokens that operators have granted for the current window.
     pub granted: u64,
+    /// A quota's amount with `granted`.
+    pub included: u64,
+    /// The subject's credit, before what the current window has taken.
+    pub credit: u64,
+    /// What is admitted beyond the quota and the credit.
+    pub overage: u64,
+    /// Whether `included` is without a ceiling.
+    has_no_ceiling: bool,
+    pub(crate) has_billing_days: bool,
+    /// Whether the cluster has reached [`crate::Feature::UsageLedger`].
+    pub(crate) has_ledger: bool,
     /// Whether `plan` is certain. It is not if the consumer is deleted, or no token has been seen.
     pub(crate) knows_plan: bool,
     pub(crate) token_plan: Option<TokenPlan>,
@@ -117,9 +138,14 @@ pub trait LimitSource {
         false
     }
 
+    /// Whether the ledger keeps the use, and the usage history no longer does.
+    fn has_ledger(&self) -> bool {
+        false
+    }
+
     /// `limit` as it applies to the subject of `id`.
     fn tailor(&self, limit: Limit, _id: &BucketId, _now: Wall, _token: Option<TokenPlan>) -> SubjectLimit {
-        SubjectLimit::plain(limit)
+        SubjectLimit { has_ledger: self.has_ledger(), ..SubjectLimit::plain(limit) }
     }
 
     /// The limit of a bucket as it applies to its subject; `None` if the limit does not exist.
@@ -160,16 +186,20 @@ impl LimitSource for Registry {
         self.has(Feature::LastingUsage)
     }
 
+    fn has_ledger(&self) -> bool {
+        self.has(Feature::UsageLedger)
+    }
+
     fn consumer_name(&self, subject: &[u8]) -> Option<&Name> {
         self.consumers.get_key_value(std::str::from_utf8(subject).ok()?).map(|(name, _)| name)
     }
 
     fn tailor(&self, limit: Limit, id: &BucketId, now: Wall, token: Option<TokenPlan>) -> SubjectLimit {
         let (keeps_usage, outlasts_edits) = (self.keeps_usage(), self.outlasts_edits());
-        let mut subject = SubjectLimit { keeps_usage, outlasts_edits, ..SubjectLimit::plain(limit) };
+        let mut subject = SubjectLimit { keeps_usage, outlasts_edits, has_ledger: self.has_ledger(), ..SubjectLimit::plain(limit) };
         let (mut rule, mut day) = (limit.rule, 1);
         if let Some(plans) = self.limit_plans.get(&id.limit) {
-            let consumer = plans.consumer_part.and_then(|part| self.consumer_of(part, &id.subject));
+            let consumer = plans.consumer_part.as_ref().and_then(|part| self.consumer_of(part, &id.subject));
             let listed = match &plans.plan_attribute {
                 Some(attribute) => {
                     let named = consumer.and_then(|consumer| consumer.attributes.get(attribute));
@@ -191,14 +221,23 @@ impl LimitSource for Registry {
             }
             day = consumer.and_then(|consumer| plans.billing_day(consumer)).unwrap_or(1);
             (subject.thresholds, subject.windows_kept) = (plans.thresholds, plans.windows_kept);
+            subject.has_billing_days = plans.day_attribute.is_some();
         }
         if let Some(adjustment) = self.adjustments.get(&id.limit, &id.subject) {
             if let Some(of_override) = adjustment.override_at(now) {
                 (rule, subject.source) = (of_override, AmountSource::Override);
             }
-            subject.granted = adjustment.granted_at(now);
+            (subject.granted, subject.credit) = (adjustment.granted_at(now), adjustment.credit);
         }
         subject.limit.rule = rule.plus(subject.granted).starting_on(day);
+        subject.has_no_ceiling = subject.source != AmountSource::Default && rule.is_unlimited();
+        subject.included = subject.limit.rule.burst();
+        if subject.has_ledger && rule.window().is_some() {
+            let terms = self.terms_of(&id.limit);
+            let of_plan = subject.plan.as_ref().and_then(|plan| terms.plan_overages.get(plan));
+            subject.overage = of_plan.copied().unwrap_or(terms.overage);
+            subject.set_amount(subject.included);
+        }
         if let (Some(window @ Window::MonthFrom(_)), 1..) = (subject.limit.rule.window(), limit.spent_until.0) {
             // The restore happened at some time in the calendar month that ends at `spent_until`.
             subject.limit.spent_until = window.end(Wall(limit.spent_until.0 - 1));
@@ -214,6 +253,12 @@ impl SubjectLimit {
             source: AmountSource::Default,
             plan: None,
             granted: 0,
+            included: limit.rule.burst(),
+            credit: 0,
+            overage: 0,
+            has_no_ceiling: false,
+            has_billing_days: false,
+            has_ledger: false,
             knows_plan: false,
             token_plan: None,
             keeps_usage: false,
@@ -224,13 +269,20 @@ impl SubjectLimit {
     }
 
     pub(crate) const fn retention(&self) -> Retention {
-        Retention { windows: self.windows_kept, outlasts_edits: self.outlasts_edits }
+        Retention { windows: if self.has_ledger { 0 } else { self.windows_kept }, outlasts_edits: self.outlasts_edits }
+    }
+
+    /// Sets what the meter admits of a quota, before credit and overage.
+    pub(crate) fn set_amount(&mut self, tokens: u64) {
+        if let Rule::Quota(quota) = &mut self.limit.rule {
+            quota.amount = tokens.saturating_add(self.credit).saturating_add(self.overage).min(LIMIT_TOKENS_MAX);
+        }
     }
 
     /// Whether a plan or an override lifts the limit for this subject.
     #[must_use]
-    pub fn is_unlimited(&self) -> bool {
-        self.source != AmountSource::Default && self.limit.rule.is_unlimited()
+    pub const fn is_unlimited(&self) -> bool {
+        self.has_no_ceiling
     }
 }
 
@@ -258,16 +310,44 @@ impl Registry {
         names.collect()
     }
 
-    /// The consumer that a subject belongs to; `None` if it is deleted, or the subject is that of a token.
+    /// The consumer that a subject belongs to; `None` if it is deleted, or the subject is that of a token. Of the
+    /// consumers that share a bucket, it is the first by name.
     #[must_use]
-    pub fn consumer_of(&self, part: ConsumerPart, subject: &[u8]) -> Option<&Arc<Consumer>> {
-        let (ConsumerPart::Name(place) | ConsumerPart::Key(place)) = part;
-        let text = std::str::from_utf8(subject.split(|byte| *byte == SUBJECT_SEPARATOR).nth(place.into())?).ok()?;
+    pub fn consumer_of(&self, part: &ConsumerPart, subject: &[u8]) -> Option<&Arc<Consumer>> {
+        let text = part.text(subject)?;
         match part {
             ConsumerPart::Name(_) => self.consumers.get(text),
             ConsumerPart::Key(_) => self.consumers.get(self.keys.get(&text.parse::<KeyId>().ok()?)?.consumer()),
+            ConsumerPart::Attribute(_, attribute) => self.sharers_of(attribute, text).next(),
         }
     }
+}
+
+impl ConsumerPart {
+    /// Whether several consumers can have this subject.
+    #[must_use]
+    pub fn is_shared(&self, subject: &[u8]) -> bool {
+        matches!(self, Self::Attribute(..)) && !self.text(subject).is_some_and(|text| text.starts_with(OWN_PART_PREFIX))
+    }
+
+    fn text<'s>(&self, subject: &'s [u8]) -> Option<&'s str> {
+        let (Self::Name(place) | Self::Key(place) | Self::Attribute(place, _)) = self;
+        std::str::from_utf8(subject.split(|byte| *byte == SUBJECT_SEPARATOR).nth((*place).into())?).ok()
+    }
+}
+
+/// A consumer's part of the subject of a limit that counts by `attribute`. These bytes name buckets, so they never change.
+/// A value that could be mistaken for something else is hashed.
+#[must_use]
+pub fn attribute_part<'a>(consumer: &'a Consumer, attribute: &Name) -> Cow<'a, str> {
+    let Some(value) = consumer.attributes.get(attribute).filter(|value| !value.is_empty()) else {
+        return format!("{OWN_PART_PREFIX}{}", consumer.name).into();
+    };
+    let is_plain = value.len() <= ATTRIBUTE_PART_BYTES_MAX && !value.bytes().any(|byte| byte < b' ');
+    if is_plain && !value.starts_with(OWN_PART_PREFIX) && !value.starts_with("sha256:") {
+        return value.into();
+    }
+    format!("sha256:{}", Hex(&Sha256::digest(value))).into()
 }
 
 impl LimitPlans {
@@ -338,21 +418,30 @@ pub(crate) fn put_limit(
     if (plans.is_some() || is_new_window) && !registry.has(Feature::Plans) {
         return Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::Plans.level() });
     }
+    let has_ledger = registry.has_ledger();
+    rule.check_new(has_ledger)?;
     check_like(name, rule, rule)?;
     plans.map_or(Ok(()), |plans| plans.check(name, rule))?;
-    let before = registry.limits.get(name).copied();
-    let is_changed = resource::put_limit_rule(registry, now, Kind::Limit, name, bytes, rule)?;
-    if before.is_some_and(|before| !before.rule.is_like(rule)) {
-        registry.adjustments.forget_limit(name);
+    plans.iter().flat_map(|plans| plans.rules.values()).try_for_each(|rule| rule.check_new(has_ledger))?;
+    if plans.is_some_and(|plans| matches!(plans.consumer_part, Some(ConsumerPart::Attribute(..)))) {
+        registry.require(Feature::UsageLedger)?;
     }
-    if registry.limit_plans.get(name) == plans {
+    let (before, unit) = (registry.limits.get(name).copied(), registry.terms_of(name).unit.clone());
+    let is_changed = resource::put_limit_rule(registry, now, Kind::Limit, name, bytes, rule)?;
+    let has_new_terms = is_changed && registry.derive_terms(name) && has_ledger;
+    let has_other_kind = before.is_some_and(|before| !before.rule.is_like(rule));
+    let has_other_unit = has_ledger && registry.terms_of(name).unit != unit;
+    if has_other_kind || has_other_unit {
+        registry.adjustments.follow_edit(name, has_other_kind, has_other_unit);
+    }
+    if registry.limit_plans.get(name) == plans && !has_new_terms {
         return Ok(is_changed);
     }
     match plans {
         Some(plans) => registry.limit_plans.insert(name.clone(), Arc::clone(plans)),
         None => registry.limit_plans.remove(name),
     };
-    // A new generation makes nodes close the shares that were granted under the old plans.
+    // A new generation makes nodes close the shares that were granted under the old plans or terms.
     if let Some(limit) = registry.limits.get_mut(name).filter(|limit| Some(**limit) == before) {
         (limit.generation, limit.changed) = (limit.generation.saturating_add(1).min(registry.revision), now);
     }
@@ -363,5 +452,6 @@ pub(crate) fn put_limit(
 pub(crate) fn forget_limit(registry: &mut Registry, name: &Name) {
     registry.limits.remove(name);
     registry.limit_plans.remove(name);
+    registry.derive_terms(name);
     registry.adjustments.forget_limit(name);
 }

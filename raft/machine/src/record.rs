@@ -434,6 +434,10 @@ impl State {
             return Err(InvalidRecords { what: "the record of the ledger is missing" });
         }
         keys.file_into(&mut state.registry)?;
+        state.registry.derive_all_terms();
+        if !state.buckets.ledger.index() {
+            return Err(InvalidRecords { what: "two usage records have one number" });
+        }
         match invariant::find_broken_record(&state) {
             Ok(()) => Ok(state),
             Err(broken) => Err(InvalidRecords { what: broken.rule }),

@@ -62,7 +62,11 @@ pub struct Registry {
     pub limits: OrdMap<Name, Limit>,
     /// The plans and related settings of the limits that have any.
     pub limit_plans: OrdMap<Name, Arc<crate::plan::LimitPlans>>,
-    /// Overrides and grants. Their expiry changes the registry without a new revision.
+    /// The terms of each limit, derived from its document.
+    pub limit_terms: OrdMap<Name, Arc<crate::limit_terms::LimitTerms>>,
+    /// The consumers that share buckets, derived from their attributes: see [`Registry::sharers_of`].
+    pub sharers: crate::limit_terms::Sharers,
+    /// Overrides, grants and credit. Their expiry and use change the registry without a new revision.
     pub adjustments: crate::adjustment::Adjustments,
     /// Operators, revoked ones included.
     pub operators: OrdMap<Name, Arc<Operator>>,

@@ -1,5 +1,6 @@
 //! Named documents: routes, upstreams, policies and everything else that the data plane interprets. The core stores
 //! them as bytes with a revision. Their typed form lives in the node, so a new option never touches consensus.
+//! The one exception is [`crate::limit_terms`].
 
 use crate::{
     Feature,
@@ -427,7 +428,7 @@ pub(crate) fn put_limit_rule(
     bytes: &Arc<[u8]>,
     rule: &Rule,
 ) -> Result<bool, ProposalRejection> {
-    rule.check()?;
+    rule.check_new(kind == Kind::Limit && registry.has(Feature::UsageLedger))?;
     // Bucket ids contain only the limit's name, so limits and suspension rules share one namespace.
     let other = if kind == Kind::Limit { Kind::Suspension } else { Kind::Limit };
     if registry.document(other, name).is_some() {

@@ -1,6 +1,9 @@
 //! The usage history: the closed windows of each quota and subject that had use, and the notices of thresholds that
 //! the leader has yet to deliver. Kept with [`crate::Feature::Plans`]. It outlives limits and consumers.
 //!
+//! From [`crate::Feature::UsageLedger`] on, [`crate::usage_ledger`] keeps the use, and only the notices stay here. The
+//! history is derived from the meter, and remains for clusters and logs below that level.
+//!
 //! A window closes lazily, when its bucket is next used or swept. [`report`] closes it on a copy, so readers never see
 //! the difference.
 //!
@@ -10,7 +13,7 @@ mod report;
 mod restored;
 mod retention;
 
-pub use report::{ReportPage, ReportedWindow};
+pub use report::{ReportExtras, ReportPage, ReportedWindow, RowExtras};
 pub(crate) use retention::Retention;
 
 use crate::{
@@ -62,6 +65,9 @@ pub struct WindowUsage {
     pub closed: Option<Wall>,
     /// The allowances whose unconfirmed tokens a late report can still confirm or return.
     pub late: Vec<LateAllowance>,
+    /// What only the ledger knows. Never stored.
+    #[serde(skip)]
+    pub extra: RowExtras,
 }
 
 /// An allowance that its holder had not closed when its window closed or its quota was reset.
@@ -133,7 +139,7 @@ impl WindowUsage {
     /// Whether the window is worth a row in a report.
     #[must_use]
     pub fn has_use(&self) -> bool {
-        [self.used, self.held, self.unconfirmed, self.forgiven, self.granted].iter().any(|tokens| *tokens > 0)
+        [self.used, self.held, self.unconfirmed, self.forgiven, self.granted, self.extra.estimated].iter().any(|tokens| *tokens > 0)
     }
 
     /// Whether no report of a node can change the window any more. Use that a node admitted without the cluster can
@@ -141,7 +147,7 @@ impl WindowUsage {
     #[must_use]
     pub fn is_final(&self, now: Wall) -> bool {
         let waits_ms = if self.late.is_empty() { 0 } else { LATE_REPORTS_MS };
-        self.closed.is_some_and(|closed| closed.plus_ms(waits_ms + IN_FLIGHT_MS) <= now)
+        !self.extra.is_pending && self.closed.is_some_and(|closed| closed.plus_ms(waits_ms + IN_FLIGHT_MS) <= now)
     }
 
     fn late_until(&self) -> Wall {
@@ -149,7 +155,7 @@ impl WindowUsage {
     }
 
     /// When the window stopped counting, or will: before its end if its limit was deleted.
-    fn until(&self) -> Wall {
+    pub(crate) fn until(&self) -> Wall {
         self.closed.map_or(self.end, |closed| closed.min(self.end))
     }
 
@@ -214,12 +220,9 @@ impl UsageBook {
         let (mut windows, promised) = match self.histories.get(id) {
             Some(history) => (history.windows.clone(), history.kept_until),
             None => {
-                let (most, dropped) = match window.calendar() {
-                    Window::Month => (HISTORIES_MAX, &mut self.counters.dropped_monthly),
-                    _ => (SHORT_HISTORIES_MAX, &mut self.counters.dropped_shorter),
-                };
+                let most = if window.calendar() == Window::Month { HISTORIES_MAX } else { SHORT_HISTORIES_MAX };
                 if self.histories.len() >= most {
-                    *dropped = usage.end.max(*dropped);
+                    self.note_dropped(window, usage.end);
                     return;
                 }
                 (Vec::new(), Wall(0))
@@ -235,11 +238,18 @@ impl UsageBook {
         self.histories.insert(id.clone(), Arc::new(UsageHistory { windows, window, kept_until }));
     }
 
+    /// Notes that there was no room for a window that ends at `end`.
+    pub(crate) fn note_dropped(&mut self, window: Window, end: Wall) {
+        let UsageCounters { dropped_monthly, dropped_shorter, .. } = &mut self.counters;
+        let dropped = if window.calendar() == Window::Month { dropped_monthly } else { dropped_shorter };
+        *dropped = end.max(*dropped);
+    }
+
     /// The windows to keep of a bucket whose limit is deleted: all that it has, and one more.
     pub(crate) fn kept_without_limit(&self, limits: &impl LimitSource, id: &BucketId) -> Retention {
         let has = self.histories.get(id).map_or(0, |history| history.windows.len());
         let windows = u8::try_from(has + 1).unwrap_or(u8::MAX).clamp(crate::plan::WINDOWS_KEPT, WINDOWS_KEPT_MAX);
-        Retention { windows, outlasts_edits: limits.outlasts_edits() }
+        Retention { windows: if limits.has_ledger() { 0 } else { windows }, outlasts_edits: limits.outlasts_edits() }
     }
 
     /// Books the reports about allowances of windows that have just closed.
@@ -276,9 +286,10 @@ impl UsageBook {
     }
 
     /// Queues a notice for each threshold that a bucket has newly reached.
-    pub(crate) fn notify(&mut self, id: &BucketId, bucket: &mut Bucket, subject: &SubjectLimit, at: Wall) {
-        for percent in bucket.reached_thresholds(subject.thresholds) {
-            let (used, amount, window_end) = (bucket.quota_use().used, bucket.rule().burst(), bucket.window_end());
+    pub(crate) fn notify(&mut self, id: &BucketId, bucket: &mut Bucket, subject: &SubjectLimit, denied: Option<u64>, at: Wall) {
+        let (reached, amount) = bucket.reached_thresholds(subject, denied);
+        for percent in reached {
+            let (used, window_end) = (bucket.quota_use().used, bucket.window_end());
             let notice =
                 UsageNotice { bucket: id.clone(), percent, used, amount, plan: subject.plan.clone(), window_end, at };
             if self.notices.len() >= NOTICES_MAX {

@@ -9,6 +9,7 @@ mod billing;
 mod owners;
 mod quota;
 mod upkeep;
+mod usage_ledger;
 mod values;
 
 use bincode::config::standard;
@@ -71,7 +72,7 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("precondition", &values::preconditions());
     frozen.check_variants(
         "command",
-        &[values::commands(), billing::commands(), owners::commands(), upkeep::commands()].concat(),
+        &[values::commands(), billing::commands(), owners::commands(), upkeep::commands(), usage_ledger::commands()].concat(),
     );
     frozen.check_variants("change", &[values::later_changes(), vec![billing::change()], owners::changes()].concat());
     frozen.check_variants("suspended", &values::suspended());
@@ -96,11 +97,13 @@ fn encodings_match_the_frozen_files() {
     frozen.check("record-quota_bucket", &quota::plain_record());
     frozen.check_variants("rule", &values::rules());
     frozen.check_variants("window", &[values::windows(), billing::windows()].concat());
-    frozen.check_variants("adjustment_action", &billing::actions());
-    frozen.check_variants("adjustment_rejection", &billing::rejections());
-    frozen.check_variants("billing_key", &billing::keys());
-    frozen.check_variants("billing_record", &billing::records());
+    frozen.check_variants("adjustment_action", &[billing::actions(), usage_ledger::actions()].concat());
+    frozen.check_variants("adjustment_rejection", &[billing::rejections(), usage_ledger::rejections()].concat());
+    frozen.check_variants("billing_key", &[billing::keys(), usage_ledger::keys()].concat());
+    frozen.check_variants("billing_record", &[billing::records(), usage_ledger::records()].concat());
     frozen.check("token_plan_report", &billing::token_plan().report());
+    frozen.check("use_reports", &usage_ledger::reports());
+    frozen.check_variants("consumer_part", &usage_ledger::consumer_parts());
     frozen.check("answer", &values::answer());
     frozen.check("share_grants", &values::share_grants());
     frozen.check("quota_reports", &quota::reports());

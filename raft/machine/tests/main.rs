@@ -18,3 +18,4 @@ mod scripts;
 mod sharing;
 mod sticky;
 mod upkeep;
+mod usage_ledger;

@@ -63,7 +63,7 @@ fn dependencies_are_pure() {
     let dependencies = manifest.split("[dependencies]").nth(1).unwrap().split("\n[").next().unwrap();
     let names: Vec<_> = dependencies.lines().filter_map(|line| line.split(['.', ' ', '=']).next()).collect();
     let names: Vec<_> = names.into_iter().filter(|name| !name.is_empty()).collect();
-    assert_eq!(names, ["imbl", "serde", "sha2", "thiserror"]);
+    assert_eq!(names, ["imbl", "serde", "serde_json", "sha2", "thiserror"]);
 }
 
 fn has_word(code: &str, word: &str) -> bool {

@@ -24,8 +24,10 @@
 mod account;
 mod plans;
 mod quotas;
+mod recalls;
 mod replies;
 mod reservation;
+mod served;
 mod share;
 mod slot;
 
@@ -36,7 +38,7 @@ use crate::{lease::Lease, pacing::RequestBudget};
 use account::Account;
 use machine::{
     Feature, Name, Registry, Wall,
-    allowance::{Acquire, BucketId, Part, Recall, Want},
+    allowance::{Acquire, BucketId, Part, Want},
     bucket::{AllowanceId, Incarnation, Limit, Spent},
     cap::{REPORTS_PER_ACQUIRE_MAX, WANTS_PER_ACQUIRE_MAX},
     member::NodeId,
@@ -62,8 +64,6 @@ const GIVEN_UP_MAX: usize = 8;
 /// With more buckets in use than this, a node requests no more standing shares. A share keeps its slot in use for
 /// minutes, and other buckets need some of the node's 200,000 slots.
 const SLOTS_WITH_SHARES_MAX: usize = 100_000;
-/// Maximum recalls kept for shares that have not arrived. Recalls are repeated, so dropping the excess is safe.
-const EARLY_RECALLS_MAX: usize = 1_024;
 
 /// The refresher's timing. All values are in microseconds.
 #[derive(Clone, Copy, Debug)]
@@ -117,6 +117,8 @@ pub struct Ledger {
     may_hold: bool,
     /// Whether the cluster takes back fractions of a token.
     returns_fractions: bool,
+    /// Whether the cluster keeps a usage ledger.
+    keeps_book: bool,
     /// The limits that are quotas; `None` until the cluster keeps tallies.
     quotas: Option<BTreeSet<Name>>,
     check_requests: Arc<CheckRequests>,
@@ -202,6 +204,7 @@ impl Ledger {
             early_recalls: Vec::new(),
             may_hold: false,
             returns_fractions: false,
+            keeps_book: false,
             quotas: None,
             check_requests: Arc::default(),
             accepted: 0,
@@ -242,6 +245,7 @@ impl Ledger {
         self.numbers.insert(id.clone(), number);
         let mut account = Account::new(Arc::clone(&slot), now_us);
         (account.may_hold, account.returns_fractions) = (self.may_hold, self.returns_fractions);
+        account.keeps_book = self.keeps_book;
         let is_quota = self.quotas.as_ref().is_some_and(|quotas| quotas.contains(&id.limit));
         self.check_requests.attach(&mut account, is_quota, now_us);
         self.accounts.insert(number, Box::new(account));
@@ -302,12 +306,16 @@ impl Ledger {
     pub fn limit_changed(&mut self, limit: &Name, now: Option<&Limit>, now_us: u64) {
         let burst = now.map(|limit| limit.rule.burst());
         let generation = now.map_or(u64::MAX, |limit| limit.generation);
-        self.generations.insert(limit.clone(), generation);
+        let is_new = self.generations.insert(limit.clone(), generation) != Some(generation);
         let is_quota = self.note_kind(limit, now);
         let first = BucketId { limit: limit.clone(), subject: [].as_slice().into() };
         let numbers: Vec<u64> =
             self.numbers.range(&first..).take_while(|(id, _)| id.limit == *limit).map(|(_, number)| *number).collect();
         for number in numbers {
+            // The edit may have ended the period in which the node's tokens were granted.
+            if self.keeps_book && is_new && (is_quota || self.accounts.get(&number).is_some_and(|it| it.is_quota())) {
+                self.retire(number, now_us);
+            }
             let Some(account) = self.accounts.get_mut(&number) else { continue };
             if account.is_quota() != is_quota || account.slot.has_share_that(|_, _, granted| granted < generation) {
                 account.close_share(now_us);
@@ -345,6 +353,9 @@ impl Ledger {
         if Feature::StickyShares.is_at(level) {
             self.enable_sticky_shares();
         }
+        if Feature::UsageLedger.is_at(level) && !std::mem::replace(&mut self.keeps_book, true) {
+            self.accounts.values_mut().for_each(|account| account.keeps_book = true);
+        }
         if Feature::Shares.is_at(level) {
             self.enforce_tenancy(tenancy, now_us);
         }
@@ -376,38 +387,6 @@ impl Ledger {
     fn enable_sticky_shares(&mut self) {
         if !std::mem::replace(&mut self.returns_fractions, true) {
             self.accounts.values_mut().for_each(|account| account.returns_fractions = true);
-        }
-    }
-
-    /// Handles the cluster's recall of shares whose tokens other requests are waiting for.
-    pub fn recall<'a>(&mut self, recalls: impl IntoIterator<Item = &'a Recall>, now_us: u64) {
-        for recall in recalls {
-            if self.early_recalls.len() < EARLY_RECALLS_MAX {
-                self.early_recalls.push((recall.bucket.clone(), recall.share));
-            }
-        }
-        self.answer_recalls(now_us);
-    }
-
-    /// Closes recalled shares, including any that the node does not hold because they never arrived or were lost. A
-    /// missing share is deferred while a request is in flight, because the reply may still deliver it.
-    fn answer_recalls(&mut self, now_us: u64) {
-        for (id, share) in std::mem::take(&mut self.early_recalls) {
-            let is_here = self.find(&id).is_some_and(|slot| slot.has_share_that(|held, _, _| held == share));
-            if !is_here && self.under_way.is_some() {
-                self.early_recalls.push((id, share));
-                continue;
-            }
-            self.ensure_slot(&id, now_us);
-            let Some(&number) = self.numbers.get(&id) else { continue };
-            if let Some(account) = self.accounts.get_mut(&number) {
-                if is_here {
-                    account.recall(now_us);
-                } else if !account.is_closing(share) {
-                    account.closes.push((share, Spent::NEVER_HELD));
-                }
-            }
-            self.schedule_check(number, now_us);
         }
     }
 
@@ -583,6 +562,7 @@ impl Ledger {
     fn check(&mut self, number: u64, now_us: u64, is_waited_for: bool, reports_max: usize, draft: &mut AcquireBuilder) {
         let Some(account) = self.accounts.get_mut(&number) else { return };
         account.charge_debt(self.requests.saturating_add(1), now_us);
+        account.report_uncovered(self.requests.saturating_add(1), now_us);
         account.check(now_us, self.pace);
         if account.is_over(now_us, self.pace) {
             let (id, due_us) = (account.slot.id().clone(), account.due_us);
@@ -679,6 +659,7 @@ impl Ledger {
         let mut draft = AcquireBuilder::default();
         for account in self.accounts.values_mut() {
             account.charge_debt(self.requests.saturating_add(1), now_us);
+            account.report_uncovered(self.requests.saturating_add(1), u64::MAX);
             account.may_hold = false;
             account.close(|_| true);
             account.end_in_flight(true);

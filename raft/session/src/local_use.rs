@@ -183,6 +183,15 @@ impl LocalLedger {
         }
     }
 
+    /// Like [`Self::settle`], for a call that reported no cost. A booking has no estimates, so it is unconfirmed.
+    pub fn settle_estimate(&mut self, reserved: LocalTokens, cost: u64, now_us: u64) {
+        let key = reserved.window_end.map(|end| (reserved.bucket.clone(), end));
+        self.settle(reserved, cost, now_us);
+        if let Some(quota) = key.and_then(|key| self.quotas.get_mut(&key)) {
+            (quota.used, quota.unconfirmed) = (quota.used.saturating_sub(cost), quota.unconfirmed.saturating_add(cost));
+        }
+    }
+
     /// What to write to disk, and its version for [`Self::saved`].
     #[must_use]
     pub fn to_save(&self) -> (u64, SavedLocalUse) {

@@ -3,7 +3,7 @@
 //! Requests refer to buckets by name. This module resolves names to indexes into the lists of [`Allocator`], so that no
 //! later step compares names: with 10,000 buckets and three nodes in one log entry, that took most of the time.
 
-use super::{Acquire, BucketId, Grant, Recall, Tenancies, insert_shared, tenancy::Tenant};
+use super::{Acquire, BucketId, Buckets, Grant, Recall, Tenancies, insert_shared, tenancy::Tenant};
 use crate::{
     bucket::{AllowanceId, Bucket, BucketReport, Limit, QuotaReport, Spent, Terms},
     cap::{
@@ -46,6 +46,8 @@ pub(super) struct BucketEntry<'a> {
     token_plan: Option<TokenPlan>,
     /// The window that this entry has closed.
     closed: Option<(WindowUsage, Window)>,
+    /// The lowest cost that found too few tokens, if that can reach a threshold.
+    denied: Option<u64>,
     pub(super) bucket: Option<Arc<Bucket>>,
     was_there: bool,
     is_wanted: bool,
@@ -125,7 +127,7 @@ impl<'a> Allocator<'a> {
     /// Reads the requests, ignoring anything beyond their caps, and looks up the buckets they name. At most `most`
     /// buckets may be stored.
     pub(super) fn load(
-        buckets: &OrdMap<BucketId, Arc<Bucket>>,
+        buckets: &Buckets,
         (limits, now): (&impl LimitSource, Wall),
         acquires: &'a [Acquire],
         most: usize,
@@ -184,6 +186,7 @@ impl<'a> Allocator<'a> {
                 limit: None,
                 token_plan: None,
                 closed: None,
+                denied: None,
                 bucket: None,
                 was_there: false,
                 is_wanted: false,
@@ -247,7 +250,7 @@ impl<'a> Allocator<'a> {
         }
     }
 
-    fn fetch(&mut self, buckets: &OrdMap<BucketId, Arc<Bucket>>, limits: &impl LimitSource, now: Wall, most: usize) {
+    fn fetch(&mut self, Buckets { buckets, ledger, .. }: &Buckets, limits: &impl LimitSource, now: Wall, most: usize) {
         let mut room = most.saturating_sub(buckets.len());
         let mut limit: Option<(Name, Limit)> = None;
         for entry in &mut self.entries {
@@ -259,6 +262,7 @@ impl<'a> Allocator<'a> {
             entry.bucket = buckets.get(entry.id).map(Arc::clone);
             let token = TokenPlan::newest(entry.bucket.as_ref().and_then(|it| it.token_plan()), entry.token_plan);
             entry.limit = limit.as_ref().map(|(_, limit)| limits.tailor(*limit, entry.id, now, token));
+            entry.limit.iter_mut().for_each(|subject| ledger.adapt(entry.id, entry.bucket.as_deref(), subject, now));
             entry.was_there = entry.bucket.is_some();
             if entry.is_wanted && !entry.was_there && entry.limit.is_some() {
                 entry.is_over_bucket_cap = room == 0;
@@ -292,7 +296,15 @@ impl<'a> Allocator<'a> {
             let Some(entry) = self.entries.get_mut(report.entry) else { continue };
             let tenant = tenants.get(report.acquire).copied().unwrap_or_default();
             let (allotment, limit) = (report.allotment(&mut self.allotments), entry.limit.as_ref());
+            let has_ledger = limit.is_some_and(|limit| limit.has_ledger);
+            let is_earlier = |allowance| entry.bucket.as_ref().is_some_and(|it| !it.is_of_this_window(allowance));
             match report.spent.meaning() {
+                // Only its close tells whether an earlier window's share was spent in this one.
+                BucketReport::Used { allowance, .. } if has_ledger && is_earlier(allowance) => {}
+                BucketReport::Stopped { allowance, ago_us } if has_ledger => {
+                    let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
+                    entry.is_changed |= bucket.release(asked, allowance, ago_us, at.wall);
+                }
                 BucketReport::Used { allowance, .. } | BucketReport::Closed { allowance, .. } => {
                     let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
                     let (close, fraction) =
@@ -325,8 +337,17 @@ impl<'a> Allocator<'a> {
                     }
                     entry.book_quota(asked, of_quota, at);
                 }
-                // A plan was read when its bucket was loaded.
-                BucketReport::NoShare | BucketReport::Quota(_) | BucketReport::Plan(_) => {}
+                // A plan was read when its bucket was loaded. Use is the ledger's business.
+                BucketReport::NoShare
+                | BucketReport::Quota(_)
+                | BucketReport::Plan(_)
+                | BucketReport::Use(_)
+                | BucketReport::Stopped { .. } => {}
+            }
+        }
+        for entry in self.entries.iter_mut().filter(|entry| entry.limit.as_ref().is_some_and(|it| it.has_ledger)) {
+            if let Some(bucket) = entry.bucket.as_mut().filter(|bucket| bucket.nears_false_ceiling()) {
+                entry.is_changed |= entry.limit.as_ref().is_some_and(|it| Arc::make_mut(bucket).lift_ceiling(it));
             }
         }
     }
@@ -388,14 +409,21 @@ impl<'a> Allocator<'a> {
         usage: &mut UsageBook,
         (limits, now): (&impl LimitSource, Wall),
     ) {
-        for entry in self.entries.into_iter().filter(|entry| entry.is_changed) {
+        let mut entries = self.entries;
+        for (cost, entry) in self.allotments.iter().filter_map(|it| it.short.map(|cost| (cost, it.entry))) {
+            let is_announced = |it: &&mut BucketEntry<'_>| it.limit.as_ref().is_some_and(|it| it.has_ledger && it.thresholds != 0);
+            if let Some(entry) = entries.get_mut(entry).filter(is_announced) {
+                (entry.denied, entry.is_changed) = (Some(entry.denied.map_or(cost, |other| other.min(cost))), true);
+            }
+        }
+        for entry in entries.into_iter().filter(|entry| entry.is_changed) {
             let Some(mut bucket) = entry.bucket else { continue };
             if let Some(limit) = &entry.limit {
                 if let Some((closed, window)) = entry.closed {
                     usage.add(&limits.shared_id(entry.id), closed, window, limit.retention());
                 }
                 if limit.thresholds != 0 {
-                    usage.notify(entry.id, Arc::make_mut(&mut bucket), limit, now);
+                    usage.notify(entry.id, Arc::make_mut(&mut bucket), limit, entry.denied, now);
                 }
             }
             if entry.was_there || !bucket.shares().is_empty() {
@@ -426,6 +454,11 @@ impl BucketEntry<'_> {
             }
             QuotaReport::Charge { .. } | QuotaReport::WantsShare { .. } => {}
         }
+    }
+
+    /// Whether a quota's window has ended, and the next waits for its last allowances.
+    pub(super) fn is_between_windows(&self, at: At) -> bool {
+        self.limit.as_ref().is_some_and(|it| it.has_ledger) && self.bucket.as_ref().is_some_and(|it| it.window_end() <= at.wall)
     }
 
     /// The bucket's capacity; `None` if its limit does not exist.

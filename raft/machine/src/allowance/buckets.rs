@@ -18,6 +18,7 @@ use crate::{
     plan::LimitSource,
     time::{At, Wall},
     usage::UsageBook,
+    usage_ledger::UsageLedger,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -39,8 +40,10 @@ pub struct Buckets {
     pub next_allowance: AllowanceId,
     /// The number of shares in all buckets, including those whose tenancy has ended.
     pub shares: usize,
-    /// The closed windows of quotas, and the notices of their thresholds.
+    /// The notices of thresholds and, below [`Feature::UsageLedger`], the closed windows of quotas.
     pub usage: UsageBook,
+    /// What the subjects of quotas have used.
+    pub ledger: UsageLedger,
 }
 
 /// A node's latest request, for detecting duplicates.
@@ -99,7 +102,7 @@ impl Buckets {
             0 => Vec::new(),
             _ => acquires.iter().take(ACQUIRES_PER_ENTRY_MAX).map(|acquire| self.tenant(acquire, tallies)).collect(),
         };
-        let mut allocator = Allocator::load(&self.buckets, (limits, at.wall), acquires, BUCKETS_MAX, tallies);
+        let mut allocator = Allocator::load(self, (limits, at.wall), acquires, BUCKETS_MAX, tallies);
         allocator.refill_and_expire(at, &self.tenancies);
         let terms = terms.clamped();
         allocator.book(&tenants, at, terms, is_sticky);
@@ -267,7 +270,7 @@ impl Buckets {
     #[must_use]
     pub fn peek(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<Bucket> {
         let stored = self.buckets.get(id);
-        let subject = limits.subject_limit(id, at.wall, stored.and_then(|bucket| bucket.token_plan()))?;
+        let subject = self.limit_of(limits, at.wall, id, stored.map(|bucket| &**bucket))?;
         let Some(mut bucket) = stored.map(|bucket| Bucket::clone(bucket)) else {
             return Some(Bucket::full(&subject.limit, at));
         };
@@ -292,7 +295,7 @@ impl Buckets {
             self.buckets.range((from, Unbounded)).take(most).map(|(id, bucket)| (id.clone(), bucket.clone())).collect();
         for (id, bucket) in &checked {
             let (mut now, window) = (Bucket::clone(bucket), bucket.rule().window());
-            let (closed, kept, is_over) = match limits.subject_limit(id, at.wall, bucket.token_plan()) {
+            let (closed, kept, is_over) = match self.limit_of(limits, at.wall, id, Some(bucket)) {
                 Some(subject) => {
                     let closed = now.advance(&subject, at, &self.tenancies, false);
                     ([closed, None], subject.retention(), now.is_absent())
@@ -330,7 +333,7 @@ impl Buckets {
         self.tenancies.remove(&node);
     }
 
-    /// Forgets all buckets, sessions and tenancies. Only the next allowance id and the usage history are kept. Windows
+    /// Forgets all buckets, sessions and tenancies. Only the next allowance id and the usage are kept. Windows
     /// that cannot continue after `now` are added to the history first.
     pub(crate) fn forget_all(&mut self, limits: &impl LimitSource, now: Wall) {
         let mut usage = std::mem::take(&mut self.usage);
@@ -344,7 +347,8 @@ impl Buckets {
                 usage.add(id, closed, window, kept);
             }
         }
-        *self = Self { next_allowance: self.next_allowance, usage, ..Self::default() };
+        let ledger = std::mem::take(&mut self.ledger);
+        *self = Self { next_allowance: self.next_allowance, usage, ledger, ..Self::default() };
     }
 }
 
@@ -379,8 +383,9 @@ fn answers(allocator: &Allocator<'_>, tenants: &[Tenant], asked: usize, at: At) 
                 |bucket: &Bucket| bucket.shares().iter().filter(is_its).find(|it| it.node == acquire.node).copied();
             answer.shares.extend(bucket.and_then(|bucket| Some(share_grant(bucket, entry.id, &its(bucket)?, at))));
         }
-        // While recalled shares may still come back, requests keep waiting instead of being denied.
+        // While recalled shares may still come back, or a window is about to begin, requests keep waiting.
         if let Some(cost) = allotment.short
+            && !entry.is_between_windows(at)
             && !bucket.is_some_and(|bucket| bucket.is_recalling(at.tick))
         {
             answer.denied.push(DeniedBucket { bucket: entry.id.clone(), due_us: entry.due_us(cost, at) });

@@ -13,6 +13,7 @@ use crate::{
     resource::Kind,
     time::{At, Wall},
     usage::WindowUsage,
+    usage_ledger::Bookkeeper,
 };
 use std::sync::Arc;
 
@@ -25,7 +26,15 @@ pub(crate) fn forgive_unconfirmed(
     subject: &str,
 ) -> Result<Effect, ProposalRejection> {
     registry.require(Feature::Tallies)?;
+    let is_unconfirmed = |bucket: Bucket| bucket.quota_use().unconfirmed > 0;
+    let has_work = buckets.peek_quota(&*registry, at, id).is_some_and(is_unconfirmed);
+    if let Some(mut keeper) = Bookkeeper::of(registry, buckets, at).filter(|_| has_work) {
+        keeper.prepare(id);
+    }
     let tokens = buckets.forgive(&*registry, at, id);
+    if let Some(mut keeper) = Bookkeeper::of(registry, buckets, at).filter(|_| tokens > 0) {
+        keeper.adjusted(id, tokens);
+    }
     let missing = || ProposalRejection::not_found(ObjectKind::Document(Kind::Limit), &id.limit);
     let limit = registry.limits.get_mut(&id.limit).ok_or_else(missing)?;
     if tokens == 0 {
@@ -42,7 +51,7 @@ pub(crate) struct CurrentQuota {
     /// The window that ended since the bucket was stored.
     pub(crate) closed: Option<WindowUsage>,
     closed_kind: Option<Window>,
-    subject: SubjectLimit,
+    pub(crate) subject: SubjectLimit,
 }
 
 impl Buckets {
@@ -55,7 +64,29 @@ impl Buckets {
     /// The limit of a bucket as it applies to its subject now; `None` if the limit does not exist.
     #[must_use]
     pub fn subject_limit(&self, limits: &impl LimitSource, now: Wall, id: &BucketId) -> Option<SubjectLimit> {
-        limits.subject_limit(id, now, self.buckets.get(id).and_then(|bucket| bucket.token_plan()))
+        self.limit_of(limits, now, id, self.buckets.get(id).map(|bucket| &**bucket))
+    }
+
+    /// Like [`Buckets::subject_limit`], given the stored bucket.
+    pub(super) fn limit_of(&self, limits: &impl LimitSource, now: Wall, id: &BucketId, bucket: Option<&Bucket>) -> Option<SubjectLimit> {
+        let mut subject = limits.subject_limit(id, now, bucket.and_then(Bucket::token_plan))?;
+        self.ledger.adapt(id, bucket, &mut subject, now);
+        Some(subject)
+    }
+
+    /// Clears the counts of a subject whose consumer was deleted, or has been replaced by a namesake.
+    pub(crate) fn restart(&mut self, limits: &impl LimitSource, at: At, id: &BucketId) {
+        let Some(bucket) = self.buckets.get(id).filter(|bucket| bucket.is_quota()) else { return };
+        if bucket.allowances().is_empty() && bucket.shares().is_empty() {
+            self.buckets.remove(id);
+        } else {
+            let window = limits.subject_limit(id, at.wall, None).and_then(|subject| subject.limit.rule.window());
+            let next = self.next_allowance;
+            self.update_quota(limits, at, id, |bucket| {
+                bucket.reset(next);
+                window.into_iter().for_each(|window| bucket.move_to(window, at.wall));
+            });
+        }
     }
 
     pub(crate) fn current_quota(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<CurrentQuota> {
@@ -89,7 +120,7 @@ impl Buckets {
         if current.bucket.window_end() == window_end {
             current.bucket.overdraw(used, unconfirmed);
             self.put(id, current, at.wall);
-        } else if limits.keeps_usage() && window_end <= at.wall {
+        } else if limits.keeps_usage() && !limits.has_ledger() && window_end <= at.wall {
             let subject = current.subject.clone();
             if current.closed.is_some() {
                 self.put(id, current, at.wall);
@@ -129,7 +160,7 @@ impl Buckets {
         if let Some((closed, window)) = closed.zip(closed_kind) {
             self.usage.add(id, closed, window, subject.retention());
         }
-        self.usage.notify(id, &mut bucket, &subject, now);
+        self.usage.notify(id, &mut bucket, &subject, None, now);
         self.shares = self.shares.saturating_sub(before.unwrap_or(0)).saturating_add(bucket.shares().len());
         self.buckets.insert(id.clone(), Arc::new(bucket));
         true

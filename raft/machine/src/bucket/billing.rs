@@ -18,6 +18,9 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// Stands for 100 % in [`BucketBilling::notified`] if the use is lower, but a request no longer fits.
+const DOES_NOT_FIT: u8 = 101;
+
 /// What a bucket keeps for plans and reports. All but `token_plan` belong to a quota's current window.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketBilling {
@@ -112,6 +115,9 @@ impl Bucket {
             if old.is_like(&new) {
                 self.generation = subject.limit.generation;
                 if at.wall < self.window_end() {
+                    if subject.has_ledger && new.burst() > self.rule().burst() {
+                        self.edit_billing(|own| own.notified = own.notified.min(100));
+                    }
                     self.meter.edit_quota(|quota| quota.amount = new.burst());
                 }
             } else {
@@ -214,7 +220,7 @@ impl Bucket {
             forgiven: counts.forgiven,
             granted: own.granted,
             closed: None,
-            late: Vec::new(),
+            ..WindowUsage::default()
         })
     }
 
@@ -254,10 +260,19 @@ impl Bucket {
         self.forget_debts();
         self.clear(counts.used.saturating_add(counts.carried), counts.used);
         self.edit_billing(|own| {
-            own.reset_below = next;
+            (own.reset_below, own.notified) = (next, own.notified.min(100));
             own.late.extend(late);
             own.late.drain(..own.late.len().saturating_sub(EXPIRED_ALLOWANCES_MAX));
         });
+    }
+
+    /// Gives a quota that was reset another billing day at once, unless its window has ended.
+    pub(crate) fn move_to(&mut self, window: Window, now: Wall) {
+        if let Meter::Quota { rule, window_end, .. } = &mut self.meter
+            && now < *window_end
+        {
+            (rule.window, *window_end) = (window, window.end(now));
+        }
     }
 
     /// Step 3, for an allowance that a reset has forgiven. Its tokens are available already, so only the report changes.
@@ -289,22 +304,34 @@ impl Bucket {
         self.edit_billing(|own| own.cleared = own.cleared.saturating_add(used));
     }
 
-    /// The thresholds of the set `thresholds` (bit n stands for n %) that the quota has reached since the last call.
-    /// Unconfirmed tokens count only towards 100 %, because a caller is rejected when they are all that is left.
-    pub(crate) fn reached_thresholds(&mut self, thresholds: u128) -> Vec<u8> {
-        if thresholds == 0 || !self.is_quota() {
-            return Vec::new();
+    /// The subject's thresholds that the quota has reached since the last call, and the amount that they refer to.
+    /// Unconfirmed tokens count only towards 100 %, because a caller is rejected when they are all that is left. So does
+    /// a request of the cost `denied` that no longer fits.
+    pub(crate) fn reached_thresholds(&mut self, subject: &SubjectLimit, denied: Option<u64>) -> (Vec<u8>, u64) {
+        let whole = self.rule().burst();
+        let amount = if subject.has_ledger { subject.included.saturating_add(subject.credit).min(whole) } else { whole };
+        if subject.thresholds == 0 || !self.is_quota() {
+            return (Vec::new(), amount);
         }
-        let (counts, amount) = (self.quota_use(), self.rule().burst().max(1));
+        let counts = self.quota_use();
         let spent = counts.used.saturating_add(counts.carried);
-        let is_used_up = spent.saturating_add(counts.unconfirmed) >= amount;
-        let percent = if is_used_up { 100 } else { u8::try_from(spent.saturating_mul(100) / amount).unwrap_or(100) };
-        let first = self.billing().map_or(0, |own| own.notified).saturating_add(1);
-        let reached: Vec<u8> = (first..=percent).filter(|percent| (thresholds >> percent) & 1 == 1).collect();
-        if let Some(highest) = reached.last() {
-            self.edit_billing(|own| own.notified = *highest);
+        let gone = spent.saturating_add(counts.unconfirmed);
+        let share = || u8::try_from(spent.saturating_mul(100) / amount.max(1)).unwrap_or(100);
+        let percent = if gone >= amount.max(1) { 100 } else { share() };
+        let mut notified = self.billing().map_or(0, |own| own.notified);
+        if subject.has_ledger && notified != DOES_NOT_FIT {
+            // A larger amount or a reset arms the thresholds again.
+            notified = notified.min(percent);
         }
-        reached
+        let is_set = |percent: &u8| (subject.thresholds >> percent) & 1 == 1;
+        let mut reached: Vec<u8> = (notified.saturating_add(1)..=percent).filter(is_set).collect();
+        notified = reached.last().copied().unwrap_or(notified);
+        if notified < 100 && is_set(&100) && denied.is_some_and(|cost| cost <= whole && gone.saturating_add(cost) > whole) {
+            reached.extend((percent.max(notified).saturating_add(1)..=100).filter(is_set));
+            notified = DOES_NOT_FIT;
+        }
+        self.edit_billing(|own| own.notified = notified);
+        (reached, amount)
     }
 
     fn edit_billing(&mut self, edit: impl FnOnce(&mut BucketBilling)) {

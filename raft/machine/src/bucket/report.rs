@@ -14,6 +14,15 @@ const WANTS_SHARE: u64 = 1;
 const VOID: u64 = 2;
 const CHARGE: u64 = 3;
 const PLAN: u64 = 4;
+const SERVED: u64 = 5;
+const ESTIMATED: u64 = 6;
+const UNCOVERED: u64 = 7;
+/// The only tag that goes with `close`.
+const STOPPED: u64 = 1;
+/// The minute of [`UseReport::Uncovered`] is in these bits of `spent`.
+const MINUTE_SHIFT: u32 = 36;
+/// The most tokens in one [`UseReport::Uncovered`].
+pub const UNCOVERED_TOKENS_MAX: u64 = (1 << MINUTE_SHIFT) - 1;
 /// Marks a hold, whatever the other bits are.
 const HOLD: AllowanceId = 1 << 63;
 /// The close of a rate's share carries its fraction of a token in these bits of `spent`.
@@ -51,6 +60,45 @@ pub enum BucketReport {
     Quota(QuotaReport),
     /// The plan that the subject's token names.
     Plan(TokenPlan),
+    /// Concerns the ledger only.
+    Use(UseReport),
+    /// Precedes the close of a quota's share that has ended with its window. Ignored without
+    /// [`crate::Feature::UsageLedger`].
+    Stopped {
+        /// The share.
+        allowance: AllowanceId,
+        /// The holder had stopped spending it this long before it sent the report.
+        ago_us: u64,
+    },
+}
+
+/// A report of use that differs from the tokens spent. Ignored without [`crate::Feature::UsageLedger`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UseReport {
+    /// The measured cost of the requests that an allowance has admitted so far. Without such a report, it is what was
+    /// spent. It must precede the report of that spending.
+    Served {
+        /// The allowance.
+        allowance: AllowanceId,
+        /// With overruns, and without estimates and the debts of other calls.
+        used: u64,
+    },
+    /// What was charged so far for an allowance's calls that reported no cost.
+    Estimated {
+        /// The allowance.
+        allowance: AllowanceId,
+        /// The tokens charged.
+        tokens: u64,
+    },
+    /// Use beyond a shadow quota. A process repeats one report until it is acknowledged, and only then sends the next.
+    Uncovered {
+        /// Grows with each such report of the process.
+        number: u64,
+        /// The minute of the requests, counted from the Unix epoch.
+        minute: u64,
+        /// At most [`UNCOVERED_TOKENS_MAX`].
+        tokens: u64,
+    },
 }
 
 /// A report about a quota. Ignored without [`crate::Feature::Tallies`].
@@ -95,12 +143,19 @@ impl Spent {
         let value = allowance & TAGGED_VALUE_MAX;
         match (close, allowance >> TAG_SHIFT) {
             (true, _) if allowance == Self::NO_SHARE.allowance && spent == 0 => BucketReport::NoShare,
+            (true, STOPPED) => BucketReport::Stopped { allowance: value, ago_us: spent },
             (true, _) => BucketReport::Closed { allowance, spent },
             (false, _) if allowance & HOLD != 0 => BucketReport::Held { allowance: allowance & !HOLD, kept: spent },
             (false, WANTS_SHARE) => BucketReport::Quota(QuotaReport::WantsShare { target: spent, call: value }),
             (false, VOID) => BucketReport::Quota(QuotaReport::Void { first: value, last: spent }),
             (false, CHARGE) => BucketReport::Quota(QuotaReport::Charge { number: value, tokens: spent }),
             (false, PLAN) => BucketReport::Plan(TokenPlan { id: value, issued: Wall(spent) }),
+            (false, SERVED) => BucketReport::Use(UseReport::Served { allowance: value, used: spent }),
+            (false, ESTIMATED) => BucketReport::Use(UseReport::Estimated { allowance: value, tokens: spent }),
+            (false, UNCOVERED) => {
+                let (minute, tokens) = (spent >> MINUTE_SHIFT, spent & UNCOVERED_TOKENS_MAX);
+                BucketReport::Use(UseReport::Uncovered { number: value, minute, tokens })
+            }
             (false, _) => BucketReport::Used { allowance, spent },
         }
     }
@@ -151,6 +206,12 @@ impl From<BucketReport> for Spent {
             BucketReport::Quota(QuotaReport::Void { first, last }) => tagged(VOID, first, last),
             BucketReport::Quota(QuotaReport::Charge { number, tokens }) => tagged(CHARGE, number, tokens),
             BucketReport::Plan(plan) => tagged(PLAN, plan.id & TAGGED_VALUE_MAX, plan.issued.0),
+            BucketReport::Use(UseReport::Served { allowance, used }) => tagged(SERVED, allowance, used),
+            BucketReport::Use(UseReport::Estimated { allowance, tokens }) => tagged(ESTIMATED, allowance, tokens),
+            BucketReport::Use(UseReport::Uncovered { number, minute, tokens }) => {
+                tagged(UNCOVERED, number, (minute << MINUTE_SHIFT) | tokens.min(UNCOVERED_TOKENS_MAX))
+            }
+            BucketReport::Stopped { allowance, ago_us } => Self { close: true, ..tagged(STOPPED, allowance, ago_us) },
         }
     }
 }
@@ -189,6 +250,10 @@ mod tests {
                 BucketReport::Quota(QuotaReport::Void { first: id, last: tokens }),
                 BucketReport::Quota(QuotaReport::Charge { number: id, tokens }),
                 BucketReport::Plan(TokenPlan { id, issued: Wall(tokens) }),
+                BucketReport::Use(UseReport::Served { allowance: id, used: tokens }),
+                BucketReport::Use(UseReport::Estimated { allowance: id, tokens }),
+                BucketReport::Use(UseReport::Uncovered { number: id, minute: id >> 32, tokens: tokens >> 28 }),
+                BucketReport::Stopped { allowance: id, ago_us: tokens },
             ] {
                 prop_assert_eq!(Spent::from(report).meaning(), report);
             }

@@ -17,6 +17,7 @@ use crate::{
     cap::{LIMIT_TOKENS_MAX, QUOTA_SHARE_PART},
     limit::Rule,
     member::NodeId,
+    plan::SubjectLimit,
     time::{At, Wall},
 };
 use serde::{Deserialize, Serialize};
@@ -239,6 +240,33 @@ impl Bucket {
         }
     }
 
+    /// Step 3. Returns an earlier window's share in full, if its holder had stopped spending it when this window began.
+    /// The cluster cannot know that by itself, because its ticks stand still during an election.
+    pub(crate) fn release(&mut self, asker: &Acquire, id: AllowanceId, ago_us: u64, now: Wall) -> bool {
+        // The holder's clock may be 1 % fast.
+        let stopped = Wall(now.0.saturating_sub(ago_us / 1_010));
+        let was_in_time = self.rule().window().is_some_and(|window| stopped <= window.start(Wall(self.window_end().0.saturating_sub(1))));
+        let earlier = self.allowances.get(id).filter(|it| it.is_of(asker) && !self.is_of_this_window(id));
+        let Some(tokens) = earlier.filter(|_| was_in_time).map(Allowance::left) else { return false };
+        self.allowances.remove(id);
+        self.unmark_closed();
+        self.meter.give_back(tokens, self.held());
+        true
+    }
+
+    /// Whether a quota that admits everything has counted half of what the meter can hold.
+    pub(crate) fn nears_false_ceiling(&self) -> bool {
+        self.is_quota() && self.rule().is_unlimited() && self.meter.gone() > LIMIT_TOKENS_MAX / 2
+    }
+
+    /// Forgets the use beyond that half if the subject has no ceiling. The ledger still has it.
+    pub(crate) fn lift_ceiling(&mut self, subject: &SubjectLimit) -> bool {
+        let has_none = subject.is_unlimited() || subject.overage == LIMIT_TOKENS_MAX;
+        let surplus = if has_none { self.quota_use().used.saturating_sub(LIMIT_TOKENS_MAX / 2) } else { 0 };
+        self.meter.give_back(surplus, self.held());
+        surplus > 0
+    }
+
     /// Forgets what earlier windows and charges have deducted from this one. The caller corrects the meter.
     pub(super) fn forget_debts(&mut self) {
         edit_tally(&mut self.tally, |tally| (tally.charged, tally.carried) = (0, 0));
@@ -250,7 +278,7 @@ impl Bucket {
     }
 
     /// Whether an allowance was granted in the current window.
-    pub(super) fn is_of_this_window(&self, id: AllowanceId) -> bool {
+    pub(crate) fn is_of_this_window(&self, id: AllowanceId) -> bool {
         self.tally().is_none_or(|tally| id >= tally.first_id)
     }
 

@@ -2,13 +2,14 @@
 
 use super::WindowUsage;
 use crate::{
-    allowance::BucketId,
+    allowance::{BucketId, Buckets},
     limit::Window,
     name::Name,
+    plan::LimitSource,
     state::State,
     time::{At, Wall},
 };
-use std::{collections::BTreeSet, ops::Bound, sync::Arc};
+use std::{collections::BTreeSet, ops::{Bound, Deref}, sync::Arc};
 
 /// Which window of each subject to report. With billing days, subjects have different windows at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +32,54 @@ pub struct ReportPage {
     pub next: Option<Arc<[u8]>>,
 }
 
+/// The figures of a row that only the ledger has.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReportExtras {
+    /// The included amount at the row's last use; `None` if it is unlimited or unknown.
+    pub amount: Option<u64>,
+    /// The limit's unit.
+    pub unit: Option<Name>,
+    /// The consumer that the subject belongs to alone.
+    pub consumer: Option<Name>,
+    /// The reservations of calls that reported no cost.
+    pub estimated: u64,
+    /// The part of `used` beyond the quota and the credit.
+    pub overage: u64,
+    /// The part of `used` that credit paid for.
+    pub credit_used: u64,
+    pub(crate) window: Option<Window>,
+    /// Whether the row is known to be incomplete.
+    pub(crate) is_pending: bool,
+}
+
+/// [`ReportExtras`] that take no room in a stored history.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RowExtras(Option<Box<ReportExtras>>);
+
+impl From<ReportExtras> for RowExtras {
+    fn from(extras: ReportExtras) -> Self {
+        Self(Some(Box::new(extras)))
+    }
+}
+
+impl Deref for RowExtras {
+    type Target = ReportExtras;
+
+    fn deref(&self) -> &ReportExtras {
+        static NONE: ReportExtras = ReportExtras {
+            amount: None,
+            unit: None,
+            consumer: None,
+            estimated: 0,
+            overage: 0,
+            credit_used: 0,
+            window: None,
+            is_pending: false,
+        };
+        self.0.as_deref().unwrap_or(&NONE)
+    }
+}
+
 impl State {
     /// Reports on up to `most` subjects after `after`. A page can have fewer rows, even none, and not be the last.
     /// It ends with the subject that brings it to `most` rows.
@@ -47,8 +96,9 @@ impl State {
         let range =
             (after.map_or_else(|| Bound::Included(id(&[])), |after| Bound::Excluded(id(after))), Bound::Unbounded);
         let open = self.buckets.buckets.range(range.clone()).map(|(id, _)| id).take(most);
+        let booked = self.buckets.ledger.subjects(range.0.clone(), most);
         let closed = self.buckets.usage.histories.range(range).map(|(id, _)| id).take(most);
-        let ids: BTreeSet<&BucketId> = open.chain(closed).filter(|id| id.limit == *limit).collect();
+        let ids: BTreeSet<&BucketId> = open.chain(closed).chain(booked).filter(|id| id.limit == *limit).collect();
         let mut page = ReportPage::default();
         for (count, id) in (1..=most).zip(ids) {
             let rows = self.windows_of(id, wanted, self.at.max(at));
@@ -68,18 +118,49 @@ impl State {
         let open = self.buckets.buckets.range(first.clone()..).next().filter(|(_, bucket)| bucket.is_quota());
         let closed = self.buckets.usage.histories.range(first..).next();
         open.map(|(id, _)| id).into_iter().chain(closed.map(|(id, _)| id)).any(|id| id.limit == *limit)
+            || self.buckets.ledger.knows(limit)
     }
 
     fn windows_of(&self, id: &BucketId, wanted: ReportedWindow, at: At) -> Vec<WindowUsage> {
-        let history = self.buckets.usage.histories.get(id);
+        let is_booked = self.registry.has_ledger() && !self.buckets.ledger.awaits_import(id);
+        let (mut windows, window) = if is_booked {
+            let bucket = self.buckets.peek_quota(&self.registry, at, id);
+            let rows = self.buckets.ledger.rows(id, bucket.as_ref(), at.wall);
+            let of_last = || rows.last().and_then(|last| Some(last.extra.window?.ending_at(last.end)));
+            let window = bucket.and_then(|bucket| bucket.rule().window()).or_else(of_last);
+            (rows, window)
+        } else {
+            self.buckets.metered_windows(&self.registry, id, at)
+        };
+        match (wanted, window) {
+            (ReportedWindow::Before(instant), Some(window)) if is_booked => keep_previous(&mut windows, window, instant),
+            (ReportedWindow::Before(instant), _) => {
+                let end = end_at(&windows, window, Wall(start_at(&windows, window, instant).0.saturating_sub(1)));
+                windows.retain(|usage| Some(usage.end) == end);
+            }
+            (ReportedWindow::Containing(instant), _) => {
+                let end = end_at(&windows, window, instant);
+                windows.retain(|usage| Some(usage.end) == end);
+            }
+            (ReportedWindow::All, _) => {}
+        }
+        // A row that corrections have brought to 0 is still one.
+        windows.retain(|usage| is_booked || usage.has_use());
+        windows.into_iter().map(|usage| WindowUsage { end: usage.until(), ..usage }).collect()
+    }
+}
+
+impl Buckets {
+    /// A subject's windows as the history and the meter have them, and their present kind.
+    pub(crate) fn metered_windows(&self, limits: &impl LimitSource, id: &BucketId, at: At) -> (Vec<WindowUsage>, Option<Window>) {
+        let history = self.usage.histories.get(id);
         let mut windows = history.map(|history| history.windows.clone()).unwrap_or_default();
-        let (bucket, closed) = match self.buckets.current_quota(&self.registry, at, id) {
+        let (bucket, closed) = match self.current_quota(limits, at, id) {
             Some(current) => (Some(current.bucket), current.closed),
             // The limit is deleted, and the sweep has not reached the bucket yet.
-            None => match self.buckets.buckets.get(id).map(|bucket| Arc::unwrap_or_clone(Arc::clone(bucket))) {
+            None => match self.buckets.get(id).map(|bucket| Arc::unwrap_or_clone(Arc::clone(bucket))) {
                 Some(mut bucket) => {
-                    let closed =
-                        bucket.rule().window().and_then(|window| bucket.turn(at, &self.buckets.tenancies, window));
+                    let closed = bucket.rule().window().and_then(|window| bucket.turn(at, &self.tenancies, window));
                     (Some(bucket), closed)
                 }
                 None => (None, None),
@@ -90,17 +171,18 @@ impl State {
             windows.iter().for_each(|before| usage.follow(before));
             windows.push(usage);
         }
-        let window = bucket.and_then(|bucket| bucket.rule().window()).or(history.map(|history| history.window));
-        let end = match wanted {
-            ReportedWindow::Containing(instant) => end_at(&windows, window, instant),
-            ReportedWindow::Before(instant) => {
-                end_at(&windows, window, Wall(start_at(&windows, window, instant).0.saturating_sub(1)))
-            }
-            ReportedWindow::All => None,
-        };
-        windows.retain(|usage| usage.has_use() && (wanted == ReportedWindow::All || Some(usage.end) == end));
-        windows.into_iter().map(|usage| WindowUsage { end: usage.until(), ..usage }).collect()
+        (windows, bucket.and_then(|bucket| bucket.rule().window()).or(history.map(|history| history.window)))
     }
+}
+
+/// Keeps the rows that ended within one window before the window that contains `instant`. These are several after a
+/// change of the billing day or of the kind of window, and a report must leave none of them out.
+fn keep_previous(rows: &mut Vec<WindowUsage>, window: Window, instant: Wall) {
+    let is_alike = |row: &WindowUsage| row.extra.window == Some(window.calendar());
+    let ends = rows.iter().filter(|row| is_alike(row) && row.end <= instant).map(|row| row.end);
+    let start = ends.fold(window.start(instant), Wall::max);
+    let earliest = window.start(Wall(start.0.saturating_sub(1)));
+    rows.retain(|row| (earliest.plus_ms(1)..=start).contains(&if is_alike(row) { row.end } else { row.until() }));
 }
 
 /// The end of a subject's window that contains `instant`. The parts of a window whose limit was deleted and created

@@ -13,7 +13,7 @@ impl State {
     /// For a restore: takes over the windows of a quota that `later` has closed, or that have ended since. `later` must
     /// count the same subjects in the same unit.
     pub fn take_closed_windows(&mut self, later: &Self, limit: &Name) {
-        if !self.registry.keeps_usage() {
+        if !self.registry.keeps_usage() || self.registry.has_ledger() || later.registry.has_ledger() {
             return;
         }
         let (now, first) = (self.at.wall, BucketId { limit: limit.clone(), subject: [].as_slice().into() });

@@ -271,6 +271,9 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
         12 => (bucket_ids(), option::weighted(0.2, names()), adjustments()).prop_map(|(bucket, consumer, action)| {
             Command::AdjustLimit(Box::new(LimitAdjustment { bucket, subject: "anna".to_owned(), consumer, action }))
         }),
+        2 => (0..3_u64, prop_oneof![-3..3_i64, any::<i64>()], labels()).prop_map(|(record, by, id)| {
+            Command::CorrectUsage(Box::new(machine::usage_ledger::UsageCorrection { record, by, id, reason: String::new() }))
+        }),
         2 => (0..60_u64).prop_map(|id| Command::LiftSuspension { id }),
         3 => (names(), hashes(), preconditions()).prop_map(|(name, bytes, precondition)| {
             Command::PutNote { name, bytes: bytes.as_slice().into(), precondition }
@@ -313,6 +316,8 @@ fn adjustments() -> impl Strategy<Value = AdjustmentAction> {
         (prop_oneof![9 => 0..9_u64, 1 => any::<u64>()], option::of(labels()))
             .prop_map(|(amount, id)| AdjustmentAction::Grant { amount, id }),
         Just(AdjustmentAction::Reset),
+        (0..9_u64, option::of(labels())).prop_map(|(amount, id)| AdjustmentAction::Credit { amount, id }),
+        labels().prop_map(|id| AdjustmentAction::TakeBack { id }),
     ]
 }
 

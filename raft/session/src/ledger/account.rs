@@ -1,5 +1,6 @@
 //! The refresher's state for one slot: its spending rate, its pending reports, and when to check it next.
 
+mod book;
 mod quota;
 
 use super::{
@@ -7,6 +8,7 @@ use super::{
     share::LocalShare,
     slot::{Holding, Slot},
 };
+use book::BookReports;
 use machine::{
     allowance::{BucketId, Want},
     bucket::{AllowanceId, BucketReport, Spent},
@@ -71,6 +73,11 @@ pub(super) struct Account {
     pub(super) may_hold: bool,
     /// Whether the cluster supports [`Spent::less_fraction`].
     pub(super) returns_fractions: bool,
+    /// Whether the cluster keeps a usage ledger.
+    pub(super) keeps_book: bool,
+    book: Option<Box<BookReports>>,
+    /// When the account was last checked, or its share closed.
+    seen_us: u64,
     /// Tokens spent from allowances that are no longer in the slot.
     spent_before: u64,
     /// The time of the last demand measurement, and the total spent by then.
@@ -106,12 +113,17 @@ struct InFlight {
     is_known: bool,
     /// Whether the close also waits for workers that have taken tokens and may still put them back.
     is_exact: bool,
+    /// Whether the close also waits until its spending is acknowledged: see [`Account::is_ending`].
+    is_ending: bool,
+    /// A time at which spending it had stopped.
+    stopped_us: Option<u64>,
 }
 
 impl InFlight {
     /// Whether some of its tokens may still be returned.
     fn is_open(&self) -> bool {
-        self.holding.is_reserved() || (self.is_exact && self.holding.spent() < self.kept())
+        let is_taken = self.is_exact && self.holding.spent() < self.kept();
+        self.holding.is_reserved() || is_taken || (self.is_ending && self.holding.unreported() > 0)
     }
 
     /// Tokens that are spent or reserved.
@@ -136,6 +148,9 @@ impl Account {
             in_flight: Vec::new(),
             may_hold: false,
             returns_fractions: false,
+            keeps_book: false,
+            book: None,
+            seen_us: now_us,
             spent_before: 0,
             checked_us: now_us,
             checked_spent: 0,
@@ -154,6 +169,7 @@ impl Account {
 
     /// Measures demand, and closes expired and idle allowances.
     pub(super) fn check(&mut self, now_us: u64, pace: RefreshSettings) {
+        self.seen_us = now_us;
         self.check_share(now_us, pace);
         if self.slot.owed() > 0 {
             self.slot.pay(now_us, now_us);
@@ -215,6 +231,7 @@ impl Account {
 
     /// Closes the standing share, if any. It becomes unspendable, and its remaining tokens are queued for return.
     pub(super) fn close_share(&mut self, now_us: u64) {
+        self.seen_us = now_us;
         self.close_quota_share();
         if let Some(share) = self.slot.share.swap(None) {
             let (left, fraction) = share.close(now_us);
@@ -235,6 +252,7 @@ impl Account {
     ///
     /// A light subject's dry share is closed too, because its successor arrives full and may be larger.
     pub(super) fn close_share_if_too_small(&mut self, cost: u64, now_us: u64) {
+        self.seen_us = now_us;
         let fits = cost <= self.slot.burst.load(Ordering::Relaxed);
         if fits && self.slot.standing.load().iter().all(|it| it.left() < cost || it.deadline_us <= now_us) {
             self.close_quota_share();
@@ -311,13 +329,14 @@ impl Account {
             quota.spent_before = quota.spent_before.saturating_add(holding.spent());
         }
         self.count_returned(holding.granted.saturating_sub(gone));
-        let closed = InFlight { holding, gone, is_known: false, is_exact: self.is_quota() };
+        let (is_exact, is_ending) = (self.is_quota(), self.is_ending(&holding));
+        let closed = InFlight { holding, gone, is_known: false, is_exact, is_ending, stopped_us: None };
         if self.may_hold && closed.is_open() {
             self.in_flight.push(closed);
             self.hurries = true;
         } else {
             // The last call may have settled since the close. Its unused tokens are not spent.
-            self.closes.push((closed.holding.allowance, closed.kept()));
+            self.finish(&closed);
         }
         gone
     }
@@ -332,8 +351,8 @@ impl Account {
     /// them.
     pub(super) fn end_in_flight(&mut self, all: bool) {
         let mut returned: u64 = 0;
-        for ended in self.in_flight.extract_if(.., |it| all || !it.is_open()) {
-            self.closes.push((ended.holding.allowance, ended.kept()));
+        for ended in self.in_flight.extract_if(.., |it| all || !it.is_open()).collect::<Vec<InFlight>>() {
+            self.finish(&ended);
             returned = returned.saturating_add(ended.holding.returned());
         }
         self.count_returned(returned);
@@ -401,7 +420,7 @@ impl Account {
     }
 
     fn has_quota_news(&self) -> bool {
-        self.quota.as_ref().is_some_and(|quota| quota.has_news())
+        self.quota.as_ref().is_some_and(|quota| quota.has_news()) || self.has_book_news()
     }
 
     /// Whether closes must be reported at once, because other nodes are waiting or no renewal will follow. Otherwise
@@ -433,6 +452,7 @@ impl Account {
         // Before a top-up, a remainder that is too small for a request goes back too.
         let least = if self.is_top_up_due(now_us) { self.one_request.max(1) } else { 1 };
         self.close_standing(|holding| holding.granted.saturating_sub(holding.spent()) < least);
+        self.note_stops(now_us);
         self.end_in_flight(false);
         let in_flight = self.in_flight.iter().flat_map(|it| {
             let (allowance, spent) = (it.holding.allowance, it.holding.spent());
@@ -448,17 +468,21 @@ impl Account {
             .filter(|holding| holding.deadline_us > now_us && holding.unreported() > 0)
             .map(|holding| Spent { allowance: holding.allowance, spent: holding.report(), close: false });
         let of_quota = self.quota.iter().flat_map(|quota| quota.reports());
-        closed.chain(of_quota).chain(in_flight).chain(open).collect()
+        let spending: Vec<Spent> = closed.chain(of_quota).chain(in_flight).chain(open).collect();
+        let first = self.book_reports(&spending, now_us);
+        if first.is_empty() { spending } else { [first, spending].concat() }
     }
 
     pub(super) fn was_reported(&mut self, report: &Spent) {
         if let Some(quota) = &mut self.quota {
             quota.was_reported(report);
         }
+        self.book_was_reported(report.meaning());
         match report.meaning() {
             BucketReport::Used { allowance, spent } => {
                 let (holdings, standing) = (self.slot.holdings.load(), self.slot.standing.load());
-                if let Some(holding) = holdings.iter().chain(standing.iter()).find(|it| it.allowance == allowance) {
+                let closed = self.in_flight.iter().map(|it| &it.holding);
+                if let Some(holding) = holdings.iter().chain(standing.iter()).chain(closed).find(|it| it.allowance == allowance) {
                     holding.reported.fetch_max(spent, Ordering::Relaxed);
                 }
                 return;
@@ -469,7 +493,7 @@ impl Account {
                 held.for_each(|it| it.is_known = true);
             }
             BucketReport::NoShare => {}
-            BucketReport::Quota(_) | BucketReport::Plan(_) => return,
+            BucketReport::Quota(_) | BucketReport::Plan(_) | BucketReport::Use(_) | BucketReport::Stopped { .. } => return,
         }
         self.hurries &= self.has_unreported_closes();
     }
@@ -506,18 +530,19 @@ impl Account {
         let held = Arc::weak_count(&self.slot) > 0 || Arc::strong_count(&self.slot) > 1;
         let holds =
             !self.slot.holdings.load().is_empty() || self.slot.has_share() || self.next_quota_check_us(pace).is_some();
-        !used && !held && !holds && self.closes.is_empty() && self.in_flight.is_empty()
+        !used && !held && !holds && self.closes.is_empty() && self.in_flight.is_empty() && !self.has_book_news() && self.next_uncovered_us().is_none()
     }
 
     /// When to check the account next.
     pub(super) fn next_check_us(&self, now_us: u64, pace: RefreshSettings) -> u64 {
-        if self.must_report_closes() {
+        if self.must_report_closes() || self.has_book_news() {
             return now_us.saturating_add(1);
         }
         let next_us = match self.next_quota_check_us(pace).map(|due_us| due_us.max(now_us.saturating_add(1))) {
             Some(due_us) if self.slot.holdings.load().is_empty() => due_us,
             due_us => self.next_token_check_us(now_us, pace).min(due_us.unwrap_or(u64::MAX)),
         };
+        let next_us = next_us.min(self.next_uncovered_us().map_or(u64::MAX, |due_us| due_us.max(now_us.saturating_add(1))));
         // Check again soon: calls in flight may have ended, and the holds of the others must be renewed.
         if self.in_flight.is_empty() { next_us } else { next_us.min(now_us.saturating_add(pace.return_us.max(1))) }
     }

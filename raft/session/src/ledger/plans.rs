@@ -10,15 +10,17 @@ use machine::{
     Feature, Name, Registry, Wall,
     allowance::BucketId,
     cap::REPORTS_PER_ACQUIRE_MAX,
-    plan::{ConsumerPart, LimitSource, SUBJECT_SEPARATOR, TokenPlan},
+    plan::{ConsumerPart, LimitSource, SUBJECT_SEPARATOR, TokenPlan, attribute_part},
 };
 use std::{
     collections::BTreeSet,
     sync::atomic::{AtomicU64, Ordering},
 };
 
-/// A smaller gain of the date over local time may only be a delay in applying the log.
-const DATE_JUMP_MIN_MS: i128 = 10_000;
+/// A denial outlasts its window by at most this gain of the date over local time.
+const DATE_GAIN_MAX_MS: i128 = 100;
+/// A smaller loss may only be a delay in applying the log.
+const DATE_LOSS_MIN_MS: i128 = 10_000;
 
 /// A [`TokenPlan`] that workers read without a lock. Only the ledger changes the plan.
 #[derive(Debug, Default)]
@@ -77,46 +79,58 @@ impl Ledger {
         numbers.into_iter().for_each(|number| self.retire(number, now_us));
     }
 
-    /// Forgets all denials if the cluster's date has jumped. A quota's denial lasts until the end of its window by local
-    /// time, so it would outlast a window that the jump has ended.
+    /// Forgets the denials of quotas if the cluster's date has gained on local time, by a jump or by drift. Such a denial
+    /// lasts until the end of its window by local time, so it would outlast the window.
     fn follow_date(&mut self, wall: Wall, now_us: u64) {
         let offset_ms = i128::from(wall.0) - i128::from(now_us / 1_000);
-        if offset_ms - std::mem::replace(&mut self.wall_offset_ms, offset_ms) > DATE_JUMP_MIN_MS {
-            for account in self.accounts.values_mut() {
+        let gain_ms = offset_ms - self.wall_offset_ms;
+        if !(-DATE_LOSS_MIN_MS..=DATE_GAIN_MAX_MS).contains(&gain_ms) {
+            self.wall_offset_ms = offset_ms;
+        }
+        if gain_ms > DATE_GAIN_MAX_MS {
+            let knows_quotas = self.quotas.is_some();
+            for account in self.accounts.values_mut().filter(|account| account.is_quota() || !knows_quotas) {
                 account.slot.refused_until_us.store(0, Ordering::Release);
                 account.outdated_request = self.requests;
             }
         }
     }
 
-    /// The accounts of limits with plans whose consumer has changed in any way. Comparing plans would not do: the node
-    /// may have skipped a state, and hold tokens that were granted under it.
+    /// The accounts whose consumer has changed in any way, if that can change their amount or end their period.
+    /// Comparing plans would not do: the node may have skipped a state, and hold tokens that were granted under it.
     fn of_changed_consumers(&self, before: &Registry) -> Vec<u64> {
         let registry = &self.enforced.0;
-        let planned = registry.limit_plans.iter().filter(|(_, plans)| plans.reads_consumers());
-        let planned: Vec<_> = planned.filter_map(|(limit, plans)| Some((limit, plans.consumer_part?))).collect();
-        if planned.is_empty() || self.accounts.is_empty() {
+        if self.accounts.is_empty() || registry.consumers.ptr_eq(&before.consumers) {
             return Vec::new();
         }
-        let changed = registry.consumers_changed_since(before);
+        let planned = registry.limit_plans.iter().filter(|(_, plans)| plans.reads_consumers());
+        let planned = planned.filter_map(|(limit, plans)| Some((limit, plans.consumer_part.as_ref()?, true)));
+        let booked = self.quotas.iter().flatten().filter(|_| registry.has(Feature::UsageLedger));
+        let booked = booked.filter_map(|limit| Some((limit, registry.terms_of(limit).consumer_part.as_ref()?, false)));
+        let limits: Vec<(&Name, &ConsumerPart, bool)> = planned.chain(booked).collect();
+        let changed = if limits.is_empty() { BTreeSet::new() } else { registry.consumers_changed_since(before) };
+        // A sign-up ends no period.
+        let has_old = changed.iter().any(|name| before.consumers.contains_key(name));
         let mut numbers = Vec::new();
-        for (limit, part) in planned.into_iter().filter(|_| !changed.is_empty()) {
-            match part {
-                ConsumerPart::Name(0) => {
-                    changed.iter().for_each(|name| numbers.extend(self.beginning_with(limit, name.as_str())));
-                }
-                ConsumerPart::Key(0) => {
-                    let keys = changed.iter().flat_map(|name| registry.keys_of(name));
-                    keys.for_each(|key| numbers.extend(self.beginning_with(limit, &key.id.to_string())));
+        for (limit, part, _) in limits.into_iter().filter(|(.., has_plans)| *has_plans || has_old) {
+            let versions = || [before, registry].into_iter().flat_map(|it| changed.iter().map(move |name| (it, name)));
+            let firsts: BTreeSet<String> = match part {
+                ConsumerPart::Name(0) => changed.iter().map(Name::to_string).collect(),
+                ConsumerPart::Key(0) => versions().flat_map(|(it, name)| it.keys_of(name)).map(|key| key.id.to_string()).collect(),
+                ConsumerPart::Attribute(0, attribute) => {
+                    let consumers = versions().filter_map(|(it, name)| it.consumers.get(name));
+                    consumers.map(|consumer| attribute_part(consumer, attribute).into_owned()).collect()
                 }
                 _ => {
                     let is_changed = |id: &BucketId| {
-                        let consumer = registry.consumer_of(part, &id.subject);
-                        consumer.is_some_and(|consumer| changed.contains(&consumer.name))
+                        let mut consumers = [before, registry].into_iter().filter_map(|it| it.consumer_of(part, &id.subject));
+                        consumers.any(|consumer| changed.contains(&consumer.name))
                     };
                     numbers.extend(self.starting_at(limit, b"").filter(|(id, _)| is_changed(id)).map(|(_, it)| *it));
+                    continue;
                 }
-            }
+            };
+            firsts.iter().for_each(|first| numbers.extend(self.beginning_with(limit, first)));
         }
         numbers
     }
@@ -138,7 +152,7 @@ impl Ledger {
         self.numbers.range(first..).take_while(move |(id, _)| id.limit == *limit)
     }
 
-    fn retire(&mut self, number: u64, now_us: u64) {
+    pub(super) fn retire(&mut self, number: u64, now_us: u64) {
         let Some(account) = self.accounts.get_mut(&number) else { return };
         account.recall(now_us);
         account.close(|_| true);
@@ -152,10 +166,11 @@ impl Ledger {
         self.check_requests.add(number);
     }
 
-    /// The capacity of a bucket whose limit has plans or adjustments; `None` for any other.
+    /// The capacity of a bucket whose limit has plans, adjustments or overage; `None` for any other.
     pub(super) fn own_burst(&self, id: &BucketId) -> Option<u64> {
         let (registry, wall) = &self.enforced;
-        if !registry.limit_plans.contains_key(&id.limit) && registry.adjustments.of_limit(&id.limit).is_none() {
+        let has_overage = || registry.terms_of(&id.limit).overage > 0;
+        if !registry.limit_plans.contains_key(&id.limit) && registry.adjustments.of_limit(&id.limit).is_none() && !has_overage() {
             return None;
         }
         let token = self.find(id).and_then(|slot| slot.token_plan.get());

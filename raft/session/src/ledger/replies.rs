@@ -4,6 +4,9 @@ use super::{GIVEN_UP_MAX, Ledger, account::least_costs, share::LocalShare};
 use machine::allowance::{AcquireReply, Refill, ShareGrant};
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
+/// A denial lasts at least long enough to reject the requests that have waited for it.
+const DENIAL_MIN_US: u64 = 1_000;
+
 impl Ledger {
     pub(super) fn give_up(&mut self) {
         let Some(under_way) = self.under_way.take() else { return };
@@ -73,7 +76,10 @@ impl Ledger {
                 && request > account.outdated_request
             {
                 account.slot.left.store(0, Ordering::Relaxed);
-                account.slot.refuse(cost, now_us.saturating_add(denied.due_us));
+                // Counted from a late reply, a quota's denial would outlast its window.
+                let late_us = if account.is_quota() { now_us.saturating_sub(under_way.sent_us) } else { 0 };
+                let due_us = denied.due_us.saturating_sub(late_us).max(denied.due_us.min(DENIAL_MIN_US));
+                account.slot.refuse(cost, now_us.saturating_add(due_us));
             }
         }
         let pace = self.pace;

@@ -23,7 +23,7 @@ use std::{
 
 /// Tokens that one call has reserved from one limit.
 ///
-/// If it is dropped without settling, all its tokens count as spent. A share then also loses that capacity for the rest
+/// If it is dropped without settling, all its tokens count as an estimate. A share then also loses that capacity for the rest
 /// of its life, because no time is available to tell how far it has refilled.
 #[derive(Debug)]
 pub struct Reservation {
@@ -95,11 +95,22 @@ impl Reservation {
 
     /// Settles the call at its final `cost`. Returns the excess over the reservation, which is now owed.
     #[inline]
-    pub fn settle(mut self, cost: u64, now_us: u64) -> u64 {
+    pub fn settle(self, cost: u64, now_us: u64) -> u64 {
+        self.settle_as(cost, false, now_us)
+    }
+
+    /// Like [`Reservation::settle`]. An estimate counts against the limit like any cost, but is not billed as use.
+    #[inline]
+    pub fn settle_as(mut self, cost: u64, is_estimate: bool, now_us: u64) -> u64 {
         let tokens = mem::take(&mut self.tokens);
         let spent = cost.min(tokens);
         match &self.origin {
-            ReservationSource::Allowance(holding) => holding.settle(tokens, spent),
+            ReservationSource::Allowance(holding) => {
+                if is_estimate || cost > tokens {
+                    holding.exceptions.count(tokens, cost, is_estimate);
+                }
+                holding.settle(tokens, spent);
+            }
             ReservationSource::Share(share, _) => share.settle(tokens, spent, now_us),
         }
         let owed = cost.saturating_sub(tokens);
@@ -150,6 +161,7 @@ impl Drop for Reservation {
     #[inline]
     fn drop(&mut self) {
         if let (ReservationSource::Allowance(holding), 1..) = (&self.origin, self.tokens) {
+            holding.exceptions.count(self.tokens, self.tokens, true);
             holding.settle(self.tokens, self.tokens);
         }
     }

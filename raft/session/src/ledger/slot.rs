@@ -4,6 +4,7 @@
 use super::{
     quotas::CheckRequests,
     reservation::ReservationSource,
+    served::{UncoveredUse, UseExceptions},
     share::{LocalShare, ShareWithdrawal},
 };
 use crate::lease::Lease;
@@ -48,6 +49,7 @@ pub struct Slot {
     owed: AtomicU64,
     /// The plan of the subject's newest token, for limits that take plans from tokens.
     pub(super) token_plan: super::plans::TokenPlanCell,
+    pub(super) uncovered: UncoveredUse,
 }
 
 /// The node's side of an allowance.
@@ -70,6 +72,7 @@ pub(super) struct Holding {
     sent: AtomicU64,
     /// For a quota's standing share: the node's tenancy and the limit's generation at the grant.
     pub(super) standing: Option<(u32, u64)>,
+    pub(super) exceptions: UseExceptions,
     /// The local time of arrival.
     received_us: u64,
     /// The local time from which the allowance may no longer be spent.
@@ -195,6 +198,7 @@ impl Slot {
             left: AtomicU64::new(0),
             owed: AtomicU64::new(0),
             token_plan: Default::default(),
+            uncovered: UncoveredUse::default(),
         }
     }
 
@@ -455,7 +459,7 @@ impl Slot {
     }
 
     #[cold]
-    fn request_check(&self) {
+    pub(super) fn request_check(&self) {
         if let Some(requests) = self.check_requests.get() {
             requests.add(self.number);
         }
@@ -524,6 +528,7 @@ impl Holding {
             reported: AtomicU64::new(0),
             sent: AtomicU64::new(0),
             standing: None,
+            exceptions: UseExceptions::default(),
             received_us,
             deadline_us,
         }
@@ -586,6 +591,7 @@ impl Holding {
         if there == 0 || !self.take(there) {
             return 0;
         }
+        self.exceptions.count_paid(there);
         self.spent.fetch_add(there, Ordering::AcqRel);
         there
     }

@@ -1,0 +1,469 @@
+//! The moves of a run, and what really happened in it.
+
+use super::checks::{Bill, BillKey, BillingJob};
+use crate::plans::{PACE, START_MS, initialize, member, name, token};
+use machine::{
+    Actor, At, Command, Effects, Entry, FEATURE_LEVEL_MAX, Feature, Outcome, Proposal, RequestId, State, Tick, Wall,
+    adjustment::{AdjustmentAction, LimitAdjustment},
+    allowance::{Acquire, AcquireReply, BucketId},
+    bucket::{AllowanceId, BucketReport, Terms, UseReport},
+    consumer::ConsumerSpec,
+    limit::{Quota, Rate, Rule, Window},
+    plan::{ConsumerPart, LimitPlans},
+    resource::{Change, Kind},
+};
+use session::{
+    lease::Lease,
+    ledger::{Ledger, Reservation, Slot, TokenResult, reserve},
+};
+use sim::random::Random;
+use std::{collections::BTreeMap, sync::Arc};
+
+const SECOND_US: u64 = 1_000_000;
+const STEP_US: u64 = 10_000;
+/// The run starts this long before a minute ends, and lasts through the end of the next.
+const FIRST_END_US: u64 = 12 * SECOND_US;
+const BUSY_US: u64 = 76 * SECOND_US;
+const CALL_MAX_US: u64 = 75 * SECOND_US;
+/// The quota, the overage and the size of an order of the limit `prepaid`.
+pub(super) const PREPAID: (u64, u64, u64) = (60, 25, 40);
+pub(super) const CUSTOMERS: [&str; 2] = ["acme", "initech"];
+/// `edited` is monthly until an operator changes it, and `monthly` has billing days. The others are per minute.
+pub(super) const LIMITS: [&str; 5] = ["edited", "monthly", "metered", "prepaid", "shadow"];
+
+/// What is wrong in a run. At an earlier feature level, it selects the moves that show what that level did wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BillingBug {
+    /// Only what the earlier level did right, and an upgrade half way.
+    None,
+    EditsAreBilled,
+    ShortWindowsDisplaceMonths,
+    LeaversAreForgotten,
+    LateUseIsDropped,
+    OwnFailuresAreUse,
+    NotItemized,
+    ShadowStopsCounting,
+    StopIsNotReported,
+    TokensOutliveEdits,
+}
+
+pub(super) struct BillingRun {
+    random: Random,
+    pub(super) bug: Option<BillingBug>,
+    pub(super) is_old: bool,
+    /// Whether the run has crashes and lost messages, and whether a node has crashed.
+    pub(super) has_faults: bool,
+    pub(super) has_crashed: bool,
+    pub(super) now_us: u64,
+    /// How long ticks have stood still, and when the present election ends.
+    stalled_us: u64,
+    elected_us: u64,
+    pub(super) state: State,
+    nodes: Vec<BillingNode>,
+    /// The rule and the unit of `edited` as the operator has written them; `None` while it is deleted.
+    edited: Option<(Rule, &'static str)>,
+    /// For each allowance of a quota: the bill that it belongs to, and the revision at its grant.
+    grants: BTreeMap<AllowanceId, (BillKey, u64)>,
+    /// For each bucket: the revisions that have ended its period.
+    endings: BTreeMap<BucketId, Vec<u64>>,
+    pub(super) truth: BTreeMap<BillKey, Bill>,
+    pub(super) orders: u64,
+    pub(super) job: BillingJob,
+    proposals: u128,
+}
+
+struct BillingNode {
+    ledger: Ledger,
+    enforced: State,
+    enforces_us: u64,
+    waiting: Option<[(Arc<Slot>, u64); 1]>,
+    calls: Vec<SimulatedCall>,
+    sent: Vec<(u64, Acquire)>,
+    replies: Vec<(u64, u64, AcquireReply)>,
+}
+
+struct SimulatedCall {
+    reservation: Reservation,
+    bill: Option<BillKey>,
+    ends_us: u64,
+    /// `None` if the gateway fails it.
+    cost: Option<u64>,
+    is_estimate: bool,
+}
+
+pub(super) fn bucket(limit: &str, customer: &str) -> BucketId {
+    BucketId { limit: name(limit), subject: customer.as_bytes().into() }
+}
+
+const fn quota(amount: u64, window: Window) -> Rule {
+    Rule::Quota(Quota { amount, window })
+}
+
+const MONTHLY: Rule = quota(1_000_000, Window::Month);
+
+fn limit(limit: &str, rule: Rule, more: &str) -> Change {
+    let plans = LimitPlans {
+        rules: [(name("pro"), rule)].into(),
+        plan_attribute: Some(name("plan")),
+        day_attribute: (limit == "monthly").then(|| name("day")),
+        consumer_part: Some(ConsumerPart::Name(0)),
+        thresholds: 0,
+        windows_kept: 13,
+    };
+    let bytes = format!(r#"{{"per":"consumer"{more}}}"#).as_bytes().into();
+    Change::PutPlannedLimit { name: name(limit), bytes, rule, plans: plans.into() }
+}
+
+fn consumer(customer: &str, plan: &str) -> Change {
+    let attributes = [(name("plan"), plan.to_owned()), (name("day"), "17".to_owned())].into();
+    Change::PutConsumer { name: name(customer), spec: ConsumerSpec { attributes, ..ConsumerSpec::default() } }
+}
+
+impl BillingNode {
+    fn new(node: u64, process: u64) -> Self {
+        Self {
+            ledger: Ledger::new(node, process, PACE).with_lease(Arc::new(Lease::until(u64::MAX))),
+            enforced: State::default(),
+            enforces_us: 0,
+            waiting: None,
+            calls: Vec::new(),
+            sent: Vec::new(),
+            replies: Vec::new(),
+        }
+    }
+}
+
+impl BillingRun {
+    pub(super) fn new(seed: u64, level: u32, bug: Option<BillingBug>) -> Self {
+        let is_old = !Feature::UsageLedger.is_at(level);
+        let mut run = Self {
+            random: Random::new(seed),
+            bug,
+            is_old,
+            has_faults: seed % 2 == 1 && bug != Some(BillingBug::None),
+            has_crashed: false,
+            now_us: 0,
+            stalled_us: 0,
+            elected_us: 0,
+            state: State::default(),
+            nodes: (1..=3).map(|node| BillingNode::new(node, node)).collect(),
+            edited: Some((MONTHLY, "calls")),
+            grants: BTreeMap::new(),
+            endings: BTreeMap::new(),
+            truth: BTreeMap::new(),
+            orders: 0,
+            job: BillingJob::default(),
+            proposals: 0,
+        };
+        run.propose(Actor::Bootstrap, initialize(level));
+        for number in [2, 3] {
+            run.write(Command::CreateJoinToken(token(number)));
+            let (token, spec) = ([number; 32], member(number));
+            run.propose(Actor::Node(1), Command::AdmitMember { token, spec, public_key: vec![number], learner: false });
+        }
+        run.apply(vec![
+            limit("edited", MONTHLY, r#","unit":"calls""#),
+            limit("monthly", MONTHLY, ""),
+            limit("metered", quota(1_000_000, Window::Minute), ""),
+            limit("prepaid", quota(PREPAID.0, Window::Minute), &format!(r#","overage":{}"#, PREPAID.1)),
+            limit("shadow", quota(20, Window::Minute), r#","mode":"shadow""#),
+            consumer("acme", "free"),
+            consumer("initech", "free"),
+        ]);
+        run
+    }
+
+    pub(super) fn run(mut self) -> Result<(), String> {
+        let mut quiet_us = BUSY_US;
+        while self.now_us < quiet_us + 11 * SECOND_US {
+            self.now_us += if self.now_us < BUSY_US { STEP_US } else { 10 * STEP_US };
+            self.elect();
+            for node in 0..3 {
+                self.enforce(node);
+                self.exchange(node);
+                self.end_calls(node);
+                self.serve(node)?;
+            }
+            if self.nodes.iter().any(|node| !node.calls.is_empty()) {
+                quiet_us = quiet_us.max(self.now_us);
+            }
+            if self.now_us >= self.elected_us {
+                self.operate();
+                if self.now_us.is_multiple_of(SECOND_US) {
+                    self.enter(Vec::new(), Vec::new());
+                    self.check()?;
+                }
+            }
+        }
+        self.check_settled()
+    }
+
+    pub(super) fn at(&self) -> At {
+        let wall = Wall(START_MS + (60 * SECOND_US - FIRST_END_US + self.now_us) / 1_000);
+        At { tick: Tick(self.now_us - self.stalled_us), wall }
+    }
+
+    pub(super) fn enter(&mut self, proposals: Vec<Proposal>, acquires: Vec<Acquire>) -> Effects {
+        let terms = Terms { ttl_us: 2 * SECOND_US, margin_us: 40_000 };
+        self.state.apply_entry(1, &Entry { at: self.at(), terms, proposals, acquires })
+    }
+
+    fn propose(&mut self, actor: Actor, command: Command) {
+        self.proposals += 1;
+        let request = RequestId { issued: self.at().wall, random: self.proposals };
+        let outcome = self.enter(vec![Proposal { request, actor, command }], Vec::new()).applied.remove(0).outcome;
+        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+    }
+
+    fn write(&mut self, command: Command) {
+        self.propose(Actor::Operator(name("root")), command);
+    }
+
+    fn apply(&mut self, changes: Vec<Change>) {
+        self.write(Command::ApplyResources { validated_against: self.state.registry.resources_revision, changes });
+    }
+
+    /// Whether the run makes the moves that show this bug of an earlier level.
+    fn shows(&self, bug: BillingBug) -> bool {
+        !self.is_old || self.bug == Some(bug)
+    }
+
+    /// Sometimes loses the leader, most often just before a window ends.
+    fn elect(&mut self) {
+        if self.now_us < self.elected_us {
+            self.stalled_us += STEP_US;
+            return;
+        }
+        let is_before_end = (self.now_us + 60 * SECOND_US - FIRST_END_US + SECOND_US) % (60 * SECOND_US) < SECOND_US;
+        let chance = if is_before_end { 10 } else { u64::from(self.now_us.is_multiple_of(100 * STEP_US)) * 20 };
+        if self.now_us < BUSY_US - 3 * SECOND_US && self.shows(BillingBug::LateUseIsDropped) && self.random.chance(chance) {
+            self.elected_us = self.now_us + self.random.between(SECOND_US, 2 * SECOND_US);
+        }
+    }
+
+    fn operate(&mut self) {
+        if self.bug == Some(BillingBug::None) && self.now_us == BUSY_US / 2 {
+            self.write(Command::RaiseFeatureLevel { level: FEATURE_LEVEL_MAX });
+        }
+        if !(3 * SECOND_US..BUSY_US).contains(&self.now_us) || !self.random.chance(6) {
+            return;
+        }
+        let customer = *self.random.pick(&CUSTOMERS).unwrap();
+        let edits = self.shows(BillingBug::EditsAreBilled) || self.shows(BillingBug::ShortWindowsDisplaceMonths);
+        match self.random.between(0, 11) {
+            0..=4 if edits => self.edit(),
+            5 if self.shows(BillingBug::LeaversAreForgotten) && self.state.registry.consumers.contains_key("initech") => {
+                self.apply(vec![Change::DeleteConsumer { name: name("initech") }]);
+                LIMITS.iter().for_each(|limit| self.note_ending(bucket(limit, "initech")));
+            }
+            6 | 7 => {
+                let plan = *self.random.pick(&["free", "pro"]).unwrap();
+                self.apply(vec![consumer(customer, plan)]);
+            }
+            8 if !self.is_old => {
+                self.orders += 1;
+                let action = AdjustmentAction::Credit { amount: PREPAID.2, id: Some(self.orders.to_string()) };
+                for _ in 0..2 {
+                    self.adjust(bucket("prepaid", "acme"), action.clone());
+                }
+            }
+            9 => self.adjust(bucket("monthly", customer), AdjustmentAction::Reset),
+            10 if self.has_faults => self.crash(),
+            _ => {}
+        }
+    }
+
+    /// Makes a mistake in the limit `edited`, or rolls the last one back.
+    fn edit(&mut self) {
+        let rate = Rule::Rate(Rate { tokens: 4_000, period_us: 86_400 * SECOND_US, burst: 4_000 });
+        let minute = quota(1_000_000, Window::Minute);
+        let mistakes = match self.bug.filter(|_| self.is_old) {
+            Some(BillingBug::EditsAreBilled) => vec![Some((rate, "calls"))],
+            Some(_) => vec![Some((minute, "calls"))],
+            None => vec![Some((rate, "calls")), Some((minute, "calls")), Some((MONTHLY, "cents")), None],
+        };
+        let right = Some((MONTHLY, "calls"));
+        self.edited = if self.edited == right { *self.random.pick(&mistakes).unwrap() } else { right };
+        self.apply(vec![match self.edited {
+            Some((rule, unit)) => limit("edited", rule, &format!(r#","unit":"{unit}""#)),
+            None => Change::DeleteDocument { kind: Kind::Limit, name: name("edited") },
+        }]);
+        CUSTOMERS.iter().for_each(|customer| self.note_ending(bucket("edited", customer)));
+    }
+
+    fn note_ending(&mut self, id: BucketId) {
+        self.endings.entry(id).or_default().push(self.state.registry.revision);
+    }
+
+    fn adjust(&mut self, bucket: BucketId, action: AdjustmentAction) {
+        let adjustment = LimitAdjustment { bucket, subject: String::new(), consumer: None, action };
+        self.write(Command::AdjustLimit(Box::new(adjustment)));
+    }
+
+    fn crash(&mut self) {
+        let node = self.random.between(1, 3);
+        self.nodes[usize::try_from(node - 1).unwrap()] = BillingNode::new(node, self.now_us);
+        let number = self.state.buckets.tenancies.get(&node).map_or(0, |tenancy| tenancy.number);
+        self.propose(Actor::Node(1), Command::EndTenancy { node, number });
+        self.has_crashed = true;
+    }
+
+    /// Enforces the newest state after a random delay, and so skips the states in between.
+    fn enforce(&mut self, place: usize) {
+        let (node, state, now_us) = (&mut self.nodes[place], &self.state, self.now_us);
+        if now_us < node.enforces_us {
+            return;
+        }
+        node.enforces_us = now_us + self.random.between(0, 300_000);
+        let (before, registry) = (&node.enforced.registry.limits, &state.registry);
+        if self.bug != Some(BillingBug::TokensOutliveEdits) {
+            node.ledger.enforce_subjects(registry, state.at.wall, now_us);
+        }
+        for limit in LIMITS.map(name).iter().filter(|limit| before.get(*limit) != registry.limits.get(*limit)) {
+            node.ledger.limit_changed(limit, registry.limits.get(limit), now_us);
+        }
+        let tenancy = state.buckets.tenancies.get(&(place as u64 + 1)).map_or(0, |tenancy| tenancy.number);
+        node.ledger.enforce_level(registry.feature_level, &registry.limits, tenancy, now_us);
+        node.enforced = state.clone();
+    }
+
+    /// Moves a node's requests to the leader, and the replies and recalls back.
+    fn exchange(&mut self, place: usize) {
+        let now_us = self.now_us;
+        if let Some(acquire) = self.nodes[place].ledger.collect(now_us) {
+            let due_us = self.arrival_us();
+            self.nodes[place].sent.push((due_us, acquire));
+        }
+        let has_leader = now_us >= self.elected_us;
+        let arrived: Vec<_> = self.nodes[place].sent.extract_if(.., |(due_us, _)| has_leader && *due_us <= now_us).collect();
+        for (_, mut acquire) in arrived {
+            acquire.reports.retain(|(_, spent)| match spent.meaning() {
+                BucketReport::Use(UseReport::Uncovered { .. }) => self.bug != Some(BillingBug::ShadowStopsCounting),
+                BucketReport::Use(_) => self.bug != Some(BillingBug::NotItemized),
+                BucketReport::Stopped { .. } => self.bug != Some(BillingBug::StopIsNotReported),
+                _ => true,
+            });
+            let (request, mut effects) = (acquire.request, self.enter(Vec::new(), vec![acquire]));
+            for recall in &effects.recalls {
+                self.nodes[usize::try_from(recall.node - 1).unwrap()].ledger.recall([recall], now_us);
+            }
+            let reply = effects.answers.remove(0);
+            let grants = reply.grants.iter().filter(|it| it.amount > 0).map(|it| (&it.bucket, it.allowance));
+            for (id, allowance) in grants.chain(reply.shares.iter().map(|it| (&it.bucket, it.share))) {
+                if let Some(bill) = self.bill_of(id) {
+                    self.grants.entry(allowance).or_insert((bill, self.state.registry.revision));
+                }
+            }
+            let due_us = self.arrival_us();
+            self.nodes[place].replies.push((due_us, request, reply));
+        }
+        let node = &mut self.nodes[place];
+        for (_, request, reply) in node.replies.extract_if(.., |(due_us, ..)| *due_us <= now_us) {
+            node.ledger.accept(request, &reply, now_us);
+        }
+    }
+
+    /// The bill to which use of a bucket belongs now, by what the operator has written. `None` for a rate.
+    fn bill_of(&self, id: &BucketId) -> Option<BillKey> {
+        let (window, unit) = match id.limit.as_str() {
+            "edited" => self.edited.and_then(|(rule, unit)| Some((rule.window()?, Some(name(unit)))))?,
+            "monthly" => (Window::Month, None),
+            _ => (Window::Minute, None),
+        };
+        let is_of_minute = window == Window::Minute && id.limit.as_str() != "edited";
+        let minute = is_of_minute.then(|| window.start(self.at().wall));
+        Some(BillKey { bucket: id.clone(), unit: unit.filter(|_| !self.is_old), minute })
+    }
+
+    fn arrival_us(&mut self) -> u64 {
+        match self.has_faults && self.now_us < BUSY_US && self.random.chance(20) {
+            true if self.random.chance(300) => u64::MAX,
+            true => self.now_us + self.random.between(0, 3 * SECOND_US),
+            false => self.now_us,
+        }
+    }
+
+    /// Retries the node's waiting request, or sometimes starts one.
+    fn serve(&mut self, place: usize) -> Result<(), String> {
+        let (node, now_us) = (&mut self.nodes[place], self.now_us);
+        let waited = node.waiting.take().inspect(|parts| node.ledger.done_waiting(parts));
+        let parts = match waited {
+            Some(parts) => parts,
+            None if now_us < BUSY_US && self.random.chance(120) => {
+                let limit = *self.random.pick(if self.is_old { &LIMITS[..3] } else { &LIMITS }).unwrap();
+                let id = bucket(limit, self.random.pick(&CUSTOMERS).unwrap());
+                [(node.ledger.slot(&id, 1_000, now_us), if limit == "metered" { 10 } else { 1 })]
+            }
+            None => return Ok(()),
+        };
+        let (id, registry) = (parts[0].0.id().clone(), &node.enforced.registry);
+        let is_known = registry.consumers.contains_key(str::from_utf8(&id.subject).unwrap());
+        if !is_known || !registry.limits.contains_key(&id.limit) || now_us >= BUSY_US {
+            return Ok(());
+        }
+        match (reserve(&parts, now_us), id.limit.as_str()) {
+            (Ok(mut reservations), _) => return self.begin_call(place, &id, reservations.remove(0)),
+            (Err(TokenResult::Dry), _) => {
+                node.ledger.wait(&parts);
+                node.waiting = Some(parts);
+            }
+            (Err(_), "shadow") => {
+                parts[0].0.count_uncovered(1, self.at().wall);
+                self.truth.entry(self.bill_of(&id).unwrap()).or_default().used += 1;
+            }
+            (Err(_), "metered" | "monthly") if !self.is_old => {
+                return Err(format!("rejected far below its quota: {id:?} at {now_us} µs"));
+            }
+            (Err(_), _) => {}
+        }
+        Ok(())
+    }
+
+    fn begin_call(&mut self, place: usize, id: &BucketId, reservation: Reservation) -> Result<(), String> {
+        let grant = reservation.allowance().and_then(|allowance| self.grants.get(&allowance)).cloned();
+        if let Some((bill, granted)) = grant.as_ref().filter(|_| !self.is_old) {
+            let enforced = self.nodes[place].enforced.registry.revision;
+            if self.endings.get(id).into_iter().flatten().any(|ending| (granted + 1..=enforced).contains(ending)) {
+                return Err(format!("spent after an edit: a token of {bill:?} at {} µs", self.now_us));
+            }
+            if bill.minute.is_some_and(|minute| minute != Window::Minute.start(self.at().wall)) {
+                return Err(format!("spent after its window: a token of {bill:?} at {} µs", self.now_us));
+            }
+        }
+        let is_metered = id.limit.as_str() == "metered";
+        let is_long = is_metered && self.shows(BillingBug::LateUseIsDropped) && self.random.chance(30);
+        let lasts_us = self.random.between(0, if is_long { CALL_MAX_US } else { 2 * STEP_US });
+        // Earlier levels book an overrun in the window of its report, and cannot tell estimates from use.
+        let cost = if is_metered { self.random.between(1, if self.is_old { 10 } else { 14 }) } else { 1 };
+        self.nodes[place].calls.push(SimulatedCall {
+            reservation,
+            bill: grant.map(|(bill, _)| bill),
+            ends_us: self.now_us + lasts_us,
+            cost: (!self.random.chance(50)).then_some(cost),
+            is_estimate: !self.is_old && id.limit.as_str() != "shadow" && self.random.chance(100),
+        });
+        Ok(())
+    }
+
+    fn end_calls(&mut self, place: usize) {
+        let now_us = self.now_us;
+        for call in self.nodes[place].calls.extract_if(.., |call| call.ends_us <= now_us) {
+            let (tokens, cost) = (call.reservation.tokens(), call.cost.unwrap_or(0));
+            let is_misbilled = call.cost.is_none() && self.bug == Some(BillingBug::OwnFailuresAreUse);
+            call.reservation.settle_as(if is_misbilled { tokens } else { cost }, call.is_estimate, now_us);
+            if let Some(bill) = call.bill {
+                let bill = self.truth.entry(bill).or_default();
+                *(if call.is_estimate { &mut bill.estimated } else { &mut bill.used }) += cost;
+                bill.doubt += cost.saturating_sub(tokens);
+            }
+        }
+    }
+
+    /// Lets time pass without any request.
+    pub(super) fn wait_until(&mut self, wall: Wall) {
+        self.now_us += (wall.0 - self.at().wall.0) * 1_000;
+        for _ in 0..3 {
+            self.enter(Vec::new(), Vec::new());
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! What the ledger must know of a limit besides its rule and plans, and the index of the consumers that share a bucket.
+//! Both are derived from the registry, and never stored.
+//!
+//! The terms are read from the limit's document, because the limits that earlier releases stored have them nowhere else.
+//! The fields that are read here are therefore as frozen as any record (`tests/usage_ledger.rs`).
+
+use crate::{
+    cap::LIMIT_TOKENS_MAX,
+    consumer::Consumer,
+    name::Name,
+    plan::{ConsumerPart, OWN_PART_PREFIX, attribute_part},
+    registry::Registry,
+    resource::Kind,
+};
+use imbl::{OrdMap, OrdSet};
+use serde_json::Value;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// The terms of one limit.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LimitTerms {
+    /// What it counts; `None` for requests.
+    pub unit: Option<Name>,
+    /// The part of its subjects that leads to their consumer.
+    pub consumer_part: Option<ConsumerPart>,
+    /// Whether it never rejects.
+    pub is_shadow: bool,
+    /// Whether each node counts by itself.
+    pub is_per_node: bool,
+    /// What is admitted beyond the quota, unless the plan says otherwise.
+    pub overage: u64,
+    /// The plans that say otherwise.
+    pub plan_overages: BTreeMap<Name, u64>,
+}
+
+/// For each attribute that a limit counts by: its values as parts of a subject, each with its consumers.
+pub type Sharers = OrdMap<Name, OrdSet<(Arc<str>, Name)>>;
+
+static NO_TERMS: LimitTerms = LimitTerms {
+    unit: None,
+    consumer_part: None,
+    is_shadow: false,
+    is_per_node: false,
+    overage: 0,
+    plan_overages: BTreeMap::new(),
+};
+
+impl LimitTerms {
+    /// Reads a limit's canonical JSON. What cannot be read has its default.
+    #[must_use]
+    pub fn read(bytes: &[u8]) -> Self {
+        let document: Value = serde_json::from_slice(bytes).unwrap_or_default();
+        let text = |field: &str| document.get(field).and_then(Value::as_str);
+        let overage = |of: &Value| match of.get("overage")? {
+            Value::String(_) => Some(LIMIT_TOKENS_MAX),
+            amount => Some(amount.as_u64()?.min(LIMIT_TOKENS_MAX)),
+        };
+        let per: Vec<&str> = match document.get("per") {
+            Some(Value::Array(parts)) => parts.iter().filter_map(Value::as_str).collect(),
+            _ => text("per").into_iter().collect(),
+        };
+        let place = |part: &str| u8::try_from(per.iter().position(|it| *it == part)?).ok();
+        let attribute = |(place, part): (u8, &&str)| {
+            Some(ConsumerPart::Attribute(place, Name::new(part.strip_prefix("attribute:")?).ok()?))
+        };
+        let plans = document.get("plans").and_then(Value::as_object).into_iter().flatten();
+        Self {
+            unit: text("unit").and_then(|unit| Name::new(unit).ok()),
+            consumer_part: (place("consumer").map(ConsumerPart::Name))
+                .or_else(|| place("key").map(ConsumerPart::Key))
+                .or_else(|| (0..u8::MAX).zip(&per).find_map(attribute)),
+            is_shadow: text("mode") == Some("shadow"),
+            is_per_node: text("scope") == Some("node"),
+            overage: overage(&document).unwrap_or(0),
+            plan_overages: plans.filter_map(|(name, plan)| Some((Name::new(name).ok()?, overage(plan)?))).collect(),
+        }
+    }
+
+    fn attribute(&self) -> Option<&Name> {
+        match &self.consumer_part {
+            Some(ConsumerPart::Attribute(_, attribute)) => Some(attribute),
+            _ => None,
+        }
+    }
+}
+
+impl Registry {
+    /// The terms of a limit; the default ones if it does not exist.
+    #[must_use]
+    pub fn terms_of(&self, limit: &Name) -> &LimitTerms {
+        self.limit_terms.get(limit).map_or(&NO_TERMS, |terms| terms)
+    }
+
+    /// The consumers, by name, whose `attribute` gives this part of a subject. Only for an attribute that a limit counts
+    /// by.
+    pub fn sharers_of<'a>(&'a self, attribute: &Name, part: &str) -> impl Iterator<Item = &'a Arc<Consumer>> + use<'a> {
+        let own = part.strip_prefix(OWN_PART_PREFIX).and_then(|name| self.consumers.get(name));
+        let part: Arc<str> = part.into();
+        let shared = self.sharers.get(attribute).map(|index| index.range((Arc::clone(&part), Name::least())..));
+        let names = shared.into_iter().flatten().take_while(move |(of, _)| *of == part);
+        names.filter_map(|(_, name)| self.consumers.get(name)).chain(own)
+    }
+
+    /// Derives the terms of a limit that was written or deleted. Returns whether they have changed.
+    pub(crate) fn derive_terms(&mut self, limit: &Name) -> bool {
+        let terms = self.document(Kind::Limit, limit).map(|document| Arc::new(LimitTerms::read(&document.bytes)));
+        let before = match terms.clone() {
+            Some(terms) => self.limit_terms.insert(limit.clone(), terms),
+            None => self.limit_terms.remove(limit),
+        };
+        let [old, new] = [&before, &terms].map(|terms| terms.as_ref().and_then(|terms| terms.attribute()));
+        if let Some(attribute) = new.filter(|attribute| !self.sharers.contains_key(*attribute)) {
+            let index = self.consumers.values().filter_map(|consumer| sharer(consumer, attribute)).collect();
+            self.sharers.insert(attribute.clone(), index);
+        }
+        if let Some(attribute) = old.filter(|_| old != new) {
+            let counted: BTreeSet<&Name> = self.limit_terms.values().filter_map(|terms| terms.attribute()).collect();
+            if !counted.contains(attribute) {
+                self.sharers.remove(attribute);
+            }
+        }
+        before != terms
+    }
+
+    /// Derives the terms of all limits of a registry that was read.
+    pub(crate) fn derive_all_terms(&mut self) {
+        for limit in self.documents_of(Kind::Limit).map(|(name, _)| name.clone()).collect::<Vec<Name>>() {
+            self.derive_terms(&limit);
+        }
+    }
+
+    /// Updates the index for a consumer that was created, changed or deleted.
+    pub(crate) fn index_sharer(&mut self, before: Option<&Consumer>, after: Option<&Consumer>) {
+        for attribute in self.sharers.keys().cloned().collect::<Vec<Name>>() {
+            let [old, new] = [before, after].map(|consumer| sharer(consumer?, &attribute));
+            if let Some(index) = self.sharers.get_mut(&attribute).filter(|_| old != new) {
+                old.and_then(|old| index.remove(&old));
+                new.and_then(|new| index.insert(new));
+            }
+        }
+    }
+}
+
+fn sharer(consumer: &Consumer, attribute: &Name) -> Option<(Arc<str>, Name)> {
+    let part = attribute_part(consumer, attribute);
+    (!part.starts_with(OWN_PART_PREFIX)).then(|| (part.into(), consumer.name.clone()))
+}

@@ -1,0 +1,160 @@
+//! The usage ledger: what each subject of a quota has used, as records that an invoice can be made from. Kept with
+//! [`crate::Feature::UsageLedger`].
+//!
+//! The ledger is a book beside the meter ([`crate::bucket`]). In doubt, the meter must assume that a token is spent, and
+//! a bill must assume the opposite. So only two things write use into the ledger: the nodes' reports, and operators'
+//! corrections. No edit of a limit, a plan, a consumer or a clock does.
+//!
+//! A *period* is the part of a window in which a subject has one plan and unit. Each allowance belongs to the period
+//! in which it was granted, so a report counts there however late it arrives. When a period has ended, its *record* is
+//! written, and never changes. Whatever arrives later is a further record that *corrects* it.
+//!
+//! INVARIANT: for each subject and unit, over all records and open periods,
+//! `used <= served <= used + estimated + unconfirmed + held` (`chaos/sim/tests/ledger.rs`).
+
+mod booking;
+mod correction;
+mod cursor;
+mod import;
+mod keeper;
+mod period;
+mod record;
+mod report;
+mod store;
+mod stored;
+mod upkeep;
+
+pub(crate) use correction::correct;
+pub use correction::{REASON_BYTES_MAX, UsageCorrection};
+pub use cursor::{CursorError, InvalidCursor, RecordsPage, UsageCursor};
+pub(crate) use keeper::Bookkeeper;
+pub use period::UsageAccount;
+pub use record::{CorrectionNote, PeriodLabels, UsageFigures, UsageRecord};
+pub use store::SubjectRecords;
+
+use crate::{
+    allowance::BucketId,
+    bucket::Bucket,
+    limit::Window,
+    name::Name,
+    plan::SubjectLimit,
+    time::Wall,
+};
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use store::RecordStore;
+
+/// The open periods and the records of all quotas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UsageLedger {
+    accounts: OrdMap<BucketId, Arc<UsageAccount>>,
+    records: RecordStore,
+    marks: OrdMap<Name, LimitMarks>,
+    counters: LedgerCounters,
+    /// Every account, by when it next needs attention.
+    by_due: OrdSet<(Wall, BucketId)>,
+    /// The accounts of each consumer, apart from those whose subject is its name.
+    by_consumer: OrdSet<(Name, BucketId)>,
+}
+
+/// What the ledger remembers of a limit, even a deleted one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitMarks {
+    /// Counts the edits that end all periods of the limit. A period with a lower count has ended.
+    edits: u64,
+    /// The count after the last deletion.
+    deleted: u64,
+    edited_at: Wall,
+    /// No record from this number on has expired.
+    expired_below: u64,
+    /// The time for which records were kept before an edit shortened it, and until when new records still get it.
+    earlier_kept: (u64, Wall),
+}
+
+/// The scalars of the [`UsageLedger`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LedgerCounters {
+    next_record: u64,
+    /// The clusters from which this one was restored, oldest first, each with the number after its last known record.
+    earlier_clusters: Vec<([u8; 16], u64)>,
+    /// The first bucket whose usage history may not have become records yet.
+    importing: Option<BucketId>,
+    /// The first account that may not have followed an edit of its limit yet, for each such limit.
+    reviewing: Vec<BucketId>,
+    /// The last subject whose records were checked for expiry.
+    swept: Option<BucketId>,
+}
+
+impl UsageLedger {
+    /// Whether periods have ended, or other work waits, that the next log entries will see to.
+    #[must_use]
+    pub fn is_due(&self, now: Wall) -> bool {
+        let has_ended = self.by_due.get_min().is_some_and(|(due, _)| *due <= now);
+        has_ended || self.is_importing() || !self.counters.reviewing.is_empty()
+    }
+
+    /// The number of records that are kept.
+    #[must_use]
+    pub const fn records_kept(&self) -> usize {
+        self.records.len()
+    }
+
+    pub(crate) const fn is_importing(&self) -> bool {
+        self.counters.importing.is_some()
+    }
+
+    /// Whether a subject's use is still in the usage history of an earlier feature level.
+    pub(crate) fn awaits_import(&self, id: &BucketId) -> bool {
+        self.counters.importing.as_ref().is_some_and(|next| next <= id) && !self.accounts.contains_key(id)
+    }
+
+    /// Adjusts a subject's amount by what only the ledger knows. `bucket` is its stored bucket.
+    pub(crate) fn adapt(&self, id: &BucketId, bucket: Option<&Bucket>, subject: &mut SubjectLimit, now: Wall) {
+        let Some(own) = subject.limit.rule.window().filter(|_| subject.has_billing_days || subject.credit > 0) else {
+            return;
+        };
+        let Some(account) = self.accounts.get(id).filter(|_| !subject.is_unlimited()) else { return };
+        // A window that has use keeps its end when the billing day changes.
+        let running = bucket.filter(|it| now < it.window_end() && it.rule().is_like(&subject.limit.rule));
+        let window = running.and_then(|it| it.rule().window()).unwrap_or(own);
+        let (start, end) = (window.start(now), window.end(now));
+        let follows = account.month_ended(now);
+        if subject.has_billing_days && window.calendar() == Window::Month && start < follows {
+            // Otherwise moving the billing day daily would give a month's quota daily.
+            let whole = u128::from(subject.included.saturating_sub(subject.granted));
+            let (part, of) = (end.0.saturating_sub(follows.0), end.0.saturating_sub(start.0).max(1));
+            let amount = u64::try_from((whole * u128::from(part)).div_ceil(of.into())).unwrap_or(0);
+            subject.included = amount.saturating_add(subject.granted);
+        }
+        // After a downgrade, credit must not go to use that the earlier plan has covered.
+        let covered = account.counts(end).filter(|_| subject.credit > 0).map_or(0, |counts| counts.quota);
+        subject.set_amount(subject.included.max(covered));
+    }
+
+    /// Stores an account in the place of `before`, or removes it.
+    fn put(&mut self, id: &BucketId, before: Option<&UsageAccount>, after: Option<Arc<UsageAccount>>) {
+        let due = [before, after.as_deref()].map(|account| account.map(UsageAccount::due));
+        let owner = [before, after.as_deref()]
+            .map(|account| account?.consumer().filter(|name| name.as_str().as_bytes() != &*id.subject).cloned());
+        reindex(&mut self.by_due, id, due);
+        reindex(&mut self.by_consumer, id, owner);
+        match (after, self.accounts.get_mut(id)) {
+            (Some(after), Some(there)) => *there = after,
+            (Some(after), None) => drop(self.accounts.insert(id.clone(), after)),
+            (None, _) => drop(self.accounts.remove(id)),
+        }
+    }
+}
+
+fn reindex<K: Ord + Clone>(index: &mut OrdSet<(K, BucketId)>, id: &BucketId, [before, after]: [Option<K>; 2]) {
+    if before != after {
+        before.and_then(|key| index.remove(&(key, id.clone())));
+        after.and_then(|key| index.insert((key, id.clone())));
+    }
+}
+
+/// The id that sorts before every bucket of a limit.
+fn first_of(limit: &Name) -> BucketId {
+    BucketId { limit: limit.clone(), subject: [].as_slice().into() }
+}

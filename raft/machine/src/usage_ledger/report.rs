@@ -1,0 +1,139 @@
+//! The ledger as reports and customers see it: one row for each subject and window, which sums its records, their
+//! corrections and its open period.
+
+use super::{
+    UsageLedger, first_of,
+    period::Period,
+    record::{UsageFigures, UsageRecord, tokens},
+};
+use crate::{
+    allowance::BucketId,
+    bucket::Bucket,
+    limit::Window,
+    name::Name,
+    state::State,
+    time::Wall,
+    usage::{LATE_REPORTS_MS, ReportExtras, WindowUsage},
+};
+use std::{collections::BTreeMap, ops::Bound};
+
+/// A row under construction.
+struct ReportRow {
+    /// The newest part with use, whose labels the row has.
+    newest: UsageRecord,
+    figures: UsageFigures,
+    until: Wall,
+    granted: u64,
+    held: u64,
+    is_pending: bool,
+}
+
+impl UsageLedger {
+    /// The subjects after `from` that have an account or records. Each of the two lists is in order.
+    pub(crate) fn subjects(&self, from: Bound<BucketId>, most: usize) -> impl Iterator<Item = &BucketId> {
+        let open = self.accounts.range((from.clone(), Bound::Unbounded)).map(|(id, _)| id).take(most);
+        open.chain(self.records.subjects.range((from, Bound::Unbounded)).map(|(id, _)| id).take(most))
+    }
+
+    pub(crate) fn knows(&self, limit: &Name) -> bool {
+        self.subjects(Bound::Included(first_of(limit)), 1).any(|id| id.limit == *limit)
+    }
+
+    /// A subject's rows, oldest first. `bucket` tells held tokens from unconfirmed ones.
+    pub(crate) fn rows(&self, id: &BucketId, bucket: Option<&Bucket>, now: Wall) -> Vec<WindowUsage> {
+        let mut rows: BTreeMap<(Wall, Wall), ReportRow> = BTreeMap::new();
+        for record in self.records.of(id) {
+            ReportRow::add(&mut rows, record);
+        }
+        let marks = self.marks.get(&id.limit).cloned().unwrap_or_default();
+        for period in self.accounts.get(id).iter().flat_map(|account| &account.periods) {
+            let until = if period.edits < marks.edits { period.until().min(marks.edited_at) } else { period.until() };
+            let unwritten = period.next_record().map(|record| UsageRecord { until, ..record });
+            let is_unwritten = unwritten.is_some();
+            unwritten.into_iter().for_each(|record| ReportRow::add(&mut rows, record));
+            let Some(row) = rows.get_mut(&(period.row, period.terms.window_end)) else { continue };
+            let is_heard = !period.allowances.is_empty() && now < period.heard.max(until).plus_ms(LATE_REPORTS_MS);
+            row.is_pending |= is_unwritten || is_heard;
+            // After a change of plan, the row goes on even if the subject is idle.
+            let goes_on = period.edits == marks.edits && period.ended.is_none_or(|(_, why)| why == super::period::PeriodEnd::Regular);
+            row.until = if goes_on { period.terms.window_end } else { row.until.max(until) };
+            row.held = row.held.saturating_add(held(period, bucket.filter(|_| now < row.until)));
+        }
+        rows.into_values().map(|row| row.finish(now)).collect()
+    }
+
+    /// A subject's measured and estimated use of the window that ends at `end`, since its last reset.
+    #[must_use]
+    pub fn counted(&self, id: &BucketId, end: Wall) -> Option<u64> {
+        let counts = self.accounts.get(id).and_then(|account| account.counts(end));
+        (!self.awaits_import(id)).then(|| counts.map_or(0, |counts| counts.total))
+    }
+}
+
+impl State {
+    /// A subject's credit, less what its open window has taken.
+    #[must_use]
+    pub fn credit_left(&self, id: &BucketId) -> u64 {
+        let balance = self.registry.adjustments.get(&id.limit, &id.subject).map_or(0, |it| it.credit);
+        balance.saturating_sub(self.buckets.ledger.credit_taken(id))
+    }
+}
+
+impl UsageLedger {
+    pub(crate) fn credit_taken(&self, id: &BucketId) -> u64 {
+        self.accounts.get(id).map_or(0, |account| account.credit_taken())
+    }
+}
+
+fn held(period: &Period, bucket: Option<&Bucket>) -> u64 {
+    let is_live = |id| bucket.and_then(|bucket| bucket.allowances().get(id)).is_some_and(|it| !it.expired);
+    period.allowances.iter().filter(|it| is_live(it.id)).map(|it| it.left()).fold(0, u64::saturating_add)
+}
+
+impl ReportRow {
+    fn add(rows: &mut BTreeMap<(Wall, Wall), Self>, record: UsageRecord) {
+        let row = rows.entry((record.row, record.window_end)).or_insert_with(|| Self {
+            newest: record.clone(),
+            figures: UsageFigures::default(),
+            until: record.until,
+            granted: 0,
+            held: 0,
+            is_pending: false,
+        });
+        (row.figures, row.until) = (row.figures.plus(record.figures), row.until.max(record.until));
+        // The window may have closed with more use than the restored state knew of.
+        row.is_pending |= record.restored_at.is_some_and(|at| record.until <= at);
+        if record.from >= row.newest.from {
+            (row.granted, row.newest) = (record.granted, record);
+        }
+    }
+
+    fn finish(self, now: Wall) -> WindowUsage {
+        let Self { newest, figures, until, granted, held, is_pending } = self;
+        let doubt = tokens(figures.unconfirmed).saturating_sub(held);
+        let forgiven = tokens(figures.forgiven).min(doubt);
+        let extra = ReportExtras {
+            amount: newest.amount,
+            unit: newest.labels.unit.clone(),
+            consumer: newest.labels.consumer.clone(),
+            estimated: tokens(figures.estimated),
+            overage: tokens(figures.overage),
+            credit_used: tokens(figures.credit_used),
+            window: Some(newest.labels.window).filter(|window| !matches!(window, Window::MonthFrom(_))),
+            is_pending,
+        };
+        WindowUsage {
+            start: newest.row,
+            end: newest.window_end,
+            plan: newest.labels.plan.clone(),
+            used: tokens(figures.used),
+            held,
+            unconfirmed: doubt - forgiven,
+            forgiven,
+            granted,
+            closed: (until <= now).then_some(until),
+            late: Vec::new(),
+            extra: extra.into(),
+        }
+    }
+}

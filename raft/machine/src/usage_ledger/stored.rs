@@ -1,0 +1,95 @@
+//! The ledger as records of the state, and the invariants that stored bytes must meet. Indexes are not stored.
+
+use super::{
+    LedgerCounters, UsageLedger,
+    booking::{BOOKED_MAX, USE_RECEIPTS_MAX},
+    period::{PERIODS_MAX, UsageAccount},
+    store::SubjectRecords,
+    LimitMarks,
+};
+use crate::{
+    allowance::BucketId,
+    billing_record::{BillingKey, BillingRecord},
+    cap::SUBJECT_BYTES_MAX,
+    name::Name,
+    record::{ChangeSink, Record, RecordKey, add_differences},
+};
+use std::sync::Arc;
+
+impl UsageLedger {
+    /// Its records of the state, in the order of their keys.
+    pub(crate) fn stored(&self) -> impl Iterator<Item = (RecordKey, Record)> + '_ {
+        (self.accounts.iter().map(account))
+            .chain(self.records.subjects.iter().map(records))
+            .chain(self.marks.iter().map(marks))
+            .chain(self.counters().map(|record| (RecordKey::Billing(BillingKey::LedgerCounters), record)))
+    }
+
+    /// Adds the changes of those records since `earlier`, in the order of their keys.
+    pub(crate) fn changes_since(&self, earlier: &Self, each: ChangeSink<'_>) {
+        add_differences(each, &earlier.accounts, &self.accounts, account);
+        add_differences(each, &earlier.records.subjects, &self.records.subjects, records);
+        add_differences(each, &earlier.marks, &self.marks, marks);
+        if self.counters != earlier.counters {
+            each(RecordKey::Billing(BillingKey::LedgerCounters), self.counters());
+        }
+    }
+
+    /// Adds a record that was read. Returns whether its key was new, or `None` if the key does not fit it.
+    pub(crate) fn add_stored(&mut self, key: BillingKey, record: BillingRecord, shared: impl Fn(&BucketId) -> BucketId) -> Option<bool> {
+        Some(match (key, record) {
+            (BillingKey::Account(id), BillingRecord::Account(it)) => {
+                let is_new = !self.accounts.contains_key(&id);
+                self.put(&shared(&id), None, Some(it));
+                is_new
+            }
+            (BillingKey::Records(id), BillingRecord::Records(it)) => self.records.subjects.insert(shared(&id), it).is_none(),
+            (BillingKey::Marks(limit), BillingRecord::Marks(it)) => self.marks.insert(limit, it).is_none(),
+            (BillingKey::LedgerCounters, BillingRecord::LedgerCounters(it)) => {
+                std::mem::replace(&mut self.counters, *it) == LedgerCounters::default()
+            }
+            _ => return None,
+        })
+    }
+
+    /// Builds the index of records once all are read. Returns `false` if a number comes twice.
+    pub(crate) fn index(&mut self) -> bool {
+        self.records.index()
+    }
+
+    /// Whether the ledger is in a reachable state.
+    pub(crate) fn check(&self) -> bool {
+        let is_sound = |id: &BucketId| id.subject.len() <= SUBJECT_BYTES_MAX;
+        let next = self.counters.next_record;
+        next < u64::MAX / 2
+            && self.accounts.len() == self.by_due.len()
+            && self.accounts.iter().all(|(id, account)| is_sound(id) && account.check())
+            && self.records.subjects.iter().all(|(id, records)| is_sound(id) && records.check(next))
+    }
+
+    fn counters(&self) -> Option<Record> {
+        let is_set = self.counters != LedgerCounters::default();
+        is_set.then(|| Record::Billing(BillingRecord::LedgerCounters(Box::new(self.counters.clone()))))
+    }
+}
+
+impl UsageAccount {
+    fn check(&self) -> bool {
+        self.periods.len() <= PERIODS_MAX
+            && self.receipts.len() <= USE_RECEIPTS_MAX
+            && self.periods.iter().all(|period| period.allowances.len() <= BOOKED_MAX)
+            && self.periods.iter().rev().skip(1).all(|period| period.ended.is_some())
+    }
+}
+
+fn account((id, it): (&BucketId, &Arc<UsageAccount>)) -> (RecordKey, Record) {
+    (RecordKey::Billing(BillingKey::Account(id.clone())), Record::Billing(BillingRecord::Account(Arc::clone(it))))
+}
+
+fn records((id, it): (&BucketId, &Arc<SubjectRecords>)) -> (RecordKey, Record) {
+    (RecordKey::Billing(BillingKey::Records(id.clone())), Record::Billing(BillingRecord::Records(Arc::clone(it))))
+}
+
+fn marks((limit, it): (&Name, &LimitMarks)) -> (RecordKey, Record) {
+    (RecordKey::Billing(BillingKey::Marks(limit.clone())), Record::Billing(BillingRecord::Marks(it.clone())))
+}

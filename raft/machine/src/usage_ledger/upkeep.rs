@@ -1,0 +1,227 @@
+//! What ends periods without a report: edits of limits and consumers, restores, and the passage of time.
+//!
+//! A limit can have a million subjects, so an edit only leaves a mark. Each account follows it when it is next used, or
+//! when the following entries reach it.
+
+use super::{
+    Bookkeeper, first_of,
+    keeper::kept_ms,
+    period::{PeriodEnd, WindowCounts},
+};
+use crate::{
+    Feature,
+    allowance::BucketId,
+    name::Name,
+    plan::{ConsumerPart, WINDOWS_KEPT, attribute_part},
+    registry::Registry,
+    state::State,
+};
+use imbl::ordmap::DiffItem;
+use std::collections::BTreeSet;
+
+/// For this time after an edit that shortens the life of a limit's records, new ones get the longer life. An edit that is
+/// a mistake is undone by then, and the use in between is still there for the next invoice.
+const SECOND_THOUGHTS_MS: u64 = 24 * 3_600_000;
+
+impl Bookkeeper<'_> {
+    /// Ends the periods that a change of the registry has ended.
+    pub(crate) fn follow(&mut self, before: &Registry) {
+        if !before.has(Feature::UsageLedger) {
+            self.begin_import();
+            return;
+        }
+        let limits = self.registry.limits.clone();
+        for difference in before.limits.diff(&limits) {
+            if let DiffItem::Update { new: (name, _), .. } | DiffItem::Remove(name, _) = difference {
+                self.follow_limit(name, before);
+            }
+        }
+        let consumers = self.registry.consumers.clone();
+        let changed = before.consumers.diff(&consumers).filter(|_| !self.buckets.ledger.accounts.is_empty());
+        for difference in changed.collect::<Vec<_>>() {
+            match difference {
+                DiffItem::Update { old: (name, old), new: (_, new) } if old.attributes != new.attributes => {
+                    self.accounts_of(name, before).iter().for_each(|id| self.follow_plan(id));
+                }
+                DiffItem::Remove(name, _) => self.follow_deletion(name, before),
+                DiffItem::Add(name, _) => self.follow_sign_up(name),
+                DiffItem::Update { .. } => {}
+            }
+        }
+    }
+
+    fn follow_limit(&mut self, name: &Name, before: &Registry) {
+        let window = |registry: &Registry| registry.limits.get(name)?.rule.window();
+        let Some(old) = window(before) else { return };
+        let counts = |registry: &Registry| {
+            let terms = registry.terms_of(name);
+            (window(registry), terms.unit.clone(), terms.is_per_node)
+        };
+        let (is_deleted, now) = (!self.registry.limits.contains_key(name), self.at.wall);
+        let ledger = &mut self.buckets.ledger;
+        let has_accounts = ledger.accounts.range(first_of(name)..).next().is_some_and(|(id, _)| id.limit == *name);
+        let has_records = ledger.records.subjects.range(first_of(name)..).next().is_some_and(|(id, _)| id.limit == *name);
+        if counts(before) == counts(self.registry) || !(has_accounts || has_records) {
+            return;
+        }
+        let marks = ledger.marks.entry(name.clone()).or_default();
+        (marks.edits, marks.edited_at) = (marks.edits.saturating_add(1), now);
+        if is_deleted {
+            marks.deleted = marks.edits;
+        }
+        let kept = kept_ms(old, before.limit_plans.get(name).map_or(WINDOWS_KEPT, |plans| plans.windows_kept));
+        if kept >= marks.earlier_kept.0 || marks.earlier_kept.1 <= now {
+            marks.earlier_kept = (kept, now.plus_ms(SECOND_THOUGHTS_MS));
+        }
+        ledger.counters.reviewing.retain(|next| next.limit != *name);
+        ledger.counters.reviewing.push(first_of(name));
+    }
+
+    fn follow_plan(&mut self, id: &BucketId) {
+        self.edit(id, |keeper, account| {
+            let plan = keeper.terms(id, account).map(|terms| terms.labels.plan.clone());
+            if let Some(open) = account.open_mut().filter(|open| plan.is_some_and(|it| it != open.terms.labels.plan)) {
+                open.end(keeper.at.wall, PeriodEnd::Regular);
+            }
+        });
+    }
+
+    /// Ends a deleted consumer's periods, and clears its counts, so that a namesake starts afresh.
+    fn follow_deletion(&mut self, name: &Name, before: &Registry) {
+        for id in self.accounts_of(name, before) {
+            let is_own = self.edit(&id, |keeper, account| {
+                let is_own = account.consumer() == Some(name);
+                if is_own {
+                    for period in &mut account.periods {
+                        period.end(period.until().min(keeper.at.wall), PeriodEnd::Deletion);
+                    }
+                    account.month_end = Default::default();
+                }
+                is_own
+            });
+            if is_own {
+                self.buckets.restart(&*self.registry, self.at, &id);
+            } else {
+                self.follow_plan(&id);
+            }
+        }
+    }
+
+    /// Gives a namesake its own billing day, and clears what nodes have obtained since the deletion.
+    fn follow_sign_up(&mut self, name: &Name) {
+        for id in self.accounts_of(name, self.registry) {
+            if self.buckets.ledger.accounts.get(&id).is_some_and(|account| account.consumer() == Some(name)) {
+                self.buckets.restart(&*self.registry, self.at, &id);
+            }
+        }
+    }
+
+    /// The accounts that a consumer has, or shares with others.
+    fn accounts_of(&self, name: &Name, before: &Registry) -> BTreeSet<BucketId> {
+        let ledger = &self.buckets.ledger;
+        let indexed = ledger.by_consumer.range((name.clone(), first_of(&Name::least()))..);
+        let mut ids: BTreeSet<BucketId> = indexed.take_while(|(of, _)| of == name).map(|(_, id)| id.clone()).collect();
+        // Steps from one limit that has accounts to the next.
+        let mut next = ledger.accounts.get_min().map(|(id, _)| id.limit.clone());
+        while let Some(limit) = next {
+            let id = |subject: &[u8]| BucketId { limit: limit.clone(), subject: subject.into() };
+            let mut subjects = vec![id(name.as_str().as_bytes())];
+            if let Some(ConsumerPart::Attribute(_, attribute)) = &self.registry.terms_of(&limit).consumer_part {
+                let versions = [before, &*self.registry].into_iter().filter_map(|registry| registry.consumers.get(name));
+                subjects.extend(versions.map(|consumer| id(attribute_part(consumer, attribute).as_bytes())));
+            }
+            ids.extend(subjects.into_iter().filter(|id| ledger.accounts.contains_key(id)));
+            // Subjects are UTF-8, so none starts with this byte.
+            next = ledger.accounts.range(id(&[0xff])..).map(|(id, _)| id.limit.clone()).find(|other| *other != limit);
+        }
+        ids
+    }
+
+    /// Sees to up to `most` accounts of each kind of waiting work.
+    pub(crate) fn sweep(&mut self, most: usize) {
+        let now = self.at.wall;
+        let due = self.buckets.ledger.by_due.iter().take_while(|(due, _)| *due <= now).take(most);
+        let mut ids: Vec<BucketId> = due.map(|(_, id)| id.clone()).collect();
+        let ledger = &mut self.buckets.ledger;
+        if let Some(next) = ledger.counters.reviewing.pop() {
+            let accounts = ledger.accounts.range(next.clone()..).map(|(id, _)| id.clone());
+            let mut unseen = accounts.take_while(|id| id.limit == next.limit);
+            ids.extend(unseen.by_ref().take(most));
+            ledger.counters.reviewing.extend(unseen.next());
+        }
+        ids.iter().for_each(|id| self.edit(id, |_, _| ()));
+        self.continue_import(most);
+        self.buckets.ledger.expire_records(now, most);
+    }
+
+    /// Follows a restore. No node of the old cluster can report any more, and later use is unknown.
+    pub(crate) fn restored(&mut self, old_cluster: [u8; 16]) {
+        let ledger = &mut self.buckets.ledger;
+        ledger.counters.earlier_clusters.push((old_cluster, ledger.counters.next_record));
+        for (id, before) in ledger.accounts.clone() {
+            let mut account = (*before).clone();
+            for period in &mut account.periods {
+                period.write_off(usize::MAX);
+                period.restored_at = Some(self.at.wall).filter(|_| period.record.is_none());
+            }
+            self.buckets.ledger.put(&id, Some(&before), Some(account.into()));
+            self.edit(&id, |keeper, account| {
+                // The backup's limit may differ from the one under which a surviving node kept this account.
+                let terms = keeper.terms(&id, account);
+                let is_alike = |it: &super::period::PeriodTerms, open: &super::period::PeriodTerms| {
+                    (it.labels.window, &it.labels.unit) == (open.labels.window, &open.labels.unit)
+                };
+                if let Some(open) = account.open_mut().filter(|open| !terms.is_some_and(|it| is_alike(&it, &open.terms))) {
+                    open.end(keeper.at.wall, PeriodEnd::Edit);
+                }
+            });
+        }
+    }
+}
+
+impl State {
+    /// For a restore: takes over the ledger of a later state of the same cluster, and deducts the credit that it has
+    /// spent since. Call it before the restore is applied. Returns `false`, and changes nothing, if that ledger does not
+    /// continue this one.
+    pub fn take_ledger(&mut self, later: &Self) -> bool {
+        let (own, theirs) = (&self.buckets.ledger, &later.buckets.ledger);
+        let has_ledger = |state: &Self| state.registry.has(Feature::UsageLedger);
+        let continues = later.registry.cluster == self.registry.cluster
+            || theirs.counters.earlier_clusters.iter().any(|(cluster, _)| *cluster == self.registry.cluster);
+        if !has_ledger(self) || !has_ledger(later) || !continues || theirs.is_importing() {
+            return false;
+        }
+        let first = own.counters.next_record;
+        let with_credit = self.registry.adjustments.iter().filter(|(_, it)| it.credit > 0).map(|(id, _)| id);
+        for id in with_credit.collect::<Vec<BucketId>>() {
+            // Credit that is taken is in a new record or in an open period, or was in one at the backup.
+            let taken = |figures: super::UsageFigures| figures.credit_used.saturating_add(figures.credit_estimated);
+            let undeducted = |ledger: &super::UsageLedger| {
+                ledger.accounts.get(&id).map_or(0, |account| {
+                    let unwritten: i64 = account.periods.iter().map(|period| taken(period.unwritten)).sum();
+                    unwritten.saturating_sub(super::record::figure(account.credit_taken()))
+                })
+            };
+            let recorded: i64 = theirs.records.of(&id).filter(|it| it.number >= first).map(|it| taken(it.figures)).sum();
+            let spent = recorded.saturating_add(undeducted(theirs)).saturating_sub(undeducted(own));
+            self.registry.adjustments.spend_credit(&id, super::record::tokens(spent), self.at.wall);
+        }
+        let clusters = theirs.counters.earlier_clusters.iter().copied();
+        let last = (later.registry.cluster, theirs.counters.next_record);
+        let clusters: Vec<_> = clusters.chain((last.0 != self.registry.cluster).then_some(last)).collect();
+        self.buckets.ledger = theirs.clone();
+        self.buckets.ledger.counters.earlier_clusters = clusters;
+        self.buckets.usage.histories.clear();
+        true
+    }
+
+    /// For a restore that resets a quota: its windows count from 0 again. Their use stays in the ledger.
+    pub fn restart_windows(&mut self, limit: &Name) {
+        let accounts = self.buckets.ledger.accounts.range(first_of(limit)..).take_while(|(id, _)| id.limit == *limit);
+        let counted = accounts.filter(|(_, it)| it.periods.iter().any(|period| period.counts != WindowCounts::default()));
+        let ids: Vec<BucketId> = counted.map(|(id, _)| id.clone()).collect();
+        if let Some(mut keeper) = Bookkeeper::of(&mut self.registry, &mut self.buckets, self.at) {
+            ids.iter().for_each(|id| keeper.reset(id));
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! What an account tells the cluster for its usage ledger, beside the tokens spent. Only with
+//! [`machine::Feature::UsageLedger`].
+
+use super::{Account, Holding, InFlight};
+use machine::bucket::{AllowanceId, BucketReport, Spent, UseReport};
+
+/// A report on a share that is this close to its deadline may arrive in the next window, after an election.
+const ENDING_US: u64 = 3_000_000;
+/// The shortest interval between two reports of use beyond a shadow quota.
+const UNCOVERED_US: u64 = 1_000_000;
+
+/// The reports that are not acknowledged yet.
+#[derive(Debug, Default)]
+pub(super) struct BookReports {
+    /// The final figures of closed allowances, and at most one [`UseReport::Uncovered`].
+    pending: Vec<UseReport>,
+    /// The closed shares that have ended with their window, and when spending them had stopped.
+    stops: Vec<(AllowanceId, u64)>,
+    /// When the next [`UseReport::Uncovered`] is due.
+    uncovered_us: u64,
+}
+
+impl Account {
+    /// Whether a closed share is one whose window is about to end.
+    ///
+    /// If its close arrives after an election, the cluster cannot tell in which window its tokens were spent. The
+    /// holder says how long ago it stopped, which helps only in a request that arrives promptly. So the close waits
+    /// until the cluster has answered the share's last report.
+    pub(super) fn is_ending(&self, holding: &Holding) -> bool {
+        let is_near = holding.deadline_us.saturating_sub(ENDING_US) <= self.seen_us;
+        self.keeps_book && holding.standing.is_some() && is_near
+    }
+
+    /// Notes when spending the closed allowances had stopped, and which of them are ending by now.
+    pub(super) fn note_stops(&mut self, now_us: u64) {
+        let mut in_flight = std::mem::take(&mut self.in_flight);
+        for closed in &mut in_flight {
+            closed.stopped_us.get_or_insert(now_us.min(closed.holding.deadline_us));
+            closed.is_ending = self.is_ending(&closed.holding);
+        }
+        self.in_flight = in_flight;
+    }
+
+    /// Queues the close of an allowance, after what the ledger must know first.
+    pub(super) fn finish(&mut self, closed: &InFlight) {
+        let (holding, kept) = (&closed.holding, closed.kept());
+        let spent = holding.spent();
+        // Even for a rate: the node may not know yet that the limit has become a quota.
+        if self.keeps_book {
+            let mut reports = holding.exceptions.reports(holding.allowance, spent, kept.saturating_sub(spent)).peekable();
+            // Without a time of its own, the share had stopped by its deadline.
+            let stopped_us = (closed.is_ending && spent > 0).then(|| closed.stopped_us.unwrap_or(holding.deadline_us));
+            if reports.peek().is_some() || stopped_us.is_some() {
+                let book = self.book.get_or_insert_default();
+                book.pending.extend(reports);
+                book.stops.extend(stopped_us.map(|stopped_us| (holding.allowance, stopped_us)));
+            }
+        }
+        self.closes.push((holding.allowance, kept));
+    }
+
+    /// Turns use beyond a shadow quota into a report. `number` must exceed that of every acknowledged one.
+    pub(in crate::ledger) fn report_uncovered(&mut self, number: u64, now_us: u64) {
+        if self.next_uncovered_us().is_none_or(|due_us| now_us < due_us) {
+            return;
+        }
+        let report = self.slot.uncovered.take(number).filter(|_| self.keeps_book);
+        let book = self.book.get_or_insert_default();
+        book.pending.extend(report);
+        book.uncovered_us = now_us.saturating_add(UNCOVERED_US);
+    }
+
+    /// When more such use can be reported; `None` if there is none, or the last report is not acknowledged.
+    pub(super) fn next_uncovered_us(&self) -> Option<u64> {
+        self.slot.check_requests.get()?;
+        let (minutes, book) = (self.slot.uncovered.len(), self.book.as_ref());
+        let is_sent = book.is_some_and(|book| book.pending.iter().any(|it| matches!(it, UseReport::Uncovered { .. })));
+        (minutes > 0 && !is_sent).then(|| book.filter(|_| minutes == 1).map_or(0, |book| book.uncovered_us))
+    }
+
+    pub(super) fn has_book_news(&self) -> bool {
+        self.book.as_ref().is_some_and(|book| book.pending.iter().any(|it| matches!(it, UseReport::Uncovered { .. })))
+    }
+
+    /// The reports that must precede `spending`.
+    pub(super) fn book_reports(&self, spending: &[Spent], now_us: u64) -> Vec<Spent> {
+        let mut reports: Vec<BucketReport> = Vec::new();
+        reports.extend(self.book.iter().flat_map(|book| &book.pending).copied().map(BucketReport::Use));
+        let ending = self.in_flight.iter().filter(|it| it.is_ending);
+        let ending = ending.filter_map(|it| Some((it.holding.allowance, it.stopped_us?)));
+        for (allowance, stopped_us) in self.book.iter().flat_map(|book| &book.stops).copied().chain(ending) {
+            reports.extend(now_us.checked_sub(stopped_us).map(|ago_us| BucketReport::Stopped { allowance, ago_us }));
+        }
+        let (holdings, standing) = (self.slot.holdings.load(), self.slot.standing.load());
+        let all = || holdings.iter().chain(standing.iter()).chain(self.in_flight.iter().map(|it| &it.holding));
+        for report in spending.iter().filter(|_| self.keeps_book) {
+            if let BucketReport::Used { allowance, spent } = report.meaning()
+                && let Some(holding) = all().find(|it| it.allowance == allowance)
+            {
+                reports.extend(holding.exceptions.reports(allowance, spent, 0).map(BucketReport::Use));
+            }
+        }
+        reports.into_iter().map(Spent::from).collect()
+    }
+
+    pub(super) fn book_was_reported(&mut self, report: BucketReport) {
+        match (&mut self.book, report) {
+            (Some(book), BucketReport::Use(report)) => book.pending.retain(|pending| *pending != report),
+            (Some(book), BucketReport::Closed { allowance, .. }) => book.stops.retain(|(id, _)| *id != allowance),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The cluster's recalls of standing shares.
+
+use super::Ledger;
+use machine::{allowance::Recall, bucket::Spent};
+
+/// Maximum recalls kept for shares that have not arrived. Recalls are repeated, so dropping the excess is safe.
+const EARLY_RECALLS_MAX: usize = 1_024;
+
+impl Ledger {
+    /// Handles the cluster's recall of shares whose tokens other requests are waiting for.
+    pub fn recall<'a>(&mut self, recalls: impl IntoIterator<Item = &'a Recall>, now_us: u64) {
+        for recall in recalls {
+            if self.early_recalls.len() < EARLY_RECALLS_MAX {
+                self.early_recalls.push((recall.bucket.clone(), recall.share));
+            }
+        }
+        self.answer_recalls(now_us);
+    }
+
+    /// Closes recalled shares, including any that the node does not hold because they never arrived or were lost. A
+    /// missing share is deferred while a request is in flight, because the reply may still deliver it.
+    pub(super) fn answer_recalls(&mut self, now_us: u64) {
+        for (id, share) in std::mem::take(&mut self.early_recalls) {
+            let is_here = self.find(&id).is_some_and(|slot| slot.has_share_that(|held, _, _| held == share));
+            if !is_here && self.under_way.is_some() {
+                self.early_recalls.push((id, share));
+                continue;
+            }
+            self.ensure_slot(&id, now_us);
+            let Some(&number) = self.numbers.get(&id) else { continue };
+            if let Some(account) = self.accounts.get_mut(&number) {
+                if is_here {
+                    account.recall(now_us);
+                } else if !account.is_closing(share) {
+                    account.closes.push((share, Spent::NEVER_HELD));
+                }
+            }
+            self.schedule_check(number, now_us);
+        }
+    }
+}
