@@ -408,7 +408,8 @@ async fn begin_consensus(
     let gate = Gate::new(raft.clone(), identity, keys);
     let address = settings.cluster.bind;
     let link_local = settings.gateway.link_local_upstreams;
-    let allows = admin::NodeCapabilities { link_local_upstreams: link_local, firewall: prepared.firewall.is_some() };
+    let (firewall, webhook) = (prepared.firewall.is_some(), settings.key_notices.webhook.is_some());
+    let allows = admin::NodeCapabilities { link_local_upstreams: link_local, firewall, webhook };
     let issuers = IssuerKeys::new(registrar.clone(), link_local);
     let local = LocalGateway::new(registrar.clone());
     let answers = CacheInvalidation::default();

@@ -106,6 +106,11 @@ impl OutboundClient {
         self.server(request.uri(), ca)?.send(request, bytes_max).await
     }
 
+    /// Like [`ServerClient::open`], to the server in the request's URL.
+    pub(crate) async fn open(&self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, HttpError> {
+        self.server(request.uri(), None)?.open(request).await
+    }
+
     fn server(&self, url: &Uri, ca: Option<&str>) -> Result<ServerClient, HttpError> {
         let target = Target::of(url).map_err(HttpError::Target)?;
         let key = (target.to_string(), ca.map(str::to_owned));
@@ -191,6 +196,17 @@ impl tower::Service<Uri> for ServerConnector {
     }
 }
 
+impl HttpError {
+    /// Fails unless the status is 2xx.
+    pub(crate) fn check(status: StatusCode) -> Result<(), Self> {
+        match status {
+            status if status.is_success() => Ok(()),
+            status if status.is_redirection() => Err(Self::Redirect(status)),
+            status => Err(Self::Status(status)),
+        }
+    }
+}
+
 impl From<legacy::Error> for HttpError {
     fn from(error: legacy::Error) -> Self {
         if error.is_connect() { Self::Connect(error) } else { Self::Interrupted(error.into()) }
@@ -199,11 +215,7 @@ impl From<legacy::Error> for HttpError {
 
 /// The body of a response whose status is 2xx.
 pub(crate) fn success(response: Response<Bytes>) -> Result<Bytes, HttpError> {
-    match response.status() {
-        status if status.is_success() => Ok(response.into_body()),
-        status if status.is_redirection() => Err(HttpError::Redirect(status)),
-        status => Err(HttpError::Status(status)),
-    }
+    HttpError::check(response.status()).map(|()| response.into_body())
 }
 
 /// The delay that a `Retry-After` header asks for, as seconds or as a date. `now` is the time since 1970.

@@ -7,10 +7,11 @@ pub mod canary;
 pub(crate) mod certificates;
 mod health;
 pub mod issuers;
-pub(crate) mod key_notices;
+mod key_notices;
 mod runner;
 pub mod split_rollback;
 mod usage_notices;
+mod webhook;
 
 use crate::{config::NodeConfig, http_client::OutboundClient, service::local_gateway::LocalGateway};
 use machine::{Actor, Command, Outcome, RequestId, Wall};
@@ -32,9 +33,11 @@ pub(crate) fn start(
     jobs.add_task(health::export(local.clone()));
     jobs.add_task(health::sample_routes(local.clone()));
     jobs.add(backup::ScheduledBackups::new(raft.clone(), identity, settings, findings.clone()));
-    let webhook = key_notices::KeyNotices::new(registrar.clone(), &settings.key_notices, client.clone(), findings);
-    jobs.add(webhook.clone().map(|webhook| usage_notices::UsageNotices::new(registrar.clone(), webhook)));
-    jobs.add(webhook);
+    if let Some(webhook) = webhook::Webhook::new(registrar.clone(), &settings.key_notices, client.clone()) {
+        jobs.add_task(webhook.clone().check_secret());
+        jobs.add(Some(usage_notices::UsageNotices::new(registrar.clone(), webhook.clone(), findings.clone())));
+        jobs.add(Some(key_notices::KeyNotices::new(registrar.clone(), &settings.key_notices, webhook, findings)));
+    }
     jobs.add(Some(adjustments::AdjustmentExpiry(registrar.clone())));
     jobs.add(Some(certificates::CertificateJob::new(registrar.clone(), client, &settings.gateway.secret_files)));
     jobs.add(Some(issuers));

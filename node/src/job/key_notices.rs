@@ -1,23 +1,13 @@
 //! Notifies a webhook of keys that expire soon, once for the whole cluster. The leader sends a message, retries until
 //! it is accepted, and then records its progress in the replicated state. A message is only repeated if the leader is
 //! lost between these two steps. The repeat has the same `webhook-id`, unless another key became due in between.
-//!
-//! The format follows Standard Webhooks: separate headers carry an id, a timestamp, and an HMAC over both and the body.
 
 use super::{
     propose,
     runner::{LeaderJob, uncancelled},
+    webhook::{DeliveryError, Webhook, quoted},
 };
-use crate::{
-    config::KeyNoticeSettings,
-    http_client::{OutboundClient, success},
-    service::health::SharedFindings,
-};
-use aws_lc_rs::hmac;
-use base64::{Engine, engine::general_purpose::STANDARD};
-use bytes::Bytes;
-use http::{Request, Uri, header};
-use http_body_util::Full;
+use crate::{config::KeyNoticeSettings, service::health::SharedFindings};
 use jiff::Timestamp;
 use machine::{
     Command, Feature, Name, Registry, Wall,
@@ -30,8 +20,7 @@ use pki::{enrol::Registrar, sha256};
 use raft::Fence;
 use serde::{Deserialize, Serialize};
 use std::{sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep, timeout};
-use zeroize::Zeroizing;
+use tokio::time::{Instant, sleep};
 
 /// How often the leader checks whether a notice is due.
 const TICK: Duration = Duration::from_secs(1);
@@ -39,26 +28,16 @@ const TICK: Duration = Duration::from_secs(1);
 const SCAN_PART: u32 = 20;
 /// Maximum keys in one message.
 const KEYS_MAX: usize = 100;
-/// The timeout for the webhook, and the maximum size of its response.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// The initial and the maximum backoff after a message was not accepted.
-const RETRY: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(10 * 60);
-/// Maximum size of the secret's file.
-const SECRET_BYTES_MAX: u64 = 4 * 1024;
 
 /// Sends notices while this node is the leader.
 #[derive(Clone)]
-pub(crate) struct KeyNotices {
+pub(super) struct KeyNotices {
     registrar: Registrar,
-    client: OutboundClient,
+    webhook: Webhook,
     before_ms: u64,
-    url: Uri,
-    secret_file: std::path::PathBuf,
     /// Consecutive failed attempts.
     failures: u32,
-    pub(super) findings: SharedFindings,
+    findings: SharedFindings,
 }
 
 /// The progress of notices: the expiry and id of the last key reported. Stored in the replicated state.
@@ -83,6 +62,8 @@ struct Message<'a> {
     kind: &'static str,
     cluster: String,
     keys: Vec<EndingKey<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    text: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -136,7 +117,7 @@ impl LeaderJob for KeyNotices {
                 notices.send(&view.registry, &due.keys).await?;
                 counter!(metric_names::KEY_NOTICES_TOTAL, "result" => "sent").increment(1);
                 notices.note(last, revision).await;
-                Ok::<(), String>(())
+                Ok::<(), DeliveryError>(())
             });
             match delivery.await {
                 Ok(()) => self.succeeded(),
@@ -147,16 +128,14 @@ impl LeaderJob for KeyNotices {
 }
 
 impl KeyNotices {
-    /// `None` if the settings name no webhook.
-    pub(crate) fn new(
+    pub(super) fn new(
         registrar: Registrar,
         settings: &KeyNoticeSettings,
-        client: OutboundClient,
+        webhook: Webhook,
         findings: SharedFindings,
-    ) -> Option<Self> {
-        let (url, secret_file) = settings.webhook.clone()?;
+    ) -> Self {
         let before_ms = u64::try_from(settings.before.as_millis()).unwrap_or(u64::MAX);
-        Some(Self { registrar, client, before_ms, url, secret_file, failures: 0, findings })
+        Self { registrar, webhook, before_ms, failures: 0, findings }
     }
 
     /// The stored cursor and its revision.
@@ -176,68 +155,38 @@ impl KeyNotices {
         }
     }
 
-    async fn send(&self, registry: &Registry, due: &[NoticeCursor]) -> Result<(), String> {
+    async fn send(&self, registry: &Registry, due: &[NoticeCursor]) -> Result<(), DeliveryError> {
         let keys = due.iter().filter_map(|due| Some((registry.keys.get(&due.key?)?, due.end_ms)));
-        let message = Message {
+        let mut message = Message {
             kind: "key.ending",
             cluster: hex::encode(registry.cluster),
             keys: keys.map(|(key, end_ms)| EndingKey::of(key, end_ms)).collect(),
+            text: None,
         };
-        let body = serde_json::to_vec(&message).map_err(|error| error.to_string())?;
-        let id = format!("key_ending_{}", hex::encode(sha256(&body).get(..16).unwrap_or_default()));
-        self.post(&id, body).await
-    }
-
-    /// Signs a message and sends it to the webhook.
-    pub(super) async fn post(&self, id: &str, body: Vec<u8>) -> Result<(), String> {
-        let key = self.secret().await?;
-        let now_s = self.registrar.now_ms() / 1000;
-        let request = Request::post(self.url.clone())
-            .header(header::CONTENT_TYPE, "application/json")
-            .header("webhook-id", id)
-            .header("webhook-timestamp", now_s)
-            .header("webhook-signature", signature(&key, id, now_s, &body))
-            .body(Full::from(Bytes::from(body)))
-            .map_err(|error| error.to_string())?;
-        let response = timeout(ANSWER_TIMEOUT, self.client.send(request, None, ANSWER_BYTES_MAX)).await;
-        let response = response.map_err(|_| format!("no response within {ANSWER_TIMEOUT:?}"))?;
-        response.and_then(success).map(drop).map_err(|error| error.to_string())
-    }
-
-    /// Reads the secret for each message, because it may be replaced while the node runs.
-    async fn secret(&self) -> Result<Zeroizing<Vec<u8>>, String> {
-        let file = self.secret_file.clone();
-        let reading = tokio::task::spawn_blocking(move || {
-            let unreadable = |error: std::io::Error| format!("{}: {error}", file.display());
-            if std::fs::metadata(&file).map_err(unreadable)?.len() > SECRET_BYTES_MAX {
-                return Err(format!(
-                    "{}: the secret file is too large (maximum {SECRET_BYTES_MAX} bytes)",
-                    file.display()
-                ));
-            }
-            let text = Zeroizing::new(std::fs::read(&file).map_err(unreadable)?);
-            signing_key(&text).ok_or_else(|| format!("{}: the file contains no secret", file.display()))
-        });
-        reading.await.unwrap_or_else(|error| Err(error.to_string()))
+        // The id leaves out `text`, so that a leader of an older release repeats the message with the same id.
+        let named = serde_json::to_vec(&message).map_err(DeliveryError::new)?;
+        let id = format!("key_ending_{}", hex::encode(sha256(&named).get(..16).unwrap_or_default()));
+        message.text = summary(&message.keys);
+        self.webhook.post(&id, serde_json::to_vec(&message).map_err(DeliveryError::new)?).await
     }
 
     fn succeeded(&mut self) {
         self.findings.lock().key_notice_error = None;
         if std::mem::take(&mut self.failures) > 0 {
-            tracing::info!(host = self.url.host(), "key expiry notices are being delivered again");
+            tracing::info!(host = self.webhook.host(), "key expiry notices are being delivered again");
         }
     }
 
     /// Counts a failure and returns the backoff. Only the first of consecutive failures is logged.
-    fn failed(&mut self, error: &str) -> Duration {
+    fn failed(&mut self, error: &DeliveryError) -> Duration {
         counter!(metric_names::KEY_NOTICES_TOTAL, "result" => "failed").increment(1);
-        self.findings.lock().key_notice_error = Some(error.to_owned());
+        self.findings.lock().key_notice_error = Some(error.to_string());
         if self.failures == 0 {
-            // Only the host: the path of a webhook is often its secret.
-            tracing::warn!(host = self.url.host(), %error, "a key expiry notice could not be sent: retrying");
+            tracing::warn!(host = self.webhook.host(), %error, "a key expiry notice could not be sent: retrying");
         }
+        let backoff = error.backoff(self.failures);
         self.failures = self.failures.saturating_add(1);
-        RETRY.saturating_mul(1 << self.failures.saturating_sub(1).min(12)).min(RETRY_MAX)
+        backoff
     }
 }
 
@@ -283,21 +232,16 @@ impl<'a> EndingKey<'a> {
     }
 }
 
-/// The HMAC key: the base64-decoded rest of a text that starts with `whsec_`, otherwise the text itself.
-fn signing_key(text: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-    let text = text.trim_ascii();
-    let key = match text.strip_prefix(b"whsec_") {
-        Some(encoded) => Zeroizing::new(STANDARD.decode(encoded).ok()?),
-        None => Zeroizing::new(text.to_vec()),
+/// One line about the keys of a message, for chat services.
+fn summary(keys: &[EndingKey<'_>]) -> Option<String> {
+    let (EndingKey { id, consumer, name, expires_at, .. }, others) = keys.split_first()?;
+    let name = name.map(|name| format!(" ({})", quoted(name))).unwrap_or_default();
+    let others = match others.len() {
+        0 => String::new(),
+        1 => " 1 more key expires soon.".to_owned(),
+        count => format!(" {count} more keys expire soon."),
     };
-    (!key.is_empty()).then_some(key)
-}
-
-/// `v1,` and the HMAC of id, time and body.
-fn signature(key: &[u8], id: &str, time_s: u64, body: &[u8]) -> String {
-    let signed = [format!("{id}.{time_s}.").as_bytes(), body].concat();
-    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), &signed);
-    format!("v1,{}", STANDARD.encode(tag))
+    Some(format!("The key {}{name} of {} expires at {expires_at}.{others}", quoted(id), quoted(consumer)))
 }
 
 #[cfg(test)]
@@ -346,18 +290,5 @@ mod tests {
         assert_eq!(told(&after), [1]);
         assert!(due(&registry, first.keys[1], 10 * DAY, 100 * DAY).keys.is_empty());
         assert_eq!(told(&due(&registry, first.keys[1], 10 * DAY, 120 * DAY)), [6]);
-    }
-
-    /// The example from the Standard Webhooks specification.
-    #[test]
-    fn signatures_match_the_standard_webhooks_example() {
-        let key = signing_key(b"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").unwrap();
-        let body = br#"{"test": 2432232314}"#;
-        assert_eq!(
-            signature(&key, "msg_p5jXN8AQM9LWM0D4loKWxJek", 1_614_265_330, body),
-            "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
-        );
-        assert_eq!(signing_key(b"plain").unwrap().as_slice(), b"plain");
-        assert!(signing_key(b"\n").is_none());
     }
 }

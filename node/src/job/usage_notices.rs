@@ -1,32 +1,58 @@
-//! Delivers the notices of `notify_at` to the webhook of key notices. The replicated state queues a notice in the entry
-//! that reaches its threshold, and keeps it until a leader records its delivery. A notice is repeated only if the leader
-//! is lost in between, and then has the same `webhook-id`.
+//! Delivers the notices of `notify_at` to the webhook. The replicated state queues a notice in the entry that reaches
+//! its threshold, and keeps it until a leader records its delivery. A delivered notice is repeated only if the leader
+//! is lost in between, and then has the same `webhook-id`. `queue` decides the order of attempts.
+
+mod queue;
 
 use super::{
-    key_notices::KeyNotices,
     propose,
-    runner::{LeaderJob, uncancelled},
+    runner::LeaderJob,
+    webhook::{DeliveryError, Webhook, quoted},
 };
+use crate::service::health::SharedFindings;
 use jiff::Timestamp;
-use machine::{Command, Feature, Name, Wall, usage::UsageNotice};
+use machine::{Command, Feature, Name, Registry, State, Wall, usage::UsageNotice};
 use metrics::counter;
 use pki::{enrol::Registrar, sha256};
+use queue::{DeliveryAttempt, DeliveryQueue};
 use raft::Fence;
 use serde_json::json;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use std::{collections::BTreeSet, panic::resume_unwind, time::Duration};
+use tokio::{
+    task::{JoinError, JoinSet},
+    time::{Instant, MissedTickBehavior, interval, sleep_until},
+};
 
-/// How often the leader checks for notices, and the initial backoff.
-const TICK: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(10 * 60);
-/// How long notices are sent before their delivery is recorded.
-const BATCH_TIME: Duration = Duration::from_secs(1);
+/// How often the leader checks for notices and retries, and records deliveries.
+const TICK: Duration = Duration::from_millis(250);
+/// A failed attempt stays in flight for at least this long. That bounds the attempts per second on a webhook that is
+/// down, without slowing one that works.
+const FAILED_ATTEMPT_TIME: Duration = Duration::from_secs(1);
+/// Maximum numbers in one [`Command::ForgetNotices`].
+const FORGOTTEN_MAX: usize = 4096;
 
 /// Sends notices while this node is the leader.
 #[derive(Clone)]
 pub(super) struct UsageNotices {
     registrar: Registrar,
-    webhook: KeyNotices,
+    webhook: Webhook,
+    findings: SharedFindings,
+}
+
+/// What one leader knows about deliveries. The next leader starts again from the replicated state.
+#[derive(Default)]
+struct DeliveryProgress {
+    queue: DeliveryQueue,
+    /// The notices below this number have been added to the queue.
+    queued_below: u64,
+    in_flight: JoinSet<(DeliveryAttempt, Result<(), FailedDelivery>)>,
+    /// The delivered notices that the replicated state still holds.
+    delivered: BTreeSet<u64>,
+}
+
+struct FailedDelivery {
+    error: DeliveryError,
+    at: Instant,
 }
 
 impl LeaderJob for UsageNotices {
@@ -39,83 +65,187 @@ impl LeaderJob for UsageNotices {
     }
 
     async fn lead(self) {
-        let mut backoff: Option<Duration> = None;
+        self.findings.lock().usage_notice_error = None;
+        let (mut progress, mut ticks) = (DeliveryProgress::default(), interval(TICK));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            if self.registrar.raft().state().buckets.usage.notices.is_empty() {
-                self.webhook.findings.lock().usage_notice_error = None;
-                sleep(TICK).await;
-                continue;
+            tokio::select! {
+                _ = ticks.tick() => self.record(&mut progress.delivered).await,
+                Some(ended) = progress.in_flight.join_next() => match ended.map_err(JoinError::try_into_panic) {
+                    Ok((attempt, result)) => self.finish_attempt(&mut progress, attempt, result),
+                    Err(Ok(panic)) => resume_unwind(panic),
+                    // The runtime is shutting down.
+                    Err(Err(_)) => {}
+                },
             }
-            let notices = self.clone();
-            let delivery = uncancelled(async move { notices.deliver().await }).await;
-            self.webhook.findings.lock().usage_notice_error = delivery.clone().err();
-            match delivery {
-                Ok(()) => backoff = None,
-                Err(error) => {
-                    counter!(metric_names::USAGE_NOTICES_TOTAL, "result" => "failed").increment(1);
-                    if backoff.is_none() {
-                        tracing::warn!(%error, "a usage notice could not be delivered: retrying");
-                    }
-                    let pause = backoff.map_or(TICK, |last| last.saturating_mul(2).min(RETRY_MAX));
-                    backoff = Some(pause);
-                    sleep(pause).await;
-                }
-            }
+            self.start_attempts(&mut progress);
         }
     }
 }
 
 impl UsageNotices {
-    pub(super) const fn new(registrar: Registrar, webhook: KeyNotices) -> Self {
-        Self { registrar, webhook }
+    pub(super) const fn new(registrar: Registrar, webhook: Webhook, findings: SharedFindings) -> Self {
+        Self { registrar, webhook, findings }
     }
 
-    /// Sends the oldest notices in order, and records those that the webhook accepted.
-    async fn deliver(&self) -> Result<(), String> {
-        let (cluster, notices) = {
-            let state = self.registrar.raft().state();
-            (state.registry.cluster, state.buckets.usage.notices)
-        };
-        let (until, mut below, mut sent) = (Instant::now() + BATCH_TIME, 0, Ok(()));
-        while let Some((number, notice)) = notices.get_next(&below).filter(|_| sent.is_ok() && Instant::now() < until) {
-            let (id, body) = message(&cluster, notice);
-            sent = self.webhook.post(&id, body).await;
-            if sent.is_ok() {
+    /// Queues the new notices, and starts the attempts that are due.
+    fn start_attempts(&self, progress: &mut DeliveryProgress) {
+        let state = self.registrar.raft().state();
+        let notices = &state.buckets.usage.notices;
+        if notices.is_empty() {
+            self.findings.lock().usage_notice_error = None;
+        }
+        while let Some((number, notice)) = notices.get_next(&progress.queued_below) {
+            progress.queue.add(*number, &notice.bucket);
+            progress.queued_below = number.saturating_add(1);
+        }
+        let now = Instant::now();
+        while let Some(attempt) = progress.queue.start(now) {
+            let Some(notice) = notices.get(&attempt.number) else {
+                progress.queue.finish(attempt, None);
+                continue;
+            };
+            let (webhook, (id, body)) = (self.webhook.clone(), message(&state.registry, attempt.number, notice));
+            progress.in_flight.spawn(async move {
+                let result = webhook.post(&id, body).await;
+                let result = result.map_err(|error| FailedDelivery { error, at: Instant::now() });
+                if result.is_err() {
+                    sleep_until(now + FAILED_ATTEMPT_TIME).await;
+                }
+                (attempt, result)
+            });
+        }
+    }
+
+    fn finish_attempt(
+        &self,
+        progress: &mut DeliveryProgress,
+        attempt: DeliveryAttempt,
+        result: Result<(), FailedDelivery>,
+    ) {
+        self.findings.lock().usage_notice_error = result.as_ref().err().map(|failed| failed.error.to_string());
+        let retry_at = match result {
+            Ok(()) => {
                 counter!(metric_names::USAGE_NOTICES_TOTAL, "result" => "sent").increment(1);
-                below = number.saturating_add(1);
+                progress.delivered.insert(attempt.number);
+                None
             }
+            Err(FailedDelivery { error, at }) => {
+                counter!(metric_names::USAGE_NOTICES_TOTAL, "result" => "failed").increment(1);
+                if !progress.queue.is_retrying() {
+                    let host = self.webhook.host();
+                    tracing::warn!(host, %error, "a usage notice could not be delivered: retrying");
+                }
+                Some(at + error.backoff(attempt.earlier_failures))
+            }
+        };
+        progress.queue.finish(attempt, retry_at);
+    }
+
+    /// Removes delivered notices from the replicated state. After a failure, the next tick tries again.
+    async fn record(&self, delivered: &mut BTreeSet<u64>) {
+        let Some((command, last)) = forgetting(&self.registrar.raft().state(), delivered) else { return };
+        match propose(&self.registrar, command, Fence::None).await {
+            Ok(_) => *delivered = delivered.split_off(&last.saturating_add(1)),
+            Err(error) => tracing::debug!(%error, "delivered usage notices could not be recorded: retrying"),
         }
-        if below > 0 {
-            let recorded = propose(&self.registrar, Command::ForgetUsageNotices { below }, Fence::None).await;
-            recorded.map_err(|error| error.to_string())?;
-            // The next batch must start from a state that has this entry.
-            self.registrar.raft().read().await.map_err(|error| error.to_string())?;
-        }
-        sent
     }
 }
 
-/// The id and the body of a notice. The id depends only on the quota, the subject, the window and the threshold.
-fn message(cluster: &[u8; 16], notice: &UsageNotice) -> (String, Vec<u8>) {
+/// The command that forgets the delivered notices up to some number, and that number.
+fn forgetting(state: &State, delivered: &BTreeSet<u64>) -> Option<(Command, u64)> {
+    if state.registry.has(Feature::UsageLedger) {
+        let numbers: Vec<u64> = delivered.iter().copied().take(FORGOTTEN_MAX).collect();
+        let last = *numbers.last()?;
+        return Some((Command::ForgetNotices(numbers), last));
+    }
+    // An older release can only forget all notices below a number, so an undelivered one keeps the later ones stored.
+    let undelivered = state.buckets.usage.notices.keys().find(|number| !delivered.contains(number));
+    let last = *delivered.range(..undelivered.copied().unwrap_or(u64::MAX)).next_back()?;
+    Some((Command::ForgetUsageNotices { below: last.saturating_add(1) }, last))
+}
+
+/// The id and the body of a notice.
+fn message(registry: &Registry, number: u64, notice: &UsageNotice) -> (String, Vec<u8>) {
     let UsageNotice { bucket, percent, used, amount, plan, window_end, at } = notice;
-    let named = format!("{} {} {percent} {}", bucket.limit, window_end.0, hex::encode(&bucket.subject));
-    let id = format!("quota_threshold_{}", hex::encode(sha256(named.as_bytes()).get(..16).unwrap_or_default()));
     let time = |wall: &Wall| {
         let time = i64::try_from(wall.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         time.unwrap_or(Timestamp::MAX).to_string()
     };
+    let (id, subject) = (notice_id(registry, number, notice), resources::subject::text(&bucket.subject));
+    let of_subject = if subject.is_empty() { String::new() } else { format!(" for {}", quoted(&subject)) };
+    let text = format!(
+        "The quota {} has reached {percent}%{of_subject}: {used} of {amount} used. Its window ends at {}.",
+        quoted(bucket.limit.as_str()),
+        time(window_end)
+    );
     let body = json!({
         "type": "quota.threshold",
         "id": id,
-        "cluster": hex::encode(cluster),
+        "cluster": hex::encode(registry.cluster),
         "limit": bucket.limit.as_str(),
-        "subject": resources::subject::text(&bucket.subject),
+        "subject": subject,
         "plan": plan.as_ref().map(Name::as_str),
         "percent": percent,
         "used": used,
         "amount": amount,
         "window_end": time(window_end),
         "reached_at": time(at),
+        "text": text,
     });
     (id, body.to_string().into_bytes())
+}
+
+/// Receivers drop an id that they have seen, so it must differ between clusters, and when a threshold is reached again
+/// after a top-up. A restore can reuse a number, but not its time. While a node of an older release may become the
+/// leader, the id stays the one that such a node would repeat.
+fn notice_id(registry: &Registry, number: u64, notice: &UsageNotice) -> String {
+    let UsageNotice { bucket, percent, window_end, at, .. } = notice;
+    let mut named = format!("{} {} {percent} {}", bucket.limit, window_end.0, hex::encode(&bucket.subject));
+    if registry.has(Feature::UsageLedger) {
+        named = format!("{named} {} {number} {}", hex::encode(registry.cluster), at.0);
+    }
+    format!("quota_threshold_{}", hex::encode(sha256(named.as_bytes()).get(..16).unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::allowance::BucketId;
+    use std::sync::Arc;
+
+    fn notice(at: u64) -> UsageNotice {
+        let bucket = BucketId { limit: Name::new("monthly").unwrap(), subject: b"acme".as_slice().into() };
+        UsageNotice { bucket, percent: 80, used: 8, amount: 10, plan: None, window_end: Wall(60_000), at: Wall(at) }
+    }
+
+    fn registry(feature_level: u32, cluster: u8) -> Registry {
+        let mut registry = Registry::default();
+        (registry.feature_level, registry.cluster) = (feature_level, [cluster; 16]);
+        registry
+    }
+
+    #[test]
+    fn from_level_17_the_id_depends_on_the_cluster_the_number_and_the_time() {
+        let ids = |level| {
+            let cases = [(1, 1, 1), (2, 1, 1), (1, 2, 1), (1, 1, 2)];
+            BTreeSet::from(cases.map(|(cluster, number, at)| notice_id(&registry(level, cluster), number, &notice(at))))
+        };
+        assert_eq!(ids(16), ["quota_threshold_67b2420b6a3ea7cb92405cc856933cfe".to_owned()].into());
+        assert_eq!(ids(17).len(), 4);
+    }
+
+    #[test]
+    fn below_level_17_only_deliveries_before_the_first_undelivered_notice_are_recorded() {
+        let forgotten = |level, delivered: &[u64]| {
+            let mut state = State { registry: registry(level, 1), ..State::default() };
+            state.buckets.usage.notices = (3..7_u64).map(|number| (number, Arc::new(notice(1)))).collect();
+            forgetting(&state, &delivered.iter().copied().collect())
+        };
+        assert_eq!(forgotten(16, &[4, 6]), None);
+        assert_eq!(forgotten(16, &[3, 4, 6]), Some((Command::ForgetUsageNotices { below: 5 }, 4)));
+        assert_eq!(forgotten(16, &[3, 4, 5, 6]), Some((Command::ForgetUsageNotices { below: 7 }, 6)));
+        assert_eq!(forgotten(17, &[4, 6]), Some((Command::ForgetNotices(vec![4, 6]), 6)));
+        assert_eq!(forgotten(17, &[]), None);
+    }
 }
