@@ -2,12 +2,14 @@
 
     language_models.py serve                     # prints its port
     language_models.py call GATEWAY KEY PORT     # prints the expected cost of each call, by the start of its path
+    language_models.py spent GATEWAY KEY         # calls routes whose quota is spent, with the SDKs' default retries
 """
 
 import base64
 import json
 import sys
 import threading
+import time
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -197,9 +199,40 @@ def call(gateway, key, port):
     print(json.dumps(expected))
 
 
+def spent(gateway, key):
+    import anthropic
+    import openai
+    from google import genai
+
+    def fails(status, request):
+        try:
+            request()
+        except Exception as error:
+            assert status in (getattr(error, "status_code", None), getattr(error, "code", None)), repr(error)
+        else:
+            raise AssertionError("a call was accepted despite a spent quota")
+
+    def sleep(seconds):
+        assert seconds < 10, f"an SDK sleeps for {seconds} s"
+
+    time.sleep = sleep
+    ask = {"model": "m", "messages": [{"role": "user", "content": "Hi"}], "max_tokens": 100}
+    gpt = openai.OpenAI(base_url=f"http://{gateway}/openai/v1", api_key=key)
+    fails(429, lambda: gpt.chat.completions.create(**ask))
+    claude = anthropic.Anthropic(base_url=f"http://{gateway}/anthropic", api_key=key)
+    fails(429, lambda: claude.messages.create(**ask))
+    with genai.Client(vertexai=False, api_key=key, http_options={"base_url": f"http://{gateway}/gemini"}) as gemini:
+        fails(429, lambda: gemini.models.generate_content(model="m", contents="Hi"))
+        fails(429, lambda: gemini.interactions.create(model="m", input="Hi"))
+    with genai.Client(vertexai=False, api_key=key, http_options={"base_url": f"http://{gateway}/paid"}) as gemini:
+        fails(402, lambda: gemini.interactions.create(model="m", input="Hi"))
+
+
 if sys.argv[1] == "serve":
     server = ThreadingHTTPServer(("127.0.0.1", 0), Provider)
     print(server.server_port, flush=True)
     server.serve_forever()
+elif sys.argv[1] == "spent":
+    spent(*sys.argv[2:])
 else:
     call(*sys.argv[2:])

@@ -2,11 +2,10 @@
 //! stable `type`, and never reveal internals or whether a key exists.
 
 use bytes::Bytes;
-use http::{HeaderValue, Response, StatusCode, header};
+use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use reasons::Reason;
 use resources::{
-    compile::Compiled,
-    document::{Authenticate, CustomError, ErrorValues, Method},
+    document::{Authenticate, CustomError, ErrorSelector, ErrorValues, Method},
     key_header::KeyHeader,
 };
 use std::borrow::Cow;
@@ -81,9 +80,26 @@ pub struct Rejection {
     errors: Option<Box<serde_json::Value>>,
     /// The authentication challenge, for 401.
     challenge: Challenge,
+    /// Set if a spent quota caused the rejection.
+    spent_quota: Option<RetryHint>,
     /// A one-word reason, only for the access log and metrics.
     pub reason: Reason,
 }
+
+/// The headers that keep a route's clients from sleeping until a spent quota's `Retry-After`, which may be weeks away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetryHint {
+    /// None, because the route's clients are unknown.
+    Absent,
+    /// `x-should-retry: false`, which the SDKs of OpenAI and Anthropic obey.
+    NoRetry,
+    /// Also `retry-after-ms: 0`. Google's SDK retries by the status alone, but this header makes it use its own backoff
+    /// of a few seconds in place of `Retry-After`.
+    NoRetryOrWait,
+}
+
+const SHOULD_RETRY: HeaderName = HeaderName::from_static("x-should-retry");
+const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-after-ms");
 
 /// The `Authorization` schemes that a route accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,10 +175,10 @@ impl ProblemType {
         }
     }
 
-    /// The entry of `errors` that applies on this route, or without a route.
+    /// What selects the entry of `errors` for this type, unless a quota is spent.
     #[must_use]
-    pub fn custom_error(self, compiled: &Compiled, route: Option<usize>) -> Option<&CustomError> {
-        compiled.custom_error(route, self.name(), self.status())
+    pub const fn selector(self) -> ErrorSelector {
+        ErrorSelector { problem: self.name(), status: self.status(), is_quota_spent: false }
     }
 
     /// A short human-readable summary.
@@ -203,7 +219,7 @@ impl Rejection {
         // Where `Retry-After` is sent, the default is 1 s: another node may serve at once, and this one as soon as a
         // majority responds.
         let (detail, challenge) = (Cow::Borrowed(""), Challenge::Bearer);
-        Self { problem, detail, allow: None, retry_after: 1, errors: None, challenge, reason }
+        Self { problem, detail, allow: None, retry_after: 1, errors: None, challenge, spent_quota: None, reason }
     }
 
     /// Sets the detail text, which must be safe to show to the client.
@@ -252,6 +268,19 @@ impl Rejection {
         self
     }
 
+    /// Marks the rejection as that of a spent quota, which `errors` can tell from a rate.
+    #[must_use]
+    pub const fn of_spent_quota(mut self, hint: RetryHint) -> Self {
+        self.spent_quota = Some(hint);
+        self
+    }
+
+    /// What selects the entry of `errors` for this rejection.
+    #[must_use]
+    pub const fn selector(&self) -> ErrorSelector {
+        ErrorSelector { is_quota_spent: self.spent_quota.is_some(), ..self.problem.selector() }
+    }
+
     /// Sets the methods that the path allows.
     #[must_use]
     pub fn allowing<'m>(mut self, methods: impl Iterator<Item = &'m http::Method>) -> Self {
@@ -286,7 +315,7 @@ impl Rejection {
         self.problem == ProblemType::Unauthenticated && crate::identify::GUESSES.contains(&self.reason)
     }
 
-    /// Builds the response, without the headers that every response carries. `custom` replaces its status or body.
+    /// Builds the response, without the headers that every response carries. `custom` changes it.
     #[must_use]
     pub fn response(mut self, request_id: &str, custom: Option<&CustomError>) -> Response<Bytes> {
         let problem = self.problem;
@@ -325,6 +354,15 @@ impl Rejection {
                 headers.insert(header::RETRY_AFTER, HeaderValue::from(self.retry_after));
             }
             _ => {}
+        }
+        if matches!(self.spent_quota, Some(RetryHint::NoRetry | RetryHint::NoRetryOrWait)) {
+            headers.insert(SHOULD_RETRY, HeaderValue::from_static("false"));
+        }
+        if self.spent_quota == Some(RetryHint::NoRetryOrWait) {
+            headers.insert(RETRY_AFTER_MS, HeaderValue::from_static("0"));
+        }
+        for (name, value) in custom.iter().flat_map(|custom| &custom.headers) {
+            headers.insert(name, value.clone());
         }
         let retry_after = if headers.contains_key(header::RETRY_AFTER) { self.retry_after } else { 0 };
         let (problem, title, detail) = (problem.name(), problem.title(), &*self.detail);

@@ -195,7 +195,7 @@ pub(crate) fn of_rejection(
     if context.facts.is_grpc {
         grpc::reject(rejection, context.facts.request_id())
     } else {
-        let custom = rejection.problem.custom_error(&context.record.snapshot.plan.compiled, context.record.route);
+        let custom = context.record.snapshot.plan.compiled.custom_error(context.record.route, rejection.selector());
         rejection.response(context.facts.request_id(), custom).map(ResponseBody::text)
     }
 }

@@ -140,6 +140,24 @@ async fn errors_and_compress_need_feature_level_13_and_survive_an_export() {
     assert!(resources::plan(&cluster.state.registry, &exported, false).unwrap().changes.is_empty());
 }
 
+#[tokio::test]
+async fn quota_spent_and_headers_need_feature_level_17_and_survive_an_export() {
+    let mut cluster = gateway(settings()).await;
+    for text in [
+        "defaults: { errors: { quota-spent: { status: 402 } } }",
+        "defaults: { errors: { 404: { headers: { X-B: 'a: b', x-a: 'false', x-c: '' } } } }",
+        "routes: { a: { paths: [/a], upstream: u, errors: { quota-spent: { status: 402 } } } }",
+        "routes: { b: { paths: [/b], upstream: u, errors: { default: { headers: { x-a: '1' } } } } }",
+    ] {
+        let plan = resources::plan(&cluster.state.registry, &resources::parse("test", text).unwrap(), false).unwrap();
+        let [Change::PutDocument { kind, bytes, .. }] = plan.changes.as_slice() else { panic!("{text}") };
+        assert_eq!(resources::fields_level(*kind, bytes), 17, "{text}");
+        cluster.apply(text).await;
+    }
+    let exported = resources::parse("test", &resources::export(&cluster.state.registry)).unwrap();
+    assert!(resources::plan(&cluster.state.registry, &exported, false).unwrap().changes.is_empty());
+}
+
 #[test]
 fn every_documented_problem_type_and_status_is_a_key() {
     let page = include_str!("../../../../docs/http.md");

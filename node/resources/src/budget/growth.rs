@@ -59,6 +59,7 @@ const DIMENSIONS: &[(&str, usize, &str)] = &[
     ("route.methods", 200, "methods: [<<M$,>>]"),
     ("route.mask", 20, "mask: [<<{fields: [m#], unless_permitted: SEE-$},>>]"),
     ("route.errors", 10, "errors: {<<'^': {body: a},>>}"),
+    ("errors.headers", 16, "errors: {default: {headers: {<<e#: a,>>}}}"),
     ("route.key_headers", 200, "key_headers: [<<k#,>>]"),
     ("route.attributes", 30, "attributes: {<<a#: b,>>}"),
     ("match.headers", 7, "match: {headers: {<<h#: a,>>}}"),

@@ -1,7 +1,7 @@
 //! Custom responses for the gateway's own rejections, on a route and in the defaults.
 //!
-//! They are chosen by what a client sees anyway: the problem type and the status. A reason code is no key and no
-//! placeholder, because it would tell a client, for example, whether a key exists.
+//! They are chosen by what a client sees anyway: the problem type, the status, and whether a quota is spent. A reason
+//! code is no key and no placeholder, because it would tell a client, for example, whether a key exists.
 
 mod template;
 
@@ -9,10 +9,11 @@ pub use template::ErrorValues;
 
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
-    read::{DocumentReader, Path},
+    read::{DocumentReader, Path, header::header_name},
+    route::variable::literal,
     tree::YamlNode,
 };
-use http::{HeaderValue, StatusCode};
+use http::{HeaderName, HeaderValue, StatusCode};
 use machine::Feature;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, sync::Arc};
@@ -20,6 +21,8 @@ use template::{ErrorEscaping, ErrorTemplate};
 
 /// The key that matches every rejection.
 const CATCH_ALL: &str = "default";
+/// The key that matches the `rate-limited` of a spent quota, and not that of a rate.
+const QUOTA_SPENT: &str = "quota-spent";
 /// The names of `access::problem::ProblemType`.
 /// INVARIANT: this list and the next are complete: `every_documented_problem_type_and_status_is_a_key`.
 const PROBLEM_TYPES: [&str; 23] = [
@@ -50,13 +53,20 @@ const PROBLEM_TYPES: [&str; 23] = [
 /// The statuses of those problem types.
 const STATUSES: [&str; 16] =
     ["400", "401", "403", "404", "405", "413", "414", "415", "417", "421", "429", "431", "502", "503", "504", "508"];
+/// Any client can cause a rejection, so its response must stay cheap.
+const HEADERS_MAX: usize = 16;
+const HEADER_BYTES_MAX: usize = 1024;
+/// Headers that an entry cannot set, besides the reserved ones: the gateway decides them for each rejection.
+const OWN_HEADERS: [&str; 6] =
+    ["cache-control", "content-encoding", "date", "proxy-connection", "ratelimit", "retry-after"];
+const OWN_HEADER_PREFIXES: [&str; 2] = ["access-control-", "ratelimit-"];
 const PLAIN_TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
 pub(crate) const FIELD: FieldSpec = FieldSpec::new(
     "errors",
     Is::Map(&Is::Table(&ERROR)),
-    "Custom responses for the gateway's own rejections, by problem type (such as `rate-limited`), by status, or \
-     `default` for all.",
+    "Custom responses for the gateway's own rejections, by problem type (such as `rate-limited`), by status, \
+     `quota-spent` for a spent quota, or `default` for all.",
 )
 .since(Feature::Responses);
 
@@ -73,6 +83,8 @@ const ERROR: FieldTable = FieldTable::new(
              `{retry_after}`.",
         )
         .or("the standard JSON"),
+        FieldSpec::new("headers", Is::Map(&Is::Text), "At most 16 headers to set, with literal values of up to 1 KiB.")
+            .since(Feature::QuotaErrors),
     ],
 );
 
@@ -87,6 +99,19 @@ pub struct CustomError {
     pub status: Option<StatusCode>,
     content_type: Option<HeaderValue>,
     body: Option<ErrorTemplate>,
+    /// Headers to set, sorted by name.
+    pub headers: Vec<(HeaderName, HeaderValue)>,
+}
+
+/// What selects the entry for a rejection.
+#[derive(Clone, Copy, Debug)]
+pub struct ErrorSelector {
+    /// The name of the problem type.
+    pub problem: &'static str,
+    /// The standard status of that type.
+    pub status: StatusCode,
+    /// Whether a spent quota caused the rejection.
+    pub is_quota_spent: bool,
 }
 
 impl CustomErrors {
@@ -94,14 +119,21 @@ impl CustomErrors {
         self.0.is_none()
     }
 
-    /// The most specific entry for a problem type and its standard status.
-    pub(crate) fn find(&self, problem: &str, status: StatusCode) -> Option<&CustomError> {
-        let entries = self.0.as_deref()?;
-        [problem, status.as_str(), CATCH_ALL].into_iter().find_map(|key| entries.get(key))
+    /// The most specific entry for a rejection.
+    pub(crate) fn find(&self, selector: ErrorSelector) -> Option<&CustomError> {
+        let (entries, ErrorSelector { problem, status, is_quota_spent }) = (self.0.as_deref()?, selector);
+        let quota = is_quota_spent.then_some(QUOTA_SPENT);
+        quota.into_iter().chain([problem, status.as_str(), CATCH_ALL]).find_map(|key| entries.get(key))
     }
 }
 
 impl CustomError {
+    /// Whether the standard body is replaced.
+    #[must_use]
+    pub const fn has_body(&self) -> bool {
+        self.body.is_some()
+    }
+
     /// The content type and the body for one rejection, or `None` if the standard body is kept.
     #[must_use]
     pub fn body(&self, values: &ErrorValues<'_>) -> Option<(HeaderValue, String)> {
@@ -128,6 +160,10 @@ impl Serialize for CustomError {
         if let Some(body) = &self.body {
             map.serialize_entry("body", body.text())?;
         }
+        if !self.headers.is_empty() {
+            let texts = self.headers.iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap_or_default()));
+            map.serialize_entry("headers", &texts.collect::<BTreeMap<_, _>>())?;
+        }
         map.end()
     }
 }
@@ -152,7 +188,7 @@ impl DocumentReader<'_> {
         if !has("body") && has("content_type") {
             self.wrong(node.position, path, "`content_type` has no effect without `body`: add a body");
         } else if fields.entries.is_empty() {
-            self.wrong(node.position, path, "the entry changes nothing: set `body`, `status` or both");
+            self.wrong(node.position, path, "the entry changes nothing: set `body`, `status` or `headers`");
         }
         let status = self.field(&fields, path, "status", |reader, node, path| {
             StatusCode::from_u16(u16::try_from(reader.number(node, path, 400, 599)?).ok()?).ok()
@@ -163,12 +199,45 @@ impl DocumentReader<'_> {
         let body = self.field(&fields, path, "body", |reader, node, path| {
             reader.parsed(node, path, |text| ErrorTemplate::new(text, escaping.unwrap_or(ErrorEscaping::Plain)))
         });
-        Some(CustomError { status, content_type, body })
+        let headers = self.field(&fields, path, "headers", Self::error_headers).unwrap_or_default();
+        Some(CustomError { status, content_type, body, headers })
+    }
+
+    fn error_headers(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<(HeaderName, HeaderValue)>> {
+        match self.entries(node, path)?.len() {
+            0 => self.wrong(node.position, path, "the map is empty: name a header, or remove the field"),
+            1..=HEADERS_MAX => {}
+            count => self.wrong(node.position, path, format!("too many headers: {count} (maximum {HEADERS_MAX})")),
+        }
+        self.header_map(node, path, error_header_name, |reader, node, path| {
+            reader.parsed(node, path, |text| match text.len() {
+                0..=HEADER_BYTES_MAX => literal(text),
+                bytes => Err(format!("the value is too long: {bytes} bytes (maximum {HEADER_BYTES_MAX})")),
+            })
+        })
     }
 }
 
+/// The feature level that the keys of `errors` in a stored document need. The field tables do not see the keys of a map.
+pub(crate) fn keys_level(document: &serde_json::Value) -> u32 {
+    let entry = document.get(FIELD.name).and_then(|errors| errors.get(QUOTA_SPENT));
+    entry.map_or(0, |_| Feature::QuotaErrors.level())
+}
+
+fn error_header_name(text: &str) -> Result<HeaderName, String> {
+    let name = header_name(text)?;
+    let lower = name.as_str();
+    if lower == "content-type" {
+        return Err("set the type of the body with `content_type`".to_owned());
+    }
+    if OWN_HEADERS.contains(&lower) || OWN_HEADER_PREFIXES.iter().any(|prefix| lower.starts_with(prefix)) {
+        return Err(format!("the gateway decides {text:?} for each rejection: remove it"));
+    }
+    Ok(name)
+}
+
 fn known_key(key: &str) -> Result<&'static str, String> {
-    let names = || PROBLEM_TYPES.into_iter().chain([CATCH_ALL]);
+    let names = || PROBLEM_TYPES.into_iter().chain([QUOTA_SPENT, CATCH_ALL]);
     if let Some(known) = names().chain(STATUSES).find(|known| *known == key) {
         return Ok(known);
     }
@@ -182,8 +251,8 @@ fn known_key(key: &str) -> Result<&'static str, String> {
     Err(match nearest(key, names()) {
         Some(name) => format!("unknown problem type; did you mean `{name}`?"),
         None => format!(
-            "unknown problem type (the access log's `reason` is not one); expected a status, `{CATCH_ALL}` or one \
-             of: {}",
+            "unknown problem type (the access log's `reason` is not one); expected a status, `{QUOTA_SPENT}`, \
+             `{CATCH_ALL}` or one of: {}",
             PROBLEM_TYPES.join(", ")
         ),
     })

@@ -244,7 +244,7 @@ impl DocumentReader<'_> {
         self.header_map(node, path, header_name, |reader, node, path| reader.parsed(node, path, literal))
     }
 
-    fn header_map<T>(
+    pub(super) fn header_map<T>(
         &mut self,
         node: &YamlNode,
         path: &Path<'_>,

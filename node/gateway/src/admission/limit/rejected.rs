@@ -2,12 +2,17 @@
 
 use super::Attempt;
 use crate::state::{failures::LimitRejection, limit::fields};
-use access::problem::{ProblemType, Rejection};
+use access::problem::{ProblemType, Rejection, RetryHint};
+use costs::Preset;
 use jiff::Timestamp;
 use machine::limit::Rule;
 use reasons::Reason;
 use resources::{document::Per, subject};
 use std::slice;
+
+/// The longest delay that a quota names while its last tokens may still come back from another node, or while a node
+/// counts alone. A longer delay is the end of the window.
+const BRIEF_RETRY_MAX_US: u64 = 10_000_000;
 
 /// The rejection by the enforced limit at `place`, which admits the request in `retry_us`. A quota says when that is.
 pub(super) fn used_up(attempt: &Attempt<'_>, place: usize, retry_us: u64) -> Rejection {
@@ -25,6 +30,28 @@ pub(super) fn used_up(attempt: &Attempt<'_>, place: usize, retry_us: u64) -> Rej
     let has_costs = limits.cost > 1 || limits.told.is_some();
     let state = if has_costs { "has too little left for this request" } else { "is used up" };
     rejection.telling(format!("the quota {state} until {until}"))
+}
+
+/// Marks a rejection if the enforced limit at `place` is a quota that cannot admit the request soon. `retry_us` is `None`
+/// if the request costs more than the whole limit.
+pub(super) fn mark_spent_quota(
+    attempt: &Attempt<'_>,
+    place: usize,
+    retry_us: Option<u64>,
+    rejection: Rejection,
+) -> Rejection {
+    let limits = attempt.limits;
+    let Some(limit) = limits.enforced.get(place) else { return rejection };
+    let rule = attempt.amounts.at(place, &limit.node.compiled).rule;
+    let may_fit_soon = retry_us.is_some_and(|us| us <= BRIEF_RETRY_MAX_US) && limits.cost <= rule.burst();
+    if may_fit_soon || !matches!(rule, Rule::Quota(_)) {
+        return rejection;
+    }
+    rejection.of_spent_quota(match limits.told.as_ref().and_then(|costs| costs.preset) {
+        None => RetryHint::Absent,
+        Some(Preset::OpenAi | Preset::Anthropic) => RetryHint::NoRetry,
+        Some(Preset::Gemini) => RetryHint::NoRetryOrWait,
+    })
 }
 
 /// Describes the enforced limit at `place`. `retry_us` is set if it is used up.
