@@ -207,7 +207,7 @@ def spent(gateway, key):
     def fails(status, request):
         try:
             request()
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 (the SDKs share no base class)
             assert status in (getattr(error, "status_code", None), getattr(error, "code", None)), repr(error)
         else:
             raise AssertionError("a call was accepted despite a spent quota")
