@@ -88,7 +88,8 @@ async fn whole(session: &Session, revision: u64) -> Result<RevisionInfo, Failure
 /// Undoes a revision. On a terminal, it shows the preview and asks first.
 pub async fn rollback(session: &Session, rollback: Rollback) -> Result<CommandOutput, Failure> {
     let Rollback { revision, owner, dry_run } = rollback;
-    let request = RollbackRequest { revision, owner: owner.unwrap_or_default(), ..RollbackRequest::default() };
+    let (owner, delete_credit) = (owner.unwrap_or_default(), session.yes);
+    let request = RollbackRequest { revision, owner, delete_credit, ..RollbackRequest::default() };
     let mut deletions_agreed = if session.yes { u64::MAX } else { 0 };
     // The user agrees to the preview at this revision. At a later one, other consumers can gain or lose access.
     let mut shown_revision = None;

@@ -64,7 +64,7 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
     }
     let owner = apply.owner.owner.map(|owner| format!(" --owner {owner}")).unwrap_or_default();
     let check = format!("quoratectl diff{}{owner} (no changes: it was applied)", arguments(&apply.files));
-    let request = ApplyRequest { deletions_agreed, ..request };
+    let request = ApplyRequest { deletions_agreed, delete_credit: session.yes, ..request };
     let reply = session
         .client
         .write(&check, async |channel, mut write| {

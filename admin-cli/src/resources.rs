@@ -350,8 +350,8 @@ async fn delete(session: &Session, kind: KindArg, name: String) -> Result<Comman
     let result = session
         .client
         .write(&format!("quoratectl {} list", kind.plural()), async |channel, write| {
-            let (kind, name) = (kind.name().into(), name.clone());
-            let request = DeleteResourceRequest { write: Some(write), kind, name, owner: String::new() };
+            let (kind, name, delete_credit) = (kind.name().into(), name.clone(), session.yes);
+            let request = DeleteResourceRequest { write: Some(write), kind, name, owner: String::new(), delete_credit };
             resources(channel).delete(request).await
         })
         .await?;

@@ -76,7 +76,9 @@ fn a_request_id_leads_to_its_cause_from_any_node_even_without_a_majority() {
     assert_eq!(text(&ctl.run_json(["requests", "show", "not an id"]).refused(1), "type"), "invalid");
 
     // A grant would not help a subject that has no bucket of its own.
-    let crowded = rejected(&cluster.node(2).client(), || get("/orders").key(text(&noisy, "key")));
+    let of_noisy = || get("/orders").key(text(&noisy, "key"));
+    rejected(&cluster.node(2).client(), || of_noisy().header("x-tenant", "first"));
+    let crowded = rejected(&cluster.node(2).client(), of_noisy);
     let request = &show(&ctl, id(&crowded))["requests"][0];
     assert!(request["limit"]["overflow"] == true && request["command"].is_null(), "{request}");
 

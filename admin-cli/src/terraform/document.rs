@@ -246,7 +246,8 @@ pub async fn delete(session: &Session, kind: &'static DocumentKind, prior: &Valu
     let (kind, name) = (kind.kind.to_owned(), kind.name(prior));
     let call = async |channel, write| {
         let owner = OWNER.to_owned();
-        let request = DeleteResourceRequest { write: Some(write), kind: kind.clone(), name: name.clone(), owner };
+        let (kind, name) = (kind.clone(), name.clone());
+        let request = DeleteResourceRequest { write: Some(write), kind, name, owner, delete_credit: false };
         resources(channel).delete(request).await
     };
     session.client.write("terraform plan", call).await.map(drop)

@@ -264,6 +264,7 @@ fn admin_messages() {
         kind: "policy".to_owned(),
         name: "gold".to_owned(),
         owner: String::new(),
+        delete_credit: false,
     };
     let member = admin::MemberRequest { write: write.clone(), member: "n2".to_owned(), force: false };
     let token = admin::CreateJoinTokenRequest { write, ttl_ms: 1 << 41, learner: true, nodes: 0 };

@@ -2,7 +2,11 @@
 //! `explain` all use this result. Tokens are spent in the gateway, not here.
 
 use crate::identify::{Caller, Identity};
-use machine::{Registry, consumer::Consumer};
+use machine::{
+    Name, Registry,
+    consumer::Consumer,
+    plan::{ConsumerPart, attribute_part},
+};
 use resources::{
     compile::{CompiledLimit, CompiledRoute},
     document::Per,
@@ -22,7 +26,7 @@ pub const fn select_limits(_route: &CompiledRoute, _caller: Option<&Identity>) -
 }
 
 /// The consumer whose attributes give a caller its plan. It is the one that the cluster finds from the bucket's subject,
-/// so a token has none under a limit that counts by key.
+/// so a token has none under a limit that counts by key, and a shared bucket has its first consumer by name.
 #[inline]
 #[must_use]
 pub fn billed_consumer<'a>(
@@ -31,9 +35,22 @@ pub fn billed_consumer<'a>(
     registry: &'a Registry,
 ) -> Option<&'a Consumer> {
     let names_it = |per: &Per| matches!(per, Per::Consumer) || (matches!(per, Per::Key) && caller.key_id().is_some());
-    if !limit.per.iter().any(names_it) {
-        return None;
+    if limit.per.iter().any(names_it) {
+        return own_consumer(caller, registry);
     }
+    let ConsumerPart::Attribute(_, attribute) = limit.shared_part()? else { return None };
+    first_sharer(own_consumer(caller, registry)?, attribute, registry)
+}
+
+#[inline(never)]
+fn first_sharer<'a>(own: &'a Consumer, attribute: &Name, registry: &'a Registry) -> Option<&'a Consumer> {
+    let part = attribute_part(own, attribute);
+    let first = registry.sharers_of(attribute, &part).next();
+    first.map_or(Some(own), |first| registry.consumers.get(&first.name).map(|first| &**first))
+}
+
+#[inline]
+fn own_consumer<'a>(caller: &'a Identity, registry: &'a Registry) -> Option<&'a Consumer> {
     match &caller.caller {
         Caller::Consumer(consumer) => Some(consumer),
         Caller::Subject(_) => registry.consumers.get(caller.counted_consumer()?).map(|consumer| &**consumer),

@@ -1,11 +1,15 @@
-//! The deletions that need an operator's consent: most of the configuration, and keys that are still valid. A request
-//! gives its consent as the number of deletions that the operator has seen.
+//! The deletions that need an operator's consent: most of the configuration, keys that are still valid, and credit. A
+//! request gives its consent as the number of deletions that the operator has seen. Credit has a field of its own,
+//! because programs that fill in that number know nothing of it.
 
 use super::{Admin, cluster::now};
-use machine::{Name, View, key::KeyState};
-use pki::problem::Problem;
+use machine::{Name, View, allowance::BucketId, key::KeyState, resource::Change};
+use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{ApplyRequest, Place};
-use resources::{Action, ChangePlan, Diagnostic, Listing, MassDeletion};
+use resources::{Action, ChangePlan, Diagnostic, Listing, MassDeletion, subject};
+
+/// Maximum balances that a message names; the rest are only counted.
+const BALANCES_NAMED_MAX: usize = 5;
 
 impl Admin {
     /// Rejects the plan of an `apply` for `owner` if it needs more consent than the request gives.
@@ -16,6 +20,7 @@ impl Admin {
         request: &ApplyRequest,
         owner: Option<&Name>,
     ) -> Result<(), Problem> {
+        self.check_keeps_credit(view, &plan.changes, request.delete_credit)?;
         if plan.deletions() <= request.deletions_agreed {
             return Ok(());
         }
@@ -42,6 +47,35 @@ impl Admin {
         Ok(())
     }
 
+    /// Rejects changes that delete unspent credit, unless the request has `delete_credit`.
+    pub(super) fn check_keeps_credit(
+        &self,
+        view: &View,
+        changes: &[Change],
+        delete_credit: bool,
+    ) -> Result<(), Problem> {
+        let balances = if delete_credit { Vec::new() } else { self.deleted_balances(view, changes) };
+        let Some(deletion) = credit_deletion(&balances) else { return Ok(()) };
+        let place = |(id, left): &(BucketId, u64)| Place {
+            field: format!("limit {}", id.limit),
+            message: format!("{} has {left} of credit left", subject::text(&id.subject)),
+            ..Place::default()
+        };
+        Err(Problem::refused("deletes_credit", format!("nothing was changed: {deletion}"))
+            .places(balances.iter().take(PLACES_MAX).map(place).collect())
+            .hint("note the balances, then repeat it with `quoratectl --yes` (in the admin API, `delete_credit`)"))
+    }
+
+    /// The warning for changes that delete unspent credit.
+    pub(super) fn credit_warning(&self, view: &View, changes: &[Change]) -> Option<String> {
+        credit_deletion(&self.deleted_balances(view, changes))
+    }
+
+    fn deleted_balances(&self, view: &View, changes: &[Change]) -> Vec<(BucketId, u64)> {
+        let (state, deleted) = (self.raft().state(), resources::deleted_credit(&view.registry, changes));
+        deleted.into_iter().map(|id| (id.clone(), state.credit_left(&id))).filter(|(_, left)| *left > 0).collect()
+    }
+
     /// Rejects a plan that deletes a consumer with a key that is neither revoked nor expired.
     pub(super) fn check_keeps_keys(&self, view: &View, plan: &ChangePlan) -> Result<(), Problem> {
         let now = now(view, self.raft());
@@ -60,6 +94,17 @@ impl Admin {
             .places(consumers.into_iter().map(deletion).collect())
             .hint("if that is intended, repeat it with --yes; --dry-run shows everything that changes"))
     }
+}
+
+/// Names the first of these balances. `None` if there is none.
+fn credit_deletion(balances: &[(BucketId, u64)]) -> Option<String> {
+    let named = |(id, left): &(BucketId, u64)| format!("{left} of {} for {}", id.limit, subject::text(&id.subject));
+    let named: Vec<String> = balances.iter().take(BALANCES_NAMED_MAX).map(named).collect();
+    let more = match balances.len() - named.len() {
+        0 => String::new(),
+        more => format!("; and {more} more"),
+    };
+    (!named.is_empty()).then(|| format!("this deletes credit, which no rollback restores: {}{more}", named.join("; ")))
 }
 
 /// The error for a prune that deletes most of the resources, routes or keys, and more resources than the client agreed

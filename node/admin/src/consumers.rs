@@ -7,7 +7,8 @@ use machine::{
     consumer::{Consumer, ConsumerEdit, ConsumerPatch, ConsumerSpec},
     outcome::ObjectKind,
     owner::{API, Ownable},
-    resource::Kind,
+    plan::{ConsumerPart, LimitPlans},
+    resource::{Change, Kind},
 };
 use pki::problem::Problem;
 use proto::admin::{
@@ -41,7 +42,7 @@ impl Consumers for Admin {
         let roles = names("roles", &request.roles)?;
         let attributes = attributes("attributes", request.attributes)?;
         let edit = ConsumerEdit::Create { roles, attributes };
-        Ok(Response::new(self.edit_consumer(&caller, &write, name, edit).await?))
+        Ok(Response::new(self.edit_consumer(&caller, &write, name, edit, false).await?))
     }
 
     async fn update(&self, request: Request<UpdateConsumerRequest>) -> Result<Response<ConsumerReply>, Status> {
@@ -62,7 +63,7 @@ impl Consumers for Admin {
             return Err(Problem::invalid(format!("the role {both:?} is both added and removed: choose one")).into());
         }
         let edit = ConsumerEdit::Update { patch, precondition: write.precondition() };
-        Ok(Response::new(self.edit_consumer(&caller, &write, name, edit).await?))
+        Ok(Response::new(self.edit_consumer(&caller, &write, name, edit, false).await?))
     }
 
     async fn get(&self, request: Request<GetConsumerRequest>) -> Result<Response<ConsumerInfo>, Status> {
@@ -95,7 +96,8 @@ impl Consumers for Admin {
     async fn delete(&self, request: Request<DeleteConsumerRequest>) -> Result<Response<WriteResult>, Status> {
         let caller = caller(&request)?;
         let request = request.into_inner();
-        Ok(Response::new(self.delete_consumer(&caller, &Write::new(request.write)?, name(&request.name)?).await?))
+        let (write, name) = (Write::new(request.write)?, name(&request.name)?);
+        Ok(Response::new(self.delete_consumer(&caller, &write, name, request.delete_credit).await?))
     }
 }
 
@@ -106,9 +108,10 @@ impl Admin {
         caller: &CallingOperator,
         write: &Write,
         name: Name,
+        delete_credit: bool,
     ) -> Result<WriteResult, Problem> {
         let edit = ConsumerEdit::Delete { precondition: write.precondition() };
-        Ok(self.edit_consumer(caller, write, name, edit).await?.result.unwrap_or_default())
+        Ok(self.edit_consumer(caller, write, name, edit, delete_credit).await?.result.unwrap_or_default())
     }
 
     async fn edit_consumer(
@@ -117,6 +120,7 @@ impl Admin {
         write: &Write,
         name: Name,
         edit: ConsumerEdit,
+        delete_credit: bool,
     ) -> Result<ConsumerReply, Problem> {
         // An idempotency key that is reused for another edit must not make that edit a retry.
         let write = &write.step(&format!("{} consumer {name}", verb(&edit)));
@@ -125,12 +129,17 @@ impl Admin {
         view.registry.require(Feature::Owners)?;
         if !self.is_retry(write) {
             check(caller, &view.registry, &name, &edit)?;
+            if matches!(edit, ConsumerEdit::Delete { .. }) {
+                self.check_keeps_credit(&view, &[Change::DeleteConsumer { name: name.clone() }], delete_credit)?;
+            }
         }
-        let notices: Vec<String> = warnings(&view.registry, &edit).iter().map(|text| redacted(text)).collect();
+        let mut notices = warnings(&view.registry, &edit);
         let done = self.write(caller, write, Command::EditConsumer { name: name.clone(), edit }).await?;
         let registry = &self.applied(done.index).await?.registry;
         // Before a retry, the consumer may have passed to another owner.
         let consumer = registry.consumers.get(&name).filter(|_| caller.check_consumer(registry, &name).is_ok());
+        notices.extend(consumer.into_iter().flat_map(|consumer| sharing_warnings(caller, registry, consumer)));
+        let notices = notices.iter().map(|text| redacted(text)).collect();
         let result = Some(WriteResult { notices, ..done.result() });
         Ok(ConsumerReply { result, consumer: consumer.map(|consumer| info(registry, consumer)) })
     }
@@ -183,6 +192,21 @@ fn warnings(registry: &Registry, edit: &ConsumerEdit) -> Vec<String> {
         |attribute: &Name| limits.iter().any(|limit| limit.plans.attribute().as_ref() == Some(attribute));
     let unusable = unusable.filter(|(attribute, _)| !(selects_plan(attribute) && is_in_use(attribute)));
     attributes.keys().filter_map(warning).chain(unusable.map(|(name, text)| format!("`{name}`: {text}"))).collect()
+}
+
+/// A warning for each bucket that the consumer shares, and whose consumers differ in their plan or billing day.
+fn sharing_warnings(caller: &CallingOperator, registry: &Registry, consumer: &Consumer) -> Vec<String> {
+    let is_shared = |plans: &LimitPlans| matches!(plans.consumer_part, Some(ConsumerPart::Attribute(..)));
+    let warning = |(name, _)| {
+        // A provisioner must not learn the names of other owners' consumers.
+        resources::sharing_warning(
+            registry,
+            (name, &usage::find(registry, name).ok()?),
+            consumer,
+            !caller.is_provisioner(),
+        )
+    };
+    registry.limit_plans.iter().filter(|(_, plans)| is_shared(plans)).filter_map(warning).collect()
 }
 
 /// Parses the list of names in a field of a request.

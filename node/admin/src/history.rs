@@ -93,6 +93,7 @@ impl History for Admin {
         let (caller, request) = (&caller, &request);
         let plan = |view: Arc<View>| async move {
             let plan = self.plan_rollback(caller, &view, request).await?;
+            self.check_keeps_credit(&view, &plan.changes, request.delete_credit)?;
             if plan.deletions() > request.deletions_agreed {
                 self.check_keeps_keys(&view, &plan)?;
             }

@@ -35,7 +35,7 @@ impl Admin {
     /// `capacity` replaces the bucket's own, as the caller's token would.
     async fn remaining(&self, id: Option<&BucketId>, capacity: Option<u64>) -> Option<u64> {
         let id = id.filter(|_| self.raft().local().authority_ms > 0)?;
-        let usage = self.led(self.raft().usage(id)).await.ok().filter(|usage| usage.limit_value > 0)?;
+        let usage = self.led(self.raft().usage(id)).await.ok().filter(|it| it.limit_value > 0 || it.quota.is_some())?;
         let known = usage.outstanding.iter().map(|(_, held)| *held).fold(usage.available, u64::saturating_add);
         let spent =
             usage.quota.map_or(usage.limit_value.saturating_sub(known), |it| it.used + it.unconfirmed + it.carried);

@@ -4,7 +4,12 @@
 
 use super::{Admin, CallingOperator, name, usage};
 use machine::{
-    Name, Outcome, ProposalRejection, Registry, key::KeyId, operator::Role, outcome::ObjectKind, owner::API,
+    Name, Outcome, ProposalRejection, Registry,
+    key::KeyId,
+    operator::Role,
+    outcome::ObjectKind,
+    owner::API,
+    plan::{ConsumerPart, OWN_PART_PREFIX},
 };
 use pki::problem::Problem;
 use resources::{
@@ -66,8 +71,14 @@ impl CallingOperator {
 
     /// Whether the operator may read or change what a limit counts for a subject, given as its parts in the order of
     /// `per`. For a provisioner, one part must be a consumer of `api` or one of its keys, and none may name another
-    /// caller. The overflow bucket has no parts, so it is denied.
+    /// caller. The shared overflow bucket and the bucket of an organisation belong to no consumer, so they are denied.
     pub(super) fn may_act_on_subject(&self, registry: &Registry, limit: &LimitDocument, subject: &[String]) -> bool {
+        if self.is_provisioner()
+            && let Some(ConsumerPart::Attribute(place, _)) = limit.consumer_part()
+        {
+            let own = subject.get(usize::from(place)).and_then(|part| part.strip_prefix(OWN_PART_PREFIX));
+            return own.is_some_and(|own| Name::new(own).is_ok_and(|name| registry.is_api_consumer(&name)));
+        }
         let is_managed = |(per, text): (&Per, &String)| match per {
             Per::Consumer => Some(Name::new(text).is_ok_and(|name| registry.is_api_consumer(&name))),
             Per::Key => {

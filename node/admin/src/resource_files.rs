@@ -141,7 +141,7 @@ impl Resources for Admin {
         let write = Write::new(request.write)?;
         caller.check_kind(object)?;
         if caller.is_provisioner() {
-            return Ok(Response::new(self.delete_consumer(&caller, &write, name).await?));
+            return Ok(Response::new(self.delete_consumer(&caller, &write, name, request.delete_credit).await?));
         }
         let owner = owners::owner(&request.owner)?;
         let expected = write.if_revision;
@@ -164,6 +164,7 @@ impl Resources for Admin {
                     // Runs as a job, because it scans every resource that could refer to this one.
                     let scanned = Arc::clone(&view);
                     let changes = self.jobs.run(caller, move |_| deleted(&scanned.registry, object, &name)).await??;
+                    self.check_keeps_credit(&view, &changes, request.delete_credit)?;
                     let warnings = self.busy_route_warnings(caller, &view, &changes).await?;
                     Ok((changes, warnings))
                 }
@@ -268,7 +269,7 @@ impl Admin {
     /// Rejects targets that no node would connect to, and routes that need firewall rules which this node does not
     /// have.
     pub(super) fn check_targets(&self, file: &resources::ResourceFile) -> Result<(), Problem> {
-        let NodeCapabilities { link_local_upstreams, firewall } = self.settings;
+        let NodeCapabilities { link_local_upstreams, firewall, .. } = self.settings;
         let mut refused = if link_local_upstreams { Vec::new() } else { resources::link_local::targets(file) };
         if !firewall {
             refused.extend(resources::firewall_rules::needing_routes(file));
@@ -450,7 +451,9 @@ impl Admin {
         let needed = plan.changes.iter().map(|change| match change {
             Change::PutDocument { kind, bytes, .. } => kind.feature_level().max(resources::fields_level(*kind, bytes)),
             Change::PutLimit { bytes, .. } => resources::fields_level(Kind::Limit, bytes),
-            Change::PutPlannedLimit { .. } => Feature::Plans.level(),
+            Change::PutPlannedLimit { bytes, .. } => {
+                Feature::Plans.level().max(resources::fields_level(Kind::Limit, bytes))
+            }
             Change::PutSuspension { .. } => Feature::Suspensions.level(),
             Change::SetOwner { .. } => Feature::Owners.level(),
             _ => 0,
@@ -458,9 +461,16 @@ impl Admin {
         if let Some(needed) = needed.max().filter(|needed| *needed > level) {
             return Err(ProposalRejection::NeedsFeatureLevel { needed }.into());
         }
+        if !self.settings.webhook {
+            plan.warnings.extend(resources::webhook::needing_limits(file));
+        }
         let busy = self.busy_route_warnings(caller, view, &plan.changes).await?.into_iter();
         let route = ResourceKind::Document(Kind::Route);
         plan.warnings.splice(..0, busy.map(|(name, message)| file.place(route, &name, "", None, message)));
+        if let Some(message) = self.credit_warning(view, &plan.changes) {
+            let (file, field) = (file.name(), String::new());
+            plan.warnings.insert(0, resources::Diagnostic { file, line: 0, column: 0, field, message });
+        }
         Ok(plan)
     }
 }

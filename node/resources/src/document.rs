@@ -3,7 +3,7 @@
 
 pub use crate::route::{
     compress::{ResponseCoding, ResponseCompression},
-    errors::{CustomError, CustomErrors, ErrorValues},
+    errors::{CustomError, CustomErrors, ErrorSelector, ErrorValues},
 };
 pub use crate::{
     kind::{
@@ -13,6 +13,7 @@ pub use crate::{
         issuer::{Issuer, OWN_KEYS, introspection::Introspection, keys::SharedSecret},
         limit::{
             LimitDocument, LimitMode, Per, Scope, WhenUnavailable,
+            overage::Overage,
             plans::{PlanBy, PlanSettings, amount_text},
         },
         suspension::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions, UnusualCallers},

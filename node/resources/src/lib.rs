@@ -31,13 +31,17 @@ pub mod subject;
 pub mod suggestion;
 pub mod table;
 pub mod tree;
+pub mod webhook;
 
 pub use export::{document_json, export};
 pub use field::{field_reference, json_schema};
 pub use kind::consumer::{attribute_warning, is_consumer_field};
 pub use owner::{OwnerClaim, owner_of};
 pub use parse::{AttachedFile, ResourceFile, parse, parse_all};
-pub use plan::{MassDeletion, PlanError, Removal, delete, plan, plan_indexed, plan_removing, secrets_in_use};
+pub use plan::{
+    MassDeletion, PlanError, Removal, adjustments::deleted_credit, delete, plan, plan_indexed, plan_removing,
+    secrets_in_use, sharing::sharing_warning,
+};
 pub use tree::TEXT_BYTES_MAX;
 
 use document::{Defaults, Resource};
@@ -158,8 +162,10 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
     // The field tables cannot see a new form of value in an old field.
     let forms = [
         route::headers::names_level(&json),
+        route::errors::keys_level(&json),
         route::conditions::patterns_level(&json),
         document::Authenticate::level(&json),
+        if kind == Kind::Limit { document::LimitDocument::level(&json) } else { 0 },
     ];
     forms.into_iter().fold(shape.level(&json), u32::max)
 }

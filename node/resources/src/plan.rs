@@ -2,8 +2,10 @@
 //! whole before anything is proposed. The plan carries the cluster's revision, so it is applied only to the state that
 //! it was validated against.
 
+pub(crate) mod adjustments;
 pub(crate) mod counts;
 mod ownership;
+pub(crate) mod sharing;
 mod taken_requests;
 
 use super::{
@@ -156,6 +158,8 @@ pub fn plan_indexed(
     let mut findings = resource_set.check(&callers, &mut budget);
     resource_set.check_secrets(registry, &mut findings);
     resource_set.check_consumer_plans(file, &mut findings);
+    resource_set.check_shared_claims(file, &mut findings);
+    findings.warnings.extend(sharing::findings(&callers, &resource_set, &draft.changes));
     resource_set::check_wildcards(file, registry.feature_level, &mut findings);
     let Findings { mut errors, warnings: suspicions } = findings;
     errors.extend(callers.shared_certificates(index));
@@ -201,7 +205,7 @@ pub fn plan_indexed(
     let limit = ResourceKind::Document(Kind::Limit);
     let recounted = std::mem::take(&mut draft.recounted).into_iter();
     warnings.splice(..0, recounted.map(|(name, field, message)| file.place(limit, &name, field, None, message)));
-    warnings.extend(deleted_adjustments(registry, file));
+    warnings.splice(..0, adjustments::warnings(registry, file, &draft.changes));
     warnings.extend(inert_attributes(file, &resource_set));
     if owners.are_in_use() {
         let written = PlannedOwners::written_routes(&draft.listing);
@@ -214,27 +218,6 @@ pub fn plan_indexed(
         warnings,
         validated_against: registry.plan_revision(),
     })
-}
-
-/// Warns about the overrides and grants that are deleted because their limit changes its kind or window.
-fn deleted_adjustments(registry: &Registry, file: &ResourceFile) -> Vec<Diagnostic> {
-    let mut warnings = Vec::new();
-    for ((resource_kind, name), resource) in &file.resources {
-        let Resource::Limit(after) = resource else { continue };
-        let is_unlike = registry.limits.get(name).is_some_and(|before| !before.rule.is_like(&after.rule));
-        let Some(subjects) = registry.adjustments.of_limit(name).filter(|_| is_unlike) else { continue };
-        let overrides = subjects.values().filter(|one| one.rule.is_some()).count();
-        let grants = subjects.values().filter(|one| one.granted > 0).count();
-        if overrides > 0 || grants > 0 {
-            let message = format!(
-                "a change of the kind or window deletes the limit's overrides and grants (subjects with an override: \
-                 {overrides}, with a grant: {grants})"
-            );
-            let field = if after.rule.window().is_some() { "quota" } else { "rate" };
-            warnings.push(file.place(*resource_kind, name, field, None, message));
-        }
-    }
-    warnings
 }
 
 /// Warns about the attributes of the file's consumers that look like settings.

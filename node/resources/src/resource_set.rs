@@ -10,6 +10,7 @@ mod limit;
 mod offline;
 mod overlaps;
 mod policy_text;
+mod shared_claims;
 mod supplied_headers;
 mod surroundings;
 mod suspension;

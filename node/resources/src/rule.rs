@@ -29,10 +29,13 @@ pub(super) fn read_rate(text: &str) -> Result<(u64, u64), String> {
             format!("{unit:?} is not a rate unit: use /s, /min, /hour or /day")
         });
     };
-    Ok((count(number, "30/min or 5/hour")?, period_us))
+    match count(number, "30/min or 5/hour")? {
+        0 => Err("must be at least 1: to reject all requests, use a forbid policy".to_owned()),
+        tokens => Ok((tokens, period_us)),
+    }
 }
 
-/// Parses `10000/day`.
+/// Parses `10000/day`. The amount may be 0, for subjects that have only credit.
 pub(super) fn read_quota(text: &str) -> Result<Quota, String> {
     let (number, unit) =
         split(text).ok_or_else(|| format!("{text:?} is not a quota: write 10000/day, 100/hour or 1000000/month"))?;
@@ -80,7 +83,6 @@ fn count(number: &str, instead: &str) -> Result<u64, String> {
         ));
     }
     match number.parse() {
-        Ok(0) => Err("must be at least 1: to reject all requests, use a forbid policy".to_owned()),
         Ok(count) if count <= LIMIT_TOKENS_MAX => Ok(count),
         _ => Err(format!("is too large (maximum {LIMIT_TOKENS_MAX})")),
     }
@@ -124,14 +126,13 @@ mod tests {
 
     #[test]
     fn quotas() {
-        for text in ["10000/day", "1/min", "5/hour", "7/week", "1000000000000/month"] {
+        for text in ["10000/day", "0/month", "1/min", "5/hour", "7/week", "1000000000000/month"] {
             assert_eq!(quota_text(&read_quota(text).unwrap()), text);
         }
         for (text, says) in [
             ("100/s", "write rate: 100/s"),
             ("100/year", "use /min, /hour, /day, /week or /month"),
             ("2.5/day", "use a longer unit"),
-            ("0/day", "at least 1"),
             ("day", "is not a quota"),
         ] {
             let said = read_quota(text).unwrap_err();
@@ -141,12 +142,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parsed_rates_and_quotas_are_never_zero(text in "[0-9./a-z -]{0,12}") {
+        fn parsed_rates_are_never_zero(text in "[0-9./a-z -]{0,12}") {
             if let Ok((tokens, period_us)) = read_rate(&text) {
                 prop_assert!(tokens >= 1 && default_burst(tokens, period_us) >= 1);
-            }
-            if let Ok(quota) = read_quota(&text) {
-                prop_assert!(quota.amount >= 1);
             }
         }
     }

@@ -6,17 +6,26 @@
 //! consumer or route as its name, and a token as its issuer and subject (`corp/alice`). An address is its canonical
 //! text; for IPv6 that of its network (`2001:db8::/64`, because every IPv6 client has a /64, see [`client_network`]). A
 //! header or claim is a hexadecimal prefix of the SHA-256 of its value, because the value may be a secret and operators
-//! can see buckets. A missing value, such as an absent header, is the empty part. A subject longer than the core
-//! accepts is replaced by its SHA-256.
+//! can see buckets. An issuer is its name, and an attribute is its [`attribute_part`]. A missing value, such as an
+//! absent header, is the empty part. A subject longer than the core accepts is replaced by its SHA-256.
 
+mod overflow;
 mod written;
 
-pub use written::{Named, WrongSubject, read};
+pub use overflow::ConsumerOverflow;
+pub(crate) use written::value_part;
+pub use written::{Named, WrongSubject, read, read_any};
 
 use super::document::Per;
 use connections::client_network::{IPV6_PREFIX_BITS, client_network};
 use http::{HeaderMap, HeaderName};
-use machine::{Name, cap::SUBJECT_BYTES_MAX, key::KeyId};
+use machine::{
+    Name, Registry,
+    cap::SUBJECT_BYTES_MAX,
+    consumer::Consumer,
+    key::KeyId,
+    plan::{OWN_PART_PREFIX, attribute_part},
+};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::{fmt, io::Write as _, net::IpAddr};
@@ -24,8 +33,11 @@ use tokens::VerifiedToken;
 
 /// Separates two parts.
 const SEPARATOR: u8 = machine::plan::SUBJECT_SEPARATOR;
-/// The subject shared by all callers beyond `max_subjects`.
-pub const OVERFLOW: &[u8] = &[0x1e];
+/// The subject shared by all callers beyond `max_subjects`, and a part of a [`ConsumerOverflow`]'s subject.
+pub const OVERFLOW: &[u8] = &[OVERFLOW_BYTE];
+const OVERFLOW_BYTE: u8 = 0x1e;
+/// How operators see and write [`OVERFLOW`].
+const OVERFLOW_TEXT: &str = "(overflow)";
 /// Prefixes the hash of a subject that is too long.
 const HASHED: u8 = 0x1d;
 /// Bytes kept of a value's hash. Among a billion values, the probability of a collision is about 1 in 10^20.
@@ -42,6 +54,10 @@ pub struct SubjectInputs<'a> {
     pub subject: Option<&'a str>,
     /// The caller's token, if one was presented.
     pub token: Option<&'a VerifiedToken>,
+    /// The issuer of the token, or of the one that was exchanged for it.
+    pub issuer: Option<&'a Name>,
+    /// Where the consumer's attributes are looked up.
+    pub registry: &'a Registry,
     /// The matched route.
     pub route: &'a Name,
     /// The client's address.
@@ -67,10 +83,16 @@ pub enum SubjectPart<'a> {
     Subject(&'a str),
     /// A claim of a token.
     Claim(&'a Value),
+    /// A consumer, and the name of an attribute that it may have.
+    Attribute(&'a Consumer, &'a Name),
+    /// Stands for an attribute if the caller is no consumer: the issuer and subject of its token.
+    OwnSubject(&'a str),
+    /// Any value beyond `max_subjects`.
+    Overflow,
 }
 
 impl<'a> SubjectInputs<'a> {
-    fn part(&self, per: &Per) -> SubjectPart<'a> {
+    fn part(&self, per: &'a Per) -> SubjectPart<'a> {
         match per {
             Per::Key => self.key.map_or_else(|| self.subject(), SubjectPart::Key),
             Per::Consumer => self.consumer.map_or_else(|| self.subject(), SubjectPart::Name),
@@ -80,6 +102,8 @@ impl<'a> SubjectInputs<'a> {
             Per::Claim(path) => {
                 self.token.and_then(|token| token.claim(path)).map_or(SubjectPart::Absent, SubjectPart::Claim)
             }
+            Per::Issuer => self.issuer.map_or(SubjectPart::Absent, SubjectPart::Name),
+            Per::Attribute(name) => SubjectPart::attribute(name, self.consumer, self.subject, self.registry),
         }
     }
 
@@ -119,13 +143,29 @@ pub fn encode_parts<'a>(parts: impl Iterator<Item = SubjectPart<'a>>, buffer: &m
 /// An encoded subject as operators see it, with commas between its parts.
 pub fn text(encoded: &[u8]) -> String {
     match encoded {
-        OVERFLOW => "(overflow)".to_owned(),
         [HASHED, hash @ ..] => format!("sha256:{}", String::from_utf8_lossy(hash)),
-        _ => String::from_utf8_lossy(encoded).replace(char::from(SEPARATOR), ","),
+        _ => String::from_utf8_lossy(encoded)
+            .replace(char::from(SEPARATOR), ",")
+            .replace(char::from(OVERFLOW_BYTE), OVERFLOW_TEXT),
     }
 }
 
-impl SubjectPart<'_> {
+impl<'a> SubjectPart<'a> {
+    /// The part for the attribute `name` of a caller, who is a consumer or else the subject of a token.
+    // Not inlined, so that limits without an attribute keep their short path.
+    #[inline(never)]
+    pub fn attribute(
+        name: &'a Name,
+        consumer: Option<&Name>,
+        subject: Option<&'a str>,
+        registry: &'a Registry,
+    ) -> Self {
+        match consumer.and_then(|consumer| registry.consumers.get(consumer)) {
+            Some(consumer) => Self::Attribute(consumer, name),
+            None => subject.map_or(Self::Absent, Self::OwnSubject),
+        }
+    }
+
     fn write(self, buffer: &mut Vec<u8>) {
         // Writing to a buffer in memory cannot fail.
         match self {
@@ -142,6 +182,9 @@ impl SubjectPart<'_> {
             Self::Subject(subject) => buffer.extend_from_slice(subject.as_bytes()),
             Self::Claim(Value::String(text)) => write_hash(text.as_bytes(), buffer),
             Self::Claim(other) => write_hash(other.to_string().as_bytes(), buffer),
+            Self::Attribute(consumer, name) => buffer.extend_from_slice(attribute_part(consumer, name).as_bytes()),
+            Self::OwnSubject(subject) => write_own(subject, buffer),
+            Self::Overflow => buffer.push(OVERFLOW_BYTE),
         }
     }
 }
@@ -151,7 +194,19 @@ impl fmt::Display for SubjectPart<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut buffer = Vec::new();
         self.write(&mut buffer);
-        f.write_str(&String::from_utf8_lossy(&buffer))
+        f.write_str(&text(&buffer))
+    }
+}
+
+#[inline(never)]
+fn write_own(subject: &str, buffer: &mut Vec<u8>) {
+    buffer.extend_from_slice(OWN_PART_PREFIX.as_bytes());
+    if subject.bytes().any(|byte| byte < b' ') {
+        // The slash keeps the hash apart from every consumer's name.
+        buffer.push(b'/');
+        write_hash(subject.as_bytes(), buffer);
+    } else {
+        buffer.extend_from_slice(subject.as_bytes());
     }
 }
 
@@ -191,6 +246,8 @@ mod tests {
             consumer: Some(&consumer),
             subject: None,
             token: None,
+            issuer: Some(&name("corp")),
+            registry: &Registry::default(),
             route: &route,
             client: client.parse().unwrap(),
             headers: &headers,
@@ -209,6 +266,7 @@ mod tests {
             (vec![Per::Consumer], "acme"),
             (vec![Per::Route, Per::Consumer], "orders\u{1f}acme"),
             (vec![Per::Ip], "2001:db8::/64"),
+            (vec![Per::Issuer], "corp"),
             (vec![tenant()], "16477688c0e00699c6cfa4497a3612d7"),
             (
                 vec![Per::Key, tenant(), Per::Ip],
@@ -247,6 +305,8 @@ mod tests {
             consumer: Some(&consumer),
             subject: None,
             token: None,
+            issuer: None,
+            registry: &Registry::default(),
             route: &route,
             client: IpAddr::from([0; 16]),
             headers: &HeaderMap::new(),

@@ -61,11 +61,12 @@ async fn values_of(channel: Option<Channel>, metrics: &[String]) -> Result<Vec<M
 
 /// Formats a subject for display. Its parts are stored with unprintable separators.
 fn subject(id: &BucketId) -> String {
-    if *id.subject == *resources::subject::OVERFLOW {
-        return "(overflow)".to_owned();
-    }
-    let parts = id.subject.split(|byte| *byte < b' ');
-    let parts: Vec<_> = parts.map(String::from_utf8_lossy).filter(|part| !part.is_empty()).collect();
+    let text = |part: &[u8]| match part {
+        resources::subject::OVERFLOW => resources::subject::text(part),
+        _ => String::from_utf8_lossy(part).replace(|it| it < ' ', ""),
+    };
+    let parts = id.subject.split(|byte| *byte == machine::plan::SUBJECT_SEPARATOR);
+    let parts: Vec<_> = parts.map(text).filter(|part| !part.is_empty()).collect();
     parts.join(" / ")
 }
 

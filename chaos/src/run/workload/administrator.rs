@@ -217,6 +217,7 @@ impl Asker<'_> {
                     kind: "consumer".to_owned(),
                     name: name.to_owned(),
                     owner: String::new(),
+                    delete_credit: false,
                 };
                 ResourcesClient::new(channel).delete(timed(message)).await
             },

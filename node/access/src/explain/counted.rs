@@ -5,7 +5,7 @@ use crate::{billed_consumer, identify::Identity, select_limits};
 use machine::{Name, Registry, View, allowance::BucketId, plan::AmountSource, resource::Kind};
 use resources::{
     compile::{CompiledLimit, CompiledRoute},
-    document::{LimitDocument, MeteredCost, Per, Resource, Route, Scope, amount_text},
+    document::{LimitDocument, MeteredCost, Per, Resource, Route, Scope},
     resource_set,
     subject::{self, SubjectPart},
 };
@@ -51,7 +51,7 @@ pub(super) fn counted(
     let counts = |ready: &CompiledLimit| {
         let name = &ready.name;
         let limit = limit_of(registry, name)?;
-        let part = |per| part(per, route_name, caller, client);
+        let part = |per| part(per, route_name, caller, client, registry);
         let text = |per| part(per).map_or_else(|| format!("<{per}>"), |part| part.to_string());
         let parts: Vec<String> = limit.per.iter().map(text).collect();
         let known: Option<Vec<_>> = limit.per.iter().map(part).collect();
@@ -68,7 +68,7 @@ pub(super) fn counted(
             limit: name.clone(),
             subject: parts.join(","),
             per: limit.per_text(),
-            rule: amount_text(&amount.rule, amount.source),
+            rule: amount.text(),
             source: amount.source,
             plan: ready.plan_name(&amount).filter(|_| amount.source == AmountSource::Plan).cloned(),
             token_capacity: token.map(|_| amount.rule.burst()),
@@ -93,10 +93,11 @@ pub(super) fn opt_outs(route: &CompiledRoute, caller: Option<&Identity>) -> Vec<
 }
 
 fn part<'a>(
-    per: &Per,
+    per: &'a Per,
     route: &'a Name,
     caller: Option<&'a Identity>,
     client: Option<IpAddr>,
+    registry: &'a Registry,
 ) -> Option<SubjectPart<'a>> {
     match per {
         Per::Key => caller.and_then(|caller| match caller.key_id() {
@@ -114,6 +115,13 @@ fn part<'a>(
         Per::Claim(path) => caller.and_then(|caller| caller.token()?.token.claim(path)).map(SubjectPart::Claim),
         Per::Ip => client.map(SubjectPart::Ip),
         Per::Header(_) => None,
+        Per::Issuer => caller.map(|caller| {
+            caller.token().and_then(|known| known.counted_issuer()).map_or(SubjectPart::Absent, SubjectPart::Name)
+        }),
+        Per::Attribute(name) => caller.map(|caller| {
+            let subject = caller.token().and_then(|known| known.counted_subject()).map(|subject| &**subject);
+            SubjectPart::attribute(name, caller.counted_consumer(), subject, registry)
+        }),
     }
 }
 

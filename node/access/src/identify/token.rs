@@ -302,6 +302,13 @@ impl KnownToken {
             .map_or(self.subject(), |origin| origin.subject.as_ref())
     }
 
+    /// The issuer that limits count by. An exchanged token has that of its source, and none if the source is a key.
+    #[inline]
+    #[must_use]
+    pub fn counted_issuer(&self) -> Option<&Name> {
+        self.origin.as_ref().map_or(Some(&self.token.issuer), |origin| origin.issuer.as_ref())
+    }
+
     /// Whether the current keys and settings of its issuer still accept the token.
     #[must_use]
     pub fn is_trusted(&self, compiled: &Compiled) -> bool {

@@ -15,7 +15,7 @@ use access::{
     target::RequestTarget,
 };
 use http::HeaderMap;
-use machine::suspension::Suspended;
+use machine::{Registry, suspension::Suspended};
 use reasons::Reason;
 use resources::{compile::CompiledRoute, document::Destination, subject::SubjectInputs};
 
@@ -34,6 +34,8 @@ pub(crate) struct AuthorizedRequest<'s> {
     pub(crate) credential: CredentialLocation<'s>,
     /// Cancels the request when its credential becomes invalid, if the route enables that.
     pub(crate) guard: Option<RevocationGuard>,
+    /// The registry that authorized the request. Its subjects stay the same if the consumer changes during a wait.
+    registry: &'s Registry,
 }
 
 /// Why a request is not authorized, or not yet.
@@ -86,7 +88,7 @@ pub(crate) fn authorize<'s>(
     ) else {
         return Err(UNREADABLE.into());
     };
-    Ok(AuthorizedRequest { route, state, limits, identity, credential, guard })
+    Ok(AuthorizedRequest { route, state, limits, identity, credential, guard, registry: &snapshot.view.registry })
 }
 
 /// Whether the lease, the credential, the policies and the suspensions of `record`'s view permit a request. This decides
@@ -149,6 +151,8 @@ impl AuthorizedRequest<'_> {
             consumer: self.identity.as_ref().and_then(Identity::counted_consumer),
             subject: token.and_then(|known| known.counted_subject()).map(|subject| &**subject),
             token: token.map(|known| &known.token),
+            issuer: token.and_then(|known| known.counted_issuer()),
+            registry: self.registry,
             route: &self.route.name,
             client: facts.client,
             headers,

@@ -57,7 +57,9 @@ impl VaryInput {
         }
         for per in route.split_by().into_iter().flat_map(|by| by.per()) {
             match per {
-                Per::Key | Per::Consumer | Per::Claim(_) => always.extend(Self::of_caller(route)),
+                Per::Key | Per::Consumer | Per::Claim(_) | Per::Issuer | Per::Attribute(_) => {
+                    always.extend(Self::of_caller(route));
+                }
                 Per::Ip => always.push(Self::Hidden),
                 Per::Header(name) => always.push(Self::Header(name.clone())),
                 Per::Route => {}

@@ -2,7 +2,8 @@
 
 use super::{Compiled, Read};
 use crate::{
-    document::{LimitDocument, LimitMode, Per, Resource, Route, Scope, WhenUnavailable},
+    document::{LimitDocument, LimitMode, Overage, Per, Resource, Route, Scope, WhenUnavailable, amount_text},
+    kind::limit::plans::UNLIMITED,
     resource_set,
 };
 use machine::{
@@ -10,7 +11,7 @@ use machine::{
     adjustment::Adjustment,
     consumer::Consumer,
     limit::Rule,
-    plan::{AmountSource, TokenPlan, parse_day},
+    plan::{AmountSource, ConsumerPart, TokenPlan, parse_day},
     resource::Kind,
 };
 use serde_json::Value;
@@ -38,15 +39,19 @@ pub struct CompiledLimit {
     pub unit: Option<Name>,
     /// Whether a node admits its part of the limit while it cannot reach the cluster.
     pub admits_locally: bool,
-    /// Set if callers can have different amounts or windows.
+    /// Set if callers can have other amounts or windows than those of `rule`.
     pub plans: Option<Box<CompiledPlans>>,
 }
 
 /// The plans of a limit, ready to choose from.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CompiledPlans {
-    /// Each plan with its rule and its [`TokenPlan::id_of`], from the smallest amount to the largest.
-    listed: Vec<(Name, Rule, u64)>,
+    /// From the smallest amount to the largest.
+    listed: Vec<ListedPlan>,
+    /// The overage of callers without a listed plan.
+    overage: Overage,
+    /// The attribute by which consumers share a bucket, and so a plan.
+    shared_part: Option<ConsumerPart>,
     attribute: Option<Name>,
     /// The claim that names a caller's plan, if one does.
     pub claim: Option<ClaimPath>,
@@ -54,30 +59,45 @@ pub struct CompiledPlans {
     day_attribute: Option<Name>,
 }
 
+#[derive(Debug, PartialEq, Eq)]
+struct ListedPlan {
+    name: Name,
+    rule: Rule,
+    overage: Overage,
+    /// See [`TokenPlan::id_of`].
+    id: u64,
+}
+
 /// The amount of a limit that applies to one caller. The cluster arrives at the same: see [`machine::plan`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallerAmount {
-    /// The rule. A quota includes the tokens that were granted for this window.
+    /// The rule. A quota includes the grants for this window, the credit at its start, and the overage.
     pub rule: Rule,
     /// Where it comes from.
     pub source: AmountSource,
     /// The position of the caller's plan, if the limit lists it: see [`CompiledLimit::plan_name`].
     pub plan: Option<u16>,
+    has_unlimited_overage: bool,
 }
 
 impl CallerAmount {
-    /// Whether a plan or an override lifts the limit for this caller.
+    /// Whether a plan, an override or the overage lifts the limit for this caller.
     #[inline]
     pub fn is_unlimited(&self) -> bool {
-        self.source != AmountSource::Default && self.rule.is_unlimited()
+        self.has_unlimited_overage || (self.source != AmountSource::Default && self.rule.is_unlimited())
+    }
+
+    /// `100/s, burst 200`, `10000/day` or `unlimited`.
+    pub fn text(&self) -> String {
+        if self.is_unlimited() { UNLIMITED.to_owned() } else { amount_text(&self.rule, self.source) }
     }
 }
 
 impl CompiledLimit {
-    /// The limit's own amount.
+    /// The limit's own amount, without its overage.
     #[inline]
     pub const fn own_amount(&self) -> CallerAmount {
-        CallerAmount { rule: self.rule, source: AmountSource::Default, plan: None }
+        CallerAmount { rule: self.rule, source: AmountSource::Default, plan: None, has_unlimited_overage: false }
     }
 
     /// The amount for a caller. `adjusted` is the adjustment of its subject, with the cluster's time.
@@ -88,27 +108,39 @@ impl CompiledLimit {
         token: Option<TokenPlan>,
         adjusted: Option<(&Adjustment, Wall)>,
     ) -> CallerAmount {
-        let (mut amount, mut day) = (self.own_amount(), None);
+        let (mut amount, mut day, mut overage) = (self.own_amount(), None, Overage::default());
         if let Some(plans) = &self.plans {
             let attribute = |name: &Option<Name>| consumer?.attributes.get(name.as_ref()?);
             let mut listed = (0..=u16::MAX).zip(&plans.listed);
             let found = match (attribute(&plans.attribute), token) {
-                (Some(named), _) => listed.find(|(_, (name, ..))| name.as_str() == named),
-                (None, Some(token)) => listed.find(|(_, (.., id))| *id == token.id),
+                (Some(named), _) => listed.find(|(_, plan)| plan.name.as_str() == named),
+                (None, Some(token)) => listed.find(|(_, plan)| plan.id == token.id),
                 (None, None) => None,
             };
-            if let Some((place, (_, rule, _))) = found {
-                amount = CallerAmount { rule: *rule, source: AmountSource::Plan, plan: Some(place) };
+            if let Some((place, plan)) = found {
+                (amount.rule, amount.source, amount.plan) = (plan.rule, AmountSource::Plan, Some(place));
             }
+            overage = found.map_or(plans.overage, |(_, plan)| plan.overage);
             day = attribute(&plans.day_attribute).and_then(|day| parse_day(day));
         }
         if let Some((adjustment, now)) = adjusted {
             if let Some(rule) = adjustment.override_at(now) {
                 (amount.rule, amount.source) = (rule, AmountSource::Override);
             }
-            amount.rule = amount.rule.plus(adjustment.granted_at(now));
+            // Only the cluster deducts credit. A node's bucket would get it again in every window.
+            let credit = if self.scope == Scope::Cluster { adjustment.credit } else { 0 };
+            amount.rule = amount.rule.plus(adjustment.granted_at(now).saturating_add(credit));
+        }
+        if overage.tokens() > 0 {
+            (amount.rule, amount.has_unlimited_overage) = (amount.rule.plus(overage.tokens()), overage.is_unlimited());
         }
         day.map_or(amount, |day| CallerAmount { rule: amount.rule.starting_on(day), ..amount })
+    }
+
+    /// The attribute by which consumers share a bucket, if the amount depends on the first of them.
+    #[inline]
+    pub fn shared_part(&self) -> Option<&ConsumerPart> {
+        self.plans.as_ref()?.shared_part.as_ref()
     }
 
     /// The plan that a token names, if this limit takes plans from tokens.
@@ -118,8 +150,8 @@ impl CompiledLimit {
         let claim = token.claim(plans.claim.as_ref()?);
         let number = claim.and_then(Value::as_u64).map(|number| number.to_string());
         let named = claim.and_then(Value::as_str).or(number.as_deref());
-        let found = (1..).zip(&plans.listed).find(|(_, (name, ..))| Some(name.as_str()) == named);
-        let (rank, id) = found.map_or((0, 0), |(rank, (.., id))| (rank, *id));
+        let found = (1..).zip(&plans.listed).find(|(_, plan)| Some(plan.name.as_str()) == named);
+        let (rank, id) = found.map_or((0, 0), |(rank, plan)| (rank, plan.id));
         // Tokens are dated in seconds. Within a second the larger plan wins, or a caller with two tokens could switch
         // plans with every request, and collect the larger burst each time.
         Some(TokenPlan { id, issued: token.issued_at.unwrap_or(token.expires).plus_ms(rank) })
@@ -127,18 +159,28 @@ impl CompiledLimit {
 
     /// The name of the listed plan that a caller has.
     pub fn plan_name(&self, amount: &CallerAmount) -> Option<&Name> {
-        self.plans.as_ref()?.listed.get(usize::from(amount.plan?)).map(|(name, ..)| name)
+        self.plans.as_ref()?.listed.get(usize::from(amount.plan?)).map(|plan| &plan.name)
     }
 
     pub(super) fn new(name: &Name, revision: u64, limit: LimitDocument) -> Self {
-        let listed = limit.plans.rules.iter().map(|(name, rule)| (name.clone(), *rule, TokenPlan::id_of(name)));
+        let listed = limit.plans.rules.iter().map(|(name, rule)| ListedPlan {
+            name: name.clone(),
+            rule: *rule,
+            overage: limit.plans.overage_of(name),
+            id: TokenPlan::id_of(name),
+        });
         let mut listed: Vec<_> = listed.collect();
-        listed.sort_by_key(|(_, rule, _)| rule.burst());
+        listed.sort_by_key(|plan| plan.rule.burst());
         let day_attribute = limit.plans.window_start.clone().filter(|_| limit.scope == Scope::Node);
         let (attribute, claim) = (limit.plans.attribute(), limit.plans.claim().cloned());
-        let has_plans = !listed.is_empty() || day_attribute.is_some();
+        let reads_plans = !listed.is_empty() || day_attribute.is_some();
+        let shared_part =
+            limit.consumer_part().filter(|part| reads_plans && matches!(part, ConsumerPart::Attribute(..)));
+        let overage = limit.plans.overage;
+        let has_plans = reads_plans || overage.tokens() > 0;
         Self {
-            plans: has_plans.then(|| Box::new(CompiledPlans { listed, attribute, claim, day_attribute })),
+            plans: has_plans
+                .then(|| Box::new(CompiledPlans { listed, overage, shared_part, attribute, claim, day_attribute })),
             name: name.clone(),
             revision,
             rule: limit.rule,

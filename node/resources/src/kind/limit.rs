@@ -1,10 +1,11 @@
 //! Rate limits and quotas.
 
+pub(crate) mod overage;
 pub(crate) mod plans;
 
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
-    kind::issuer::claim_path,
+    kind::{consumer::is_consumer_field, issuer::claim_path},
     read::{DocumentReader, Fields, Path},
     rule,
     tree::{Value, YamlNode},
@@ -26,7 +27,11 @@ use tokens::ClaimPath;
 const PARTS_MAX: usize = 8;
 /// Upper bound for `max_subjects`. With more, one limit could use up the cluster's buckets.
 const SUBJECTS_MAX: i64 = 1_000_000;
-const WHAT_PER: &str = "key, consumer, route, ip, header:NAME or claim:NAME";
+const WHAT_PER: &str = "key, consumer, route, ip, issuer, attribute:NAME, header:NAME or claim:NAME";
+/// What `split_by` and `balance` share with `per`.
+const WHAT_PART: &str = "key, consumer, route, ip, header:NAME or claim:NAME";
+const ISSUER: &str = "issuer";
+const ATTRIBUTE_PREFIX: &str = "attribute:";
 
 pub(crate) const LIMIT: FieldTable = FieldTable::new(
     "limit",
@@ -46,16 +51,24 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
         FieldSpec::new(
             "quota",
             Is::Text,
-            "An amount per UTC calendar window: `/min`, `/hour`, `/day`, `/week` (from Monday) or `/month`.",
+            "An amount per UTC calendar window: `/min`, `/hour`, `/day`, `/week` (from Monday) or `/month`. \
+         With 0, a subject has only its credit.",
         ),
+        FieldSpec::new(
+            "overage",
+            overage::SHAPE,
+            "For a quota: how much more is admitted in each window, or `unlimited`. Records show it apart.",
+        )
+        .or("0")
+        .since(Feature::UsageLedger),
         FieldSpec::new(
             "per",
             Is::Either(&[
-                Is::Suggested(&["key", "consumer", "route", "ip"]),
-                Is::List(&Is::Suggested(&["key", "consumer", "route", "ip"])),
+                Is::Suggested(&["key", "consumer", "route", "ip", ISSUER]),
+                Is::List(&Is::Suggested(&["key", "consumer", "route", "ip", ISSUER])),
             ]),
-            "What to count by: `key`, `consumer`, `route`, `ip`, `header:NAME` or `claim:NAME`. With a list, \
-         each combination is counted separately.",
+            "What to count by: `key`, `consumer`, `route`, `ip`, `issuer`, `attribute:NAME`, `header:NAME` or \
+         `claim:NAME`. With a list, each combination is counted separately.",
         )
         .required(),
         FieldSpec::new("scope", Is::Choice(&["cluster", "node"]), "One count across all nodes, or one on each node.")
@@ -65,7 +78,8 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
         FieldSpec::new(
             "max_subjects",
             Is::Integer(1, SUBJECTS_MAX.unsigned_abs()),
-            "How many subjects get their own bucket. Required for `ip` and `header:` at `scope: cluster`.",
+            "How many subjects get their own bucket. Required for `ip` and `header:` at `scope: cluster`, where \
+         it counts for each consumer if `per` names one.",
         ),
         FieldSpec::new(
             "unit",
@@ -160,6 +174,10 @@ pub enum Per {
     Header(HeaderName),
     /// A claim of the token.
     Claim(ClaimPath),
+    /// The token's issuer.
+    Issuer,
+    /// An attribute of the consumer. Consumers with the same value share a bucket.
+    Attribute(Name),
 }
 
 /// Where a limit counts.
@@ -226,6 +244,25 @@ impl LimitDocument {
         let parts: Vec<String> = self.per.iter().map(ToString::to_string).collect();
         parts.join(",")
     }
+
+    /// Whether each consumer has its own `max_subjects` and overflow bucket.
+    pub fn overflows_by_consumer(&self) -> bool {
+        self.scope == Scope::Cluster && self.max_subjects.is_some() && self.consumer_part().is_some()
+    }
+
+    /// The feature level that the values in a stored limit's older fields need.
+    pub(crate) fn level(document: &serde_json::Value) -> u32 {
+        let is_new_part = |part: &serde_json::Value| {
+            part.as_str().is_some_and(|text| text == ISSUER || text.starts_with(ATTRIBUTE_PREFIX))
+        };
+        let has_new_part = document
+            .get("per")
+            .is_some_and(|per| per.as_array().map_or_else(|| is_new_part(per), |all| all.iter().any(is_new_part)));
+        let plans = document.get("plans").and_then(serde_json::Value::as_object).into_iter().flatten();
+        let amounts = plans.map(|(_, plan)| plan).chain([document]);
+        let has_zero = amounts.filter_map(|amount| amount.get("quota")?.as_str()).any(|text| text.starts_with("0/"));
+        if has_new_part || has_zero { Feature::UsageLedger.level() } else { 0 }
+    }
 }
 
 impl Scope {
@@ -251,7 +288,7 @@ impl LimitMode {
 impl Per {
     /// Whether this attribute requires an identified caller.
     pub const fn needs_caller(&self) -> bool {
-        matches!(self, Self::Key | Self::Consumer | Self::Claim(_))
+        matches!(self, Self::Key | Self::Consumer | Self::Claim(_) | Self::Issuer | Self::Attribute(_))
     }
 
     /// Whether clients choose the value, so that the number of distinct values is unbounded.
@@ -269,6 +306,8 @@ impl fmt::Display for Per {
             Self::Ip => f.write_str("ip"),
             Self::Header(name) => write!(f, "header:{name}"),
             Self::Claim(path) => write!(f, "claim:{path}"),
+            Self::Issuer => f.write_str(ISSUER),
+            Self::Attribute(name) => write!(f, "{ATTRIBUTE_PREFIX}{name}"),
         }
     }
 }
@@ -305,7 +344,8 @@ impl DocumentReader<'_> {
             reader.one_of(node, path, &[("deny", WhenUnavailable::Deny), ("local", WhenUnavailable::Local)])
         });
         let when_unavailable = when_unavailable.unwrap_or_default();
-        let plans = self.plan_settings(&fields, path, rule);
+        let overage_misfit = overage::misfit(rule, scope.unwrap_or_default(), mode.unwrap_or_default());
+        let plans = self.plan_settings(&fields, path, rule, overage_misfit);
         if self.places.len() > before {
             return None;
         }
@@ -357,7 +397,7 @@ impl DocumentReader<'_> {
 
     /// Reads one attribute or a list of them.
     pub(crate) fn per(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<Per>> {
-        let part = |reader: &mut Self, node: &YamlNode, path: &Path<'_>| reader.parsed(node, path, part);
+        let part = |reader: &mut Self, node: &YamlNode, path: &Path<'_>| reader.parsed(node, path, limit_part);
         if !matches!(node.value, Value::List(_)) {
             return part(self, node, path).map(|only| vec![only]);
         }
@@ -397,7 +437,23 @@ impl DocumentReader<'_> {
     }
 }
 
+/// Parses one part of a limit's `per`.
+fn limit_part(text: &str) -> Result<Per, String> {
+    match text.strip_prefix(ATTRIBUTE_PREFIX).map(Name::new) {
+        Some(Ok(name)) if is_consumer_field(&name) => Err(format!("{name} is a field of a consumer, not an attribute")),
+        Some(Ok(name)) => Ok(Per::Attribute(name)),
+        Some(Err(_)) => Err(format!("{text:?} does not name an attribute: write attribute:org")),
+        None if text == ISSUER => Ok(Per::Issuer),
+        None => request_part(text, WHAT_PER),
+    }
+}
+
+/// Parses what `split_by` or `balance` hashes.
 pub(crate) fn part(text: &str) -> Result<Per, String> {
+    request_part(text, WHAT_PART)
+}
+
+fn request_part(text: &str, choices: &str) -> Result<Per, String> {
     match text {
         "key" => return Ok(Per::Key),
         "consumer" => return Ok(Per::Consumer),
@@ -413,5 +469,5 @@ pub(crate) fn part(text: &str) -> Result<Per, String> {
     if let Some(path) = text.strip_prefix("claim:") {
         return claim_path(path).map(Per::Claim);
     }
-    Err(format!("unknown value {text:?}: use {WHAT_PER}"))
+    Err(format!("unknown value {text:?}: use {choices}"))
 }

@@ -151,9 +151,10 @@ impl ResourceSet {
                 continue;
             }
             // A route may be meant for the larger plans only.
-            let most = limit.plans.rules.values().map(Rule::burst).fold(limit.rule.burst(), u64::max);
+            let of_plan = |(plan, rule): (&Name, &Rule)| rule.plus(limit.plans.overage_of(plan).tokens()).burst();
+            let most = limit.plans.rules.iter().map(of_plan).fold(own_capacity(limit), u64::max);
             let cost = route.cost.of(limit_name).map_or(route.cost.fixed(), MeteredCost::least);
-            if cost > most {
+            if cost > most && !is_prepaid(limit) {
                 let what = if matches!(limit.rule, Rule::Rate(_)) { "burst" } else { "quota" };
                 wrong(format!(
                     "a request costs {cost}, and the {what} of the limit {limit_name:?} is {most}: no request would be admitted"
@@ -170,6 +171,16 @@ impl ResourceSet {
             findings.warning(Kind::Route, name, "cost", "it has no effect on a route without limits".to_owned());
         }
     }
+}
+
+/// The most that the limit admits at once for a caller without a plan or credit.
+fn own_capacity(limit: &LimitDocument) -> u64 {
+    limit.rule.plus(limit.plans.overage.tokens()).burst()
+}
+
+/// Whether the limit is a quota of 0, whose subjects spend credit of any size.
+fn is_prepaid(limit: &LimitDocument) -> bool {
+    limit.rule.burst() == 0 && limit.scope == Scope::Cluster
 }
 
 /// Says why a `usage` route cannot report a limit.
@@ -189,11 +200,11 @@ fn unreportable(name: &Name, limit: &LimitDocument, route: &Route) -> Option<Str
 
 /// Says why a limit will reject ordinary calls even when it is unused.
 fn too_small(name: &Name, limit: &LimitDocument, cost: &MeteredCost) -> Option<String> {
-    let (most, reserved) = (limit.rule.burst(), cost.default_reservation());
+    let (most, reserved) = (own_capacity(limit), cost.default_reservation());
     let lower = if cost.preset.is_some() { "`default_max_tokens`" } else { "`reserve`" };
     let reads_body = cost.preset.is_some() || cost.reserve.fields().next().is_some();
     match limit.rule {
-        _ if limit.mode == LimitMode::Shadow => None,
+        _ if limit.mode == LimitMode::Shadow || is_prepaid(limit) => None,
         Rule::Quota(_) if reserved > most => Some(format!(
             "a call reserves up to {reserved} by default, but the quota of the limit {name:?} is {most}, so such a \
              call always gets 429: raise the quota, or lower {lower}"

@@ -1,9 +1,15 @@
 //! Parses a subject as operators write it, part by part.
 
-use super::{HASH_BYTES, SubjectPart, encode_parts};
+use super::{HASH_BYTES, OVERFLOW_TEXT, SubjectPart, encode_parts};
 use crate::document::{LimitDocument, Per};
-use machine::{Name, Registry, key::KeyId, resource::Kind};
-use std::net::IpAddr;
+use machine::{
+    Name, Registry,
+    consumer::Consumer,
+    key::KeyId,
+    plan::{OWN_PART_PREFIX, attribute_part},
+    resource::Kind,
+};
+use std::{collections::BTreeSet, net::IpAddr};
 
 /// A parsed subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +39,7 @@ pub enum WrongSubject {
     /// A part names something that does not exist.
     #[error("unknown {what} {name:?}")]
     NotFound {
-        /// `key`, `consumer` or `route`.
+        /// `key`, `consumer`, `route`, `issuer` or `attribute value`.
         what: &'static str,
         /// The name as it was given.
         name: String,
@@ -43,17 +49,12 @@ pub enum WrongSubject {
 /// Parses a subject of a limit. Messages echo the text only if it cannot be a secret, because an operator may have
 /// entered a whole key instead of its id.
 pub fn read(limit: &LimitDocument, written: &[String], registry: &Registry) -> Result<Named, WrongSubject> {
-    if written.len() != limit.per.len() {
-        let (wanted, given) = (limit.per.len(), written.len());
-        return Err(WrongSubject::Count { per: limit.per_text(), wanted, given });
-    }
-    let named =
-        limit.per.iter().zip(written).map(|(per, text)| known(per, text, registry)).collect::<Result<Vec<_>, _>>()?;
-    let parts = || named.iter().map(ParsedPart::part);
-    let mut bytes = Vec::new();
-    encode_parts(parts(), &mut bytes);
-    let texts: Vec<String> = parts().map(|part| part.to_string()).collect();
-    Ok(Named { bytes, text: texts.join(",") })
+    SubjectReader { limit, registry, accepts_deleted: false }.read(written)
+}
+
+/// Like [`read`], but what the parts name need not exist any more. For reports on a customer who has left.
+pub fn read_any(limit: &LimitDocument, written: &[String], registry: &Registry) -> Result<Named, WrongSubject> {
+    SubjectReader { limit, registry, accepts_deleted: true }.read(written)
 }
 
 /// A parsed part.
@@ -64,6 +65,11 @@ enum ParsedPart<'a> {
     Ip(IpAddr),
     Header(&'a str),
     Subject(&'a str),
+    /// An attribute's value, as it is encoded.
+    Value(String),
+    /// A consumer's name or a token's subject, in place of an attribute.
+    OwnSubject(&'a str),
+    Overflow,
 }
 
 impl ParsedPart<'_> {
@@ -75,50 +81,139 @@ impl ParsedPart<'_> {
             Self::Ip(address) => SubjectPart::Ip(*address),
             Self::Header(value) => SubjectPart::Header(value.as_bytes()),
             Self::Subject(subject) => SubjectPart::Subject(subject),
+            Self::Value(value) => SubjectPart::Subject(value),
+            Self::OwnSubject(own) => SubjectPart::OwnSubject(own),
+            Self::Overflow => SubjectPart::Overflow,
         }
     }
 }
 
-fn known<'a>(per: &Per, text: &'a str, registry: &Registry) -> Result<ParsedPart<'a>, WrongSubject> {
-    let named = |what: &'static str, is_there: &dyn Fn(&Name) -> bool| {
-        let name = Name::new(text).map_err(|error| WrongSubject::Part(format!("invalid {what} name: {error}")))?;
-        if is_there(&name) {
-            Ok(ParsedPart::Name(name))
-        } else {
-            Err(WrongSubject::NotFound { what, name: name.to_string() })
+struct SubjectReader<'r> {
+    limit: &'r LimitDocument,
+    registry: &'r Registry,
+    accepts_deleted: bool,
+}
+
+impl SubjectReader<'_> {
+    fn read(&self, written: &[String]) -> Result<Named, WrongSubject> {
+        let per = &self.limit.per;
+        if written.len() != per.len() {
+            return Err(WrongSubject::Count { per: self.limit.per_text(), wanted: per.len(), given: written.len() });
         }
-    };
-    match per {
-        // A token's subject. Key ids and consumer names contain no slash.
-        Per::Key | Per::Consumer if text.contains('/') => {
-            let issuer = text.split_once('/').and_then(|(issuer, _)| Name::new(issuer).ok());
-            let is_there = issuer.is_some_and(|issuer| registry.document(Kind::Issuer, &issuer).is_some());
-            let wrong = "unknown issuer: write a token's subject as ISSUER/SUBJECT";
-            is_there.then_some(ParsedPart::Subject(text)).ok_or_else(|| WrongSubject::Part(wrong.to_owned()))
+        let named = per.iter().zip(written).map(|(per, text)| self.part(per, text)).collect::<Result<Vec<_>, _>>()?;
+        let overflowed = named.iter().filter(|part| matches!(part, ParsedPart::Overflow)).count();
+        if overflowed > 0 && overflowed != per.iter().filter(|part| part.is_unbounded()).count() {
+            return Err(WrongSubject::Part(format!("write {OVERFLOW_TEXT} for every address and header, or for none")));
         }
-        Per::Key => {
-            let id: KeyId =
-                text.parse().map_err(|error: machine::key::InvalidKeyId| WrongSubject::Part(error.to_string()))?;
-            let not_found = || WrongSubject::NotFound { what: "key", name: id.to_string() };
-            registry.keys.contains_key(&id).then_some(ParsedPart::Key(id)).ok_or_else(not_found)
+        let parts = || named.iter().map(ParsedPart::part);
+        let mut bytes = Vec::new();
+        encode_parts(parts(), &mut bytes);
+        // An organisation keeps its credit and overrides when its last consumer leaves, so they must stay in reach.
+        let is_adjusted = || self.registry.limits.keys().any(|it| self.registry.adjustments.get(it, &bytes).is_some());
+        for (per, part) in per.iter().zip(&named) {
+            if let (Per::Attribute(attribute), ParsedPart::Value(value)) = (per, part) {
+                self.require("attribute value", value, self.is_in_use(attribute, value) || is_adjusted())?;
+            }
         }
-        Per::Consumer => named("consumer", &|name| registry.consumers.contains_key(name)),
-        Per::Route => named("route", &|name| registry.document(Kind::Route, name).is_some()),
-        Per::Ip => {
-            let wrong = || WrongSubject::Part("invalid IP address: write 192.0.2.1 or 2001:db8::1".to_owned());
-            // Accept any address in the network, and also the network as it is displayed.
-            text.strip_suffix("/64").unwrap_or(text).parse().map(ParsedPart::Ip).map_err(|_| wrong())
-        }
-        // Empty text means requests without the header. An empty header value is a different subject, which clients do
-        // not send.
-        Per::Header(_) | Per::Claim(_) if text.is_empty() => Ok(ParsedPart::Absent),
-        Per::Header(_) | Per::Claim(_) => {
-            let is_hash = |hash: &&str| {
-                hash.len() == 2 * HASH_BYTES && hash.bytes().all(|byte| b"0123456789abcdef".contains(&byte))
-            };
-            Ok(text.strip_prefix("hash:").filter(is_hash).map_or(ParsedPart::Header(text), ParsedPart::Subject))
+        let texts: Vec<String> = parts().map(|part| part.to_string()).collect();
+        Ok(Named { bytes, text: texts.join(",") })
+    }
+
+    fn part<'a>(&self, per: &Per, text: &'a str) -> Result<ParsedPart<'a>, WrongSubject> {
+        let registry = self.registry;
+        match per {
+            // A token's subject. Key ids and consumer names contain no slash.
+            Per::Key | Per::Consumer if text.contains('/') => self.token_subject(text).map(ParsedPart::Subject),
+            Per::Key => {
+                let id = text.parse::<KeyId>().map_err(|error| WrongSubject::Part(error.to_string()))?;
+                self.require("key", &id.to_string(), registry.keys.contains_key(&id)).map(|()| ParsedPart::Key(id))
+            }
+            Per::Consumer => self.consumer(text).map(ParsedPart::Name),
+            Per::Route => self.document("route", Kind::Route, text),
+            // Empty text means requests without the header, claim or token. An empty header value is a different
+            // subject, which clients do not send.
+            Per::Header(_) | Per::Claim(_) | Per::Issuer | Per::Attribute(_) if text.is_empty() => {
+                Ok(ParsedPart::Absent)
+            }
+            Per::Issuer => self.document("issuer", Kind::Issuer, text),
+            Per::Attribute(attribute) => self.attribute(attribute, text),
+            Per::Ip | Per::Header(_) if text == OVERFLOW_TEXT && self.limit.overflows_by_consumer() => {
+                Ok(ParsedPart::Overflow)
+            }
+            Per::Ip => {
+                let wrong = || WrongSubject::Part("invalid IP address: write 192.0.2.1 or 2001:db8::1".to_owned());
+                // Accept any address in the network, and also the network as it is displayed.
+                text.strip_suffix("/64").unwrap_or(text).parse().map(ParsedPart::Ip).map_err(|_| wrong())
+            }
+            Per::Header(_) | Per::Claim(_) => {
+                let is_hash = |hash: &&str| is_hex(hash, HASH_BYTES);
+                Ok(text.strip_prefix("hash:").filter(is_hash).map_or(ParsedPart::Header(text), ParsedPart::Subject))
+            }
         }
     }
+
+    /// Reads an attribute's value, the part that reports show for it, or the own bucket of a caller without it.
+    fn attribute<'a>(&self, attribute: &Name, text: &'a str) -> Result<ParsedPart<'a>, WrongSubject> {
+        match text.strip_prefix(OWN_PART_PREFIX) {
+            Some(own) if own.contains('/') => self.token_subject(own).map(ParsedPart::OwnSubject),
+            Some(own) => self.consumer(own).map(|_| ParsedPart::OwnSubject(own)),
+            None if text.strip_prefix("sha256:").is_some_and(|hash| is_hex(hash, 32)) => {
+                Ok(ParsedPart::Value(text.to_owned()))
+            }
+            None => Ok(ParsedPart::Value(value_part(attribute, text))),
+        }
+    }
+
+    fn is_in_use(&self, attribute: &Name, part: &str) -> bool {
+        self.registry.sharers_of(attribute, part).next().is_some()
+    }
+
+    fn token_subject<'a>(&self, text: &'a str) -> Result<&'a str, WrongSubject> {
+        let issuer = text.split_once('/').and_then(|(issuer, _)| Name::new(issuer).ok());
+        let is_there = issuer
+            .is_some_and(|issuer| self.accepts_deleted || self.registry.document(Kind::Issuer, &issuer).is_some());
+        let wrong = "unknown issuer: write a token's subject as ISSUER/SUBJECT";
+        is_there.then_some(text).ok_or_else(|| WrongSubject::Part(wrong.to_owned()))
+    }
+
+    fn consumer(&self, text: &str) -> Result<Name, WrongSubject> {
+        let name = name_of("consumer", text)?;
+        self.require("consumer", text, self.registry.consumers.contains_key(&name)).map(|()| name)
+    }
+
+    fn document<'a>(&self, what: &'static str, kind: Kind, text: &str) -> Result<ParsedPart<'a>, WrongSubject> {
+        let name = name_of(what, text)?;
+        self.require(what, text, self.registry.document(kind, &name).is_some()).map(|()| ParsedPart::Name(name))
+    }
+
+    fn require(&self, what: &'static str, name: &str, exists: bool) -> Result<(), WrongSubject> {
+        if exists || self.accepts_deleted {
+            Ok(())
+        } else {
+            Err(WrongSubject::NotFound { what, name: name.to_owned() })
+        }
+    }
+}
+
+fn is_hex(text: &str, bytes: usize) -> bool {
+    text.len() == 2 * bytes && text.bytes().all(|byte| b"0123456789abcdef".contains(&byte))
+}
+
+fn name_of(what: &str, text: &str) -> Result<Name, WrongSubject> {
+    Name::new(text).map_err(|error| WrongSubject::Part(format!("invalid {what} name: {error}")))
+}
+
+/// The part of the consumers whose `attribute` has `value`, which must not be empty.
+pub(crate) fn value_part(attribute: &Name, value: &str) -> String {
+    let consumer = Consumer {
+        name: attribute.clone(),
+        roles: [].into(),
+        attributes: [(attribute.clone(), value.to_owned())].into(),
+        certificates: BTreeSet::new(),
+        enabled: true,
+        revision: 0,
+    };
+    attribute_part(&consumer, attribute).into_owned()
 }
 
 #[cfg(test)]
@@ -130,8 +225,8 @@ mod tests {
         subject::{SubjectInputs, encode},
     };
     use http::{HeaderMap, HeaderValue};
-    use machine::{consumer::Consumer, resource::Document};
-    use std::{collections::BTreeSet, sync::Arc};
+    use machine::resource::Document;
+    use std::sync::Arc;
 
     fn limit(per: &str) -> LimitDocument {
         let json = format!(r#"{{"quota":"5/day","per":{per},"scope":"node"}}"#);
@@ -186,6 +281,8 @@ mod tests {
             consumer: Some(&acme),
             subject: None,
             token: None,
+            issuer: None,
+            registry: &registry(),
             route: &orders,
             client,
             headers: &headers,
@@ -195,6 +292,23 @@ mod tests {
         assert_eq!(named.bytes, bytes);
         assert_eq!(named.text, "acme,orders,192.0.2.7,1b596119749aaef66d04b827da6e92e4,");
         assert_eq!(limit(per).scope, Scope::Node);
+    }
+
+    #[test]
+    fn only_read_any_accepts_what_was_deleted() {
+        for (per, text) in [
+            ("consumer", "gone"),
+            ("consumer", "gone/alice"),
+            ("key", "aaaaaaaaaaaaaaaa"),
+            ("route", "gone"),
+            ("issuer", "gone"),
+            ("attribute:org", "gone"),
+            ("attribute:org", "consumer:gone"),
+        ] {
+            let (limit, written) = (limit(&format!("{per:?}")), [text.to_owned()]);
+            assert!(read(&limit, &written, &registry()).is_err(), "{per} {text}");
+            assert_eq!(read_any(&limit, &written, &registry()).unwrap().bytes, text.as_bytes());
+        }
     }
 
     #[test]

@@ -43,7 +43,7 @@ limits:
   burst: { quota: 5/day, burst: 10, per: key }
   dry: { rate: 10/s, burst: 0, per: key }
   half: { rate: 0.5/s, per: key }
-  zero: { quota: 0/day, per: key }
+  zero: { rate: 0/day, per: key }
   unit: { rate: 5/sec, per: key }
   month: { rate: 5/month, per: key }
   second: { quota: 5/s, per: key }

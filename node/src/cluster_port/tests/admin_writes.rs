@@ -36,6 +36,7 @@ fn delete_acme(request: RequestId) -> DeleteResourceRequest {
         kind: "consumer".to_owned(),
         name: "acme".to_owned(),
         owner: String::new(),
+        delete_credit: false,
     }
 }
 

@@ -1,5 +1,5 @@
-//! The amounts of a request's limits for its caller: by plan, override and grant. The cluster enforces the amounts of
-//! its own limits, so for those they serve only the headers, the log and the check that a cost fits at all.
+//! The amounts of a request's limits for its caller: by plan, override, grant, credit and overage. The cluster enforces
+//! the amounts of its own limits, so for those they serve only the headers, the log and the check that a cost fits at all.
 
 use crate::state::{
     limit::kept::{RouteLimits, WorkerLimit},
@@ -80,8 +80,8 @@ pub(super) fn amount_of_subject(
     if let Some(token) = token.filter(|_| limit.node.locals.is_none()) {
         let allowances = &worker.shared.settings.allowances;
         if limit.slots.with(subject, |(slot, _)| allowances.follow_token(slot, token)).is_none()
-            // The overflow bucket belongs to no caller, and keeps the limit's own amount.
-            && let Some(slot) = limit.fetch(worker, subject).filter(|slot| *slot.id().subject == *subject)
+            // The shared overflow bucket belongs to no caller, and keeps the limit's own amount.
+            && let Some(slot) = limit.fetch(worker, subject).filter(|slot| *slot.id().subject != *subject::OVERFLOW)
         {
             allowances.follow_token(&slot, token);
         }

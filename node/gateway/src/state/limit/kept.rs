@@ -19,7 +19,6 @@ use machine::{Name, Wall, allowance::BucketId, limit::Rule};
 use resources::{
     compile::{CallerAmount, CompiledLimit, CompiledRoute},
     document::Scope,
-    subject::OVERFLOW,
 };
 use std::{
     cmp::Reverse,
@@ -34,7 +33,7 @@ const LOCAL_SUBJECTS_MAX: u32 = 100_000;
 /// the queue for allowances, which requests under enforced limits need.
 const SHADOWS_MAX: usize = 256;
 /// How long those requests wait, unless `allowance_wait` is set.
-const SHADOW_WAIT: Duration = Duration::from_millis(250);
+pub(crate) const SHADOW_WAIT: Duration = Duration::from_millis(250);
 
 /// The state of a limit that all workers of a node share.
 pub(crate) struct NodeLimit {
@@ -84,6 +83,8 @@ pub(crate) struct RouteLimits {
     pub(crate) admit_locally: bool,
     /// Whether each WebSocket message counts as a request.
     pub(crate) of_messages: bool,
+    /// Whether any of the enforced cluster limits is a quota.
+    pub(crate) has_cluster_quota: bool,
     /// Whether any of the limits has plans.
     pub(crate) has_plans: bool,
 }
@@ -91,6 +92,10 @@ pub(crate) struct RouteLimits {
 impl WorkerLimit {
     pub(crate) fn name(&self) -> &Name {
         &self.node.compiled.name
+    }
+
+    pub(crate) fn is_cluster_quota(&self) -> bool {
+        self.node.locals.is_none() && matches!(self.node.compiled.rule, Rule::Quota(_))
     }
 
     pub(crate) fn cost_meter(&self) -> Arc<CostMeter> {
@@ -104,13 +109,15 @@ impl WorkerLimit {
         let mut subject: Arc<[u8]> = subject.into();
         let mut permit = None;
         if let Some(subjects) = &self.node.subjects {
-            permit = subjects.permit(&subject);
-            if permit.is_none() {
-                self.node.meter.overflowed.increment(1);
-                if let Some(slot) = self.slots.find(OVERFLOW) {
-                    return Some(slot);
+            match subjects.permit(&subject, &worker.shared.published.load().view.registry) {
+                Ok(granted) => permit = Some(granted),
+                Err(overflow) => {
+                    self.node.meter.overflowed.increment(1);
+                    if let Some(slot) = self.slots.find(&overflow) {
+                        return Some(slot);
+                    }
+                    subject = overflow;
                 }
-                subject = OVERFLOW.into();
             }
         }
         let id = BucketId { limit: limit.name.clone(), subject: Arc::clone(&subject) };
@@ -138,23 +145,30 @@ impl WorkerLimit {
         match allowances::admit(&parts, worker.shared.clock.boot_us()) {
             TokenResult::Admitted { .. } => {}
             TokenResult::Refused { .. } => return true,
-            TokenResult::Dry => self.count_later(worker, parts, limits.wait.unwrap_or(SHADOW_WAIT)),
+            TokenResult::Dry => self.count_later(worker, parts, limits.wait.unwrap_or(SHADOW_WAIT), None),
         }
         false
     }
 
-    /// Charges the cost in the background once the cluster has responded. The request does not wait.
-    fn count_later(self: &Arc<Self>, worker: &Worker, parts: [SlotCharge; 1], wait: Duration) {
+    /// Charges the cost in the background once the cluster has responded. The request does not wait. Under a quota,
+    /// it is use of the time `at` even if it gets no tokens.
+    pub(crate) fn count_later(self: &Arc<Self>, worker: &Worker, parts: [SlotCharge; 1], wait: Duration, at: Option<Wall>) {
+        let count_uncovered = move |[(slot, cost)]: &[SlotCharge; 1]| at.into_iter().for_each(|at| slot.count_uncovered(*cost, at));
         let under_way = Arc::clone(&worker.shadows);
         if under_way.fetch_add(1, Ordering::Relaxed) >= SHADOWS_MAX {
             under_way.fetch_sub(1, Ordering::Relaxed);
             self.node.meter.unavailable.increment(1);
+            count_uncovered(&parts);
             return;
         }
         let (limit, allowances) = (Arc::clone(&self.node), Arc::clone(&worker.shared.settings.allowances));
         // The task ends when the wait does, or with the worker's runtime.
         tokio::spawn(async move {
-            match allowances.wait(&parts, wait).await {
+            let verdict = allowances.wait(&parts, wait).await;
+            if !matches!(verdict, TokenResult::Admitted { .. }) {
+                count_uncovered(&parts);
+            }
+            match verdict {
                 TokenResult::Admitted { .. } => {}
                 TokenResult::Refused { .. } => limit.meter.refused.increment(1),
                 TokenResult::Dry => limit.meter.unavailable.increment(1),
@@ -183,7 +197,7 @@ impl NodeLimits {
                 None if limit.scope == Scope::Node => {
                     (Some(Arc::new(LocalBuckets::new(limit.subjects_max.unwrap_or(LOCAL_SUBJECTS_MAX)))), None)
                 }
-                None => (None, limit.subjects_max.map(|most| Arc::new(Subjects::new(most)))),
+                None => (None, limit.subjects_max.map(|most| Arc::new(Subjects::new(most, &limit.per)))),
             };
             let meter = LimitMeter::new(limit.name.as_str(), limit.is_enforced);
             Arc::new(NodeLimit { compiled: Arc::clone(limit), locals, subjects, meter })
@@ -254,7 +268,13 @@ impl RouteLimits {
         let admit_locally =
             enforced.iter().all(|limit| limit.node.locals.is_some() || limit.node.compiled.admits_locally);
         let has_plans = enforced.iter().chain(&shadow).any(|limit| limit.node.compiled.plans.is_some());
-        Self { enforced, locals, shared, shadow, fields, cost, told, wait, admit_locally, of_messages, has_plans }
+        let has_cluster_quota = enforced.iter().any(|limit| limit.is_cluster_quota());
+        Self { has_cluster_quota, enforced, locals, shared, shadow, fields, cost, told, wait, admit_locally, of_messages, has_plans }
+    }
+
+    /// Whether the enforced limit at `place` is a quota of the cluster.
+    pub(crate) fn is_cluster_quota(&self, place: usize) -> bool {
+        self.enforced.get(place).is_some_and(|limit| limit.is_cluster_quota())
     }
 
     /// The route's rate limit headers.

@@ -108,26 +108,27 @@ mod tests {
     #[test]
     fn used_slots_stay_and_unused_slots_expire() {
         let slots = Slots::default();
-        let subjects = Arc::new(Subjects::new(2));
+        let subjects = Arc::new(Subjects::new(2, &[]));
+        let permit = |name: &Arc<[u8]>| subjects.permit(name, &machine::Registry::default()).ok();
         for subject in [b"a", b"b"] {
             let name: Arc<[u8]> = Arc::from(subject.as_slice());
-            let permit = subjects.permit(&name);
+            let permit = permit(&name);
             assert!(permit.is_some());
             slots.keep(name, slot(subject), permit);
         }
-        assert!(subjects.permit(&Arc::from(b"c".as_slice())).is_none());
+        assert!(permit(&Arc::from(b"c".as_slice())).is_none());
         for _ in 0..5 {
             slots.age();
             assert!(slots.find(b"a").is_some());
         }
         assert!(slots.find(b"b").is_none());
-        assert!(subjects.permit(&Arc::from(b"c".as_slice())).is_some(), "its permit is free again");
+        assert!(permit(&Arc::from(b"c".as_slice())).is_some(), "its permit is free again");
         assert_eq!(slots.with(b"a", |part| part.1), Some(1));
         slots.age();
         slots.age();
         assert!(slots.find(b"a").is_none());
         let name: Arc<[u8]> = Arc::from(b"d".as_slice());
-        slots.keep(Arc::clone(&name), slot(b"d"), subjects.permit(&name));
+        slots.keep(Arc::clone(&name), slot(b"d"), permit(&name));
         slots.clear();
         assert!(slots.find(b"d").is_none() && Arc::strong_count(&subjects) == 1, "no permit is left");
     }

@@ -1,6 +1,9 @@
 //! A limit's settings for billing: amounts by plan, billing days, thresholds and the length of the usage history.
 
-use super::{LimitDocument, Per, Scope};
+use super::{
+    LimitDocument, Per, Scope,
+    overage::{self, Overage},
+};
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     kind::issuer::claim_path,
@@ -9,7 +12,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use machine::{
-    Name,
+    Feature, Name,
     cap::LIMIT_TOKENS_MAX,
     limit::{Rate, Rule, Window},
     plan::{AmountSource, ConsumerPart, LimitPlans, PLANS_MAX, WINDOWS_KEPT, WINDOWS_KEPT_MAX},
@@ -32,6 +35,9 @@ pub(crate) const PLAN: FieldTable = FieldTable::new(
         FieldSpec::new("burst", Is::Integer(1, LIMIT_TOKENS_MAX), "The bucket size of that rate.")
             .or("one second's worth, at least 1"),
         FieldSpec::new("quota", Is::Text, "The plan's quota, if the limit is a quota. Both have the same window."),
+        FieldSpec::new("overage", overage::SHAPE, "The plan's overage. 0 turns it off.")
+            .or("the limit's")
+            .since(Feature::UsageLedger),
     ],
 );
 
@@ -48,6 +54,10 @@ pub struct PlanSettings {
     pub notify_at: Vec<u8>,
     /// The closed windows to keep, unless it is the default number.
     pub keep_windows: Option<u8>,
+    /// The limit's own overage.
+    pub overage: Overage,
+    /// The overage of each plan that sets one.
+    pub plan_overages: BTreeMap<Name, Overage>,
 }
 
 /// What names a caller's plan.
@@ -77,10 +87,20 @@ impl PlanSettings {
         }
     }
 
+    /// The overage of a listed plan.
+    pub fn overage_of(&self, plan: &Name) -> Overage {
+        self.plan_overages.get(plan).copied().unwrap_or(self.overage)
+    }
+
     pub(super) fn write<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+        if self.overage != Overage::default() {
+            map.serialize_entry("overage", &self.overage)?;
+        }
         if !self.rules.is_empty() {
-            let rules: BTreeMap<&Name, WrittenPlan> =
-                self.rules.iter().map(|(name, it)| (name, WrittenPlan(*it))).collect();
+            let written = |(name, rule): (&Name, &Rule)| {
+                (name.clone(), WrittenPlan { rule: *rule, overage: self.plan_overages.get(name).copied() })
+            };
+            let rules: BTreeMap<Name, WrittenPlan> = self.rules.iter().map(written).collect();
             map.serialize_entry("plans", &rules)?;
         }
         if let Some(by) = &self.by {
@@ -106,15 +126,22 @@ impl fmt::Display for PlanBy {
     }
 }
 
-struct WrittenPlan(Rule);
+/// One entry of `plans`.
+struct WrittenPlan {
+    rule: Rule,
+    overage: Option<Overage>,
+}
 
 impl Serialize for WrittenPlan {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.0.is_unlimited() {
+        if self.rule.is_unlimited() {
             return serializer.serialize_str(UNLIMITED);
         }
         let mut map = serializer.serialize_map(None)?;
-        write_rule(&mut map, &self.0)?;
+        write_rule(&mut map, &self.rule)?;
+        if let Some(overage) = &self.overage {
+            map.serialize_entry("overage", overage)?;
+        }
         map.end()
     }
 }
@@ -142,6 +169,18 @@ pub(super) fn rule_text(rule: &Rule) -> String {
 /// The text of a subject's amount: `100/s, burst 200`, `10000/day` or `unlimited`.
 pub fn amount_text(rule: &Rule, source: AmountSource) -> String {
     if source != AmountSource::Default && rule.is_unlimited() { UNLIMITED.to_owned() } else { rule_text(rule) }
+}
+
+/// The part of a subject that leads to its consumer: the consumer, else the key, else the first attribute.
+pub(crate) fn consumer_part(per: &[Per]) -> Option<ConsumerPart> {
+    let parts = || (0..=u8::MAX).zip(per);
+    let place = |wanted: Per| parts().find_map(|(place, part)| (*part == wanted).then_some(place));
+    let attribute = |(place, part): (u8, &Per)| match part {
+        Per::Attribute(name) => Some(ConsumerPart::Attribute(place, name.clone())),
+        _ => None,
+    };
+    let own = place(Per::Consumer).map(ConsumerPart::Name).or_else(|| place(Per::Key).map(ConsumerPart::Key));
+    own.or_else(|| parts().find_map(attribute))
 }
 
 /// Why `rule` cannot stand in for a limit's `own` rule.
@@ -178,8 +217,7 @@ impl LimitDocument {
 
     /// The part of the limit's subjects that leads to their consumer.
     pub fn consumer_part(&self) -> Option<ConsumerPart> {
-        let place = |part: Per| u8::try_from(self.per.iter().position(|per| *per == part)?).ok();
-        place(Per::Consumer).map(ConsumerPart::Name).or_else(|| place(Per::Key).map(ConsumerPart::Key))
+        consumer_part(&self.per)
     }
 
     /// Parses the amount of an override. One of `quota` and `rate` is empty, and `burst` is 0 by default.
@@ -210,8 +248,17 @@ impl LimitDocument {
 
 impl DocumentReader<'_> {
     /// Reads the settings. `own` is the limit's rule, if that could be read.
-    pub(super) fn plan_settings(&mut self, fields: &Fields<'_>, path: &Path<'_>, own: Option<Rule>) -> PlanSettings {
-        let rules = self.field(fields, path, "plans", |reader, node, path| reader.plans(node, path, own));
+    pub(super) fn plan_settings(
+        &mut self,
+        fields: &Fields<'_>,
+        path: &Path<'_>,
+        own: Option<Rule>,
+        overage_misfit: Option<&str>,
+    ) -> PlanSettings {
+        let overage = self.overage(fields, path, overage_misfit).unwrap_or_default();
+        let plans =
+            self.field(fields, path, "plans", |reader, node, path| reader.plans(node, path, own, overage_misfit));
+        let plans = plans.unwrap_or_default();
         let by = self.field(fields, path, "plan_by", |reader, node, path| reader.parsed(node, path, plan_by));
         let window_start = self.field(fields, path, "window_start", |reader, node, path| {
             if matches!(node.value, Value::Integer(_)) {
@@ -234,7 +281,9 @@ impl DocumentReader<'_> {
             u8::try_from(reader.number(node, path, 0, WINDOWS_KEPT_MAX.into())?).ok()
         });
         PlanSettings {
-            rules: rules.unwrap_or_default(),
+            rules: plans.iter().map(|(name, plan)| (name.clone(), plan.rule)).collect(),
+            overage,
+            plan_overages: plans.into_iter().filter_map(|(name, plan)| Some((name, plan.overage?))).collect(),
             by: by.filter(|by| !matches!(by, PlanBy::Attribute(name) if name.as_str() == PLAN_ATTRIBUTE)),
             window_start,
             notify_at: notify_at.unwrap_or_default(),
@@ -242,7 +291,13 @@ impl DocumentReader<'_> {
         }
     }
 
-    fn plans(&mut self, node: &YamlNode, path: &Path<'_>, own: Option<Rule>) -> Option<BTreeMap<Name, Rule>> {
+    fn plans(
+        &mut self,
+        node: &YamlNode,
+        path: &Path<'_>,
+        own: Option<Rule>,
+        overage_misfit: Option<&str>,
+    ) -> Option<BTreeMap<Name, WrittenPlan>> {
         let entries = self.entries(node, path)?;
         if entries.len() > PLANS_MAX {
             let message =
@@ -255,14 +310,22 @@ impl DocumentReader<'_> {
             let path = Path::Key(path, &entry.key);
             self.note(entry.key_position, &path);
             let name = Name::new(&entry.key).map_err(|error| self.wrong(entry.key_position, &path, error.to_string()));
-            rules.extend(name.ok().zip(self.plan_rule(&entry.value, &path, own)));
+            rules.extend(name.ok().zip(self.written_plan(&entry.value, &path, own, overage_misfit)));
         }
         Some(rules)
     }
 
-    fn plan_rule(&mut self, node: &YamlNode, path: &Path<'_>, own: Option<Rule>) -> Option<Rule> {
+    fn written_plan(
+        &mut self,
+        node: &YamlNode,
+        path: &Path<'_>,
+        own: Option<Rule>,
+        overage_misfit: Option<&str>,
+    ) -> Option<WrittenPlan> {
         match &node.value {
-            Value::Text(text) if text == UNLIMITED => return own.map(Rule::unlimited),
+            Value::Text(text) if text == UNLIMITED => {
+                return Some(WrittenPlan { rule: own?.unlimited(), overage: None });
+            }
             Value::Map(_) => {}
             _ => {
                 self.wrong(
@@ -278,7 +341,8 @@ impl DocumentReader<'_> {
         if let Some(message) = misfit(&rule, &own?) {
             self.wrong(node.position, path, message);
         }
-        Some(rule)
+        let lifted = rule.is_unlimited().then_some("has no effect on an unlimited quota: remove it");
+        Some(WrittenPlan { rule, overage: self.overage(&fields, path, overage_misfit.or(lifted)) })
     }
 
     /// Rejects settings that do not fit the rest of the limit.
@@ -290,11 +354,13 @@ impl DocumentReader<'_> {
             }
         };
         let has_plans = !settings.rules.is_empty();
-        let no_consumer = "needs consumer or key in `per`: other buckets are shared by consumers that differ in it";
+        let no_consumer =
+            "needs consumer, key or attribute:NAME in `per`: other buckets are shared by consumers that differ in it";
         wrong_if(has_plans && settings.claim().is_none() && !has_consumer, "plans", no_consumer);
         let no_caller =
             "needs consumer, key or a claim in `per`: other buckets are shared by callers with different plans";
-        wrong_if(settings.claim().is_some() && !limit.per.iter().any(Per::needs_caller), "plan_by", no_caller);
+        let has_caller = limit.per.iter().any(|part| part.needs_caller() && *part != Per::Issuer);
+        wrong_if(settings.claim().is_some() && !has_caller, "plan_by", no_caller);
         wrong_if(!has_plans, "plan_by", "has no effect without `plans`: list them, or remove it");
         let is_monthly = limit.rule.window() == Some(Window::Month);
         wrong_if(!is_monthly, "window_start", "applies only to a quota per month: remove it");

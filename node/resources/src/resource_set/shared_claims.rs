@@ -1,0 +1,71 @@
+//! Warns about a limit that counts by a claim of several issuers. Each issuer chooses its values freely, so the
+//! customers of two issuers can share a bucket and a bill.
+
+use super::{Finding, Findings, ResourceSet, finding};
+use crate::{
+    ResourceFile, ResourceKind,
+    document::{LimitDocument, Method, Per, Resource, Route},
+};
+use machine::{Name, resource::Kind};
+use std::collections::BTreeSet;
+
+/// Maximum issuers that a warning names.
+const NAMED_MAX: usize = 5;
+
+impl ResourceSet {
+    /// Adds a warning for each such limit, if `file` has the limit, one of its routes, or one of the issuers.
+    pub(crate) fn check_shared_claims(&self, file: &ResourceFile, findings: &mut Findings) {
+        for (name, resource) in self.of_kind(Kind::Limit) {
+            let Ok(Resource::Limit(limit)) = resource else { continue };
+            let Some(claim) = unqualified_claim(limit) else { continue };
+            let routes = self.routes().map(|(_, route)| route).chain(self.routes_elsewhere());
+            let of_routes = routes.filter(|route| route.limits.contains(name)).map(|route| self.issuers_of(route));
+            let issuers: BTreeSet<&Name> = if limit.per.contains(&Per::Route) {
+                of_routes.filter(|issuers| issuers.len() > 1).flatten().collect()
+            } else {
+                of_routes.flatten().collect()
+            };
+            if issuers.len() < 2 {
+                continue;
+            }
+            let cause = file.resources.iter().find(|((resource_kind, written), resource)| match resource {
+                Resource::Route(route) => route.limits.contains(name),
+                _ => *resource_kind == ResourceKind::Document(Kind::Issuer) && issuers.contains(written),
+            });
+            let named: Vec<&str> = issuers.iter().take(NAMED_MAX).map(|issuer| issuer.as_str()).collect();
+            let message = format!(
+                "the limit's routes accept tokens of several issuers ({}), so callers with the same {claim} share a \
+                 bucket and a bill: add issuer to `per`, unless the value means the same at each of them",
+                named.join(", ")
+            );
+            let other = cause.map(|(id, _)| id.clone());
+            findings.warnings.push(Finding { other, ..finding(Kind::Limit, name, "per", message) });
+        }
+    }
+
+    /// The issuers whose claims can reach a route. A token that the cluster signs has the claims of its source.
+    fn issuers_of(&self, route: &Route) -> BTreeSet<&Name> {
+        let accepts = |issuer: &Name| {
+            route.authenticate.methods().iter().flat_map(Method::each).any(|method| match method {
+                Method::Token(only) | Method::TokenIn(only, _) => only.as_ref().is_none_or(|only| only == issuer),
+                _ => false,
+            })
+        };
+        let issuers = self.of_kind(Kind::Issuer).filter_map(|(name, resource)| match resource {
+            Ok(Resource::Issuer(issuer)) => Some((name, issuer.has_own_keys())),
+            _ => None,
+        });
+        let (own, foreign): (Vec<_>, Vec<_>) = issuers.partition(|(_, is_own)| *is_own);
+        let takes_exchanged = own.iter().any(|(name, _)| accepts(name));
+        foreign.into_iter().map(|(name, _)| name).filter(|name| takes_exchanged || accepts(name)).collect()
+    }
+}
+
+/// The first claim in a limit's `per`, unless another part tells the issuers apart.
+fn unqualified_claim(limit: &LimitDocument) -> Option<&Per> {
+    let qualifies = |part: &Per| match part {
+        Per::Claim(path) => path.as_str() == "iss",
+        _ => part.needs_caller(),
+    };
+    limit.per.iter().find(|part| matches!(part, Per::Claim(_))).filter(|_| !limit.per.iter().any(qualifies))
+}
