@@ -41,6 +41,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin/v1/consumers.proto",
         "admin/v1/revocations.proto",
         "admin/v1/limits.proto",
+        "admin/v1/usage.proto",
         "admin/v1/lists.proto",
         "admin/v1/secrets.proto",
         "admin/v1/cache.proto",

@@ -44,7 +44,12 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, 
 /// Checks that the cluster has a feature level. Below it, a node may ignore the fields of that level.
 pub async fn check_level(session: &Session, level: u32) -> Result<(), Failure> {
     let call = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
-    if session.client.read(call).await?.feature_level < level {
+    require_level(session.client.read(call).await?.feature_level, level)
+}
+
+/// Like [`check_level`], for a cluster whose level is known.
+pub fn require_level(actual: u32, level: u32) -> Result<(), Failure> {
+    if actual < level {
         let message = format!("this needs feature level {level}");
         let hint = "upgrade every node, then run `quoratectl cluster finalize-upgrade`";
         return Err(Failure::new(crate::exit::Exit::Refused, "feature_level", message, hint));

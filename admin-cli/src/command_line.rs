@@ -8,17 +8,19 @@ mod nodes;
 mod operators;
 mod requests;
 mod routes;
+mod usage;
 
 pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
 pub use history::{HistoryQuery, Rollback};
 pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
-pub use limits::{LimitGrant, LimitOverride, LimitReport, LimitUsage, LimitsVerb};
+pub use limits::{LimitGrant, LimitOverride, LimitReport, LimitTakeBack, LimitUsage, LimitsVerb};
 pub use nodes::{
     ClusterVerb, JoinTokenVerb, LosingVote, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb,
 };
 pub use operators::{NewCertificate, OperatorsVerb};
 pub use requests::RequestsVerb;
 pub use routes::RoutesVerb;
+pub use usage::{CorrectRecord, RecordsQuery, UsageVerb};
 
 use crate::render::Format;
 use crate::{audit_chain, duration, moment};
@@ -123,6 +125,9 @@ pub enum AdminCommand {
     /// Manage rate limits and quotas.
     #[command(subcommand)]
     Limits(LimitsVerb),
+    /// Read and correct the usage records of quotas, for billing.
+    #[command(subcommand)]
+    Usage(UsageVerb),
     /// Manage authorization policies (Cedar).
     #[command(subcommand)]
     Policies(PoliciesVerb),

@@ -3,7 +3,9 @@
 
 mod report;
 
-use crate::command_line::{LimitGrant, LimitOverride, LimitUsage, LimitsVerb};
+pub use report::{csv_text, non_empty};
+
+use crate::command_line::{LimitGrant, LimitOverride, LimitTakeBack, LimitUsage, LimitsVerb};
 use crate::duration;
 use crate::exit::Failure;
 use crate::keys;
@@ -15,6 +17,7 @@ use crate::written::Written;
 use proto::admin::limits_client::LimitsClient;
 use proto::admin::{
     GrantLimitRequest, LimitUsageReply, LimitUsageRequest, Outstanding, OverrideLimitRequest, ResetLimitRequest,
+    TakeBackGrantRequest,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -28,6 +31,7 @@ pub async fn run(session: &Session, verb: LimitsVerb) -> Result<CommandOutput, F
         LimitsVerb::Override(asked) if asked.show => show_override(session, asked.bucket).await,
         LimitsVerb::Override(asked) => set_override(session, asked).await,
         LimitsVerb::Grant(asked) => grant(session, asked).await,
+        LimitsVerb::TakeBack(asked) => take_back(session, asked).await,
         LimitsVerb::Report(asked) => report::run(session, asked).await,
     }
 }
@@ -62,6 +66,13 @@ struct UsageData {
     granted: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     override_until: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    credit_left: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    overage: Option<u64>,
+    /// A number, or `unlimited`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    overage_allowed: Option<Value>,
 }
 
 /// A rule with where it comes from: `100000/month (plan pro)`.
@@ -126,9 +137,15 @@ pub async fn set_override(session: &Session, asked: LimitOverride) -> Result<Com
 }
 
 async fn grant(session: &Session, asked: LimitGrant) -> Result<CommandOutput, Failure> {
-    let LimitUsageRequest { name, subject, overflow, .. } = bucket(session, asked.bucket).await?;
+    let bucket = LimitUsageRequest { rule_only: true, ..bucket(session, asked.bucket).await? };
+    if asked.credit {
+        // A node of an older release would ignore `credit`, and grant for one window only.
+        let reply = session.client.read(async |channel| resources(channel).limit_usage(bucket.clone()).await).await?;
+        crate::cluster::require_level(reply.feature_level, proto::LEDGER_LEVEL)?;
+    }
+    let LimitUsageRequest { name, subject, overflow, .. } = bucket;
     let (amount, id) = (asked.amount, asked.id.unwrap_or_default());
-    let request = GrantLimitRequest { write: None, name, subject, overflow, amount, id };
+    let request = GrantLimitRequest { write: None, name, subject, overflow, amount, id, credit: asked.credit };
     let result = session
         .client
         .write("quoratectl limits usage", async |channel, write| {
@@ -136,7 +153,20 @@ async fn grant(session: &Session, asked: LimitGrant) -> Result<CommandOutput, Fa
         })
         .await?;
     let once = if request.id.is_empty() { "" } else { " Its ID counts once." };
-    Ok(Written::from(result).answer(format!("The grant of {amount} more of {} is recorded.{once}", request.name)))
+    let what = if request.credit { "credit" } else { "grant" };
+    Ok(Written::from(result).answer(format!("The {what} of {amount} more of {} is recorded.{once}", request.name)))
+}
+
+async fn take_back(session: &Session, asked: LimitTakeBack) -> Result<CommandOutput, Failure> {
+    let LimitUsageRequest { name, subject, overflow, .. } = bucket(session, asked.bucket).await?;
+    let request = TakeBackGrantRequest { write: None, name, subject, overflow, id: asked.id };
+    let result = session
+        .client
+        .write("quoratectl limits usage", async |channel, write| {
+            LimitsClient::new(channel).take_back(TakeBackGrantRequest { write: Some(write), ..request.clone() }).await
+        })
+        .await?;
+    Ok(Written::from(result).answer(format!("What was unspent of this grant of {} is taken back.", request.name)))
 }
 
 async fn reset(session: &Session, asked: LimitUsage, unconfirmed: bool) -> Result<CommandOutput, Failure> {
@@ -189,8 +219,8 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         ("subject", reply.subject.clone()),
         (
             "available",
-            match reply.rule.as_str() {
-                "unlimited" => reply.rule.clone(),
+            match (reply.rule.as_str(), reply.overage_allowed.as_str()) {
+                (text @ "unlimited", _) | (_, text @ "unlimited") => text.to_owned(),
                 _ => format!("{} of {}", reply.available, reply.limit_value),
             },
         ),
@@ -205,6 +235,10 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         ((reply.granted > 0).then_some(reply.granted), reply.override_until_ms.and_then(moment::text));
     pairs.extend(granted.map(|tokens| ("granted", tokens.to_string())));
     pairs.extend(override_until.clone().map(|end| ("override ends", end)));
+    pairs.extend(reply.credit_left.map(|tokens| ("credit left", tokens.to_string())));
+    let allowed = non_empty(reply.overage_allowed);
+    let of_allowed = allowed.as_ref().map(|allowed| format!(" of {allowed}")).unwrap_or_default();
+    pairs.extend(reply.overage.map(|tokens| ("overage", format!("{tokens}{of_allowed}"))));
     let outstanding = reply.outstanding;
     let row =
         |one: &Outstanding| [one.node, one.amount, one.reserved, one.owed].map(|number| number.to_string()).to_vec();
@@ -229,6 +263,9 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         plan: reply.plan,
         granted,
         override_until,
+        credit_left: reply.credit_left,
+        overage: reply.overage,
+        overage_allowed: allowed.map(|text| text.parse::<u64>().map_or_else(|_| text.into(), Value::from)),
     };
     CommandOutput::new(data, people)
 }
@@ -281,7 +318,7 @@ fn key_id(written: &str) -> Result<String, Failure> {
 fn example(per: &[String]) -> String {
     let parts: Vec<String> = per
         .iter()
-        .map(|per| match per.strip_prefix("header:") {
+        .map(|per| match per.strip_prefix("header:").or_else(|| per.strip_prefix("attribute:")) {
             Some(header) => format!("VALUE-OF-{}", header.to_uppercase()),
             None if per == "key" => "KEY-ID".to_owned(),
             None => per.to_uppercase(),

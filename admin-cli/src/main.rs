@@ -43,6 +43,7 @@ mod suspensions;
 mod terraform;
 mod top;
 mod upstreams;
+mod usage;
 mod whatif;
 mod who_could;
 mod written;
@@ -132,6 +133,7 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
         AdminCommand::Routes(verb) => resources::routes(session, verb).await?,
         AdminCommand::Upstreams(verb) => upstreams::run(session, verb).await?,
         AdminCommand::Limits(verb) => limits::run(session, verb).await?,
+        AdminCommand::Usage(verb) => usage::run(session, verb).await?,
         AdminCommand::Policies(PoliciesVerb::Test(test)) => return policies::test(session, test).await,
         AdminCommand::Policies(PoliciesVerb::Resource(verb)) => resources::run(session, KindArg::Policy, verb).await?,
         AdminCommand::Cache(verb) => cache::run(session, verb).await?,

@@ -25,6 +25,9 @@ pub const OWNERS_LEVEL: u32 = 14;
 /// The feature level of the voter timeout and of changes to an operator's role, which older nodes would ignore too.
 pub const UPKEEP_LEVEL: u32 = 16;
 
+/// The feature level of the usage ledger. Older nodes would take credit for a grant that ends with its window.
+pub const LEDGER_LEVEL: u32 = 17;
+
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
 impl Method {

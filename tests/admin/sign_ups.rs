@@ -21,7 +21,7 @@ pub(super) fn provisioner(admin: &Ctl, folder: &Path) -> Ctl {
 }
 
 /// Calls the JSON API with the PEM files in `folder`. A null body makes a GET.
-pub(super) fn curl(folder: &Path, node: &str, path: &str, body: &Value) -> (u16, Value) {
+pub fn curl(folder: &Path, node: &str, path: &str, body: &Value) -> (u16, Value) {
     let mut curl = Command::new("curl");
     curl.current_dir(folder).args(["--silent", "--show-error", "--max-time", "60", "--write-out", "%{http_code}"]);
     curl.args(["--cacert", "ca.pem", "--cert", "operator.pem", "--key", "operator.key"]);
@@ -137,6 +137,8 @@ fn a_provisioner_manages_only_the_consumers_of_the_api() {
         "limits override plan --subject NAME --quota 20/day",
         "limits grant plan --subject NAME --amount 5",
         "limits grant keyed --subject KEY --amount 5",
+        "limits grant plan --subject NAME --amount 5 --id order-1 --credit",
+        "limits take-back plan --subject NAME --id order-1",
         "limits reset plan --subject NAME",
         "keys revoke KEY",
     ] {
@@ -157,6 +159,8 @@ fn a_provisioner_manages_only_the_consumers_of_the_api() {
         "keys list",
         "limits list",
         "limits report plan",
+        "usage records",
+        "usage correct 1 --by 1 --id ticket --reason none",
         "limits get plan",
         "limits delete ips",
         "limits usage ips --subject 127.0.0.1",

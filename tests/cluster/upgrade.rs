@@ -172,6 +172,21 @@ fn holds_everything(node: &Node, ctl: &Ctl, facts: &Value, upstream: &str) {
     client.send(get("/till").header("authorization", &format!("Basic {basic}"))).ok();
 }
 
+/// Checks that the calls of the usage ledger are rejected, and propose nothing.
+fn lacks_the_ledger(ctl: &Ctl) {
+    let revision = ctl.apply("limits: { ledger: { quota: 5/day, per: ip } }")["revision"].clone();
+    for line in [
+        "usage records",
+        "usage correct 1 --by 1 --id ticket --reason none",
+        "limits grant ledger --subject 127.0.0.1 --amount 1 --credit",
+        "limits take-back ledger --subject 127.0.0.1 --id order",
+    ] {
+        assert_eq!(ctl.run_json(line.split(' ')).refused(1)["type"], "feature_level", "{line}");
+    }
+    assert_eq!(ctl.json(["cluster", "status"])["revision"], revision);
+    ctl.json(["limits", "delete", "ledger"]);
+}
+
 #[test]
 fn data_written_by_every_release_can_be_opened() {
     let upstream = Upstream::echo();
@@ -184,6 +199,10 @@ fn data_written_by_every_release_can_be_opened() {
         let ctl = archive.ctl("n1/data/operator/context.toml", &node);
         holds_everything(&node, &ctl, facts, &upstream.url());
         node.client().send(get("/guarded/x").key(text(facts, "last"))).ok();
+
+        if number(&ctl.json(["cluster", "status"]), "feature_level") == u64::from(proto::LEDGER_LEVEL - 1) {
+            lacks_the_ledger(&ctl);
+        }
 
         // Write data that needs the new feature level on top of the old data. The node must still restart.
         let raised = ctl.json(["cluster", "finalize-upgrade", "--yes"]);

@@ -15,8 +15,10 @@ pub enum LimitsVerb {
     Usage(LimitUsage),
     /// Give one subject its own amount, which goes before its plan. What it has used stays counted.
     Override(LimitOverride),
-    /// Add to one subject's quota for the current window.
+    /// Add to one subject's quota for the current window, or to its credit.
     Grant(LimitGrant),
+    /// Take back what is unspent of a grant or of credit, such as after a refund.
+    TakeBack(LimitTakeBack),
     /// Make one subject's quota available again. Reports keep what was used.
     Reset {
         /// The quota and the subject.
@@ -85,6 +87,20 @@ pub struct LimitGrant {
     /// ID of the grant, such as an order number. For 100 days, repeating the grant with this ID changes nothing.
     #[arg(long, value_name = "ORDER", value_parser = NonEmptyStringValueParser::new())]
     pub id: Option<String>,
+    /// Add to the subject's credit, which outlives windows and is spent after the quota.
+    #[arg(long)]
+    pub credit: bool,
+}
+
+/// `limits take-back`.
+#[derive(Args, Debug)]
+pub struct LimitTakeBack {
+    /// The quota and the subject.
+    #[command(flatten)]
+    pub bucket: LimitUsage,
+    /// ID of the grant. It stays used, so repeating the grant adds nothing.
+    #[arg(long, value_name = "ORDER", value_parser = NonEmptyStringValueParser::new())]
+    pub id: String,
 }
 
 /// `limits report`.

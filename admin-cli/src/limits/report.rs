@@ -10,7 +10,8 @@ use proto::admin::limits_client::LimitsClient;
 use proto::admin::{LimitReportRequest, SubjectUsage};
 use serde::Serialize;
 
-const CSV_HEADER: &str = "subject,plan,window_start,window_end,used,unconfirmed,final,held,granted,forgiven\n";
+const CSV_HEADER: &str = "subject,plan,window_start,window_end,used,unconfirmed,final,held,granted,forgiven,\
+                          consumer,unit,amount,estimated,overage,credit_used\n";
 
 #[derive(Serialize)]
 struct ReportRow {
@@ -24,6 +25,12 @@ struct ReportRow {
     held: u64,
     granted: u64,
     forgiven: u64,
+    consumer: Option<String>,
+    unit: Option<String>,
+    amount: Option<u64>,
+    estimated: u64,
+    overage: u64,
+    credit_used: u64,
 }
 
 /// Reads and prints all pages.
@@ -60,7 +67,8 @@ pub async fn run(session: &Session, asked: LimitReport) -> Result<CommandOutput,
     if is_json || asked.csv {
         return Ok(CommandOutput::printed(warnings));
     }
-    let columns = vec!["SUBJECT", "PLAN", "FROM", "UNTIL", "USED", "UNCONFIRMED", "GRANTED", "FINAL"];
+    let mut columns = vec!["SUBJECT", "PLAN", "FROM", "UNTIL", "USED", "UNCONFIRMED", "GRANTED", "FINAL"];
+    columns.extend(["CONSUMER", "UNIT", "AMOUNT", "ESTIMATED", "OVERAGE", "CREDIT"]);
     let table = Block::Table(columns, kept.iter().map(ReportRow::cells).collect(), "no subject had use in this window");
     Ok(CommandOutput::new(kept, vec![table]).with_notices(warnings))
 }
@@ -69,7 +77,7 @@ impl From<SubjectUsage> for ReportRow {
     fn from(usage: SubjectUsage) -> Self {
         Self {
             subject: usage.subject,
-            plan: Some(usage.plan).filter(|plan| !plan.is_empty()),
+            plan: non_empty(usage.plan),
             window_start: moment::text_or(usage.window_start_ms, ""),
             window_end: moment::text_or(usage.window_end_ms, ""),
             used: usage.used,
@@ -78,6 +86,12 @@ impl From<SubjectUsage> for ReportRow {
             held: usage.held,
             granted: usage.granted,
             forgiven: usage.forgiven,
+            consumer: non_empty(usage.consumer),
+            unit: non_empty(usage.unit),
+            amount: usage.amount,
+            estimated: usage.estimated,
+            overage: usage.overage,
+            credit_used: usage.credit_used,
         }
     }
 }
@@ -87,20 +101,37 @@ impl ReportRow {
         let plan = self.plan.clone().unwrap_or_else(|| "-".to_owned());
         let texts = [self.subject.clone(), plan, self.window_start.clone(), self.window_end.clone()];
         let numbers = [self.used, self.unconfirmed, self.granted].map(|number| number.to_string());
-        texts.into_iter().chain(numbers).chain([if self.r#final { "yes" } else { "no" }.to_owned()]).collect()
+        let is_final = if self.r#final { "yes" } else { "no" }.to_owned();
+        let extras = self.extras().map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
+        texts.into_iter().chain(numbers).chain([is_final]).chain(extras).collect()
+    }
+
+    /// The fields from `consumer` on.
+    fn extras(&self) -> [Option<String>; 6] {
+        let [amount, estimated, overage, credit_used] =
+            [self.amount, Some(self.estimated), Some(self.overage), Some(self.credit_used)]
+                .map(|number| number.map(|number| number.to_string()));
+        [self.consumer.clone(), self.unit.clone(), amount, estimated, overage, credit_used]
     }
 
     fn csv(&self) -> String {
         let Self { window_start, window_end, used, unconfirmed, r#final: is_final, held, granted, forgiven, .. } = self;
         let (subject, plan) = (csv_text(&self.subject), csv_text(self.plan.as_deref().unwrap_or_default()));
+        let extras = self.extras().map(|field| csv_text(&field.unwrap_or_default())).join(",");
         format!(
-            "{subject},{plan},{window_start},{window_end},{used},{unconfirmed},{is_final},{held},{granted},{forgiven}\n"
+            "{subject},{plan},{window_start},{window_end},{used},{unconfirmed},{is_final},{held},{granted},{forgiven},\
+             {extras}\n"
         )
     }
 }
 
+/// `None` for the empty text, which stands for no value in the admin API.
+pub fn non_empty(text: String) -> Option<String> {
+    (!text.is_empty()).then_some(text)
+}
+
 /// A CSV field that a spreadsheet shows as text. A leading apostrophe keeps it from being run as a formula.
-fn csv_text(text: &str) -> String {
+pub fn csv_text(text: &str) -> String {
     let text = one_line(text);
     let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
     // Some locales split at semicolons, and would start a formula in the middle of the field.

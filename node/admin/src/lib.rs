@@ -41,6 +41,7 @@ mod snapshots;
 mod stale_indexes;
 mod suspensions;
 mod usage;
+mod usage_records;
 mod whatif;
 mod write;
 
@@ -58,6 +59,7 @@ use proto::admin::{
     keys_server::KeysServer, limits_server::LimitsServer, lists_server::ListsServer, members_server::MembersServer,
     operators_server::OperatorsServer, resources_server::ResourcesServer, revocations_server::RevocationsServer,
     secrets_server::SecretsServer, snapshots_server::SnapshotsServer, suspensions_server::SuspensionsServer,
+    usage_server::UsageServer,
 };
 use std::{ops::Deref, sync::Arc};
 use tonic::{Code, Request, service::Routes};
@@ -169,6 +171,8 @@ pub struct NodeCapabilities {
     pub link_local_upstreams: bool,
     /// Whether the node has firewall rules, which routes with a firewall need.
     pub firewall: bool,
+    /// Whether the node has a webhook, which `notify_at` needs.
+    pub webhook: bool,
 }
 
 /// Adds the admin services of a node. Call it within a Tokio runtime.
@@ -232,6 +236,7 @@ fn add(
         .add_service(RevocationsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SecretsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(LimitsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(UsageServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(ListsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(CacheServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SuspensionsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))

@@ -1,4 +1,4 @@
-//! Overrides and grants for one subject of a limit, and the reports on its subjects.
+//! Overrides, grants and credit for one subject of a limit, and the reports on its subjects.
 
 mod of_consumer;
 mod running_out;
@@ -9,7 +9,7 @@ use super::{
     Admin, caller,
     cluster::now,
     name,
-    usage::{check_counted, find, missing, subject_of},
+    usage::{check_counted, find, missing, subject_of, subject_with},
     write::Write,
 };
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
@@ -19,15 +19,15 @@ use machine::{
     allowance::BucketId,
     cap::{LIMIT_TOKENS_MAX, SUBJECT_BYTES_MAX},
     limit::Window,
-    plan::AmountSource,
+    plan::{AmountSource, SUBJECT_SEPARATOR},
     resource::Kind,
     usage::{ReportPage, ReportedWindow},
 };
 use pki::problem::Problem;
 use proto::admin::{
     ConsumerLimitsReply, ConsumerLimitsRequest, GrantLimitRequest, LimitReportReply, LimitReportRequest,
-    LimitUsageRequest, OverrideLimitRequest, RunningOutReply, RunningOutRequest, SubjectUsage, WriteOptions,
-    WriteResult, limits_server::Limits,
+    LimitUsageRequest, OverrideLimitRequest, RunningOutReply, RunningOutRequest, SubjectUsage, TakeBackGrantRequest,
+    WriteOptions, WriteResult, limits_server::Limits,
 };
 use resources::{
     document::{LimitDocument, amount_text},
@@ -59,10 +59,22 @@ impl Limits for Admin {
         let caller = caller(&request)?;
         let mut request = request.into_inner();
         let write = bound(request.write.take(), "grant", &request)?;
-        let GrantLimitRequest { name, subject, overflow, amount, id, .. } = request;
+        let GrantLimitRequest { name, subject, overflow, amount, id, credit, .. } = request;
         let asked = LimitUsageRequest { name, subject, overflow, rule_only: false };
         self.check_limit_subject(&caller, &asked.name, &asked.subject, asked.overflow).await?;
-        let command = self.adjust_command(&asked, |_| grant_action(amount, id)).await?;
+        let command = self.adjust_command(&asked, |_| grant_action(amount, id, credit)).await?;
+        Ok(Response::new(self.write(&caller, &write, command).await?.result()))
+    }
+
+    async fn take_back(&self, request: Request<TakeBackGrantRequest>) -> Result<Response<WriteResult>, Status> {
+        let caller = caller(&request)?;
+        let mut request = request.into_inner();
+        let write = bound(request.write.take(), "take back", &request)?;
+        check_no_revision(&write)?;
+        let TakeBackGrantRequest { name, subject, overflow, id, .. } = request;
+        let asked = LimitUsageRequest { name, subject, overflow, rule_only: false };
+        self.check_limit_subject(&caller, &asked.name, &asked.subject, asked.overflow).await?;
+        let command = self.adjust_command(&asked, |_| take_back_action(id)).await?;
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }
 
@@ -115,11 +127,16 @@ impl Admin {
         check_level(registry)?;
         let limit = find(registry, &name)?;
         let action = action(&limit)?;
-        if matches!(action, AdjustmentAction::Grant { .. } | AdjustmentAction::Reset) || asked.overflow {
+        if matches!(action, AdjustmentAction::Credit { .. } | AdjustmentAction::TakeBack { .. }) {
+            registry.require(Feature::UsageLedger)?;
+        }
+        if !matches!(action, AdjustmentAction::Override { .. } | AdjustmentAction::RemoveOverride) || asked.overflow {
             check_counted(&name, &limit)?;
         }
         let subject = subject_of(&name, &limit, asked, registry)?;
-        let consumer = limit.consumer_part().and_then(|part| registry.consumer_of(part, &subject.bytes));
+        // An organisation's adjustments must outlast each of its consumers.
+        let part = limit.consumer_part().filter(|part| !part.is_shared(&subject.bytes));
+        let consumer = part.and_then(|part| registry.consumer_of(&part, &subject.bytes));
         Ok(Command::AdjustLimit(Box::new(LimitAdjustment {
             consumer: consumer.map(|consumer| consumer.name.clone()),
             bucket: BucketId { limit: name, subject: subject.bytes.into() },
@@ -130,8 +147,20 @@ impl Admin {
 }
 
 /// The write of one request. An idempotency key that is reused for another request must not make that one a retry.
-fn bound(options: Option<WriteOptions>, verb: &str, request: &impl prost::Message) -> Result<Write, Problem> {
+pub(super) fn bound(
+    options: Option<WriteOptions>,
+    verb: &str,
+    request: &impl prost::Message,
+) -> Result<Write, Problem> {
     Ok(Write::new(options)?.step(&format!("{verb} {}", hex::encode(request.encode_to_vec()))))
+}
+
+/// Rejects a precondition on a write whose object has no revision.
+pub(super) fn check_no_revision(write: &Write) -> Result<(), Problem> {
+    if write.if_revision.is_some() {
+        return Err(Problem::invalid("write.if_revision: does not apply to this call, whose id makes it count once"));
+    }
+    Ok(())
 }
 
 /// `plan` or `override`, and nothing for a limit's own amount.
@@ -164,16 +193,31 @@ fn override_action(request: &OverrideLimitRequest, limit: &LimitDocument) -> Res
     Ok(AdjustmentAction::Override { rule, text, lasts_ms: (*lasts_ms > 0).then_some(*lasts_ms) })
 }
 
-fn grant_action(amount: u64, id: String) -> Result<AdjustmentAction, Problem> {
+fn grant_action(amount: u64, id: String, is_credit: bool) -> Result<AdjustmentAction, Problem> {
     if !(1..=LIMIT_TOKENS_MAX).contains(&amount) {
         return Err(Problem::invalid(format!("amount: must be from 1 to {LIMIT_TOKENS_MAX}")));
     }
+    check_id(&id)?;
+    let id = (!id.is_empty()).then_some(id);
+    Ok(if is_credit { AdjustmentAction::Credit { amount, id } } else { AdjustmentAction::Grant { amount, id } })
+}
+
+fn take_back_action(id: String) -> Result<AdjustmentAction, Problem> {
+    if id.is_empty() {
+        return Err(Problem::invalid("id: is required; only a grant with an id can be taken back"));
+    }
+    check_id(&id)?;
+    Ok(AdjustmentAction::TakeBack { id })
+}
+
+/// Checks the id of a grant or a correction.
+pub(super) fn check_id(id: &str) -> Result<(), Problem> {
     if id.len() > GRANT_ID_BYTES_MAX || id.chars().any(char::is_control) {
         return Err(Problem::invalid(format!(
             "id: must have at most {GRANT_ID_BYTES_MAX} bytes, and no control characters"
         )));
     }
-    Ok(AdjustmentAction::Grant { amount, id: (!id.is_empty()).then_some(id) })
+    Ok(())
 }
 
 fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitReportReply, Problem> {
@@ -196,11 +240,7 @@ fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitRe
         text => ReportedWindow::Containing(read_instant(text)?),
     };
     let page = match only_subject(state, &name, request)? {
-        Some(subject) => {
-            let mut page = state.usage_report(&name, wanted, just_before(&subject).as_deref(), 1, at);
-            page.rows.retain(|(of, _)| **of == *subject);
-            ReportPage { next: None, ..page }
-        }
+        Some(subject) => report_on(state, &name, &subject, wanted, at),
         None => state.usage_report(&name, wanted, after.as_deref(), most as usize, at),
     };
     let rows = page.rows.into_iter().map(|(encoded, usage)| SubjectUsage {
@@ -214,6 +254,12 @@ fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitRe
         granted: usage.granted,
         forgiven: usage.forgiven,
         plan: usage.plan.map(String::from).unwrap_or_default(),
+        consumer: usage.extra.consumer.clone().map(String::from).unwrap_or_default(),
+        unit: usage.extra.unit.clone().map(String::from).unwrap_or_default(),
+        amount: usage.extra.amount,
+        estimated: usage.extra.estimated,
+        overage: usage.extra.overage,
+        credit_used: usage.extra.credit_used,
     });
     Ok(LimitReportReply {
         rows: rows.collect(),
@@ -222,17 +268,30 @@ fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitRe
     })
 }
 
-/// The encoded subject, if the request asks for only one.
+/// The report on one subject.
+pub(super) fn report_on(state: &State, limit: &Name, subject: &[u8], wanted: ReportedWindow, at: At) -> ReportPage {
+    let mut page = state.usage_report(limit, wanted, just_before(subject).as_deref(), 1, at);
+    page.rows.retain(|(of, _)| **of == *subject);
+    ReportPage { next: None, ..page }
+}
+
+/// The encoded subject, if the request asks for only one. Its consumer, key or limit may have been deleted.
 fn only_subject(state: &State, name: &Name, request: &LimitReportRequest) -> Result<Option<Vec<u8>>, Problem> {
     if request.subject.is_empty() && !request.overflow {
         return Ok(None);
+    }
+    if state.registry.document(Kind::Limit, name).is_none() {
+        // Without the limit's `per`, the parts can only be taken as reports show them.
+        let parts: Vec<&[u8]> = request.subject.iter().map(String::as_bytes).collect();
+        return Ok(Some(if request.overflow { subject::OVERFLOW.to_vec() } else { parts.join(&SUBJECT_SEPARATOR) }));
     }
     let asked = LimitUsageRequest {
         subject: request.subject.clone(),
         overflow: request.overflow,
         ..LimitUsageRequest::default()
     };
-    Ok(Some(subject_of(name, &find(&state.registry, name)?, &asked, &state.registry)?.bytes))
+    let limit = find(&state.registry, name)?;
+    Ok(Some(subject_with(name, &limit, &asked, |parts| subject::read_any(&limit, parts, &state.registry))?.bytes))
 }
 
 /// Bytes that sort directly before a subject: subjects are UTF-8, so none lies in between. `None` for the empty subject.
@@ -242,7 +301,7 @@ fn just_before(subject: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Checks that the cluster can report on a limit. Returns its window, unless it is no longer a quota.
-fn reported_quota(state: &State, name: &Name) -> Result<Option<Window>, Problem> {
+pub(super) fn reported_quota(state: &State, name: &Name) -> Result<Option<Window>, Problem> {
     let window = state.registry.limits.get(name).and_then(|limit| limit.rule.window());
     if state.has_usage(name) {
         return Ok(window);
@@ -301,7 +360,7 @@ mod tests {
         assert_eq!(read_token("5.6162").ok(), Some((Wall(5), b"ab".to_vec())));
         assert!(["5", "x.61", "5.6", "5.zz"].iter().all(|token| read_token(token).is_err()));
         for (amount, id) in [(0, ""), (LIMIT_TOKENS_MAX + 1, ""), (1, "a\nb"), (1, &"x".repeat(129))] {
-            assert!(grant_action(amount, id.to_owned()).is_err(), "{amount} {id}");
+            assert!(grant_action(amount, id.to_owned(), false).is_err(), "{amount} {id}");
         }
     }
 }

@@ -1,11 +1,23 @@
 //! Reports how much of a limit is left for one subject. Buckets are stored outside the registry, so this queries
 //! consensus and not a `View`.
 
-use super::{Admin, cluster::now, limits::source_text, name};
+use super::{
+    Admin,
+    cluster::now,
+    limits::{report_on, source_text},
+    name,
+};
 use allowances::CallTokens;
 use machine::{
-    Command, Feature, Name, Registry, Wall, adjustment::AdjustmentAction, allowance::BucketId, limit::Rule,
-    member::NodeId, plan::AmountSource, resource::Kind,
+    At, Command, Feature, Name, Registry, Wall,
+    adjustment::AdjustmentAction,
+    allowance::BucketId,
+    cap::LIMIT_TOKENS_MAX,
+    limit::{Quota, Rule},
+    member::NodeId,
+    plan::AmountSource,
+    resource::Kind,
+    usage::ReportedWindow,
 };
 use pki::{ask::ask_members, problem::Problem};
 use proto::{
@@ -38,8 +50,8 @@ impl Admin {
         }
         // `read` has already waited for every acknowledged write, if this service must.
         let usage = self.raft().usage_here(&id);
-        if usage.limit_value == 0 {
-            // The limit was deleted after the lookup above.
+        if usage.limit_value == 0 && usage.window_end.is_none() {
+            // The limit was deleted after the lookup above. Only a quota can have an amount of 0.
             return Err(missing(&name));
         }
         let now = now(&view, self.raft());
@@ -56,7 +68,12 @@ impl Admin {
             confirmed = confirmed.saturating_add(unreported.min(held.amount));
             held.amount = held.amount.saturating_sub(unreported);
         }
+        let amount = self.amount_of(&id, subject.text, &limit, now)?;
+        let at = At { wall: now, ..self.raft().time() };
+        let rows = report_on(&self.raft().state(), &name, &id.subject, ReportedWindow::Containing(now), at).rows;
+        let overage = rows.last().map_or(0, |(_, row)| row.extra.overage);
         Ok(LimitUsageReply {
+            overage: (overage > 0 || !amount.overage_allowed.is_empty()).then_some(overage),
             limit_value: usage.limit_value,
             available: usage.available,
             outstanding: outstanding.into_values().collect(),
@@ -65,7 +82,7 @@ impl Admin {
             used: usage.quota.map(|quota| quota.used.saturating_add(confirmed)),
             unconfirmed: usage.quota.map(|quota| quota.unconfirmed),
             carried: usage.quota.map(|quota| quota.carried),
-            ..self.amount_of(&id, subject.text, &limit, now)?
+            ..amount
         })
     }
 
@@ -81,10 +98,21 @@ impl Admin {
         let own = state.buckets.subject_limit(&state.registry, now, id).ok_or_else(|| missing(&id.limit))?;
         let adjustment = state.registry.adjustments.get(&id.limit, &id.subject);
         let override_rule = adjustment.and_then(|it| it.override_at(now));
+        let included = match own.limit.rule {
+            Rule::Quota(quota) => Rule::Quota(Quota { amount: own.included, ..quota }),
+            rate @ Rule::Rate(_) => rate,
+        };
         Ok(LimitUsageReply {
             limit: id.limit.to_string(),
             subject,
-            rule: amount_text(&own.limit.rule, own.source),
+            rule: amount_text(&included, own.source),
+            credit_left: (own.credit > 0).then(|| state.credit_left(id)),
+            overage_allowed: match own.overage {
+                0 => String::new(),
+                LIMIT_TOKENS_MAX.. => "unlimited".to_owned(),
+                tokens => tokens.to_string(),
+            },
+            feature_level: state.registry.feature_level,
             mode: limit.mode.as_str().to_owned(),
             source: source_text(own.source),
             plan: own.plan.as_ref().map(Name::to_string).unwrap_or_default(),
@@ -184,6 +212,16 @@ pub(super) fn subject_of(
     request: &LimitUsageRequest,
     registry: &Registry,
 ) -> Result<Named, Problem> {
+    subject_with(name, limit, request, |parts| subject::read(limit, parts, registry))
+}
+
+/// Like [`subject_of`], with another reader of the subject's parts.
+pub(super) fn subject_with(
+    name: &Name,
+    limit: &LimitDocument,
+    request: &LimitUsageRequest,
+    read: impl FnOnce(&[String]) -> Result<Named, WrongSubject>,
+) -> Result<Named, Problem> {
     if request.overflow {
         if limit.max_subjects.is_none() {
             return Err(Problem::invalid(format!(
@@ -192,7 +230,7 @@ pub(super) fn subject_of(
         }
         return Ok(Named { bytes: subject::OVERFLOW.to_vec(), text: subject::text(subject::OVERFLOW) });
     }
-    subject::read(limit, &request.subject, registry).map_err(|error| {
+    read(&request.subject).map_err(|error| {
         let message = format!("limit {name:?}: {error}");
         match error {
             WrongSubject::Count { .. } | WrongSubject::Part(_) => Problem::invalid(message)

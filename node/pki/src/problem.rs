@@ -184,9 +184,14 @@ impl From<ProposalRejection> for Problem {
             ProposalRejection::KeyHoldersLeft { .. } => {
                 (Code::FailedPrecondition, "last_key_holder", "wait until another node is a voter, then try again")
             }
-            ProposalRejection::Adjustment(machine::adjustment::AdjustmentRejection::IdReused { .. }) => {
-                (Code::AlreadyExists, "already_exists", "")
-            }
+            ProposalRejection::Adjustment(
+                machine::adjustment::AdjustmentRejection::IdReused { .. }
+                | machine::adjustment::AdjustmentRejection::CorrectionIdReused,
+            ) => (Code::AlreadyExists, "already_exists", ""),
+            ProposalRejection::Adjustment(
+                machine::adjustment::AdjustmentRejection::UnknownId
+                | machine::adjustment::AdjustmentRejection::UnknownRecord,
+            ) => (Code::NotFound, "not_found", ""),
             ProposalRejection::Adjustment(_) => (Code::FailedPrecondition, "not_adjustable", ""),
             ProposalRejection::RequestOutdated => (Code::FailedPrecondition, "outdated_request", ""),
             ProposalRejection::AlreadyInitialized => (Code::FailedPrecondition, "already_initialized", ""),

@@ -96,6 +96,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::HistoryExport
         | Method::SecretsList
         | Method::LimitsReport
+        | Method::UsageRecords
         | Method::LimitsRunningOut
         | Method::LimitsOfConsumer
         | Method::ListsResources
@@ -133,6 +134,8 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::CachePurge
         | Method::LimitsOverride
         | Method::LimitsGrant
+        | Method::LimitsTakeBack
+        | Method::UsageCorrect
         | Method::SuspensionsLift
         | Method::ResourcesResetLimit
         | Method::ResourcesApply
@@ -180,6 +183,7 @@ pub const fn admits_provisioners(method: Method) -> bool {
             | Method::KeysUses
             | Method::LimitsOverride
             | Method::LimitsGrant
+            | Method::LimitsTakeBack
             | Method::ResourcesList
             | Method::ResourcesGet
             | Method::ResourcesDelete

@@ -140,7 +140,7 @@ pub(super) async fn make(visit: &Visit, options: Option<WriteOptions>) -> Result
     let mut client = visit.admin.limits(ReadAt::Cluster);
     if fields.get("do") == "grant" {
         let (amount, id) = (granted(visit)?, fields.get("id").to_owned());
-        let request = GrantLimitRequest { write: options, name, subject, overflow, amount, id };
+        let request = GrantLimitRequest { write: options, name, subject, overflow, amount, id, credit: false };
         return write(client.grant(request)).await;
     }
     let mut request =

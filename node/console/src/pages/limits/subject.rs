@@ -42,7 +42,7 @@ impl LimitSubject {
     pub(in crate::pages) fn listed(limit: &str, per: &str, scope: &str, canonical: &str) -> Self {
         let count = per.split(',').count();
         let parts = per.split(',').zip(canonical.splitn(count, ',')).map(|(per, part)| {
-            let is_hash = per.contains(':') && part.len() == HASH_DIGITS;
+            let is_hash = (per.starts_with("header:") || per.starts_with("claim:")) && part.len() == HASH_DIGITS;
             if is_hash { format!("hash:{part}") } else { part.to_owned() }
         });
         // A long subject is known only by its hash, and `<ip>` stands for a part that only a real request has.
@@ -113,7 +113,7 @@ pub(super) fn gauge(usage: &LimitUsageReply) -> Html {
     if usage.rule == UNLIMITED {
         return Html::default();
     }
-    if usage.limit_value == 0 {
+    if usage.limit_value == 0 && usage.window_end_ms.is_none() {
         return html!("<p class=\"about\">Each node counts this limit by itself, so its use is not shown.</p>");
     }
     let left = left(usage);
