@@ -4,11 +4,12 @@
 //!
 //! - `choice`: which backup of a folder is restored.
 //! - `survivor`: data directories of the old cluster, and how their history relates to the backup's.
-//! - `revocations` and `quotas`: what is taken over from them.
+//! - `revocations`, `quotas` and `ledger`: what is taken over from them.
 //! - `losses`: what they show to be lost.
 //! - `report`: what the operator is told.
 
 mod choice;
+mod ledger;
 mod losses;
 mod operators;
 mod quotas;
@@ -88,8 +89,11 @@ pub fn restore(
     let now = backup.at.wall.max(Wall(clock.utc_ms()));
     let quotas = quotas::plan(wish.quotas, (&file, &backup), &survivors, now);
     warnings.extend(quotas::warnings(&quotas, &backup, &survivors));
+    let ledger = ledger::take_over(&mut restored.state, &survivors);
+    warnings.extend(ledger.warnings(backup.at.wall, ledger::has_ledger(&backup) && !quotas.is_empty()));
     let plan = RestorePlan {
         quotas,
+        ledger,
         lost_keys: losses::lost_keys(&backup.registry, &survivors, now),
         file,
         backup,

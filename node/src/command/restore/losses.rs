@@ -104,9 +104,11 @@ impl Comparison<'_> {
             // Kept by `revocations`.
             keys: _,
             revocations: _,
-            // They change only with a document.
+            // They change only with a document or a consumer.
             limits: _,
             limit_plans: _,
+            limit_terms: _,
+            sharers: _,
             suspension_rules: _,
             // The new cluster has its own, so no old node, join token or CA is accepted.
             cluster: _,

@@ -2,7 +2,7 @@
 //!
 //! Counts are copied, not buckets: a survivor's buckets follow rules, nodes and a clock that the backup does not know.
 
-use super::survivor::Survivor;
+use super::{ledger::has_ledger, survivor::Survivor};
 use machine::{
     Feature, Name, State, Wall,
     allowance::BucketId,
@@ -13,7 +13,7 @@ use machine::{
     resource::Kind,
 };
 use resources::{
-    document::{LimitDocument, Resource, Scope},
+    document::{LimitDocument, Overage, Resource, Scope},
     resource_set,
 };
 use std::{
@@ -39,7 +39,7 @@ pub(super) struct RestoredQuota {
     pub(super) name: Name,
     pub(super) rule: String,
     pub(super) amount: u64,
-    /// The most that a plan, an override or a grant allows one subject, and at least `amount`.
+    /// The most that a plan, an override, a grant, credit and overage allow one subject, and at least `amount`.
     pub(super) amount_max: u64,
     pub(super) window_end: Wall,
     /// Whether subjects can have months of their own, which do not end at `window_end`.
@@ -49,7 +49,7 @@ pub(super) struct RestoredQuota {
     pub(super) source: PathBuf,
     pub(super) counted_at: Wall,
     pub(super) counts: Vec<SubjectCount>,
-    /// The source's state, whose closed windows are taken over.
+    /// The source's state, whose closed windows are taken over below feature level 17.
     source_state: State,
 }
 
@@ -107,7 +107,8 @@ pub(super) fn plan(
     backup.1.registry.limits.keys().filter_map(restored).collect()
 }
 
-/// An upper bound of one subject's amount in the current window, by the plans and adjustments of these states.
+/// An upper bound of one subject's amount in the current window, by the plans, adjustments and overages of these
+/// states.
 fn amount_max(states: &[&State], name: &Name, own: u64, now: Wall) -> u64 {
     let plans = states.iter().filter_map(|state| state.registry.limit_plans.get(name));
     let planned = plans.flat_map(|plans| plans.rules.values()).map(Rule::burst).fold(own, u64::max);
@@ -115,17 +116,26 @@ fn amount_max(states: &[&State], name: &Name, own: u64, now: Wall) -> u64 {
     let adjusted = adjustments.flat_map(|subjects| subjects.values()).map(|adjustment| {
         // An override can end within the window, and the plan then applies again.
         let amount = adjustment.override_at(now).map_or(planned, |rule| rule.burst().max(planned));
-        amount.saturating_add(adjustment.granted_at(now))
+        amount.saturating_add(adjustment.granted_at(now)).saturating_add(adjustment.credit)
     });
-    adjusted.fold(planned, u64::max).min(LIMIT_TOKENS_MAX)
+    let settings = states.iter().filter_map(|state| Some(quota_of(state, name)?.1.plans));
+    let overages = settings.flat_map(|plans| plans.plan_overages.into_values().chain([plans.overage]));
+    let overage = overages.map(Overage::tokens).max().unwrap_or(0);
+    adjusted.fold(planned, u64::max).saturating_add(overage).min(LIMIT_TOKENS_MAX)
 }
 
 /// Warns about the quotas whose use a survivor knows better than the restored cluster will.
 pub(super) fn warnings(quotas: &[RestoredQuota], backup: &State, survivors: &[Survivor]) -> Vec<String> {
+    if has_ledger(backup) {
+        // The newest ledger is taken whole, with the records of every quota.
+        return Vec::new();
+    }
     let mut ignored = BTreeMap::new();
     for Survivor { folder, state, .. } in survivors.iter().filter(|survivor| survivor.state.registry.keeps_usage()) {
         for name in backup.registry.limits.keys().chain(state.registry.limits.keys()) {
-            let taken = quotas.iter().find(|quota| quota.name == *name && backup.registry.keeps_usage());
+            let has_history =
+                |quota: &&RestoredQuota| backup.registry.keeps_usage() && !has_ledger(&quota.source_state);
+            let taken = quotas.iter().find(|quota| quota.name == *name).filter(has_history);
             if taken.map_or(backup.at.wall, |quota| quota.counted_at) < state.at.wall && state.has_usage(name) {
                 ignored.insert(name, folder);
             }
@@ -145,6 +155,9 @@ pub(super) fn warnings(quotas: &[RestoredQuota], backup: &State, survivors: &[Su
 pub(super) fn install(quotas: &[RestoredQuota], state: &mut State) {
     for quota in quotas {
         state.take_closed_windows(&quota.source_state, &quota.name);
+        if quota.start == QuotaRestore::Reset {
+            state.restart_windows(&quota.name);
+        }
     }
     for quota in quotas.iter().filter(|quota| quota.start != QuotaRestore::Exhaust) {
         let Some(limit) = state.registry.limits.get_mut(&quota.name) else { continue };

@@ -1,6 +1,7 @@
 //! What `quorate snapshot restore` tells the operator, before and after it acts.
 
 use super::{
+    ledger::{DoubtfulCredit, RestoredLedger},
     quotas::{QuotaRestore, RestoredQuota, SubjectCount},
     survivor::Survivor,
 };
@@ -20,6 +21,7 @@ pub(super) struct RestorePlan {
     pub(super) backup: State,
     pub(super) survivors: Vec<Survivor>,
     pub(super) quotas: Vec<RestoredQuota>,
+    pub(super) ledger: RestoredLedger,
     pub(super) lost_keys: Vec<Key>,
     pub(super) warnings: Vec<String>,
 }
@@ -84,12 +86,15 @@ impl RestorePlan {
             let label = key.label().map(|label| format!(" {label:?}")).unwrap_or_default();
             format!("{} of {}{label}, {} after the backup", key.id, key.consumer(), self.cause(key))
         });
+        let records = self.ledger.source.iter().map(|source| format!("taken from {}", source.display()));
         format!(
-            "{} holds the cluster as it was at {}.\n{}{}{}",
+            "{} holds the cluster as it was at {}.\n{}{}{}{}{}",
             self.file.display(),
             position(&self.backup),
             section("Surviving directories", survivors, lines_max),
             section("Quotas", self.quotas.iter().map(quota_text), lines_max),
+            section("Usage records", records, lines_max),
+            section("Credit balances that may be wrong", self.ledger.doubtful.iter().map(credit_text), lines_max),
             section("Lost keys, whose owners need new ones", keys, lines_max),
         )
     }
@@ -119,6 +124,8 @@ impl RestorePlan {
             },
             "surviving": survivors.collect::<Vec<_>>(),
             "quotas": self.quotas.iter().map(quota_json).collect::<Vec<_>>(),
+            "usage_records_from": self.ledger.source.as_ref().unwrap_or(&self.file).to_string_lossy(),
+            "doubtful_credit": self.ledger.doubtful.iter().map(credit_json).collect::<Vec<_>>(),
             "lost_keys": keys.collect::<Vec<_>>(),
             "warnings": self.warnings,
         })
@@ -139,8 +146,12 @@ pub(super) fn quota_text(quota: &RestoredQuota) -> String {
     };
     let bound = |each: &str| match (quota.amount, quota.amount_max) {
         (own, most) if own == most => format!("at most {own} {each}"),
-        (own, LIMIT_TOKENS_MAX) => format!("at most {own} {each} by default, but unlimited with a plan or override"),
-        (own, most) => format!("at most {own} {each} by default, but up to {most} with a plan, override or grant"),
+        (own, LIMIT_TOKENS_MAX) => {
+            format!("at most {own} {each} by default, but unlimited with a plan, override or overage")
+        }
+        (own, most) => {
+            format!("at most {own} {each} by default, but up to {most} with a plan, override, grant or overage")
+        }
     };
     let effect = match quota.start {
         QuotaRestore::Continue => format!(
@@ -178,6 +189,24 @@ pub(super) fn quota_json(quota: &RestoredQuota) -> Value {
         "unconfirmed": total(quota, |count| count.unconfirmed),
         "given_away_per_subject_max": given_away_max,
         "window_end_ms": quota.window_end.0,
+    })
+}
+
+fn credit_text(credit: &DoubtfulCredit) -> String {
+    let doubt = match credit.surviving {
+        Some(left) => format!("but {left} in the surviving directory"),
+        None => "without the use and the orders after the backup".to_owned(),
+    };
+    let subject = resources::subject::text(&credit.bucket.subject);
+    format!("{} for {subject}: {} left, {doubt}", credit.bucket.limit, credit.restored)
+}
+
+fn credit_json(credit: &DoubtfulCredit) -> Value {
+    json!({
+        "limit": credit.bucket.limit.as_str(),
+        "subject": resources::subject::text(&credit.bucket.subject),
+        "restored": credit.restored,
+        "surviving": credit.surviving,
     })
 }
 

@@ -117,7 +117,8 @@ fn what_is_given_away_includes_plans_overrides_and_grants() {
     let overridden = |state: &State, rule| {
         adjusted(state, AdjustmentAction::Override { rule, text: "other".to_owned(), lasts_ms: None })
     };
-    let up_to = |most| (format!("at most 5 each by default, but up to {most} with a plan, override or grant"), most);
+    let up_to =
+        |most| (format!("at most 5 each by default, but up to {most} with a plan, override, grant or overage"), most);
     let plain = with_use(&cluster(), 5, "consumer", 1);
     assert_eq!(told(&plain, &[]), ("at most 5 each".to_owned(), 5));
     let raised = overridden(&plain, hourly(50));
