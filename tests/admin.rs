@@ -16,6 +16,6 @@ mod requests;
 mod resources;
 mod saved_settings;
 pub mod secrets;
-mod sign_ups;
+pub mod sign_ups;
 mod snapshot;
 mod top;

@@ -9,7 +9,9 @@
 )]
 
 mod admin;
+mod billing;
 mod cluster;
+mod dated;
 mod docs;
 mod identity;
 mod shared;

@@ -3,11 +3,12 @@
 //! A tour is a section with code blocks. A line that starts with `$ ` is a command, and the lines below it are its
 //! expected output, in which `…` matches anything. `$ cat FILE` shows a file that the reader creates first. The ports
 //! are those of `quorate dev --base-port 18080`, `$KEY` is the key that it prints, and `$LEADER` is the
-//! process id of node 1.
+//! process id of node 1. The billing guide runs on a cluster whose date the test sets, so that months can pass.
 
+use crate::dated::{DatedCluster, faults};
 use regex::Regex;
 use std::{fmt::Write, fs, path::Path, process::Command, sync::LazyLock};
-use tests::{Dev, programs};
+use tests::{Dev, Upstream, programs};
 
 /// The page and heading of each tour, ordered so that no tour is affected by state from an earlier one.
 const TOURS: [(&str, &str); 6] = [
@@ -40,6 +41,52 @@ static CHANGING: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&patterns.join("|")).unwrap()
 });
 
+/// The comment with which the billing guide lets a month end.
+const MONTH_ENDS: &str = "# Wait until the 17th.";
+/// Moves all clocks, also that of `quoratectl`, to 01:00 on the next 17th, and waits for the month's record. The step
+/// skips the 10 s in which nodes report on a window, so a fenced change without effect first recalls what they hold.
+const MONTH_ENDS_SCRIPT: &str = r#"
+quoratectl() { faketime --exclude-monotonic -f "+$OFFSET" quoratectl "$@"; }
+end_month() {
+    local day=$(( ($(date +%s) + OFFSET) / 86400 + 1 )) file try
+    quoratectl limits override monthly --subject initech --remove
+    for try in $(seq 100); do
+        quoratectl -o json limits report monthly | jq -e -n 'input | all(.held == 0)' && break
+        sleep 0.3
+    done
+    until [ "$(date -u -d "@$((day * 86400))" +%d)" = 17 ]; do day=$((day + 1)); done
+    OFFSET=$((day * 86400 + 3600 - $(date +%s)))
+    for file in $FAULTS; do echo "utc_offset_ms = ${OFFSET}000" >"$file.new" && mv "$file.new" "$file"; done
+    for try in $(seq 100); do
+        quoratectl cluster accept-date --yes
+        quoratectl -o json usage records | jq -e -n "[inputs.records[].until] | index(\"$(date -u -d "@$((day * 86400))" +%FT%TZ)\")" && return
+        sleep 0.3
+    done
+}
+"#;
+
+/// The cluster that a tour's commands talk to.
+struct Stage {
+    /// The addresses of the three gateways, and of the echo upstream.
+    addresses: Vec<String>,
+    environment: Vec<(&'static str, String)>,
+    /// Runs before the first command.
+    prelude: &'static str,
+}
+
+impl From<&Dev> for Stage {
+    fn from(dev: &Dev) -> Self {
+        let ready = dev.ready();
+        let environment = vec![
+            ("QUORATE_CONTEXT", ready.context.display().to_string()),
+            ("KEY", dev.key().to_owned()),
+            ("LEADER", dev.node(1).pid.to_string()),
+        ];
+        let addresses = ready.nodes.iter().map(|node| &node.gateway).chain(&ready.echo).cloned().collect();
+        Self { addresses, environment, prelude: "" }
+    }
+}
+
 /// A command and its documented output.
 struct Step {
     command: String,
@@ -54,7 +101,19 @@ fn the_five_minute_tour_works_as_described() {
 
 #[test]
 fn the_billing_guide_works_as_described() {
-    type_tours(&Dev::start(), &[("billing.md", "## From sign-up to report")]);
+    let Some(_) = programs::installed("faketime") else { return };
+    let (dated, echo) = (DatedCluster::start(3), Upstream::echo());
+    let nodes = &dated.cluster.nodes;
+    let environment = vec![
+        ("QUORATE_CONTEXT", dated.ctl().context().display().to_string()),
+        ("FAULTS", Vec::from_iter(nodes.iter().map(|node| faults(node).display().to_string())).join(" ")),
+        ("OFFSET", (dated.offset_ms / 1000).to_string()),
+    ];
+    let addresses = nodes.iter().map(|node| node.gateway.clone()).chain([echo.url()]).collect();
+    type_tours(
+        Stage { addresses, environment, prelude: MONTH_ENDS_SCRIPT },
+        &[("billing.md", "## From sign-up to invoice")],
+    );
 }
 
 #[test]
@@ -77,7 +136,8 @@ pub fn type_all(dev: &Dev) {
     type_tours(dev, &TOURS);
 }
 
-fn type_tours(dev: &Dev, tours: &[(&str, &str)]) {
+fn type_tours(stage: impl Into<Stage>, tours: &[(&str, &str)]) {
+    let stage = stage.into();
     for program in ["curl", "jq"] {
         if programs::installed(program).is_none() {
             return;
@@ -87,7 +147,7 @@ fn type_tours(dev: &Dev, tours: &[(&str, &str)]) {
     for (page, heading) in tours {
         let steps = steps(page, heading);
         assert!(!steps.is_empty(), "docs/{page} has no commands below `{heading}`");
-        let printed = type_steps(dev, &steps);
+        let printed = type_steps(&stage, &steps);
         if steps.iter().zip(&printed).any(|(step, printed)| !is_like(&step.prints, printed)) {
             write!(wrong, "\ndocs/{page}, {heading}: the commands print\n\n").unwrap();
             for (step, printed) in steps.iter().zip(&printed) {
@@ -129,15 +189,14 @@ fn steps(page: &str, heading: &str) -> Vec<Step> {
 }
 
 /// Runs the steps in one shell and returns the output of each.
-fn type_steps(dev: &Dev, steps: &[Step]) -> Vec<String> {
-    let ready = dev.ready();
-    let addresses = ready.nodes.iter().map(|node| &node.gateway).chain(&ready.echo);
-    let real = addresses.map(|address| address.rsplit(':').next().unwrap());
+fn type_steps(stage: &Stage, steps: &[Step]) -> Vec<String> {
+    let real = stage.addresses.iter().map(|address| address.rsplit(':').next().unwrap());
     let ports: Vec<(&str, &str)> = ["18080", "18084", "18088", "18092"].into_iter().zip(real).collect();
-    let mut script = "exec 2>&1\n".to_owned();
+    let mut script = format!("exec 2>&1\n{}", stage.prelude);
     for Step { command, prints } in steps {
         match command.strip_prefix("cat ") {
             Some(file) => write!(script, "cat > {file} <<'END'\n{}\nEND\ncat {file}", prints.trim_end()).unwrap(),
+            None if command == MONTH_ENDS => script.push_str("end_month >/dev/null 2>&1"),
             None => script.push_str(command),
         }
         // Preserve the exit status, because the next command may read `$?`.
@@ -150,8 +209,7 @@ fn type_steps(dev: &Dev, steps: &[Step]) -> Vec<String> {
     let programs = programs::quoratectl().parent().unwrap().display();
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());
     let mut shell = Command::new("bash");
-    shell.env("PATH", path).env("QUORATE_CONTEXT", &ready.context).env("KEY", dev.key());
-    shell.env("LEADER", dev.node(1).pid.to_string());
+    shell.env("PATH", path).envs(stage.environment.iter().cloned());
     let output = shell.arg("-c").arg(&script).current_dir(&folder).output().unwrap();
     let mut printed = String::from_utf8_lossy(&output.stdout).into_owned();
     for (shown, real) in &ports {

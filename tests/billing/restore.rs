@@ -1,0 +1,67 @@
+//! Records, cursors and credit after a restore.
+
+use super::{Shop, columns};
+use crate::dated::faults;
+use std::fs;
+use tests::{
+    cluster::quorate,
+    json::{Value, json, list, text},
+};
+
+/// Restores the shop's only node from a backup, and starts it. Returns the command's output.
+fn restore(shop: &mut Shop, backup: &str, revision: &Value, more: &[&str]) -> Value {
+    let node = shop.dated.cluster.node_mut(1);
+    let (faults, config, revision) = (faults(node), node.config(), revision.to_string());
+    let command = ["--unsafe-test-faults", faults.to_str().unwrap(), "snapshot", "restore", backup, "-o", "json"];
+    let options = ["--config", config.to_str().unwrap(), "--accept-loss-after", &revision];
+    let restored = quorate(&[&command, options.as_slice(), more].concat()).done();
+    node.run();
+    node.wait_ready();
+    restored
+}
+
+#[test]
+fn a_restore_keeps_a_survivors_records_and_admits_what_it_lost() {
+    let mut shop = Shop::start(1);
+    shop.customer("acme", "free");
+    shop.limit("calls", "quota: 3/day, per: consumer");
+    let orders =
+        [10, 100].map(|size| format!("limits grant calls --subject acme --amount {size} --id o{size} --credit"));
+    let revision = shop.run(&orders[0]).done()["revision"].clone();
+    shop.spend("acme", "calls", 2);
+    shop.expect_report("calls", "used", &json!([[2]]));
+    let folder = tempfile::tempdir().unwrap();
+    let [backup, survivor] = ["backup.quorate", "survivor"].map(|name| folder.path().join(name).display().to_string());
+    shop.run(&format!("snapshot save {backup}")).done();
+    shop.run(&orders[1]).done();
+    shop.spend("acme", "calls", 5);
+    shop.next_day();
+    let billed = shop.expect_records("calls", "used credit_used incomplete", &json!([[7, 4, false]]));
+    let after = format!("usage records --after {}", text(&shop.run("usage records").done(), "cursor"));
+
+    let node = shop.dated.cluster.node_mut(1);
+    assert_eq!(node.stop(), Some(0));
+    fs::rename(node.data_dir(), &survivor).unwrap();
+    let restored = restore(&mut shop, &backup, &revision, &["--surviving", &survivor]);
+    assert_eq!(columns(list(&restored, "doubtful_credit"), "subject restored surviving"), json!([["acme", 6, 106]]));
+    assert!(restored["warnings"].to_string().contains("Repeat every order"), "{restored}");
+    assert_eq!(shop.records("calls"), billed);
+    assert_eq!(shop.run(&after).done()["records"], json!([]));
+    for order in &orders {
+        shop.run(order).done();
+    }
+    assert_eq!(shop.run("limits usage calls --subject acme").done()["credit_left"], 106);
+
+    let node = shop.dated.cluster.node_mut(1);
+    node.kill();
+    fs::remove_dir_all(node.data_dir()).unwrap();
+    let restored = restore(&mut shop, &backup, &revision, &[]);
+    assert_eq!(columns(list(&restored, "doubtful_credit"), "subject restored surviving"), json!([["acme", 10, null]]));
+    let partial = shop.expect_records("calls", "used incomplete", &json!([[2, true]]));
+    assert_ne!(partial[0]["id"], billed[0]["id"]);
+    shop.expect_report("calls", "used final", &json!([[2, false]]));
+    let error = shop.run(&after).refused(1);
+    assert_eq!(error["type"], "cursor_restored");
+    let resume = text(&error, "hint").rsplit(' ').next().unwrap();
+    assert_eq!(list(&shop.run(&format!("usage records --after {resume}")).done(), "records"), partial);
+}
