@@ -1,7 +1,7 @@
 //! The date that all nodes and commands share. It moves by whole days, and never past a running node's certificate:
 //! in a real life the node would have had those days to renew it. Only a killed voter's certificate may expire.
 
-use super::{operator::Life, programs::Need, site::COMMAND_LIMIT};
+use super::{billing, operator::Life, programs::Need, site::COMMAND_LIMIT};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub const HOUR_MS: i64 = 60 * 60 * 1_000;
@@ -70,7 +70,8 @@ pub fn advance(life: &mut Life) -> anyhow::Result<()> {
         let clock = life.ask("cluster clock")?;
         let is_there = clock["wall_ms"].as_i64().unwrap_or(0) > life.now_ms() - HOUR_MS;
         if is_there { Ok(()) } else { Err(format!("it has {}; accept-date: {confirmed:?}", clock["wall"])) }
-    })
+    })?;
+    billing::follow_date(life)
 }
 
 /// Sets every machine's clock, and waits until the running nodes have it.
