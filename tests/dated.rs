@@ -11,6 +11,8 @@ pub struct DatedCluster {
     pub cluster: Cluster,
     /// How far the nodes' clocks are ahead of the machine's.
     pub offset_ms: u64,
+    /// Whether `quoratectl` gets the same date from `faketime`, as certificates that are issued after a step require.
+    pub moves_clients: bool,
 }
 
 /// The node's fault injection file.
@@ -32,13 +34,14 @@ impl DatedCluster {
             node.under = words.into_iter().map(str::to_owned).chain([faults(node).display().to_string()]).collect();
         });
         cluster.nodes.iter().for_each(Node::wait_for_authority_key);
-        let mut dated = Self { cluster, offset_ms: 0 };
+        let mut dated = Self { cluster, offset_ms: 0, moves_clients: false };
         dated.go_to(dated.midnight_ms() + HOUR_MS);
         dated
     }
 
     pub fn ctl(&self) -> Ctl {
-        self.cluster.ctl()
+        let (ctl, offset) = (self.cluster.ctl(), format!("+{}", self.offset_ms / 1000));
+        if self.moves_clients { ctl.under(&["faketime", "--exclude-monotonic", "-f", &offset]) } else { ctl }
     }
 
     pub fn now_ms(&self) -> u64 {

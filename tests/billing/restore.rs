@@ -6,6 +6,7 @@ use std::fs;
 use tests::{
     cluster::quorate,
     json::{Value, json, list, text},
+    programs,
 };
 
 /// Restores the shop's only node from a backup, and starts it. Returns the command's output.
@@ -22,7 +23,9 @@ fn restore(shop: &mut Shop, backup: &str, revision: &Value, more: &[&str]) -> Va
 
 #[test]
 fn a_restore_keeps_a_survivors_records_and_admits_what_it_lost() {
+    let Some(_) = programs::installed("faketime") else { return };
     let mut shop = Shop::start(1);
+    shop.dated.moves_clients = true;
     shop.customer("acme", "free");
     shop.limit("calls", "quota: 3/day, per: consumer");
     let orders =

@@ -14,7 +14,7 @@ const CSV_HEADER: &str = "subject,plan,window_start,window_end,used,unconfirmed,
                           consumer,unit,amount,estimated,overage,credit_used\n";
 
 #[derive(Serialize)]
-struct ReportRow {
+struct PrintedUsage {
     subject: String,
     plan: Option<String>,
     window_start: String,
@@ -42,7 +42,7 @@ pub async fn run(session: &Session, asked: LimitReport) -> Result<CommandOutput,
         let page =
             session.client.read(async |channel| LimitsClient::new(channel).report(request.clone()).await).await?;
         let mut text = String::from(if asked.csv && request.page_token.is_empty() { CSV_HEADER } else { "" });
-        for row in page.rows.into_iter().map(ReportRow::from) {
+        for row in page.rows.into_iter().map(PrintedUsage::from) {
             if asked.csv {
                 text.push_str(&row.csv());
             } else if is_json {
@@ -69,11 +69,11 @@ pub async fn run(session: &Session, asked: LimitReport) -> Result<CommandOutput,
     }
     let mut columns = vec!["SUBJECT", "PLAN", "FROM", "UNTIL", "USED", "UNCONFIRMED", "GRANTED", "FINAL"];
     columns.extend(["CONSUMER", "UNIT", "AMOUNT", "ESTIMATED", "OVERAGE", "CREDIT"]);
-    let table = Block::Table(columns, kept.iter().map(ReportRow::cells).collect(), "no subject had use in this window");
+    let table = Block::Table(columns, kept.iter().map(PrintedUsage::cells).collect(), "no subject had use in this window");
     Ok(CommandOutput::new(kept, vec![table]).with_notices(warnings))
 }
 
-impl From<SubjectUsage> for ReportRow {
+impl From<SubjectUsage> for PrintedUsage {
     fn from(usage: SubjectUsage) -> Self {
         Self {
             subject: usage.subject,
@@ -96,7 +96,7 @@ impl From<SubjectUsage> for ReportRow {
     }
 }
 
-impl ReportRow {
+impl PrintedUsage {
     fn cells(&self) -> Vec<String> {
         let plan = self.plan.clone().unwrap_or_else(|| "-".to_owned());
         let texts = [self.subject.clone(), plan, self.window_start.clone(), self.window_end.clone()];

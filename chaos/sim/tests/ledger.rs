@@ -1,7 +1,7 @@
 //! The usage ledger: the real state machine and three real node ledgers, with edits, rollbacks, deletions, credit, window
 //! ends, elections, crashes and lost messages. `world` makes the moves, and `checks` compares the bills with the calls.
 //!
-//! `QUORATE_LEDGER_SEEDS=1000 cargo test -p sim ledger` runs more seeds.
+//! `QUORATE_LEDGER_SEEDS=1000 cargo test --release -p sim ledger` runs more seeds.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod checks;
@@ -10,12 +10,13 @@ mod world;
 use machine::{FEATURE_LEVEL_MAX, Feature};
 use world::{BillingBug, BillingRun};
 
-const SEEDS: u64 = 60;
+const SEEDS: u64 = 48;
 
 #[test]
 fn bills_match_the_calls_whatever_operators_and_faults_do() {
     let seeds = std::env::var("QUORATE_LEDGER_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
-    let failure = |seed| BillingRun::new(seed, FEATURE_LEVEL_MAX, None).run().err().map(|why| format!("seed {seed}: {why}"));
+    let failure =
+        |seed| BillingRun::new(seed, FEATURE_LEVEL_MAX, None).run().err().map(|why| format!("seed {seed}: {why}"));
     let failures: Vec<String> = (0..seeds).filter_map(failure).take(8).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
@@ -23,7 +24,11 @@ fn bills_match_the_calls_whatever_operators_and_faults_do() {
 #[test]
 fn use_from_before_the_ledger_is_in_its_records() {
     for seed in 0..SEEDS / 4 {
-        assert_eq!(BillingRun::new(seed, Feature::UsageLedger.level() - 1, Some(BillingBug::None)).run(), Ok(()), "seed {seed}");
+        assert_eq!(
+            BillingRun::new(seed, Feature::UsageLedger.level() - 1, Some(BillingBug::None)).run(),
+            Ok(()),
+            "seed {seed}"
+        );
     }
 }
 

@@ -161,20 +161,20 @@ pub(crate) const fn token(number: u8) -> TokenSpec {
 }
 
 pub(crate) fn initialize(level: u32) -> Command {
-        let first = Initialize {
-            cluster: [1; 16],
-            feature_level: level,
-            settings: Settings::default(),
-            authority_sha256: [2; 32],
-            authority_pem: String::new(),
-            member: member(1),
-            public_key: Vec::new(),
-            operator: name("root"),
-            operator_certificate_sha256: [3; 32],
-            operator_not_after: Wall(u64::MAX),
-            join_token: token(1),
-        };
-Command::Initialize(Box::new(first))
+    let first = Initialize {
+        cluster: [1; 16],
+        feature_level: level,
+        settings: Settings::default(),
+        authority_sha256: [2; 32],
+        authority_pem: String::new(),
+        member: member(1),
+        public_key: Vec::new(),
+        operator: name("root"),
+        operator_certificate_sha256: [3; 32],
+        operator_not_after: Wall(u64::MAX),
+        join_token: token(1),
+    };
+    Command::Initialize(Box::new(first))
 }
 
 impl WrittenAmounts {

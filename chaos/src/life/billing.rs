@@ -187,17 +187,11 @@ pub fn note_crashes(life: &mut Life) {
     }
 }
 
-/// Ends the payer's shares after the calendar has moved, as the days that were skipped would have.
-///
-/// A share lasts for its real time, and use that is reported 35 days after its window stays unconfirmed. Two moves can
-/// take less real time than a share or a report. Other customers' unreported requests are therefore excused.
+/// Waits until every node knows that the calendar has moved, and so has closed its shares of the old window.
 pub fn follow_date(life: &mut Life) -> anyhow::Result<()> {
     let (payer, has_ledger) = (life.bill.payer.clone(), life.site.meets(LEDGER));
-    for (_, account) in life.billing.accounts.iter_mut().filter(|(customer, _)| **customer != payer) {
-        account.keep_processes(&BTreeSet::new());
-    }
     if has_ledger {
-        // Any adjustment does it, because it is fenced.
+        // Any write does it, because it is fenced.
         life.quietly(|life| life.write(&format!("limits grant monthly --subject {payer} --amount 1")))?;
     }
     Ok(())

@@ -125,8 +125,7 @@ impl ModelCall {
         table: Option<&PriceTable>,
     ) -> Option<u64> {
         let mut tokens = self.api.reported(response.values());
-        let is_reported =
-            tokens != TokenCounts::default() || self.api.reported_tools(response.values()).next().is_some();
+        let is_reported = self.has_reported(response);
         if self.is_free || (self.only_counts && !is_reported && !response.has_events()) {
             return Some(0);
         }
@@ -152,6 +151,13 @@ impl ModelCall {
             tokens.output = tokens.output.max(self.output.tokens(default_max));
         }
         Some(self.priced(tokens, response, table))
+    }
+
+    /// Whether the response has stated any usage.
+    #[must_use]
+    pub fn has_reported(&self, response: &ResponseScanner) -> bool {
+        let values = response.values();
+        self.api.reported(values) != TokenCounts::default() || self.api.reported_tools(values).next().is_some()
     }
 
     /// A lower bound of the cost of a response that is still arriving.

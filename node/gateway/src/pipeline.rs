@@ -46,8 +46,14 @@ pub(crate) async fn handle(
     }
     let mut incoming = Some(body);
     let mut response = match pass(&mut context, parts, &mut incoming).await {
-        Ok(response) => response,
-        Err(rejection) => response::of_rejection(&mut context, parts, rejection),
+        Ok(response) => {
+            context.record.settle_quotas(&context.connection.worker, None);
+            response
+        }
+        Err(rejection) => {
+            context.record.settle_quotas(&context.connection.worker, Some(rejection.problem));
+            response::of_rejection(&mut context, parts, rejection)
+        }
     };
     if let Some(rest) = incoming.filter(|_| context.stream.is_none()) {
         context.leaves_unread = !unread::discard(rest, &parts.headers, &context.connection.worker.deadlines).await;

@@ -1,5 +1,6 @@
-//! Makes overrides and grants expire on time. Any log entry removes those that have expired, but an idle cluster writes
-//! none, and its nodes would go on spending the shares that an override gave them.
+//! Makes overrides and grants expire on time, and periods of the usage ledger end. Any log entry sees to some of that, but
+//! an idle cluster writes none. Its nodes would go on spending the shares that an override gave them, and no record
+//! would be written.
 
 use super::{propose, runner::LeaderJob};
 use machine::{Command, Feature};
@@ -13,7 +14,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// The pause between two entries while more have expired than one entry removes.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(10);
 
-/// Writes an entry whenever an adjustment has expired.
+/// Writes an entry whenever an adjustment has expired or a period has ended.
 #[derive(Clone)]
 pub(super) struct AdjustmentExpiry(pub(super) Registrar);
 
@@ -24,10 +25,13 @@ impl LeaderJob for AdjustmentExpiry {
     async fn lead(self) {
         loop {
             let raft = self.0.raft();
-            let is_due = raft.view().registry.adjustments.next_end().is_some_and(|end| end <= raft.time().wall);
-            // The command changes nothing. `Command::Nothing` would replace the state that the canary compares.
-            let command = Command::ForgetUsageNotices { below: 0 };
-            let has_written = is_due && propose(&self.0, command, Fence::None).await.is_ok();
+            let (has_expired, has_ended) = {
+                let (state, now) = (raft.state(), raft.time().wall);
+                (state.registry.adjustments.next_end().is_some_and(|end| end <= now), state.buckets.ledger.is_due(now))
+            };
+            // The second changes nothing. `Command::Nothing` would replace the state that the canary compares.
+            let command = if has_ended { Command::ClosePeriods } else { Command::ForgetUsageNotices { below: 0 } };
+            let has_written = (has_expired || has_ended) && propose(&self.0, command, Fence::None).await.is_ok();
             sleep(if has_written { BACKLOG_PAUSE } else { TICK }).await;
         }
     }

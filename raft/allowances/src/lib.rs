@@ -362,7 +362,9 @@ impl Allowances {
     /// The ledger's count of a subject's use in the window that ends at `end`; `None` unless the cluster keeps one.
     #[must_use]
     pub fn counted(&self, id: &BucketId, end: Wall) -> Option<u64> {
-        self.outage.with_ledger(|_, state| state.buckets.ledger.counted(id, end).filter(|_| state.registry.has(Feature::UsageLedger)))
+        self.outage.with_ledger(|_, state| {
+            state.buckets.ledger.counted(id, end).filter(|_| state.registry.has(Feature::UsageLedger))
+        })
     }
 
     /// Returns recalled standing shares, because requests are waiting for their tokens.

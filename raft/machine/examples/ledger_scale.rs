@@ -63,7 +63,8 @@ fn use_quotas(cluster: &mut Cluster, customers: u64) {
         let wants = (first..customers).take(AT_ONCE).map(want).collect();
         let acquire = Acquire { node: 1, incarnation: 1, request: cluster.index, reports: Vec::new(), wants };
         let grants = cluster.enter(Vec::new(), vec![acquire]).answers.remove(0).grants;
-        let close = |it: machine::allowance::Grant| (it.bucket, Spent { allowance: it.allowance, spent: 1, close: true });
+        let close =
+            |it: machine::allowance::Grant| (it.bucket, Spent { allowance: it.allowance, spent: 1, close: true });
         let reports = grants.into_iter().map(close).collect();
         let acquire = Acquire { node: 1, incarnation: 1, request: cluster.index, reports, wants: Vec::new() };
         cluster.enter(Vec::new(), vec![acquire]);

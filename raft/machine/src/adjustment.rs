@@ -114,7 +114,9 @@ pub enum AdjustmentRejection {
     #[error("the cluster has no room for another adjusted subject: remove overrides, or use plans")]
     NoRoom,
     /// No grant of the subject has this id.
-    #[error("the subject has no grant with this id: only those of the last 100 days, since feature level 17, can be taken back")]
+    #[error(
+        "the subject has no grant with this id: only those of the last 100 days, since feature level 17, can be taken back"
+    )]
     UnknownId,
     /// No such record is kept.
     #[error("there is no such usage record, or it has expired")]
@@ -373,7 +375,9 @@ pub(crate) fn adjust(
             keeper.reset(id);
         }
     }
-    let forgiven = |registry: &Registry, buckets: &Buckets| buckets.peek_quota(registry, at, id).map_or(0, |it| it.quota_use().forgiven);
+    let forgiven = |registry: &Registry, buckets: &Buckets| {
+        buckets.peek_quota(registry, at, id).map_or(0, |it| it.quota_use().forgiven)
+    };
     let before = forgiven(registry, &changed);
     let effect = change(registry, &mut changed, at, wanted)?;
     let forgiven = forgiven(registry, &changed).saturating_sub(before);
@@ -421,16 +425,22 @@ fn change(
             }
             after.granted_until = buckets.open_window_end(registry, at, id).unwrap_or(at.wall);
             let until = (!is_credit).then_some(after.granted_until);
-            after.orders.extend(order.clone().filter(|_| has_ledger).map(|id| GrantOrder { id, until, is_void: false }));
+            after.orders.extend(order.clone().filter(|_| has_ledger).map(|id| GrantOrder {
+                id,
+                until,
+                is_void: false,
+            }));
             // Before the grant, so that a quota that a restore has used up gains the granted tokens.
             buckets.update_quota(registry, at, id, |_| ());
             let what = format!("{amount} {}", if is_credit { "of credit" } else { "more" });
             order.as_ref().map_or_else(|| what.clone(), |order| format!("{what} with id {order:?}"))
         }
-        AdjustmentAction::TakeBack { id: order } => match after.take_back(order, buckets.ledger.credit_taken(id), at.wall)? {
-            Some(amount) => format!("{amount} taken back of id {order:?}"),
-            None => return Ok(Effect::Unchanged),
-        },
+        AdjustmentAction::TakeBack { id: order } => {
+            match after.take_back(order, buckets.ledger.credit_taken(id), at.wall)? {
+                Some(amount) => format!("{amount} taken back of id {order:?}"),
+                None => return Ok(Effect::Unchanged),
+            }
+        }
         AdjustmentAction::Reset => {
             let next = buckets.next_allowance;
             let used = buckets.update_quota(registry, at, id, |bucket| {
@@ -465,7 +475,8 @@ fn check(
     if let Some(deleted) = consumer.filter(|name| !registry.consumers.contains_key(*name)) {
         return Err(ProposalRejection::not_found(ObjectKind::Consumer, deleted));
     }
-    let needs_bucket = matches!(action, AdjustmentAction::Grant { .. } | AdjustmentAction::Credit { .. } | AdjustmentAction::Reset);
+    let needs_bucket =
+        matches!(action, AdjustmentAction::Grant { .. } | AdjustmentAction::Credit { .. } | AdjustmentAction::Reset);
     if needs_bucket && own.window().is_none() {
         return Err(AdjustmentRejection::NotAQuota { limit: id.limit.clone() }.into());
     }

@@ -102,7 +102,9 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
             allowance::forgive_unconfirmed(&mut registry, &mut state.buckets, state.at, bucket, subject)
         }
         Command::AdjustLimit(wanted) => adjustment::adjust(&mut registry, &mut state.buckets, state.at, wanted),
-        Command::CorrectUsage(wanted) => usage_ledger::correct(&mut registry, &mut state.buckets, state.at.wall, wanted),
+        Command::CorrectUsage(wanted) => {
+            usage_ledger::correct(&mut registry, &mut state.buckets, state.at.wall, wanted)
+        }
         Command::Restore(_) => change(&mut registry, state.at, &proposal.command).inspect(|_| {
             // The import reads the buckets, which a restore forgets.
             state.keep_ledger(|keeper| keeper.continue_import(usize::MAX));
@@ -150,7 +152,10 @@ fn change_unaudited(state: &mut State, command: &Command) -> Option<Result<(), P
             Ok(())
         }
         Command::ForgetNotices(numbers) => state.registry.require(Feature::UsageLedger).map(|()| {
-            numbers.iter().take(NOTICES_PER_ENTRY_MAX).for_each(|number| drop(state.buckets.usage.notices.remove(number)));
+            numbers
+                .iter()
+                .take(NOTICES_PER_ENTRY_MAX)
+                .for_each(|number| drop(state.buckets.usage.notices.remove(number)));
         }),
         Command::ClosePeriods => {
             state.keep_ledger(|keeper| keeper.sweep(CROWDED_SWEEP_PER_ENTRY_MAX));

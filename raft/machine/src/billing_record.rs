@@ -134,7 +134,9 @@ impl State {
                 }
                 self.add_bucket(&id, Arc::new(bucket))
             }
-            (RecordKey::Billing(key), record) => self.buckets.ledger.add_stored(key, record, |id| self.registry.shared_id(id))?,
+            (RecordKey::Billing(key), record) => {
+                self.buckets.ledger.add_stored(key, record, |id| self.registry.shared_id(id))?
+            }
             _ => return None,
         })
     }

@@ -469,7 +469,7 @@ impl Bucket {
         }
     }
 
-    fn until_window_end_us(&self, at: At) -> u64 {
+    pub(crate) fn until_window_end_us(&self, at: At) -> u64 {
         self.window_end().0.saturating_sub(at.wall.0).saturating_mul(1_000)
     }
 

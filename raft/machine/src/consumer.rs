@@ -224,7 +224,8 @@ pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> 
 
 /// Deletes a consumer and all its keys.
 pub(crate) fn delete(registry: &mut Registry, name: &Name) -> Result<(), ProposalRejection> {
-    let gone = registry.consumers.remove(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
+    let gone =
+        registry.consumers.remove(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
     registry.index_sharer(Some(&gone), None);
     lifecycle::delete_all(registry, name);
     registry.owners.remove(&Ownable::Consumer(name.clone()));

@@ -196,7 +196,8 @@ impl LimitSource for Registry {
 
     fn tailor(&self, limit: Limit, id: &BucketId, now: Wall, token: Option<TokenPlan>) -> SubjectLimit {
         let (keeps_usage, outlasts_edits) = (self.keeps_usage(), self.outlasts_edits());
-        let mut subject = SubjectLimit { keeps_usage, outlasts_edits, has_ledger: self.has_ledger(), ..SubjectLimit::plain(limit) };
+        let mut subject =
+            SubjectLimit { keeps_usage, outlasts_edits, has_ledger: self.has_ledger(), ..SubjectLimit::plain(limit) };
         let (mut rule, mut day) = (limit.rule, 1);
         if let Some(plans) = self.limit_plans.get(&id.limit) {
             let consumer = plans.consumer_part.as_ref().and_then(|part| self.consumer_of(part, &id.subject));

@@ -139,7 +139,9 @@ impl WindowUsage {
     /// Whether the window is worth a row in a report.
     #[must_use]
     pub fn has_use(&self) -> bool {
-        [self.used, self.held, self.unconfirmed, self.forgiven, self.granted, self.extra.estimated].iter().any(|tokens| *tokens > 0)
+        [self.used, self.held, self.unconfirmed, self.forgiven, self.granted, self.extra.estimated]
+            .iter()
+            .any(|tokens| *tokens > 0)
     }
 
     /// Whether no report of a node can change the window any more. Use that a node admitted without the cluster can
@@ -286,7 +288,14 @@ impl UsageBook {
     }
 
     /// Queues a notice for each threshold that a bucket has newly reached.
-    pub(crate) fn notify(&mut self, id: &BucketId, bucket: &mut Bucket, subject: &SubjectLimit, denied: Option<u64>, at: Wall) {
+    pub(crate) fn notify(
+        &mut self,
+        id: &BucketId,
+        bucket: &mut Bucket,
+        subject: &SubjectLimit,
+        denied: Option<u64>,
+        at: Wall,
+    ) {
         let (reached, amount) = bucket.reached_thresholds(subject, denied);
         for percent in reached {
             let (used, window_end) = (bucket.quota_use().used, bucket.window_end());

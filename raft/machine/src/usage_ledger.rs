@@ -32,14 +32,7 @@ pub use period::UsageAccount;
 pub use record::{CorrectionNote, PeriodLabels, UsageFigures, UsageRecord};
 pub use store::SubjectRecords;
 
-use crate::{
-    allowance::BucketId,
-    bucket::Bucket,
-    limit::Window,
-    name::Name,
-    plan::SubjectLimit,
-    time::Wall,
-};
+use crate::{allowance::BucketId, bucket::Bucket, limit::Window, name::Name, plan::SubjectLimit, time::Wall};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -72,7 +72,8 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("precondition", &values::preconditions());
     frozen.check_variants(
         "command",
-        &[values::commands(), billing::commands(), owners::commands(), upkeep::commands(), usage_ledger::commands()].concat(),
+        &[values::commands(), billing::commands(), owners::commands(), upkeep::commands(), usage_ledger::commands()]
+            .concat(),
     );
     frozen.check_variants("change", &[values::later_changes(), vec![billing::change()], owners::changes()].concat());
     frozen.check_variants("suspended", &values::suspended());

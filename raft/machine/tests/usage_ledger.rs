@@ -83,7 +83,8 @@ impl Shop {
     }
 
     pub(crate) fn adjust(&mut self, action: AdjustmentAction) {
-        let adjustment = LimitAdjustment { bucket: acme(), subject: String::new(), consumer: Some(name("acme")), action };
+        let adjustment =
+            LimitAdjustment { bucket: acme(), subject: String::new(), consumer: Some(name("acme")), action };
         self.write(Command::AdjustLimit(Box::new(adjustment)));
     }
 
@@ -145,7 +146,8 @@ impl Shop {
 
     fn restore(&mut self, cluster: u8) {
         let mut first = Initialize { cluster: [cluster; 16], operator_certificate_sha256: [cluster; 32], ..first() };
-        (first.operator_not_after, first.join_token.not_after) = (machine::Wall(u64::MAX), self.at.wall.plus_ms(HOUR_MS));
+        (first.operator_not_after, first.join_token.not_after) =
+            (machine::Wall(u64::MAX), self.at.wall.plus_ms(HOUR_MS));
         first.member.feature_level_max = u32::MAX;
         let restore = Command::Restore(Box::new(Restore { first, quotas_are_spent: false }));
         assert_eq!(self.propose(Actor::Bootstrap, restore), None);
@@ -220,6 +222,15 @@ fn unconfirmed_credit_returns_and_a_late_report_is_a_correction() {
 }
 
 #[test]
+fn after_a_date_step_of_months_the_record_waits_for_the_nodes() {
+    let mut shop = Shop::with_limit(9, Window::Month, "");
+    let close = shop.hold(6).unwrap();
+    shop.pass(70 * DAY_MS);
+    shop.report(Spent { spent: 4, ..close });
+    assert_eq!(shop.records().iter().map(|it| (it.figures.used, it.figures.unconfirmed)).collect::<Vec<_>>(), [(4, 0)]);
+}
+
+#[test]
 fn taking_back_an_order_leaves_what_was_spent_and_its_id_used() {
     let mut shop = Shop::with_limit(0, Window::Day, "");
     shop.credit(10, "order");
@@ -262,6 +273,20 @@ fn a_namesake_starts_afresh_and_a_new_plan_continues_the_row() {
 }
 
 #[test]
+fn a_row_lasts_to_the_end_of_its_window_although_its_plan_ended_before() {
+    let mut shop = Shop::with_limit(5, Window::Day, "");
+    shop.spend(2);
+    shop.pass(HOUR_MS);
+    shop.put_consumer("acme", &[("plan", "pro")]);
+    shop.pass(HOUR_MS);
+    assert_eq!((shop.figures(), shop.rows(ReportedWindow::All)), (vec![(2, 0, 0)], vec![(2, false)]));
+    let noon = shop.at.wall.plus_ms(10 * HOUR_MS);
+    shop.pass(DAY_MS);
+    let rows = shop.state.usage_report(&name("bill"), ReportedWindow::Containing(noon), None, 9, shop.at).rows;
+    assert_eq!(rows.iter().map(|(_, row)| row.end.0 - row.start.0).collect::<Vec<_>>(), [DAY_MS]);
+}
+
+#[test]
 fn moving_the_billing_day_daily_gives_a_day_of_the_quota_and_drops_no_month() {
     let mut shop = Shop::with_limit(3_100, Window::Month, "");
     let month_ms = Window::Month.end(shop.at.wall).0 - shop.at.wall.0;
@@ -297,7 +322,9 @@ fn a_cursor_reports_records_that_have_expired_and_can_skip_them() {
         shop.spend(requests);
         shop.pass(DAY_MS);
     }
-    let Err(CursorError::Expired { resume, .. }) = shop.state.usage_records(Some(cursor), None, 9) else { unreachable!() };
+    let Err(CursorError::Expired { resume, .. }) = shop.state.usage_records(Some(cursor), None, 9) else {
+        unreachable!()
+    };
     let page = shop.state.usage_records(Some(resume), None, 1).unwrap();
     let rest = shop.state.usage_records(Some(page.cursor), None, 9).unwrap();
     assert_eq!([page.records[0].1.figures.used, rest.records[0].1.figures.used], [2, 3]);

@@ -84,8 +84,11 @@ impl BillingRun {
                 return Err(format!("unaccounted: {key:?} has {bill:?} for {truth:?} at {} µs", self.now_us));
             }
         }
-        for id in CUSTOMERS.map(|customer| bucket("metered", customer)).iter().filter(|_| !self.has_faults && !self.is_old) {
-            let carried = self.state.buckets.peek_quota(&self.state.registry, self.at(), id).map(|it| it.quota_use().carried);
+        for id in
+            CUSTOMERS.map(|customer| bucket("metered", customer)).iter().filter(|_| !self.has_faults && !self.is_old)
+        {
+            let carried =
+                self.state.buckets.peek_quota(&self.state.registry, self.at(), id).map(|it| it.quota_use().carried);
             if carried > Some(0) {
                 return Err(format!("deducted from the next window: {carried:?} of {id:?} at {} µs", self.now_us));
             }
@@ -101,7 +104,8 @@ impl BillingRun {
             return Err("the state does not read back".to_owned());
         }
         let bills = self.bills();
-        let is_exact = !self.has_crashed && (!self.is_old || matches!(self.bug, Some(BillingBug::None | BillingBug::LateUseIsDropped)));
+        let is_exact = !self.has_crashed
+            && (!self.is_old || matches!(self.bug, Some(BillingBug::None | BillingBug::LateUseIsDropped)));
         for (key, bill) in bills.iter().filter(|_| is_exact) {
             let truth = self.truth.get(key).copied().unwrap_or_default();
             if (bill.used, bill.estimated) != (truth.used, truth.estimated) {
@@ -112,7 +116,9 @@ impl BillingRun {
         self.check()?;
         self.wait_until(self.at().wall.plus_ms(2 * 3_600_000));
         let later = self.bills();
-        if let Some((key, _)) = bills.iter().find(|(key, bill)| key.minute.is_none() && later.get(key).map_or(0, |it| it.used) != bill.used) {
+        if let Some((key, _)) =
+            bills.iter().find(|(key, bill)| key.minute.is_none() && later.get(key).map_or(0, |it| it.used) != bill.used)
+        {
             return Err(format!("erased: {key:?} had {:?}, and has {:?}", bills[key], later.get(key)));
         }
         self.wait_until(Window::Month.end(self.at().wall).plus_ms(3_600_000));

@@ -236,7 +236,10 @@ impl BillingRun {
         }
         let is_before_end = (self.now_us + 60 * SECOND_US - FIRST_END_US + SECOND_US) % (60 * SECOND_US) < SECOND_US;
         let chance = if is_before_end { 10 } else { u64::from(self.now_us.is_multiple_of(100 * STEP_US)) * 20 };
-        if self.now_us < BUSY_US - 3 * SECOND_US && self.shows(BillingBug::LateUseIsDropped) && self.random.chance(chance) {
+        if self.now_us < BUSY_US - 3 * SECOND_US
+            && self.shows(BillingBug::LateUseIsDropped)
+            && self.random.chance(chance)
+        {
             self.elected_us = self.now_us + self.random.between(SECOND_US, 2 * SECOND_US);
         }
     }
@@ -252,7 +255,9 @@ impl BillingRun {
         let edits = self.shows(BillingBug::EditsAreBilled) || self.shows(BillingBug::ShortWindowsDisplaceMonths);
         match self.random.between(0, 11) {
             0..=4 if edits => self.edit(),
-            5 if self.shows(BillingBug::LeaversAreForgotten) && self.state.registry.consumers.contains_key("initech") => {
+            5 if self.shows(BillingBug::LeaversAreForgotten)
+                && self.state.registry.consumers.contains_key("initech") =>
+            {
                 self.apply(vec![Change::DeleteConsumer { name: name("initech") }]);
                 LIMITS.iter().for_each(|limit| self.note_ending(bucket(limit, "initech")));
             }
@@ -335,7 +340,8 @@ impl BillingRun {
             self.nodes[place].sent.push((due_us, acquire));
         }
         let has_leader = now_us >= self.elected_us;
-        let arrived: Vec<_> = self.nodes[place].sent.extract_if(.., |(due_us, _)| has_leader && *due_us <= now_us).collect();
+        let arrived: Vec<_> =
+            self.nodes[place].sent.extract_if(.., |(due_us, _)| has_leader && *due_us <= now_us).collect();
         for (_, mut acquire) in arrived {
             acquire.reports.retain(|(_, spent)| match spent.meaning() {
                 BucketReport::Use(UseReport::Uncovered { .. }) => self.bug != Some(BillingBug::ShadowStopsCounting),

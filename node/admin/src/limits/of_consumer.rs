@@ -9,7 +9,7 @@ use policy::{Outlook, PolicyOutlook, Principal, PrincipalId};
 use proto::admin::{ConsumerLimit, ConsumerLimitsReply, ConsumerLimitsRequest};
 use resources::{
     compile::{Compiled, CompiledLimit, CompiledRoute},
-    document::{Per, amount_text},
+    document::Per,
     subject,
 };
 use std::{
@@ -68,7 +68,7 @@ pub(super) fn limits(
             name: limit.name.to_string(),
             per: find(registry, &limit.name)?.per_text(),
             scope: limit.scope.as_str().to_owned(),
-            rule: amount_text(&amount.rule, amount.source),
+            rule: amount.text(),
             plan: limit.plan_name(&amount).map(ToString::to_string).unwrap_or_default(),
             on_routes,
             subjects,

@@ -171,6 +171,9 @@ pub(crate) async fn forward(
         if context.facts.is_grpc {
             body.limit_each_message(is_call);
         }
+        // Without a client's request, this is a question to an authorization service, or a refresh of the cache.
+        let was_sent = context.record.was_sent;
+        context.record.was_sent |= routed.is_some();
         begin_request(context, pool, &mut pooled, head, body, has_host);
         if !pooled.is_shared() {
             batch::join().await;
@@ -183,7 +186,7 @@ pub(crate) async fn forward(
                 return Ok(UpstreamResponse::new(response, body));
             }
             Err(SendFailure::NotSent(unsent)) => {
-                *body = unsent;
+                (*body, context.record.was_sent) = (unsent, was_sent);
                 if pooled.is_shared() && retry.refused(pool, pooled.target()) {
                     no_answer(&worker, pool, pooled.target(), CLOSED_WITHOUT_ANSWER);
                 }
@@ -199,6 +202,8 @@ pub(crate) async fn forward(
                 check_caller_fault(context, pool, is_timeout_shortened.then_some(response_timeout), now_us)?;
                 let was_stale = pooled.may_have_been_closed();
                 if was_stale {
+                    // In doubt, the caller does not pay for it.
+                    context.record.was_sent = was_sent;
                     pool.note_closed(pooled.target());
                 } else {
                     no_answer(&worker, pool, pooled.target(), CLOSED_WITHOUT_ANSWER);

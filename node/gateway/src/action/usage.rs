@@ -12,7 +12,7 @@ use access::problem::Rejection;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, header};
 use jiff::Timestamp;
-use machine::{Name, allowance::BucketId, bucket::Bucket};
+use machine::{Name, allowance::BucketId};
 use resources::{
     document::Destination,
     subject::{self, SubjectInputs},
@@ -51,21 +51,21 @@ fn use_of(
     let allowances = &worker.shared.settings.allowances;
     let bucket = allowances.peek(&id, worker.shared.clock.time())?;
     // Read second: tokens that this node reports in between are then left out, instead of counted twice.
-    let (used, unavailable) = counts(&bucket, allowances.calls(&id).unreported);
-    let most = (!amount.is_unlimited()).then(|| amount.rule.burst());
+    let counts = bucket.quota_use();
+    let booked = amount.rule.window().and_then(|_| allowances.counted(&id, bucket.window_end()));
+    let unreported = allowances.calls(&id).unreported.min(counts.held);
+    let used = booked.unwrap_or(counts.used).saturating_add(unreported);
+    // Tokens that nodes hold are the caller's.
+    let gone = [counts.used, unreported, counts.unconfirmed, counts.carried].into_iter().fold(0, u64::saturating_add);
+    // Only the bucket knows the smaller amount of the short window after a change of the billing day.
+    let most = (!amount.is_unlimited()).then(|| booked.map_or(amount.rule, |_| bucket.rule()).burst());
     let end =
         amount.rule.window().and_then(|_| Timestamp::from_millisecond(i64::try_from(bucket.window_end().0).ok()?).ok());
     Some(json!({
         "name": name.as_str(),
         "limit": most,
         "used": used,
-        "remaining": most.map(|most| most.saturating_sub(used).saturating_sub(unavailable)),
+        "remaining": most.map(|most| most.saturating_sub(gone)),
         "window_end": end.map(|end| end.to_string()),
     }))
-}
-
-/// The tokens that are used, and those that are neither used nor available. Tokens that nodes hold are the caller's.
-fn counts(bucket: &Bucket, unreported: u64) -> (u64, u64) {
-    let counts = bucket.quota_use();
-    (counts.used.saturating_add(unreported.min(counts.held)), counts.unconfirmed.saturating_add(counts.carried))
 }

@@ -2,8 +2,8 @@
 //! call reserves its maximum cost, computed from its headers or body (`pipeline/assess.rs`). The response is scanned while it
 //! streams, and the call is settled when it ends: unused tokens are returned immediately, and any excess is owed.
 //!
-//! An interrupted call is charged its cost if that is known, and otherwise its whole reservation. A call that did not
-//! reach the upstream costs nothing, and neither does an upstream error (400 and above) that reports no cost.
+//! An interrupted call is charged its cost if that is known, and otherwise its whole reservation, as an estimate. A
+//! call that did not reach the upstream costs nothing, and neither does an upstream error (400 and above) that reports no cost.
 //! A preset has further rules: see [`model`].
 
 pub(crate) mod model;
@@ -64,6 +64,8 @@ pub(crate) struct CallCost {
     pub(crate) is_fixed: bool,
     /// The actual cost, once it is known.
     used: Option<u64>,
+    /// Whether `used` stands in for a cost that the response did not report.
+    is_estimate: bool,
     pub(crate) prices: TermPrices,
 }
 
@@ -141,6 +143,7 @@ pub(crate) fn note(
             held: None,
             is_fixed: false,
             used: None,
+            is_estimate: false,
             prices,
         });
     }
@@ -245,7 +248,15 @@ impl MeteredCall {
         let held = Some(held);
         match self.costs.iter_mut().find(|cost| cost.place == place) {
             Some(cost) => cost.held = held,
-            None => self.costs.push(CallCost { place, tokens, held, is_fixed: true, used: None, prices: None }),
+            None => self.costs.push(CallCost {
+                place,
+                tokens,
+                held,
+                is_fixed: true,
+                used: None,
+                is_estimate: false,
+                prices: None,
+            }),
         }
     }
 
@@ -296,7 +307,9 @@ impl<'c> Metering<'c> {
             cost.used = match &limit.known {
                 CostKnown::AtStart => Some(cost.unstated(status)),
                 CostKnown::InHeader(name) => {
-                    Some(fields.number(name).map_or(cost.unstated(status), Decimal::rounded_up))
+                    let stated = fields.number(name);
+                    cost.is_estimate = stated.is_none();
+                    Some(stated.map_or(cost.unstated(status), Decimal::rounded_up))
                 }
                 CostKnown::AtEnd => None,
             };
@@ -358,11 +371,16 @@ impl<'c> Metering<'c> {
             let Some(held) = cost.held.take() else { continue };
             // A fixed cost is still held only if the client disconnected while the call waited for admission.
             let used = limit.map_or(0, |limit| {
+                cost.is_estimate |= cost.used.is_none() && !matches!(limit.known, CostKnown::AtStart);
                 let used = *cost.used.get_or_insert(if reached { cost.tokens } else { 0 });
                 limit.meter.count(cost.tokens, used);
                 used
             });
-            held.settle(used, worker, now_us);
+            if cost.is_estimate && used > 0 {
+                held.settle_estimate(used, worker, now_us);
+            } else {
+                held.settle(used, worker, now_us);
+            }
         }
     }
 }
@@ -379,9 +397,11 @@ impl SeenResponse {
         {
             if let (Some(_), Some(model), Some(scanner)) = (limit.told.preset, model, &self.scanner) {
                 cost.used = Some(model.used(limit, cost, self.status, scanner));
+                cost.is_estimate = !model.is_measured(self.status, scanner);
                 continue;
             }
             let stated = limit.told.settle.value(cost.prices.as_deref(), |quantity| self.known(route, quantity));
+            cost.is_estimate = stated.is_err();
             cost.used = Some(stated.unwrap_or_else(|_| {
                 if !self.status.is_success() {
                     return cost.unstated(self.status);

@@ -13,12 +13,14 @@
 mod amounts;
 mod messages;
 mod metered;
+mod quotas;
 mod rejected;
 mod waiting;
 
 pub(crate) use amounts::{CallerAmounts, amount_of};
 pub(crate) use messages::MessageLimits;
 pub(crate) use metered::HeldCost;
+pub(crate) use quotas::QuotaCharges;
 
 use crate::{
     admission::{authorize::AuthorizedRequest, facts::AdmissionFacts, record::AccessRecord},
@@ -58,6 +60,8 @@ pub(crate) struct LimitState {
     pub(crate) statuses: RateLimitStatuses,
     /// The caller's amounts.
     pub(crate) amounts: CallerAmounts,
+    /// What the request owes to quotas, until its response begins.
+    pub(crate) quotas: QuotaCharges,
     /// Index of the enforced limit that rejected the request.
     stopped_by: Option<usize>,
     /// That limit and the subject, for the record of failed requests.
@@ -118,14 +122,14 @@ pub(crate) async fn limit(
         return reserved.map(LimitsPassed);
     }
     let mut attempt = Attempt::new(worker, limits, traits, &record.limited);
-    let spent = match attempt.spend(&mut record.limited.statuses) {
+    let spent = match attempt.spend(&mut record.limited) {
         ChargeResult::Dry(parts) => {
             // Boxed so that the future stays small for requests that do not wait.
             let waited = Box::pin(waiting::wait(worker, facts, record, access, traits.headers, &parts)).await;
             let obtained = waited.inspect_err(|_| record.limited.statuses.clear())?;
             let now_us = worker.shared.clock.boot_us();
             let spent = attempt.judge_obtained(&obtained, &parts, now_us, &mut record.limited.statuses);
-            obtained.into_iter().flatten().for_each(|held| held.settle(limits.cost, worker, now_us));
+            attempt.keep_quotas(obtained.into_iter().flatten(), &mut record.limited.quotas, now_us);
             spent
         }
         spent => spent,
@@ -134,7 +138,7 @@ pub(crate) async fn limit(
     if matches!(spent, ChargeResult::Admitted) {
         attempt.settle(true);
         limited.admitted_us = attempt.admitted_us.get();
-        limited.shadowed = attempt.count_shadows();
+        limited.shadowed = attempt.count_shadows(&mut limited.quotas);
         if limits.of_messages {
             record.messages = Some(MessageLimits::new(limits, traits));
         }
@@ -153,11 +157,13 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
         ChargeResult::Admitted => (0, Rejection::new(ProblemType::LimitUnavailable, Reason::Admitted)),
         ChargeResult::Unfit { place, cost } => {
             limits.meter(place, |meter| &meter.refused);
-            (place, metered::unfit(limits, &limited.amounts, place, cost))
+            let rejection = metered::unfit(limits, &limited.amounts, place, cost);
+            (place, rejected::mark_spent_quota(attempt, place, None, rejection))
         }
         ChargeResult::UsedUp { place, retry_us } => {
             limits.meter(place, |meter| &meter.refused);
-            (place, rejected::used_up(attempt, place, retry_us))
+            let rejection = rejected::used_up(attempt, place, retry_us);
+            (place, rejected::mark_spent_quota(attempt, place, Some(retry_us), rejection))
         }
         ChargeResult::Dry(parts) => {
             let place = limits.dry(&parts, worker.shared.clock.boot_us());
@@ -195,12 +201,12 @@ impl<'a> Attempt<'a> {
         Self { worker, limits, traits, amounts, held: SmallVec::new(), admitted_us: Cell::new(0) }
     }
 
-    pub(crate) fn spend(&mut self, statuses: &mut RateLimitStatuses) -> ChargeResult {
+    pub(crate) fn spend(&mut self, limited: &mut LimitState) -> ChargeResult {
         let limits = self.limits;
-        statuses.resize(limits.enforced.len(), RateLimitStatus::default());
+        limited.statuses.resize(limits.enforced.len(), RateLimitStatus::default());
         let mut subject = self.worker.scratch.lock();
         if !limits.locals.is_empty()
-            && let Err(used_up) = self.reserve(&mut subject, statuses)
+            && let Err(used_up) = self.reserve(&mut subject, &mut limited.statuses)
         {
             return used_up;
         }
@@ -208,8 +214,12 @@ impl<'a> Attempt<'a> {
         for place in &limits.shared {
             let Some(limit) = limits.enforced.get(*place) else { continue };
             subject::encode(&limit.node.compiled.per, self.traits, &mut subject);
+            let single = |part: &mut SlotCharge| match limits.has_cluster_quota {
+                true => self.reserve_single(*place, part, limited).map(|()| ChargeResult::Admitted),
+                false => Some(self.admit_single(*place, part, &mut limited.statuses)),
+            };
             if limits.shared.len() == 1
-                && let Some(verdict) = limit.slots.with(&subject, |part| self.admit_single(*place, part, statuses))
+                && let Some(Some(verdict)) = limit.slots.with(&subject, single)
             {
                 return verdict;
             }
@@ -224,11 +234,14 @@ impl<'a> Attempt<'a> {
         }
         // Read the clock only now: an older reading could let an expired allowance be spent.
         let now_us = self.worker.shared.clock.boot_us();
+        if limits.has_cluster_quota {
+            return self.reserve_all(&parts, now_us, limited);
+        }
         let verdict = allowances::admit(&parts, now_us);
         if matches!(verdict, TokenResult::Admitted { .. }) {
             self.admitted_us.set(now_us);
         }
-        self.judge(verdict, &parts, now_us, statuses)
+        self.judge(verdict, &parts, now_us, &mut limited.statuses)
     }
 
     /// The fast path for nearly all requests: a single cluster limit whose slot is cached. It does not clone the slot's
@@ -355,7 +368,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Counts an admitted request against the shadow limits. Returns a bit for each that would have rejected it.
-    fn count_shadows(&self) -> u64 {
+    fn count_shadows(&self, quotas: &mut QuotaCharges) -> u64 {
         let mut shadowed = 0;
         if self.limits.shadow.is_empty() {
             return shadowed;
@@ -364,7 +377,11 @@ impl<'a> Attempt<'a> {
         for (place, limit) in self.limits.shadow.iter().enumerate() {
             subject::encode(&limit.node.compiled.per, self.traits, &mut subject);
             let amount = self.amounts.at(self.limits.enforced.len() + place, &limit.node.compiled);
-            if limit.would_refuse(self.worker, self.limits, &subject, amount) {
+            let would_refuse = match limit.is_cluster_quota() {
+                true => quotas.count_shadow(self, limit, &subject),
+                false => limit.would_refuse(self.worker, self.limits, &subject, amount),
+            };
+            if would_refuse {
                 limit.node.meter.refused.increment(1);
                 shadowed |= 1 << place.min(63);
             }

@@ -47,6 +47,8 @@ pub(crate) struct AccessRecord {
     /// When the key's secret expires, if that is within the notice period.
     pub(crate) key_end: Option<Wall>,
     pub(crate) upstream: Option<Arc<str>>,
+    /// Whether any part of the request may have been sent to the route's upstream.
+    pub(crate) was_sent: bool,
     /// The response status, or 0 until there is a response.
     pub(crate) status: u16,
     /// The status with which the upstream ended a gRPC call, or 0.
@@ -108,6 +110,7 @@ impl AccessRecord {
             key: None,
             key_end: None,
             upstream: None,
+            was_sent: false,
             status: 0,
             grpc_status: 0,
             problem: None,
@@ -222,11 +225,23 @@ impl AccessRecord {
         self.decision == RequestDecision::Admitted
     }
 
+    /// Makes the charges of quotas final, once the request has a response or the gateway's `problem`.
+    #[inline]
+    pub(crate) fn settle_quotas(&mut self, worker: &Worker, problem: Option<ProblemType>) {
+        let is_free = problem.is_some_and(|problem| !self.was_sent && problem.status().is_server_error());
+        self.limited.quotas.settle(is_free, worker, self.decided_us);
+    }
+
     /// Releases what the request holds: its place among its client's requests, and its reserved cost.
     #[inline]
     pub(crate) fn settle(&mut self, worker: &Worker, now_us: u64) {
         if let Some(client) = self.counted.take() {
             worker.shared.client_requests.leave(client);
+        }
+        if !self.limited.quotas.is_empty() {
+            // The client has left. If it was only waiting for an upstream to take the request, that is no use.
+            let is_free = !self.was_sent && self.is_admitted();
+            self.limited.quotas.settle(is_free, worker, now_us);
         }
         let reached = self.call.is_some() && cost::may_have_reached(self);
         if let Some(mut call) = self.metering() {

@@ -29,30 +29,30 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-pub(crate) fn new() -> Self {
-let mut cluster = Self { state: State::default(), index: 0, start: START };
-cluster.ask(Actor::Bootstrap, Command::Initialize(Box::new(first())));
-cluster
-}
-
-pub(crate) fn add_consumers(&mut self, customers: u64) {
-    for number in 0..customers {
-        // Every name is a new allocation, as when an entry is decoded.
-        let (roles, attributes) = ([name("customer")].into(), [(name("plan"), "free".to_owned())].into());
-        let edit = ConsumerEdit::Create { roles, attributes };
-        self.ask(root(), Command::EditConsumer { name: customer(number), edit });
+    pub(crate) fn new() -> Self {
+        let mut cluster = Self { state: State::default(), index: 0, start: START };
+        cluster.ask(Actor::Bootstrap, Command::Initialize(Box::new(first())));
+        cluster
     }
-}
 
-pub(crate) fn add_keys(&mut self, customers: u64) {
-    for number in 0..customers {
-        let (mut id, mut hash) = (KeyId([0; 10]), SecretHash([0; 32]));
-        id.0[..8].copy_from_slice(&scattered(number).to_be_bytes());
-        hash.0[..10].copy_from_slice(&id.0);
-        let (consumer, scopes) = (customer(number), Default::default());
-        self.ask(root(), Command::CreateKey { id, consumer, label: None, scopes, hash, not_after: None });
+    pub(crate) fn add_consumers(&mut self, customers: u64) {
+        for number in 0..customers {
+            // Every name is a new allocation, as when an entry is decoded.
+            let (roles, attributes) = ([name("customer")].into(), [(name("plan"), "free".to_owned())].into());
+            let edit = ConsumerEdit::Create { roles, attributes };
+            self.ask(root(), Command::EditConsumer { name: customer(number), edit });
+        }
     }
-}
+
+    pub(crate) fn add_keys(&mut self, customers: u64) {
+        for number in 0..customers {
+            let (mut id, mut hash) = (KeyId([0; 10]), SecretHash([0; 32]));
+            id.0[..8].copy_from_slice(&scattered(number).to_be_bytes());
+            hash.0[..10].copy_from_slice(&id.0);
+            let (consumer, scopes) = (customer(number), Default::default());
+            self.ask(root(), Command::CreateKey { id, consumer, label: None, scopes, hash, not_after: None });
+        }
+    }
 
     pub(crate) fn ask(&mut self, actor: Actor, command: Command) {
         let request = RequestId { issued: Wall(self.start + self.index / 1_000), random: u128::from(self.index) };

@@ -63,7 +63,13 @@ impl Adjustments {
     }
 
     /// Adds to a subject's balance, in the change that creates `revision`.
-    pub(crate) fn refund_credit(&mut self, id: &BucketId, consumer: Option<Name>, tokens: u64, (now, revision): (Wall, u64)) {
+    pub(crate) fn refund_credit(
+        &mut self,
+        id: &BucketId,
+        consumer: Option<Name>,
+        tokens: u64,
+        (now, revision): (Wall, u64),
+    ) {
         let before = self.get(&id.limit, &id.subject).map(|it| it.renewed(now));
         if before.is_some() || self.len() < super::ADJUSTMENTS_MAX {
             let before = before.unwrap_or_else(|| Adjustment { consumer, ..Adjustment::default() }.renewed(now));

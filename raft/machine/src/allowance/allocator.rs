@@ -411,7 +411,8 @@ impl<'a> Allocator<'a> {
     ) {
         let mut entries = self.entries;
         for (cost, entry) in self.allotments.iter().filter_map(|it| it.short.map(|cost| (cost, it.entry))) {
-            let is_announced = |it: &&mut BucketEntry<'_>| it.limit.as_ref().is_some_and(|it| it.has_ledger && it.thresholds != 0);
+            let is_announced =
+                |it: &&mut BucketEntry<'_>| it.limit.as_ref().is_some_and(|it| it.has_ledger && it.thresholds != 0);
             if let Some(entry) = entries.get_mut(entry).filter(is_announced) {
                 (entry.denied, entry.is_changed) = (Some(entry.denied.map_or(cost, |other| other.min(cost))), true);
             }
@@ -458,7 +459,8 @@ impl BucketEntry<'_> {
 
     /// Whether a quota's window has ended, and the next waits for its last allowances.
     pub(super) fn is_between_windows(&self, at: At) -> bool {
-        self.limit.as_ref().is_some_and(|it| it.has_ledger) && self.bucket.as_ref().is_some_and(|it| it.window_end() <= at.wall)
+        self.limit.as_ref().is_some_and(|it| it.has_ledger)
+            && self.bucket.as_ref().is_some_and(|it| it.window_end() <= at.wall)
     }
 
     /// The bucket's capacity; `None` if its limit does not exist.
@@ -478,7 +480,12 @@ impl BucketEntry<'_> {
     /// Microseconds until the node should ask again for `tokens`. A limit that does not exist is denied too: a node
     /// that has not yet seen the deletion must neither wait for tokens nor ask in every cycle.
     pub(super) fn due_us(&self, tokens: u64, at: At) -> u64 {
+        let is_too_small =
+            |it: &SubjectLimit| it.has_ledger && it.limit.rule.window().is_some() && it.limit.rule.burst() < tokens;
         match (&self.limit, &self.bucket) {
+            // Only the next window or an adjustment can help, as for a quota of 0 without credit.
+            (Some(limit), Some(bucket)) if is_too_small(limit) => bucket.until_window_end_us(at).max(1_000),
+            (Some(limit), None) if is_too_small(limit) => Bucket::full(&limit.limit, at).until_window_end_us(at),
             (Some(_), Some(bucket)) => bucket.due_us(tokens, at),
             (Some(limit), None) if !self.is_over_bucket_cap => Bucket::full(&limit.limit, at).due_us(tokens, at),
             (Some(_) | None, None) | (None, Some(_)) => NO_ROOM_DUE_US,

@@ -68,7 +68,13 @@ impl Buckets {
     }
 
     /// Like [`Buckets::subject_limit`], given the stored bucket.
-    pub(super) fn limit_of(&self, limits: &impl LimitSource, now: Wall, id: &BucketId, bucket: Option<&Bucket>) -> Option<SubjectLimit> {
+    pub(super) fn limit_of(
+        &self,
+        limits: &impl LimitSource,
+        now: Wall,
+        id: &BucketId,
+        bucket: Option<&Bucket>,
+    ) -> Option<SubjectLimit> {
         let mut subject = limits.subject_limit(id, now, bucket.and_then(Bucket::token_plan))?;
         self.ledger.adapt(id, bucket, &mut subject, now);
         Some(subject)

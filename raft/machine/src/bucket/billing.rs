@@ -309,7 +309,8 @@ impl Bucket {
     /// a request of the cost `denied` that no longer fits.
     pub(crate) fn reached_thresholds(&mut self, subject: &SubjectLimit, denied: Option<u64>) -> (Vec<u8>, u64) {
         let whole = self.rule().burst();
-        let amount = if subject.has_ledger { subject.included.saturating_add(subject.credit).min(whole) } else { whole };
+        let amount =
+            if subject.has_ledger { subject.included.saturating_add(subject.credit).min(whole) } else { whole };
         if subject.thresholds == 0 || !self.is_quota() {
             return (Vec::new(), amount);
         }
@@ -326,7 +327,10 @@ impl Bucket {
         let is_set = |percent: &u8| (subject.thresholds >> percent) & 1 == 1;
         let mut reached: Vec<u8> = (notified.saturating_add(1)..=percent).filter(is_set).collect();
         notified = reached.last().copied().unwrap_or(notified);
-        if notified < 100 && is_set(&100) && denied.is_some_and(|cost| cost <= whole && gone.saturating_add(cost) > whole) {
+        if notified < 100
+            && is_set(&100)
+            && denied.is_some_and(|cost| cost <= whole && gone.saturating_add(cost) > whole)
+        {
             reached.extend((percent.max(notified).saturating_add(1)..=100).filter(is_set));
             notified = DOES_NOT_FIT;
         }

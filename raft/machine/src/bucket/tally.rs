@@ -245,7 +245,10 @@ impl Bucket {
     pub(crate) fn release(&mut self, asker: &Acquire, id: AllowanceId, ago_us: u64, now: Wall) -> bool {
         // The holder's clock may be 1 % fast.
         let stopped = Wall(now.0.saturating_sub(ago_us / 1_010));
-        let was_in_time = self.rule().window().is_some_and(|window| stopped <= window.start(Wall(self.window_end().0.saturating_sub(1))));
+        let was_in_time = self
+            .rule()
+            .window()
+            .is_some_and(|window| stopped <= window.start(Wall(self.window_end().0.saturating_sub(1))));
         let earlier = self.allowances.get(id).filter(|it| it.is_of(asker) && !self.is_of_this_window(id));
         let Some(tokens) = earlier.filter(|_| was_in_time).map(Allowance::left) else { return false };
         self.allowances.remove(id);

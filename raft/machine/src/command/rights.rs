@@ -54,8 +54,8 @@ impl Command {
             | Self::BookLocalUse(_)
             | Self::RecordServeIsolated { .. }
             | Self::ForgetUsageNotices { .. }
-| Self::ForgetNotices(_)
-| Self::ClosePeriods
+            | Self::ForgetNotices(_)
+            | Self::ClosePeriods
             | Self::RevokeCanary { .. }
             | Self::Nothing => Role::Admin,
             // This role exists with [`crate::Feature::Logins`]. Before that, only admins qualify.
@@ -87,8 +87,8 @@ impl Command {
                 | Self::BookLocalUse(_)
                 | Self::RecordServeIsolated { .. }
                 | Self::ForgetUsageNotices { .. }
-| Self::ForgetNotices(_)
-| Self::ClosePeriods
+                | Self::ForgetNotices(_)
+                | Self::ClosePeriods
                 | Self::RevokeCanary { .. }
                 | Self::Nothing
         )
@@ -109,8 +109,8 @@ impl Command {
                 | Self::BookLocalUse(_)
                 | Self::RecordServeIsolated { .. }
                 | Self::ForgetUsageNotices { .. }
-| Self::ForgetNotices(_)
-| Self::ClosePeriods
+                | Self::ForgetNotices(_)
+                | Self::ClosePeriods
                 | Self::RevokeCanary { .. }
         )
     }

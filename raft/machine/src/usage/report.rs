@@ -9,7 +9,11 @@ use crate::{
     state::State,
     time::{At, Wall},
 };
-use std::{collections::BTreeSet, ops::{Bound, Deref}, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    ops::{Bound, Deref},
+    sync::Arc,
+};
 
 /// Which window of each subject to report. With billing days, subjects have different windows at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,7 +137,9 @@ impl State {
             self.buckets.metered_windows(&self.registry, id, at)
         };
         match (wanted, window) {
-            (ReportedWindow::Before(instant), Some(window)) if is_booked => keep_previous(&mut windows, window, instant),
+            (ReportedWindow::Before(instant), Some(window)) if is_booked => {
+                keep_previous(&mut windows, window, instant)
+            }
             (ReportedWindow::Before(instant), _) => {
                 let end = end_at(&windows, window, Wall(start_at(&windows, window, instant).0.saturating_sub(1)));
                 windows.retain(|usage| Some(usage.end) == end);
@@ -152,7 +158,12 @@ impl State {
 
 impl Buckets {
     /// A subject's windows as the history and the meter have them, and their present kind.
-    pub(crate) fn metered_windows(&self, limits: &impl LimitSource, id: &BucketId, at: At) -> (Vec<WindowUsage>, Option<Window>) {
+    pub(crate) fn metered_windows(
+        &self,
+        limits: &impl LimitSource,
+        id: &BucketId,
+        at: At,
+    ) -> (Vec<WindowUsage>, Option<Window>) {
         let history = self.usage.histories.get(id);
         let mut windows = history.map(|history| history.windows.clone()).unwrap_or_default();
         let (bucket, closed) = match self.current_quota(limits, at, id) {

@@ -8,7 +8,10 @@ use super::{
 use crate::{
     allowance::{Acquire, AcquireReply, BucketId},
     bucket::{AllowanceId, BucketReport, Incarnation, QuotaReport, Spent, UseReport},
-    cap::{ACQUIRES_PER_ENTRY_MAX, ALLOWANCES_PER_BUCKET_MAX, BUCKETS_MAX, REPORTS_PER_ACQUIRE_MAX, SUBJECT_BYTES_MAX, WANTS_PER_ACQUIRE_MAX},
+    cap::{
+        ACQUIRES_PER_ENTRY_MAX, ALLOWANCES_PER_BUCKET_MAX, BUCKETS_MAX, REPORTS_PER_ACQUIRE_MAX, SUBJECT_BYTES_MAX,
+        WANTS_PER_ACQUIRE_MAX,
+    },
     member::NodeId,
     time::Wall,
 };
@@ -30,7 +33,8 @@ impl Bookkeeper<'_> {
                 });
             }
         }
-        let wants = acquires.iter().take(ACQUIRES_PER_ENTRY_MAX).flat_map(|it| it.wants.iter().take(WANTS_PER_ACQUIRE_MAX));
+        let wants =
+            acquires.iter().take(ACQUIRES_PER_ENTRY_MAX).flat_map(|it| it.wants.iter().take(WANTS_PER_ACQUIRE_MAX));
         for part in wants.filter(|want| want.is_sound()).flat_map(|want| &want.parts) {
             if self.is_quota(&part.bucket) {
                 self.prepare(&part.bucket);
@@ -83,7 +87,9 @@ impl Bookkeeper<'_> {
             BucketReport::Used { allowance, .. }
             | BucketReport::Closed { allowance, .. }
             | BucketReport::Held { allowance, .. }
-            | BucketReport::Use(UseReport::Served { allowance, .. } | UseReport::Estimated { allowance, .. }) => allowance,
+            | BucketReport::Use(UseReport::Served { allowance, .. } | UseReport::Estimated { allowance, .. }) => {
+                allowance
+            }
             BucketReport::Quota(QuotaReport::Void { first, last }) => {
                 let is_void = |it: &BookedAllowance| it.process == process && (first..=last).contains(&it.request);
                 account.periods.iter_mut().for_each(|period| period.allowances.retain(|it| !is_void(it)));
@@ -96,7 +102,9 @@ impl Bookkeeper<'_> {
                 }
                 return;
             }
-            BucketReport::NoShare | BucketReport::Quota(_) | BucketReport::Plan(_) | BucketReport::Stopped { .. } => return,
+            BucketReport::NoShare | BucketReport::Quota(_) | BucketReport::Plan(_) | BucketReport::Stopped { .. } => {
+                return;
+            }
         };
         let is_meant = |it: &BookedAllowance| it.id == number && it.process == process;
         let Some(place) = account.periods.iter().position(|period| period.allowances.iter().any(is_meant)) else {
@@ -139,7 +147,8 @@ impl Bookkeeper<'_> {
             return;
         }
         let instant = instant.min(self.at.wall);
-        let fits = |from: Wall, window_end: Wall| from <= instant && end.map_or(instant < window_end, |it| it == window_end);
+        let fits =
+            |from: Wall, window_end: Wall| from <= instant && end.map_or(instant < window_end, |it| it == window_end);
         let current = self.terms(id, account);
         let place = match current.as_ref().filter(|terms| fits(terms.window_start, terms.window_end)) {
             Some(_) if account.open().is_none_or(|open| open.from <= instant) => self.open(id, account),
@@ -178,9 +187,14 @@ impl Bookkeeper<'_> {
         };
         Some(Period {
             row: record.row,
-            ended: Some((record.until, PeriodEnd::Regular)),
+            ended: Some((record.until, if record.ends_row { PeriodEnd::Deletion } else { PeriodEnd::Regular })),
             record: Some(record.number),
-            counts: WindowCounts { quota: total.saturating_sub(others), credit: 0, overage: tokens(sum.overage), total },
+            counts: WindowCounts {
+                quota: total.saturating_sub(others),
+                credit: 0,
+                overage: tokens(sum.overage),
+                total,
+            },
             restored_at: record.restored_at,
             ..Period::new(terms, record.from, 0)
         })
@@ -224,7 +238,9 @@ impl BookedAllowance {
                 }
             }
             BucketReport::Held { kept, .. } => self.granted = kept.max(self.spent).min(self.granted),
-            BucketReport::Use(UseReport::Served { used, .. }) => (self.used, self.is_itemized) = (self.used.max(used), true),
+            BucketReport::Use(UseReport::Served { used, .. }) => {
+                (self.used, self.is_itemized) = (self.used.max(used), true)
+            }
             BucketReport::Use(UseReport::Estimated { tokens, .. }) => self.estimated = self.estimated.max(tokens),
             _ => {}
         }

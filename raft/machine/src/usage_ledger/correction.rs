@@ -71,5 +71,8 @@ pub(crate) fn correct(
         registry.adjustments.refund_credit(&id, consumer, credit_used.unsigned_abs(), (now, revision));
     }
     let record = buckets.ledger.record_id(registry.cluster, number);
-    Ok(Effect::changed(format_args!("record {record} of limit/{} by {by} with id {order:?}: {reason:?}", id.limit), None))
+    Ok(Effect::changed(
+        format_args!("record {record} of limit/{} by {by} with id {order:?}: {reason:?}", id.limit),
+        None,
+    ))
 }

@@ -83,8 +83,8 @@ impl State {
             limit: limit.map_or(0, TokenPlan::id_of),
             catches_up_until,
         };
-        let anew = |next: u64| from(next, now.plus_ms(CATCH_UP_MS));
-        let after = after.unwrap_or_else(|| anew(0));
+        let catching_up = |next: u64| from(next, now.plus_ms(CATCH_UP_MS));
+        let after = after.unwrap_or_else(|| catching_up(0));
         if ![0, from(0, now).limit].contains(&after.limit) {
             return Err(CursorError::OtherLimit);
         }
@@ -99,7 +99,7 @@ impl State {
         let is_wanted = |name: &Name| limit.is_none_or(|limit| limit == name);
         let mut gaps = ledger.marks.iter().filter(|(name, marks)| is_wanted(name) && after.next < marks.expired_below);
         if let Some((limit, _)) = gaps.next().filter(|_| after.catches_up_until <= now) {
-            return Err(CursorError::Expired { limit: limit.clone(), resume: anew(after.next) });
+            return Err(CursorError::Expired { limit: limit.clone(), resume: catching_up(after.next) });
         }
         let mut records = Vec::new();
         for (scanned, (number, id)) in ledger.records.from(after.next).enumerate() {

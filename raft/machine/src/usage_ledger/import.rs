@@ -7,14 +7,7 @@ use super::{
     period::{BookedAllowance, Period, PeriodTerms, UsageAccount, WindowCounts},
     record::{PeriodLabels, UsageFigures, UsageRecord, figure},
 };
-use crate::{
-    allowance::BucketId,
-    limit::Window,
-    name::Name,
-    plan::WINDOWS_KEPT,
-    time::Wall,
-    usage::WindowUsage,
-};
+use crate::{allowance::BucketId, limit::Window, name::Name, plan::WINDOWS_KEPT, time::Wall, usage::WindowUsage};
 use std::{collections::BTreeSet, sync::Arc};
 
 impl Bookkeeper<'_> {
@@ -96,6 +89,7 @@ fn record_of(row: &WindowUsage, kept_ms: u64, now: Wall) -> UsageRecord {
         from: row.start,
         until: row.until().min(now).max(row.start),
         row: row.start,
+        ends_row: row.until().min(now) < row.end,
         figures: figures_of(row),
         restored_at: None,
         note: None,

@@ -13,6 +13,7 @@ use crate::{
     plan::{LimitSource, SubjectLimit},
     registry::Registry,
     time::{At, Wall},
+    usage::LATE_REPORTS_MS,
 };
 use std::sync::Arc;
 
@@ -82,6 +83,10 @@ impl<'a> Bookkeeper<'a> {
     fn end_periods(&mut self, id: &BucketId, account: &mut UsageAccount) {
         let marks = self.buckets.ledger.marks.get(&id.limit).cloned().unwrap_or_default();
         for period in &mut account.periods {
+            if period.ended.is_none() && period.terms.window_end.plus_ms(LATE_REPORTS_MS) <= self.at.wall {
+                // The date has jumped, or the cluster was down. The nodes have had no chance to report.
+                (period.noticed, period.heard) = (self.at.wall, self.at.wall);
+            }
             if period.edits < marks.edits {
                 let is_deleted = period.edits < marks.deleted || period.is_deleted();
                 let why = if is_deleted { PeriodEnd::Deletion } else { PeriodEnd::Edit };
@@ -221,7 +226,7 @@ impl<'a> Bookkeeper<'a> {
         self.deduct_credit(id, account);
         let surplus = account.periods.len().saturating_sub(PERIODS_MAX);
         for (place, period) in account.periods.iter_mut().enumerate().filter(|(_, it)| it.ended.is_some()) {
-            if place < surplus || period.until().plus_ms(LATE_MS) <= now {
+            if place < surplus || period.until().max(period.heard).plus_ms(LATE_MS) <= now {
                 period.write_off(usize::MAX);
             }
             let Some(record) = period.next_record().filter(|_| period.is_ripe(now)) else { continue };
@@ -245,7 +250,8 @@ impl<'a> Bookkeeper<'a> {
         let periods = &account.periods;
         let is_needed = |(place, period): (usize, &Period)| {
             let is_followed = periods.iter().skip(place + 1).any(|later| period.shares_counts(&later.terms));
-            !period.allowances.is_empty() || (now < period.terms.window_end && !is_followed)
+            let is_unsettled = !period.allowances.is_empty() || period.next_record().is_some();
+            is_unsettled || (now < period.terms.window_end && !is_followed)
         };
         let mut needed = periods.iter().enumerate().map(is_needed).collect::<Vec<bool>>().into_iter();
         account.periods.retain(|_| needed.next().unwrap_or(true));

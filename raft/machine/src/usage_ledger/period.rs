@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// How long the record of a period waits for the nodes' last reports. They usually take milliseconds.
 const GRACE_MS: u64 = 10_000;
-/// How long after its end a period accepts reports: 35 days.
+/// How long a period that has ended waits for its next report: 35 days.
 pub(super) const LATE_MS: u64 = 35 * 24 * 3_600_000;
 /// Periods of one subject that wait for reports. A crash loop must not grow the list.
 pub(super) const PERIODS_MAX: usize = 128;
@@ -49,7 +49,9 @@ pub(super) struct Period {
     /// Kept in the last period of the window: see [`UsageAccount::counting`].
     pub(super) counts: WindowCounts,
     pub(super) allowances: Vec<BookedAllowance>,
-    /// When a node last reported on the period after its end.
+    /// When the ledger found that the window had ended, if that was late.
+    pub(super) noticed: Wall,
+    /// When a node last reported on the period after its end, or first could have.
     pub(super) heard: Wall,
     pub(super) restored_at: Option<Wall>,
 }
@@ -186,6 +188,7 @@ impl Period {
             record: None,
             counts: WindowCounts::default(),
             allowances: Vec::new(),
+            noticed: Wall(0),
             heard: Wall(0),
             restored_at: None,
         }
@@ -201,6 +204,10 @@ impl Period {
 
     pub(super) fn is_deleted(&self) -> bool {
         matches!(self.ended, Some((_, PeriodEnd::Deletion)))
+    }
+
+    pub(super) fn ends_row(&self) -> bool {
+        self.ended.is_some_and(|(until, why)| why != PeriodEnd::Regular && until < self.terms.window_end)
     }
 
     pub(super) fn is_billed_month(&self) -> bool {
@@ -229,7 +236,14 @@ impl Period {
 
     /// Whether the period has ended, and its first record need not wait for reports any longer.
     pub(super) fn is_ripe(&self, now: Wall) -> bool {
-        self.ended.is_some_and(|(until, _)| self.allowances.is_empty() || until.plus_ms(GRACE_MS) <= now)
+        let waits_ms = if self.allowances.is_empty() { 0 } else { GRACE_MS };
+        self.ended.is_some() && self.written_from().plus_ms(waits_ms) <= now
+    }
+
+    /// A limit that keeps no records still reports on its open window, so its periods stay as they are until then.
+    fn written_from(&self) -> Wall {
+        let end = if self.terms.labels.kept_ms == 0 { self.terms.window_end } else { self.until() };
+        end.max(self.noticed)
     }
 
     /// The record of what is not written yet; `None` if that is nothing.
@@ -248,6 +262,7 @@ impl Period {
             from: self.from,
             until: self.until(),
             row: self.row,
+            ends_row: self.ends_row(),
             figures,
             restored_at: self.restored_at,
             note: None,
@@ -256,8 +271,10 @@ impl Period {
 
     fn due(&self) -> Wall {
         match self.ended {
-            Some((until, _)) if self.next_record().is_some() => until.plus_ms(GRACE_MS),
-            Some((until, _)) if !self.allowances.is_empty() && self.counts.credit == 0 => until.plus_ms(LATE_MS),
+            Some(_) if self.next_record().is_some() => self.written_from().plus_ms(GRACE_MS),
+            Some((until, _)) if !self.allowances.is_empty() && self.counts.credit == 0 => {
+                until.max(self.heard).plus_ms(LATE_MS)
+            }
             _ => self.terms.window_end,
         }
     }

@@ -27,6 +27,8 @@ pub struct UsageRecord {
     pub until: Wall,
     /// The start of the row of a report to which it adds.
     pub row: Wall,
+    /// Whether that row ends with the period. After a change of plan it goes on, even if the subject is idle.
+    pub ends_row: bool,
     /// The use.
     pub figures: UsageFigures,
     /// When a restore interrupted the period. Use from before that time may be missing.

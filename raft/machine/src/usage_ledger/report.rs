@@ -23,7 +23,6 @@ struct ReportRow {
     newest: UsageRecord,
     figures: UsageFigures,
     until: Wall,
-    granted: u64,
     held: u64,
     is_pending: bool,
 }
@@ -54,12 +53,16 @@ impl UsageLedger {
             let Some(row) = rows.get_mut(&(period.row, period.terms.window_end)) else { continue };
             let is_heard = !period.allowances.is_empty() && now < period.heard.max(until).plus_ms(LATE_REPORTS_MS);
             row.is_pending |= is_unwritten || is_heard;
-            // After a change of plan, the row goes on even if the subject is idle.
-            let goes_on = period.edits == marks.edits && period.ended.is_none_or(|(_, why)| why == super::period::PeriodEnd::Regular);
-            row.until = if goes_on { period.terms.window_end } else { row.until.max(until) };
+            row.until = if period.edits < marks.edits || period.ends_row() { until } else { period.terms.window_end };
             row.held = row.held.saturating_add(held(period, bucket.filter(|_| now < row.until)));
         }
-        rows.into_values().map(|row| row.finish(now)).collect()
+        let mut rows = rows.into_values().peekable();
+        std::iter::from_fn(|| {
+            let row = rows.next()?;
+            let until = rows.peek().map_or(row.until, |next| row.until.min(next.newest.row));
+            Some(ReportRow { until, ..row }.finish(now))
+        })
+        .collect()
     }
 
     /// A subject's measured and estimated use of the window that ends at `end`, since its last reset.
@@ -96,20 +99,20 @@ impl ReportRow {
             newest: record.clone(),
             figures: UsageFigures::default(),
             until: record.until,
-            granted: 0,
             held: 0,
             is_pending: false,
         });
-        (row.figures, row.until) = (row.figures.plus(record.figures), row.until.max(record.until));
+        row.figures = row.figures.plus(record.figures);
         // The window may have closed with more use than the restored state knew of.
         row.is_pending |= record.restored_at.is_some_and(|at| record.until <= at);
         if record.from >= row.newest.from {
-            (row.granted, row.newest) = (record.granted, record);
+            row.until = if record.ends_row { record.until } else { record.window_end };
+            row.newest = record;
         }
     }
 
     fn finish(self, now: Wall) -> WindowUsage {
-        let Self { newest, figures, until, granted, held, is_pending } = self;
+        let Self { newest, figures, until, held, is_pending } = self;
         let doubt = tokens(figures.unconfirmed).saturating_sub(held);
         let forgiven = tokens(figures.forgiven).min(doubt);
         let extra = ReportExtras {
@@ -130,7 +133,7 @@ impl ReportRow {
             held,
             unconfirmed: doubt - forgiven,
             forgiven,
-            granted,
+            granted: newest.granted,
             closed: (until <= now).then_some(until),
             late: Vec::new(),
             extra: extra.into(),

@@ -142,7 +142,8 @@ impl RecordStore {
         let mut places = Vec::with_capacity(self.subjects.values().map(|records| records.0.len()).sum());
         for (id, records) in &self.subjects {
             let subject = Arc::new(id.clone());
-            places.extend(records.0.iter().map(|it| RecordPlace { number: it.number(), subject: Arc::clone(&subject) }));
+            places
+                .extend(records.0.iter().map(|it| RecordPlace { number: it.number(), subject: Arc::clone(&subject) }));
         }
         places.sort_unstable_by_key(RecordPlace::key);
         let mut index = TreeBuilder::default();
@@ -227,6 +228,7 @@ impl PackedRecord {
                 from: start,
                 until: end,
                 row: start,
+                ends_row: false,
                 figures: UsageFigures { used, ..UsageFigures::default() },
                 restored_at: None,
                 note: None,

@@ -1,11 +1,10 @@
 //! The ledger as records of the state, and the invariants that stored bytes must meet. Indexes are not stored.
 
 use super::{
-    LedgerCounters, UsageLedger,
+    LedgerCounters, LimitMarks, UsageLedger,
     booking::{BOOKED_MAX, USE_RECEIPTS_MAX},
     period::{PERIODS_MAX, UsageAccount},
     store::SubjectRecords,
-    LimitMarks,
 };
 use crate::{
     allowance::BucketId,
@@ -36,14 +35,21 @@ impl UsageLedger {
     }
 
     /// Adds a record that was read. Returns whether its key was new, or `None` if the key does not fit it.
-    pub(crate) fn add_stored(&mut self, key: BillingKey, record: BillingRecord, shared: impl Fn(&BucketId) -> BucketId) -> Option<bool> {
+    pub(crate) fn add_stored(
+        &mut self,
+        key: BillingKey,
+        record: BillingRecord,
+        shared: impl Fn(&BucketId) -> BucketId,
+    ) -> Option<bool> {
         Some(match (key, record) {
             (BillingKey::Account(id), BillingRecord::Account(it)) => {
                 let is_new = !self.accounts.contains_key(&id);
                 self.put(&shared(&id), None, Some(it));
                 is_new
             }
-            (BillingKey::Records(id), BillingRecord::Records(it)) => self.records.subjects.insert(shared(&id), it).is_none(),
+            (BillingKey::Records(id), BillingRecord::Records(it)) => {
+                self.records.subjects.insert(shared(&id), it).is_none()
+            }
             (BillingKey::Marks(limit), BillingRecord::Marks(it)) => self.marks.insert(limit, it).is_none(),
             (BillingKey::LedgerCounters, BillingRecord::LedgerCounters(it)) => {
                 std::mem::replace(&mut self.counters, *it) == LedgerCounters::default()

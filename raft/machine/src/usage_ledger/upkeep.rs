@@ -60,7 +60,8 @@ impl Bookkeeper<'_> {
         let (is_deleted, now) = (!self.registry.limits.contains_key(name), self.at.wall);
         let ledger = &mut self.buckets.ledger;
         let has_accounts = ledger.accounts.range(first_of(name)..).next().is_some_and(|(id, _)| id.limit == *name);
-        let has_records = ledger.records.subjects.range(first_of(name)..).next().is_some_and(|(id, _)| id.limit == *name);
+        let has_records =
+            ledger.records.subjects.range(first_of(name)..).next().is_some_and(|(id, _)| id.limit == *name);
         if counts(before) == counts(self.registry) || !(has_accounts || has_records) {
             return;
         }
@@ -127,7 +128,8 @@ impl Bookkeeper<'_> {
             let id = |subject: &[u8]| BucketId { limit: limit.clone(), subject: subject.into() };
             let mut subjects = vec![id(name.as_str().as_bytes())];
             if let Some(ConsumerPart::Attribute(_, attribute)) = &self.registry.terms_of(&limit).consumer_part {
-                let versions = [before, &*self.registry].into_iter().filter_map(|registry| registry.consumers.get(name));
+                let versions =
+                    [before, &*self.registry].into_iter().filter_map(|registry| registry.consumers.get(name));
                 subjects.extend(versions.map(|consumer| id(attribute_part(consumer, attribute).as_bytes())));
             }
             ids.extend(subjects.into_iter().filter(|id| ledger.accounts.contains_key(id)));
@@ -171,7 +173,9 @@ impl Bookkeeper<'_> {
                 let is_alike = |it: &super::period::PeriodTerms, open: &super::period::PeriodTerms| {
                     (it.labels.window, &it.labels.unit) == (open.labels.window, &open.labels.unit)
                 };
-                if let Some(open) = account.open_mut().filter(|open| !terms.is_some_and(|it| is_alike(&it, &open.terms))) {
+                if let Some(open) =
+                    account.open_mut().filter(|open| !terms.is_some_and(|it| is_alike(&it, &open.terms)))
+                {
                     open.end(keeper.at.wall, PeriodEnd::Edit);
                 }
             });
@@ -202,7 +206,8 @@ impl State {
                     unwritten.saturating_sub(super::record::figure(account.credit_taken()))
                 })
             };
-            let recorded: i64 = theirs.records.of(&id).filter(|it| it.number >= first).map(|it| taken(it.figures)).sum();
+            let recorded: i64 =
+                theirs.records.of(&id).filter(|it| it.number >= first).map(|it| taken(it.figures)).sum();
             let spent = recorded.saturating_add(undeducted(theirs)).saturating_sub(undeducted(own));
             self.registry.adjustments.spend_credit(&id, super::record::tokens(spent), self.at.wall);
         }
@@ -218,7 +223,8 @@ impl State {
     /// For a restore that resets a quota: its windows count from 0 again. Their use stays in the ledger.
     pub fn restart_windows(&mut self, limit: &Name) {
         let accounts = self.buckets.ledger.accounts.range(first_of(limit)..).take_while(|(id, _)| id.limit == *limit);
-        let counted = accounts.filter(|(_, it)| it.periods.iter().any(|period| period.counts != WindowCounts::default()));
+        let counted =
+            accounts.filter(|(_, it)| it.periods.iter().any(|period| period.counts != WindowCounts::default()));
         let ids: Vec<BucketId> = counted.map(|(id, _)| id.clone()).collect();
         if let Some(mut keeper) = Bookkeeper::of(&mut self.registry, &mut self.buckets, self.at) {
             ids.iter().for_each(|id| keeper.reset(id));

@@ -34,7 +34,12 @@ pub(super) fn rejections() -> Vec<AdjustmentRejection> {
 }
 
 pub(super) fn keys() -> Vec<BillingKey> {
-    vec![BillingKey::Account(acme()), BillingKey::Records(acme()), BillingKey::Marks(name("bill")), BillingKey::LedgerCounters]
+    vec![
+        BillingKey::Account(acme()),
+        BillingKey::Records(acme()),
+        BillingKey::Marks(name("bill")),
+        BillingKey::LedgerCounters,
+    ]
 }
 
 pub(super) fn consumer_parts() -> Vec<ConsumerPart> {
@@ -68,7 +73,9 @@ pub(super) fn records() -> Vec<BillingRecord> {
         _ => None,
     };
     // An adjustment is read without the parts that follow it in its record.
-    let reread = |record| decode_from_slice(&encode_to_vec::<BillingRecord, _>(record, standard()).unwrap(), standard()).unwrap().0;
+    let reread = |record| {
+        decode_from_slice(&encode_to_vec::<BillingRecord, _>(record, standard()).unwrap(), standard()).unwrap().0
+    };
     let mut records: Vec<BillingRecord> = shop.state.records().filter_map(of_ledger).map(reread).collect();
     records.rotate_left(1);
     records

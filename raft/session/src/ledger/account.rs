@@ -482,7 +482,9 @@ impl Account {
             BucketReport::Used { allowance, spent } => {
                 let (holdings, standing) = (self.slot.holdings.load(), self.slot.standing.load());
                 let closed = self.in_flight.iter().map(|it| &it.holding);
-                if let Some(holding) = holdings.iter().chain(standing.iter()).chain(closed).find(|it| it.allowance == allowance) {
+                if let Some(holding) =
+                    holdings.iter().chain(standing.iter()).chain(closed).find(|it| it.allowance == allowance)
+                {
                     holding.reported.fetch_max(spent, Ordering::Relaxed);
                 }
                 return;
@@ -493,7 +495,9 @@ impl Account {
                 held.for_each(|it| it.is_known = true);
             }
             BucketReport::NoShare => {}
-            BucketReport::Quota(_) | BucketReport::Plan(_) | BucketReport::Use(_) | BucketReport::Stopped { .. } => return,
+            BucketReport::Quota(_) | BucketReport::Plan(_) | BucketReport::Use(_) | BucketReport::Stopped { .. } => {
+                return;
+            }
         }
         self.hurries &= self.has_unreported_closes();
     }
@@ -530,7 +534,13 @@ impl Account {
         let held = Arc::weak_count(&self.slot) > 0 || Arc::strong_count(&self.slot) > 1;
         let holds =
             !self.slot.holdings.load().is_empty() || self.slot.has_share() || self.next_quota_check_us(pace).is_some();
-        !used && !held && !holds && self.closes.is_empty() && self.in_flight.is_empty() && !self.has_book_news() && self.next_uncovered_us().is_none()
+        !used
+            && !held
+            && !holds
+            && self.closes.is_empty()
+            && self.in_flight.is_empty()
+            && !self.has_book_news()
+            && self.next_uncovered_us().is_none()
     }
 
     /// When to check the account next.
@@ -542,7 +552,8 @@ impl Account {
             Some(due_us) if self.slot.holdings.load().is_empty() => due_us,
             due_us => self.next_token_check_us(now_us, pace).min(due_us.unwrap_or(u64::MAX)),
         };
-        let next_us = next_us.min(self.next_uncovered_us().map_or(u64::MAX, |due_us| due_us.max(now_us.saturating_add(1))));
+        let next_us =
+            next_us.min(self.next_uncovered_us().map_or(u64::MAX, |due_us| due_us.max(now_us.saturating_add(1))));
         // Check again soon: calls in flight may have ended, and the holds of the others must be renewed.
         if self.in_flight.is_empty() { next_us } else { next_us.min(now_us.saturating_add(pace.return_us.max(1))) }
     }

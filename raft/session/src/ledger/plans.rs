@@ -19,6 +19,8 @@ use std::{
 
 /// A denial outlasts its window by at most this gain of the date over local time.
 const DATE_GAIN_MAX_MS: i128 = 100;
+/// After a larger gain, a share of a quota may outlast its window.
+const DATE_JUMP_MIN_MS: i128 = 1_000;
 /// A smaller loss may only be a delay in applying the log.
 const DATE_LOSS_MIN_MS: i128 = 10_000;
 
@@ -80,7 +82,8 @@ impl Ledger {
     }
 
     /// Forgets the denials of quotas if the cluster's date has gained on local time, by a jump or by drift. Such a denial
-    /// lasts until the end of its window by local time, so it would outlast the window.
+    /// lasts until the end of its window by local time, so it would outlast the window. After a jump, the same goes for
+    /// the node's tokens.
     fn follow_date(&mut self, wall: Wall, now_us: u64) {
         let offset_ms = i128::from(wall.0) - i128::from(now_us / 1_000);
         let gain_ms = offset_ms - self.wall_offset_ms;
@@ -93,6 +96,10 @@ impl Ledger {
                 account.slot.refused_until_us.store(0, Ordering::Release);
                 account.outdated_request = self.requests;
             }
+        }
+        if gain_ms > DATE_JUMP_MIN_MS && self.keeps_book {
+            let quotas = self.accounts.iter().filter(|(_, account)| account.is_quota()).map(|(number, _)| *number);
+            quotas.collect::<Vec<u64>>().into_iter().for_each(|number| self.retire(number, now_us));
         }
     }
 
@@ -116,14 +123,17 @@ impl Ledger {
             let versions = || [before, registry].into_iter().flat_map(|it| changed.iter().map(move |name| (it, name)));
             let firsts: BTreeSet<String> = match part {
                 ConsumerPart::Name(0) => changed.iter().map(Name::to_string).collect(),
-                ConsumerPart::Key(0) => versions().flat_map(|(it, name)| it.keys_of(name)).map(|key| key.id.to_string()).collect(),
+                ConsumerPart::Key(0) => {
+                    versions().flat_map(|(it, name)| it.keys_of(name)).map(|key| key.id.to_string()).collect()
+                }
                 ConsumerPart::Attribute(0, attribute) => {
                     let consumers = versions().filter_map(|(it, name)| it.consumers.get(name));
                     consumers.map(|consumer| attribute_part(consumer, attribute).into_owned()).collect()
                 }
                 _ => {
                     let is_changed = |id: &BucketId| {
-                        let mut consumers = [before, registry].into_iter().filter_map(|it| it.consumer_of(part, &id.subject));
+                        let mut consumers =
+                            [before, registry].into_iter().filter_map(|it| it.consumer_of(part, &id.subject));
                         consumers.any(|consumer| changed.contains(&consumer.name))
                     };
                     numbers.extend(self.starting_at(limit, b"").filter(|(id, _)| is_changed(id)).map(|(_, it)| *it));
@@ -170,7 +180,10 @@ impl Ledger {
     pub(super) fn own_burst(&self, id: &BucketId) -> Option<u64> {
         let (registry, wall) = &self.enforced;
         let has_overage = || registry.terms_of(&id.limit).overage > 0;
-        if !registry.limit_plans.contains_key(&id.limit) && registry.adjustments.of_limit(&id.limit).is_none() && !has_overage() {
+        if !registry.limit_plans.contains_key(&id.limit)
+            && registry.adjustments.of_limit(&id.limit).is_none()
+            && !has_overage()
+        {
             return None;
         }
         let token = self.find(id).and_then(|slot| slot.token_plan.get());

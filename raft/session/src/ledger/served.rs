@@ -39,7 +39,8 @@ impl UseExceptions {
     #[cold]
     pub(super) fn count(&self, tokens: u64, cost: u64, is_estimate: bool) {
         let add = |to: &AtomicU64, more: u64| {
-            let _: Result<_, _> = to.fetch_update(Ordering::AcqRel, Ordering::Acquire, |it| Some(it.saturating_add(more)));
+            let _: Result<_, _> =
+                to.fetch_update(Ordering::AcqRel, Ordering::Acquire, |it| Some(it.saturating_add(more)));
         };
         let cost = cost.min(COST_MAX);
         add(&self.estimated, if is_estimate { cost } else { 0 });
@@ -52,7 +53,12 @@ impl UseExceptions {
 
     /// The reports that must precede one of `spent` tokens, which was read before this call. `abandoned` tokens are
     /// reported as spent although their calls have not ended.
-    pub(super) fn reports(&self, allowance: AllowanceId, spent: u64, abandoned: u64) -> impl Iterator<Item = UseReport> + use<> {
+    pub(super) fn reports(
+        &self,
+        allowance: AllowanceId,
+        spent: u64,
+        abandoned: u64,
+    ) -> impl Iterator<Item = UseReport> + use<> {
         let overrun = self.overrun.load(Ordering::Acquire);
         let (paid, estimated) = (self.paid.load(Ordering::Acquire), self.estimated.load(Ordering::Acquire));
         let used = spent.saturating_add(overrun).saturating_sub(paid).saturating_sub(estimated);

@@ -46,6 +46,11 @@ impl ModelMetering {
         let stated = self.call.cost(seen, outcome, limit.told.default_max(), limit.told.prices.as_ref());
         stated.unwrap_or(cost.unstated(status))
     }
+
+    /// Whether that cost is what the upstream has reported.
+    pub(super) fn is_measured(&self, status: StatusCode, seen: &ResponseScanner) -> bool {
+        self.call.has_reported(seen) && !(status.is_success() && self.is_interrupted)
+    }
 }
 
 impl Metering<'_> {

@@ -106,7 +106,11 @@ impl MessageLimits {
                 };
                 let (rule, now) = (limit.node.compiled.rule, kept::now(worker, Some(limit.node.compiled.rule)));
                 let consumer = consumer.as_ref().filter(|_| limit.node.compiled.plans.is_some());
-                let consumer = consumer.and_then(|name| registry.consumers.get(name)).map(|it| &**it);
+                let consumer = match limit.node.compiled.shared_part() {
+                    Some(part) => registry.consumer_of(part, subject),
+                    None => consumer.and_then(|name| registry.consumers.get(name)),
+                };
+                let consumer = consumer.map(|it| &**it);
                 let amount = amount_of_subject(worker, limit, registry, subject, consumer, *token);
                 let is_admitted = if limit.node.compiled.per != *per {
                     false

@@ -1,5 +1,5 @@
 //! Limits for metered calls. A call reserves its maximum cost against all limits or none, and settles when it ends
-//! ([`crate::admission::cost`]). Limits for which the call has a fixed cost are settled immediately.
+//! ([`crate::admission::cost`]). Limits for which the call has a fixed cost are charged as for any request.
 
 use super::{
     Attempt, CallerAmounts, ChargeResult, LimitState, SlotCharges, refuse,
@@ -49,6 +49,18 @@ impl HeldCost {
                 reservation.settle(cost, now_us);
             }
             Self::Local(reservation) => reservation.settle(cost),
+            Self::Node(reservation) => reservation.settle(cost, worker),
+        }
+    }
+
+    /// Like [`HeldCost::settle`], for a call that reported no cost.
+    #[cold]
+    pub(crate) fn settle_estimate(self, cost: u64, worker: &Worker, now_us: u64) {
+        match self {
+            Self::Cluster(reservation) => {
+                reservation.settle_as(cost, true, now_us);
+            }
+            Self::Local(reservation) => reservation.settle_estimate(cost),
             Self::Node(reservation) => reservation.settle(cost, worker),
         }
     }
@@ -220,9 +232,13 @@ fn decide(
         }
     };
     for ((place, (_, tokens)), held) in limits.shared.iter().zip(parts).zip(reservations) {
-        call.hold(*place, *tokens, held);
+        if call.reserved(*place).is_none() && limits.is_cluster_quota(*place) {
+            limited.quotas.keep(held, *tokens);
+        } else {
+            call.hold(*place, *tokens, held);
+        }
     }
-    limited.shadowed = attempt.count_shadows();
+    limited.shadowed = attempt.count_shadows(&mut limited.quotas);
     call.admitted(worker);
     Ok(())
 }

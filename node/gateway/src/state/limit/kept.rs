@@ -152,8 +152,15 @@ impl WorkerLimit {
 
     /// Charges the cost in the background once the cluster has responded. The request does not wait. Under a quota,
     /// it is use of the time `at` even if it gets no tokens.
-    pub(crate) fn count_later(self: &Arc<Self>, worker: &Worker, parts: [SlotCharge; 1], wait: Duration, at: Option<Wall>) {
-        let count_uncovered = move |[(slot, cost)]: &[SlotCharge; 1]| at.into_iter().for_each(|at| slot.count_uncovered(*cost, at));
+    pub(crate) fn count_later(
+        self: &Arc<Self>,
+        worker: &Worker,
+        parts: [SlotCharge; 1],
+        wait: Duration,
+        at: Option<Wall>,
+    ) {
+        let count_uncovered =
+            move |[(slot, cost)]: &[SlotCharge; 1]| at.into_iter().for_each(|at| slot.count_uncovered(*cost, at));
         let under_way = Arc::clone(&worker.shadows);
         if under_way.fetch_add(1, Ordering::Relaxed) >= SHADOWS_MAX {
             under_way.fetch_sub(1, Ordering::Relaxed);
@@ -269,7 +276,20 @@ impl RouteLimits {
             enforced.iter().all(|limit| limit.node.locals.is_some() || limit.node.compiled.admits_locally);
         let has_plans = enforced.iter().chain(&shadow).any(|limit| limit.node.compiled.plans.is_some());
         let has_cluster_quota = enforced.iter().any(|limit| limit.is_cluster_quota());
-        Self { has_cluster_quota, enforced, locals, shared, shadow, fields, cost, told, wait, admit_locally, of_messages, has_plans }
+        Self {
+            has_cluster_quota,
+            enforced,
+            locals,
+            shared,
+            shadow,
+            fields,
+            cost,
+            told,
+            wait,
+            admit_locally,
+            of_messages,
+            has_plans,
+        }
     }
 
     /// Whether the enforced limit at `place` is a quota of the cluster.

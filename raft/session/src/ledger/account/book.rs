@@ -47,7 +47,8 @@ impl Account {
         let spent = holding.spent();
         // Even for a rate: the node may not know yet that the limit has become a quota.
         if self.keeps_book {
-            let mut reports = holding.exceptions.reports(holding.allowance, spent, kept.saturating_sub(spent)).peekable();
+            let mut reports =
+                holding.exceptions.reports(holding.allowance, spent, kept.saturating_sub(spent)).peekable();
             // Without a time of its own, the share had stopped by its deadline.
             let stopped_us = (closed.is_ending && spent > 0).then(|| closed.stopped_us.unwrap_or(holding.deadline_us));
             if reports.peek().is_some() || stopped_us.is_some() {
