@@ -56,9 +56,9 @@ pub fn advance(life: &mut Life) -> anyhow::Result<()> {
     // To about noon, so that no window of a quota ends during a step.
     let to_noon_ms = (12 - life.now_ms() % DAY_MS / HOUR_MS) * HOUR_MS;
     set_clocks(life, life.site.ahead_ms + days.cast_signed() * DAY_MS + to_noon_ms)?;
-    // A node of an older release lacks the method. If it leads, the date follows without a confirmation.
+    // A node of an older release may lack the method. If it leads, the date follows without a confirmation.
     let mut newer = life.site.healthy();
-    newer.retain(|place| !life.site.machines[*place].is_older);
+    newer.retain(|place| life.site.programs(*place).lists("cluster", "accept-date"));
     let confirms = life.site.lacks(ACCEPT_DATE).is_none() && !newer.is_empty();
     life.until("the cluster has the new date", |life| {
         let confirmed = confirms.then(|| {
