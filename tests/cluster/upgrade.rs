@@ -174,7 +174,7 @@ fn holds_everything(node: &Node, ctl: &Ctl, facts: &Value, upstream: &str) {
 
 /// Checks that the calls of the usage ledger are rejected, and propose nothing.
 fn lacks_the_ledger(ctl: &Ctl) {
-    let revision = ctl.apply("limits: { ledger: { quota: 5/day, per: ip } }")["revision"].clone();
+    let revision = ctl.apply("limits: { ledger: { quota: 5/day, per: ip, max_subjects: 9 } }")["revision"].clone();
     for line in [
         "usage records",
         "usage correct 1 --by 1 --id ticket --reason none",
