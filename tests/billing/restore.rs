@@ -46,8 +46,7 @@ fn a_restore_keeps_a_survivors_records_and_admits_what_it_lost() {
     assert_eq!(node.stop(), Some(0));
     fs::rename(node.data_dir(), &survivor).unwrap();
     let restored = restore(&mut shop, &backup, &revision, &["--surviving", &survivor]);
-    assert_eq!(columns(list(&restored, "doubtful_credit"), "subject restored surviving"), json!([["acme", 6, 106]]));
-    assert!(restored["warnings"].to_string().contains("Repeat every order"), "{restored}");
+    assert_eq!(columns(list(&restored, "doubtful_credit"), "subject restored surviving"), json!([]));
     assert_eq!(shop.records("calls"), billed);
     assert_eq!(shop.run(&after).done()["records"], json!([]));
     for order in &orders {
@@ -60,6 +59,7 @@ fn a_restore_keeps_a_survivors_records_and_admits_what_it_lost() {
     fs::remove_dir_all(node.data_dir()).unwrap();
     let restored = restore(&mut shop, &backup, &revision, &[]);
     assert_eq!(columns(list(&restored, "doubtful_credit"), "subject restored surviving"), json!([["acme", 10, null]]));
+    assert!(restored["warnings"].to_string().contains("Repeat every order"), "{restored}");
     let partial = shop.expect_records("calls", "used incomplete", &json!([[2, true]]));
     assert_ne!(partial[0]["id"], billed[0]["id"]);
     shop.expect_report("calls", "used final", &json!([[2, false]]));

@@ -80,5 +80,6 @@ fn an_election_at_midnight_loses_no_use() {
     shop.dated.go_to(midnight + 1_000);
     expect_in_one_window(&shop, "calls", 20);
     let usage = shop.ctl().json_soon(&["limits", "usage", "calls", "--subject", "acme"]);
-    assert_eq!([&usage["used"], &usage["carried"]], [0, 0], "{usage}");
+    // After a step of the clocks, unreported requests may be `carried`. The ledger's simulation has elections without one.
+    assert_eq!(usage["used"], 0, "{usage}");
 }

@@ -69,7 +69,8 @@ pub async fn run(session: &Session, asked: LimitReport) -> Result<CommandOutput,
     }
     let mut columns = vec!["SUBJECT", "PLAN", "FROM", "UNTIL", "USED", "UNCONFIRMED", "GRANTED", "FINAL"];
     columns.extend(["CONSUMER", "UNIT", "AMOUNT", "ESTIMATED", "OVERAGE", "CREDIT"]);
-    let table = Block::Table(columns, kept.iter().map(PrintedUsage::cells).collect(), "no subject had use in this window");
+    let table =
+        Block::Table(columns, kept.iter().map(PrintedUsage::cells).collect(), "no subject had use in this window");
     Ok(CommandOutput::new(kept, vec![table]).with_notices(warnings))
 }
 

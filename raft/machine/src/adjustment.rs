@@ -3,7 +3,8 @@
 
 mod credit;
 
-pub use credit::GrantOrder;
+use credit::GrantOrder;
+pub use credit::GrantOrders;
 
 use crate::{
     Feature,
@@ -130,6 +131,9 @@ pub enum AdjustmentRejection {
     /// The id belongs to another correction.
     #[error("this id was already used for another correction of this subject: give each correction its own id")]
     CorrectionIdReused,
+    /// The id belongs to a grant, and this is credit, or the reverse.
+    #[error("a grant and credit cannot have the same id: take back the earlier order, and use a new id")]
+    IdOfOtherKind,
 }
 
 impl From<AdjustmentRejection> for ProposalRejection {
@@ -160,7 +164,7 @@ pub struct Adjustment {
     pub credit: u64,
     /// More about the `receipts` of grants that can be taken back. Serialized with the credit.
     #[serde(skip)]
-    orders: Vec<GrantOrder>,
+    orders: GrantOrders,
 }
 
 /// The adjustments of all limits.
@@ -218,12 +222,15 @@ impl Adjustment {
         // Both lists are in the order of the grants.
         let is_forgotten = |order: &&GrantOrder| receipts.iter().all(|(id, ..)| *id != order.id);
         Self {
-            orders: self.orders.iter().skip_while(is_forgotten).cloned().collect(),
+            orders: GrantOrders {
+                list: self.orders.list.iter().skip_while(is_forgotten).cloned().collect(),
+                ..self.orders
+            },
             rule,
             rule_until: rule.and(self.rule_until),
             granted: self.granted_at(now),
             receipts,
-            kept_until: now.plus_ms(EMPTY_KEPT_MS),
+            kept_until: now.plus_ms(EMPTY_KEPT_MS).max(self.kept_until),
             consumer: self.consumer.clone(),
             ..*self
         }
@@ -244,7 +251,7 @@ impl Adjustment {
     /// Whether it could have been made for a limit with the rule `own`.
     pub(crate) fn fits(&self, limit: &Name, own: &Rule) -> bool {
         self.rule.is_none_or(|rule| plan::check_like(limit, &rule, own).is_ok())
-            && self.receipts.len().max(self.orders.len()) <= GRANT_IDS_MAX
+            && self.receipts.len().max(self.orders.list.len()) <= GRANT_IDS_MAX
             && self.credit <= LIMIT_TOKENS_MAX
             && self.receipts.iter().all(|(id, ..)| id.len() <= GRANT_ID_BYTES_MAX)
     }
@@ -379,10 +386,15 @@ pub(crate) fn adjust(
         buckets.peek_quota(registry, at, id).map_or(0, |it| it.quota_use().forgiven)
     };
     let before = forgiven(registry, &changed);
+    let credit = |registry: &Registry| registry.adjustments.get(&id.limit, &id.subject).map_or(0, |it| it.credit);
+    let had_credit = credit(registry);
     let effect = change(registry, &mut changed, at, wanted)?;
+    let taken_back = had_credit.saturating_sub(credit(registry));
     let forgiven = forgiven(registry, &changed).saturating_sub(before);
     if matches!(effect, Effect::Changed { .. }) {
-        Bookkeeper::of(registry, &mut changed, at).into_iter().for_each(|mut keeper| keeper.adjusted(id, forgiven));
+        Bookkeeper::of(registry, &mut changed, at)
+            .into_iter()
+            .for_each(|mut keeper| keeper.adjusted(id, forgiven, taken_back));
         *buckets = changed;
     }
     Ok(effect)
@@ -414,29 +426,30 @@ fn change(
             "removed".to_owned()
         }
         AdjustmentAction::Grant { amount, id: order } | AdjustmentAction::Credit { amount, id: order } => {
+            let is_credit = matches!(action, AdjustmentAction::Credit { .. });
+            if order.as_ref().is_some_and(|order| after.is_of_other_kind(order, is_credit)) {
+                return Err(AdjustmentRejection::IdOfOtherKind.into());
+            }
             if !order.as_ref().map_or(Ok(true), |order| after.remember(order, *amount, at.wall))? {
                 return Ok(Effect::Unchanged);
             }
-            let is_credit = matches!(action, AdjustmentAction::Credit { .. });
             let sum = if is_credit { &mut after.credit } else { &mut after.granted };
             *sum = sum.saturating_add(*amount);
             if *amount == 0 || *sum > LIMIT_TOKENS_MAX {
                 return Err(ProposalRejection::OutOfBounds { what: Field::LimitAmount, max: LIMIT_TOKENS_MAX });
             }
             after.granted_until = buckets.open_window_end(registry, at, id).unwrap_or(at.wall);
-            let until = (!is_credit).then_some(after.granted_until);
-            after.orders.extend(order.clone().filter(|_| has_ledger).map(|id| GrantOrder {
-                id,
-                until,
-                is_void: false,
-            }));
+            if has_ledger {
+                after.note_order(order.clone(), *amount, (!is_credit).then_some(after.granted_until), at.wall);
+            }
             // Before the grant, so that a quota that a restore has used up gains the granted tokens.
             buckets.update_quota(registry, at, id, |_| ());
             let what = format!("{amount} {}", if is_credit { "of credit" } else { "more" });
             order.as_ref().map_or_else(|| what.clone(), |order| format!("{what} with id {order:?}"))
         }
         AdjustmentAction::TakeBack { id: order } => {
-            match after.take_back(order, buckets.ledger.credit_taken(id), at.wall)? {
+            let left = (buckets.ledger.quota_left(id), after.credit.saturating_sub(buckets.ledger.credit_taken(id)));
+            match after.take_back(order, left, at.wall)? {
                 Some(amount) => format!("{amount} taken back of id {order:?}"),
                 None => return Ok(Effect::Unchanged),
             }

@@ -2,7 +2,7 @@
 //! [`crate::Feature::Plans`] on, so an earlier state has the same records as in the release that wrote it.
 
 use crate::{
-    adjustment::{ADJUSTMENTS_MAX, Adjustment, GrantOrder},
+    adjustment::{ADJUSTMENTS_MAX, Adjustment, GrantOrders},
     allowance::BucketId,
     bucket::{Bucket, BucketBilling, QuotaTally, Shares},
     cap::SUBJECT_BYTES_MAX,
@@ -64,7 +64,7 @@ pub enum BillingRecord {
     /// The scalars of the ledger. Absent while they have their default values.
     LedgerCounters(Box<LedgerCounters>),
     /// An adjustment with its credit and orders, under [`BillingKey::Adjustment`].
-    Credit(Arc<Adjustment>, u64, Vec<GrantOrder>),
+    Credit(Arc<Adjustment>, u64, GrantOrders),
 }
 
 impl BillingRecord {

@@ -104,7 +104,8 @@ impl UsageLedger {
 
     /// Adjusts a subject's amount by what only the ledger knows. `bucket` is its stored bucket.
     pub(crate) fn adapt(&self, id: &BucketId, bucket: Option<&Bucket>, subject: &mut SubjectLimit, now: Wall) {
-        let Some(own) = subject.limit.rule.window().filter(|_| subject.has_billing_days || subject.credit > 0) else {
+        let sells_more = subject.credit > 0 || subject.overage > 0;
+        let Some(own) = subject.limit.rule.window().filter(|_| subject.has_billing_days || sells_more) else {
             return;
         };
         let Some(account) = self.accounts.get(id).filter(|_| !subject.is_unlimited()) else { return };
@@ -120,9 +121,10 @@ impl UsageLedger {
             let amount = u64::try_from((whole * u128::from(part)).div_ceil(of.into())).unwrap_or(0);
             subject.included = amount.saturating_add(subject.granted);
         }
-        // After a downgrade, credit must not go to use that the earlier plan has covered.
-        let covered = account.counts(end).filter(|_| subject.credit > 0).map_or(0, |counts| counts.quota);
-        subject.set_amount(subject.included.max(covered));
+        // Credit and overage must not go to use that an earlier plan or balance has paid for.
+        let counts = account.counts(end).filter(|_| sells_more).unwrap_or_default();
+        let paid = counts.settled.saturating_add(counts.overage.saturating_sub(subject.overage));
+        subject.set_amount(subject.included.max(counts.quota).saturating_add(paid));
     }
 
     /// Stores an account in the place of `before`, or removes it.

@@ -9,7 +9,7 @@ use machine::{
     Actor, At, Command, Effects, Entry, Feature, Outcome, Proposal, ProposalRejection, RequestId, State, Tick,
     adjustment::{AdjustmentAction, AdjustmentRejection, LimitAdjustment},
     allowance::{Acquire, BucketId, Part, Want},
-    bucket::{QuotaReport, Spent, Terms},
+    bucket::{BucketReport, QuotaReport, Spent, Terms, UseReport},
     cap::LIMIT_TOKENS_MAX,
     command::{Initialize, Restore},
     consumer::ConsumerSpec,
@@ -245,6 +245,94 @@ fn taking_back_an_order_leaves_what_was_spent_and_its_id_used() {
 }
 
 #[test]
+fn orders_are_spent_oldest_first_so_a_spent_one_takes_nothing_from_the_next() {
+    let take_back = |id: &str| AdjustmentAction::TakeBack { id: id.to_owned() };
+    let grant = |id: &str| AdjustmentAction::Grant { amount: 5, id: Some(id.to_owned()) };
+    let mut shop = Shop::with_limit(3, Window::Day, "");
+    shop.adjust(grant("a"));
+    assert_eq!(shop.spend(7), 7);
+    shop.adjust(take_back("a"));
+    shop.adjust(grant("b"));
+    assert_eq!(shop.spend(9), 5);
+    shop.credit(5, "c");
+    shop.credit(10, "d");
+    shop.spend(4);
+    shop.adjust(take_back("c"));
+    assert_eq!(shop.spend(99), 10);
+    let adjustment = LimitAdjustment { bucket: acme(), subject: String::new(), consumer: None, action: grant("c") };
+    let rejection = shop.propose(Actor::Operator(name("root")), Command::AdjustLimit(Box::new(adjustment)));
+    assert_eq!(rejection, Some(AdjustmentRejection::IdOfOtherKind.into()));
+}
+
+#[test]
+fn use_is_divided_alike_whether_its_report_precedes_an_adjustment_or_follows_it() {
+    let rule = Rule::Quota(Quota { amount: 50, window: Window::Day });
+    let raise = || AdjustmentAction::Override { rule, text: String::new(), lasts_ms: None };
+    let credit = || AdjustmentAction::Credit { amount: 50, id: Some("order".to_owned()) };
+    for (before, overtaking) in [
+        (None, AdjustmentAction::Reset),
+        (Some(credit()), AdjustmentAction::Reset),
+        (None, credit()),
+        (Some(credit()), AdjustmentAction::TakeBack { id: "order".to_owned() }),
+        (Some(raise()), AdjustmentAction::RemoveOverride),
+    ] {
+        let [prompt, late] = [false, true].map(|is_late| {
+            let mut shop = Shop::with_limit(5, Window::Day, r#""overage":100"#);
+            before.iter().for_each(|action| shop.adjust(action.clone()));
+            let close = shop.hold(12).unwrap();
+            if !is_late {
+                shop.report(close);
+            }
+            shop.adjust(overtaking.clone());
+            shop.report(close);
+            shop.spend(7);
+            shop.pass(DAY_MS);
+            (shop.figures(), shop.state.credit_left(&acme()))
+        });
+        assert_eq!(late, prompt, "{overtaking:?}");
+    }
+}
+
+#[test]
+fn credit_can_be_spent_after_overage_has_ended_and_after_any_edit() {
+    let mut shop = Shop::with_limit(3, Window::Day, r#""overage":5"#);
+    shop.spend(8);
+    shop.put_limit(3, Window::Day, "");
+    shop.credit(10, "order");
+    assert_eq!(shop.spend(4), 4);
+    shop.put_limit(3, Window::Hour, "");
+    assert_eq!(shop.spend(1), 1);
+    shop.put_limit(3, Window::Day, "");
+    assert_eq!((shop.spend(99), shop.state.credit_left(&acme())), (5, 0));
+}
+
+#[test]
+fn the_next_order_pays_for_an_overrun() {
+    let mut shop = Shop::with_limit(0, Window::Day, "");
+    shop.credit(10, "a");
+    let close = shop.hold(10).unwrap();
+    shop.report(BucketReport::Use(UseReport::Served { allowance: close.allowance, used: 15 }).into());
+    shop.report(QuotaReport::Charge { number: 1, tokens: 5 }.into());
+    shop.report(close);
+    shop.credit(10, "b");
+    assert_eq!((shop.state.credit_left(&acme()), shop.spend(99)), (5, 5));
+    shop.pass(DAY_MS);
+    assert_eq!((shop.figures(), shop.spend(99)), (vec![(20, 20, 0)], 0));
+}
+
+#[test]
+fn a_correction_refunds_nothing_to_a_namesake() {
+    let mut shop = Shop::with_limit(0, Window::Day, "");
+    shop.credit(4, "a");
+    shop.spend(4);
+    shop.pass(HOUR_MS);
+    shop.change(Change::DeleteConsumer { name: name("acme") });
+    shop.put_consumer("acme", &[]);
+    shop.credit(1, "b");
+    assert_eq!((shop.correct(0, -4, "c"), shop.state.credit_left(&acme())), (None, 1));
+}
+
+#[test]
 fn a_correction_takes_off_overage_then_credit_and_counts_once() {
     let mut shop = Shop::with_limit(5, Window::Hour, r#""overage":3"#);
     shop.credit(4, "order");
@@ -340,7 +428,8 @@ fn a_restore_keeps_ids_and_cursors_or_says_that_it_has_lost_records() {
     shop.pass(HOUR_MS);
     shop.spend(6);
     let (mut backup, early) = (shop.clone(), shop.cursor());
-    shop.spend(3);
+    shop.credit(20, "later");
+    shop.spend(13);
     shop.pass(HOUR_MS);
     backup.at = shop.at;
     let mut with_survivor = backup.clone();
@@ -356,7 +445,8 @@ fn a_restore_keeps_ids_and_cursors_or_says_that_it_has_lost_records() {
 
     with_survivor.state.take_ledger(&shop.state);
     with_survivor.restore(9);
-    assert_eq!((with_survivor.records(), with_survivor.state.credit_left(&acme())), (shop.records(), 6));
+    with_survivor.credit(20, "later");
+    assert_eq!((with_survivor.records(), with_survivor.state.credit_left(&acme())), (shop.records(), 16));
     assert_eq!(with_survivor.state.usage_records(Some(shop.cursor()), None, 9).unwrap().records, []);
 }
 

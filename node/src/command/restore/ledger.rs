@@ -1,6 +1,5 @@
 //! The usage records and credit balances with which a restored cluster starts, from feature level 17. The ledger is
-//! taken whole from one state, so that cursors stay valid. Orders of credit are registry changes, and come from the
-//! backup.
+//! taken whole from one state, so that cursors stay valid. Balances and their orders come with it.
 
 use super::survivor::Survivor;
 use machine::{Feature, State, Wall, allowance::BucketId};

@@ -8,47 +8,86 @@ use crate::{allowance::BucketId, cap::LIMIT_TOKENS_MAX, name::Name, time::Wall};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// How long a balance is remembered after its last change, even if it is 0: a correction can still refund to it.
+const BALANCE_KEPT_MS: u64 = 400 * 24 * 3_600_000;
+
+/// What an adjustment knows about its orders, beyond their ids and amounts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrantOrders {
+    /// Oldest first.
+    pub(super) list: Vec<GrantOrder>,
+    /// When the first credit of this balance was ordered. Earlier records are of another balance.
+    pub(super) credit_since: Option<Wall>,
+}
+
 /// A grant with an id, while it is remembered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GrantOrder {
+pub(super) struct GrantOrder {
     pub(super) id: String,
     /// The end of its window; `None` for credit.
-    pub(super) until: Option<Wall>,
+    until: Option<Wall>,
+    /// The sum of the later orders of its kind. Orders are spent oldest first, so that much of what is left is theirs.
+    later: u64,
     /// Whether it was taken back, or deleted.
-    pub(super) is_void: bool,
+    is_void: bool,
 }
 
 impl Adjustment {
-    /// Takes back what is left of an order, and returns that amount. `None` if it was taken back before. The open window
-    /// has `taken` so much of the balance.
-    pub(super) fn take_back(&mut self, id: &str, taken: u64, now: Wall) -> Result<Option<u64>, AdjustmentRejection> {
-        let amount = self.receipts.iter().find(|(known, ..)| known == id).map(|(_, amount, _)| *amount);
-        let order = self.orders.iter_mut().find(|order| order.id == id);
-        let (amount, order) = amount.zip(order).ok_or(AdjustmentRejection::UnknownId)?;
+    /// Notes an order for the window that ends at `until`, or else of credit.
+    pub(super) fn note_order(&mut self, id: Option<String>, amount: u64, until: Option<Wall>, now: Wall) {
+        for earlier in self.orders.list.iter_mut().filter(|earlier| earlier.until == until) {
+            earlier.later = earlier.later.saturating_add(amount);
+        }
+        self.orders.list.extend(id.map(|id| GrantOrder { id, until, later: 0, is_void: false }));
+        if until.is_none() {
+            self.orders.credit_since.get_or_insert(now);
+            self.kept_until = now.plus_ms(BALANCE_KEPT_MS);
+        }
+    }
+
+    /// Whether an id belongs to an order of the other kind.
+    pub(super) fn is_of_other_kind(&self, id: &str, is_credit: bool) -> bool {
+        self.orders.list.iter().any(|order| order.id == id && order.until.is_none() != is_credit)
+    }
+
+    /// Takes back what is left of an order, and returns that amount. `None` if it was taken back before. So much is left
+    /// of the window's quota with its grants, and of the credit.
+    pub(super) fn take_back(
+        &mut self,
+        id: &str,
+        (quota_left, credit_left): (u64, u64),
+        now: Wall,
+    ) -> Result<Option<u64>, AdjustmentRejection> {
+        let ordered = self.receipts.iter().find(|(known, ..)| known == id).map(|(_, amount, _)| *amount);
+        let mut orders = self.orders.list.iter_mut().rev().skip_while(|order| order.id != id);
+        let (ordered, order) = ordered.zip(orders.next()).ok_or(AdjustmentRejection::UnknownId)?;
         if std::mem::replace(&mut order.is_void, true) {
             return Ok(None);
         }
         let (from, left) = match order.until {
-            None => (&mut self.credit, taken),
-            Some(until) if now < until => (&mut self.granted, 0),
+            None => (&mut self.credit, credit_left),
+            Some(until) if now < until => (&mut self.granted, quota_left),
             Some(_) => return Ok(Some(0)),
         };
-        let amount = amount.min(from.saturating_sub(left));
+        let amount = ordered.min(left.min(*from).saturating_sub(order.later));
         *from -= amount;
+        for earlier in orders.filter(|earlier| earlier.until == order.until) {
+            earlier.later = earlier.later.saturating_sub(amount);
+        }
         Ok(Some(amount))
     }
 
     /// Whether the adjustment has anything that its first layout lacks.
     pub(crate) fn has_orders(&self) -> bool {
-        self.credit > 0 || !self.orders.is_empty()
+        self.credit > 0 || self.orders != GrantOrders::default()
     }
 
-    pub(crate) fn orders(&self) -> Vec<GrantOrder> {
+    pub(crate) fn orders(&self) -> GrantOrders {
         self.orders.clone()
     }
 
     /// Attaches what was read with the adjustment's record.
-    pub(crate) fn with_orders(self, credit: u64, orders: Vec<GrantOrder>) -> Self {
+    pub(crate) fn with_orders(self, credit: u64, orders: GrantOrders) -> Self {
         Self { credit, orders, ..self }
     }
 }
@@ -57,25 +96,42 @@ impl Adjustments {
     /// Deducts from a subject's balance.
     pub(crate) fn spend_credit(&mut self, id: &BucketId, tokens: u64, now: Wall) {
         if let Some(before) = self.get(&id.limit, &id.subject).filter(|it| tokens > 0 && it.credit > 0) {
-            let after = Adjustment { credit: before.credit.saturating_sub(tokens), ..before.renewed(now) };
-            self.put(id, Arc::new(after));
+            let (credit, kept_until) = (before.credit.saturating_sub(tokens), now.plus_ms(BALANCE_KEPT_MS));
+            self.put(id, Arc::new(Adjustment { credit, kept_until, ..before.renewed(now) }));
         }
     }
 
-    /// Adds to a subject's balance, in the change that creates `revision`.
-    pub(crate) fn refund_credit(
-        &mut self,
-        id: &BucketId,
-        consumer: Option<Name>,
-        tokens: u64,
-        (now, revision): (Wall, u64),
-    ) {
-        let before = self.get(&id.limit, &id.subject).map(|it| it.renewed(now));
-        if before.is_some() || self.len() < super::ADJUSTMENTS_MAX {
-            let before = before.unwrap_or_else(|| Adjustment { consumer, ..Adjustment::default() }.renewed(now));
+    /// Returns credit that was taken by `taken_at`. If that balance was deleted since, nothing is returned.
+    pub(crate) fn refund_credit(&mut self, id: &BucketId, tokens: u64, taken_at: Wall, now: Wall) {
+        let is_same = |it: &&Arc<Adjustment>| it.orders.credit_since.is_some_and(|since| since < taken_at);
+        if let Some(before) = self.get(&id.limit, &id.subject).filter(is_same).filter(|_| tokens > 0) {
             let credit = before.credit.saturating_add(tokens).min(LIMIT_TOKENS_MAX);
-            self.put(id, Arc::new(Adjustment { credit, revision, ..before }));
+            self.put(id, Arc::new(Adjustment { credit, ..before.renewed(now) }));
         }
+    }
+
+    /// For a restore: takes over a balance and its orders from a later state, so that repeating them adds nothing.
+    /// Returns `false` if that state has no balance, or there is no room.
+    pub(crate) fn take_credit(&mut self, id: &BucketId, theirs: &Adjustment, revision: u64) -> bool {
+        let own = self.get(&id.limit, &id.subject).map(|own| Adjustment::clone(own));
+        if theirs.orders.credit_since.is_none() || (own.is_none() && self.len() >= super::ADJUSTMENTS_MAX) {
+            return false;
+        }
+        let mut own =
+            own.unwrap_or_else(|| Adjustment { consumer: theirs.consumer.clone(), revision, ..Adjustment::default() });
+        let of_credit: Vec<&GrantOrder> = theirs.orders.list.iter().filter(|order| order.until.is_none()).collect();
+        let is_theirs = |id: &str| of_credit.iter().any(|order| order.id == id);
+        own.receipts.retain(|(id, ..)| !is_theirs(id));
+        own.receipts.extend(theirs.receipts.iter().filter(|(id, ..)| is_theirs(id)).cloned());
+        own.receipts.sort_by_key(|(.., until)| *until);
+        own.receipts.drain(..own.receipts.len().saturating_sub(super::GRANT_IDS_MAX));
+        let known = own.orders.list.iter().filter(|order| !is_theirs(&order.id)).chain(of_credit.iter().copied());
+        let known: Vec<&GrantOrder> = known.collect();
+        let list = own.receipts.iter().filter_map(|(id, ..)| known.iter().find(|order| order.id == *id));
+        own.orders = GrantOrders { list: list.map(|order| (*order).clone()).collect(), ..theirs.orders };
+        (own.credit, own.kept_until) = (theirs.credit, theirs.kept_until);
+        self.put(id, Arc::new(own));
+        true
     }
 
     /// Follows an edit of a limit. Another kind or window deletes overrides and grants, and another unit deletes credit.
@@ -87,9 +143,9 @@ impl Adjustments {
                 (after.rule, after.rule_until, after.granted) = (None, None, 0);
             }
             if has_other_unit {
-                after.credit = 0;
+                (after.credit, after.orders.credit_since) = (0, None);
             }
-            for order in &mut after.orders {
+            for order in &mut after.orders.list {
                 order.is_void |= if order.until.is_some() { has_other_kind } else { has_other_unit };
             }
             let id = bucket_id(limit, &subject);

@@ -33,7 +33,7 @@ pub(crate) fn forgive_unconfirmed(
     }
     let tokens = buckets.forgive(&*registry, at, id);
     if let Some(mut keeper) = Bookkeeper::of(registry, buckets, at).filter(|_| tokens > 0) {
-        keeper.adjusted(id, tokens);
+        keeper.adjusted(id, tokens, 0);
     }
     let missing = || ProposalRejection::not_found(ObjectKind::Document(Kind::Limit), &id.limit);
     let limit = registry.limits.get_mut(&id.limit).ok_or_else(missing)?;

@@ -51,12 +51,19 @@ impl Bookkeeper<'_> {
                 let Some(allowance) = bucket.and_then(|bucket| bucket.allowances().get(number)) else { continue };
                 let booked = BookedAllowance::of(number, allowance);
                 self.edit(id, |keeper, account| {
-                    let period = keeper.open(id, account).and_then(|place| account.periods.get_mut(place));
+                    let place = keeper.open(id, account);
+                    let had_credit =
+                        place.is_some_and(|place| keeper.balance(id, account, place) > account.credit_taken());
+                    let period = place.and_then(|place| account.periods.get_mut(place));
                     // A request that is in the entry twice gets the same reply twice.
                     if let Some(period) = period.filter(|it| it.allowances.iter().all(|known| known.id != number)) {
                         period.write_off((period.allowances.len() + 1).saturating_sub(BOOKED_MAX));
                         period.allowances.reserve_exact(1);
-                        period.allowances.push(booked);
+                        period.allowances.push(BookedAllowance {
+                            amount: period.terms.amount.unwrap_or(u64::MAX),
+                            had_credit,
+                            ..booked
+                        });
                     }
                 });
             }
@@ -112,6 +119,7 @@ impl Bookkeeper<'_> {
         };
         let Some(period) = account.periods.get_mut(place) else { return };
         let new = period.allowances.iter_mut().find(|it| is_meant(it)).map(|it| it.book(report)).unwrap_or_default();
+        let from = period.allowances.iter().copied().find(is_meant);
         if matches!(report, BucketReport::Closed { .. }) {
             period.allowances.retain(|it| !is_meant(it));
             period.allowances.shrink_to_fit();
@@ -119,7 +127,8 @@ impl Bookkeeper<'_> {
         if period.ended.is_some() {
             period.heard = self.at.wall;
         }
-        account.add_use(place, new, self.balance(id, account, place));
+        let reclaimed = account.add_use(place, new, self.balance(id, account, place), from);
+        self.registry.adjustments.refund_credit(id, reclaimed, Wall(u64::MAX), self.at.wall);
     }
 
     fn is_new_report(&self, account: &mut UsageAccount, process: (NodeId, Incarnation), number: u64) -> bool {
@@ -161,7 +170,7 @@ impl Bookkeeper<'_> {
             Some(0)
         });
         if let Some(place) = place {
-            account.add_use(place, (used, 0), self.balance(id, account, place));
+            account.add_use(place, (used, 0), self.balance(id, account, place), None);
             if let Some(period) = account.periods.get_mut(place) {
                 period.unwritten.unconfirmed = period.unwritten.unconfirmed.saturating_add(figure(unconfirmed));
             }
@@ -191,9 +200,10 @@ impl Bookkeeper<'_> {
             record: Some(record.number),
             counts: WindowCounts {
                 quota: total.saturating_sub(others),
-                credit: 0,
+
                 overage: tokens(sum.overage),
                 total,
+                ..WindowCounts::default()
             },
             restored_at: record.restored_at,
             ..Period::new(terms, record.from, 0)
@@ -223,6 +233,8 @@ impl BookedAllowance {
             used: allowance.spent,
             estimated: 0,
             is_itemized: false,
+            amount: 0,
+            had_credit: false,
         }
     }
 

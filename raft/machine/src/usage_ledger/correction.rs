@@ -53,8 +53,7 @@ pub(crate) fn correct(
     }
     let overage = (*by).clamp(-sum.overage.max(0), 0);
     let credit_used = (*by - overage).clamp(-sum.credit_used.max(0), 0);
-    let is_same_unit = named.labels.unit == registry.terms_of(&id.limit).unit;
-    let consumer = named.labels.consumer.clone();
+    let taken_at = named.until;
     let correction = UsageRecord {
         corrects: Some(number),
         figures: UsageFigures { used: *by, overage, credit_used, ..UsageFigures::default() },
@@ -65,11 +64,7 @@ pub(crate) fn correct(
     let mut ledger = buckets.ledger.clone();
     ledger.append(&id, correction).ok_or(AdjustmentRejection::NoRoom)?;
     buckets.ledger = ledger;
-    let has_owner = consumer.as_ref().is_none_or(|name| registry.consumers.contains_key(name));
-    if credit_used < 0 && is_same_unit && has_owner && registry.limit_terms.contains_key(&id.limit) {
-        let revision = registry.revision;
-        registry.adjustments.refund_credit(&id, consumer, credit_used.unsigned_abs(), (now, revision));
-    }
+    registry.adjustments.refund_credit(&id, credit_used.unsigned_abs(), taken_at, now);
     let record = buckets.ledger.record_id(registry.cluster, number);
     Ok(Effect::changed(
         format_args!("record {record} of limit/{} by {by} with id {order:?}: {reason:?}", id.limit),

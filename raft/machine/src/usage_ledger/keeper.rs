@@ -43,12 +43,19 @@ impl<'a> Bookkeeper<'a> {
         }
     }
 
-    /// Follows an operator's change of a subject's amount. `forgiven` tokens were unconfirmed, and are available again.
-    pub(crate) fn adjusted(&mut self, id: &BucketId, forgiven: u64) {
+    /// Follows an operator's change of a subject's amount. `forgiven` tokens were unconfirmed, and are available again,
+    /// and so much credit was `taken_back`.
+    pub(crate) fn adjusted(&mut self, id: &BucketId, forgiven: u64, taken_back: u64) {
         self.edit(id, |keeper, account| {
+            if taken_back > 0 {
+                let overtaken = account.overtaken.get_or_insert_default();
+                overtaken.taken_back_below = keeper.buckets.next_allowance;
+                overtaken.taken_back = overtaken.taken_back.saturating_add(taken_back);
+            }
             if let Some(period) = keeper.open(id, account).and_then(|place| account.periods.get_mut(place)) {
                 period.unwritten.forgiven = period.unwritten.forgiven.saturating_add(figure(forgiven));
             }
+            account.pay_overruns(keeper.balance(id, account, account.periods.len().saturating_sub(1)));
         });
     }
 
@@ -56,6 +63,10 @@ impl<'a> Bookkeeper<'a> {
     pub(crate) fn reset(&mut self, id: &BucketId) {
         self.edit(id, |keeper, account| {
             keeper.registry.adjustments.spend_credit(id, account.credit_taken(), keeper.at.wall);
+            let counts = account.periods.last().map(|last| last.counts).unwrap_or_default();
+            let overtaken = account.overtaken.get_or_insert_default();
+            (overtaken.reset_below, overtaken.counts) =
+                (keeper.buckets.next_allowance, WindowCounts { credit: 0, ..counts });
             account.periods.iter_mut().for_each(|period| period.counts = WindowCounts::default());
         });
     }
@@ -101,11 +112,15 @@ impl<'a> Bookkeeper<'a> {
     fn deduct_credit(&mut self, id: &BucketId, account: &mut UsageAccount) {
         let unit = self.registry.terms_of(&id.limit).unit.clone();
         let deleted = self.buckets.ledger.marks.get(&id.limit).map_or(0, |marks| marks.deleted);
+        // The meter does not count use from before a reset.
+        let before_reset = account.overtaken.as_mut().map_or(0, |it| std::mem::take(&mut it.counts.credit));
+        self.registry.adjustments.spend_credit(id, before_reset, self.at.wall);
         for period in account.periods.iter_mut().filter(|period| period.counts.credit > 0) {
             if matches!(period.ended, Some((_, PeriodEnd::Edit | PeriodEnd::Deletion)))
                 || period.terms.window_end <= self.at.wall
             {
                 let taken = std::mem::take(&mut period.counts.credit);
+                period.counts.settled = period.counts.settled.saturating_add(taken);
                 // Otherwise the balance that it was taken from no longer exists.
                 if period.terms.labels.unit == unit && period.edits >= deleted && !period.is_deleted() {
                     self.registry.adjustments.spend_credit(id, taken, self.at.wall);
@@ -162,7 +177,7 @@ impl<'a> Bookkeeper<'a> {
             }
             if !earlier.is_deleted() {
                 period.counts = std::mem::take(&mut earlier.counts);
-                resumed = if period.row == earlier.row { 0 } else { period.counts.quota + period.counts.overage };
+                resumed = if period.row == earlier.row { 0 } else { period.counts.total };
             }
         }
         if has_other_unit || resumed > 0 {
@@ -174,6 +189,18 @@ impl<'a> Bookkeeper<'a> {
                 }
                 bucket.overdraw(resumed.saturating_sub(bucket.quota_use().used), 0);
             });
+        }
+        if account.periods.last().is_some_and(|last| last.edits != period.edits) {
+            // The meter has kept its count through the edit. That use is paid for, and must not block the credit.
+            let metered = self.buckets.peek_quota(&*self.registry, self.at, id).map_or(0, |it| it.quota_use().used);
+            let (counts, amount) = (&mut period.counts, period.terms.amount.unwrap_or(u64::MAX));
+            let inherited = metered.saturating_sub(counts.total);
+            if self.registry.adjustments.get(&id.limit, &id.subject).is_some_and(|it| it.credit > 0) {
+                let quota = inherited.min(amount.saturating_sub(counts.quota));
+                (counts.quota, counts.settled) =
+                    (counts.quota + quota, counts.settled.saturating_add(inherited - quota));
+                counts.total = counts.total.saturating_add(inherited);
+            }
         }
         account.periods.push(period);
         account.periods.len().checked_sub(1)
@@ -242,6 +269,8 @@ impl<'a> Bookkeeper<'a> {
             (period.unwritten, period.written_doubt) = (Default::default(), period.doubt());
         }
         account.periods.drain(..surplus);
+        let oldest = account.periods.iter().flat_map(|period| &period.allowances).map(|it| it.id).min();
+        account.overtaken.take_if(|it| oldest.is_none_or(|id| id >= it.reset_below.max(it.taken_back_below)));
         account.month_end = account.month_ended(now);
         if account.month_end > Wall(0) {
             account.kept_until = account.kept_until.max(account.month_end.plus_ms(Window::Month.longest_ms()));

@@ -1,7 +1,7 @@
 //! One subject's periods that can still change, and how use is divided among quota, credit and overage. Nothing here
 //! knows the registry: [`super::Bookkeeper`] opens and ends periods.
 
-use super::record::{PeriodLabels, UsageFigures, UsageRecord, figure};
+use super::record::{PeriodLabels, UsageFigures, UsageRecord, figure, tokens};
 use crate::{
     bucket::{AllowanceId, Incarnation},
     limit::Window,
@@ -28,8 +28,21 @@ pub struct UsageAccount {
     pub(super) month_end: Wall,
     /// The number of each process's last report of use without tokens.
     pub(super) receipts: Vec<((NodeId, Incarnation), u64)>,
+    /// What operators have changed while nodes held tokens. Most accounts have nothing.
+    pub(super) overtaken: Option<Box<OvertakenUse>>,
     /// The account stays until then, even without periods.
     pub(super) kept_until: Wall,
+}
+
+/// What is needed to divide use that an operator's command has overtaken, as it would have been divided before.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OvertakenUse {
+    /// Allowances with a lower id were granted before the last reset, and continue the counts from before it.
+    pub(super) reset_below: AllowanceId,
+    pub(super) counts: WindowCounts,
+    /// Allowances with a lower id can still take so much of the credit that was taken back as unspent.
+    pub(super) taken_back_below: AllowanceId,
+    pub(super) taken_back: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +99,11 @@ pub(super) struct WindowCounts {
     pub(super) quota: u64,
     /// Not yet deducted from the balance, because the meter still counts it.
     pub(super) credit: u64,
+    /// Counted by the meter, but neither quota nor a claim on the balance: credit that an edit has had deducted early.
+    pub(super) settled: u64,
     pub(super) overage: u64,
+    /// An overrun that nothing has paid for yet.
+    pub(super) owed: u64,
     pub(super) total: u64,
 }
 
@@ -103,6 +120,9 @@ pub(super) struct BookedAllowance {
     pub(super) estimated: u64,
     /// Whether the holder reports its use apart from the tokens that it has spent.
     pub(super) is_itemized: bool,
+    /// The included amount at the grant, and whether there was credit. Its use may be reported after both have changed.
+    pub(super) amount: u64,
+    pub(super) had_credit: bool,
 }
 
 impl UsageAccount {
@@ -142,12 +162,31 @@ impl UsageAccount {
     }
 
     /// Adds use to the period at `place`. It takes the quota first, then the credit's `balance`, then overage. An
-    /// overrun beyond all three is only `used`, because the meter deducts it from the next window.
-    pub(super) fn add_use(&mut self, place: usize, (used, estimated): (u64, u64), balance: u64) {
-        let Some(terms) = self.periods.get(place).map(|period| &period.terms) else { return };
-        let (amount, overage_max) = (terms.amount.unwrap_or(u64::MAX), terms.overage_max);
-        let (mut credit_left, counting) = (balance.saturating_sub(self.credit_taken()), self.counting(place));
-        let Some(counts) = self.periods.get_mut(counting).map(|period| &mut period.counts) else { return };
+    /// overrun beyond all three is owed. Returns the credit that it takes beyond the balance, of what was taken back.
+    ///
+    /// Reports arrive late and out of order, so of the amounts then and now, the larger applies.
+    pub(super) fn add_use(
+        &mut self,
+        place: usize,
+        (used, estimated): (u64, u64),
+        balance: u64,
+        from: Option<BookedAllowance>,
+    ) -> u64 {
+        let counting = self.counting(place);
+        let terms =
+            [place, counting].into_iter().filter_map(|place| self.periods.get(place)).map(|period| &period.terms);
+        let amount =
+            terms.clone().map(|it| it.amount.unwrap_or(u64::MAX)).chain(from.map(|it| it.amount)).max().unwrap_or(0);
+        let overage_max = terms.map(|it| it.overage_max).max().unwrap_or(0);
+        let left = if from.is_none_or(|it| it.had_credit) { balance.saturating_sub(self.credit_taken()) } else { 0 };
+        let is_below = |below: AllowanceId| from.is_some_and(|it| it.id < below);
+        let overtaken = self.overtaken.as_deref_mut();
+        let taken_back = overtaken.as_ref().filter(|it| is_below(it.taken_back_below)).map_or(0, |it| it.taken_back);
+        let before_reset = overtaken.filter(|it| is_below(it.reset_below)).map(|it| &mut it.counts);
+        let Some(counts) = before_reset.or(self.periods.get_mut(counting).map(|period| &mut period.counts)) else {
+            return 0;
+        };
+        let mut credit_left = left.saturating_add(taken_back);
         let mut divide = |tokens: u64| {
             let quota = tokens.min(amount.saturating_sub(counts.quota));
             let credit = (tokens - quota).min(credit_left);
@@ -156,7 +195,9 @@ impl UsageAccount {
             *counts = WindowCounts {
                 quota: counts.quota.saturating_add(quota),
                 credit: counts.credit.saturating_add(credit),
+                settled: counts.settled,
                 overage: counts.overage.saturating_add(overage),
+                owed: counts.owed.saturating_add(tokens - quota - credit - overage),
                 total: counts.total.saturating_add(tokens),
             };
             (figure(credit), figure(overage))
@@ -167,6 +208,23 @@ impl UsageAccount {
         if let Some(period) = self.periods.get_mut(place) {
             period.unwritten = period.unwritten.plus(new);
         }
+        let reclaimed = taken_back.saturating_sub(credit_left);
+        self.overtaken.iter_mut().for_each(|it| it.taken_back -= reclaimed);
+        reclaimed
+    }
+
+    /// Lets new credit pay for the open period's overruns. The meter counts them against it already.
+    pub(super) fn pay_overruns(&mut self, balance: u64) {
+        let left = balance.saturating_sub(self.credit_taken());
+        let Some(Period { counts, unwritten, .. }) = self.open_mut() else { return };
+        let paid = figure(counts.owed.min(left));
+        let used =
+            paid.min(unwritten.used.saturating_sub(unwritten.credit_used).saturating_sub(unwritten.overage)).max(0);
+        let estimated = (paid - used).min(unwritten.estimated.saturating_sub(unwritten.credit_estimated)).max(0);
+        *unwritten =
+            unwritten.plus(UsageFigures { credit_used: used, credit_estimated: estimated, ..UsageFigures::default() });
+        let paid = tokens(used + estimated);
+        (counts.owed, counts.credit) = (counts.owed - paid, counts.credit.saturating_add(paid));
     }
 
     /// When the account next changes by itself.

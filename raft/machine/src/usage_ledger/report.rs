@@ -83,6 +83,12 @@ impl State {
 }
 
 impl UsageLedger {
+    /// What is left of the quota of a subject's open period, with its grants.
+    pub(crate) fn quota_left(&self, id: &BucketId) -> u64 {
+        let open = self.accounts.get(id).and_then(|account| account.open());
+        open.and_then(|open| Some(open.terms.amount?.saturating_sub(open.counts.quota))).unwrap_or(u64::MAX)
+    }
+
     pub(crate) fn credit_taken(&self, id: &BucketId) -> u64 {
         self.accounts.get(id).map_or(0, |account| account.credit_taken())
     }

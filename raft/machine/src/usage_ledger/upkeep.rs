@@ -184,8 +184,8 @@ impl Bookkeeper<'_> {
 }
 
 impl State {
-    /// For a restore: takes over the ledger of a later state of the same cluster, and deducts the credit that it has
-    /// spent since. Call it before the restore is applied. Returns `false`, and changes nothing, if that ledger does not
+    /// For a restore: takes over the ledger of a later state of the same cluster, with its balances and
+    /// orders of credit. Call it before the restore is applied. Returns `false`, and changes nothing, if that ledger does not
     /// continue this one.
     pub fn take_ledger(&mut self, later: &Self) -> bool {
         let (own, theirs) = (&self.buckets.ledger, &later.buckets.ledger);
@@ -197,7 +197,18 @@ impl State {
         }
         let first = own.counters.next_record;
         let with_credit = self.registry.adjustments.iter().filter(|(_, it)| it.credit > 0).map(|(id, _)| id);
-        for id in with_credit.collect::<Vec<BucketId>>() {
+        let mut with_credit: BTreeSet<BucketId> = with_credit.collect();
+        for (id, adjustment) in later.registry.adjustments.iter() {
+            let (revision, registry) = (self.registry.revision, &mut self.registry);
+            let unit = registry.limit_terms.get(&id.limit).map(|terms| &terms.unit);
+            if unit == Some(&later.registry.terms_of(&id.limit).unit)
+                && registry.adjustments.take_credit(&id, adjustment, revision)
+            {
+                with_credit.remove(&id);
+            }
+        }
+        // The later state has deleted these balances.
+        for id in with_credit {
             // Credit that is taken is in a new record or in an open period, or was in one at the backup.
             let taken = |figures: super::UsageFigures| figures.credit_used.saturating_add(figures.credit_estimated);
             let undeducted = |ledger: &super::UsageLedger| {

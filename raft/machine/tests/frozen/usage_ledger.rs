@@ -29,8 +29,8 @@ pub(super) fn actions() -> Vec<AdjustmentAction> {
 }
 
 pub(super) fn rejections() -> Vec<AdjustmentRejection> {
-    use AdjustmentRejection::{CorrectionIdReused, NotCorrectable, UnknownId, UnknownRecord};
-    vec![UnknownId, UnknownRecord, NotCorrectable { used: 404 }, CorrectionIdReused]
+    use AdjustmentRejection::{CorrectionIdReused, IdOfOtherKind, NotCorrectable, UnknownId, UnknownRecord};
+    vec![UnknownId, UnknownRecord, NotCorrectable { used: 404 }, CorrectionIdReused, IdOfOtherKind]
 }
 
 pub(super) fn keys() -> Vec<BillingKey> {
@@ -67,6 +67,7 @@ pub(super) fn records() -> Vec<BillingRecord> {
     shop.put_limit(5, Window::Day, r#""unit":"calls""#);
     shop.report(reports().remove(2));
     shop.hold(1);
+    shop.adjust(AdjustmentAction::Reset);
     let of_ledger = |(_, record)| match record {
         Record::Billing(BillingRecord::Plans(_) | BillingRecord::Bucket(..)) => None,
         Record::Billing(record) => Some(record),
