@@ -105,9 +105,7 @@ impl UsageLedger {
     /// Adjusts a subject's amount by what only the ledger knows. `bucket` is its stored bucket.
     pub(crate) fn adapt(&self, id: &BucketId, bucket: Option<&Bucket>, subject: &mut SubjectLimit, now: Wall) {
         let sells_more = subject.credit > 0 || subject.overage > 0;
-        let Some(own) = subject.limit.rule.window().filter(|_| subject.has_billing_days || sells_more) else {
-            return;
-        };
+        let Some(own) = subject.limit.rule.window() else { return };
         let Some(account) = self.accounts.get(id).filter(|_| !subject.is_unlimited()) else { return };
         // A window that has use keeps its end when the billing day changes.
         let running = bucket.filter(|it| now < it.window_end() && it.rule().is_like(&subject.limit.rule));
@@ -122,9 +120,10 @@ impl UsageLedger {
             subject.included = amount.saturating_add(subject.granted);
         }
         // Credit and overage must not go to use that an earlier plan or balance has paid for.
-        let counts = account.counts(end).filter(|_| sells_more).unwrap_or_default();
+        let counts = account.counts(end).unwrap_or_default();
         let paid = counts.settled.saturating_add(counts.overage.saturating_sub(subject.overage));
-        subject.set_amount(subject.included.max(counts.quota).saturating_add(paid));
+        let covered = if sells_more { counts.quota } else { 0 };
+        subject.set_amount(subject.included.max(covered).saturating_add(paid));
     }
 
     /// Stores an account in the place of `before`, or removes it.

@@ -307,6 +307,45 @@ fn credit_can_be_spent_after_overage_has_ended_and_after_any_edit() {
 }
 
 #[test]
+fn use_that_credit_admitted_is_no_overage_after_the_customer_has_left() {
+    let mut shop = Shop::with_limit(0, Window::Day, r#""overage":100"#);
+    shop.credit(50, "order");
+    let close = shop.hold(12).unwrap();
+    shop.change(Change::DeleteConsumer { name: name("acme") });
+    shop.report(close);
+    assert_eq!(shop.figures(), [(12, 12, 0)]);
+}
+
+#[test]
+fn a_correction_that_is_undone_leaves_overage_as_it_was() {
+    let mut shop = Shop::with_limit(5, Window::Hour, r#""overage":3"#);
+    shop.spend(8);
+    shop.pass(HOUR_MS);
+    for (by, id) in [(5, "a"), (-5, "b"), (-2, "c"), (2, "d")] {
+        assert_eq!(shop.correct(0, by, id), None);
+    }
+    assert_eq!(shop.figures(), [(8, 0, 3), (5, 0, 0), (-5, 0, 0), (-2, 0, -2), (2, 0, 2)]);
+}
+
+#[test]
+fn paid_overage_takes_nothing_from_a_larger_quota() {
+    let mut shop = Shop::with_limit(3, Window::Day, r#""overage":5"#);
+    shop.spend(8);
+    shop.put_limit(10, Window::Day, "");
+    assert_eq!(shop.spend(99), 7);
+}
+
+#[test]
+fn a_namesake_has_a_whole_quota_after_its_predecessors_month_has_closed() {
+    let mut shop = Shop::with_limit(3_100, Window::Month, "");
+    shop.spend(7);
+    shop.pass(Window::Month.end(shop.at.wall).0 - shop.at.wall.0 + DAY_MS);
+    shop.change(Change::DeleteConsumer { name: name("acme") });
+    shop.put_consumer("acme", &[("day", "5")]);
+    assert_eq!(shop.spend(9_999), 3_100);
+}
+
+#[test]
 fn the_next_order_pays_for_an_overrun() {
     let mut shop = Shop::with_limit(0, Window::Day, "");
     shop.credit(10, "a");

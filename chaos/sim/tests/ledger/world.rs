@@ -470,6 +470,7 @@ impl BillingRun {
         self.now_us += (wall.0 - self.at().wall.0) * 1_000;
         for _ in 0..3 {
             self.enter(Vec::new(), Vec::new());
+            self.now_us += 5 * SECOND_US;
         }
     }
 }

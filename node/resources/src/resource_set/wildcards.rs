@@ -31,7 +31,7 @@ enum TextRole {
 /// The fields that take names of headers or the like, by their table.
 ///
 /// INVARIANT: no field that takes a header name is missing: `every_field_about_headers_has_a_role`.
-const ROLES: [(&str, &str, TextRole); 26] = [
+const ROLES: [(&str, &str, TextRole); 27] = [
     ("all_of", "all", TextRole::Names),
     ("cache", "vary", TextRole::Names),
     ("cors", "expose", TextRole::Names),
@@ -40,6 +40,7 @@ const ROLES: [(&str, &str, TextRole); 26] = [
     ("cost", "settle", TextRole::Names),
     ("credential_header", "name", TextRole::Names),
     ("defaults", "key_headers", TextRole::Names),
+    ("errors", "headers", TextRole::Keys),
     ("forward_auth", "copy_headers", TextRole::Patterns),
     ("header_changes", "remove", TextRole::Patterns),
     ("header_changes", "set", TextRole::Keys),
@@ -209,6 +210,7 @@ mod tests {
             ("cost", _) => route("limits: [l], cost: { reserve: 1, settle: 'header:NAME' }"),
             ("credential_header", _) => upstream("credentials: { header: { name: 'NAME', value: 'env:A' } }"),
             ("defaults", _) => "defaults: { key_headers: ['NAME'] }".to_owned(),
+            ("errors", _) => route("errors: { default: { headers: { 'NAME': '*' } } }"),
             ("forward_auth", _) => route("forward_auth: { upstream: u, copy_headers: ['NAME'] }"),
             ("header_changes", "remove") => rules("remove: ['NAME']"),
             ("header_changes", _) => rules(&format!("{field}: {{ 'NAME': '*' }}")),

@@ -127,7 +127,10 @@ impl Bookkeeper<'_> {
         if period.ended.is_some() {
             period.heard = self.at.wall;
         }
-        let reclaimed = account.add_use(place, new, self.balance(id, account, place), from);
+        // Use that a deleted balance has admitted is paid for, and must not become overage.
+        let was_prepaid = from.is_some_and(|it| it.had_credit) && self.has_lost_balance(id, account, place);
+        let balance = if was_prepaid { u64::MAX } else { self.balance(id, account, place) };
+        let reclaimed = account.add_use(place, new, balance, from);
         self.registry.adjustments.refund_credit(id, reclaimed, Wall(u64::MAX), self.at.wall);
     }
 

@@ -51,8 +51,14 @@ pub(crate) fn correct(
     if *by == 0 || sum.used.checked_add(*by).is_none_or(|used| used < 0) {
         return Err(AdjustmentRejection::NotCorrectable { used: tokens(sum.used) }.into());
     }
-    let overage = (*by).clamp(-sum.overage.max(0), 0);
-    let credit_used = (*by - overage).clamp(-sum.credit_used.max(0), 0);
+    // A correction first undoes the earlier ones of operators.
+    let noted = records.of(&id).filter(|it| it.corrects == Some(number) && it.note.is_some()).map(|it| it.figures);
+    let earlier = noted.fold(UsageFigures::default(), UsageFigures::plus);
+    let added = earlier.used.saturating_sub(earlier.overage).saturating_sub(earlier.credit_used).max(0);
+    let less = by.saturating_add(added).min(0);
+    let overage =
+        if *by > 0 { (*by).min(earlier.overage.saturating_neg().max(0)) } else { less.max(-sum.overage.max(0)) };
+    let credit_used = less.saturating_sub(overage.min(0)).max(-sum.credit_used.max(0));
     let taken_at = named.until;
     let correction = UsageRecord {
         corrects: Some(number),

@@ -10,7 +10,7 @@ use crate::{
     allowance::{BucketId, Buckets},
     limit::Window,
     name::Name,
-    plan::{LimitSource, SubjectLimit},
+    plan::{LimitSource, WINDOWS_KEPT},
     registry::Registry,
     time::{At, Wall},
     usage::LATE_REPORTS_MS,
@@ -94,6 +94,12 @@ impl<'a> Bookkeeper<'a> {
     fn end_periods(&mut self, id: &BucketId, account: &mut UsageAccount) {
         let marks = self.buckets.ledger.marks.get(&id.limit).cloned().unwrap_or_default();
         for period in &mut account.periods {
+            // The limit may keep more by now than it did at the period's last use.
+            let is_last_chance =
+                period.record.is_none() && (period.terms.window_end <= self.at.wall || period.edits < marks.edits);
+            if is_last_chance && period.terms.labels.kept_ms < self.kept_ms(&id.limit) {
+                Arc::make_mut(&mut period.terms.labels).kept_ms = self.kept_ms(&id.limit);
+            }
             if period.ended.is_none() && period.terms.window_end.plus_ms(LATE_REPORTS_MS) <= self.at.wall {
                 // The date has jumped, or the cluster was down. The nodes have had no chance to report.
                 (period.noticed, period.heard) = (self.at.wall, self.at.wall);
@@ -131,10 +137,14 @@ impl<'a> Bookkeeper<'a> {
 
     /// The credit that the period at `place` can draw on.
     pub(super) fn balance(&self, id: &BucketId, account: &UsageAccount, place: usize) -> u64 {
-        let Some(adjustment) = self.registry.adjustments.get(&id.limit, &id.subject) else { return 0 };
+        let adjustment = self.registry.adjustments.get(&id.limit, &id.subject);
+        adjustment.filter(|_| !self.has_lost_balance(id, account, place)).map_or(0, |it| it.credit)
+    }
+
+    /// Whether the balance that the period at `place` drew on was deleted.
+    pub(super) fn has_lost_balance(&self, id: &BucketId, account: &UsageAccount, place: usize) -> bool {
         let unit = &self.registry.terms_of(&id.limit).unit;
-        let is_its = |period: &Period| !period.is_deleted() && period.terms.labels.unit == *unit;
-        if account.periods.get(place).is_some_and(is_its) { adjustment.credit } else { 0 }
+        account.periods.get(place).is_none_or(|period| period.is_deleted() || period.terms.labels.unit != *unit)
     }
 
     /// The index of the period to which new use belongs, which this opens if needed. `None` unless the limit is a quota.
@@ -223,7 +233,7 @@ impl<'a> Bookkeeper<'a> {
             plan: if subject.knows_plan { subject.plan.clone() } else { last_plan() },
             is_known: true,
             window: window.calendar(),
-            kept_ms: self.kept_ms(&id.limit, subject),
+            kept_ms: self.kept_ms(&id.limit),
         };
         let follows = if subject.has_billing_days { account.month_ended(now) } else { Wall(0) };
         Some(PeriodTerms {
@@ -237,8 +247,8 @@ impl<'a> Bookkeeper<'a> {
         })
     }
 
-    fn kept_ms(&self, limit: &Name, subject: &SubjectLimit) -> u64 {
-        let own = subject.limit.rule.window().map_or(0, |window| kept_ms(window, subject.windows_kept));
+    fn kept_ms(&self, limit: &Name) -> u64 {
+        let own = kept_ms_of(self.registry, limit);
         let earlier = self.buckets.ledger.marks.get(limit).map(|marks| marks.earlier_kept);
         earlier.filter(|(_, until)| own > 0 && self.at.wall < *until).map_or(own, |(earlier, _)| earlier.max(own))
     }
@@ -285,6 +295,12 @@ impl<'a> Bookkeeper<'a> {
         let mut needed = periods.iter().enumerate().map(is_needed).collect::<Vec<bool>>().into_iter();
         account.periods.retain(|_| needed.next().unwrap_or(true));
     }
+}
+
+/// How long a limit keeps its records after their window's end; 0 unless it is a quota.
+pub(super) fn kept_ms_of(registry: &Registry, limit: &Name) -> u64 {
+    let windows = registry.limit_plans.get(limit).map_or(WINDOWS_KEPT, |plans| plans.windows_kept);
+    registry.limits.get(limit).and_then(|limit| limit.rule.window()).map_or(0, |window| kept_ms(window, windows))
 }
 
 /// How long the records of such windows are kept after their end.

@@ -196,7 +196,8 @@ impl UsageAccount {
                 quota: counts.quota.saturating_add(quota),
                 credit: counts.credit.saturating_add(credit),
                 settled: counts.settled,
-                overage: counts.overage.saturating_add(overage),
+                // The excess of a shadow quota is not on the meter, and uses up no allowed overage.
+                overage: if overage_max == u64::MAX { counts.overage } else { counts.overage.saturating_add(overage) },
                 owed: counts.owed.saturating_add(tokens - quota - credit - overage),
                 total: counts.total.saturating_add(tokens),
             };
@@ -223,8 +224,10 @@ impl UsageAccount {
         let estimated = (paid - used).min(unwritten.estimated.saturating_sub(unwritten.credit_estimated)).max(0);
         *unwritten =
             unwritten.plus(UsageFigures { credit_used: used, credit_estimated: estimated, ..UsageFigures::default() });
-        let paid = tokens(used + estimated);
-        (counts.owed, counts.credit) = (counts.owed - paid, counts.credit.saturating_add(paid));
+        // An overrun that a record already has is given away. It must not block the credit.
+        counts.settled = counts.settled.saturating_add(tokens(paid - used - estimated));
+        counts.credit = counts.credit.saturating_add(tokens(used + estimated));
+        counts.owed = counts.owed.saturating_sub(tokens(paid));
     }
 
     /// When the account next changes by itself.

@@ -5,14 +5,14 @@
 
 use super::{
     Bookkeeper, first_of,
-    keeper::kept_ms,
+    keeper::kept_ms_of,
     period::{PeriodEnd, WindowCounts},
 };
 use crate::{
     Feature,
     allowance::BucketId,
     name::Name,
-    plan::{ConsumerPart, WINDOWS_KEPT, attribute_part},
+    plan::{ConsumerPart, attribute_part},
     registry::Registry,
     state::State,
 };
@@ -51,28 +51,25 @@ impl Bookkeeper<'_> {
     }
 
     fn follow_limit(&mut self, name: &Name, before: &Registry) {
-        let window = |registry: &Registry| registry.limits.get(name)?.rule.window();
-        let Some(old) = window(before) else { return };
         let counts = |registry: &Registry| {
             let terms = registry.terms_of(name);
-            (window(registry), terms.unit.clone(), terms.is_per_node)
+            (registry.limits.get(name).map(|limit| limit.rule.window()), terms.unit.clone(), terms.is_per_node)
         };
-        let (is_deleted, now) = (!self.registry.limits.contains_key(name), self.at.wall);
-        let ledger = &mut self.buckets.ledger;
-        let has_accounts = ledger.accounts.range(first_of(name)..).next().is_some_and(|(id, _)| id.limit == *name);
-        let has_records =
-            ledger.records.subjects.range(first_of(name)..).next().is_some_and(|(id, _)| id.limit == *name);
-        if counts(before) == counts(self.registry) || !(has_accounts || has_records) {
+        let (ledger, now) = (&mut self.buckets.ledger, self.at.wall);
+        if !ledger.knows(name) {
             return;
         }
         let marks = ledger.marks.entry(name.clone()).or_default();
-        (marks.edits, marks.edited_at) = (marks.edits.saturating_add(1), now);
-        if is_deleted {
-            marks.deleted = marks.edits;
-        }
-        let kept = kept_ms(old, before.limit_plans.get(name).map_or(WINDOWS_KEPT, |plans| plans.windows_kept));
-        if kept >= marks.earlier_kept.0 || marks.earlier_kept.1 <= now {
+        let kept = kept_ms_of(before, name);
+        if kept > kept_ms_of(self.registry, name) && (kept >= marks.earlier_kept.0 || marks.earlier_kept.1 <= now) {
             marks.earlier_kept = (kept, now.plus_ms(SECOND_THOUGHTS_MS));
+        }
+        if counts(before) == counts(self.registry) {
+            return;
+        }
+        (marks.edits, marks.edited_at) = (marks.edits.saturating_add(1), now);
+        if !self.registry.limits.contains_key(name) {
+            marks.deleted = marks.edits;
         }
         ledger.counters.reviewing.retain(|next| next.limit != *name);
         ledger.counters.reviewing.push(first_of(name));
@@ -91,7 +88,8 @@ impl Bookkeeper<'_> {
     fn follow_deletion(&mut self, name: &Name, before: &Registry) {
         for id in self.accounts_of(name, before) {
             let is_own = self.edit(&id, |keeper, account| {
-                let is_own = account.consumer() == Some(name);
+                let is_named = matches!(keeper.registry.terms_of(&id.limit).consumer_part, Some(ConsumerPart::Name(_)));
+                let is_own = account.consumer() == Some(name) || (account.periods.is_empty() && is_named);
                 if is_own {
                     for period in &mut account.periods {
                         period.end(period.until().min(keeper.at.wall), PeriodEnd::Deletion);

@@ -82,7 +82,10 @@ fn a_change_of_the_window_warns_about_the_grants_that_it_deletes() {
 fn lost_overrides_and_grants_are_listed_and_closed_windows_are_taken_over() {
     let rule = Rule::Quota(Quota { amount: 200, window: Window::Hour });
     let action = AdjustmentAction::Override { rule, text: "200/hour".to_owned(), lasts_ms: None };
-    let backup = adjusted(&with_use(&cluster(), 100, "consumer", 6), action);
+    // The last level whose reports are derived from the buckets.
+    let mut before_ledger = cluster();
+    before_ledger.registry.feature_level = machine::Feature::UsageLedger.level() - 1;
+    let backup = adjusted(&with_use(&before_ledger, 100, "consumer", 6), action);
     let survivor = adjusted(&with_use(&backup, 100, "consumer", 15), AdjustmentAction::RemoveOverride);
     let survivors = [adjusted(&survivor, AdjustmentAction::Grant { amount: 4, id: None })];
     assert_eq!(lost_changes(&backup, &survivors), ["grant/plan for acme (0 instead of 4)", "override/plan for acme"]);
