@@ -35,7 +35,9 @@ impl ExampleOptions {
         });
         let limit = options.limit.as_deref().map(|amount| {
             let expected = "expected a whole number from 1 and /s, /min, /hour, /day, /week or /month, such as 100/min";
-            limit_field(amount).map_err(|_| DevError::Options(format!("--limit {amount}: {expected}")))
+            // A quota of 0 admits only credit, and the example has none.
+            let field = limit_field(amount).ok().filter(|_| !amount.trim_start_matches('0').starts_with('/'));
+            field.ok_or_else(|| DevError::Options(format!("--limit {amount}: {expected}")))
         });
         Ok(Self { upstream: upstream.transpose()?, limit: limit.transpose()? })
     }
