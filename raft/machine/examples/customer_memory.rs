@@ -12,24 +12,59 @@
     reason = "an example that measures"
 )]
 
-#[path = "shared/cluster.rs"]
-mod shared;
-
 use machine::{
-    State,
+    Actor, Command, Effects, Entry, FEATURE_LEVEL_MAX, Name, Outcome, Proposal, RequestId, State,
     allowance::{Acquire, BucketId, Part, Want},
-    bucket::Spent,
+    bucket::{Spent, Terms},
+    command::Initialize,
+    consumer::ConsumerEdit,
+    key::{KeyId, SecretHash},
     limit::{Quota, Rule, Window},
+    member::MemberSpec,
     resource::Change,
+    settings::Settings,
+    time::{At, Tick, Wall},
+    token::TokenSpec,
 };
-use shared::{Cluster, customer, name, resident_bytes};
 
+/// The same allocator as in the node, because memory depends on how the allocator rounds sizes.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const START: u64 = 1_700_000_000_000;
+const TERMS: Terms = Terms { ttl_us: 2_000_000, margin_us: 1_000 };
 /// Buckets that one entry asks for.
 const AT_ONCE: usize = 1_000;
 
+#[derive(Default)]
+struct Cluster {
+    state: State,
+    index: u64,
+}
+
+impl Cluster {
+    fn ask(&mut self, actor: Actor, command: Command) {
+        let request = RequestId { issued: Wall(START + self.index / 1_000), random: u128::from(self.index) };
+        let effects = self.enter(vec![Proposal { request, actor, command }], Vec::new());
+        assert!(!matches!(effects.applied[0].outcome, Outcome::Refused(_)), "{effects:?}");
+    }
+
+    fn change(&mut self, change: Change) {
+        let validated_against = self.state.registry.resources_revision;
+        self.ask(root(), Command::ApplyResources { validated_against, changes: vec![change] });
+    }
+
+    fn enter(&mut self, proposals: Vec<Proposal>, acquires: Vec<Acquire>) -> Effects {
+        self.index += 1;
+        let at = At { tick: Tick(self.index), wall: Wall(START + self.index / 1_000) };
+        self.state.apply_entry(self.index, &Entry { at, terms: TERMS, proposals, acquires })
+    }
+}
+
 fn main() {
     let customers: u64 = std::env::args().nth(1).map_or(1_000_000, |count| count.parse().unwrap());
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::default();
+    cluster.ask(Actor::Bootstrap, Command::Initialize(Box::new(first())));
     let rule = Rule::Quota(Quota { amount: 100_000, window: Window::Month });
     cluster.change(Change::PutLimit { name: name("monthly"), bytes: b"{}".as_slice().into(), rule });
     let mut before = resident_bytes();
@@ -39,9 +74,20 @@ fn main() {
         before = now;
     };
 
-    cluster.add_consumers(customers);
+    for number in 0..customers {
+        // Every name is a new allocation, as when an entry is decoded.
+        let (roles, attributes) = ([name("customer")].into(), [(name("plan"), "free".to_owned())].into());
+        let edit = ConsumerEdit::Create { roles, attributes };
+        cluster.ask(root(), Command::EditConsumer { name: customer(number), edit });
+    }
     row("consumers");
-    cluster.add_keys(customers);
+    for number in 0..customers {
+        let (mut id, mut hash) = (KeyId([0; 10]), SecretHash([0; 32]));
+        id.0[..8].copy_from_slice(&scattered(number).to_be_bytes());
+        hash.0[..10].copy_from_slice(&id.0);
+        let (consumer, scopes) = (customer(number), Default::default());
+        cluster.ask(root(), Command::CreateKey { id, consumer, label: None, scopes, hash, not_after: None });
+    }
     row("keys");
     let mut shares = 0;
     for first in (0..customers).step_by(AT_ONCE) {
@@ -60,4 +106,51 @@ fn main() {
     let counts = [registry.consumers.len(), registry.keys.len(), buckets.buckets.len()];
     assert_eq!(counts.map(|count| count as u64), [customers; 3]);
     println!("with {shares} shares and {} request ids", requests.len());
+}
+
+fn scattered(number: u64) -> u64 {
+    number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+fn customer(number: u64) -> Name {
+    name(&format!("customer-{:016x}", scattered(number)))
+}
+
+fn name(text: &str) -> Name {
+    Name::new(text).unwrap()
+}
+
+fn root() -> Actor {
+    Actor::Operator(name("root"))
+}
+
+fn first() -> Initialize {
+    Initialize {
+        cluster: [1; 16],
+        feature_level: FEATURE_LEVEL_MAX,
+        settings: Settings::default(),
+        authority_sha256: [1; 32],
+        authority_pem: String::new(),
+        member: MemberSpec {
+            name: name("n1"),
+            address: String::new(),
+            gateway_address: String::new(),
+            gateway_tls_address: String::new(),
+            ops_address: String::new(),
+            zone: None,
+            version: String::new(),
+            feature_level_max: FEATURE_LEVEL_MAX,
+        },
+        public_key: Vec::new(),
+        operator: name("root"),
+        operator_certificate_sha256: [1; 32],
+        operator_not_after: Wall(u64::MAX),
+        join_token: TokenSpec { public_key: [1; 32], reply_key: [0; 32], learner: false, not_after: Wall(START) },
+    }
+}
+
+/// The resident memory of this process in bytes. Linux reports it in pages of 4 KiB.
+fn resident_bytes() -> u64 {
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
+    statm.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * 4096
 }

@@ -93,6 +93,12 @@ impl UsageLedger {
         self.records.len()
     }
 
+    /// Whether any record of a limit is no longer kept.
+    #[must_use]
+    pub fn has_expired_records(&self, limit: &Name) -> bool {
+        self.marks.get(limit).is_some_and(|marks| marks.expired_below > 0)
+    }
+
     pub(crate) const fn is_importing(&self) -> bool {
         self.counters.importing.is_some()
     }

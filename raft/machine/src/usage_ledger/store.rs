@@ -1,5 +1,6 @@
 //! The records in memory: by subject for reports, and by number for cursors. A node holds many millions, so the usual
-//! record, of a whole window with nothing but measured use, takes 56 bytes and an index entry.
+//! record, of a whole window with nothing but measured use, takes 32 bytes and an index entry, and about 20
+//! bytes on disk.
 
 use super::{
     UsageLedger,
@@ -18,10 +19,11 @@ use std::{ops::Bound, sync::Arc};
 
 /// Records of one subject: a day of minutes, and room for the months beside them.
 pub(super) const SUBJECT_RECORDS_MAX: usize = 2_048;
-/// All records: about 5 GB.
+/// All records: about 3 GB.
 const RECORDS_MAX: usize = 60_000_000;
 /// With this many records, only monthly quotas get new ones.
 const SHORT_RECORDS_MAX: usize = 20_000_000;
+const MINUTE_MS: u64 = 60_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RecordStore {
@@ -29,14 +31,40 @@ pub(super) struct RecordStore {
     by_number: Tree<RecordPlace>,
 }
 
-/// The records of one subject, in the order of their numbers.
+/// The records of one subject, in the order of their numbers. The stored layout is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Vec<UsageRecord>", into = "Vec<UsageRecord>")]
+#[serde(try_from = "Vec<StoredUsage>", into = "Vec<StoredUsage>")]
 pub struct SubjectRecords(Vec<PackedRecord>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum PackedRecord {
-    Usual { number: u64, labels: Arc<PeriodLabels>, amount: u64, start: Wall, end: Wall, used: i64 },
+    Usual(WholeWindow, Arc<UsualTerms>),
+    Other(Arc<UsageRecord>),
+}
+
+const _: () = assert!(size_of::<PackedRecord>() <= 32);
+
+/// What differs between the usual records of a subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct WholeWindow {
+    number: u64,
+    used: i64,
+    /// Minutes since 1970.
+    start: u32,
+    minutes: u32,
+}
+
+/// What the usual records of a subject share until its plan or amount changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct UsualTerms {
+    labels: Arc<PeriodLabels>,
+    amount: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum StoredUsage {
+    /// Without terms, it has those of the last usual record.
+    Usual(WholeWindow, Option<Arc<UsualTerms>>),
     Other(Arc<UsageRecord>),
 }
 
@@ -165,71 +193,108 @@ impl SubjectRecords {
         if let Some(labels) = self.0.last().map(PackedRecord::labels).filter(|labels| **labels == record.labels) {
             record.labels = Arc::clone(labels);
         }
-        let usual = PackedRecord::Usual {
+        let terms = UsualTerms { labels: Arc::clone(&record.labels), amount: record.amount };
+        let known = self.0.iter().rev().find_map(PackedRecord::terms).filter(|known| ***known == terms);
+        let terms = known.cloned().unwrap_or_else(|| Arc::new(terms));
+        let minutes = |ms: u64| u32::try_from(ms / MINUTE_MS).unwrap_or(0);
+        let window = WholeWindow {
             number: record.number,
-            labels: Arc::clone(&record.labels),
-            amount: record.amount.unwrap_or(u64::MAX),
-            start: record.window_start,
-            end: record.window_end,
             used: record.figures.used,
+            start: minutes(record.window_start.0),
+            minutes: minutes(record.window_end.0.saturating_sub(record.window_start.0)),
         };
+        let usual = PackedRecord::Usual(window, terms);
         self.0.reserve_exact(1);
         self.0.push(if usual.unpacked() == record { usual } else { PackedRecord::Other(Arc::new(record)) });
     }
 }
 
-impl From<Vec<UsageRecord>> for SubjectRecords {
-    fn from(records: Vec<UsageRecord>) -> Self {
-        let mut packed = Self(Vec::with_capacity(records.len()));
-        records.into_iter().for_each(|record| packed.push(record));
-        packed
+impl TryFrom<Vec<StoredUsage>> for SubjectRecords {
+    type Error = &'static str;
+
+    fn try_from(stored: Vec<StoredUsage>) -> Result<Self, Self::Error> {
+        let (mut records, mut last) = (Self(Vec::with_capacity(stored.len())), None);
+        for record in stored {
+            match record {
+                StoredUsage::Usual(window, terms) => {
+                    last = terms.or(last);
+                    let terms = last.clone().ok_or("the first usage record of a subject has no terms")?;
+                    records.0.push(PackedRecord::Usual(window, terms));
+                }
+                StoredUsage::Other(record) => records.push(Arc::unwrap_or_clone(record)),
+            }
+        }
+        Ok(records)
     }
 }
 
-impl From<SubjectRecords> for Vec<UsageRecord> {
+impl From<SubjectRecords> for Vec<StoredUsage> {
     fn from(records: SubjectRecords) -> Self {
-        records.0.iter().map(PackedRecord::unpacked).collect()
+        let mut last: Option<Arc<UsualTerms>> = None;
+        let stored = |record| match record {
+            PackedRecord::Usual(window, terms) if last.as_ref() == Some(&terms) => StoredUsage::Usual(window, None),
+            PackedRecord::Usual(window, terms) => StoredUsage::Usual(window, Some(Arc::clone(last.insert(terms)))),
+            PackedRecord::Other(record) => StoredUsage::Other(record),
+        };
+        records.0.into_iter().map(stored).collect()
+    }
+}
+
+impl WholeWindow {
+    fn start(self) -> Wall {
+        Wall(u64::from(self.start).saturating_mul(MINUTE_MS))
+    }
+
+    fn end(self) -> Wall {
+        self.start().plus_ms(u64::from(self.minutes).saturating_mul(MINUTE_MS))
     }
 }
 
 impl PackedRecord {
     fn number(&self) -> u64 {
         match self {
-            Self::Usual { number, .. } => *number,
+            Self::Usual(window, _) => window.number,
             Self::Other(record) => record.number,
+        }
+    }
+
+    const fn terms(&self) -> Option<&Arc<UsualTerms>> {
+        match self {
+            Self::Usual(_, terms) => Some(terms),
+            Self::Other(_) => None,
         }
     }
 
     fn labels(&self) -> &Arc<PeriodLabels> {
         match self {
-            Self::Usual { labels, .. } => labels,
+            Self::Usual(_, terms) => &terms.labels,
             Self::Other(record) => &record.labels,
         }
     }
 
     fn expires(&self) -> Wall {
         match self {
-            Self::Usual { end, labels, .. } => end.plus_ms(labels.kept_ms),
+            Self::Usual(window, terms) => window.end().plus_ms(terms.labels.kept_ms),
             Self::Other(record) => record.window_end.plus_ms(record.labels.kept_ms),
         }
     }
 
     fn unpacked(&self) -> UsageRecord {
-        match *self {
-            Self::Other(ref record) => UsageRecord::clone(record),
-            Self::Usual { number, ref labels, amount, start, end, used } => UsageRecord {
-                number,
+        match self {
+            Self::Other(record) => UsageRecord::clone(record),
+            Self::Usual(window, terms) => UsageRecord {
+                number: window.number,
                 corrects: None,
-                labels: Arc::clone(labels),
-                amount: (amount != u64::MAX).then_some(amount),
+                labels: Arc::clone(&terms.labels),
+                amount: terms.amount,
                 granted: 0,
-                window_start: start,
-                window_end: end,
-                from: start,
-                until: end,
-                row: start,
+                window_start: window.start(),
+                window_end: window.end(),
+                from: window.start(),
+                until: window.end(),
+                row: window.start(),
                 ends_row: false,
-                figures: UsageFigures { used, ..UsageFigures::default() },
+                figures: UsageFigures { used: window.used, ..UsageFigures::default() },
                 restored_at: None,
                 note: None,
             },

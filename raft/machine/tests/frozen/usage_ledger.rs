@@ -81,3 +81,18 @@ pub(super) fn records() -> Vec<BillingRecord> {
     records.rotate_left(1);
     records
 }
+
+/// Records of whole windows, which are stored in a shorter form: two with the same amount, and one with another.
+pub(super) fn usual_records() -> Vec<BillingRecord> {
+    let mut shop = Shop::with_limit(5, Window::Hour, r#""unit":"calls""#);
+    for amount in [5, 5, 6] {
+        shop.put_limit(amount, Window::Hour, r#""unit":"calls""#);
+        shop.spend(2);
+        shop.pass(HOUR_MS);
+    }
+    let of_subjects = |(_, record)| match record {
+        Record::Billing(record @ BillingRecord::Records(_)) => Some(record),
+        _ => None,
+    };
+    shop.state.records().filter_map(of_subjects).collect()
+}
