@@ -26,13 +26,16 @@ fn set_offset(node: &Node, offset_ms: u64) {
     fs::rename(file.with_extension("new"), file).unwrap();
 }
 
+/// Makes a node take its date from its fault injection file.
+pub fn obey_faults(node: &mut Node) {
+    set_offset(node, 0);
+    let words = ["sh", "-c", r#"exec "$@" --unsafe-test-faults "$0""#];
+    node.under = words.into_iter().map(str::to_owned).chain([faults(node).display().to_string()]).collect();
+}
+
 impl DatedCluster {
     pub fn start(count: usize) -> Self {
-        let cluster = Cluster::start_changed(count, |node| {
-            set_offset(node, 0);
-            let words = ["sh", "-c", r#"exec "$@" --unsafe-test-faults "$0""#];
-            node.under = words.into_iter().map(str::to_owned).chain([faults(node).display().to_string()]).collect();
-        });
+        let cluster = Cluster::start_changed(count, obey_faults);
         cluster.nodes.iter().for_each(Node::wait_for_authority_key);
         let mut dated = Self { cluster, offset_ms: 0, moves_clients: false };
         dated.go_to(dated.midnight_ms() + HOUR_MS);
