@@ -157,22 +157,18 @@ fn a_quota_whose_last_tokens_are_only_reserved_is_not_spent() {
 #[test]
 fn the_providers_sdks_do_not_sleep_on_a_spent_quota() {
     let Some(python) = programs::python_with("openai, anthropic, google.genai") else { return };
-    let (cluster, _upstream, key) = models();
-    let node = cluster.node(1);
-    until_long_wait(&cluster, &chat("/anthropic/v1/messages", &key, 100));
+    let (mut cluster, _upstream, key) = models();
+    // No SDK calls this route. Workers write their log lines in any order, so only the route tells the calls apart.
+    until_long_wait(&cluster, &chat("/patient/v1/messages", &key, 100));
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("suites/language_models.py");
-    let began = node.client().send(get("/began"));
-    assert_eq!(began.status, 404);
     // The SDKs take addresses, proxies and credentials from the environment.
-    let output = Command::new(python).env_clear().arg(script).args(["spent", &node.gateway, &key]).output().unwrap();
+    let gateway = &cluster.node(1).gateway;
+    let output = Command::new(python).env_clear().arg(script).args(["spent", gateway, &key]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let routes = eventually("the last call is logged", || {
-        let log = node.access_log();
-        let calls = log.iter().skip_while(|line| line["path"] != "/began").skip(1);
-        let routes: Vec<String> = calls.map(|line| text(line, "route").to_owned()).collect();
-        if routes.iter().any(|route| route == "paid") { Ok(routes) } else { Err(format!("{routes:?}")) }
-    });
-    let calls = |route| routes.iter().filter(|it| *it == route).count();
+    // A node that stops completes its log.
+    assert_eq!(cluster.node_mut(1).stop(), Some(0));
+    let log = cluster.node(1).access_log();
+    let calls = |route| log.iter().filter(|line| line["route"] == route).count();
     // Google's SDK makes one attempt to generate content, and five for the interaction.
-    assert_eq!(["openai", "anthropic", "gemini", "paid"].map(calls), [1, 1, 6, 1]);
+    assert_eq!(["openai", "anthropic", "gemini", "paid"].map(calls), [1, 1, 6, 1], "{log:?}");
 }
