@@ -269,7 +269,7 @@ fn a_metered_call_may_reserve_credit_and_overage() {
 }
 
 #[test]
-fn invented_subjects_fill_only_their_own_consumers_overflow_bucket() {
+fn invented_subjects_push_no_other_consumer_into_the_overflow_bucket() {
     let limit = "quota: 2/month, per: [key, 'header:X-Tenant'], max_subjects: 1, plans: { pro: { quota: 4/month } }";
     let shop = Shop::start(1, limit);
     let (noisy, acme) = (shop.customer("noisy", &["plan=pro"]), shop.customer("acme", &[]));
@@ -279,23 +279,22 @@ fn invented_subjects_fill_only_their_own_consumers_overflow_bucket() {
     let keep_place = || drop(shop.cluster.node(1).client().send(tenant(&noisy, "first")));
     shop.spend(&tenant(&noisy, "first"), 1);
     let other_key = get("/api").key(text(&second, "key"));
-    for name in ["a", "b", "c", "d"] {
+    for name in ["a", "b"] {
         keep_place();
         shop.spend(&tenant(&other_key, name), 1);
     }
     keep_place();
     shop.assert_rejected(&tenant(&other_key, "e"));
     shop.spend_all(&tenant(&acme, "main"), 2);
-    shop.spend_all(&tenant(&acme, "more"), 2);
 
-    let subject = format!("{},(overflow)", text(&second, "id"));
-    eventually("the overflow bucket is on its consumer's bill", || {
+    eventually("only the flood is in the overflow bucket", || {
         let rows = shop.run("limits report bill");
-        let is_billed = |row: &Value| row["subject"] == *subject && row["used"] == 4 && row["plan"] == "pro";
-        if rows.as_array().unwrap().iter().any(is_billed) { Ok(()) } else { Err(rows) }
+        let has = |field, value| rows.as_array().unwrap().iter().any(|row| row[field] == value && row["used"] == 2);
+        if has("subject", "(overflow)") && has("consumer", "acme") { Ok(()) } else { Err(rows.to_string()) }
     });
-    shop.run(&format!("limits grant bill --subject {subject} --amount 1"));
-    assert_eq!(shop.run(&format!("limits usage bill --subject {subject}"))["limit_value"], 5);
+    shop.run("limits grant bill --overflow --amount 1");
+    keep_place();
+    shop.spend(&tenant(&other_key, "f"), 1);
 }
 
 #[test]

@@ -9,10 +9,9 @@
 //! can see buckets. An issuer is its name, and an attribute is its [`attribute_part`]. A missing value, such as an
 //! absent header, is the empty part. A subject longer than the core accepts is replaced by its SHA-256.
 
-mod overflow;
 mod written;
 
-pub use overflow::ConsumerOverflow;
+pub use crate::kind::limit::plans::consumer_part;
 pub(crate) use written::value_part;
 pub use written::{Named, WrongSubject, read, read_any};
 
@@ -24,7 +23,7 @@ use machine::{
     cap::SUBJECT_BYTES_MAX,
     consumer::Consumer,
     key::KeyId,
-    plan::{OWN_PART_PREFIX, attribute_part},
+    plan::{ConsumerPart, OWN_PART_PREFIX, attribute_part},
 };
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -33,11 +32,8 @@ use tokens::VerifiedToken;
 
 /// Separates two parts.
 const SEPARATOR: u8 = machine::plan::SUBJECT_SEPARATOR;
-/// The subject shared by all callers beyond `max_subjects`, and a part of a [`ConsumerOverflow`]'s subject.
-pub const OVERFLOW: &[u8] = &[OVERFLOW_BYTE];
-const OVERFLOW_BYTE: u8 = 0x1e;
-/// How operators see and write [`OVERFLOW`].
-const OVERFLOW_TEXT: &str = "(overflow)";
+/// The subject shared by all callers beyond `max_subjects`.
+pub const OVERFLOW: &[u8] = &[0x1e];
 /// Prefixes the hash of a subject that is too long.
 const HASHED: u8 = 0x1d;
 /// Bytes kept of a value's hash. Among a billion values, the probability of a collision is about 1 in 10^20.
@@ -87,8 +83,6 @@ pub enum SubjectPart<'a> {
     Attribute(&'a Consumer, &'a Name),
     /// Stands for an attribute if the caller is no consumer: the issuer and subject of its token.
     OwnSubject(&'a str),
-    /// Any value beyond `max_subjects`.
-    Overflow,
 }
 
 impl<'a> SubjectInputs<'a> {
@@ -143,11 +137,20 @@ pub fn encode_parts<'a>(parts: impl Iterator<Item = SubjectPart<'a>>, buffer: &m
 /// An encoded subject as operators see it, with commas between its parts.
 pub fn text(encoded: &[u8]) -> String {
     match encoded {
+        OVERFLOW => "(overflow)".to_owned(),
         [HASHED, hash @ ..] => format!("sha256:{}", String::from_utf8_lossy(hash)),
-        _ => String::from_utf8_lossy(encoded)
-            .replace(char::from(SEPARATOR), ",")
-            .replace(char::from(OVERFLOW_BYTE), OVERFLOW_TEXT),
+        _ => String::from_utf8_lossy(encoded).replace(char::from(SEPARATOR), ","),
     }
+}
+
+/// The consumer or organisation against whose `max_subjects` a subject counts. All keys of a consumer count together.
+/// `None` for a subject that is known only by its hash.
+pub fn owner<'a>(part: &ConsumerPart, subject: &'a [u8], registry: &'a Registry) -> Option<&'a [u8]> {
+    let (ConsumerPart::Name(place) | ConsumerPart::Key(place) | ConsumerPart::Attribute(place, _)) = part;
+    let is_whole = subject.first() != Some(&HASHED);
+    let named = subject.split(|byte| *byte == SEPARATOR).nth((*place).into()).filter(|_| is_whole)?;
+    let holder = matches!(part, ConsumerPart::Key(_)).then(|| registry.consumer_of(part, subject));
+    Some(holder.flatten().map_or(named, |consumer| consumer.name.as_str().as_bytes()))
 }
 
 impl<'a> SubjectPart<'a> {
@@ -184,7 +187,6 @@ impl<'a> SubjectPart<'a> {
             Self::Claim(other) => write_hash(other.to_string().as_bytes(), buffer),
             Self::Attribute(consumer, name) => buffer.extend_from_slice(attribute_part(consumer, name).as_bytes()),
             Self::OwnSubject(subject) => write_own(subject, buffer),
-            Self::Overflow => buffer.push(OVERFLOW_BYTE),
         }
     }
 }

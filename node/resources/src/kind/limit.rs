@@ -245,11 +245,6 @@ impl LimitDocument {
         parts.join(",")
     }
 
-    /// Whether each consumer has its own `max_subjects` and overflow bucket.
-    pub fn overflows_by_consumer(&self) -> bool {
-        self.scope == Scope::Cluster && self.max_subjects.is_some() && self.consumer_part().is_some()
-    }
-
     /// The feature level that the values in a stored limit's older fields need.
     pub(crate) fn level(document: &serde_json::Value) -> u32 {
         let is_new_part = |part: &serde_json::Value| {

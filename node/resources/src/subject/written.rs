@@ -1,6 +1,6 @@
 //! Parses a subject as operators write it, part by part.
 
-use super::{HASH_BYTES, OVERFLOW_TEXT, SubjectPart, encode_parts};
+use super::{HASH_BYTES, SubjectPart, encode_parts};
 use crate::document::{LimitDocument, Per};
 use machine::{
     Name, Registry,
@@ -69,7 +69,6 @@ enum ParsedPart<'a> {
     Value(String),
     /// A consumer's name or a token's subject, in place of an attribute.
     OwnSubject(&'a str),
-    Overflow,
 }
 
 impl ParsedPart<'_> {
@@ -83,7 +82,6 @@ impl ParsedPart<'_> {
             Self::Subject(subject) => SubjectPart::Subject(subject),
             Self::Value(value) => SubjectPart::Subject(value),
             Self::OwnSubject(own) => SubjectPart::OwnSubject(own),
-            Self::Overflow => SubjectPart::Overflow,
         }
     }
 }
@@ -101,10 +99,6 @@ impl SubjectReader<'_> {
             return Err(WrongSubject::Count { per: self.limit.per_text(), wanted: per.len(), given: written.len() });
         }
         let named = per.iter().zip(written).map(|(per, text)| self.part(per, text)).collect::<Result<Vec<_>, _>>()?;
-        let overflowed = named.iter().filter(|part| matches!(part, ParsedPart::Overflow)).count();
-        if overflowed > 0 && overflowed != per.iter().filter(|part| part.is_unbounded()).count() {
-            return Err(WrongSubject::Part(format!("write {OVERFLOW_TEXT} for every address and header, or for none")));
-        }
         let parts = || named.iter().map(ParsedPart::part);
         let mut bytes = Vec::new();
         encode_parts(parts(), &mut bytes);
@@ -137,9 +131,6 @@ impl SubjectReader<'_> {
             }
             Per::Issuer => self.document("issuer", Kind::Issuer, text),
             Per::Attribute(attribute) => self.attribute(attribute, text),
-            Per::Ip | Per::Header(_) if text == OVERFLOW_TEXT && self.limit.overflows_by_consumer() => {
-                Ok(ParsedPart::Overflow)
-            }
             Per::Ip => {
                 let wrong = || WrongSubject::Part("invalid IP address: write 192.0.2.1 or 2001:db8::1".to_owned());
                 // Accept any address in the network, and also the network as it is displayed.

@@ -19,6 +19,7 @@ use machine::{Name, Wall, allowance::BucketId, limit::Rule};
 use resources::{
     compile::{CallerAmount, CompiledLimit, CompiledRoute},
     document::Scope,
+    subject::OVERFLOW,
 };
 use std::{
     cmp::Reverse,
@@ -109,15 +110,13 @@ impl WorkerLimit {
         let mut subject: Arc<[u8]> = subject.into();
         let mut permit = None;
         if let Some(subjects) = &self.node.subjects {
-            match subjects.permit(&subject, &worker.shared.published.load().view.registry) {
-                Ok(granted) => permit = Some(granted),
-                Err(overflow) => {
-                    self.node.meter.overflowed.increment(1);
-                    if let Some(slot) = self.slots.find(&overflow) {
-                        return Some(slot);
-                    }
-                    subject = overflow;
+            permit = subjects.permit(&subject, &worker.shared.published.load().view.registry);
+            if permit.is_none() {
+                self.node.meter.overflowed.increment(1);
+                if let Some(slot) = self.slots.find(OVERFLOW) {
+                    return Some(slot);
                 }
+                subject = OVERFLOW.into();
             }
         }
         let id = BucketId { limit: limit.name.clone(), subject: Arc::clone(&subject) };

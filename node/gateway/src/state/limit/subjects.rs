@@ -1,24 +1,21 @@
 //! Bounds how many subjects of a limit are in use on this node, if clients choose their subject (`per: ip`, `per:
 //! header:…`). Otherwise a client that keeps sending new values could fill the cluster with buckets. Subjects that get
 //! no permit share an overflow bucket. If the limit also counts by consumer, key or attribute, each consumer has its own
-//! bound and its own overflow bucket.
+//! bound, so that its invented subjects displace no other consumer.
 
-use machine::{Feature, Registry};
+use machine::{Feature, Registry, plan::ConsumerPart};
 use parking_lot::Mutex;
-use resources::{
-    document::Per,
-    subject::{ConsumerOverflow, OVERFLOW},
-};
+use resources::{document::Per, subject};
 use std::{collections::HashMap, sync::Arc};
 
-/// The subjects of all consumers together, unless `max_subjects` is larger. Without it, the node's slots would run out,
-/// and requests under every limit would get 503.
+/// The subjects of all consumers together, unless `max_subjects` is larger. Beyond it, only a consumer's first subject gets
+/// a permit. Without it, the node's slots would run out, and requests under every limit would get 503.
 const ALL_CONSUMERS_MAX: usize = 100_000;
 
 /// The subjects of one limit that are in use on this node.
 pub(crate) struct Subjects {
     most: usize,
-    by_consumer: Option<ConsumerOverflow>,
+    by_consumer: Option<ConsumerPart>,
     in_use: Mutex<SubjectsInUse>,
 }
 
@@ -42,25 +39,16 @@ pub(crate) struct SubjectPermit {
 impl Subjects {
     pub(crate) fn new(most: u32, per: &[Per]) -> Self {
         let most = usize::try_from(most).unwrap_or(usize::MAX);
-        Self { most, by_consumer: ConsumerOverflow::new(per), in_use: Mutex::default() }
+        Self { most, by_consumer: subject::consumer_part(per), in_use: Mutex::default() }
     }
 
-    /// A permit for a subject.
-    ///
-    /// # Errors
-    /// The subject of the overflow bucket, if other subjects hold all permits.
-    pub(crate) fn permit(
-        self: &Arc<Self>,
-        subject: &Arc<[u8]>,
-        registry: &Registry,
-    ) -> Result<SubjectPermit, Arc<[u8]>> {
-        // Nodes of an older release use the shared overflow bucket, and a caller must not get both.
-        let by_consumer = self.by_consumer.as_ref().filter(|_| registry.require(Feature::UsageLedger).is_ok());
-        let owner = by_consumer.and_then(|by_consumer| by_consumer.owner(subject, registry));
-        if self.in_use.lock().add(subject, owner, self.most) {
-            return Ok(SubjectPermit { subjects: Arc::clone(self), subject: Arc::clone(subject) });
-        }
-        Err(by_consumer.map_or_else(|| OVERFLOW.into(), |by_consumer| by_consumer.subject(subject)))
+    /// A permit for a subject; `None` if other subjects hold all permits.
+    pub(crate) fn permit(self: &Arc<Self>, subject: &Arc<[u8]>, registry: &Registry) -> Option<SubjectPermit> {
+        // Nodes of an older release would send the caller to the overflow bucket, and it must not get both.
+        let by_consumer = self.by_consumer.as_ref().filter(|_| registry.has(Feature::UsageLedger));
+        let owner = by_consumer.and_then(|part| subject::owner(part, subject, registry)).map(Arc::from);
+        let is_added = self.in_use.lock().add(subject, owner, self.most);
+        is_added.then(|| SubjectPermit { subjects: Arc::clone(self), subject: Arc::clone(subject) })
     }
 }
 
@@ -72,7 +60,7 @@ impl SubjectsInUse {
             return true;
         }
         let count = self.counts.get(&owner).copied().unwrap_or(0);
-        if count >= most || self.permits.len() >= most.max(ALL_CONSUMERS_MAX) {
+        if count >= most || (count > 0 && self.permits.len() >= most.max(ALL_CONSUMERS_MAX)) {
             return false;
         }
         self.counts.insert(owner.clone(), count + 1);
@@ -103,10 +91,10 @@ impl Drop for SubjectPermit {
 mod tests {
     use super::*;
 
-    fn permit(subjects: &Arc<Subjects>, subject: &str, level: u32) -> Result<SubjectPermit, String> {
+    fn permit(subjects: &Arc<Subjects>, subject: &str, level: u32) -> Option<SubjectPermit> {
         let registry = Registry { feature_level: level, ..Registry::default() };
         let subject = subject.replace(',', "\x1f").into_bytes().into();
-        subjects.permit(&subject, &registry).map_err(|overflow| resources::subject::text(&overflow))
+        subjects.permit(&subject, &registry)
     }
 
     #[test]
@@ -115,32 +103,32 @@ mod tests {
         let permit = |subject| permit(&subjects, subject, Feature::UsageLedger.level());
         let (first, second) = (permit("a").unwrap(), permit("a").unwrap());
         let other = permit("b").unwrap();
-        assert_eq!(permit("c").err().unwrap(), "(overflow)");
+        assert!(permit("c").is_none());
         drop(first);
-        assert!(permit("c").is_err());
+        assert!(permit("c").is_none());
         drop(second);
         let _third = permit("c").unwrap();
         drop(other);
-        assert!(permit("a").is_ok());
+        assert!(permit("a").is_some());
     }
 
     #[test]
     fn each_consumer_has_its_own_bound_within_that_of_the_node() {
-        let subjects = Arc::new(Subjects::new(1, &[Per::Consumer, Per::Ip]));
+        let subjects = Arc::new(Subjects::new(2, &[Per::Consumer, Per::Ip]));
         let permit = |subject: &str| permit(&subjects, subject, Feature::UsageLedger.level());
-        let first = permit("noisy,1").unwrap();
-        assert_eq!(permit("noisy,2").err().unwrap(), "noisy,(overflow)");
-        let others: Vec<_> = (1..ALL_CONSUMERS_MAX).map(|number| permit(&format!("c{number},1")).unwrap()).collect();
-        assert_eq!(permit("late,1").err().unwrap(), "late,(overflow)");
+        let first = ["noisy,1", "noisy,2"].map(|subject| permit(subject).unwrap());
+        assert!(permit("noisy,3").is_none());
+        let others: Vec<_> = (0..ALL_CONSUMERS_MAX).map(|number| permit(&format!("c{number},1")).unwrap()).collect();
+        assert!(permit("c1,2").is_none());
         drop((first, others));
         assert!(subjects.in_use.lock().counts.is_empty());
     }
 
     #[test]
-    fn consumers_share_the_overflow_bucket_until_the_upgrade_is_finalized() {
+    fn consumers_share_one_bound_until_the_upgrade_is_finalized() {
         let subjects = Arc::new(Subjects::new(1, &[Per::Consumer, Per::Ip]));
         let permit = |subject| permit(&subjects, subject, Feature::UsageLedger.level() - 1);
         let _first = permit("noisy,1").unwrap();
-        assert_eq!(permit("acme,1").err().unwrap(), "(overflow)");
+        assert!(permit("acme,1").is_none());
     }
 }

@@ -172,7 +172,7 @@ pub fn amount_text(rule: &Rule, source: AmountSource) -> String {
 }
 
 /// The part of a subject that leads to its consumer: the consumer, else the key, else the first attribute.
-pub(crate) fn consumer_part(per: &[Per]) -> Option<ConsumerPart> {
+pub fn consumer_part(per: &[Per]) -> Option<ConsumerPart> {
     let parts = || (0..=u8::MAX).zip(per);
     let place = |wanted: Per| parts().find_map(|(place, part)| (*part == wanted).then_some(place));
     let attribute = |(place, part): (u8, &Per)| match part {
