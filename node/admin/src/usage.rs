@@ -70,8 +70,9 @@ impl Admin {
         }
         let amount = self.amount_of(&id, subject.text, &limit, now)?;
         let at = At { wall: now, ..self.raft().time() };
-        let rows = report_on(&self.raft().state(), &name, &id.subject, ReportedWindow::Containing(now), at).rows;
-        let overage = rows.last().map_or(0, |(_, row)| row.extra.overage);
+        let report = |_| report_on(&self.raft().state(), &name, &id.subject, ReportedWindow::Containing(now), at);
+        let row = usage.quota.map(report).and_then(|mut page| page.rows.pop());
+        let overage = row.map_or(0, |(_, row)| row.extra.overage);
         Ok(LimitUsageReply {
             overage: (overage > 0 || !amount.overage_allowed.is_empty()).then_some(overage),
             limit_value: usage.limit_value,

@@ -71,7 +71,9 @@ fn read_cursor(text: &str) -> Result<UsageCursor, Problem> {
 /// A mistyped name is an error, because an empty result would look like a month without use.
 fn read_limit(state: &State, text: &str) -> Result<Name, Problem> {
     let limit = name(text).map_err(|problem| problem.prefix("limit"))?;
-    reported_quota(state, &limit)?;
+    if !state.buckets.ledger.has_expired_records(&limit) {
+        reported_quota(state, &limit)?;
+    }
     Ok(limit)
 }
 

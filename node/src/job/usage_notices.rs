@@ -92,7 +92,7 @@ impl UsageNotices {
     fn start_attempts(&self, progress: &mut DeliveryProgress) {
         let state = self.registrar.raft().state();
         let notices = &state.buckets.usage.notices;
-        if notices.is_empty() {
+        if notices.is_empty() || !progress.queue.is_retrying() {
             self.findings.lock().usage_notice_error = None;
         }
         while let Some((number, notice)) = notices.get_next(&progress.queued_below) {
@@ -123,7 +123,6 @@ impl UsageNotices {
         attempt: DeliveryAttempt,
         result: Result<(), FailedDelivery>,
     ) {
-        self.findings.lock().usage_notice_error = result.as_ref().err().map(|failed| failed.error.to_string());
         let retry_at = match result {
             Ok(()) => {
                 counter!(metric_names::USAGE_NOTICES_TOTAL, "result" => "sent").increment(1);
@@ -136,6 +135,7 @@ impl UsageNotices {
                     let host = self.webhook.host();
                     tracing::warn!(host, %error, "a usage notice could not be delivered: retrying");
                 }
+                self.findings.lock().usage_notice_error = Some(error.to_string());
                 Some(at + error.backoff(attempt.earlier_failures))
             }
         };

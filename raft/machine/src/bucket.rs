@@ -150,8 +150,9 @@ const SERVED_HALF_LIFE_US: u64 = 1_000_000;
 /// The retry delay for tokens that other nodes hold: about as long as nodes keep unused tokens.
 const ASK_AGAIN_US: u64 = 500_000;
 
-/// The retry delay for expired tokens, which a node that was only paused may still return.
-const ASK_LATE_US: u64 = 10_000_000;
+/// The retry delay for a quota whose tokens may still come back, as from a node that was only paused. A longer delay is
+/// always the end of the window.
+pub const ASK_LATE_US: u64 = 10_000_000;
 
 impl Bucket {
     /// The bucket that an absent one stands for: full, unless the limit marks its quota as used up.

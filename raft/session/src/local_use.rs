@@ -32,8 +32,6 @@ const CREDIT_REQUESTS: u64 = 32;
 const CREDIT_DIVISOR: u64 = 10;
 /// A busy caller's credit is what it used in up to this time.
 const DEMAND_US: u64 = 1_000_000;
-/// The retry delay when the node's part of a quota is used up. The cluster may return long before the window ends.
-const QUOTA_RETRY_US: u64 = 10_000_000;
 
 /// One node's local buckets, and the use that the cluster does not know of yet.
 #[derive(Debug, Default)]
@@ -331,7 +329,8 @@ impl LocalLedger {
         let known = self.quotas.get(&key);
         let room = most.saturating_sub(known.map_or(0, QuotaPart::gone));
         if room < cost.max(1) {
-            return Err(LocalDenial::UsedUp { part, retry_us: QUOTA_RETRY_US });
+            // The cluster may return long before the window ends.
+            return Err(LocalDenial::UsedUp { part, retry_us: machine::bucket::ASK_LATE_US });
         }
         if known.is_none() && self.is_crowded() {
             return Err(LocalDenial::Unavailable);

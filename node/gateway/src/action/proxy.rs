@@ -320,9 +320,6 @@ fn not_connected(context: &mut RequestContext, pool: &UpstreamPool, error: &Conn
         shared.target_checks.notify_one();
     }
     context.record.upstream = pool.upstream().targets.get(target).map(|target| target.text.clone());
-    if let Some(call) = &mut context.record.call {
-        call.unreachable.clone_from(&context.record.upstream);
-    }
     context.leave_failed(reason);
 }
 

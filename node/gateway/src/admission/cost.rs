@@ -12,7 +12,6 @@ use super::record::AccessRecord;
 use crate::{
     admission::limit::HeldCost,
     client::client_body::ClientBody,
-    forward::NO_ANSWER_IN_TIME,
     state::{
         cache::CacheUse,
         limit::{
@@ -43,8 +42,6 @@ pub(crate) struct MeteredCall {
     answer: Option<Box<SeenResponse>>,
     /// `None` unless the route has a preset.
     pub(crate) model: Option<Box<ModelMetering>>,
-    /// The last target to which no connection could be opened.
-    pub(crate) unreachable: Option<Arc<str>>,
 }
 
 /// A call together with the costs of its route. The call does not own them, which saves it a reference count.
@@ -442,15 +439,7 @@ pub(crate) fn may_have_reached(record: &AccessRecord) -> bool {
     // A route without an upstream does the work itself.
     let has_responded =
         || record.problem.is_none() && record.route().is_some_and(|route| matches!(route.upstream, Ok(None)));
-    // The record names a target once the request is sent to it, or once connecting to it has failed.
-    let is_sent = record.call.as_ref().is_some_and(|call| record.upstream != call.unreachable);
     record.is_admitted()
-        && (is_sent || has_responded())
+        && (record.was_sent || has_responded())
         && !matches!(record.cached, Some(CacheUse::Hit | CacheUse::Stale))
-        && match record.problem {
-            Some(ProblemType::Overloaded | ProblemType::UpstreamUnavailable { sent: false }) => false,
-            // A timeout with any other reason is a connect timeout.
-            Some(ProblemType::UpstreamTimeout) => record.reason == Some(NO_ANSWER_IN_TIME),
-            _ => true,
-        }
 }

@@ -101,11 +101,8 @@ pub(super) async fn check(
         let asked = unless_cancelled(guard, pin!(ask(context, pool, head, affinity, passed))).await;
         end_wait(context);
         let response = asked?.inspect_err(|_| service.failed.increment(1))?;
-        // The log names the service's target only if it failed. Cost metering must not take it for the route's upstream.
+        // The log names the service's target only if it failed.
         context.record.upstream = None;
-        if let Some(call) = &mut context.record.call {
-            call.unreachable = None;
-        }
         if !response.status().is_success() {
             service.denied.increment(1);
             return Ok(Some(Box::new(relay(context, response))));

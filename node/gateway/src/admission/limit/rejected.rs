@@ -5,14 +5,10 @@ use crate::state::{failures::LimitRejection, limit::fields};
 use access::problem::{ProblemType, Rejection, RetryHint};
 use costs::Preset;
 use jiff::Timestamp;
-use machine::limit::Rule;
+use machine::{bucket::ASK_LATE_US, limit::Rule};
 use reasons::Reason;
 use resources::{document::Per, subject};
 use std::slice;
-
-/// The longest delay that a quota names while its last tokens may still come back from another node, or while a node
-/// counts alone. A longer delay is the end of the window.
-const BRIEF_RETRY_MAX_US: u64 = 10_000_000;
 
 /// The rejection by the enforced limit at `place`, which admits the request in `retry_us`. A quota says when that is.
 pub(super) fn used_up(attempt: &Attempt<'_>, place: usize, retry_us: u64) -> Rejection {
@@ -43,7 +39,7 @@ pub(super) fn mark_spent_quota(
     let limits = attempt.limits;
     let Some(limit) = limits.enforced.get(place) else { return rejection };
     let rule = attempt.amounts.at(place, &limit.node.compiled).rule;
-    let may_fit_soon = retry_us.is_some_and(|us| us <= BRIEF_RETRY_MAX_US) && limits.cost <= rule.burst();
+    let may_fit_soon = retry_us.is_some_and(|us| us <= ASK_LATE_US) && limits.cost <= rule.burst();
     if may_fit_soon || !matches!(rule, Rule::Quota(_)) {
         return rejection;
     }
