@@ -30,7 +30,6 @@ use model::ModelMetering;
 use reasons::Reason;
 use resources::document::OnOverrun;
 use smallvec::SmallVec;
-use std::sync::Arc;
 use strict_http::http1::response::FieldLines;
 
 /// The metering state of one call.

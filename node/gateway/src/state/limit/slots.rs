@@ -109,7 +109,7 @@ mod tests {
     fn used_slots_stay_and_unused_slots_expire() {
         let slots = Slots::default();
         let subjects = Arc::new(Subjects::new(2, &[]));
-        let permit = |name: &Arc<[u8]>| subjects.permit(name, &machine::Registry::default()).ok();
+        let permit = |name: &Arc<[u8]>| subjects.permit(name, &machine::Registry::default());
         for subject in [b"a", b"b"] {
             let name: Arc<[u8]> = Arc::from(subject.as_slice());
             let permit = permit(&name);
