@@ -40,6 +40,8 @@ pub struct DecisionCache {
     /// Keyed by a fingerprint of the token data that the decision read: [`KnownToken::read_by`].
     by_token: foldhash::HashMap<Fingerprint, Vec<CachedDecision>>,
     count: usize,
+    /// Keyed by the address of the policies, which the weak reference keeps from being reused.
+    anonymous: HashMap<(usize, Method), (Weak<RoutePolicies>, bool)>,
 }
 
 struct CachedDecision {
@@ -61,7 +63,8 @@ pub(crate) fn is_permitted(
     identity: Option<&Identity>,
     facts: &RequestFacts<'_>,
 ) -> (bool, Option<Box<PolicyDecision>>) {
-    let (Some(identity), Some(policies)) = (identity, &route.policies) else { return (true, None) };
+    let Some(policies) = &route.policies else { return (true, None) };
+    let Some(identity) = identity else { return is_anonymous_permitted(cache, policies, facts) };
     let scopes = match &identity.credential {
         CredentialRef::Key { key, .. } if policies.context() == ContextUse::Credential => key.scopes(),
         _ => None,
@@ -97,6 +100,32 @@ pub(crate) fn is_permitted(
             is_permitted: decision.allowed,
         };
         cache.lock().remember(identity, of_token, remembered);
+    }
+    (decision.allowed, Some(Box::new(decision)))
+}
+
+#[inline(never)]
+fn is_anonymous_permitted(
+    cache: Option<&Mutex<DecisionCache>>,
+    policies: &Arc<RoutePolicies>,
+    facts: &RequestFacts<'_>,
+) -> (bool, Option<Box<PolicyDecision>>) {
+    // Anyone can invent methods, and would fill the cache with them.
+    let is_usual =
+        [Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE].contains(facts.method);
+    let cache = cache.filter(|_| is_usual && policies.context() != ContextUse::Request);
+    let key = (Arc::as_ptr(policies).addr(), facts.method.clone());
+    if let Some(known) = cache.and_then(|cache| Some(cache.lock().anonymous.get(&key)?.1)) {
+        return (known, None);
+    }
+    let RequestFacts { host, path, scheme, client, .. } = *facts;
+    let request = RequestAttributes { scopes: &[], claims: None, key_id: &"", host, path, scheme, client };
+    let decision = policies.evaluate(&Principal::ANONYMOUS, facts.method.as_str(), &request);
+    if let Some(mut cache) = cache.map(Mutex::lock) {
+        if cache.anonymous.len() >= REMEMBERED_MAX {
+            cache.anonymous.clear();
+        }
+        cache.anonymous.insert(key, (Arc::downgrade(policies), decision.allowed));
     }
     (decision.allowed, Some(Box::new(decision)))
 }

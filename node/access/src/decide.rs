@@ -2,6 +2,7 @@
 
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
+    by_caller,
     identify::{self, ClientCertificate, CredentialLocation, Identity, KeyCache, Presented, TokenCache},
     pending::{PendingCredential, ResolvedCredentials},
     problem::{ProblemType, Rejection},
@@ -93,7 +94,7 @@ pub struct AccessRequest<'r> {
 pub struct Access<'s> {
     /// The matched route.
     pub route: &'s CompiledRoute,
-    /// The caller, or `None` on an open route.
+    /// The caller, or `None` if it is anonymous or the route is open.
     pub identity: Option<Identity>,
     /// Where in the request the credential was found.
     pub credential: CredentialLocation<'s>,
@@ -137,7 +138,8 @@ impl<'r> AccessRequest<'r> {
         path: &str,
         inputs: &mut Option<ConditionInputs<'r>>,
     ) -> RouteMatch<'c> {
-        let check = |route: &'c ConditionalPath| route.check(path, inputs.get_or_insert_with(|| self.inputs()));
+        let check =
+            |route: &'c ConditionalPath| self.check(compiled, route, path, inputs.get_or_insert_with(|| self.inputs()));
         compiled.table.find_by(&self.target.host, path, self.method, check)
     }
 
@@ -200,11 +202,15 @@ pub fn decide<'s>(
         pending: None,
         policy: None,
     };
-    let index = match target::find(compiled, &request) {
+    let found = match compiled.table.reads_callers() {
+        true => by_caller::find(&rules, &request, &now),
+        false => target::find(compiled, &request).map(|index| (index, None)),
+    };
+    let (index, unidentified) = match found {
         // Without a lease the snapshot may be stale, so the route might exist after all.
         Err(_) if !rules.has_lease && !compiled.serves_isolated => return Err(denied.into()),
         Err(rejection) => return Err(denied.because(rejection)),
-        Ok(index) => index,
+        Ok(found) => found,
     };
     denied.route = Some(index);
     let Some(route) = compiled.routes.get(index) else {
@@ -218,7 +224,7 @@ pub fn decide<'s>(
         let rejection = Rejection::new(ProblemType::BadRequest, Reason::AmbiguousMatch);
         return Err(denied.because(rejection.telling("the credential in the form selects another route")));
     }
-    let readings = match readings::find(compiled, &request, index) {
+    let mut readings = match readings::find(compiled, &request, index) {
         Ok(readings) => readings,
         Err(error) => return Err(denied.because(target::rejected_path(error))),
     };
@@ -230,15 +236,24 @@ pub fn decide<'s>(
     if request.certificate.is_some_and(|shown| rules.view.registry.is_certificate_revoked(&shown.sha256)) {
         return Err(denied.because(Rejection::new(ProblemType::Unauthenticated, Reason::RevokedCertificate)));
     }
-    let (identity, credential) = match identify::identify(&rules, route, &request, now) {
-        Ok(identified) => identified,
-        Err(unidentified) => {
-            denied.token = unidentified.token;
-            let rejection = unidentified.rejection().challenging(&route.authenticate, &route.key_headers);
-            denied.pending = unidentified.pending;
-            return Err(denied.because(rejection));
-        }
-    };
+    let (identity, credential) =
+        match unidentified.map_or_else(|| identify::identify(&rules, route, &request, now), Err) {
+            Ok(identified) => identified,
+            Err(unidentified) => {
+                denied.token = unidentified.token;
+                let rejection = unidentified.rejection().challenging(&route.authenticate, &route.key_headers);
+                denied.pending = unidentified.pending;
+                return Err(denied.because(rejection));
+            }
+        };
+
+    if compiled.table.reads_callers() {
+        // Another reading of the path may have a route for this caller.
+        readings = match readings::find(compiled, &request.of_caller(identity.as_ref()), index) {
+            Ok(readings) => readings,
+            Err(error) => return Err(denied.because(target::rejected_path(error))),
+        };
+    }
 
     denied.stage = Stage::Authorize;
     let facts = RequestFacts {
@@ -257,6 +272,11 @@ pub fn decide<'s>(
     };
     match permitted {
         Ok(()) => Ok(Access { route, identity, credential, policy: denied.policy }),
+        // A credential may help an anonymous caller.
+        Err(_) if identity.is_none() && route.authenticate.identifies() => {
+            let rejection = Rejection::new(ProblemType::Unauthenticated, Reason::NoCredential);
+            Err(denied.because(rejection.challenging(&route.authenticate, &route.key_headers)))
+        }
         Err(rejection) => {
             denied.identity = identity;
             Err(denied.because(rejection))

@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use policy::PolicyDecision;
 use resources::{
     compile::{Compiled, CompiledRoute},
-    document::Destination,
+    document::{CredentialPlace, Destination},
 };
 use std::{
     net::{IpAddr, Ipv4Addr},
@@ -154,7 +154,10 @@ fn explained(
         certificate,
     };
     let registry = &view.registry;
-    let explanation = match decide(rules, asked, || now) {
+    let decided = decide(rules, asked, || now);
+    let caller = decided.as_ref().map_or_else(|denied| denied.identity.as_ref(), |access| access.identity.as_ref());
+    let skipped_routes = routing::skipped_routes(compiled, &asked.of_caller(caller));
+    let explanation = match decided {
         Ok(access) => {
             let (identity, route) = (access.identity.as_ref(), Some(&access.route.name));
             let explanation = permitted(view, &access, &target, &uri, request.client);
@@ -173,7 +176,7 @@ fn explained(
             caller.unless_suspended(registry, compiled, now, explanation)
         }
     };
-    Ok(Explanation { skipped_routes: routing::skipped_routes(compiled, &asked), ..explanation })
+    Ok(Explanation { skipped_routes, ..explanation })
 }
 
 impl Explanation {
@@ -191,10 +194,13 @@ fn permitted(
     client: Option<IpAddr>,
 ) -> Explanation {
     let mut reason = match (&access.identity, &access.policy) {
-        (None, _) => "the route is open".to_owned(),
-        (Some(_), None) => "the route skips policies".to_owned(),
-        (Some(_), Some(policy)) => format!("permitted by {}{}", policy.policies.join(", "), failures(policy)),
+        (None, _) if access.route.authenticate.is_open() => "the route is open".to_owned(),
+        (_, None) => "the route skips policies".to_owned(),
+        (_, Some(policy)) => format!("permitted by {}{}", policy.policies.join(", "), failures(policy)),
     };
+    if access.identity.is_none() && access.route.authenticate.admits_anonymous() {
+        reason.push_str("; the caller is anonymous");
+    }
     if let Some(service) = access.route.forward_auth() {
         reason.push_str(&format!("; the upstream {} must also admit the request (forward_auth)", service.upstream));
     }
@@ -225,8 +231,10 @@ fn own_answer(route: &CompiledRoute, target: &RequestTarget<'_>, uri: &Uri) -> O
         Destination::Usage(_) => Some("the caller's usage".to_owned()),
         Destination::Respond(answer) => Some(answer.status.as_u16().to_string()),
         Destination::Redirect(redirect) => {
+            let places = Vec::from_iter(route.authenticate.places());
+            let query = uri.query().and_then(|query| CredentialPlace::query_without(&places, query));
             let location =
-                route.location(redirect, &target.host, &target.path, &path::forwarded(uri.path()), uri.query())?;
+                route.location(redirect, &target.host, &target.path, &path::forwarded(uri.path()), query.as_deref())?;
             Some(format!("{} to {location}", redirect.status.as_u16()))
         }
     }
@@ -239,6 +247,12 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
     let because = match (rejection.problem, &denied.policy, upstream) {
         (ProblemType::Unauthenticated, ..) if denied.token.is_some() => {
             denied.token.map_or_else(String::new, |error| format!(": {error}"))
+        }
+        (ProblemType::Unauthenticated, Some(policy), _) if !policy.allowed && policy.policies.is_empty() => {
+            ": no-credential, and no policy permits it for `principal is Anonymous`".to_owned()
+        }
+        (ProblemType::Unauthenticated, Some(policy), _) if !policy.allowed => {
+            format!(": no-credential, and anonymous callers are forbidden by {}", policy.policies.join(", "))
         }
         (ProblemType::NoRoute, ..) => format!(": no route matches {:?} on the host {:?}", target.path, target.host),
         (ProblemType::MethodNotAllowed, ..) => format!(": the path allows only {}", rejection.allowed_methods()),

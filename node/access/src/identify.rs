@@ -2,10 +2,12 @@
 //! uses the first that succeeds.
 
 mod all;
+mod anonymous;
 mod api_key;
 mod basic;
 mod client_certificate;
 mod introspected;
+mod outside_headers;
 mod spare;
 mod subprotocol;
 mod token;
@@ -30,8 +32,7 @@ use machine::{
 use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
-    document::Method,
-    key_header::KeyHeader,
+    document::{CredentialPlace, Method},
 };
 use std::{fmt, sync::Arc};
 use tokens::TokenError;
@@ -140,7 +141,7 @@ pub enum Presented<'a> {
 /// Where a credential was found, so that it can be removed before forwarding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialLocation<'p> {
-    /// There was no credential, or it did not come from a header.
+    /// There was no credential, or it was not part of the request.
     Nowhere,
     /// `X-Api-Key`.
     ApiKey,
@@ -148,9 +149,11 @@ pub enum CredentialLocation<'p> {
     Authorization,
     /// Another header that the resource file names.
     Elsewhere(&'p HeaderName),
+    /// The query or a cookie.
+    Outside(&'p CredentialPlace),
 }
 
-/// Identifies the caller. On an open route there is no identity.
+/// Identifies the caller. There is no identity on an open route, or for an anonymous caller.
 ///
 /// # Errors
 /// If all methods fail: the error of the method that recognised the credential.
@@ -160,8 +163,8 @@ pub(crate) fn identify<'r>(
     request: &AccessRequest<'_>,
     now: impl Fn() -> Wall,
 ) -> Result<(Option<Identity>, CredentialLocation<'r>), Unidentified> {
-    // On an open route, a credential that is presented anyway is removed before the request is forwarded.
-    if route.authenticate.is_open() {
+    // Without methods, a key that is presented anyway is removed before the request is forwarded.
+    if route.authenticate.may_lack_caller() && anonymous::presents_nothing(route, request) {
         return Ok((None, CredentialLocation::Nowhere));
     }
     let mut refused = Unidentified::from(Reason::NoCredential);
@@ -170,7 +173,7 @@ pub(crate) fn identify<'r>(
         return accepted.ok_or(refused);
     }
     for method in route.authenticate.methods() {
-        match identify_by(method, rules, &route.key_headers, request, &now) {
+        match identify_by(method, rules, route, request, &now) {
             Ok((identity, place)) => return Ok((Some(identity), place)),
             Err(error) if error.weight() > refused.weight() => refused = error,
             Err(_) => {}
@@ -179,18 +182,32 @@ pub(crate) fn identify<'r>(
     Err(refused)
 }
 
+/// Whether a route would take a caller that another route has identified, or the lack of one. Policies decide next.
+#[must_use]
+pub fn is_caller_of(route: &CompiledRoute, identity: Option<&Identity>) -> bool {
+    route.authenticate.is_open()
+        || identity.map_or(route.authenticate.admits_anonymous(), |it| it.is_accepted_on(route))
+}
+
 fn identify_by<'r>(
     method: &'r Method,
     rules: &Rules<'_>,
-    key_headers: &'r [KeyHeader],
+    route: &'r CompiledRoute,
     request: &AccessRequest<'_>,
     now: &dyn Fn() -> Wall,
 ) -> Result<(Identity, CredentialLocation<'r>), Unidentified> {
     if let (Presented::Several([first, ..]), [_]) = (request.presented, method.each()) {
-        return identify_by(method, rules, key_headers, &AccessRequest { presented: *first, ..*request }, now);
+        return identify_by(method, rules, route, &AccessRequest { presented: *first, ..*request }, now);
     }
     match method {
-        Method::ApiKey => api_key::identify(rules.view, rules.keys, request.presented, key_headers, now),
+        Method::ApiKey => api_key::identify(rules.view, rules.keys, request.presented, &*route.key_headers, now),
+        Method::KeyAt(place) => outside_headers::identify(place, route, request, |request| {
+            outside_headers::check_key_length(request)?;
+            Ok(api_key::identify(rules.view, rules.keys, request.presented, [], now)?.0)
+        }),
+        Method::TokenAt(issuer, place) => outside_headers::identify(place, route, request, |request| {
+            Ok(token::identify(rules, issuer.as_ref(), None, request, now)?.0)
+        }),
         Method::Token(issuer) => token::identify(rules, issuer.as_ref(), None, request, now),
         Method::TokenIn(issuer, name) => token::identify(rules, issuer.as_ref(), Some(name), request, now),
         Method::Basic => basic::identify(rules, request.presented, now),
@@ -198,7 +215,7 @@ fn identify_by<'r>(
             let identity = client_certificate::identify(rules, request.certificate, now)?;
             Ok((identity, CredentialLocation::Nowhere))
         }
-        Method::All(methods) => all::identify(methods, rules, key_headers, request, now),
+        Method::All(methods) => all::identify(methods, rules, route, request, now),
     }
 }
 
@@ -357,11 +374,9 @@ impl CredentialRef {
     /// order, because the first one identifies the caller.
     pub(crate) fn is_accepted_by(&self, method: &Method) -> bool {
         match (self, method) {
-            (Self::Key { key, .. }, Method::ApiKey) => key.origin != KeyOrigin::Password,
+            (Self::Key { key, .. }, Method::ApiKey | Method::KeyAt(_)) => key.origin != KeyOrigin::Password,
             (Self::Key { key, .. }, Method::Basic) => key.origin == KeyOrigin::Password,
-            (Self::Token { known, .. }, Method::Token(only) | Method::TokenIn(only, _)) => {
-                only.as_ref().is_none_or(|only| *only == known.token.issuer)
-            }
+            (Self::Token { known, .. }, method) => method.takes_tokens_of(&known.token.issuer),
             (Self::Other(credential), method) => credential.method() == *method,
             (Self::All(credentials), Method::All(methods)) => {
                 credentials.len() == methods.len()

@@ -29,6 +29,8 @@ const EVALUATIONS_MAX: usize = 5_000_000;
 const DIFFERENCES_MAX: usize = 1_000;
 /// Maximum notes about routes whose conditions change.
 const NOTES_MAX: usize = 20;
+/// Stands for callers without a credential in a difference.
+const ANONYMOUS: &str = "anonymous";
 /// The methods that are tested on a route that accepts every method.
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
@@ -86,7 +88,10 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
             impact.notes.extend(new_route.and_then(|new| weakened::credentials(route, new)));
             impact.notes.extend(weakened::requests(before, route, old, &new));
         }
-        let compared = if differ(before, after, &policies, name, old_route, new_route) { &*sample } else { &changed };
+        let differs = differ(before, after, &policies, name, old_route, new_route);
+        let compared = if differs { &*sample } else { &changed };
+        let has_anonymous = old_route.into_iter().chain(new_route).any(|route| route.authenticate.admits_anonymous());
+        let anonymous = Name::new(ANONYMOUS).ok().filter(|_| differs && has_anonymous);
         if let (Some(old), Some(new)) = (old_route, new_route)
             && old.conditions() != new.conditions()
             && impact.notes.len() < NOTES_MAX
@@ -96,7 +101,7 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
                  check them with `quoratectl policies test`"
             ));
         }
-        if compared.is_empty() {
+        if compared.is_empty() && anonymous.is_none() {
             continue;
         }
         let old_side = old_route.and_then(|route| RouteVersion::new(before, route));
@@ -107,11 +112,12 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
             impact.notes.push(format!("only routes before {name} were compared, by name: more would take too long"));
             return impact;
         }
-        for (consumer, (was, is)) in compared {
+        let consumers = compared.iter().map(|(name, pair)| (*name, *pair));
+        for (consumer, (was, is)) in anonymous.iter().map(|name| (name, (None, None))).chain(consumers) {
             if stop() {
                 return impact;
             }
-            let difference = compare(name, consumer, (old_side.as_ref(), *was), (new_side.as_ref(), *is), &policies);
+            let difference = compare(name, consumer, (old_side.as_ref(), was), (new_side.as_ref(), is), &policies);
             if difference.is_empty() {
                 continue;
             }
@@ -228,6 +234,7 @@ fn compare(
         policies: Vec::new(),
     };
     let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(RouteVersion::methods).collect();
+    let is_anonymous = was.is_none() && is.is_none();
     // A condition that reads the request can also read these.
     let has_same_inputs = was.map(|was| (&was.roles, &was.attributes)) == is.map(|is| (&is.roles, &is.attributes))
         && forward_auth::service(old) == forward_auth::service(new)
@@ -236,7 +243,7 @@ fn compare(
         old.zip(new).is_some_and(|(old, new)| old.document.conditions != new.document.conditions);
     for method in methods {
         let decide = |side: Option<&RouteVersion>, consumer: Option<&Consumer>| {
-            side.map_or((Outlook::Denied, Vec::new()), |side| side.decide(consumer, method))
+            side.map_or((Outlook::Denied, Vec::new()), |side| side.decide(consumer, is_anonymous, method))
         };
         let ((then, old_policies), (now, new_policies)) = (decide(old, was), decide(new, is));
         let because = |policies: &[String]| policies.iter().any(|policy| changed.contains(document_of(policy)));
@@ -297,19 +304,27 @@ impl RouteVersion {
         self.methods().len() * self.outlook.as_ref().map_or(0, PolicyOutlook::statements)
     }
 
-    /// Without the consumer, its caller can use only open routes.
-    fn decide(&self, consumer: Option<&Consumer>, method: &str) -> (Outlook, Vec<String>) {
+    /// A consumer that does not exist can use only routes that ask for no credential.
+    fn decide(&self, consumer: Option<&Consumer>, is_anonymous: bool, method: &str) -> (Outlook, Vec<String>) {
         let takes = self.document.methods.is_empty() || self.document.methods.iter().any(|one| one.as_str() == method);
+        let authenticate = &self.route.authenticate;
         match consumer {
-            Some(consumer) if takes && self.identifies(consumer) => {
+            _ if takes && (!authenticate.identifies() || (is_anonymous && authenticate.admits_anonymous())) => {
+                self.judge(&Principal::ANONYMOUS, method)
+            }
+            Some(consumer) if takes && self.identifies(consumer) && self.may_choose(consumer) => {
                 self.judge(&authorize::principal_of(consumer), method)
             }
-            None if takes && self.route.authenticate.is_open() => (Outlook::Allowed, Vec::new()),
             _ => (Outlook::Denied, Vec::new()),
         }
     }
 
-    /// Evaluates the policies for an identified caller.
+    /// Whether a consumer meets the route's conditions on roles and attributes.
+    pub(crate) fn may_choose(&self, consumer: &Consumer) -> bool {
+        self.document.conditions.as_ref().is_none_or(|conditions| conditions.may_choose(consumer))
+    }
+
+    /// Evaluates the policies for a caller.
     pub(crate) fn judge(&self, principal: &Principal<'_>, method: &str) -> (Outlook, Vec<String>) {
         self.outlook.as_ref().map_or((Outlook::Allowed, Vec::new()), |outlook| outlook.of(principal, method))
     }
@@ -322,8 +337,7 @@ impl RouteVersion {
             RequiredCredential::Certificate => !consumer.certificates.is_empty(),
             RequiredCredential::Key | RequiredCredential::Password | RequiredCredential::Nothing => true,
         };
-        authenticate.is_open()
-            || consumer.enabled && authenticate.methods().iter().any(|method| method.each().iter().all(can_show))
+        consumer.enabled && authenticate.methods().iter().any(|method| method.each().iter().all(can_show))
     }
 }
 
@@ -392,6 +406,16 @@ policies:
             (
                 "routes: { new: { paths: [/new], upstream: u, methods: [GET] } }",
                 vec!["acme new +[GET] -[] ?[] [readers]", "beta new +[GET] -[] ?[] [readers]"],
+            ),
+            (
+                "routes: { new: { paths: [/new], upstream: u, methods: [GET], match: { role: writer } } }",
+                vec!["beta new +[GET] -[] ?[] [readers]"],
+            ),
+            ("routes: { billing: { paths: [/billing], upstream: u, authenticate: [api_key, anonymous] } }", vec![]),
+            (
+                r#"routes: { billing: { paths: [/billing], upstream: u, authenticate: [api_key, anonymous] } }
+policies: { guests: 'permit(principal is Anonymous, action == Action::"GET", resource);' }"#,
+                vec!["anonymous billing +[GET] -[] ?[] [guests]"],
             ),
             (
                 "routes: { billing: { paths: [/billing], upstream: u, match: { scheme: https } } }",

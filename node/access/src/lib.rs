@@ -6,6 +6,7 @@
 //! part of it.
 
 mod authorize;
+mod by_caller;
 mod caller_token;
 pub mod credential;
 mod decide;
@@ -31,7 +32,7 @@ pub use decide::{Access, AccessRequest, Denied, Rules, Stage, decide};
 pub use fields::{CDN_LOOP, FieldsSeen, TRACEPARENT};
 pub use identify::{
     API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialLocation, CredentialRef, Identity, KeyCache,
-    KnownToken, Presented, ProvenCredential, TokenCache, accepts_canary, remove_spare_credentials,
+    KnownToken, Presented, ProvenCredential, TokenCache, accepts_canary, is_caller_of, remove_spare_credentials,
     remove_subprotocol_token,
 };
 pub use impact::{AccessDifference, AccessImpact, access_impact};

@@ -18,11 +18,16 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimitSelection(u16);
 
-/// Selects the limits of a request. A route has one set, which applies to every caller.
+/// The bit of a selection that stands for `anonymous_limits`.
+const ANONYMOUS: u16 = 1;
+/// The bit that stands for the limits that protect an authorization service by which other limits count.
+const BEFORE_SERVICE: u16 = 2;
+
+/// Selects the limits of a request.
 #[inline]
 #[must_use]
-pub const fn select_limits(_route: &CompiledRoute, _caller: Option<&Identity>) -> LimitSelection {
-    LimitSelection(0)
+pub const fn select_limits(route: &CompiledRoute, caller: Option<&Identity>) -> LimitSelection {
+    LimitSelection(if caller.is_none() && route.anonymous_limits.is_some() { ANONYMOUS } else { 0 })
 }
 
 /// The consumer whose attributes give a caller its plan. It is the one that the cluster finds from the bucket's subject,
@@ -58,9 +63,25 @@ fn own_consumer<'a>(caller: &'a Identity, registry: &'a Registry) -> Option<&'a 
 }
 
 impl LimitSelection {
-    /// Every selection that [`select_limits`] can return for a route, ordered by [`Self::index`].
-    pub fn all(_route: &CompiledRoute) -> impl Iterator<Item = Self> {
-        std::iter::once(Self(0))
+    /// Every selection that a request on a route can have, ordered by [`Self::index`].
+    pub fn all(route: &CompiledRoute) -> impl Iterator<Item = Self> {
+        let last = match [Self(0), Self(ANONYMOUS)].iter().any(|one| one.follows_service(route)) {
+            true => BEFORE_SERVICE | ANONYMOUS,
+            false => select_limits(route, None).0,
+        };
+        (0..=last).map(Self)
+    }
+
+    /// Whether these limits are charged after the authorization service has responded, because one counts by it.
+    #[must_use]
+    pub fn follows_service(self, route: &CompiledRoute) -> bool {
+        self.0 & BEFORE_SERVICE == 0 && self.of_caller(route).iter().any(|limit| counts_by_service(limit))
+    }
+
+    /// The same caller's limits that are charged before the service is asked, if the others follow it.
+    #[must_use]
+    pub const fn before_service(self) -> Self {
+        Self(self.0 | BEFORE_SERVICE)
     }
 
     /// The position in [`Self::all`].
@@ -70,9 +91,25 @@ impl LimitSelection {
         self.0 as usize
     }
 
-    /// The selected limits, in the route's order.
+    /// All limits of the caller, in the route's order.
     #[must_use]
-    pub fn limits(self, route: &CompiledRoute) -> &[Arc<CompiledLimit>] {
-        &route.limits
+    pub fn of_caller(self, route: &CompiledRoute) -> &[Arc<CompiledLimit>] {
+        route.anonymous_limits.as_ref().filter(|_| self.0 & ANONYMOUS != 0).unwrap_or(&route.limits)
     }
+
+    /// The limits that are charged together, in the route's order. Only plain rates precede the service: a request that
+    /// a later limit rejects must not use a quota.
+    pub fn limits(self, route: &CompiledRoute) -> impl Iterator<Item = &Arc<CompiledLimit>> {
+        let is_split = Self(self.0 & ANONYMOUS).follows_service(route) && !route.limits_messages();
+        let precedes = move |limit: &CompiledLimit| {
+            let is_plain =
+                limit.is_enforced && limit.rule.window().is_none() && route.metered_costs().of(&limit.name).is_none();
+            is_split && is_plain && !counts_by_service(limit)
+        };
+        self.of_caller(route).iter().filter(move |limit| precedes(limit) == (self.0 & BEFORE_SERVICE != 0))
+    }
+}
+
+fn counts_by_service(limit: &CompiledLimit) -> bool {
+    limit.per.iter().any(|per| matches!(per, Per::Service(_)))
 }

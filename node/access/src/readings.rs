@@ -5,7 +5,7 @@
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
     decide::AccessRequest,
-    identify::Identity,
+    identify::{Identity, is_caller_of},
     problem::{ProblemType, Rejection},
 };
 use reasons::Reason;
@@ -134,7 +134,7 @@ pub(crate) fn authorize(
 ) -> Result<(), Rejection> {
     for PathReading { path, route } in readings {
         let Some(route) = compiled.routes.get(route) else { continue };
-        let is_permitted = (route.authenticate.is_open() || identity.is_some_and(|it| it.is_accepted_on(route)))
+        let is_permitted = is_caller_of(route, identity)
             && authorize::is_permitted(view, cache, route, identity, &RequestFacts { path: &path, ..*facts }).0;
         if !is_permitted {
             return Err(Rejection::new(ProblemType::Forbidden, Reason::NotPermittedAsRead));

@@ -10,6 +10,7 @@ use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request::Parts,
 use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
+    route::conditions::ConditionInputs,
     table::RouteMatch,
 };
 use std::borrow::Cow;
@@ -39,6 +40,21 @@ pub struct RequestTarget<'r> {
     pub query: Option<&'r str>,
     /// The ambiguities in the path, which the route must permit.
     pub holds: Ambiguities,
+}
+
+impl RequestTarget<'_> {
+    /// The same target, borrowed only from `uri`, which is a copy of the request's. The request can then be changed.
+    #[must_use]
+    pub fn detached(self, uri: &Uri) -> RequestTarget<'_> {
+        let Self { authority, host, path, holds, .. } = self;
+        RequestTarget {
+            authority,
+            host: host.into_owned().into(),
+            path: path.into_owned().into(),
+            query: uri.query(),
+            holds,
+        }
+    }
 }
 
 /// Validates the request head and extracts its target. `seen` summarizes the request's headers.
@@ -79,6 +95,16 @@ pub fn find(compiled: &Compiled, request: &AccessRequest<'_>) -> Result<usize, R
     let target = request.target;
     let mut inputs = None;
     let found = request.route_with(compiled, &target.path, &mut inputs);
+    route_of(found, target, inputs.as_ref())
+}
+
+/// The route that a lookup has found, or the rejection. `inputs` are those of the lookup's conditions.
+#[inline]
+pub(crate) fn route_of(
+    found: RouteMatch<'_>,
+    target: &RequestTarget<'_>,
+    inputs: Option<&ConditionInputs<'_>>,
+) -> Result<usize, Rejection> {
     if let (RouteMatch::Nothing | RouteMatch::OtherMethods(_), Err(error)) =
         (&found, target.holds.check(Ambiguities::default()))
     {
@@ -89,7 +115,7 @@ pub fn find(compiled: &Compiled, request: &AccessRequest<'_>) -> Result<usize, R
         RouteMatch::OtherMethods(methods) => {
             Err(Rejection::new(ProblemType::MethodNotAllowed, Reason::OtherMethods).allowing(methods.into_iter()))
         }
-        RouteMatch::Ambiguous(_) if inputs.as_ref().is_some_and(|inputs| inputs.readings.is_exhausted()) => {
+        RouteMatch::Ambiguous(_) if inputs.is_some_and(|inputs| inputs.readings.is_exhausted()) => {
             Err(Rejection::new(ProblemType::BadRequest, Reason::AmbiguousMatch)
                 .telling("the routes' conditions take too many steps: send a shorter query or shorter headers"))
         }
@@ -101,7 +127,7 @@ pub fn find(compiled: &Compiled, request: &AccessRequest<'_>) -> Result<usize, R
 
 /// The spelling of a request's path for the upstream of `route`, before any rewrite. `raw` is the client's.
 ///
-/// An upstream that routes before it decodes tells `/%40me` from `/@me`. So if an open route matches only the decoded
+/// An upstream that routes before it decodes tells `/%40me` from `/@me`. So if an open or anonymous route matches only the decoded
 /// path, and the encoded one belongs to a route that needs a credential, the upstream gets the decoded one. The same
 /// holds if that route has an authorization service that this one does not ask.
 #[must_use]
@@ -117,12 +143,12 @@ pub fn forwarded_path<'p>(
     }
     let spelled = path::forwarded(raw);
     let skips_check_of = |other: &CompiledRoute| {
-        (route.authenticate.is_open() && !other.authenticate.is_open())
+        (route.authenticate.may_lack_caller() && !other.authenticate.is_open() && other.index != route.index)
             || other.forward_auth().is_some_and(|service| route.forward_auth() != Some(service))
     };
     let may_skip_check = match request.route_at(compiled, &spelled) {
         RouteMatch::Route(other) => compiled.routes.get(other).is_some_and(|other| skips_check_of(other)),
-        RouteMatch::Ambiguous(_) => route.authenticate.is_open(),
+        RouteMatch::Ambiguous(_) => route.authenticate.may_lack_caller(),
         RouteMatch::Nothing | RouteMatch::OtherMethods(_) => false,
     };
     if may_skip_check {

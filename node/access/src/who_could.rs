@@ -86,6 +86,14 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
         access.is_open = true;
         return Some(access);
     }
+    if authenticate.admits_anonymous() {
+        let MethodsAllowed { always, depends } = methods(&side, &Principal::ANONYMOUS);
+        for (methods, extent) in [(always, ""), (depends, " for some requests")] {
+            if !methods.is_empty() {
+                access.notes.push(format!("anonymous callers could use {}{extent}", methods.join(", ")));
+            }
+        }
+    }
     if registry.consumers.len() > CONSUMERS_MAX {
         access.notes.push(format!("only the first {CONSUMERS_MAX} consumers were evaluated, in name order"));
     }
@@ -96,7 +104,7 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
         let is_deleted = past.deleted.contains(&consumer.name);
         let keys: Vec<&Key> = registry.keys_of(&consumer.name).filter(|key| was_good(key, at)).collect();
         let by = ways(authenticate, consumer, &keys, is_deleted);
-        if !consumer.enabled || by.is_empty() {
+        if !consumer.enabled || by.is_empty() || !side.may_choose(consumer) {
             continue;
         }
         let methods = methods(&side, &authorize::principal_of(consumer));
@@ -164,11 +172,7 @@ fn tokens(
 /// The subjects to evaluate: an unnamed one for each issuer that the route accepts (`corp/`), then the subjects of these
 /// issuers that policies name.
 fn subjects(authenticate: &Authenticate, past: &PastRegistry) -> Vec<String> {
-    let accepts = |issuer: &Name| {
-        let mut methods = authenticate.methods().iter().flat_map(Method::each);
-        methods.any(|method| matches!(method, Method::Token(only) | Method::TokenIn(only, _) if only.as_ref().is_none_or(|only| only == issuer)))
-    };
-    let issuers = past.registry.documents_of(Kind::Issuer).filter(|(name, _)| accepts(name));
+    let issuers = past.registry.documents_of(Kind::Issuer).filter(|(name, _)| authenticate.takes_tokens_of(name));
     let unnamed: Vec<String> = issuers.map(|(name, _)| format!("{name}/")).collect();
     let mut subjects = named(past, "Subject");
     subjects.retain(|subject| unnamed.iter().any(|issuer| subject.starts_with(issuer.as_str())));

@@ -34,6 +34,7 @@ use crate::{
 use access::problem::Rejection;
 use http::{HeaderMap, HeaderValue, Response, request::Parts};
 use reasons::Reason;
+use resources::document::HeaderChanges;
 
 impl RouteFilters {
     /// Checks and changes a request. `host` is the host as the client sent it, and `is_grpc` says whether the request
@@ -120,11 +121,15 @@ impl RouteFilters {
 }
 
 fn change_headers(cx: &FilterContext<'_>, headers: &mut HeaderMap) {
-    let rules = &cx.route.headers().response;
+    apply_rules(&cx.route.headers().response, cx.response_rules(), headers);
+}
+
+/// Applies response rules. `filled` is `rules` with the values of the request.
+pub(crate) fn apply_rules(rules: &HeaderChanges, filled: &HeaderChanges, headers: &mut HeaderMap) {
     if rules.has_patterns() {
         remove_where(headers, |name| rules.removes(name));
     }
-    cx.response_rules().apply(headers);
+    filled.apply(headers);
 }
 
 impl Filter {

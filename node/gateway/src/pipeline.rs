@@ -1,5 +1,6 @@
 //! The stages of a request, in order: see [`pass`].
 
+mod arrival;
 mod assess;
 mod forward_auth;
 mod loops;
@@ -74,6 +75,7 @@ async fn pass(
     // Screen and authorize. After a wait for the credential, both run again with the view that is current by then.
     let mut checks = 0;
     let mut snapshot;
+    let arrived_uri;
     let (target, mut routed) = loop {
         snapshot = Arc::clone(&context.record.snapshot);
         let is_first = checks == 0 && context.facts.exchange.is_none();
@@ -82,6 +84,12 @@ async fn pass(
             Screened::Target(target) => target,
         };
         let pending = match authorize(worker, &context.facts, &mut context.record, &snapshot, &target, &parts.headers) {
+            Ok(access) if access.state.changes_on_arrival => {
+                arrived_uri = Box::new(parts.uri.clone());
+                let target = target.detached(&arrived_uri);
+                let routed = arrival::route(context, access, &target, parts)?;
+                break (target, routed);
+            }
             Ok(access) => {
                 let routed = RoutedRequest::new(context, access, &target, parts)?;
                 break (target, routed);
@@ -97,6 +105,13 @@ async fn pass(
     routed.check_throttle(context, &parts.method)?;
     header_rules::prepare_response(context, &routed, &parts.headers)?;
 
+    // If a limit counts by what the authorization service says, ask that first. Boxed so that the future stays small.
+    if routed.access.limits.follows_service
+        && let Some(refusal) = Box::pin(forward_auth::check_first(context, &mut routed, &target, parts)).await?
+    {
+        return Ok(*refusal);
+    }
+
     // Charge the limits. All other checks on the head have run, so a request that fails one spends no tokens.
     let read = match &routed.access.limits.told {
         Some(costs) => assess::assess(context, costs, &routed, &parts.headers, incoming).await?,
@@ -109,6 +124,7 @@ async fn pass(
     }
     // Ask the route's authorization service, which the limits protect. Boxed so that the future stays small without one.
     if let Some(service) = &routed.access.state.auth_service
+        && !routed.access.limits.follows_service
         && let Some(refusal) =
             Box::pin(forward_auth::check(context, &mut routed, service, &target, parts, passed)).await?
     {

@@ -4,7 +4,8 @@
 //! apply. Use `has` to test first. [`PolicyDecision::errors`] lists such failures.
 
 use super::{
-    ContextUse, StatementGroup, action_uid, consumer_uid, group::StatementSet, role_uid, route_uid, subject_uid,
+    ContextUse, StatementGroup, action_uid, anonymous_uid, consumer_uid, group::StatementSet, names_anonymous,
+    role_uid, route_uid, subject_uid,
 };
 use cedar_policy::{
     Authorizer, Context, Decision, Entities, Entity, EntityUid, PolicyId, PolicySet, Request, RestrictedExpression,
@@ -60,6 +61,13 @@ pub enum PrincipalId<'a> {
     Consumer(&'a Name),
     /// `Subject::"corp/alice"`: a token subject that is not a consumer.
     Subject(&'a str),
+    /// A caller without a credential. Only a `permit` whose scope says `principal is Anonymous` admits it.
+    Anonymous,
+}
+
+impl Principal<'_> {
+    /// A caller without a credential. It has no roles and no attributes.
+    pub const ANONYMOUS: Self = Self { id: PrincipalId::Anonymous, roles: Vec::new(), attributes: Vec::new() };
 }
 
 /// The request attributes that policies can read as `context`.
@@ -160,7 +168,11 @@ impl RoutePolicies {
             // The reasons of a denial are the `forbid`s that apply. It has none if no statement applies.
             let reasons = || response.diagnostics().reason();
             if response.decision() == Decision::Allow {
-                permits.extend(reasons().map(ToString::to_string));
+                // A `permit` that was written for all identified callers must not open a route.
+                let counts = |policy: &&PolicyId| {
+                    !matches!(principal.id, PrincipalId::Anonymous) || set.policy(policy).is_some_and(names_anonymous)
+                };
+                permits.extend(reasons().filter(counts).map(ToString::to_string));
                 is_let_in |= other.is_some_and(|other| reasons().any(|policy| lets_in(set, policy, other)));
             } else {
                 forbids.extend(reasons().map(ToString::to_string));
@@ -200,6 +212,7 @@ impl RoutePolicies {
         let uid = match principal.id {
             PrincipalId::Consumer(name) => consumer_uid(name.as_str()),
             PrincipalId::Subject(subject) => subject_uid(subject),
+            PrincipalId::Anonymous => anonymous_uid(),
         };
         let roles = principal.roles.iter().map(|role| role_uid(role)).collect();
         let entities = [entity(uid.clone(), principal.attributes.iter().copied(), roles), Entity::clone(&self.entity)];

@@ -2,7 +2,7 @@
 //! decides which policies a route has, and `access` identifies the caller.
 //!
 //! The vocabulary: the principal is `Consumer::"name"`, or `Subject::"issuer/subject"` for a token that names no
-//! consumer. It is in its `Role::"name"`s and has string attributes. The action is the method, such as `Action::"GET"`.
+//! consumer. A caller without a credential has the type `Anonymous`. The principal is in its `Role::"name"`s and has string attributes. The action is the method, such as `Action::"GET"`.
 //! The resource is `Route::"name"`, with string attributes. [`ContextUse`] describes the context. [`PolicyChecker`]
 //! checks new policies against this vocabulary.
 
@@ -33,6 +33,9 @@ use cedar_policy::{
 };
 use machine::Name;
 use std::{str::FromStr, sync::LazyLock};
+
+/// The entity type of a caller without a credential.
+pub const ANONYMOUS: &str = "Anonymous";
 
 /// Maximum statements in one document. Each costs about a microsecond per evaluation.
 const STATEMENTS_MAX: usize = 1_000;
@@ -78,6 +81,12 @@ impl Statement {
     #[must_use]
     pub fn permits(&self) -> bool {
         self.cedar.effect() == Effect::Permit
+    }
+
+    /// Whether its scope says `principal is Anonymous`.
+    #[must_use]
+    pub fn names_anonymous(&self) -> bool {
+        names_anonymous(&self.cedar)
     }
 
     /// The actions that its scope names. `None` if it applies to every action.
@@ -290,6 +299,10 @@ impl PolicyReference {
     }
 }
 
+fn names_anonymous(policy: &cedar_policy::Policy) -> bool {
+    matches!(policy.principal_constraint(), PrincipalConstraint::Is(name) if name == TYPES.anonymous)
+}
+
 fn fault(message: &str) -> Vec<PolicyTextError> {
     vec![PolicyTextError { offset: None, message: message.to_owned() }]
 }
@@ -367,6 +380,7 @@ fn mention(uid: &EntityUid) -> PolicyReference {
 }
 
 struct EntityTypes {
+    anonymous: EntityTypeName,
     consumer: EntityTypeName,
     subject: EntityTypeName,
     role: EntityTypeName,
@@ -374,10 +388,11 @@ struct EntityTypes {
     action: EntityTypeName,
 }
 
-#[expect(clippy::expect_used, reason = "five fixed words, which a test reads")]
+#[expect(clippy::expect_used, reason = "six fixed words, which a test reads")]
 static TYPES: LazyLock<EntityTypes> = LazyLock::new(|| {
     let name = |text: &str| EntityTypeName::from_str(text).expect("an identifier");
     EntityTypes {
+        anonymous: name(ANONYMOUS),
         consumer: name("Consumer"),
         subject: name("Subject"),
         role: name("Role"),
@@ -385,6 +400,11 @@ static TYPES: LazyLock<EntityTypes> = LazyLock::new(|| {
         action: name("Action"),
     }
 });
+
+/// The one entity of the type `Anonymous`. Policies cannot name it.
+fn anonymous_uid() -> EntityUid {
+    EntityUid::from_type_name_and_id(TYPES.anonymous.clone(), EntityId::new(""))
+}
 
 /// `Consumer::"name"`.
 fn consumer_uid(name: &str) -> EntityUid {

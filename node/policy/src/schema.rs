@@ -10,7 +10,7 @@
 //! - *Attributes are optional.* Reading one without testing `has` first is accepted: if it is missing, the statement
 //!   does not apply. For a `forbid` this is a warning, because a `forbid` that does not apply lets requests through.
 
-use super::{Policy, PolicyReference, PolicyTextError, READING_STACK_BYTES, nearest::nearest};
+use super::{ANONYMOUS, Policy, PolicyReference, PolicyTextError, READING_STACK_BYTES, nearest::nearest};
 use cedar_policy::{Effect, PolicySet, Schema, ValidationError, ValidationMode, Validator, ffi::DetailedError};
 use serde_json::{Map, Value, json};
 use std::{
@@ -22,7 +22,7 @@ use std::{
 pub const CONTEXT_ATTRIBUTES: [&str; 7] = ["claims", "client", "host", "key_id", "path", "scheme", "scopes"];
 
 /// The known entity types.
-pub const ENTITY_TYPES: [&str; 5] = ["Action", "Consumer", "Role", "Route", "Subject"];
+pub const ENTITY_TYPES: [&str; 6] = ["Action", ANONYMOUS, "Consumer", "Role", "Route", "Subject"];
 
 /// Attributes of a token subject that is not a consumer.
 const SUBJECT: [&str; 2] = ["issuer", "subject"];
@@ -117,15 +117,22 @@ impl PolicyChecker {
                 report.errors.push(PolicyTextError { offset: text.find(&reference.literal()), message });
             }
         }
+        // A third type of principal makes the check half as slow again.
+        let principals = ["Consumer", "Subject", ANONYMOUS];
+        let principals = principals.get(..2 + usize::from(text.contains(ANONYMOUS))).unwrap_or_default();
+        if principals.contains(&ANONYMOUS) {
+            report.warnings.extend(anonymous_outside_scope(policy));
+        }
         let cedar = policy.statements.iter().map(|statement| statement.cedar.clone());
         // Neither step should fail: ids are unique in a document, and the schema consists only of names. If one did,
         // the policy would still be evaluated as written.
         let Ok(set) = PolicySet::from_policies(cedar) else { return report };
         let (reads, words) = (Reads::of(policy), self.vocabulary.is_large().then(|| words_of(policy)));
         // The key omits the attributes that every schema of this checker has.
-        let key = self.vocabulary.schema(&reads, &methods, Some(words.as_ref().unwrap_or(&BTreeSet::new())));
+        let key =
+            self.vocabulary.schema(&reads, (principals, &methods), Some(words.as_ref().unwrap_or(&BTreeSet::new())));
         if self.last.as_ref().is_none_or(|(known, _)| *known != key) {
-            let schema = self.vocabulary.schema(&reads, &methods, words.as_ref());
+            let schema = self.vocabulary.schema(&reads, (principals, &methods), words.as_ref());
             let Ok(built) = Schema::from_json_value(schema) else { return report };
             self.last = Some((key, Validator::new(built)));
         }
@@ -193,6 +200,16 @@ impl PolicyChecker {
     }
 }
 
+/// Warns about a `permit` that tests for an anonymous caller only in its conditions.
+fn anonymous_outside_scope(policy: &Policy) -> Option<PolicyTextError> {
+    let tests_type = |json: Value| json.to_string().contains(&format!(r#""entity_type":"{ANONYMOUS}""#));
+    let mut permits = policy.statements.iter().filter(|statement| statement.permits() && !statement.names_anonymous());
+    permits.find(|statement| statement.cedar.to_json().is_ok_and(tests_type))?;
+    let message = "a `permit` admits anonymous callers only if its scope is `principal is Anonymous`: a condition \
+                   does not";
+    Some(PolicyTextError { offset: None, message: message.to_owned() })
+}
+
 /// The validator's message for mixed entity types. There is no other way to detect this error.
 const ENTITY_TYPES_DIFFER: &str = "Different entity types are never compatible";
 
@@ -252,7 +269,12 @@ impl Vocabulary {
 
     /// Builds the schema, in Cedar's JSON form, for a policy that reads `reads` and names `methods`. It has all known
     /// attributes, or `only` these.
-    fn schema(&self, reads: &Reads, methods: &[&str], only: Option<&BTreeSet<String>>) -> Value {
+    fn schema(
+        &self,
+        reads: &Reads,
+        (principals, methods): (&[&str], &[&str]),
+        only: Option<&BTreeSet<String>>,
+    ) -> Value {
         let text = || json!({"type": "String", "required": false});
         let attributes = |known: Option<&BTreeSet<String>>, variable: &str| -> Map<String, Value> {
             match known {
@@ -270,7 +292,7 @@ impl Vocabulary {
                     .collect(),
             }
         };
-        // Policies rarely specify the caller's type, so both types get the attributes of either.
+        // Policies rarely specify the caller's type, so all types get the attributes of any.
         let mut caller = attributes(self.consumer_attributes.as_ref(), "principal");
         caller.extend(SUBJECT.map(|name| (name.to_owned(), text())));
         let caller = json!({"memberOfTypes": ["Role"], "shape": {"type": "Record", "attributes": caller}});
@@ -285,14 +307,17 @@ impl Vocabulary {
         let context: Map<String, Value> =
             CONTEXT_ATTRIBUTES.iter().map(|name| ((*name).to_owned(), of_type(name))).collect();
         let action = json!({"appliesTo": {
-            "principalTypes": ["Consumer", "Subject"],
+            "principalTypes": principals,
             "resourceTypes": ["Route"],
             "context": {"type": "RequestContext"},
         }});
         let actions: Map<String, Value> = methods.iter().map(|method| ((*method).to_owned(), action.clone())).collect();
+        let callers = principals.iter().map(|name| (*name, caller.clone()));
+        let types = callers.chain([("Role", json!({})), ("Route", route)]);
+        let types: Map<String, Value> = types.map(|(name, shape)| (name.to_owned(), shape)).collect();
         json!({"": {
             "commonTypes": {"RequestContext": {"type": "Record", "attributes": context}},
-            "entityTypes": {"Consumer": caller, "Subject": caller, "Role": {}, "Route": route},
+            "entityTypes": types,
             "actions": actions,
         }})
     }
@@ -605,7 +630,8 @@ mod tests {
         let text = format!("permit(principal, action, resource) when {{ {all} && context.claims has a }};");
         let policy = Policy::read(&name("p"), &text).unwrap();
         let schema = |vocabulary: &Vocabulary| {
-            Schema::from_json_value(vocabulary.schema(&Reads::of(&policy), &["GET"], None)).unwrap()
+            Schema::from_json_value(vocabulary.schema(&Reads::of(&policy), (&["Consumer", "Subject"], &["GET"]), None))
+                .unwrap()
         };
         let attributes = [(name("team"), "orders".to_owned())].into();
         let policies =

@@ -115,7 +115,10 @@ reasons! {
             "The request has no credential that the route accepts.",
             "Send one that the route lists in `authenticate`.";
         SeveralCredentials: "several-credentials", "401",
-            "The header or subprotocol with the credential is repeated.", "Send it once.";
+            "The header, subprotocol, parameter or cookie with the credential is repeated.", "Send it once.";
+        CrossSiteCookie: "cross-site-cookie", "401",
+            "The token is in a cookie, and the unsafe request or WebSocket has no `Origin`, or that of another site.",
+            "List the page's origin in the route's `cors`, or send the token in a header.";
         MistypedKey: "mistyped-key", "401",
             "The key's format or checksum is wrong.", "Copy the key again.";
         UnknownKey: "unknown-key", "401",

@@ -115,9 +115,9 @@ impl Compiled {
             || next.defaults != before.defaults
             || next.separates_environments != before.separates_environments;
         next.compile_routes(registry, changes, affects_all);
-        let headers = next.features.credential_headers();
+        let places = (next.features.credential_headers(), next.features.credential_places());
         let unreadable = next.problems_of(Kind::Suspension);
-        next.suspensions = Suspensions::compile(registry, &before.suspensions, headers, unreadable);
+        next.suspensions = Suspensions::compile(registry, &before.suspensions, places, unreadable);
         next.watches_callers = next.defaults.as_ref().is_some_and(|defaults| defaults.unusual_callers.is_some());
         next.serves_isolated = serves_isolated(None, &next.defaults.clone().unwrap_or_default());
         next.cdn_name = HeaderValue::from_str(&format!("quorate-{}", hex::encode(registry.cluster))).ok();

@@ -2,7 +2,7 @@
 //! look for. Every attribute is always present, so rules need `has` only for user-defined attributes.
 
 use crate::{
-    document::{PolicyMode, Resource, Route, Target, Upstream},
+    document::{CredentialPlace, PolicyMode, Resource, Route, Target, Upstream},
     resource_set::ResourceSet,
 };
 use machine::{
@@ -63,13 +63,16 @@ fn is_in_use(key: &Key, now: Wall) -> bool {
 
 fn route(route: &Route) -> Value {
     json!({
-        "open": route.authenticate.is_open(),
+        "open": route.authenticate.may_lack_caller(),
+        "anonymous": route.authenticate.admits_anonymous(),
+        "credential_in_query": route.authenticate.places().any(|place| matches!(place, CredentialPlace::Query(_))),
         "policies": route.policies == PolicyMode::On,
         "hosts": texts(&route.hosts),
         "paths": texts(&route.paths),
         "methods": texts(&route.methods),
         "upstreams": texts(route.upstreams().map(|(name, _)| name)),
         "limits": texts(&route.limits),
+        "anonymous_limits": texts(route.limits_without_caller()),
         "masks": route.mask.len(),
         "validated": route.validate.is_some(),
         "attributes": labels(&route.attributes),

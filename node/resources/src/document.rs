@@ -31,7 +31,7 @@ pub use crate::{
     },
 };
 
-pub use crate::route::{ForwardAuth, HeaderAction, RequestVariable, RuleValue, VariableTemplate};
+pub use crate::route::{CredentialPlace, ForwardAuth, HeaderAction, RequestVariable, RuleValue, VariableTemplate};
 
 use machine::consumer::ConsumerSpec;
 use serde::{Serialize, Serializer};

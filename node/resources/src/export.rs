@@ -318,6 +318,8 @@ mod tests {
                 split_by: (!bits[1] && bits[0]).then(|| SplitBy(Per::Consumer)),
                 mirror: bits[0].then(|| MirrorTo { upstream: upstream.clone(), percent: bits[1].then_some(7) }),
                 forward_key: bits[2],
+                keep_request_id: false,
+                anonymous_limits: None,
                 forward_auth: None,
                 split_return: (!bits[1]).then(|| SplitReturn {
                     to: upstream.clone(),
@@ -339,7 +341,7 @@ mod tests {
                     } else {
                         Vec::new()
                     }),
-                    response: HeaderChanges::default(),
+                    ..HeaderRules::default()
                 },
                 mask: if bits[3] {
                     let rule = MaskRule {

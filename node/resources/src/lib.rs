@@ -162,6 +162,8 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
     // The field tables cannot see a new form of value in an old field.
     let forms = [
         route::headers::names_level(&json),
+        route::headers::variables_level(&json),
+        route::cors::patterns_level(&json),
         route::errors::keys_level(&json),
         route::conditions::patterns_level(&json),
         document::Authenticate::level(&json),

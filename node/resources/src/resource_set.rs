@@ -338,13 +338,11 @@ impl ResourceSet {
             for (index, method) in methods.flat_map(|(index, method)| method.each().iter().map(move |one| (index, one)))
             {
                 let field = format!("authenticate[{index}]");
-                match method {
-                    Method::Token(Some(issuer)) | Method::TokenIn(Some(issuer), _)
-                        if !self.has(Kind::Issuer, issuer) =>
-                    {
+                match method.issuer() {
+                    Some(issuer) if !self.has(Kind::Issuer, issuer) => {
                         findings.error(Kind::Route, name, &field, format!("unknown issuer {issuer:?}"));
                     }
-                    Method::Token(None) | Method::TokenIn(None, _) if !has_issuers => {
+                    None if method.is_token() && !has_issuers => {
                         let message = "no issuer is defined, so no token is accepted: add one under issuers".to_owned();
                         findings.warning(Kind::Route, name, &field, message);
                     }
@@ -524,6 +522,9 @@ impl ResourceSet {
                 PolicyReference::Unknown(literal) => {
                     let named = literal.split("::").next().unwrap_or_default();
                     let message = match nearest(named, ENTITY_TYPES) {
+                        Some(policy::ANONYMOUS) => {
+                            format!("{literal}: anonymous callers have no name: write `principal is Anonymous`")
+                        }
                         Some(meant) => format!("{literal}: did you mean {meant}?"),
                         None => {
                             format!("{literal}: unknown entity type; expected Consumer, Subject, Role, Route or Action")

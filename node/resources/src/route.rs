@@ -1,12 +1,14 @@
 //! Routes: their fields, how they are read, and their compiled form. Each option has a module with its type, its
 //! fields, its reader and what the gateway asks of it.
 
+pub(crate) mod anonymous;
 pub(crate) mod authenticate;
 pub(crate) mod cache;
 pub(crate) mod compress;
 pub mod conditions;
 pub(crate) mod cors;
 pub(crate) mod cost;
+pub(crate) mod credential_place;
 pub(crate) mod deprecated;
 pub(crate) mod destination;
 pub(crate) mod errors;
@@ -27,6 +29,7 @@ pub use authenticate::{Authenticate, Method, RequiredCredential};
 pub use cache::RouteCache;
 pub use cors::{Cors, CorsPolicy, OriginPattern};
 pub use cost::{Cost, MeteredCost, OnOverrun};
+pub use credential_place::CredentialPlace;
 pub use deprecated::{Deprecated, DeprecationHeaders, Moment};
 pub use destination::Destination;
 pub use firewall::{FirewallExclusion, RequestFirewall};
@@ -155,21 +158,24 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             Is::Either(&[
                 Is::Table(&authenticate::ALL_OF),
                 Is::List(&Is::Either(&[
-                    Is::Suggested(&["api_key", "token", "client_certificate", "basic", "none"]),
+                    Is::Suggested(&["api_key", "token", "client_certificate", "basic", "anonymous", "none"]),
                     Is::Table(&authenticate::ALL_OF),
                 ])),
             ]),
             "How callers authenticate: `api_key`, `token`, `token:ISSUER`, `client_certificate` or `basic`. \
-         The first method that identifies the caller is used. `[none]` makes an open route.",
+         A key or token can be `in query:NAME`, and a token `in cookie:NAME`. The first method that identifies the \
+         caller is used. A final `anonymous` lets policies decide about requests without a credential. `[none]` makes \
+         an open route.",
         )
         .or("`[api_key]`"),
         crate::kind::defaults::KEY_HEADERS,
         headers::FORWARD_KEY,
+        headers::KEEP_REQUEST_ID,
         forward_auth::FIELD,
         FieldSpec::new(
             "policies",
             Is::Either(&[Is::Choice(&["on", "off"]), Is::Switch]),
-            "`off` admits every identified caller.",
+            "`off` admits every identified or anonymous caller.",
         )
         .or("`on`"),
         FieldSpec::new("attributes", Is::Map(&Is::Text), "Strings that policies read as `resource.NAME`."),
@@ -181,6 +187,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             .or("the upstream's")
             .upstream_only(),
         FieldSpec::new("limits", Is::List(&Is::Name), "At most 8 limits, all of which must admit a request."),
+        anonymous::LIMITS,
         FieldSpec::new(
             "cost",
             Is::Either(&[
@@ -283,6 +290,9 @@ pub struct Route {
     /// Whether the upstream gets the API key or password that identified the caller.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub forward_key: bool,
+    /// Whether the upstream gets the client's `X-Request-Id`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_request_id: bool,
     /// A service that must also admit each request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forward_auth: Option<ForwardAuth>,
@@ -295,6 +305,9 @@ pub struct Route {
     /// The route's limits. All of them must admit a request.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub limits: Vec<Name>,
+    /// The limits of anonymous callers, if they differ.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "anonymous::serialize")]
+    pub anonymous_limits: Option<Vec<Name>>,
     /// The cost of one request in the route's limits.
     #[serde(skip_serializing_if = "Cost::is_default")]
     pub cost: Cost,
@@ -382,10 +395,12 @@ impl DocumentReader<'_> {
             authenticate: self.field(&fields, path, "authenticate", Self::authenticate).unwrap_or_default(),
             key_headers: self.field(&fields, path, "key_headers", Self::key_headers).unwrap_or_default(),
             forward_key: self.field(&fields, path, "forward_key", Self::switch).unwrap_or_default(),
+            keep_request_id: self.field(&fields, path, "keep_request_id", Self::switch).unwrap_or_default(),
             forward_auth: self.field(&fields, path, "forward_auth", Self::forward_auth),
             policies: self.field(&fields, path, "policies", Self::policy_mode).unwrap_or_default(),
             attributes: self.field(&fields, path, "attributes", Self::attributes).unwrap_or_default(),
             limits: self.field(&fields, path, "limits", Self::route_limits).unwrap_or_default(),
+            anonymous_limits: self.field(&fields, path, "anonymous_limits", Self::route_limits),
             cost: self.field(&fields, path, "cost", Self::cost).unwrap_or_default(),
             limit_messages: self.field(&fields, path, "limit_messages", Self::switch).unwrap_or_default(),
             translate: self
@@ -413,12 +428,13 @@ impl DocumentReader<'_> {
             firewall: self.field(&fields, path, "firewall", Self::request_firewall),
             destination: destination?,
         };
+        self.check_callers(&route, &fields, node, path);
         self.check_header_parameters(&route, node, path);
         self.check_cost(&route, fields.get("cost").unwrap_or(node), path);
-        if route.limit_messages && (route.limits.is_empty() || !route.cost.told().is_empty()) {
-            let message = match route.limits.as_slice() {
-                [] => "the route has no limits to count messages against",
-                _ => "a message costs the same as a request, so `cost` must be a fixed number",
+        if route.limit_messages && (route.charged_limits().next().is_none() || !route.cost.told().is_empty()) {
+            let message = match route.charged_limits().next() {
+                None => "the route has no limits to count messages against",
+                Some(_) => "a message costs the same as a request, so `cost` must be a fixed number",
             };
             let position = fields.get("limit_messages").map_or(node.position, |node| node.position);
             self.wrong(position, &Path::Key(path, "limit_messages"), message);
@@ -502,6 +518,8 @@ pub struct CompiledRoute {
     pub cuts_on_revoke: bool,
     /// The route's limits. All of them must admit a request.
     pub limits: Vec<Arc<CompiledLimit>>,
+    /// The limits of anonymous callers, if they differ.
+    pub anonymous_limits: Option<Vec<Arc<CompiledLimit>>>,
     /// The tokens that a request costs in each limit, unless [`CompiledRoute::metered_costs`] overrides this.
     pub cost: u64,
     /// The path ambiguities that the route permits.
@@ -576,6 +594,7 @@ impl CompiledRoute {
             isolated_max: _,
             on_revoke: _,
             body_bytes_max: _,
+            anonymous_limits: _,
             // Checked for each reading by the crate `access`.
             hosts: _,
             paths: _,
@@ -596,22 +615,29 @@ impl CompiledRoute {
             deprecated: _,
             key_headers: _,
             forward_key: _,
+            keep_request_id: _,
             translate: _,
             response_timeout: _,
             priority: _,
         } = &*other.source.1;
         let changes = |own: &HeaderChanges, other: &HeaderChanges| other.0.iter().all(|change| own.0.contains(change));
         let is_charged_alike = own.cost == *cost && (own.limit_messages || !limit_messages);
+        let charges = |own: &[Name], other: &[Name]| other.iter().all(|limit| is_charged_alike && own.contains(limit));
+        let may_lack_caller = self.authenticate.may_lack_caller() && other.authenticate.may_lack_caller();
         // A fixed response is a usual way to block a path.
         forwards(other)
             && changes(&own.headers.request, &headers.request)
             && changes(&own.headers.response, &headers.response)
+            && changes(&own.headers.always, &headers.always)
             && (forward_auth.is_none() || own.forward_auth == *forward_auth)
             // Policies may lift a mask on one route and not on the other.
             && mask.iter().all(|mask| mask.unless_permitted.is_none() && own.mask.contains(mask))
             && (validate.is_none() || own.validate == *validate)
             && (firewall.is_none() || own.firewall == *firewall)
-            && limits.iter().all(|limit| is_charged_alike && own.limits.contains(limit))
+            && charges(&own.limits, limits)
+            && (!may_lack_caller || charges(own.limits_without_caller(), other.source.1.limits_without_caller()))
+            // A route that does not remove a credential would forward it.
+            && other.authenticate.places().all(|place| self.authenticate.places().any(|own| own == place))
             && (!self.shares_responses() || own.cache == *cache)
             && (!self.serves_isolated || (other.serves_isolated && is_within(self.isolated_max, other.isolated_max)))
             && (self.cuts_on_revoke || !other.cuts_on_revoke)
@@ -671,6 +697,7 @@ pub(crate) fn compile_route(
         cuts_on_revoke: route.on_revoke.or(defaults.on_revoke) != Some(OnRevoke::Finish),
         response_timeout: route.response_timeout.or(defaults.response_timeout).map(Span::duration),
         limits: Vec::new(),
+        anonymous_limits: None,
         split: Vec::new(),
         mirror: None,
         validation: None,

@@ -60,6 +60,8 @@ pub struct SubjectInputs<'a> {
     pub client: IpAddr,
     /// The request's headers, as received.
     pub headers: &'a HeaderMap,
+    /// The headers that the authorization service supplied, once it has admitted the request.
+    pub supplied: Option<&'a HeaderMap>,
 }
 
 /// One part of a subject.
@@ -93,6 +95,7 @@ impl<'a> SubjectInputs<'a> {
             Per::Route => SubjectPart::Name(self.route),
             Per::Ip => SubjectPart::Ip(self.client),
             Per::Header(name) => header(self.headers, name),
+            Per::Service(name) => self.supplied.map_or(SubjectPart::Absent, |headers| header(headers, name)),
             Per::Claim(path) => {
                 self.token.and_then(|token| token.claim(path)).map_or(SubjectPart::Absent, SubjectPart::Claim)
             }
@@ -244,6 +247,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.extend(tenant.map(|value| (HeaderName::from_static("x-tenant"), HeaderValue::from_static(value))));
         let traits = SubjectInputs {
+            supplied: None,
             key: Some(KeyId([0xff; 10])),
             consumer: Some(&consumer),
             subject: None,
@@ -303,6 +307,7 @@ mod tests {
     fn the_longest_names_fit_as_a_hash() {
         let (consumer, route) = (name(&"c".repeat(Name::BYTES_MAX)), name(&"r".repeat(Name::BYTES_MAX)));
         let traits = SubjectInputs {
+            supplied: None,
             key: None,
             consumer: Some(&consumer),
             subject: None,

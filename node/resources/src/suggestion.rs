@@ -47,8 +47,11 @@ impl ResourceFile {
     pub fn unpermitted_routes(&self) -> Vec<Diagnostic> {
         let documents = self.policy_texts();
         let (mut permitted, mut forbidden) = (CoveredActions::default(), CoveredActions::default());
+        let mut for_anonymous = CoveredActions::default();
         for statement in Policy::read_all(&documents).flatten().flat_map(|policy| policy.statements) {
-            if statement.permits() {
+            if statement.permits() && statement.names_anonymous() {
+                for_anonymous.add(&statement);
+            } else if statement.permits() {
                 permitted.add(&statement);
             } else if statement.is_unconditional() {
                 forbidden.add(&statement);
@@ -61,7 +64,12 @@ impl ResourceFile {
             let methods: Vec<&str> = route.methods.iter().map(http::Method::as_str).chain(head).collect();
             let message = if !route.needs_permit() {
                 return None;
-            } else if !permitted.has_any(name, &methods) {
+            } else if route.authenticate.admits_anonymous() && !for_anonymous.has_any(name, &methods) {
+                format!(
+                    "no policy in this file permits anonymous requests to this route: unless another does, they will be \
+                     rejected; add `permit(principal is Anonymous, action, resource == Route::\"{name}\");`"
+                )
+            } else if route.authenticate.identifies() && !permitted.has_any(name, &methods) {
                 format!(
                     "no policy in this file permits requests to this route: unless another does, every request will be \
                      rejected (403); {}",

@@ -18,7 +18,7 @@ mod tree;
 use super::{
     document::Route,
     pattern::{HostPattern, PathPattern},
-    route::conditions::{ConditionInputs, ConditionOutcome, ConditionalPath, RouteCondition},
+    route::conditions::{ConditionInputs, ConditionOutcome, ConditionalPath, RouteCondition, RouteConditions},
 };
 use http::{HeaderValue, Method};
 use machine::Name;
@@ -47,8 +47,10 @@ pub struct RouteTable {
     /// Wildcard hosts, keyed by domain.
     below: TextMap<Arc<HostTable>>,
     any: HostTable,
-    /// The number of routes that have a condition on a header.
+    /// The number of routes that have a condition on a header or on the caller.
     header_readers: usize,
+    /// The number of routes that have a condition on the caller.
+    caller_readers: usize,
 }
 
 type HostTable = PatternTree<Arc<MethodTable>>;
@@ -126,6 +128,7 @@ impl RouteTable {
     /// wins.
     pub(crate) fn insert(&mut self, index: usize, order: Option<(bool, &Name)>, route: &Route) {
         self.header_readers += usize::from(reads_headers(route));
+        self.caller_readers += usize::from(reads_caller(route));
         let methods: Arc<[Method]> = route.methods.as_slice().into();
         for (place, path) in route.paths.iter().enumerate() {
             let conditional =
@@ -146,6 +149,7 @@ impl RouteTable {
     /// Removes a route that was inserted under this index.
     pub(crate) fn remove(&mut self, index: usize, route: &Route) {
         self.header_readers = self.header_readers.saturating_sub(usize::from(reads_headers(route)));
+        self.caller_readers = self.caller_readers.saturating_sub(usize::from(reads_caller(route)));
         for path in &route.paths {
             self.edit(&route.hosts, path.shape(), &mut |slot| {
                 slot.iter_mut().for_each(|slot| Arc::make_mut(slot).choices.retain(|choice| choice.route != index));
@@ -204,16 +208,29 @@ impl RouteTable {
         self.search(host, path, |slot| slot.choose(method, &mut check)).unwrap_or(RouteMatch::Nothing)
     }
 
-    /// The headers that can affect which route serves a host and path, as a value for `Vary`.
+    /// Whether any route has a condition on the caller.
     #[inline]
-    pub fn vary(&self, host: &str, path: &str) -> Option<HeaderValue> {
+    pub const fn reads_callers(&self) -> bool {
+        self.caller_readers > 0
+    }
+
+    /// The headers that can affect which route serves a host and path, as a value for `Vary`. `credentials` names those
+    /// by which the route with an index identifies its caller.
+    #[inline]
+    pub(crate) fn vary<'t>(
+        &'t self,
+        host: &str,
+        path: &str,
+        credentials: impl Fn(usize) -> Vec<&'t str>,
+    ) -> Option<HeaderValue> {
         if self.header_readers == 0 {
             return None;
         }
         let mut names = BTreeSet::new();
         self.search(host, path, |slot| {
             let conditional = slot.choices.iter().filter_map(|choice| choice.conditional.as_ref());
-            names.extend(conditional.flat_map(|one| one.conditions.headers()).map(|name| name.as_str()));
+            names.extend(conditional.clone().flat_map(|one| one.conditions.headers()).map(|name| name.as_str()));
+            names.extend(conditional.filter(|one| one.conditions.read_caller()).flat_map(|one| credentials(one.route)));
             // A route without conditions ends every lookup.
             slot.choices.last().filter(|last| last.conditional.is_none())
         });
@@ -305,7 +322,11 @@ impl RouteCandidate {
 }
 
 fn reads_headers(route: &Route) -> bool {
-    route.conditions.as_ref().is_some_and(|all| all.headers().next().is_some())
+    reads_caller(route) || route.conditions.as_ref().is_some_and(|all| all.headers().next().is_some())
+}
+
+fn reads_caller(route: &Route) -> bool {
+    route.conditions.as_ref().is_some_and(RouteConditions::read_caller)
 }
 
 #[cfg(test)]
@@ -325,6 +346,8 @@ mod tests {
             split_by: None,
             mirror: None,
             forward_key: false,
+            keep_request_id: false,
+            anonymous_limits: None,
             forward_auth: None,
             rewrite: None,
             headers: HeaderRules::default(),

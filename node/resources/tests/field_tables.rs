@@ -177,6 +177,18 @@ fn newer_fields_need_their_feature_level() {
         (Kind::Certificate, json!({ "acme": { "external_account": {} } }), 12),
         (Kind::Route, json!({ "rewrite": { "path": "/" }, "attributes": { "isolated_max": "a" } }), 0),
         (Kind::Upstream, json!({ "host": "target" }), 0),
+        (Kind::Upstream, json!({ "host": { "fixed": "a" } }), 17),
+        (Kind::Limit, json!({ "per": ["route", "forward_auth:x-user"] }), 17),
+        (Kind::Route, json!({ "authenticate": ["api_key", "anonymous"] }), 17),
+        (Kind::Route, json!({ "authenticate": [{ "all": ["api_key", "token:a in cookie:b"] }] }), 17),
+        (Kind::Route, json!({ "authenticate": ["token:a in x-b"] }), 13),
+        (Kind::Route, json!({ "cors": { "origins": ["https://*.a.test", "*"] } }), 0),
+        (Kind::Route, json!({ "cors": { "origins": ["https://*.a.test:*"] } }), 17),
+        (Kind::Route, json!({ "cors": { "origins": ["https://*-b.a.test"] } }), 17),
+        (Kind::Route, json!({ "cors": { "expose": ["*"] } }), 17),
+        (Kind::Route, json!({ "forward_auth": { "headers": { "set": { "a": { "from": "url" } } } } }), 17),
+        (Kind::Route, json!({ "headers": { "response": { "set": { "a": { "template": "{authority}" } } } } }), 17),
+        (Kind::Route, json!({ "headers": { "response": { "set": { "a": { "template": "{uri}" } } } } }), 13),
         (Kind::Schema, json!({ "isolated_max": 1 }), 0),
     ] {
         assert_eq!(resources::fields_level(kind, document.to_string().as_bytes()), level, "{document}");

@@ -29,7 +29,7 @@ pub struct TokenClaims {
 }
 
 /// The path to a claim: its name, or a dotted path such as `realm_access.roles`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClaimPath(Box<str>);
 
 /// What a client must prove that it holds (`cnf`, RFC 7800).

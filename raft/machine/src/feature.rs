@@ -141,6 +141,10 @@ features! {
     UsageLedger: 17, "[Usage records](billing.md#records), credit, `overage`, `0/month`, and `attribute:` and `issuer` in `per`",
         "Reports are derived from the limits' counts. The stored history becomes records when you finalize.";
     QuotaErrors: 17, "[`errors`](responses.md) that tell a spent quota from a rate, or set headers";
+    AnonymousCallers: 17, "[Anonymous callers](anonymous.md), and credentials in the query or in cookies";
+    CallerConditions: 17, "[`match`](routes.md#routing-by-the-caller) by role, plan, attribute or claim";
+    ServiceLimits: 17, "`client_headers` of [`forward_auth`](forward-auth.md), and `forward_auth:` in `per`";
+    HeaderOptions: 17, "[`headers.always`, `keep_request_id`](headers.md), the variables `authority` and `url`, a fixed `host`, and further patterns in `cors`";
 }
 
 impl Feature {

@@ -30,7 +30,7 @@ pub(super) fn header_map(lines: &[String]) -> Result<HeaderMap, String> {
 pub(super) fn skipped_routes(compiled: &Compiled, request: &AccessRequest<'_>) -> Vec<String> {
     let (target, inputs, mut skipped) = (request.target, request.inputs(), Vec::new());
     compiled.table.find_by(&target.host, &target.path, request.method, |tried| {
-        let outcome = tried.check(&target.path, &inputs);
+        let outcome = request.check(compiled, tried, &target.path, &inputs);
         if let ConditionOutcome::Unmet(condition) = outcome {
             skipped.extend(compiled.routes.get(tried.route).map(|route| (&route.name, condition)));
         }

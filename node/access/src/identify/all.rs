@@ -5,13 +5,13 @@ use super::{CredentialLocation, CredentialRef, Identity, Presented, Unidentified
 use crate::decide::{AccessRequest, Rules};
 use machine::Wall;
 use reasons::Reason;
-use resources::{document::Method, key_header::KeyHeader};
+use resources::{compile::CompiledRoute, document::Method};
 
 /// Identifies the caller. The location is that of the key or password, if there is one.
 pub(super) fn identify<'r>(
     methods: &'r [Method],
     rules: &Rules<'_>,
-    key_headers: &'r [KeyHeader],
+    route: &'r CompiledRoute,
     request: &AccessRequest<'_>,
     now: &dyn Fn() -> Wall,
 ) -> Result<(Identity, CredentialLocation<'r>), Unidentified> {
@@ -20,8 +20,7 @@ pub(super) fn identify<'r>(
         (_, Presented::Several(each)) => {
             let mut refused = Unidentified::from(Reason::NoCredential);
             for presented in each {
-                match identify_by(method, rules, key_headers, &AccessRequest { presented: *presented, ..*request }, now)
-                {
+                match identify_by(method, rules, route, &AccessRequest { presented: *presented, ..*request }, now) {
                     Ok(found) => return Ok(found),
                     Err(error) if error.weight() > refused.weight() => refused = error,
                     Err(_) => {}
@@ -32,18 +31,17 @@ pub(super) fn identify<'r>(
         // The other method's header holds no key, or one value could count as both credentials.
         (Method::ApiKey, presented) => {
             let taken = other.header();
-            let places = key_headers.iter().filter(|place| Some(&place.name) != taken.as_ref());
+            let places = route.key_headers.iter().filter(|place| Some(&place.name) != taken.as_ref());
             api_key::identify(rules.view, rules.keys, presented, places, now)
         }
-        _ => identify_by(method, rules, key_headers, request, now),
+        _ => identify_by(method, rules, route, request, now),
     };
     // A DPoP proof is accepted once, so it is checked after a token that may have to wait and be checked again.
-    let early = matches!(second, Method::TokenIn(..)).then(|| by(second, first)).transpose()?;
+    let early = matches!(second, Method::TokenIn(..) | Method::TokenAt(..)).then(|| by(second, first)).transpose()?;
     let (one, first_place) = by(first, second)?;
     let (other, second_place) = early.map_or_else(|| by(second, first), Ok)?;
-    let is_second = first_place == CredentialLocation::Nowhere
-        || *second == Method::ApiKey
-        || (*second == Method::Basic && *first != Method::ApiKey);
+    let is_second =
+        first_place == CredentialLocation::Nowhere || second.is_key() || (*second == Method::Basic && !first.is_key());
     let credential = CredentialRef::All(vec![one.credential, other.credential]);
     Ok((Identity { caller: one.caller, credential }, if is_second { second_place } else { first_place }))
 }

@@ -19,7 +19,7 @@ use resources::key_header::KeyHeader;
 use std::{borrow::Cow, sync::Arc};
 
 /// Longer credentials are rejected without being hashed.
-const CREDENTIAL_BYTES_MAX: usize = 4096;
+pub(super) const CREDENTIAL_BYTES_MAX: usize = 4096;
 
 /// Keys in each half of a [`KeyCache`]: as many as a table of 2 MiB holds.
 const CACHED_KEYS_MAX: usize = 14_000;

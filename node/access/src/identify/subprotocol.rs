@@ -25,8 +25,7 @@ pub(super) fn token(headers: &HeaderMap) -> Result<&str, Reason> {
 /// upstream gets the token in `Authorization`, as for any other request.
 pub fn remove_subprotocol_token(headers: &mut HeaderMap, route: &CompiledRoute, keeps_token: bool) {
     let mut methods = route.authenticate.methods().iter().flat_map(Method::each);
-    if !methods.any(|method| matches!(method, Method::Token(_))) || !offered(headers).any(|one| one.starts_with(PREFIX))
-    {
+    if !methods.any(|method| matches!(method, Method::Token(_))) || !offers_token(headers) {
         return;
     }
     let kept = token(headers).ok().filter(|_| keeps_token);
@@ -39,6 +38,11 @@ pub fn remove_subprotocol_token(headers: &mut HeaderMap, route: &CompiledRoute, 
         Ok(others) if !others.is_empty() => headers.insert(header::SEC_WEBSOCKET_PROTOCOL, others),
         _ => headers.remove(header::SEC_WEBSOCKET_PROTOCOL),
     };
+}
+
+/// Whether any subprotocol has the form of a token.
+pub(super) fn offers_token(headers: &HeaderMap) -> bool {
+    offered(headers).any(|one| one.starts_with(PREFIX))
 }
 
 fn offered(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {

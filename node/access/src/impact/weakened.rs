@@ -30,9 +30,10 @@ pub(super) fn requests(before: &Registry, route: &CompiledRoute, old: &Compiled,
         hosts.iter().flat_map(|host| methods.iter().map(move |method| (host, method))).find_map(|(host, method)| {
             route_of(old, host, &path, method).filter(|taken| taken.name == route.name)?;
             let open = route_of(new, host, &path, method).filter(|taken| taken.name != route.name)?;
-            open.authenticate.is_open().then(|| {
+            let kind = if open.authenticate.is_open() { "open" } else { "anonymous" };
+            open.authenticate.may_lack_caller().then(|| {
                 format!(
-                    "requests such as {method} {host}{path} move from {} to the open route {}",
+                    "requests such as {method} {host}{path} move from {} to the {kind} route {}",
                     route.name, open.name
                 )
             })

@@ -38,7 +38,7 @@ pub(super) async fn show(visit: &Visit, name: &str) -> Result<PageContent, ApiFa
     let names = route.all_upstreams();
     let (upstreams, limits, issuers, targets, policies, failures) = futures::join!(
         each(visit, "upstream", names.clone()),
-        each(visit, "limit", route.texts("limits")),
+        each(visit, "limit", [route.texts("limits"), route.texts("anonymous_limits")].concat()),
         each(visit, "issuer", route.issuers()),
         upstreams::targets(visit, Some(&names)),
         applicable_policies(visit, name, &route),
@@ -98,12 +98,17 @@ impl RouteSpec {
 
     /// Whether the route accepts this issuer's tokens, issues them, or publishes its keys.
     pub(super) fn uses_issuer(&self, issuer: &str) -> bool {
-        self.texts("authenticate").contains(&"token") || self.issuers().contains(&issuer)
+        self.methods().any(|method| method == "token") || self.issuers().contains(&issuer)
+    }
+
+    /// The authentication methods, without the places of their credentials.
+    fn methods(&self) -> impl Iterator<Item = &str> {
+        self.texts("authenticate").into_iter().filter_map(|method| method.split(" in ").next())
     }
 
     /// The issuers that the route names.
     fn issuers(&self) -> Vec<&str> {
-        let accepted = self.texts("authenticate").into_iter().filter_map(|method| method.strip_prefix("token:"));
+        let accepted = self.methods().filter_map(|method| method.strip_prefix("token:"));
         let own = ["/exchange/issuer", "/key_set"].map(|pointer| self.0.pointer(pointer).and_then(Value::as_str));
         accepted.chain(own.into_iter().flatten()).collect()
     }
@@ -126,9 +131,15 @@ impl RouteSpec {
         !self.is_open() && setting.is_none_or(|setting| *setting != false && *setting != "off")
     }
 
-    /// The marker of an open route. Empty for other routes.
+    /// The marker of a route that needs no credential. Empty for other routes.
     pub(super) fn open_badge(&self) -> Html {
-        if self.is_open() { badge("warn", "Open to anyone") } else { Html::default() }
+        if self.is_open() {
+            badge("warn", "Open to anyone")
+        } else if self.methods().any(|method| method == "anonymous") {
+            badge("warn", "Anonymous callers")
+        } else {
+            Html::default()
+        }
     }
 
     /// Links to the upstreams, or what the route does instead of forwarding.
@@ -278,6 +289,9 @@ async fn applicable_policies(visit: &Visit, name: &str, route: &RouteSpec) -> Ve
 async fn policy_table(visit: &Visit, route: &RouteSpec, policies: &[ApplicablePolicy]) -> Html {
     if route.is_open() {
         return html!("<p>{} Callers need no credential, so no policy is evaluated.</p>", route.open_badge());
+    }
+    if !route.has_policies() && route.methods().any(|method| method == "anonymous") {
+        return html!("<p>Policies are off: every caller is admitted, unless its credential is invalid.</p>");
     }
     if !route.has_policies() {
         return html!("<p>Policies are off: every caller with a valid credential is admitted.</p>");

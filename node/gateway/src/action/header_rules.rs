@@ -6,7 +6,7 @@ use crate::{
     request::context::RequestContext,
 };
 use access::{
-    API_KEY, Caller, CredentialLocation,
+    API_KEY, AccessRequest, Caller, CredentialLocation,
     problem::{ProblemType, Rejection},
     target,
 };
@@ -38,7 +38,7 @@ pub(crate) fn change_request(
 ) -> Result<(), Rejection> {
     let route = routed.access.route;
     let mut copied_by_name = [].as_slice();
-    if let (Some(copied), Some(service)) = (&routed.copied, route.forward_auth()) {
+    if let (Some(copied), Some(service)) = (&routed.access.supplied, route.forward_auth()) {
         headers::remove_where(headers, |name| service.supplies(name));
         headers.extend(HeaderMap::clone(copied));
         copied_by_name = &service.copy_headers;
@@ -121,6 +121,8 @@ impl RequestValues<'_> {
         let (facts, access) = (&self.context.facts, &self.routed.access);
         let identity = access.identity.as_ref();
         let authority = self.routed.authority.to_str().unwrap_or_default();
+        // The upstream's query is the client's, without credentials.
+        let query = self.routed.uri.query();
         match variable {
             RequestVariable::Ip => write!(text, "{}", facts.client).ok()?,
             RequestVariable::Scheme => text.extend(self.scheme().bytes()),
@@ -129,12 +131,18 @@ impl RequestValues<'_> {
                 let named = authority.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
                 write!(text, "{}", named.unwrap_or(if self.scheme() == "https" { 443 } else { 80 })).ok()?;
             }
+            RequestVariable::Authority => text.extend(authority.bytes()),
+            RequestVariable::Url if authority.is_empty() => return None,
+            RequestVariable::Url => {
+                write!(text, "{}://{authority}", self.scheme()).ok()?;
+                self.write(&RequestVariable::Uri, text)?;
+            }
             RequestVariable::Method => text.extend(facts.method.as_str().bytes()),
             RequestVariable::Path => text.extend(self.path.bytes()),
-            RequestVariable::Query => text.extend(facts.uri.query().unwrap_or_default().bytes()),
+            RequestVariable::Query => text.extend(query.unwrap_or_default().bytes()),
             RequestVariable::Uri => {
                 text.extend(self.path.bytes());
-                text.extend(facts.uri.query().into_iter().flat_map(|query| "?".bytes().chain(query.bytes())));
+                text.extend(query.into_iter().flat_map(|query| "?".bytes().chain(query.bytes())));
             }
             RequestVariable::RequestId => text.extend_from_slice(&facts.request_id),
             RequestVariable::Route => text.extend(access.route.name.as_str().bytes()),
@@ -148,7 +156,7 @@ impl RequestValues<'_> {
                 write_list(self.headers.get_all(name), text, |value, text| text.extend_from_slice(value.as_bytes()))?;
             }
             RequestVariable::QueryParameter(name) => {
-                let mut pairs = facts.uri.query()?.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+                let mut pairs = query?.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
                 text.extend(pairs.find(|(key, _)| key == name)?.1.bytes());
             }
             RequestVariable::PathParameter(name) => {
@@ -227,13 +235,13 @@ impl ForwardedKey {
     pub(crate) fn of(
         access: &AuthorizedRequest<'_>,
         upstream: &CompiledUpstream,
-        headers: &HeaderMap,
+        request: &AccessRequest<'_>,
     ) -> Option<Box<Self>> {
         let (route, (key, _)) = (access.route, access.identity.as_ref()?.credential.key()?);
         let name = match access.credential {
             _ if key.origin == KeyOrigin::Password => header::AUTHORIZATION,
             CredentialLocation::Authorization => header::AUTHORIZATION,
-            CredentialLocation::ApiKey => API_KEY,
+            CredentialLocation::ApiKey | CredentialLocation::Outside(_) => API_KEY,
             CredentialLocation::Elsewhere(name) => name.clone(),
             CredentialLocation::Nowhere => return None,
         };
@@ -244,7 +252,10 @@ impl ForwardedKey {
         if has_rule || copied.chain(&upstream.remove_headers).chain(&own).any(|other| covers(other.as_str(), &name)) {
             return None;
         }
-        let mut value = headers.get(&name)?.clone();
+        let mut value = match access.credential {
+            CredentialLocation::Outside(place) if name == API_KEY => request.as_header(place, "")?,
+            _ => request.headers.get(&name)?.clone(),
+        };
         value.set_sensitive(true);
         Some(Box::new(Self { id: key.id, name, value }))
     }

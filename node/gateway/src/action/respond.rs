@@ -22,7 +22,7 @@ const PLAIN_TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=ut
 pub(crate) fn is_plaintext(connection: &Connection, headers: &HeaderMap) -> bool {
     let says_plain =
         || headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme.as_bytes().eq_ignore_ascii_case(b"http"));
-    if connection.is_trusted { says_plain() } else { connection.tls.is_none() }
+    if connection.is_trusted { says_plain() } else { !connection.is_https }
 }
 
 /// Redirects to the same URL over HTTPS. Runs before authentication, because a credential sent in cleartext must not be

@@ -28,7 +28,7 @@ use resources::{
     document::{Balance, Per, UpstreamProtocol},
     subject::{self, SubjectInputs},
 };
-use std::{pin::pin, sync::Arc};
+use std::{borrow::Cow, pin::pin, sync::Arc};
 
 /// A request that the policies allowed, with the data that later stages need.
 pub(crate) struct RoutedRequest<'s> {
@@ -47,10 +47,30 @@ pub(crate) struct RoutedRequest<'s> {
     pub(crate) public_url: Option<Box<PublicUrl>>,
     /// The caller's key, if the route forwards it.
     pub(crate) forwarded_key: Option<Box<ForwardedKey>>,
-    /// The headers that `forward_auth` copies from its service's response.
-    pub(crate) copied: Option<Box<HeaderMap>>,
+    /// What the upstream gets in place of the gateway's request id, or of a token that was not in a header.
+    pub(crate) kept: Option<Box<KeptHeaders>>,
     /// The client's headers, if routes on its path test them or its route replaces some.
     arrived: Option<Box<HeaderMap>>,
+}
+
+/// Values of the client that are written after the request's headers have been cleaned.
+#[derive(Default)]
+pub(crate) struct KeptHeaders {
+    pub(crate) request_id: Option<HeaderValue>,
+    /// The `Authorization` for a token from the query or a cookie.
+    pub(crate) token: Option<HeaderValue>,
+}
+
+impl KeptHeaders {
+    #[inline(never)]
+    pub(crate) fn write(&self, headers: &mut HeaderMap, keeps_token: bool) {
+        if let Some(id) = &self.request_id {
+            headers.insert(forward::headers::REQUEST_ID, id.clone());
+        }
+        if let Some(token) = self.token.as_ref().filter(|_| keeps_token) {
+            headers.insert(header::AUTHORIZATION, token.clone());
+        }
+    }
 }
 
 impl<'s> RoutedRequest<'s> {
@@ -69,7 +89,13 @@ impl<'s> RoutedRequest<'s> {
             (&context.connection, &context.record.snapshot, access.route, access.state);
         let (worker, shared) = (&connection.worker, &connection.worker.shared);
         let request = context.facts.access_request(target, &parts.headers);
-        let spelled = target::forwarded_path(&snapshot.plan.compiled, route, &request, parts.uri.path());
+        let spelled = match parts.uri.path() {
+            raw if raw == target.path => Cow::Borrowed(raw),
+            raw => {
+                let request = request.of_caller(access.identity.as_ref());
+                target::forwarded_path(&snapshot.plan.compiled, route, &request, raw).into_owned().into()
+            }
+        };
         let rewritten = route.rewritten(&target.path, &spelled);
         let uri = target::upstream_uri(&parts.uri, rewritten.as_deref().unwrap_or(&spelled));
         let may_matter = snapshot.plan.has_cache && (route.cache.is_some() || !parts.method.is_safe());
@@ -84,7 +110,7 @@ impl<'s> RoutedRequest<'s> {
             cache_target: may_matter.then(|| Box::new(CacheTarget::new(shared, target, &parts.uri))),
             public_url: None,
             forwarded_key: None,
-            copied: None,
+            kept: None,
             arrived: keeps_headers.then(|| Box::new(parts.headers.clone())),
         };
         if !matches!(route.upstream, Ok(None)) {
@@ -97,7 +123,7 @@ impl<'s> RoutedRequest<'s> {
             let pool = state.pool(&snapshot.view.registry, choice).ok_or(UNREADABLE)?;
             routed.pool = Some(pool);
             if route.forwards_key() {
-                routed.forwarded_key = ForwardedKey::of(&routed.access, pool.upstream(), &parts.headers);
+                routed.forwarded_key = ForwardedKey::of(&routed.access, pool.upstream(), &request);
             }
             routed.public_url =
                 PublicUrl::of(route, pool.upstream(), target, connection.is_trusted.then_some(&parts.headers));

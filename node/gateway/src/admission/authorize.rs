@@ -28,12 +28,14 @@ pub(crate) struct AuthorizedRequest<'s> {
     pub(crate) state: &'s RouteState,
     /// The limits that were selected for this route and caller.
     pub(crate) limits: &'s RouteLimits,
-    /// `None` on a route without authentication.
+    /// `None` on an open route, and for an anonymous caller.
     pub(crate) identity: Option<Identity>,
     /// Where in the request the credential was found.
     pub(crate) credential: CredentialLocation<'s>,
     /// Cancels the request when its credential becomes invalid, if the route enables that.
     pub(crate) guard: Option<RevocationGuard>,
+    /// The headers that `forward_auth` copies from its service's response.
+    pub(crate) supplied: Option<Box<HeaderMap>>,
     /// The registry that authorized the request. Its subjects stay the same if the consumer changes during a wait.
     registry: &'s Registry,
 }
@@ -88,7 +90,16 @@ pub(crate) fn authorize<'s>(
     ) else {
         return Err(UNREADABLE.into());
     };
-    Ok(AuthorizedRequest { route, state, limits, identity, credential, guard, registry: &snapshot.view.registry })
+    Ok(AuthorizedRequest {
+        route,
+        state,
+        limits,
+        identity,
+        credential,
+        guard,
+        supplied: None,
+        registry: &snapshot.view.registry,
+    })
 }
 
 /// Whether the lease, the credential, the policies and the suspensions of `record`'s view permit a request. This decides
@@ -129,7 +140,11 @@ pub(super) fn permit<'s>(
         }
     };
     record.stage = Stage::Authorize;
-    record.route = Some(access.route.index);
+    let waived_for = record.route.replace(access.route.index);
+    if !record.has_lease && waived_for != record.route {
+        // The route was chosen by the caller, who was not known when the lease was waived.
+        record.opt_outs = isolation::opt_out(&worker.shared, &snapshot.view, access.route)?;
+    }
     if let Some(identity) = &access.identity {
         record.identified(worker, identity);
         suspension::check_caller(worker, record)?;
@@ -156,6 +171,7 @@ impl AuthorizedRequest<'_> {
             route: &self.route.name,
             client: facts.client,
             headers,
+            supplied: self.supplied.as_deref(),
         }
     }
 }

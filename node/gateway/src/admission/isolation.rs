@@ -90,12 +90,15 @@ pub(crate) async fn wait_for_lease(
     }
     let index = target_of(&facts.uri, headers.get(HOST))
         .and_then(|target| target::find(compiled, &facts.access_request(&target, headers)).ok());
-    let Some(route) = index.and_then(|index| compiled.routes.get(index)) else { return };
-    if opt_out(shared, &snapshot.view, route).is_err() {
-        outage.wait_for_lease(lease, lease_deadline(shared, route)).await;
-        record.limited.waited_us = shared.clock.boot_us().saturating_sub(record.began_us);
-        record.renew(worker);
-    }
+    let until = match index.and_then(|index| compiled.routes.get(index)) {
+        Some(route) if opt_out(shared, &snapshot.view, route).is_err() => lease_deadline(shared, route),
+        // The caller may still select a route.
+        None if compiled.table.reads_callers() => Instant::now() + outage.patience_left(lease),
+        _ => return,
+    };
+    outage.wait_for_lease(lease, until).await;
+    record.limited.waited_us = shared.clock.boot_us().saturating_sub(record.began_us);
+    record.renew(worker);
 }
 
 /// When a wait for a lease that begins now ends.

@@ -397,6 +397,11 @@ impl Drop for Attempt<'_> {
 }
 
 impl LimitState {
+    /// Forgets a set of rates that has admitted the request, before the next set is charged.
+    pub(crate) fn restart(&mut self) {
+        *self = Self { waited_us: self.waited_us, ..Self::default() };
+    }
+
     /// The statuses of the route's enforced limits. Empty if the limits were not checked.
     pub(crate) fn statuses(&self) -> &[RateLimitStatus] {
         &self.statuses

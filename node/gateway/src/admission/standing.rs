@@ -20,7 +20,7 @@ use crate::{
     },
 };
 use access::{
-    Access, AccessRequest, Caller, Identity, KnownToken, Presented, Stage,
+    Access, Caller, Identity, KnownToken, Stage,
     problem::{ProblemType, Rejection},
     target,
 };
@@ -140,12 +140,11 @@ impl<'r> Recheck<'r> {
             None => None,
         };
         let target = isolation::target_of(&facts.uri, waiting.host).ok_or(OUTDATED)?;
-        if waiting.are_headers_changed && compiled.table.vary(&target.host, &target.path).is_some() {
+        if waiting.are_headers_changed && compiled.vary(&target.host, &target.path).is_some() {
             return Err(OUTDATED.into());
         }
         suspension::check_client(worker, facts, &again, &target, waiting.headers)?;
-        let presented = identity.as_ref().map_or(Presented::Nothing, Presented::Proven);
-        let request = AccessRequest { presented, ..facts.access_request(&target, waiting.headers) };
+        let request = facts.access_request(&target, waiting.headers).of_caller(identity.as_ref());
         let route = target::find(compiled, &request).ok().and_then(|index| compiled.routes.get(index));
         if route.is_some_and(|route| !can_stand_for(route, waiting.access.route, identity.as_ref())) {
             return Err(OUTDATED.into());
@@ -194,10 +193,11 @@ impl<'r> Recheck<'r> {
 
 /// Whether the decision of the route that matches now also holds for the route that the request was prepared for.
 fn can_stand_for(current: &CompiledRoute, first: &CompiledRoute, identity: Option<&Identity>) -> bool {
-    let is_identified = current.authenticate.is_open() || identity.is_some_and(|it| it.is_accepted_on(current));
+    let is_identified = access::is_caller_of(current, identity);
     let has_same_destination = current.destination() == first.destination();
     let is_equivalent = if current.name == first.name {
         let is_as_strict = current.authenticate.is_open() <= first.authenticate.is_open()
+            && current.authenticate.may_lack_caller() <= first.authenticate.may_lack_caller()
             && current.policies.is_some() >= first.policies.is_some();
         // A fixed response is a usual way to block a path.
         let still_forwards = !matches!(current.upstream, Ok(None));

@@ -70,7 +70,7 @@ pub(crate) fn check_client(
         }
     }
     if registry.suspends_credentials()
-        && let Some(credential) = compiled.suspensions.credential(headers)
+        && let Some(credential) = compiled.suspensions.credential(facts.uri.query(), headers)
         && let Some(suspension) = registry.suspension(&Suspended::Credential(credential))
     {
         refuse(worker, record, suspension, route, Reason::SuspendedCredential)?;
@@ -160,7 +160,7 @@ pub(crate) fn count(
     if is_unknown && !rejection.is_credential_rejected() {
         return;
     }
-    let credential = compiled.suspensions.credential(headers);
+    let credential = compiled.suspensions.credential(facts.uri.query(), headers);
     for rule in &compiled.suspensions.rules {
         let except = &rule.document.except;
         let is_left_out = !rule.document.of.contains(&kind)

@@ -65,7 +65,7 @@ pub(super) fn add(inputs: &[VaryInput], headers: &mut HeaderMap) {
 }
 
 /// Keeps a response out of shared caches. Its directives for the client's own cache stay.
-fn make_private(headers: &mut HeaderMap) {
+pub(crate) fn make_private(headers: &mut HeaderMap) {
     let is_replaced = |directive: &[u8]| {
         let is = |name: &[u8]| directive.eq_ignore_ascii_case(name);
         let is_shared_age = directive.get(..9).is_some_and(|name| name.eq_ignore_ascii_case(b"s-maxage="));

@@ -3,7 +3,7 @@
 
 use super::{
     encrypted, patiently, plain,
-    proxy_protocol::{self, ProxyProtocolError},
+    proxy_protocol::{self, ProxiedClient, ProxyProtocolError},
 };
 use crate::{
     io::client_socket::{ClientListener, ClientSocket},
@@ -35,6 +35,8 @@ pub(super) struct ConnectionAdmission {
 /// A connection that counts against the limits.
 pub(super) struct AdmittedConnection {
     pub(crate) state: Arc<ConnectionState>,
+    /// Whether a PROXY header says that the client used TLS to the load balancer.
+    pub(crate) used_tls: bool,
     // Must be dropped before `shown`, whose drop checks whether any connection is left.
     _permit: ConnectionPermit,
     shown: ConnectionGauge,
@@ -103,12 +105,12 @@ impl ConnectionAdmission {
                 tracing::warn!(%proxy, %error, "rejected a connection from a trusted proxy");
             }
             Some(Ok(None)) => self.serve(place, None, stream, proxy),
-            Some(Ok(Some(peer))) => {
+            Some(Ok(Some(ProxiedClient { address: peer, used_tls }))) => {
                 let client = self.client(peer);
                 // From here on the connection counts as the client's.
                 if let Some(counted) = self.place(client) {
                     drop(place);
-                    self.serve(counted, client, stream, peer);
+                    self.serve(AdmittedConnection { used_tls, ..counted }, client, stream, peer);
                 }
             }
         }
@@ -126,7 +128,7 @@ impl ConnectionAdmission {
         let permit = self.worker.shared.connections.open.admit(client, &state, &self.connections)?;
         self.open.increment(1);
         let shown = ConnectionGauge { worker: Arc::clone(&self.worker), open: self.open.clone() };
-        Some(AdmittedConnection { state, _permit: permit, shown })
+        Some(AdmittedConnection { state, used_tls: false, _permit: permit, shown })
     }
 
     fn serve(&self, place: AdmittedConnection, client: Option<ClientKey>, stream: ClientSocket, peer: SocketAddr) {

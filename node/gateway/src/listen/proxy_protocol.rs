@@ -25,6 +25,14 @@ const EXTENSIONS_BYTES_MAX: u16 = 4096;
 /// count as one untrusted client.
 const UNNAMED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
+/// What a header says about a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ProxiedClient {
+    pub(crate) address: SocketAddr,
+    /// Whether the client used TLS, which the load balancer has ended.
+    pub(crate) used_tls: bool,
+}
+
 /// Why a connection of a trusted proxy cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProxyProtocolError {
@@ -38,9 +46,9 @@ pub(crate) enum ProxyProtocolError {
     Broken(#[from] io::Error),
 }
 
-/// Reads the header, and nothing after it. Returns the client's address, or `None` if the connection is the load
+/// Reads the header, and nothing after it. Returns the client, or `None` if the connection is the load
 /// balancer's own, as for health checks.
-pub(crate) async fn read(stream: &mut TcpStream) -> Result<Option<SocketAddr>, ProxyProtocolError> {
+pub(crate) async fn read(stream: &mut TcpStream) -> Result<Option<ProxiedClient>, ProxyProtocolError> {
     read_rest(stream, Vec::with_capacity(LINE_BYTES_MAX)).await
 }
 
@@ -62,7 +70,7 @@ pub async fn skip_proxy_header(stream: &mut TcpStream) -> Option<Vec<u8>> {
 }
 
 /// Like `read`, when the first bytes are already in `header`. There may be as many as the signature has.
-async fn read_rest(stream: &mut TcpStream, mut header: Vec<u8>) -> Result<Option<SocketAddr>, ProxyProtocolError> {
+async fn read_rest(stream: &mut TcpStream, mut header: Vec<u8>) -> Result<Option<ProxiedClient>, ProxyProtocolError> {
     let mut is_local = false;
     let missing = SIGNATURE.len().saturating_sub(header.len());
     read_more(stream, &mut header, missing).await?;
@@ -88,10 +96,9 @@ async fn read_rest(stream: &mut TcpStream, mut header: Vec<u8>) -> Result<Option
     } else {
         return Err(ProxyProtocolError::Missing);
     }
-    let config = ParseConfig { include_tlvs: false, ..ParseConfig::default() };
-    let (read, _) = ProxyHeader::parse(&header, config).map_err(ProxyProtocolError::Malformed)?;
-    let client = read.proxied_address().map_or(UNNAMED, |address| address.source);
-    Ok((!is_local).then_some(client))
+    let (read, _) = ProxyHeader::parse(&header, ParseConfig::default()).map_err(ProxyProtocolError::Malformed)?;
+    let address = read.proxied_address().map_or(UNNAMED, |address| address.source);
+    Ok((!is_local).then(|| ProxiedClient { address, used_tls: read.ssl().is_some_and(|ssl| ssl.client_ssl()) }))
 }
 
 async fn read_more(stream: &mut TcpStream, header: &mut Vec<u8>, bytes: usize) -> io::Result<()> {
@@ -119,7 +126,7 @@ mod tests {
         let (source, ()) = tokio::join!(read(&mut stream), send);
         let mut rest = Vec::new();
         let _ = stream.read_to_end(&mut rest).await;
-        (source, rest)
+        (source.map(|client| client.map(|client| client.address)), rest)
     }
 
     fn version_2(command: u8, family: u8, rest: &[u8]) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! `forward_auth`: asks a route's authorization service about a request that the gateway would admit. Only a 2xx response
 //! lets the request continue.
 //!
-//! The stage follows the limits, so that they protect the service too. It precedes the filters and the cache, so that a
+//! The stage follows the limits, so that they protect the service too, unless one counts by its response. It precedes the filters and the cache, so that a
 //! refused caller learns nothing from either.
 
 use super::outgoing;
@@ -12,8 +12,9 @@ use crate::{
         proxy::{self, UpstreamRequest},
         routed::RoutedRequest,
     },
-    admission::{authorize::UNREADABLE, limit::LimitsPassed},
+    admission::{self, authorize::UNREADABLE, limit::LimitsPassed},
     client::in_flight::unless_cancelled,
+    filter::cors,
     forward::{
         self, UploadBody, UpstreamPool,
         headers::{self, FORWARDED_HOST},
@@ -62,15 +63,53 @@ static WITHHELD: [HeaderName; 6] = [
     header::TRAILER,
 ];
 
-/// The headers of a refusal that the client gets.
-static RELAYED: [HeaderName; 6] = [
-    header::CONTENT_ENCODING,
-    header::CONTENT_TYPE,
-    header::LOCATION,
-    header::RETRY_AFTER,
-    header::SET_COOKIE,
-    header::WWW_AUTHENTICATE,
+/// The headers of a refusal that the client gets: those that describe it, and those that protect a login page. So do
+/// the names that begin with one of [`RELAYED_PREFIXES`].
+const RELAYED: [&str; 16] = [
+    "allow",
+    "clear-site-data",
+    "content-encoding",
+    "content-language",
+    "content-security-policy",
+    "content-security-policy-report-only",
+    "content-type",
+    "location",
+    "permissions-policy",
+    "referrer-policy",
+    "retry-after",
+    "set-cookie",
+    "strict-transport-security",
+    "www-authenticate",
+    "x-content-type-options",
+    "x-frame-options",
 ];
+const RELAYED_PREFIXES: [&str; 2] = ["access-control-", "cross-origin-"];
+
+/// Like [`check`], on a route with limits that count by the service's response. The route's plain rates are charged
+/// first, and the caller must charge the other limits next.
+///
+/// # Errors
+/// As [`check`], or if one of those rates rejects the request.
+pub(super) async fn check_first(
+    context: &mut RequestContext,
+    routed: &mut RoutedRequest<'_>,
+    target: &RequestTarget<'_>,
+    parts: &Parts,
+) -> Result<Option<Box<Response<ResponseBody>>>, Rejection> {
+    let (state, later) = (routed.access.state, (routed.access.limits, context.record.selected_limits));
+    let (service, selection) = state.auth_service.as_ref().zip(later.1).ok_or(UNREADABLE)?;
+    routed.access.limits = state.limits.get(selection.before_service().index()).ok_or(UNREADABLE)?;
+    context.record.selected_limits = Some(selection.before_service());
+    let RequestContext { connection, facts, record, .. } = &mut *context;
+    let passed = admission::charge(&connection.worker, facts, record, &routed.access, &parts.headers).await?;
+    let refusal = check(context, routed, service, target, parts, passed).await?;
+    if refusal.is_none() {
+        (routed.access.limits, context.record.selected_limits) = later;
+        context.record.limited.restart();
+        context.record.withhold_admission(Stage::Limit);
+    }
+    Ok(refusal)
+}
 
 /// Asks the service about each path that the upstream could read, and about the request's own path last. Returns the
 /// response for the client if the service refuses one.
@@ -91,7 +130,8 @@ pub(super) async fn check(
         return Err(UNREADABLE);
     };
     let (compiled, route) = (&context.record.snapshot.plan.compiled, context.record.route.ok_or(UNREADABLE)?);
-    let others = context.facts.access_request(target, &parts.headers).other_paths(compiled, route);
+    let arrived = context.facts.access_request(target, routed.waiting(&parts.headers).headers);
+    let others = arrived.of_caller(routed.access.identity.as_ref()).other_paths(compiled, route);
     let affinity = routed.affinity(context, pool, &parts.headers);
     let mut supplied = HeaderMap::new();
     for path in others.iter().map(String::as_str).chain([&*target.path]) {
@@ -105,15 +145,23 @@ pub(super) async fn check(
         context.record.upstream = None;
         if !response.status().is_success() {
             service.denied.increment(1);
-            return Ok(Some(Box::new(relay(context, response))));
+            return Ok(Some(Box::new(relay(context, settings, response))));
         }
         supplied = selected(response.headers(), |name| settings.copies(name));
+        // The service may have used up a refresh token, so the client gets its cookies even if the request fails later.
+        let for_client = selected(response.headers(), |name| name == header::SET_COOKIE || settings.tells_client(name));
+        if !for_client.is_empty() {
+            let earlier = context.from_service.replace(Box::new(for_client));
+            if let (Some(earlier), Some(all)) = (earlier, &mut context.from_service) {
+                add(*earlier, all);
+            }
+        }
     }
     service.admitted.increment(1);
     // The guard does not cover a route with `on_revoke: finish`, a changed policy, or a lease that expired meanwhile.
     context.confirm(routed.waiting(&parts.headers)).await?;
     if !settings.copy_headers.is_empty() {
-        routed.copied = Some(Box::new(supplied));
+        routed.access.supplied = Some(Box::new(supplied));
     }
     context.record.confirm_admission();
     Ok(None)
@@ -220,7 +268,11 @@ fn end_wait(context: &mut RequestContext) {
 }
 
 /// Turns the service's refusal into the response for the client.
-fn relay(context: &mut RequestContext, refusal: Response<ResponseContent>) -> Response<ResponseBody> {
+fn relay(
+    context: &mut RequestContext,
+    settings: &ForwardAuth,
+    refusal: Response<ResponseContent>,
+) -> Response<ResponseBody> {
     context.record.reason = Some(DENIED);
     context.leaves_unread = context.is_uploading();
     if context.facts.is_grpc {
@@ -235,9 +287,23 @@ fn relay(context: &mut RequestContext, refusal: Response<ResponseContent>) -> Re
     let (head, content) = refusal.into_parts();
     let mut response = Response::new(ResponseBody::new(FilteredBody::new(content, ResponseOrigin::Gateway)));
     *response.status_mut() = head.status;
-    *response.headers_mut() = selected(&head.headers, |name| RELAYED.contains(name));
+    let is_usual = |name: &str| RELAYED.contains(&name) || RELAYED_PREFIXES.iter().any(|it| name.starts_with(it));
+    *response.headers_mut() = selected(&head.headers, |name| is_usual(name.as_str()) || settings.tells_client(name));
+    if context.record.route().is_some_and(|route| route.cors.is_some()) {
+        cors::clean_answer(response.headers_mut());
+    }
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
+}
+
+/// Adds the service's headers to a later response, whose own headers win. Both keep their cookies, and the later ones
+/// come last, so that a logout overrides a renewal.
+pub(super) fn add(mut of_service: HeaderMap, later: &mut HeaderMap) {
+    for cookie in later.get_all(header::SET_COOKIE) {
+        of_service.append(header::SET_COOKIE, cookie.clone());
+    }
+    later.remove(header::SET_COOKIE);
+    later.extend(selected(&of_service, |name| !later.contains_key(name)));
 }
 
 /// Every value of the headers whose names pass a test.

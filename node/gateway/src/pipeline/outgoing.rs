@@ -112,6 +112,9 @@ pub(super) fn clean_head(
     }
     let (registry, compiled) = (&context.record.snapshot.view.registry, &context.record.snapshot.plan.compiled);
     access::remove_spare_credentials(&mut parts.headers, route, registry, compiled, forwards_token);
+    if let Some(kept) = &routed.kept {
+        kept.write(&mut parts.headers, keeps_token);
+    }
     keeps_token
 }
 
@@ -120,7 +123,7 @@ pub(super) fn clean_head(
 fn can_write_raw_lines(context: &RequestContext, routed: &RoutedRequest<'_>, pool: &UpstreamPool) -> bool {
     let upstream = pool.upstream();
     let is_changed = !routed.access.route.headers().request.is_empty()
-        || routed.copied.is_some()
+        || routed.access.supplied.is_some()
         || !upstream.remove_headers.is_empty()
         || upstream.title_case_headers
         || pool.targets().credential().is_some();

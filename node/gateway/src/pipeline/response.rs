@@ -9,14 +9,14 @@ use crate::{
     },
     admission::suspension,
     client::in_flight::unless_cancelled,
-    filter::{FilterContext, cors, vary},
+    filter::{self, FilterContext, cors, vary},
     forward::{
         UpstreamResponse,
         headers::{self, OwnFields},
     },
     io::memory::PooledBuffer,
     message::{self, ResponseContent},
-    pipeline::unread,
+    pipeline::{forward_auth, unread},
     request::{
         context::RequestContext,
         filtered_body::{FilteredBody, ResponseOrigin},
@@ -141,6 +141,7 @@ pub(crate) fn may_pass(context: &RequestContext, routed: &RoutedRequest<'_>, ans
     has_lines
         && context.facts.method != Method::HEAD
         && routed.access.state.filters.is_empty()
+        && context.from_service.is_none()
         && !is_read
         && (routed.access.state.caller_headers.keyed.is_empty()
             || !answer.fields.iter().any(|(name, _)| is_named(name, b"vary")))
@@ -236,9 +237,18 @@ pub(crate) fn of_upgrade(
 pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: &mut Response<ResponseBody>) {
     let state = context.record.route.and_then(|route| context.record.snapshot.plan.route_states.get(route));
     let mut earlier_vary = None;
-    if state.is_none_or(|state| !state.filters.is_empty()) {
+    let is_changed = state.is_none_or(|state| !state.filters.is_empty()) || context.from_service.is_some();
+    if is_changed {
+        let is_personal = context.from_service.is_some();
+        if let Some(added) = context.from_service.take() {
+            forward_auth::add(*added, response.headers_mut());
+        }
         earlier_vary = context.record.route().and_then(|route| vary::before_rules(route, response.headers()));
         filter(&mut context, parts, response);
+        if is_personal {
+            // Last, so that no response rule lets a shared cache store a login cookie.
+            vary::make_private(response.headers_mut());
+        }
     }
     let shared = &context.connection.worker.shared;
     let node = shared.settings.names_node.then_some(&shared.node_header);
@@ -262,6 +272,9 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
     response.body_mut().lines = lines;
     if let Some(end) = context.record.key_end {
         headers::add_key_expiry_header(response.headers_mut(), end);
+    }
+    if is_changed && let Some(route) = context.record.route() {
+        filter::apply_rules(&route.headers().always, &route.headers().always, response.headers_mut());
     }
     if let Some(agreed) = context.agreed.take() {
         context.record.status = response.status().as_u16();

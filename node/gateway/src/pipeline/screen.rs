@@ -45,7 +45,7 @@ pub(crate) fn screen<'r>(
     if target.path != parts.uri.path() {
         facts.canonical = Some(target.path.clone().into());
     }
-    facts.vary = record.snapshot.plan.compiled.table.vary(&target.host, &target.path);
+    facts.vary = record.snapshot.plan.compiled.vary(&target.host, &target.path);
     if target.path.starts_with(challenges::PATH)
         && let Some(answer) = shared.challenges.load().answer(&target.path)
     {

@@ -32,6 +32,8 @@ pub(crate) struct Connection {
     pub(crate) is_trusted: bool,
     /// The certificate presented to the client, or `None` without TLS.
     pub(crate) tls: Option<PresentedCertificate>,
+    /// Whether the client used TLS, to this node or to a load balancer that says so in its PROXY header.
+    pub(crate) is_https: bool,
     moved: AtomicU64,
     requests: AtomicU64,
     in_flight: AtomicU32,
@@ -57,19 +59,20 @@ pub(crate) struct Connection {
 impl Connection {
     /// `http` or `https`.
     pub(crate) const fn scheme(&self) -> &'static str {
-        if self.tls.is_some() { "https" } else { "http" }
+        if self.is_https { "https" } else { "http" }
     }
 
     pub(crate) fn new(
         worker: Arc<Worker>,
         state: Arc<ConnectionState>,
         peer: SocketAddr,
-        tls: Option<PresentedCertificate>,
+        (tls, used_tls): (Option<PresentedCertificate>, bool),
         protocol: Protocol,
     ) -> Self {
         let peer = peer.ip().to_canonical();
         Self {
             id: worker.next_connection(),
+            is_https: used_tls || tls.is_some(),
             peer_header: headers_of(peer),
             is_trusted: worker.trusts(peer),
             born: worker.shared.draining.stage(),

@@ -18,7 +18,7 @@ use crate::{
     request::connection::Connection,
 };
 use access::{FieldsSeen, problem::Rejection};
-use http::{header, request::Parts};
+use http::{HeaderMap, header, request::Parts};
 use reasons::Reason;
 use resources::document::{HeaderChanges, Priority};
 use smallvec::SmallVec;
@@ -48,6 +48,8 @@ pub(crate) struct RequestContext {
     pub(crate) leaves_unread: bool,
     /// The route's response rules with this request's values, if they have variables.
     pub(crate) response_rules: Option<HeaderChanges>,
+    /// The headers for the client from an authorization service that admitted the request, such as a renewed cookie.
+    pub(crate) from_service: Option<Box<HeaderMap>>,
 }
 
 impl RequestContext {
@@ -103,6 +105,7 @@ impl RequestContext {
             coding: None,
             leaves_unread: false,
             response_rules: None,
+            from_service: None,
             connection,
             stream,
         })

@@ -73,7 +73,7 @@ impl RouteFilters {
             // Nearer to the client than the masks, which could otherwise remove what it adds.
             VaryInput::of_responses(route).map(Filter::Vary),
             route.masks.clone().map(Filter::Mask),
-            (!route.headers().response.is_empty()).then_some(Filter::Headers),
+            (!route.headers().response.is_empty() || !route.headers().always.is_empty()).then_some(Filter::Headers),
             route.cors.is_some().then_some(Filter::Cors),
             RouteFirewall::of(route, rules).map(Filter::Firewall),
             validate().filter(|_| !validates_translation),

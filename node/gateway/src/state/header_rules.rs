@@ -57,7 +57,7 @@ fn counted_headers(route: &CompiledRoute) -> impl Iterator<Item = HeaderName> {
     let upstreams = route.upstream.iter().flatten().chain(route.split.iter().map(|(upstream, _)| upstream));
     let hashed =
         upstreams.filter_map(|upstream| if let Balance::Hash(per) = &upstream.balance { Some(per) } else { None });
-    let counted = route.limits.iter().flat_map(|limit| &limit.per);
+    let counted = route.limits.iter().chain(route.anonymous_limits.iter().flatten()).flat_map(|limit| &limit.per);
     let all = counted.chain(route.split_by().into_iter().flat_map(|by| by.per())).chain(hashed);
     all.filter_map(|per| if let Per::Header(name) = per { Some(name.clone()) } else { None })
 }

@@ -60,7 +60,7 @@ impl VaryInput {
                 Per::Key | Per::Consumer | Per::Claim(_) | Per::Issuer | Per::Attribute(_) => {
                     always.extend(Self::of_caller(route));
                 }
-                Per::Ip => always.push(Self::Hidden),
+                Per::Ip | Per::Service(_) => always.push(Self::Hidden),
                 Per::Header(name) => always.push(Self::Header(name.clone())),
                 Per::Route => {}
             }
@@ -100,7 +100,8 @@ impl VaryInput {
     fn of_caller(route: &CompiledRoute) -> Vec<Self> {
         let mut methods = route.authenticate.methods().iter().flat_map(Method::each);
         let certificate = methods.any(|method| *method == Method::ClientCertificate).then_some(Self::Hidden);
-        credential_headers(route).into_iter().map(Self::Header).chain(certificate).collect()
+        let cookie = route.authenticate.reads_cookies().then_some(http::header::COOKIE);
+        credential_headers(route).into_iter().chain(cookie).map(Self::Header).chain(certificate).collect()
     }
 }
 

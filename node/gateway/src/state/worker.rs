@@ -206,12 +206,14 @@ pub(crate) struct RouteState {
     pub(crate) mirror: Option<Arc<Mirror>>,
     /// `None` if the route has no `forward_auth`.
     pub(crate) auth_service: Option<Box<AuthService>>,
+    /// Whether `pipeline/arrival.rs` has any work.
+    pub(crate) changes_on_arrival: bool,
     pub(crate) caller_headers: CallerHeaders,
     pub(crate) meter: RouteMeter,
     /// `None` if the route has no cache.
     pub(crate) cache_meter: Option<CacheMeter>,
     /// Indexed by [`LimitSelection`].
-    limits: Box<[RouteLimits]>,
+    pub(crate) limits: Box<[RouteLimits]>,
     pub(crate) filters: RouteFilters,
 }
 

@@ -21,7 +21,8 @@ use tokio::net::TcpStream;
 const LARGER_SETS: usize = 60;
 const DESTINATIONS: [&str; 7] = ["upstream", "split", "respond", "redirect", "exchange", "key_set", "usage"];
 /// The only reasons for which `apply` may refuse a combination.
-const CONFLICTS: [&str; 4] = [
+const CONFLICTS: [&str; 5] = [
+    "an exchange needs a credential in its form",
     "a metered cost needs an upstream",
     "this route has no upstream",
     "the cache streams them",
@@ -138,10 +139,12 @@ impl CombinationRig {
             },
             "limits": {
                 "seen": { "quota": "5/day", "per": "ip", "max_subjects": 5 },
+                "users": { "rate": "1/hour", "burst": 1, "per": "forward_auth:x-user", "scope": "node" },
                 "calls": { "rate": "1/hour", "burst": 1, "per": "header:x-call", "scope": "node" },
                 "tokens": { "rate": "1/hour", "burst": 1000, "per": "header:x-budget", "scope": "node" },
             },
-            "policies": { "p": r#"permit(principal, action, resource) unless { context.path == "/private" };"# },
+            "policies": { "p": r#"permit(principal, action, resource) unless { context.path == "/private" };
+                permit(principal is Anonymous, action, resource);"# },
         });
         let mut cluster = Cluster::start_with(with_rules(), &resources.to_string()).await;
         let key = cluster.create_key("acme", None, &[]).await.text().to_string();
@@ -232,8 +235,9 @@ impl CombinationRig {
         // The headers above differ between requests. If only the service identifies callers, they share a public response.
         let is_anonymous = fields.contains_key("forward_auth") && fields["authenticate"] == "[none]";
         let public = if is_anonymous { "&public" } else { "" };
+        let target = probe.target.replace("KEY", &self.key);
         let mut request =
-            Request::builder().method(probe.method).uri(format!("{origin}/{}{separator}{id}{public}", probe.target));
+            Request::builder().method(probe.method).uri(format!("{origin}/{target}{separator}{id}{public}"));
         for (name, value) in headers.into_iter().filter(|(_, value)| !value.is_empty()) {
             request = request.header(name, value);
         }
@@ -284,6 +288,8 @@ async fn respond(request: Request<Incoming>) -> Response<AnyBody> {
         .header("date", NOW_DATE)
         .header("access-control-allow-origin", "*")
         .header("x-server", "db")
+        .header("x-user", header("x-call"))
+        .header(if says("check") { "x-checked" } else { "x-fetched" }, "yes")
         .header("x-pin", "tulip")
         .header("x-got", format!("{} {:?} {}", head.uri, head.headers, String::from_utf8_lossy(&body)));
     let mut bytes = written(&content, header("x-format")).into_bytes();

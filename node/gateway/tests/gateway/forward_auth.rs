@@ -369,3 +369,71 @@ fn explain_and_diff_show_the_service() {
     let same = applied(&checked, &with(&format!("{CHECKED}, priority: low"))).unwrap();
     assert_eq!(access_impact(&checked, &same), access::AccessImpact::default());
 }
+
+#[tokio::test]
+async fn a_renewed_cookie_reaches_the_client_and_no_cache() {
+    let mut gateway = CheckedGateway::start("upstream: u, cache: {}").await;
+    let renewed = [("set-cookie", "a=1"), ("set-cookie", "b=2"), ("x-debug", "internal")];
+    let (_, reply) = gateway.decide(gateway.get(), verdict(202, &renewed, "")).await;
+    assert_eq!(Vec::from_iter(reply.headers.get_all("set-cookie")), ["a=1", "b=2"]);
+    assert!(reply.headers["cache-control"].to_str().unwrap().starts_with("private, max-age"), "{reply:?}");
+    assert!(!reply.headers.contains_key("x-debug"));
+    let (_, reply) = gateway.decide(gateway.get(), verdict(202, &[], "")).await;
+    assert!(is_hit(&reply) && !reply.headers.contains_key("set-cookie"), "{reply:?}");
+
+    // The service has used up the old cookie, even if the upstream then fails.
+    let down = format!("upstreams: {{ u: {{ targets: ['http://{}'] }} }}", refusing_address());
+    gateway.cluster.apply(&format!("{down}\n{}", route(&format!("{CHECKED}, upstream: u")))).await;
+    let (_, reply) = gateway.decide(gateway.get(), verdict(202, &renewed, "")).await;
+    assert!(reply.status.is_server_error() && reply.headers["set-cookie"] == "a=1", "{reply:?}");
+}
+
+#[tokio::test]
+async fn the_client_gets_the_headers_that_protect_a_refusal_and_those_that_are_listed() {
+    let mut gateway = CheckedGateway::start("upstream: u").await;
+    let sent = [
+        ("content-security-policy", "frame-ancestors 'none'"),
+        ("allow", "GET"),
+        ("access-control-allow-origin", "https://service.test"),
+        ("x-error-code", "expired"),
+    ];
+    let listed = "forward_auth: { upstream: checker, client_headers: ['X-Error-*'] }";
+    for (options, status, expected) in [
+        (CHECKED.to_owned(), 401, [true, true, true, false]),
+        (listed.to_owned(), 401, [true; 4]),
+        (listed.to_owned(), 200, [false, false, false, true]),
+        (format!("{CHECKED}, cors: {{ origins: ['https://app.test'] }}"), 401, [true, true, false, false]),
+    ] {
+        gateway.cluster.apply(&route(&format!("upstream: u, {options}"))).await;
+        let (_, reply) = gateway.decide(gateway.get(), verdict(status, &sent, "")).await;
+        assert_eq!(sent.map(|(name, _)| reply.headers.contains_key(name)), expected, "{options} {status}");
+    }
+}
+
+#[tokio::test]
+async fn a_limit_counts_by_what_the_service_says_and_plain_rates_still_protect_it() {
+    let mut gateway = CheckedGateway::start("upstream: u").await;
+    let limits = "limits:
+  user: { quota: 1/day, per: 'forward_auth:X-Tenant', scope: node }
+  all: { quota: 3/day, per: route, scope: node }
+  guard: { rate: 1/hour, burst: 5, per: ip, scope: node }
+";
+    let options = format!("{CHECKED}, upstream: u, limits: [user, all, guard]");
+    gateway.cluster.apply(&format!("{limits}{}", route(&options))).await;
+    let mut seen = Vec::new();
+    for (status, user) in [(200, "ann"), (200, "ann"), (401, "bob"), (200, "bob"), (200, "eve")] {
+        let request = with_headers("/x", &gateway.key, &[("x-tenant", &format!("chosen-{}", seen.len()))]);
+        let (_, reply) = gateway.decide(request, verdict(status, &[("x-tenant", user)], "")).await;
+        seen.push(gateway.logged(&reply).await);
+    }
+    let admitted = "200 allowed forward null";
+    assert_eq!(
+        seen,
+        [admitted, "429 refused limit used-up", "401 refused forward_auth forward-auth-denied", admitted, admitted]
+    );
+    assert_eq!(ask(gateway.cluster.address(), gateway.get()).await.status, 429);
+    assert!(gateway.checks.try_recv().is_err());
+
+    let uncopied = route("upstream: u, forward_auth: { upstream: checker }, limits: [user]");
+    assert!(crate::anonymous::objection(&gateway.cluster, &uncopied).contains("add x-tenant to the `copy_headers`"));
+}

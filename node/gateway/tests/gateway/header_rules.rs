@@ -63,6 +63,8 @@ async fn every_variable_has_its_value() {
         ("{ from: path }", Some("/a/b%20c")),
         ("{ from: query }", Some("x=1%0A&x=2&y")),
         ("{ from: uri }", Some("/a/b%20c?x=1%0A&x=2&y")),
+        ("{ from: authority }", Some("API.test:8080")),
+        ("{ from: url }", Some("http://API.test:8080/a/b%20c?x=1%0A&x=2&y")),
         ("{ from: route }", Some("r")),
         ("{ from: consumer }", Some("acme")),
         ("{ from: key_id }", Some(id.as_str())),
@@ -286,4 +288,47 @@ async fn a_condition_believes_a_header_of_proxies_only_from_a_trusted_one() {
         let cluster = Cluster::start_with(with, text).await;
         assert_eq!(ask(cluster.address(), with_headers("/", "", &[("x-real-ip", "10.0.0.1")])).await.status, status);
     }
+}
+
+#[tokio::test]
+async fn rules_under_always_reach_rejections_and_the_gateways_own_headers() {
+    let upstream = Upstream::echo().await;
+    let options = "limits: [one], headers: { response: { set: { X-Content: 'yes' } }, always: { \
+                   set: { Strict-Transport-Security: max-age=1 }, remove: ['RateLimit*'] } }";
+    let limits = "limits: { one: { rate: 1/hour, burst: 1, per: route, scope: node } }";
+    let mut cluster = Cluster::start(&(file(&upstream.url(), options) + limits)).await;
+    let key = cluster.create_key("acme", None, &[]).await.text();
+    for (key, status) in [("", 401), (&key, 200), (&key, 429)] {
+        let reply = ask(cluster.address(), get("/a/b", key)).await;
+        let has = ["strict-transport-security", "ratelimit", "ratelimit-policy", "x-content", "retry-after"]
+            .map(|name| reply.headers.contains_key(name));
+        assert_eq!((reply.status.as_u16(), has), (status, [true, false, false, status == 200, status == 429]));
+    }
+    let variable = file(&upstream.url(), "headers: { always: { set: { X-Id: { from: request_id } } } }");
+    assert!(crate::anonymous::objection(&cluster, &variable).contains("a rejection has no variables"));
+}
+
+#[tokio::test]
+async fn a_route_can_keep_the_clients_request_id() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = Cluster::start(&file(&upstream.url(), "keep_request_id: true")).await;
+    let key = cluster.create_key("acme", None, &[]).await.text();
+    // An id that is not safe to log still reaches the upstream.
+    for (id, is_adopted) in [("order-7", true), ("a/b+c: \"d\"", false)] {
+        let reply = ask(cluster.address(), with_headers("/a/b", &key, &[("x-request-id", id)])).await;
+        assert_eq!(reply.received("x-request-id").unwrap(), id);
+        assert_eq!(reply.headers["x-request-id"] == id, is_adopted);
+    }
+    let reply = ask(cluster.address(), get("/a/b", &key)).await;
+    assert_eq!(reply.headers["x-request-id"], reply.received("x-request-id").unwrap());
+}
+
+#[tokio::test]
+async fn an_upstream_can_have_a_fixed_host() {
+    let upstream = Upstream::echo().await;
+    let text = file(&upstream.url(), "").replacen("'] }", "'], host: { fixed: 'shop.internal:81' } }", 1);
+    let mut cluster = Cluster::start(&text).await;
+    let key = cluster.create_key("acme", None, &[]).await.text();
+    let reply = ask(cluster.address(), get("/a/b", &key)).await;
+    assert_eq!(reply.received("host").unwrap(), "shop.internal:81");
 }

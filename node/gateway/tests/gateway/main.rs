@@ -3,11 +3,13 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
 
+mod anonymous;
 mod answers;
 mod attacks;
 mod bad_clients;
 mod bank;
 mod bodies;
+mod by_caller;
 mod caching;
 mod client_shares;
 mod combinations;
@@ -16,6 +18,7 @@ mod conditions;
 mod connections;
 mod cors;
 mod costs;
+mod credential_places;
 mod custom_errors;
 mod explained;
 mod failures;

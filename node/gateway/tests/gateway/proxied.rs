@@ -154,3 +154,21 @@ routes: {{ open: {{ paths: ['/open/{{*rest}}'], upstream: u, authenticate: [none
         until("a health check", || checks.load(SeqCst) > before).await;
     }
 }
+
+#[tokio::test]
+async fn a_balancer_that_ended_tls_makes_the_scheme_https() {
+    let upstream = Upstream::echo().await;
+    let settings = GatewayOptions { https_redirect: std::num::NonZero::new(443), ..with_proxy_protocol(settings()) };
+    let cluster = Cluster::start_with(settings, &resources(&upstream.url())).await;
+    for (flags, status) in [(None, 308), (Some(0), 308), (Some(1), 200)] {
+        let mut header = header([192, 0, 2, 1]);
+        if let Some(flags) = flags {
+            // PP2_TYPE_SSL, whose lowest flag says that the client used TLS.
+            header.extend([0x20, 0, 5, flags, 0, 0, 0, 0]);
+            header[15] += 8;
+        }
+        let reply = Client::http1(forwarded(&header, cluster.address()).await).await.get("/open/x", "").await;
+        assert_eq!(reply.status, status, "{flags:?}");
+        assert!(status != 200 || reply.received("x-forwarded-proto").unwrap() == "https");
+    }
+}

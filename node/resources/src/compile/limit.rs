@@ -220,14 +220,17 @@ pub(super) fn compile_all(
         .collect()
 }
 
-/// The limits of a route. If one is missing or unreadable, returns the reason, and the route admits nothing.
+type LimitList = Vec<Arc<CompiledLimit>>;
+
+/// The limits of a route, and those of its anonymous callers. If one is missing or unreadable, returns the reason, and the route admits nothing.
 pub(super) fn of_route(
     route: &Route,
     limits: &HashMap<&Name, &Read<CompiledLimit>>,
-) -> Result<Vec<Arc<CompiledLimit>>, Arc<str>> {
+) -> Result<(LimitList, Option<LimitList>), Arc<str>> {
     let one = |name: &Name| match limits.get(name) {
         Some(limit) => (*limit).clone(),
         None => Err(format!("unknown limit {name:?}").into()),
     };
-    route.limits.iter().map(one).collect()
+    let list = |names: &[Name]| names.iter().map(one).collect::<Result<LimitList, _>>();
+    Ok((list(&route.limits)?, route.anonymous_limits.as_deref().map(list).transpose()?))
 }

@@ -2,7 +2,7 @@
 
 use super::{Compiled, CompiledLimit, CompiledRoute, CompiledSchema, CompiledUpstream, Read, limit, schema};
 use crate::{
-    document::{Defaults, Destination, Route},
+    document::{CredentialPlace, Defaults, Destination, Route},
     key_header::KeyHeader,
     resource_set::{IndexChanges, IndexedRoute},
     route::{compile_route, is_judged, mirror},
@@ -22,6 +22,8 @@ pub struct RouteFeatures {
     masked: OrdMap<Name, Arc<CompiledRoute>>,
     /// The headers that can carry a credential, each with the number of its uses.
     credential_headers: OrdMap<String, usize>,
+    /// The same for query parameters and cookies.
+    credential_places: OrdMap<CredentialPlace, usize>,
     /// The routes that share a list of key headers, by its address. A list counts as one use of its headers.
     key_header_lists: OrdMap<usize, usize>,
 }
@@ -72,7 +74,7 @@ impl Compiled {
     ) -> CompiledRoute {
         let (route, all) = (&*source.1, &self.dependencies);
         let upstreams = route.upstreams().filter_map(|(name, _)| find(&all.upstreams, name)).collect();
-        let limits = route.limits.iter().filter_map(|name| find(&all.limits, name)).collect();
+        let limits = route.charged_limits().filter_map(|name| find(&all.limits, name)).collect();
         let description = route.validate.as_ref().map(|validate| validate.description.document());
         let schemas = description.and_then(|(kind, name)| find(&all.schemas, &(kind, name.clone())));
         let schemas = schemas.into_iter().map(|((kind, name), schema)| ((*kind, name), schema)).collect();
@@ -91,9 +93,9 @@ impl Compiled {
             }
             Err(reason) => (Err(reason), Vec::new()),
         };
-        let (upstream, limits) = match limit::of_route(route, &limits) {
+        let (upstream, (limits, anonymous_limits)) = match limit::of_route(route, &limits) {
             Ok(limits) => (upstream, limits),
-            Err(reason) => (upstream.and(Err(reason)), Vec::new()),
+            Err(reason) => (upstream.and(Err(reason)), Default::default()),
         };
         let (upstream, validation) = match schema::of_route(route, &schemas, registry) {
             Ok(validation) => (upstream, validation),
@@ -101,7 +103,7 @@ impl Compiled {
         };
         let mirror = mirror::upstream(route, &upstreams);
         if let Some(known) = known {
-            return CompiledRoute { upstream, split, mirror, limits, validation, ..known.clone() };
+            return CompiledRoute { upstream, split, mirror, limits, anonymous_limits, validation, ..known.clone() };
         }
         let unset = Defaults::default();
         let inherited = (self.defaults.as_ref().unwrap_or(&unset), &self.default_key_headers);
@@ -111,7 +113,7 @@ impl Compiled {
         let statements = if has_policies { groups.as_slice() } else { &[] };
         let environment = self.separates_environments.then(|| route.attributes.get(policy::ENVIRONMENT)).flatten();
         let compiled = compile_route(number, name, source, inherited, upstream, (statements, environment));
-        CompiledRoute { split, mirror, limits, validation, ..compiled }
+        CompiledRoute { split, mirror, limits, anonymous_limits, validation, ..compiled }
     }
 }
 
@@ -144,6 +146,11 @@ impl RouteFeatures {
         self.credential_headers.keys().filter_map(|name| HeaderName::try_from(name).ok()).collect()
     }
 
+    /// The query parameters and cookies in which any route accepts a key or a token.
+    pub(super) fn credential_places(&self) -> Vec<CredentialPlace> {
+        self.credential_places.keys().cloned().collect()
+    }
+
     fn add(&mut self, route: &Arc<CompiledRoute>) {
         self.count(route, usize::saturating_add);
         if route.masks.is_some() {
@@ -162,6 +169,12 @@ impl RouteFeatures {
         self.caches = step(self.caches, usize::from(route.cache.is_some()));
         self.cors = step(self.cors, usize::from(route.cors.is_some()));
         self.exchanges = step(self.exchanges, usize::from(matches!(route.destination(), Destination::Exchange(_))));
+        for place in route.authenticate.places() {
+            match step(self.credential_places.get(place).copied().unwrap_or(0), 1) {
+                0 => self.credential_places.remove(place),
+                uses => self.credential_places.insert(place.clone(), uses),
+            };
+        }
         let list = Arc::as_ptr(&route.key_headers).addr();
         let users = step(self.key_header_lists.get(&list).copied().unwrap_or(0), 1);
         let is_first_or_last = match users {

@@ -168,7 +168,7 @@ fn observed(compiled: &Compiled) -> Vec<String> {
                     other => format!("{host}{path} {other:?}"),
                 });
             }
-            lines.push(format!("{:?}", compiled.table.vary(host, path)));
+            lines.push(format!("{:?}", compiled.vary(host, path)));
         }
     }
     let Compiled { features, unrouted_masks, unreadable, suspensions, limits, .. } = compiled;

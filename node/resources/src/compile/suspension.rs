@@ -1,7 +1,7 @@
 //! Compiled suspension rules, and the identifiers that callers are counted by.
 
 use crate::{
-    document::{Resource, SuspensionDocument},
+    document::{CredentialPlace, Resource, SuspensionDocument},
     resource_set,
 };
 use connections::client_network::client_network;
@@ -34,6 +34,8 @@ pub struct Suspensions {
     pub rules: Vec<Arc<CompiledSuspension>>,
     /// The headers that can carry credentials. Empty if there are no rules.
     credential_headers: Vec<HeaderName>,
+    /// The query parameters and cookies that can.
+    credential_places: Vec<CredentialPlace>,
 }
 
 impl Suspensions {
@@ -47,7 +49,7 @@ impl Suspensions {
     pub(super) fn compile(
         registry: &Registry,
         before: &Self,
-        of_routes: Vec<HeaderName>,
+        (of_routes, credential_places): (Vec<HeaderName>, Vec<CredentialPlace>),
         unreadable: &mut Vec<String>,
     ) -> Self {
         let known: HashMap<&Name, &Arc<CompiledSuspension>> = before.rules.iter().map(|one| (&one.name, one)).collect();
@@ -74,13 +76,13 @@ impl Suspensions {
             credential_headers.sort_by(|one, other| one.as_str().cmp(other.as_str()));
             credential_headers.dedup();
         }
-        Self { rules, credential_headers }
+        Self { rules, credential_headers, credential_places }
     }
 
     /// A digest of the credential that a request presents, of any kind, or `None` if it presents none. The digest is
     /// the same on every node and reveals no more than any hash of a secret.
     #[must_use]
-    pub fn credential(&self, headers: &HeaderMap) -> Option<[u8; 16]> {
+    pub fn credential(&self, query: Option<&str>, headers: &HeaderMap) -> Option<[u8; 16]> {
         let mut hash = Sha256::new();
         let mut is_shown = false;
         for name in &self.credential_headers {
@@ -90,6 +92,13 @@ impl Suspensions {
                 hash.update([0]);
                 hash.update(value.as_bytes());
                 hash.update([0]);
+            }
+        }
+        for place in &self.credential_places {
+            for value in place.values(query, headers) {
+                is_shown = true;
+                hash.update(format!("{place} {}\0", value.len()));
+                hash.update(value);
             }
         }
         let hash = hash.finalize();
@@ -128,12 +137,12 @@ mod tests {
     #[test]
     fn a_credential_is_identified_by_its_header_name_and_value() {
         let credential_headers = vec![http::header::AUTHORIZATION, HeaderName::from_static("x-api-key")];
-        let suspensions = Suspensions { rules: Vec::new(), credential_headers };
+        let suspensions = Suspensions { credential_headers, ..Suspensions::default() };
         let name = |fields: &[(&'static str, &'static str)]| {
             let field = |(name, value): &(&'static str, &'static str)| {
                 (HeaderName::from_static(name), http::HeaderValue::from_static(value))
             };
-            suspensions.credential(&fields.iter().map(field).collect())
+            suspensions.credential(None, &fields.iter().map(field).collect())
         };
         assert_eq!(name(&[("accept", "a")]), None);
         let one = name(&[("x-api-key", "a"), ("accept", "a")]);

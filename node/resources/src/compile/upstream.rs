@@ -120,6 +120,7 @@ pub struct CompiledName {
     pub weight: u32,
     /// The name that all servers' certificates must carry, if they share one.
     server_name: Option<String>,
+    fixed_host: Option<HeaderValue>,
     /// The TLS configurations, if the servers use TLS.
     tls: Option<[Arc<ClientConfig>; 2]>,
 }
@@ -168,16 +169,25 @@ impl CompiledUpstream {
             None
         };
         let server_name = upstream.server_name.as_deref();
+        let fixed_host = match &upstream.host {
+            HostHeader::Fixed { fixed } => Some(HeaderValue::from_str(fixed).map_err(|_| "host: is not a valid host")?),
+            HostHeader::Preserve | HostHeader::Target => None,
+        };
         let (mut targets, mut names) = (Vec::new(), Vec::new());
         for UpstreamTarget { target, lookup, weight } in &upstream.targets {
             match lookup {
-                None => targets.push(CompiledTarget::new(target, *weight, server_name, configs.as_ref())?),
+                None => {
+                    let target = CompiledTarget::new(target, *weight, server_name, configs.as_ref())?;
+                    targets
+                        .push(CompiledTarget { authority: fixed_host.clone().unwrap_or(target.authority), ..target });
+                }
                 Some(lookup) => names.push(CompiledName {
                     name: target.host.clone(),
                     lookup: *lookup,
                     port: target.port,
                     weight: *weight,
                     server_name: server_name.map(str::to_owned),
+                    fixed_host: fixed_host.clone(),
                     tls: configs.clone().filter(|_| target.tls),
                 }),
             }
@@ -246,8 +256,8 @@ impl CompiledName {
         let at = of(if address.is_ipv6() { format!("[{address}]") } else { address.to_string() });
         let named = self.server_name.as_deref().unwrap_or(host);
         let mut target = CompiledTarget::new(&at, weight, Some(named), self.tls.as_ref())?;
-        target.authority =
-            HeaderValue::from_str(&of(host.to_owned()).authority()).map_err(|error| error.to_string())?;
+        let own = HeaderValue::from_str(&of(host.to_owned()).authority()).map_err(|error| error.to_string())?;
+        target.authority = self.fixed_host.clone().unwrap_or(own);
         Ok(target)
     }
 }

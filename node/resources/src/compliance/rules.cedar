@@ -11,14 +11,20 @@ forbid (principal, action, resource is Route)
 when { !resource.open && !resource.policies };
 
 @id("no-limit")
-@message("the route has no limit: add one to `limits`")
+@message("the route has no limit: add one to `limits`, and to `anonymous_limits` if it has those")
 forbid (principal, action, resource is Route)
-when { resource.limits.isEmpty() && !resource.upstreams.isEmpty() };
+when { (resource.limits.isEmpty() || resource.anonymous_limits.isEmpty()) && !resource.upstreams.isEmpty() };
 
 @id("sensitive-unmasked")
 @message("the route has the attribute `sensitive`, but does not mask its responses: add a `mask`")
 forbid (principal, action, resource is Route)
 when { resource.attributes has sensitive && resource.masks == 0 };
+
+@id("credential-in-query")
+@severity("warning")
+@message("URLs with credentials reach browser histories and the logs of other proxies: let clients use a header")
+forbid (principal, action, resource is Route)
+when { resource.credential_in_query };
 
 @id("plain-upstream")
 @message("the upstream is reached without TLS: use https in its targets")

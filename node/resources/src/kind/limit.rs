@@ -27,11 +27,12 @@ use tokens::ClaimPath;
 const PARTS_MAX: usize = 8;
 /// Upper bound for `max_subjects`. With more, one limit could use up the cluster's buckets.
 const SUBJECTS_MAX: i64 = 1_000_000;
-const WHAT_PER: &str = "key, consumer, route, ip, issuer, attribute:NAME, header:NAME or claim:NAME";
+const WHAT_PER: &str = "key, consumer, route, ip, issuer, attribute:NAME, header:NAME, claim:NAME or forward_auth:NAME";
 /// What `split_by` and `balance` share with `per`.
 const WHAT_PART: &str = "key, consumer, route, ip, header:NAME or claim:NAME";
 const ISSUER: &str = "issuer";
 const ATTRIBUTE_PREFIX: &str = "attribute:";
+const SERVICE_PREFIX: &str = "forward_auth:";
 
 pub(crate) const LIMIT: FieldTable = FieldTable::new(
     "limit",
@@ -178,6 +179,8 @@ pub enum Per {
     Issuer,
     /// An attribute of the consumer. Consumers with the same value share a bucket.
     Attribute(Name),
+    /// The value of a header that the route's authorization service supplies.
+    Service(HeaderName),
 }
 
 /// Where a limit counts.
@@ -248,7 +251,9 @@ impl LimitDocument {
     /// The feature level that the values in a stored limit's older fields need.
     pub(crate) fn level(document: &serde_json::Value) -> u32 {
         let is_new_part = |part: &serde_json::Value| {
-            part.as_str().is_some_and(|text| text == ISSUER || text.starts_with(ATTRIBUTE_PREFIX))
+            part.as_str().is_some_and(|text| {
+                text == ISSUER || text.starts_with(ATTRIBUTE_PREFIX) || text.starts_with(SERVICE_PREFIX)
+            })
         };
         let has_new_part = document
             .get("per")
@@ -303,6 +308,7 @@ impl fmt::Display for Per {
             Self::Claim(path) => write!(f, "claim:{path}"),
             Self::Issuer => f.write_str(ISSUER),
             Self::Attribute(name) => write!(f, "{ATTRIBUTE_PREFIX}{name}"),
+            Self::Service(name) => write!(f, "{SERVICE_PREFIX}{name}"),
         }
     }
 }
@@ -434,6 +440,10 @@ impl DocumentReader<'_> {
 
 /// Parses one part of a limit's `per`.
 fn limit_part(text: &str) -> Result<Per, String> {
+    if let Some(name) = text.strip_prefix(SERVICE_PREFIX) {
+        let header = name.parse().ok().filter(|_| !name.contains('*')).map(Per::Service);
+        return header.ok_or_else(|| format!("{name:?} is not a valid header name: write forward_auth:X-User"));
+    }
     match text.strip_prefix(ATTRIBUTE_PREFIX).map(Name::new) {
         Some(Ok(name)) if is_consumer_field(&name) => Err(format!("{name} is a field of a consumer, not an attribute")),
         Some(Ok(name)) => Ok(Per::Attribute(name)),

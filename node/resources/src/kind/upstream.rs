@@ -184,7 +184,7 @@ pub struct Target {
 }
 
 /// Which `Host` the upstream sees.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HostHeader {
     /// The client's.
@@ -192,6 +192,12 @@ pub enum HostHeader {
     Preserve,
     /// The target's.
     Target,
+    /// The same for every target.
+    #[serde(untagged)]
+    Fixed {
+        /// A host with an optional port.
+        fixed: String,
+    },
 }
 
 impl Serialize for UpstreamTarget {

@@ -25,5 +25,6 @@ pub(super) fn is_avoidable(route: &Route) -> bool {
 }
 
 pub(super) fn is_open(route: &Route) -> bool {
-    route.authenticate.is_open() && route.forward_auth.is_none()
+    let admits_all = route.authenticate.is_open() || (route.authenticate.admits_anonymous() && !route.needs_permit());
+    admits_all && route.forward_auth.is_none()
 }

@@ -48,7 +48,7 @@ impl ResourceSet {
                 let names = names.into_iter().take(NAMED_MAX).collect::<Vec<_>>().join(", ");
                 let message = format!(
                     "its `forbid` does not apply to routes that are open or have `policies: off` ({names}{more}): let \
-                     them authenticate and use policies, or exempt them with `unless {{ resource == Route::\"NAME\" }}`"
+                     them authenticate and use policies (`anonymous` needs no credential), or exempt them with `unless {{ resource == Route::\"NAME\" }}`"
                 );
                 findings.warning(Kind::Policy, policy, "", message);
             }
@@ -68,7 +68,7 @@ impl ResourceSet {
                     if outline.is_open { ("authenticate", "is open") } else { ("policies", "has `policies: off`") };
                 let message = format!(
                     "the `forbid` of the policy {policy:?} does not apply, because the route {cause}: let it \
-                     authenticate and use policies, or exempt it with `unless {{ resource == Route::{name:?} }}`"
+                     authenticate and use policies (`anonymous` needs no credential), or exempt it with `unless {{ resource == Route::{name:?} }}`"
                 );
                 findings.warning(Kind::Route, name, field, message);
             }

@@ -150,9 +150,10 @@ fn check_response_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
     let rules = &route.headers.response;
     let allows_credentials = route.cors.as_ref().is_some_and(|cors| cors.credentials);
     let has_sunset = route.deprecated.as_ref().is_some_and(|deprecated| deprecated.sunset.is_some());
+    let has_limits = route.charged_limits().next().is_some();
     let written_later = [
-        (!route.limits.is_empty(), HeaderName::from_static("ratelimit"), "limits"),
-        (!route.limits.is_empty(), HeaderName::from_static("ratelimit-policy"), "limits"),
+        (has_limits, HeaderName::from_static("ratelimit"), "limits"),
+        (has_limits, HeaderName::from_static("ratelimit-policy"), "limits"),
         (route.cors.is_some(), header::ACCESS_CONTROL_ALLOW_ORIGIN, "cors"),
         (route.cors.is_some(), header::ACCESS_CONTROL_EXPOSE_HEADERS, "cors"),
         (route.deprecated.is_some(), HeaderName::from_static("deprecation"), "deprecated"),
@@ -166,7 +167,7 @@ fn check_response_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
             )
         };
         if rules.0.iter().any(|(listed, _)| listed == header) || rules.removes(header) {
-            warn("headers.response", message());
+            warn("headers.response", format!("{}, or use `headers.always`", message()));
         }
         if route.mask.iter().flat_map(|mask| &mask.rule.headers).any(|listed| covers(listed, header)) {
             warn("mask", message());
@@ -175,7 +176,7 @@ fn check_response_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
     for (header, _) in rules.0.iter().filter(|(_, action)| action.value().is_some()) {
         let option = match header.as_str() {
             "ratelimit-policy" => continue,
-            older if older.starts_with("ratelimit-") && !route.limits.is_empty() => "limits",
+            older if older.starts_with("ratelimit-") && has_limits => "limits",
             "sunset" if route.deprecated.is_some() && !has_sunset => "deprecated",
             _ => continue,
         };
@@ -183,8 +184,12 @@ fn check_response_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
             format!("the gateway removes {header} for `{option}` after rules have run: leave out one of the two");
         warn("headers.response", message);
     }
-    if rules.0.iter().any(|(listed, action)| *action == HeaderAction::Remove && covers(listed.as_str(), &header::DATE))
-    {
-        warn("headers.response.remove", "the gateway adds date to a response that has none: leave it out".to_owned());
+    let removes_date = |(listed, action): &(HeaderName, HeaderAction)| {
+        *action == HeaderAction::Remove && covers(listed.as_str(), &header::DATE)
+    };
+    for (field, rules) in [("headers.response.remove", rules), ("headers.always.remove", &route.headers.always)] {
+        if rules.0.iter().any(removes_date) {
+            warn(field, "the gateway adds date to a response that has none: leave it out".to_owned());
+        }
     }
 }

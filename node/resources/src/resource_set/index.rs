@@ -169,7 +169,7 @@ impl fmt::Debug for ResourceIndex {
 /// The upstreams, limits, schemas and APIs that a route refers to.
 pub(super) fn references(route: &Route) -> impl Iterator<Item = (Kind, Name)> {
     let upstreams = route.upstreams().map(|(name, _)| (Kind::Upstream, name));
-    let limits = route.limits.iter().chain(route.destination.reported_limits()).map(|name| (Kind::Limit, name));
+    let limits = route.charged_limits().chain(route.destination.reported_limits()).map(|name| (Kind::Limit, name));
     let description = route.validate.as_ref().map(|validate| validate.description.document());
     upstreams.chain(limits).chain(description).map(|(kind, name)| (kind, name.clone()))
 }

@@ -24,7 +24,11 @@ const LARGE_RESERVATION: u64 = 200_000;
 
 /// The limits that a route charges or reports, each with the field that names it.
 pub(super) fn named_by(route: &Route) -> impl Iterator<Item = (String, &Name)> {
-    let lists = [("limits", route.limits.as_slice()), ("usage", route.destination.reported_limits())];
+    let lists = [
+        ("limits", route.limits.as_slice()),
+        ("anonymous_limits", route.anonymous_limits.as_deref().unwrap_or_default()),
+        ("usage", route.destination.reported_limits()),
+    ];
     lists
         .into_iter()
         .flat_map(|(field, names)| (0..).zip(names).map(move |(index, name)| (format!("{field}[{index}]"), name)))
@@ -104,7 +108,7 @@ impl ResourceSet {
     pub(super) fn check_limits(&self, findings: &mut Findings) {
         let mut used: BTreeSet<&Name> = BTreeSet::new();
         for (name, route) in self.routes() {
-            used.extend(&route.limits);
+            used.extend(route.charged_limits());
             self.check_limits_of(name, route, findings);
         }
         for (name, resource) in self.of_kind(Kind::Limit) {
@@ -119,7 +123,7 @@ impl ResourceSet {
     }
 
     fn check_limits_of(&self, name: &Name, route: &Route, findings: &mut Findings) {
-        for (index, (field, limit_name)) in named_by(route).enumerate() {
+        for (field, limit_name) in named_by(route) {
             let mut wrong = |message: String| {
                 findings.errors.push(Finding {
                     other: Some((ResourceKind::Document(Kind::Limit), limit_name.clone())),
@@ -131,22 +135,8 @@ impl ResourceSet {
                 continue;
             };
             let Ok(Resource::Limit(limit)) = limit else { continue };
-            let needs_caller = limit.per.iter().find(|part| part.needs_caller());
-            let by_claim = limit.per.iter().find(|part| matches!(part, Per::Claim(_)));
-            if let Some(part) = by_claim.filter(|_| !route.authenticate.takes_tokens()) {
-                wrong(format!(
-                    "the limit {limit_name:?} counts by {part}, which only tokens have, and the route takes none: add token to \
-                     its authenticate"
-                ));
-            } else if let Some(part) = needs_caller.filter(|_| route.authenticate.is_open()) {
-                wrong(format!(
-                    "the limit {limit_name:?} counts by {part}, but an open route identifies no caller: count by {}, \
-                     {} or a header, or let the route authenticate",
-                    Per::Route,
-                    Per::Ip
-                ));
-            }
-            if index >= route.limits.len() {
+            uncountable(limit_name, limit, route, &field).into_iter().for_each(&mut wrong);
+            if field.starts_with("usage") {
                 unreportable(limit_name, limit, route).into_iter().for_each(wrong);
                 continue;
             }
@@ -167,10 +157,42 @@ impl ResourceSet {
                 });
             }
         }
-        if route.cost.fixed() > 1 && route.limits.is_empty() {
+        if route.cost.fixed() > 1 && route.charged_limits().next().is_none() {
             findings.warning(Kind::Route, name, "cost", "it has no effect on a route without limits".to_owned());
         }
     }
+}
+
+/// Says why some requests of a route lack what a limit counts by. `field` is where the route names the limit.
+fn uncountable(name: &Name, limit: &LimitDocument, route: &Route, field: &str) -> Option<String> {
+    let authenticate = &route.authenticate;
+    let has_own_list = field.starts_with("limits") && route.anonymous_limits.is_some();
+    limit.per.iter().find_map(|part| {
+        let problem = match part {
+            Per::Service(header) if !route.forward_auth.as_ref().is_some_and(|service| service.copies(header)) => {
+                format!("which the route does not get: add {header} to the `copy_headers` of its `forward_auth`")
+            }
+            _ if part.needs_caller() && authenticate.admits_anonymous() && !has_own_list => {
+                let remedy = match field {
+                    _ if field.starts_with("limits") && authenticate.identifies() => {
+                        "list their limits in `anonymous_limits`, or write [] there for none"
+                    }
+                    _ if field.starts_with("usage") => "report only limits that count by ip or a header",
+                    _ => "count by route, ip or a header",
+                };
+                format!("which anonymous callers do not have: {remedy}")
+            }
+            Per::Claim(_) if !authenticate.takes_tokens() => {
+                "which only tokens have, and the route takes none: add token to its authenticate".to_owned()
+            }
+            _ if part.needs_caller() && authenticate.is_open() => {
+                "but an open route identifies no caller: count by route, ip or a header, or let the route authenticate"
+                    .to_owned()
+            }
+            _ => return None,
+        };
+        Some(format!("the limit {name:?} counts by {part}, {problem}"))
+    })
 }
 
 /// The most that the limit admits at once for a caller without a plan or credit.
@@ -189,7 +211,7 @@ fn unreportable(name: &Name, limit: &LimitDocument, route: &Route) -> Option<Str
         Some(format!("the limit {name:?} has scope: node, so each node knows only its own count: remove it here"))
     } else if limit.per.contains(&Per::Route) {
         Some(format!("the limit {name:?} counts by route, so this route would report only on itself: remove it here"))
-    } else if route.limits.contains(name) && limit.rule.window().is_some() {
+    } else if route.charged_limits().any(|it| it == name) && limit.rule.window().is_some() {
         Some(format!(
             "the route also charges the quota {name:?}, so it would fail once that is spent: remove it from `limits`"
         ))

@@ -4,7 +4,7 @@
 use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
     ResourceFile, ResourceKind,
-    document::{LimitDocument, Method, Per, Resource, Route},
+    document::{LimitDocument, Per, Resource, Route},
 };
 use machine::{Name, resource::Kind};
 use std::collections::BTreeSet;
@@ -19,7 +19,8 @@ impl ResourceSet {
             let Ok(Resource::Limit(limit)) = resource else { continue };
             let Some(claim) = unqualified_claim(limit) else { continue };
             let routes = self.routes().map(|(_, route)| route).chain(self.routes_elsewhere());
-            let of_routes = routes.filter(|route| route.limits.contains(name)).map(|route| self.issuers_of(route));
+            let of_routes =
+                routes.filter(|route| route.charged_limits().any(|it| it == name)).map(|route| self.issuers_of(route));
             let issuers: BTreeSet<&Name> = if limit.per.contains(&Per::Route) {
                 of_routes.filter(|issuers| issuers.len() > 1).flatten().collect()
             } else {
@@ -29,7 +30,7 @@ impl ResourceSet {
                 continue;
             }
             let cause = file.resources.iter().find(|((resource_kind, written), resource)| match resource {
-                Resource::Route(route) => route.limits.contains(name),
+                Resource::Route(route) => route.charged_limits().any(|it| it == name),
                 _ => *resource_kind == ResourceKind::Document(Kind::Issuer) && issuers.contains(written),
             });
             let named: Vec<&str> = issuers.iter().take(NAMED_MAX).map(|issuer| issuer.as_str()).collect();
@@ -45,12 +46,7 @@ impl ResourceSet {
 
     /// The issuers whose claims can reach a route. A token that the cluster signs has the claims of its source.
     fn issuers_of(&self, route: &Route) -> BTreeSet<&Name> {
-        let accepts = |issuer: &Name| {
-            route.authenticate.methods().iter().flat_map(Method::each).any(|method| match method {
-                Method::Token(only) | Method::TokenIn(only, _) => only.as_ref().is_none_or(|only| only == issuer),
-                _ => false,
-            })
-        };
+        let accepts = |issuer: &Name| route.authenticate.takes_tokens_of(issuer);
         let issuers = self.of_kind(Kind::Issuer).filter_map(|(name, resource)| match resource {
             Ok(Resource::Issuer(issuer)) => Some((name, issuer.has_own_keys())),
             _ => None,

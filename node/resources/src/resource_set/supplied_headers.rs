@@ -25,16 +25,16 @@ impl ResourceSet {
                 findings.warnings.push(Finding { other, ..finding(Kind::Route, name, field, message) });
             };
             let rules = &route.headers.request;
-            for (index, limit_name) in route.limits.iter().enumerate() {
+            for (field, limit_name) in super::limit::named_by(route).filter(|(field, _)| !field.starts_with("usage")) {
                 let Some(Ok(Resource::Limit(limit))) = self.documents.get(&(Kind::Limit, limit_name.clone())) else {
                     continue;
                 };
                 for problem in limit.per.iter().filter_map(|per| by_client(per, route, rules)) {
                     let message = format!(
                         "the limit {limit_name:?} counts by {problem}, so a client can choose its bucket: count by \
-                         consumer, key, claim:NAME or ip"
+                         consumer, key, claim:NAME, forward_auth:NAME or ip"
                     );
-                    warn(&format!("limits[{index}]"), Some((Kind::Limit, limit_name)), message);
+                    warn(&field, Some((Kind::Limit, limit_name)), message);
                 }
             }
             for (upstream, field, rules) in balanced(route) {

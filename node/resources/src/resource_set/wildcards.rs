@@ -18,6 +18,8 @@ enum TextRole {
     Patterns,
     /// Texts that contain an exact name.
     Names,
+    /// Exact names, or `*` alone for all.
+    NamesOrAll,
     /// The keys of the map are exact names.
     Keys,
     /// Exact names in braces.
@@ -31,16 +33,17 @@ enum TextRole {
 /// The fields that take names of headers or the like, by their table.
 ///
 /// INVARIANT: no field that takes a header name is missing: `every_field_about_headers_has_a_role`.
-const ROLES: [(&str, &str, TextRole); 27] = [
+const ROLES: [(&str, &str, TextRole); 28] = [
     ("all_of", "all", TextRole::Names),
     ("cache", "vary", TextRole::Names),
-    ("cors", "expose", TextRole::Names),
+    ("cors", "expose", TextRole::NamesOrAll),
     ("cors", "headers", TextRole::Names),
     ("cost", "reserve", TextRole::Names),
     ("cost", "settle", TextRole::Names),
     ("credential_header", "name", TextRole::Names),
     ("defaults", "key_headers", TextRole::Names),
     ("errors", "headers", TextRole::Keys),
+    ("forward_auth", "client_headers", TextRole::Patterns),
     ("forward_auth", "copy_headers", TextRole::Patterns),
     ("header_changes", "remove", TextRole::Patterns),
     ("header_changes", "set", TextRole::Keys),
@@ -130,6 +133,7 @@ impl TextRole {
         match self {
             Self::Patterns => texts(value).filter_map(of_pattern).collect(),
             Self::Names => texts(value).filter_map(|text| literal(text, EXACT)).collect(),
+            Self::NamesOrAll => texts(value).filter(|it| *it != "*").filter_map(|it| literal(it, EXACT)).collect(),
             Self::Keys => keys.collect(),
             Self::Template => {
                 let braced =
@@ -211,7 +215,7 @@ mod tests {
             ("credential_header", _) => upstream("credentials: { header: { name: 'NAME', value: 'env:A' } }"),
             ("defaults", _) => "defaults: { key_headers: ['NAME'] }".to_owned(),
             ("errors", _) => route("errors: { default: { headers: { 'NAME': '*' } } }"),
-            ("forward_auth", _) => route("forward_auth: { upstream: u, copy_headers: ['NAME'] }"),
+            ("forward_auth", _) => route(&format!("forward_auth: {{ upstream: u, {field}: ['NAME'] }}")),
             ("header_changes", "remove") => rules("remove: ['NAME']"),
             ("header_changes", _) => rules(&format!("{field}: {{ 'NAME': '*' }}")),
             ("header_value", "from") => rules("set: { A: { from: 'header:NAME' } }"),

@@ -1,6 +1,6 @@
-//! The typed form of every resource. The stored form is its JSON, which has the same structure as a resource file.
-//! Fields with default values are omitted, so equivalent spellings produce the same document.
+//! `authenticate`: the methods by which a route identifies its callers.
 
+use super::credential_place::CredentialPlace;
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     read::{DocumentReader, Path, header::header_name},
@@ -12,8 +12,10 @@ use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::fmt;
 
-/// Separates a token method from its header.
+/// Separates a method from the place of its credential.
 const IN_HEADER: &str = " in ";
+const NONE: &str = "none";
+const ANONYMOUS: &str = "anonymous";
 
 pub(crate) const ALL_OF: FieldTable = FieldTable::new(
     "all_of",
@@ -25,34 +27,72 @@ pub(crate) const ALL_OF: FieldTable = FieldTable::new(
     .required()],
 );
 
-/// A route's authentication methods. The first that succeeds identifies the caller. Empty on an open route.
+/// A route's authentication methods. The first that succeeds identifies the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Authenticate(Vec<Method>);
+pub struct Authenticate {
+    methods: Vec<Method>,
+    admits_anonymous: bool,
+}
 
 impl Authenticate {
-    /// Authenticates by these methods, in order.
+    /// Authenticates by these methods, in order. Without any, the route is open.
     pub const fn by(methods: Vec<Method>) -> Self {
-        Self(methods)
+        Self { methods, admits_anonymous: false }
     }
 
-    /// Whether callers are not identified.
+    /// Like [`Self::by`], and a request without any credential is anonymous.
+    pub const fn or_anonymous(methods: Vec<Method>) -> Self {
+        Self { methods, admits_anonymous: true }
+    }
+
+    /// Whether the route has `none`: it identifies no caller, and evaluates no policy.
     pub const fn is_open(&self) -> bool {
-        self.0.is_empty()
+        self.methods.is_empty() && !self.admits_anonymous
     }
 
-    /// The methods, in the order in which they are tried. Empty on an open route.
+    /// Whether the route has `anonymous`: policies decide about a request without a credential.
+    pub const fn admits_anonymous(&self) -> bool {
+        self.admits_anonymous
+    }
+
+    /// Whether any request can have a caller.
+    pub const fn identifies(&self) -> bool {
+        !self.methods.is_empty()
+    }
+
+    /// Whether a request without a caller can be admitted.
+    pub const fn may_lack_caller(&self) -> bool {
+        self.methods.is_empty() || self.admits_anonymous
+    }
+
+    /// The methods, in the order in which they are tried.
     pub fn methods(&self) -> &[Method] {
-        &self.0
+        &self.methods
     }
 
     /// Whether any method accepts a token.
     pub fn takes_tokens(&self) -> bool {
-        self.0.iter().flat_map(Method::each).any(|method| matches!(method, Method::Token(_) | Method::TokenIn(..)))
+        self.methods.iter().flat_map(Method::each).any(Method::is_token)
+    }
+
+    /// Whether any method accepts this issuer's tokens.
+    pub fn takes_tokens_of(&self, issuer: &Name) -> bool {
+        self.methods.iter().flat_map(Method::each).any(|method| method.takes_tokens_of(issuer))
+    }
+
+    /// The query parameters and cookies that carry credentials.
+    pub fn places(&self) -> impl Iterator<Item = &CredentialPlace> {
+        self.methods.iter().flat_map(Method::each).filter_map(Method::place)
+    }
+
+    /// Whether a cookie carries a credential.
+    pub fn reads_cookies(&self) -> bool {
+        self.places().any(|place| matches!(place, CredentialPlace::Cookie(_)))
     }
 
     /// The headers other than `Authorization` that carry tokens.
     pub fn token_headers(&self) -> impl Iterator<Item = &HeaderName> {
-        self.0.iter().flat_map(Method::each).filter_map(|method| match method {
+        self.methods.iter().flat_map(Method::each).filter_map(|method| match method {
             Method::TokenIn(_, name) => Some(name),
             _ => None,
         })
@@ -60,7 +100,7 @@ impl Authenticate {
 
     /// Whether a request can carry more than one credential in its headers.
     pub fn takes_several(&self) -> bool {
-        match self.0.as_slice() {
+        match self.methods.as_slice() {
             [Method::All(methods)] => !methods.contains(&Method::ClientCertificate),
             [] | [_] => false,
             _ => true,
@@ -74,8 +114,17 @@ impl Authenticate {
             Some(all) => all.iter().any(has_header) || all.iter().all(|one| one != "client_certificate"),
             None => has_header(method),
         };
-        let methods = document.get("authenticate").and_then(serde_json::Value::as_array);
-        if methods.is_some_and(|methods| methods.iter().any(is_new)) { Feature::CredentialForms.level() } else { 0 }
+        let Some(methods) = document.get("authenticate").and_then(serde_json::Value::as_array) else { return 0 };
+        let members = methods.iter().filter_map(|method| method.get("all")?.as_array()).flatten();
+        let has_place = |text: &str| text.split_once(IN_HEADER).is_some_and(|(_, place)| place.contains(':'));
+        let mut texts = methods.iter().chain(members).filter_map(serde_json::Value::as_str);
+        if texts.any(|text| text == ANONYMOUS || has_place(text)) {
+            Feature::AnonymousCallers.level()
+        } else if methods.iter().any(is_new) {
+            Feature::CredentialForms.level()
+        } else {
+            0
+        }
     }
 
     pub(super) fn is_default(&self) -> bool {
@@ -85,14 +134,26 @@ impl Authenticate {
 
 impl Default for Authenticate {
     fn default() -> Self {
-        Self(vec![Method::ApiKey])
+        Self::by(vec![Method::ApiKey])
     }
 }
 
 impl Serialize for Authenticate {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.is_open() { FlowSeq(["none"]).serialize(serializer) } else { FlowSeq(&self.0).serialize(serializer) }
+        let mut entries: Vec<_> = self.methods.iter().cloned().map(AuthenticateEntry::Method).collect();
+        entries.extend(self.admits_anonymous.then_some(AuthenticateEntry::Word(ANONYMOUS)));
+        entries.extend(self.is_open().then_some(AuthenticateEntry::Word(NONE)));
+        FlowSeq(entries).serialize(serializer)
     }
+}
+
+/// An item of the list `authenticate`.
+#[derive(PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+enum AuthenticateEntry {
+    Method(Method),
+    /// `none` or `anonymous`.
+    Word(&'static str),
 }
 
 /// Defines [`Method`] from a list of the methods without arguments, and adds the others.
@@ -106,6 +167,10 @@ macro_rules! methods {
             Token(Option<Name>),
             /// Like [`Self::Token`], but in this header instead of `Authorization`.
             TokenIn(Option<Name>, HeaderName),
+            /// Like [`Self::Token`], but in the query or a cookie.
+            TokenAt(Option<Name>, CredentialPlace),
+            /// An API key in the query.
+            KeyAt(CredentialPlace),
             /// All of these methods together. The first identifies the caller.
             All(Vec<Method>),
         }
@@ -118,7 +183,8 @@ macro_rules! methods {
             pub fn requires(&self) -> RequiredCredential {
                 match self {
                     $(Self::$variant => RequiredCredential::$required,)*
-                    Self::Token(_) | Self::TokenIn(..) | Self::All(_) => RequiredCredential::Nothing,
+                    Self::KeyAt(_) => RequiredCredential::Key,
+                    Self::Token(_) | Self::TokenIn(..) | Self::TokenAt(..) | Self::All(_) => RequiredCredential::Nothing,
                 }
             }
 
@@ -137,6 +203,8 @@ macro_rules! methods {
                     Self::Token(None) => f.write_str("token"),
                     Self::Token(Some(issuer)) => write!(f, "token:{issuer}"),
                     Self::TokenIn(issuer, name) => write!(f, "{}{IN_HEADER}{name}", Self::Token(issuer.clone())),
+                    Self::TokenAt(issuer, place) => write!(f, "{}{IN_HEADER}{place}", Self::Token(issuer.clone())),
+                    Self::KeyAt(place) => write!(f, "{}{IN_HEADER}{place}", Self::ApiKey),
                     Self::All(methods) => {
                         let methods: Vec<String> = methods.iter().map(ToString::to_string).collect();
                         write!(f, "all of {}", methods.join(", "))
@@ -182,7 +250,30 @@ impl Method {
     /// The only issuer whose tokens the method accepts.
     pub const fn issuer(&self) -> Option<&Name> {
         match self {
-            Self::Token(issuer) | Self::TokenIn(issuer, _) => issuer.as_ref(),
+            Self::Token(issuer) | Self::TokenIn(issuer, _) | Self::TokenAt(issuer, _) => issuer.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Whether the credential is a token, wherever it is.
+    pub const fn is_token(&self) -> bool {
+        matches!(self, Self::Token(_) | Self::TokenIn(..) | Self::TokenAt(..))
+    }
+
+    /// Whether the credential is an API key, wherever it is.
+    pub const fn is_key(&self) -> bool {
+        matches!(self, Self::ApiKey | Self::KeyAt(_))
+    }
+
+    /// Whether the method accepts this issuer's tokens.
+    pub fn takes_tokens_of(&self, issuer: &Name) -> bool {
+        self.is_token() && self.issuer().is_none_or(|only| only == issuer)
+    }
+
+    /// The query parameter or cookie that the method reads.
+    pub const fn place(&self) -> Option<&CredentialPlace> {
+        match self {
+            Self::TokenAt(_, place) | Self::KeyAt(place) => Some(place),
             _ => None,
         }
     }
@@ -192,7 +283,7 @@ impl Method {
         match self {
             Self::Token(_) | Self::Basic => Some(header::AUTHORIZATION),
             Self::TokenIn(_, name) => Some(name.clone()),
-            Self::ApiKey | Self::ClientCertificate | Self::All(_) => None,
+            Self::ApiKey | Self::ClientCertificate | Self::TokenAt(..) | Self::KeyAt(_) | Self::All(_) => None,
         }
     }
 
@@ -202,13 +293,18 @@ impl Method {
             return Ok(method);
         }
         if let Some((method, name)) = text.split_once(IN_HEADER) {
-            let Self::Token(issuer) = Self::parse(method)? else {
-                return Err("only a token can name its header: for API keys, set key_headers".to_owned());
-            };
-            return match header_name(name)? {
-                header::AUTHORIZATION => Ok(Self::Token(issuer)),
-                header::COOKIE => Err("tokens in cookies are not supported: name another header".to_owned()),
-                name => Ok(Self::TokenIn(issuer, name)),
+            return match (Self::parse(method)?, CredentialPlace::parse(name).transpose()?) {
+                (Self::Token(issuer), Some(place)) => Ok(Self::TokenAt(issuer, place)),
+                (Self::ApiKey, Some(place @ CredentialPlace::Query(_))) => Ok(Self::KeyAt(place)),
+                (_, Some(_)) => {
+                    Err("only api_key and token can be in the query, and only token in a cookie".to_owned())
+                }
+                (Self::Token(issuer), None) => match header_name(name)? {
+                    header::AUTHORIZATION => Ok(Self::Token(issuer)),
+                    header::COOKIE => Err("name the cookie: write \"token in cookie:NAME\"".to_owned()),
+                    name => Ok(Self::TokenIn(issuer, name)),
+                },
+                (_, None) => Err("only a token can name its header: for API keys, set key_headers".to_owned()),
             };
         }
         if let Some(issuer) = text.strip_prefix("token:") {
@@ -217,14 +313,17 @@ impl Method {
         }
         match text {
             "token" => Ok(Self::Token(None)),
-            "none" => Err("none cannot be combined with a method".to_owned()),
+            NONE | ANONYMOUS => Err(format!("{text} cannot be combined with a method")),
             "jwt" | "oidc" | "bearer" => Err(format!("{text} is not an authentication method: use token")),
             "mtls" | "certificate" => Err(format!("{text} is not an authentication method: use client_certificate")),
             _ => {
                 // The most common methods come first: API keys, then tokens.
                 let mut names = NAMES.to_vec();
                 names.insert(1, "token, token:ISSUER");
-                Err(format!("{text:?} is not an authentication method: expected {} or none", names.join(", ")))
+                Err(format!(
+                    "{text:?} is not an authentication method: expected {}, anonymous or none",
+                    names.join(", ")
+                ))
             }
         }
     }
@@ -244,25 +343,33 @@ impl DocumentReader<'_> {
         if matches!(node.value, Value::Map(_)) {
             return Some(Authenticate::by(vec![self.all_of(node, path)?]));
         }
-        // `None` for `none`.
-        let methods = self.list(node, path, |reader, node, path| match &node.value {
-            Value::Map(_) => reader.all_of(node, path).map(Some),
-            Value::Text(text) if text == "none" => Some(None),
-            _ => reader.parsed(node, path, Method::parse).map(Some),
+        let entries = self.list(node, path, |reader, node, path| match &node.value {
+            Value::Map(_) => reader.all_of(node, path).map(AuthenticateEntry::Method),
+            Value::Text(text) if text == NONE => Some(AuthenticateEntry::Word(NONE)),
+            Value::Text(text) if text == ANONYMOUS => Some(AuthenticateEntry::Word(ANONYMOUS)),
+            _ => reader.parsed(node, path, Method::parse).map(AuthenticateEntry::Method),
         })?;
-        self.reject_duplicates(node, path, &methods, |method| match method {
-            Some(method) => method.to_string(),
-            None => "none".to_owned(),
+        self.reject_duplicates(node, path, &entries, |entry| match entry {
+            AuthenticateEntry::Method(method) => method.to_string(),
+            AuthenticateEntry::Word(word) => (*word).to_owned(),
         });
-        match methods.as_slice() {
-            [None] => return Some(Authenticate::by(Vec::new())),
+        let anonymous = AuthenticateEntry::Word(ANONYMOUS);
+        match entries.as_slice() {
             [] => self.wrong(node.position, path, "the list is empty: name a method, or [none] for an open route"),
-            _ if methods.contains(&None) => {
-                self.wrong(node.position, path, "none must be the only entry: it admits every caller")
+            [_] => {}
+            _ if entries.contains(&AuthenticateEntry::Word(NONE)) => {
+                let message = "none must be the only entry: it admits every caller. To serve callers with and \
+                               without a credential, write anonymous";
+                self.wrong(node.position, path, message);
+            }
+            [earlier @ .., _] if earlier.contains(&anonymous) => {
+                self.wrong(node.position, path, "anonymous must be the last entry: it applies if no other does");
             }
             _ => {}
         }
-        Some(Authenticate::by(methods.into_iter().flatten().collect()))
+        let admits_anonymous = entries.contains(&anonymous);
+        let method = |entry| if let AuthenticateEntry::Method(method) = entry { Some(method) } else { None };
+        Some(Authenticate { methods: entries.into_iter().filter_map(method).collect(), admits_anonymous })
     }
 
     /// `{ all: [client_certificate, token] }`
@@ -285,14 +392,16 @@ fn check_together(methods: &[Method]) -> Result<(), String> {
     if let Some(name) = first.header().filter(|name| second.header().as_ref() == Some(name)) {
         return Err(format!("both methods read the header {name}: give a token its own, as in \"token in X-Token\""));
     }
-    match (first, second) {
-        (Method::Token(one) | Method::TokenIn(one, _), Method::Token(other) | Method::TokenIn(other, _))
-            if one.is_none() || other.is_none() || one == other =>
-        {
-            Err("one token would satisfy both methods: name two different issuers, as in \"token:corp\"".to_owned())
-        }
-        _ => Ok(()),
+    if let Some(place) = first.place().filter(|place| second.place() == Some(place)) {
+        return Err(format!("both methods read {place}: give each its own"));
     }
+    if first.is_key() && second.is_key() {
+        return Err("one key would satisfy both methods: combine a key with another kind of credential".to_owned());
+    }
+    if first.is_token() && second.is_token() && first.issuer().is_none_or(|issuer| second.takes_tokens_of(issuer)) {
+        return Err("one token would satisfy both methods: name two different issuers, as in \"token:corp\"".to_owned());
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -301,7 +410,8 @@ mod tests {
 
     #[test]
     fn every_method_is_stored_as_the_text_that_it_is_parsed_from() {
-        for name in NAMES.iter().copied().chain(["token", "token:corp", "token:corp in x-token"]) {
+        let outside = ["api_key in query:apikey", "token in query:access_token", "token:corp in cookie:__Host-auth"];
+        for name in NAMES.iter().copied().chain(["token", "token:corp", "token:corp in x-token"]).chain(outside) {
             assert_eq!(serde_json::to_string(&Method::parse(name).unwrap()).unwrap(), format!("{name:?}"));
         }
     }

@@ -1,6 +1,7 @@
 //! `match`: the conditions that a request must meet besides its host, path and method. `check.rs` evaluates them, and
 //! [`crate::table`] orders the routes that have them.
 
+mod caller;
 mod check;
 mod expression;
 mod readings;
@@ -8,26 +9,32 @@ mod search_cost;
 #[cfg(test)]
 mod tests;
 
+pub use caller::ConditionCaller;
 pub use check::{ConditionInputs, ConditionOutcome, ConditionalPath};
 pub(crate) use expression::WholeRegex;
 pub use readings::{RequestReadings, is_alike};
 
 use crate::{
+    compile::Compiled,
     field::{FieldShape as Is, FieldSpec, FieldTable},
+    kind::{consumer::is_consumer_field, issuer::claim_path},
     pattern::PathPattern,
     read::{DocumentReader, Path, header::header_name},
-    route::CompiledRoute,
+    route::{CompiledRoute, CredentialPlace, Method},
     tree::{TreeEntry, Value, YamlNode},
 };
-use http::HeaderName;
-use machine::Feature;
+use http::{HeaderName, HeaderValue};
+use machine::{Feature, Name};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, fmt, sync::Arc};
+use tokens::ClaimPath;
 
 /// Maximum conditions per route.
 const CONDITIONS_MAX: usize = 16;
 /// Maximum bytes of a name, a value or a regular expression.
 const TEXT_BYTES_MAX: usize = 512;
+
+const PLAN: &str = "plan";
 
 const TEST: Is = Is::Either(&[Is::Text, Is::List(&Is::Text), Is::Table(&CONDITION)]);
 
@@ -43,6 +50,13 @@ pub(crate) const MATCH: FieldTable = FieldTable::new(
             "The scheme that the client used, to this gateway or to a trusted proxy.",
         )
         .or("any"),
+        FieldSpec::new("role", TEST, "A role that the caller must have. Of a list, one is enough.")
+            .since(Feature::CallerConditions),
+        FieldSpec::new(PLAN, TEST, "The consumer's attribute `plan`.").since(Feature::CallerConditions),
+        FieldSpec::new("attributes", Is::Map(&TEST), "The same as `headers`, for the consumer's attributes.")
+            .since(Feature::CallerConditions),
+        FieldSpec::new("claims", Is::Map(&TEST), "The same for the token's claims. Of an array, one item is enough.")
+            .since(Feature::CallerConditions),
     ],
 );
 
@@ -50,7 +64,7 @@ const CONDITION: FieldTable = FieldTable::new(
     "condition",
     &[
         FieldSpec::new("regex", Is::Text, "A regular expression that must match the whole value."),
-        FieldSpec::new("present", Is::Switch, "Whether the header or query parameter must be present or absent."),
+        FieldSpec::new("present", Is::Switch, "Whether a value must be present or absent."),
     ],
 );
 
@@ -78,6 +92,12 @@ pub enum ConditionSubject {
     Param(String),
     /// `http` or `https`.
     Scheme,
+    /// Any of the caller's roles.
+    Role,
+    /// An attribute of the caller's consumer.
+    Attribute(Name),
+    /// A claim of the caller's token.
+    Claim(ClaimPath),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -146,7 +166,31 @@ impl RouteConditions {
     }
 }
 
+impl Compiled {
+    /// The headers that can affect which route serves a host and path, as a value for `Vary`.
+    #[inline]
+    pub fn vary(&self, host: &str, path: &str) -> Option<HeaderValue> {
+        self.table.vary(host, path, |index| self.routes.get(index).map(|it| it.credential_names()).unwrap_or_default())
+    }
+}
+
 impl CompiledRoute {
+    /// The headers that carry the route's credentials. `*` stands for a client certificate, which no header shows.
+    fn credential_names(&self) -> Vec<&str> {
+        let mut names = Vec::new();
+        for method in self.authenticate.methods().iter().flat_map(Method::each) {
+            match method {
+                Method::ApiKey => names.extend(self.key_headers.iter().map(|place| place.name.as_str())),
+                Method::Token(_) | Method::Basic => names.push("authorization"),
+                Method::TokenIn(_, name) => names.push(name.as_str()),
+                Method::TokenAt(_, CredentialPlace::Cookie(_)) => names.push("cookie"),
+                Method::ClientCertificate => names.push("*"),
+                Method::TokenAt(..) | Method::KeyAt(_) | Method::All(_) => {}
+            }
+        }
+        names
+    }
+
     /// The route's `match`, if it has one.
     pub fn conditions(&self) -> Option<&RouteConditions> {
         self.source.1.conditions.as_ref()
@@ -173,6 +217,10 @@ impl ConditionSubject {
             Self::Query(name) => ("query", name),
             Self::Param(name) => ("params", name),
             Self::Scheme => ("scheme", ""),
+            Self::Role => ("role", ""),
+            Self::Attribute(name) if name.as_str() == PLAN => (PLAN, ""),
+            Self::Attribute(name) => ("attributes", name.as_str()),
+            Self::Claim(path) => ("claims", path.as_str()),
         }
     }
 }
@@ -184,6 +232,9 @@ impl fmt::Display for ConditionSubject {
             Self::Query(name) => write!(f, "the query parameter {name}"),
             Self::Param(name) => write!(f, "the path parameter {name}"),
             Self::Scheme => f.write_str("the scheme"),
+            Self::Role => f.write_str("a role of the caller"),
+            Self::Attribute(name) => write!(f, "the consumer's attribute {name}"),
+            Self::Claim(path) => write!(f, "the claim {}", path.as_str()),
         }
     }
 }
@@ -206,7 +257,9 @@ impl Serialize for RouteConditions {
         for group in self.0.chunk_by(|one, other| one.subject.place().0 == other.subject.place().0) {
             match group {
                 [] => {}
-                [RouteCondition { subject: ConditionSubject::Scheme, test }] => map.serialize_entry("scheme", test)?,
+                [RouteCondition { subject, test }] if subject.place().1.is_empty() => {
+                    map.serialize_entry(subject.place().0, test)?;
+                }
                 [first, ..] => {
                     let tests: BTreeMap<_, _> = group.iter().map(|one| (one.subject.place().1, &one.test)).collect();
                     map.serialize_entry(first.subject.place().0, &tests)?;
@@ -249,6 +302,17 @@ impl DocumentReader<'_> {
             Some(without) => Err(format!("{{{name}}} is not a parameter of the path {without}")),
             None => Ok(ConditionSubject::Param(name.to_owned())),
         });
+        read("attributes", &|name| match Name::new(name) {
+            Ok(name) if name.as_str() == PLAN => Err("write `plan` beside `attributes`".to_owned()),
+            Ok(name) if is_consumer_field(&name) => Err(format!("{name} is a field of a consumer, not an attribute")),
+            Ok(name) => Ok(ConditionSubject::Attribute(name)),
+            Err(error) => Err(format!("invalid attribute name: {error}")),
+        });
+        read("claims", &|path| claim_path(path).map(ConditionSubject::Claim));
+        let plan = Name::new(PLAN).ok().map(|name| (PLAN, ConditionSubject::Attribute(name)));
+        for (key, subject) in plan.into_iter().chain([("role", ConditionSubject::Role)]) {
+            list.extend(self.field(&fields, path, key, Self::value_test).map(|test| RouteCondition { subject, test }));
+        }
         let scheme = self.field(&fields, path, "scheme", |reader, node, path| {
             reader.one_of(node, path, &[("http", "http"), ("https", "https")])
         });

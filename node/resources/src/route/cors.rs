@@ -24,8 +24,9 @@ pub(crate) const CORS: FieldTable = FieldTable::new(
         FieldSpec::new(
             "origins",
             Is::List(&Is::Text),
-            "`https://app.example.com`, `https://*.example.com` for every subdomain, or `[\"*\"]` for every \
-         origin. Scheme, host and port must match.",
+            "`https://app.example.com`, `https://*.example.com` for every subdomain, `https://pr-*.example.com` for a \
+         pattern in the first label, or `[\"*\"]` for every origin. Scheme, host and port must match; the port \
+         `*` matches any.",
         )
         .required(),
         FieldSpec::new("methods", Is::List(&Is::Text), "The methods that pages may use. An empty list is rejected.")
@@ -40,7 +41,7 @@ pub(crate) const CORS: FieldTable = FieldTable::new(
             "expose",
             Is::List(&Is::Text),
             "Response headers that pages may read, besides `Retry-After`, `RateLimit`, `RateLimit-Policy`, \
-         `X-Request-Id` and those that browsers always expose.",
+         `X-Request-Id` and those that browsers always expose. `[\"*\"]` exposes all, unless `credentials` is set.",
         ),
         FieldSpec::new(
             "credentials",
@@ -94,13 +95,15 @@ pub enum OriginPattern {
     Any,
     /// `https://app.example.com`, in the form that browsers send.
     Exact(String),
-    /// `https://*.example.com`: every subdomain.
-    Below {
-        /// `https://`
-        scheme: String,
-        /// `.example.com`, with the port unless it is the scheme's default.
-        suffix: String,
+    /// `https://*.example.com` for every subdomain, or `https://pr-*.example.com` for a part of one label.
+    Starred {
+        /// What precedes the star: `https://` or `https://pr-`.
+        before: String,
+        /// What follows it, with the port unless it is the scheme's default.
+        after: String,
     },
+    /// `http://localhost:*`: this pattern with any port, or none.
+    AnyPort(Box<Self>),
 }
 
 impl OriginPattern {
@@ -118,6 +121,11 @@ impl OriginPattern {
             return Err(
                 "null is the origin of every sandboxed page and of local files: any page could use it".to_owned()
             );
+        }
+        if let Some(without) = text.strip_suffix(":*") {
+            let has_no_port = without_port(without) == without && without != "*" && !without.ends_with(":*");
+            let inner = Self::new(without).ok().filter(|_| has_no_port).ok_or_else(wrong)?;
+            return Ok(Self::AnyPort(Box::new(inner)));
         }
         let lower = text.to_ascii_lowercase();
         let (scheme, authority) = lower.split_once("://").ok_or_else(wrong)?;
@@ -143,10 +151,23 @@ impl OriginPattern {
         };
         // Browsers omit the default port.
         let port = port.filter(|port| Some(*port) != usual).map_or_else(String::new, |port| format!(":{port}"));
+        if let Some((before, after)) = host.split_once('*').filter(|_| !host.starts_with("*.")) {
+            // Without two fixed labels, anyone could register a matching domain.
+            let has_domain = after.matches('.').count() >= 2 || after.ends_with(".localhost");
+            if before.contains('.')
+                || !has_domain
+                || !matches!(HostPattern::new(&format!("{before}x{after}")), Ok(HostPattern::Exact(_)))
+            {
+                return Err(format!(
+                    "{text:?}: one `*` can be in the first of three or more labels: https://pr-*.example.com"
+                ));
+            }
+            return Ok(Self::Starred { before: format!("{scheme}://{before}"), after: format!("{after}{port}") });
+        }
         match HostPattern::new(host).map_err(|_| wrong())? {
             HostPattern::Exact(host) => Ok(Self::Exact(format!("{scheme}://{host}{port}"))),
             HostPattern::Below(domain) => {
-                Ok(Self::Below { scheme: format!("{scheme}://"), suffix: format!(".{domain}{port}") })
+                Ok(Self::Starred { before: format!("{scheme}://"), after: format!(".{domain}{port}") })
             }
         }
     }
@@ -157,12 +178,41 @@ impl OriginPattern {
         match self {
             Self::Any => true,
             Self::Exact(exact) => exact == origin,
-            Self::Below { scheme, suffix } => {
-                let names = origin.strip_prefix(scheme.as_str()).and_then(|rest| rest.strip_suffix(suffix.as_str()));
-                let is_of_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+            Self::Starred { before, after } => {
+                let names = origin.strip_prefix(before.as_str()).and_then(|rest| rest.strip_suffix(after.as_str()));
+                let is_label = before.ends_with('/') && after.starts_with('.');
+                let is_of_name =
+                    |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte) || (is_label && byte == b'.');
                 names.is_some_and(|names| !names.is_empty() && names.bytes().all(is_of_name))
             }
+            Self::AnyPort(pattern) => pattern.matches(without_port(origin)),
         }
+    }
+}
+
+fn without_port(origin: &str) -> &str {
+    let is_port = |port: &str| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
+    origin.rsplit_once(':').filter(|(_, port)| is_port(port)).map_or(origin, |(rest, _)| rest)
+}
+
+/// The feature level that the patterns in the `cors` of a stored route need.
+pub(crate) fn patterns_level(route: &serde_json::Value) -> u32 {
+    let texts = |path| {
+        let items = route.pointer(path).and_then(serde_json::Value::as_array).into_iter().flatten();
+        items.filter_map(serde_json::Value::as_str)
+    };
+    let is_new = |origin: &str| origin != "*" && origin.replacen("://*.", "", 1).contains('*');
+    if texts("/cors/origins").any(is_new) || texts("/cors/expose").any(|name| name == "*") {
+        machine::Feature::HeaderOptions.level()
+    } else {
+        0
+    }
+}
+
+impl super::CompiledRoute {
+    /// The route's `cors`, if it has one.
+    pub fn cors_settings(&self) -> Option<&Cors> {
+        self.source.1.cors.as_ref()
     }
 }
 
@@ -171,7 +221,8 @@ impl fmt::Display for OriginPattern {
         match self {
             Self::Any => f.write_str("*"),
             Self::Exact(origin) => f.write_str(origin),
-            Self::Below { scheme, suffix } => write!(f, "{scheme}*{suffix}"),
+            Self::Starred { before, after } => write!(f, "{before}*{after}"),
+            Self::AnyPort(pattern) => write!(f, "{pattern}:*"),
         }
     }
 }
@@ -217,11 +268,17 @@ impl DocumentReader<'_> {
         });
         self.reject_empty(&fields, path, "methods", "all methods of the route");
         self.reject_empty(&fields, path, "headers", "all headers");
+        let mut names = |key, allows_star| {
+            let read =
+                |reader: &mut Self, node: &YamlNode, path: &Path<'_>| reader.names_of_headers(node, path, allows_star);
+            self.field(&fields, path, key, read).unwrap_or_default()
+        };
+        let (headers, expose) = (names("headers", false), names("expose", !credentials));
         Some(Cors {
             origins: origins?,
             methods: methods.unwrap_or_default(),
-            headers: self.field(&fields, path, "headers", Self::names_of_headers).unwrap_or_default(),
-            expose: self.field(&fields, path, "expose", Self::names_of_headers).unwrap_or_default(),
+            headers,
+            expose,
             credentials,
             max_age: self.field(&fields, path, "max_age", |reader, node, path| {
                 reader.span(node, path, Span::default(), TIMEOUT_MAX)
@@ -229,11 +286,13 @@ impl DocumentReader<'_> {
         })
     }
 
-    fn names_of_headers(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<HeaderName>> {
+    fn names_of_headers(&mut self, node: &YamlNode, path: &Path<'_>, allows_star: bool) -> Option<Vec<HeaderName>> {
         let list = self.list(node, path, |reader, node, path| {
             reader.parsed(node, path, |text| match text.parse::<HeaderName>() {
                 // Browsers treat `*` literally in requests with credentials, and it never covers `Authorization`.
-                Ok(_) if text == "*" => Err("wildcards are not supported: list the header names".to_owned()),
+                Ok(_) if text == "*" && !allows_star => {
+                    Err("wildcards are not supported: list the header names".to_owned())
+                }
                 Ok(name) => Ok(name),
                 Err(_) => Err(format!("{text:?} is not a valid header name")),
             })
@@ -326,6 +385,28 @@ mod tests {
                 ],
             ),
             ("http://*.a.test:8080", vec!["http://b.a.test:8080"], vec!["http://b.a.test", "http://b.a.test:80"]),
+            (
+                "https://pr-*--shop.example.com",
+                vec!["https://pr-12--shop.example.com"],
+                vec![
+                    "https://pr---shop.example.com",
+                    "https://pr-1.evil--shop.example.com",
+                    "https://xpr-1--shop.example.com",
+                ],
+            ),
+            ("https://*-shop.example.com", vec!["https://a-shop.example.com"], vec!["https://a.b-shop.example.com"]),
+            (
+                "http://localhost:*",
+                vec!["http://localhost", "http://localhost:5173"],
+                vec![
+                    "https://localhost:1",
+                    "http://localhost:",
+                    "http://localhost:1.evil.test",
+                    "http://localhost:1:2",
+                ],
+            ),
+            ("https://*.a.test:*", vec!["https://b.a.test:1", "https://b.a.test"], vec!["https://a.test:1"]),
+            ("http://[::1]:*", vec!["http://[::1]", "http://[::1]:1"], vec!["http://[::2]:1"]),
             ("http://localhost:3000", vec!["http://localhost:3000"], vec!["http://localhost"]),
             ("http://[::1]:3000", vec!["http://[::1]:3000"], vec!["http://[::1]"]),
             ("capacitor://localhost", vec!["capacitor://localhost"], vec!["https://localhost"]),
@@ -349,6 +430,12 @@ mod tests {
             "https://a/b",
             "https://*",
             "https://a.*.b",
+            "https://a*.com",
+            "https://a*b*.example.com",
+            "https://a.b*.example.com",
+            "https://a:1:*",
+            "https://a:*:*",
+            "*:*",
             "https://a:port",
             "https://a:+80",
             "https://u@a",

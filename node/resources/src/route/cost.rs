@@ -386,9 +386,9 @@ impl DocumentReader<'_> {
 
     /// Checks that each metered cost refers to exactly one limit of the route.
     pub(crate) fn check_cost(&mut self, route: &Route, node: &YamlNode, path: &Path<'_>) {
-        let (cost, limits, path) = (&route.cost, &route.limits, Path::Key(path, "cost"));
+        let (cost, limits, path) = (&route.cost, Vec::from_iter(route.charged_limits()), Path::Key(path, "cost"));
         let answers_itself = route.destination.parts().is_empty();
-        let names = || limits.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
+        let names = || limits.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
         let first_preset = cost.told().iter().find_map(|told| told.preset);
         for (place, told) in cost.told().iter().enumerate() {
             let is_double = cost.told().iter().take(place).any(|other| other.limit == told.limit);
@@ -400,7 +400,7 @@ impl DocumentReader<'_> {
                 None if limits.len() > 1 || place > 0 => {
                     format!("does not name its limit: add `limit:` with one of {}", names())
                 }
-                Some(limit) if !limits.contains(limit) => {
+                Some(limit) if !limits.contains(&limit) => {
                     format!("{limit:?} is not one of the route's limits: {}", names())
                 }
                 _ if is_double => "is a second cost for the same limit".to_owned(),

@@ -3,7 +3,7 @@
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
     header_pattern,
-    read::{DocumentReader, Path},
+    read::{DocumentReader, Path, header::header_name},
     route::{
         CompiledRoute,
         headers::{self, HEADER_CHANGES, HeaderChanges},
@@ -14,7 +14,7 @@ use http::{HeaderName, uri::PathAndQuery};
 use machine::{Feature, Name};
 use serde::Serialize;
 
-/// Maximum headers in `copy_headers`. Each is compared with every header of a request.
+/// Maximum headers in `copy_headers` or `client_headers`. Each is compared with every header of a request.
 const COPIED_MAX: usize = 32;
 
 pub(crate) const FIELD: FieldSpec =
@@ -32,6 +32,13 @@ const FORWARD_AUTH: FieldTable = FieldTable::new(
             "Headers of its 2xx response that the route's upstream gets. A client's own copies are removed. \
              `X-Auth-*` matches by prefix.",
         ),
+        FieldSpec::new(
+            "client_headers",
+            Is::List(&Is::Text),
+            "Further headers of its response that the client gets, whether it admits or refuses. `X-Auth-*` matches by \
+             prefix.",
+        )
+        .since(Feature::ServiceLimits),
         FieldSpec::new("headers", Is::Table(&HEADER_CHANGES), "Changes to the request that the service gets."),
     ],
 );
@@ -47,6 +54,9 @@ pub struct ForwardAuth {
     /// The headers of an admitting response that are added to the request.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "crate::document::as_texts")]
     pub copy_headers: Vec<HeaderName>,
+    /// The further headers of a response that the client gets.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "crate::document::as_texts")]
+    pub client_headers: Vec<HeaderName>,
     /// The changes to the request that the service gets.
     #[serde(skip_serializing_if = "HeaderChanges::is_empty")]
     pub headers: HeaderChanges,
@@ -71,6 +81,25 @@ impl ForwardAuth {
         };
         self.copy_headers.contains(name) || (self.copy_headers.iter().any(is_by_pattern) && self.supplies(name))
     }
+
+    /// Whether `client_headers` lists a header of the service's response. One that describes its body never counts.
+    #[must_use]
+    pub fn tells_client(&self, name: &HeaderName) -> bool {
+        !describes_body(name) && self.client_headers.iter().any(|listed| header_pattern::covers(listed.as_str(), name))
+    }
+}
+
+fn describes_body(name: &HeaderName) -> bool {
+    let names = ["content-type", "content-encoding", "content-length", "content-range", "etag", "cache-control"];
+    names.contains(&name.as_str())
+}
+
+fn client_header_name(text: &str) -> Result<HeaderName, String> {
+    let name = header_name(text)?;
+    if describes_body(&name) {
+        return Err(format!("{text:?} describes the service's own body, not the response that the client gets"));
+    }
+    Ok(name)
 }
 
 impl DocumentReader<'_> {
@@ -79,20 +108,28 @@ impl DocumentReader<'_> {
         let fields = self.fields(node, path, &FORWARD_AUTH)?;
         let upstream = self.required(&fields, node, path, "upstream", Self::upstream_name);
         let requested = self.field(&fields, path, "path", |reader, node, path| reader.parsed(node, path, check_path));
-        let copy_headers = self.field(&fields, path, "copy_headers", |reader, node, path| {
-            let names = reader
-                .list(node, path, |reader, node, path| reader.parsed(node, path, headers::request_header_name))?;
-            reader.reject_duplicates(node, path, &names, |name| format!("the header {name:?}"));
-            if names.len() > COPIED_MAX {
-                reader.wrong(node.position, path, format!("too many headers: {} (maximum {COPIED_MAX})", names.len()));
-            }
-            Some(names)
-        });
+        let mut names = |key, parse: fn(&str) -> Result<HeaderName, String>| {
+            self.field(&fields, path, key, |reader, node, path| {
+                let names = reader.list(node, path, |reader, node, path| reader.parsed(node, path, parse))?;
+                reader.reject_duplicates(node, path, &names, |name| format!("the header {name:?}"));
+                if names.len() > COPIED_MAX {
+                    reader.wrong(
+                        node.position,
+                        path,
+                        format!("too many headers: {} (maximum {COPIED_MAX})", names.len()),
+                    );
+                }
+                Some(names)
+            })
+        };
+        let copy_headers = names("copy_headers", headers::request_header_name);
+        let client_headers = names("client_headers", client_header_name);
         let headers = self.field(&fields, path, "headers", Self::request_changes).unwrap_or_default();
         Some(ForwardAuth {
             upstream: upstream?,
             path: requested.filter(|path| path != "/"),
             copy_headers: copy_headers.unwrap_or_default(),
+            client_headers: client_headers.unwrap_or_default(),
             headers,
         })
     }

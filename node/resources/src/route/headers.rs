@@ -31,6 +31,12 @@ pub(crate) const FORWARD_KEY: FieldSpec = FieldSpec::new(
 .upstream_only()
 .since(Feature::HeaderVariables);
 
+pub(crate) const KEEP_REQUEST_ID: FieldSpec =
+    FieldSpec::new("keep_request_id", Is::Switch, "Whether the upstream gets the client's own `X-Request-Id`.")
+        .or("`false`")
+        .upstream_only()
+        .since(Feature::HeaderOptions);
+
 pub(crate) const HEADERS: FieldTable = FieldTable::new(
     "headers",
     &[
@@ -40,6 +46,12 @@ pub(crate) const HEADERS: FieldTable = FieldTable::new(
             Is::Table(&HEADER_CHANGES),
             "Changes to responses, except the gateway's rejections.",
         ),
+        FieldSpec::new(
+            "always",
+            Is::Table(&HEADER_CHANGES),
+            "Changes to every response, including rejections and the gateway's own headers. Values are literal.",
+        )
+        .since(Feature::HeaderOptions),
     ],
 );
 
@@ -62,6 +74,9 @@ pub struct HeaderRules {
     /// Changes to responses.
     #[serde(skip_serializing_if = "HeaderChanges::is_empty")]
     pub response: HeaderChanges,
+    /// The last changes to every response. They have no variables, because a rejection may come before their values.
+    #[serde(skip_serializing_if = "HeaderChanges::is_empty")]
+    pub always: HeaderChanges,
 }
 
 /// Changes to the headers of one message. Each header is named once.
@@ -83,7 +98,7 @@ impl HeaderRules {
     /// Whether nothing is changed.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.request.is_empty() && self.response.is_empty()
+        self.request.is_empty() && self.response.is_empty() && self.always.is_empty()
     }
 }
 
@@ -203,7 +218,15 @@ impl DocumentReader<'_> {
         let request = self.field(&fields, path, "request", Self::request_changes);
         let response =
             self.field(&fields, path, "response", |reader, node, path| reader.header_changes(node, path, header_name));
-        Some(HeaderRules { request: request.unwrap_or_default(), response: response.unwrap_or_default() })
+        let always = self.field(&fields, path, "always", |reader, node, path| {
+            let changes = reader.header_changes(node, path, header_name)?;
+            if changes.has_variables() {
+                reader.wrong(node.position, path, "a rejection has no variables: move such a rule to `response`");
+            }
+            Some(changes)
+        });
+        let [request, response, always] = [request, response, always].map(Option::unwrap_or_default);
+        Some(HeaderRules { request, response, always })
     }
 
     pub(crate) fn request_changes(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<HeaderChanges> {
@@ -309,10 +332,31 @@ pub(crate) fn names_level(route: &serde_json::Value) -> u32 {
     if set.chain(removed).any(is_forwarded) { Feature::HeaderVariables.level() } else { 0 }
 }
 
+/// The feature level that the variables in a stored route need.
+pub(crate) fn variables_level(route: &serde_json::Value) -> u32 {
+    let rules = ["/headers/request", "/headers/response", "/forward_auth/headers"].map(|path| route.pointer(path));
+    let maps = rules.into_iter().flatten().flat_map(|rules| ["set", "set_if_absent"].map(|key| rules.get(key)));
+    let mut values = maps.flatten().filter_map(serde_json::Value::as_object).flat_map(serde_json::Map::values);
+    let reads = |value: &serde_json::Value, name: &str| {
+        let text = |key| value.get(key).and_then(serde_json::Value::as_str).unwrap_or_default();
+        text("from") == name || text("template").replace("{{", "").contains(&format!("{{{name}}}"))
+    };
+    if values.any(|value| reads(value, "authority") || reads(value, "url")) {
+        Feature::HeaderOptions.level()
+    } else {
+        0
+    }
+}
+
 impl CompiledRoute {
     /// The changes to request and response headers.
     pub fn headers(&self) -> &HeaderRules {
         &self.source.1.headers
+    }
+
+    /// Whether the upstream gets the client's `X-Request-Id`.
+    pub fn keeps_request_id(&self) -> bool {
+        self.source.1.keep_request_id
     }
 
     /// Whether the upstream gets the API key or password that identified the caller.

@@ -22,7 +22,7 @@ pub(crate) const HEADER_VALUE: FieldTable = FieldTable::new(
     &[
         FieldSpec::new(
             "from",
-            Is::Suggested(&["ip", "scheme", "host", "uri", "request_id", "consumer", "key_id", "roles"]),
+            Is::Suggested(&["ip", "scheme", "host", "uri", "url", "request_id", "consumer", "key_id", "roles"]),
             "A [variable](headers.md#variables) of the request or its caller, such as `ip` or `claim:sub`.",
         )
         .since(Feature::HeaderVariables),
@@ -53,6 +53,8 @@ pub enum RequestVariable {
     Host,
     /// The port that the client named, or the scheme's default.
     Port,
+    /// The host and port as the client sent them.
+    Authority,
     /// The method.
     Method,
     /// The canonical path, before any rewrite.
@@ -61,6 +63,8 @@ pub enum RequestVariable {
     Query,
     /// The path and the query.
     Uri,
+    /// The whole URL: scheme, authority, path and query.
+    Url,
     /// The request id.
     RequestId,
     /// The route's name.
@@ -130,15 +134,17 @@ impl RuleValue {
 
 impl RequestVariable {
     /// The variables that take no name.
-    const PLAIN: [(&'static str, Self); 14] = [
+    const PLAIN: [(&'static str, Self); 16] = [
         ("ip", Self::Ip),
         ("scheme", Self::Scheme),
         ("host", Self::Host),
         ("port", Self::Port),
+        ("authority", Self::Authority),
         ("method", Self::Method),
         ("path", Self::Path),
         ("query", Self::Query),
         ("uri", Self::Uri),
+        ("url", Self::Url),
         ("request_id", Self::RequestId),
         ("route", Self::Route),
         ("consumer", Self::Consumer),
@@ -156,10 +162,12 @@ impl RequestVariable {
             | Self::Scheme
             | Self::Host
             | Self::Port
+            | Self::Authority
             | Self::Method
             | Self::Path
             | Self::Query
             | Self::Uri
+            | Self::Url
             | Self::RequestId
             | Self::Route
             | Self::Header(_)

@@ -126,7 +126,7 @@ impl SubjectReader<'_> {
             Per::Route => self.document("route", Kind::Route, text),
             // Empty text means requests without the header, claim or token. An empty header value is a different
             // subject, which clients do not send.
-            Per::Header(_) | Per::Claim(_) | Per::Issuer | Per::Attribute(_) if text.is_empty() => {
+            Per::Header(_) | Per::Service(_) | Per::Claim(_) | Per::Issuer | Per::Attribute(_) if text.is_empty() => {
                 Ok(ParsedPart::Absent)
             }
             Per::Issuer => self.document("issuer", Kind::Issuer, text),
@@ -136,7 +136,7 @@ impl SubjectReader<'_> {
                 // Accept any address in the network, and also the network as it is displayed.
                 text.strip_suffix("/64").unwrap_or(text).parse().map(ParsedPart::Ip).map_err(|_| wrong())
             }
-            Per::Header(_) | Per::Claim(_) => {
+            Per::Header(_) | Per::Service(_) | Per::Claim(_) => {
                 let is_hash = |hash: &&str| is_hex(hash, HASH_BYTES);
                 Ok(text.strip_prefix("hash:").filter(is_hash).map_or(ParsedPart::Header(text), ParsedPart::Subject))
             }
@@ -268,6 +268,7 @@ mod tests {
         let (acme, orders) = (Name::new("acme").unwrap(), Name::new("orders").unwrap());
         let client = IpAddr::from([192, 0, 2, 7]);
         let traits = SubjectInputs {
+            supplied: None,
             key: None,
             consumer: Some(&acme),
             subject: None,

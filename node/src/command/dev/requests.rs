@@ -43,7 +43,7 @@ pub(super) async fn commands(
     let (mut admitted, mut others) = (Vec::new(), Vec::new());
     for (name, route) in routes.take(ASKED_MAX) {
         let methods = route.authenticate.methods();
-        if !route.authenticate.is_open() && !methods.contains(&Method::ApiKey) {
+        if !route.authenticate.may_lack_caller() && !methods.contains(&Method::ApiKey) {
             let methods: Vec<String> = methods.iter().map(ToString::to_string).collect();
             others.push(format!("# The route {name} needs another credential: {}", methods.join(" or ")));
             continue;
@@ -83,7 +83,7 @@ impl SampleRequest {
             method: method.unwrap_or(&http::Method::GET).to_string(),
             host: route.hosts.first().map(|host| host.to_string().replace('*', "www")),
             path: route.paths.first().map(|pattern| path_for(&pattern.to_string())).unwrap_or_default(),
-            key_header: (!route.authenticate.is_open()).then_some(key_header),
+            key_header: route.authenticate.methods().contains(&Method::ApiKey).then_some(key_header),
         }
     }
 

@@ -92,6 +92,8 @@ pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) 
     // The upstream can tell spellings of a path apart. They share `target`, so that a write invalidates all of them.
     parts.push(lookup.uri.path().as_bytes());
     parts.push(if is_masked { b"masked" } else { b"" });
+    // An upstream that marks a response as public for its customers may not know that the route has a free tier.
+    parts.push(if lookup.caller.is_some() { b"identified" } else { b"" });
     // What the route itself tells the upstream about a request separates even responses that are marked as shared.
     let names = || CLIENT_URL_HEADERS.iter().chain(lookup.keyed);
     let counts: SmallVec<[_; 8]> = names().map(|name| headers.get_all(name).iter().count().to_le_bytes()).collect();
@@ -133,6 +135,7 @@ pub(super) fn credentials(route: &CompiledRoute) -> Arc<[HeaderName]> {
         .into_iter()
         .chain(of_route)
         .chain(route.authenticate.token_headers().cloned())
+        .chain(route.authenticate.reads_cookies().then_some(header::COOKIE))
         .collect()
 }
 

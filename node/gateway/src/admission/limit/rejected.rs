@@ -58,7 +58,9 @@ pub(super) fn describe(attempt: &Attempt<'_>, place: usize, retry_us: Option<u64
     let written = |per: &Per| {
         subject::encode(slice::from_ref(per), attempt.traits, &mut encoded);
         match per {
-            Per::Header(_) | Per::Claim(_) if !encoded.is_empty() => format!("hash:{}", subject::text(&encoded)),
+            Per::Header(_) | Per::Service(_) | Per::Claim(_) if !encoded.is_empty() => {
+                format!("hash:{}", subject::text(&encoded))
+            }
             _ => subject::text(&encoded),
         }
     };

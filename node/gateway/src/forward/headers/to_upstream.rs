@@ -206,7 +206,9 @@ fn remove_credentials(headers: &mut HeaderMap, facts: &ForwardedRequest<'_>, sca
         CredentialLocation::ApiKey => (headers.remove(API_KEY), false, scan.has_authorization),
         CredentialLocation::Authorization => (headers.remove(header::AUTHORIZATION), scan.has_api_key, false),
         CredentialLocation::Elsewhere(name) => (headers.remove(name), scan.has_api_key, scan.has_authorization),
-        CredentialLocation::Nowhere => (None, scan.has_api_key, scan.has_authorization),
+        CredentialLocation::Nowhere | CredentialLocation::Outside(_) => {
+            (None, scan.has_api_key, scan.has_authorization)
+        }
     };
     if has_api_key {
         remove_keys(headers, &API_KEY, accepted.as_ref());

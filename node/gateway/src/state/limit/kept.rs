@@ -86,6 +86,8 @@ pub(crate) struct RouteLimits {
     pub(crate) of_messages: bool,
     /// Whether any of the enforced cluster limits is a quota.
     pub(crate) has_cluster_quota: bool,
+    /// Whether the limits are charged after the authorization service has admitted the request.
+    pub(crate) follows_service: bool,
     /// Whether any of the limits has plans.
     pub(crate) has_plans: bool,
 }
@@ -263,13 +265,13 @@ impl RouteLimits {
     pub(crate) fn of(route: &CompiledRoute, selection: LimitSelection, limits: &WorkerLimits) -> Self {
         let (enforced, shadow): (Vec<_>, Vec<_>) = selection
             .limits(route)
-            .iter()
             .filter_map(|limit| limits.0.get(&limit.name).cloned())
             .partition(|limit| limit.node.compiled.is_enforced);
         let (locals, shared) = (0..enforced.len())
             .partition(|place| enforced.get(*place).is_some_and(|limit| limit.node.locals.is_some()));
         let fields = RateLimitFields::of(enforced.iter().map(|limit| &*limit.node.compiled));
-        let told = RouteCosts::of(route.metered_costs(), &enforced);
+        let is_metered = selection.limits(route).any(|limit| route.metered_costs().of(&limit.name).is_some());
+        let told = RouteCosts::of(route.metered_costs(), &enforced).filter(|_| is_metered);
         let (cost, wait, of_messages) = (route.cost, route.allowance_wait, route.limits_messages());
         let admit_locally =
             enforced.iter().all(|limit| limit.node.locals.is_some() || limit.node.compiled.admits_locally);
@@ -277,6 +279,7 @@ impl RouteLimits {
         let has_cluster_quota = enforced.iter().any(|limit| limit.is_cluster_quota());
         Self {
             has_cluster_quota,
+            follows_service: selection.follows_service(route),
             enforced,
             locals,
             shared,

@@ -29,6 +29,7 @@ pub const GET: GuardProbe =
 pub const POST: GuardProbe = GuardProbe { method: "POST", body: r#"{"id":"1"}"#, ..GET };
 const UPSTREAM: (&str, &str) = ("upstream", "u");
 const KEYS: (&str, &str) = ("authenticate", "[api_key]");
+const GUESTS: (&str, &str) = ("authenticate", "[api_key, anonymous]");
 /// Each upstream has its own cached responses, so a random choice would not repeat a hit.
 const SPLIT: (&str, &str) = ("split", "{ u: 0, v: 1 }");
 const LIMITS: (&str, &str) = ("limits", "[calls, tokens]");
@@ -120,6 +121,31 @@ pub const OPTIONS: &[RouteOption] = &[
     option(&[("forward_key", "true"), KEYS], &[GuardProbe { holds: |r| has(r, "x-got", "x-api-key"), ..GET }]),
     option(&[("forward_auth", "{ upstream: w, path: '/?check' }")], &[
         GuardProbe { header: ("x-deny", "yes"), holds: |r| r.status == 403, ..GET },
+    ]),
+    option(&[("forward_auth", "{ upstream: w, path: '/?check', client_headers: [X-Checked] }")], &[
+        GuardProbe { holds: |r| has(r, "x-checked", "yes") && has(r, "cache-control", "private"), ..GET },
+    ]),
+    option(&[("limits", "[users]"), ("forward_auth", "{ upstream: w, path: '/?check', copy_headers: [X-User] }")], &[
+        GuardProbe { header: ("x-call", "PROBE"), is_repeated: true, holds: |r| r.status == 429, ..GET },
+    ]),
+    option(&[GUESTS, ("policies", "on")], &[
+        GuardProbe { header: ("x-api-key", "wrong"), holds: |r| r.status == 401, ..GET },
+    ]),
+    option(&[("anonymous_limits", "[calls]"), GUESTS], &[
+        GuardProbe { header: ("x-api-key", ""), holds: |r| has(r, "ratelimit", "calls"), ..GET },
+    ]),
+    option(&[("authenticate", "[api_key, 'api_key in query:key', 'token in cookie:auth']"), UPSTREAM], &[
+        GuardProbe { target: "x?key=KEY", header: ("x-api-key", ""), holds: |r| r.status == 200 && !has(r, "x-got", "key="), ..GET },
+    ]),
+    option(&[("match", "{ plan: { present: false } }"), KEYS], &[
+        GuardProbe { holds: |r| r.headers.get_all("vary").iter().any(|names| names.to_str().unwrap().contains("x-api-key")), ..GET },
+    ]),
+    option(&[("keep_request_id", "true")], &[
+        GuardProbe { header: ("x-request-id", "id-7"), holds: |r| has(r, "x-got", "id-7"), ..POST },
+    ]),
+    option(&[("headers", "{ always: { set: { X-Always: 'yes' } } }"), KEYS], &[
+        GuardProbe { header: ("x-api-key", "wrong"), holds: |r| has(r, "x-always", "yes"), ..GET },
+        GuardProbe { holds: |r| has(r, "x-always", "yes"), ..GET },
     ]),
     option(&[("policies", "on"), KEYS], &[GuardProbe { target: "private", holds: |r| r.status == 403, ..GET }]),
     option(&[("attributes", "{ team: a }")], &[]),

@@ -61,8 +61,8 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             .or("the target's host"),
         FieldSpec::new(
             "host",
-            Is::Choice(&["preserve", "target"]),
-            "The `Host` that the upstream sees: the client's or the target's.",
+            Is::Either(&[Is::Choice(&["preserve", "target"]), Is::Table(&FIXED_HOST)]),
+            "The `Host` that the upstream sees: the client's, the target's or a fixed one.",
         )
         .or("`preserve`"),
         FieldSpec::new("forward_token", Is::Switch, "Whether to forward the caller's token.").or("`false`"),
@@ -128,6 +128,13 @@ pub(crate) const HEALTH: FieldTable = FieldTable::new(
     ],
 );
 
+const FIXED_HOST: FieldTable = FieldTable::new(
+    "fixed_host",
+    &[FieldSpec::new("fixed", Is::Text, "The `Host` for every target, with an optional port. TLS uses `server_name`.")
+        .required()
+        .since(Feature::HeaderOptions)],
+);
+
 impl DocumentReader<'_> {
     pub(crate) fn upstream(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Upstream> {
         let fields = self.fields(node, path, &UPSTREAM)?;
@@ -164,11 +171,7 @@ impl DocumentReader<'_> {
                         .map_err(|_| format!("{text:?} is not a valid server name"))
                 })
             }),
-            host: self
-                .field(&fields, path, "host", |reader, node, path| {
-                    reader.one_of(node, path, &[("preserve", HostHeader::Preserve), ("target", HostHeader::Target)])
-                })
-                .unwrap_or_default(),
+            host: self.field(&fields, path, "host", Self::host_header).unwrap_or_default(),
             forward_token: self.field(&fields, path, "forward_token", Self::switch).unwrap_or_default(),
             identity_token: self.field(&fields, path, "identity_token", Self::name),
             credentials: self.field(&fields, path, "credentials", Self::credentials),
@@ -263,7 +266,7 @@ impl DocumentReader<'_> {
             self.wrong(node.position, &Path::Key(path, "host"), message);
         }
         let check = HealthCheck {
-            host: self.field(&fields, path, "host", |reader, node, path| reader.parsed(node, path, health_host)),
+            host: self.field(&fields, path, "host", |reader, node, path| reader.parsed(node, path, host_and_port)),
             interval: self.field(&fields, path, "interval", |reader, node, path| {
                 reader.span(node, path, INTERVAL_MIN, INTERVAL_MAX)
             }),
@@ -274,7 +277,23 @@ impl DocumentReader<'_> {
     }
 }
 
-fn health_host(text: &str) -> Result<String, String> {
+impl DocumentReader<'_> {
+    /// `preserve`, `target` or `{ fixed: api.internal }`
+    fn host_header(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<HostHeader> {
+        if !matches!(node.value, Value::Map(_)) {
+            return self.parsed(node, path, |text| match text {
+                "preserve" => Ok(HostHeader::Preserve),
+                "target" => Ok(HostHeader::Target),
+                _ => Err("must be preserve, target or { fixed: api.example.com }".to_owned()),
+            });
+        }
+        let fields = self.fields(node, path, &FIXED_HOST)?;
+        let read = |reader: &mut Self, node: &YamlNode, path: &Path<'_>| reader.parsed(node, path, host_and_port);
+        self.required(&fields, node, path, "fixed", read).map(|fixed| HostHeader::Fixed { fixed })
+    }
+}
+
+fn host_and_port(text: &str) -> Result<String, String> {
     let is_host = text.parse::<http::uri::Authority>().is_ok_and(|authority| {
         let host = authority.host();
         let is_name = rustls_pki_types::ServerName::try_from(host.trim_matches(['[', ']'])).is_ok();

@@ -71,14 +71,26 @@ impl ConditionExtent {
 }
 
 impl ConditionalPath {
-    /// Tests a request whose canonical `path` matches this pattern.
+    /// The route's conditions.
+    #[must_use]
+    pub const fn conditions(&self) -> &RouteConditions {
+        &self.conditions
+    }
+
+    /// Like [`Self::check`], without the conditions on the caller.
+    #[must_use]
+    pub fn check_request(&self, path: &str, inputs: &ConditionInputs<'_>) -> ConditionOutcome<'_> {
+        self.check_assuming(path, inputs, |condition| condition.subject.is_of_caller().then_some(true))
+    }
+
+    /// Tests a request whose canonical `path` matches this pattern, and whose caller is unknown.
     #[must_use]
     pub fn check(&self, path: &str, inputs: &ConditionInputs<'_>) -> ConditionOutcome<'_> {
         self.check_assuming(path, inputs, |_| None)
     }
 
     /// Tests the request that a CORS preflight announces. A preflight has the names of that request's headers but not
-    /// their values, so a condition on such a value is taken to hold if `assumes_values`.
+    /// their values or its caller, so a condition on one of those is taken to hold if `assumes_values`.
     #[must_use]
     pub fn check_preflight(
         &self,
@@ -87,7 +99,9 @@ impl ConditionalPath {
         assumes_values: bool,
     ) -> ConditionOutcome<'_> {
         self.check_assuming(path, inputs, |condition| {
-            let ConditionSubject::Header(name) = &condition.subject else { return None };
+            let ConditionSubject::Header(name) = &condition.subject else {
+                return condition.subject.is_of_caller().then_some(assumes_values);
+            };
             let is_announced = inputs.readings.parts().announces(inputs.headers?, name);
             match condition.test {
                 ValueTest::Present(wanted) if is_announced => Some(wanted),
@@ -112,7 +126,7 @@ impl ConditionalPath {
         let place = |of: &Self, name: &str| of.pattern.parameters().position(|one| one == name);
         let is_same = |own: &ConditionSubject, theirs: &ConditionSubject| match (own, theirs) {
             (ConditionSubject::Param(own), ConditionSubject::Param(theirs)) => place(self, own) == place(other, theirs),
-            _ => own == theirs,
+            _ => own == theirs && !own.is_list(),
         };
         self.conditions.0.iter().any(|own| {
             let mut theirs = other.conditions.0.iter();
@@ -179,6 +193,7 @@ impl ConditionalPath {
                 Some(test.of_param(name, &self.pattern, path))
             }
             ConditionSubject::Scheme => Some(test.holds(Some(parts.scheme.get_or_init(|| inputs.scheme()).as_bytes()))),
+            ConditionSubject::Role | ConditionSubject::Attribute(_) | ConditionSubject::Claim(_) => Some(false),
         }
     }
 }
@@ -209,7 +224,7 @@ impl ConditionInputs<'_> {
 }
 
 impl ValueTest {
-    fn holds(&self, value: Option<&[u8]>) -> bool {
+    pub(super) fn holds(&self, value: Option<&[u8]>) -> bool {
         match self {
             Self::OneOf(values) => {
                 value.is_some_and(|value| values.binary_search_by(|one| one.as_bytes().cmp(value)).is_ok())

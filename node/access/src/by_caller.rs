@@ -1,0 +1,109 @@
+//! Route lookups that meet conditions on the caller. Each such route identifies the caller by its own methods, and counts
+//! as absent if that fails. Trying a route changes nothing, so the chosen one then identifies the caller as usual.
+
+use crate::{
+    decide::{AccessRequest, Rules},
+    identify::{self, Caller, Identity, Presented, Unidentified},
+    problem::Rejection,
+    target,
+};
+use machine::Wall;
+use parking_lot::Mutex;
+use resources::{
+    compile::{Compiled, CompiledRoute},
+    route::conditions::{ConditionCaller, ConditionInputs, ConditionOutcome, ConditionalPath},
+    table::RouteMatch,
+};
+
+/// Finds the route of a request whose caller is not identified yet. Returns an error with it if the route was taken
+/// without a caller: its credential must be resolved first, or no other route matches and the client should get 401.
+#[inline(never)]
+pub(crate) fn find(
+    rules: &Rules<'_>,
+    request: &AccessRequest<'_>,
+    now: &dyn Fn() -> Wall,
+) -> Result<(usize, Option<Unidentified>), Rejection> {
+    let (compiled, target, inputs) = (rules.compiled, request.target, request.inputs());
+    // Many routes on one path must not verify the same signature many times.
+    let mut known: Vec<(&CompiledRoute, Option<Identity>)> = Vec::new();
+    let (mut pending, mut failed) = (None, None);
+    let found = compiled.table.find_by(&target.host, &target.path, request.method, |tried| {
+        let outcome = tried.check_request(&target.path, &inputs);
+        let is_open = tried.conditions().read_caller() && !matches!(outcome, ConditionOutcome::Unmet(_));
+        let Some(route) = compiled.routes.get(tried.route).filter(|_| is_open) else { return outcome };
+        if !known.iter().any(|(other, _)| identifies_alike(route, other)) {
+            match try_identify(rules, route, request, now) {
+                Ok(identity) => known.push((route, identity)),
+                Err(error) if error.pending.is_some() => {
+                    pending.get_or_insert((tried.route, error));
+                    return outcome;
+                }
+                Err(error) => {
+                    failed.get_or_insert((tried.route, error));
+                    known.push((route, None));
+                }
+            }
+        }
+        let identity = known.iter().find(|(other, _)| identifies_alike(route, other)).and_then(|(_, it)| it.as_ref());
+        tried.conditions().unmet_by(identity.map(facts).as_ref()).map_or(outcome, ConditionOutcome::Unmet)
+    });
+    match pending.or(failed.filter(|_| matches!(found, RouteMatch::Nothing))) {
+        Some((index, error)) => Ok((index, Some(error))),
+        None => Ok((target::route_of(found, target, Some(&inputs))?, None)),
+    }
+}
+
+fn identifies_alike(one: &CompiledRoute, other: &CompiledRoute) -> bool {
+    one.authenticate == other.authenticate
+        && one.key_headers == other.key_headers
+        && (one.authenticate.places().next().is_none() || one.cors_settings() == other.cors_settings())
+}
+
+/// Identifies the caller without using up its proof of possession.
+fn try_identify(
+    rules: &Rules<'_>,
+    route: &CompiledRoute,
+    request: &AccessRequest<'_>,
+    now: &dyn Fn() -> Wall,
+) -> Result<Option<Identity>, Unidentified> {
+    let unused = Mutex::default();
+    let rules = Rules { proofs: rules.proofs.map(|_| &unused), ..*rules };
+    Ok(identify::identify(&rules, route, request, now)?.0)
+}
+
+impl<'r> AccessRequest<'r> {
+    /// The same request for further route lookups, once its caller is known.
+    #[must_use]
+    pub fn of_caller<'c>(&self, identity: Option<&'c Identity>) -> AccessRequest<'c>
+    where
+        'r: 'c,
+    {
+        AccessRequest { presented: identity.map_or(Presented::Nothing, Presented::Proven), ..*self }
+    }
+
+    /// Tests a route's conditions. Those on the caller fail unless it is [known](Self::of_caller).
+    pub(crate) fn check<'c>(
+        &self,
+        compiled: &Compiled,
+        tried: &'c ConditionalPath,
+        path: &str,
+        inputs: &ConditionInputs<'_>,
+    ) -> ConditionOutcome<'c> {
+        let Presented::Proven(identity) = self.presented else { return tried.check(path, inputs) };
+        let outcome = tried.check_request(path, inputs);
+        if matches!(outcome, ConditionOutcome::Unmet(_)) || !tried.conditions().read_caller() {
+            return outcome;
+        }
+        let is_accepted = compiled.routes.get(tried.route).is_some_and(|route| identity.is_accepted_on(route));
+        let caller = is_accepted.then(|| facts(identity));
+        tried.conditions().unmet_by(caller.as_ref()).map_or(outcome, ConditionOutcome::Unmet)
+    }
+}
+
+fn facts(identity: &Identity) -> ConditionCaller<'_> {
+    let consumer = match &identity.caller {
+        Caller::Consumer(consumer) => Some(&**consumer),
+        Caller::Subject(_) => None,
+    };
+    ConditionCaller { roles: identity.roles(), consumer, token: identity.token().map(|known| &known.token) }
+}
