@@ -108,6 +108,8 @@ fn start(node: &mut Node) -> Duration {
     let began = Instant::now();
     node.run();
     eventually_within(PATIENCE, "the node is ready", || {
+        let process = node.process.as_mut().expect("it runs");
+        assert!(process.ended().is_none(), "the node has ended\n{}", process.tail());
         let answer = node.ops().try_send(get("/readyz"))?;
         if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
     });
@@ -180,15 +182,17 @@ fn add_history(node: &mut Node, customers: u64, months: u64) -> String {
     let [log, checkpoint, snapshots] = ["log", "checkpoint", "snapshots"].map(|name| node.data_dir().join(name));
     let folders = Folders { log, checkpoint, snapshots };
     let mut stored = Recovered::read(&folders).unwrap();
-    let (index, today) = (stored.index(), stored.state.at.wall);
+    let index = stored.index();
     let mut past = PastMonths { state: &mut stored.state, index, requests: 0 };
-    past.state.at.wall = (0..months).fold(today, |at, _| Window::Month.start(Wall(Window::Month.start(at).0 - 1)));
     (0..customers).for_each(|number| past.add_customer(number));
+    // Only the ledger sees the earlier dates: the history of changes must stay in order.
+    let today = past.state.at.wall;
+    past.state.at.wall = (0..months).fold(today, |at, _| Window::Month.start(Wall(Window::Month.start(at).0 - 1)));
     for _ in 0..months {
         past.use_quotas(customers);
         past.state.at.wall = Window::Month.end(past.state.at.wall);
         while past.state.buckets.ledger.is_due(past.state.at.wall) {
-            past.ask(Actor::Node(1), Command::ClosePeriods);
+            past.enter(Vec::new(), Vec::new());
         }
     }
     past.state.at.wall = today;

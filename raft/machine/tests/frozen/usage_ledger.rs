@@ -82,12 +82,11 @@ pub(super) fn records() -> Vec<BillingRecord> {
     records
 }
 
-/// Records of whole windows, which are stored in a shorter form: two with the same amount, and one with another.
+/// Records of whole windows, which are stored in a shorter form: the second of two leaves out the terms.
 pub(super) fn usual_records() -> Vec<BillingRecord> {
     let mut shop = Shop::with_limit(5, Window::Hour, r#""unit":"calls""#);
-    for amount in [5, 5, 6] {
-        shop.put_limit(amount, Window::Hour, r#""unit":"calls""#);
-        shop.spend(2);
+    for used in [2, 3] {
+        shop.spend(used);
         shop.pass(HOUR_MS);
     }
     let of_subjects = |(_, record)| match record {
