@@ -25,6 +25,15 @@ pub struct IdentityProvider {
 impl IdentityProvider {
     /// Starts the provider; `None` if it is not installed.
     pub fn start() -> Option<Self> {
+        Self::start_with(None)
+    }
+
+    /// Like `start`, with the client `app`, whose users log in through a browser and return to `redirect_uri`.
+    pub fn for_browsers(redirect_uri: &str) -> Option<Self> {
+        Self::start_with(Some(redirect_uri))
+    }
+
+    fn start_with(redirect_uri: Option<&str>) -> Option<Self> {
         let node = programs::installed("node")?;
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("identity_provider");
         if !folder.join("node_modules").is_dir() {
@@ -35,6 +44,7 @@ impl IdentityProvider {
         let address = format!("127.0.0.1:{}", free_port());
         let mut command = Command::new(node);
         command.arg(folder.join("server.mjs")).env("ISSUER", format!("http://{address}"));
+        command.env("REDIRECT_URI", redirect_uri.unwrap_or_default());
         let process = Process::start(command, &directory.path().join("provider"));
         let mut provider = Self { address, process, _directory: directory };
         crate::eventually("the identity provider answers", || {

@@ -2,6 +2,8 @@
 // and publishes the ones before as well; `POST /withdraw` publishes the new ones alone; `GET /fetched` counts how often its keys were
 // asked for.
 // `POST /approve?CODE` does what a person does in a browser: `ada@example.com` of the groups `staff` and `platform` agrees to a login.
+// With REDIRECT_URI, the client `app` logs users in through a browser, under any name and password. Its refresh tokens rotate, and
+// `GET /refreshes` counts the refreshes that were granted and rejected.
 // Tokens are signed, or with `opaque=1` in the request known to the provider alone.
 import { createPrivateKey, generateKeyPairSync, randomUUID } from 'node:crypto'
 import http from 'node:http'
@@ -24,6 +26,17 @@ const newKeys = () =>
 
 const ada = { sub: 'ada', email: 'ada@example.com', email_verified: true, groups: ['staff', 'platform'] }
 
+const account = (sub) => (sub === ada.sub ? ada : { sub, email: `${sub}@example.com`, email_verified: true })
+
+const app = {
+  client_id: 'app', client_secret: 'secret', grant_types: ['authorization_code', 'refresh_token'], redirect_uris: [process.env.REDIRECT_URI],
+}
+
+const refreshes = { granted: 0, rejected: 0 }
+const count = (outcome) => (context) => {
+  if (context.oidc.params?.grant_type === 'refresh_token') refreshes[outcome] += 1
+}
+
 const provider = (keys) =>
   new Provider(issuer, {
     jwks: { keys },
@@ -32,10 +45,13 @@ const provider = (keys) =>
     }, {
       client_id: 'quoratectl', token_endpoint_auth_method: 'none', application_type: 'native',
       grant_types: ['urn:ietf:params:oauth:grant-type:device_code'], redirect_uris: [], response_types: [],
-    }],
+    }, ...(process.env.REDIRECT_URI ? [app] : [])],
     claims: { openid: ['sub'], email: ['email', 'email_verified'], groups: ['groups'] },
     conformIdTokenClaims: false,
-    findAccount: () => ({ accountId: ada.sub, claims: () => ada }),
+    findAccount: (_context, sub) => ({ accountId: sub, claims: () => account(sub) }),
+    issueRefreshToken: (_context, client) => client.grantTypeAllowed('refresh_token'),
+    // A second use of a refresh token revokes the whole login.
+    rotateRefreshToken: true,
     features: {
       clientCredentials: { enabled: true },
       deviceFlow: { enabled: true },
@@ -43,7 +59,8 @@ const provider = (keys) =>
       introspection: { enabled: true },
       resourceIndicators: {
         enabled: true,
-        defaultResource: () => audience,
+        // The userinfo endpoint, which oauth2-proxy calls, rejects tokens that have an audience.
+        defaultResource: (_context, client) => (client.clientId === app.client_id ? undefined : audience),
         useGrantedResource: () => true,
         getResourceServerInfo: (context) => ({
           scope: 'read write', audience, accessTokenTTL: 600, accessTokenFormat: context.oidc.body?.opaque ? 'opaque' : 'jwt',
@@ -51,7 +68,7 @@ const provider = (keys) =>
         }),
       },
     },
-  })
+  }).on('grant.success', count('granted')).on('grant.error', count('rejected'))
 
 const approve = async (userCode) => {
   const code = await answer.DeviceCode.findByUserCode(userCode.replace(/[^A-Z0-9]/g, ''))
@@ -75,6 +92,7 @@ http.createServer((request, response) => {
     return approve(request.url.split('?')[1]).then(() => response.end(), (error) => response.writeHead(500).end(String(error)))
   }
   if (request.url === '/fetched') return response.end(String(fetched))
+  if (request.url === '/refreshes') return response.end(JSON.stringify(refreshes))
   if (request.url === '/jwks') fetched += 1
   answer.callback()(request, response)
 }).listen(new URL(issuer).port, '127.0.0.1')
