@@ -16,7 +16,8 @@ use resources::{
 };
 
 /// Finds the route of a request whose caller is not identified yet. Returns an error with it if the route was taken
-/// without a caller: its credential must be resolved first, or no other route matches and the client should get 401.
+/// without a caller: its credential must be resolved first, no other route matches, or its invalid credential would
+/// make the request anonymous on another route.
 #[inline(never)]
 pub(crate) fn find(
     rules: &Rules<'_>,
@@ -26,7 +27,7 @@ pub(crate) fn find(
     let (compiled, target, inputs) = (rules.compiled, request.target, request.inputs());
     // Many routes on one path must not verify the same signature many times.
     let mut known: Vec<(&CompiledRoute, Option<Identity>)> = Vec::new();
-    let (mut pending, mut failed) = (None, None);
+    let (mut pending, mut invalid, mut missing) = (None, None, None);
     let found = compiled.table.find_by(&target.host, &target.path, request.method, |tried| {
         let outcome = tried.check_request(&target.path, &inputs);
         let is_open = tried.conditions().read_caller() && !matches!(outcome, ConditionOutcome::Unmet(_));
@@ -39,6 +40,7 @@ pub(crate) fn find(
                     return outcome;
                 }
                 Err(error) => {
+                    let failed = if identify::presents_nothing(route, request) { &mut missing } else { &mut invalid };
                     failed.get_or_insert((tried.route, error));
                     known.push((route, None));
                 }
@@ -47,7 +49,14 @@ pub(crate) fn find(
         let identity = known.iter().find(|(other, _)| identifies_alike(route, other)).and_then(|(_, it)| it.as_ref());
         tried.conditions().unmet_by(identity.map(facts).as_ref()).map_or(outcome, ConditionOutcome::Unmet)
     });
-    match pending.or(failed.filter(|_| matches!(found, RouteMatch::Nothing))) {
+    let is_anonymous =
+        |route: &CompiledRoute| route.authenticate.admits_anonymous() && identify::presents_nothing(route, request);
+    let failed = match found {
+        RouteMatch::Nothing => invalid.or(missing),
+        RouteMatch::Route(index) => invalid.filter(|_| compiled.routes.get(index).is_some_and(|it| is_anonymous(it))),
+        RouteMatch::OtherMethods(_) | RouteMatch::Ambiguous(_) => None,
+    };
+    match pending.or(failed) {
         Some((index, error)) => Ok((index, Some(error))),
         None => Ok((target::route_of(found, target, Some(&inputs))?, None)),
     }

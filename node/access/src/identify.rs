@@ -12,6 +12,7 @@ mod spare;
 mod subprotocol;
 mod token;
 
+pub(crate) use anonymous::presents_nothing;
 pub use api_key::{KeyCache, accepts_canary};
 pub use client_certificate::ClientCertificate;
 pub use spare::remove_spare_credentials;
@@ -164,7 +165,7 @@ pub(crate) fn identify<'r>(
     now: impl Fn() -> Wall,
 ) -> Result<(Option<Identity>, CredentialLocation<'r>), Unidentified> {
     // Without methods, a key that is presented anyway is removed before the request is forwarded.
-    if route.authenticate.may_lack_caller() && anonymous::presents_nothing(route, request) {
+    if route.authenticate.may_lack_caller() && presents_nothing(route, request) {
         return Ok((None, CredentialLocation::Nowhere));
     }
     let mut refused = Unidentified::from(Reason::NoCredential);

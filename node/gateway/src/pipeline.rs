@@ -84,10 +84,10 @@ async fn pass(
             Screened::Target(target) => target,
         };
         let pending = match authorize(worker, &context.facts, &mut context.record, &snapshot, &target, &parts.headers) {
-            Ok(access) if access.state.changes_on_arrival => {
+            Ok(access) if arrival::has_work(&access, &snapshot.plan.compiled, &target) => {
                 arrived_uri = Box::new(parts.uri.clone());
                 let target = target.detached(&arrived_uri);
-                let routed = arrival::route(context, access, &target, parts)?;
+                let routed = arrival::route(context, access, &snapshot.plan.compiled, &target, parts)?;
                 break (target, routed);
             }
             Ok(access) => {

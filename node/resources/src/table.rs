@@ -227,14 +227,20 @@ impl RouteTable {
             return None;
         }
         let mut names = BTreeSet::new();
+        self.each_conditional(host, path, &mut |one| {
+            names.extend(one.conditions.headers().map(|name| name.as_str()));
+            names.extend(one.conditions.read_caller().then(|| credentials(one.route)).into_iter().flatten());
+        });
+        HeaderValue::try_from(Vec::from_iter(names).join(", ")).ok().filter(|value| !value.is_empty())
+    }
+
+    /// Visits the routes with conditions that a lookup of a host and path can try.
+    pub(crate) fn each_conditional<'t>(&'t self, host: &str, path: &str, visit: &mut dyn FnMut(&'t ConditionalPath)) {
         self.search(host, path, |slot| {
-            let conditional = slot.choices.iter().filter_map(|choice| choice.conditional.as_ref());
-            names.extend(conditional.clone().flat_map(|one| one.conditions.headers()).map(|name| name.as_str()));
-            names.extend(conditional.filter(|one| one.conditions.read_caller()).flat_map(|one| credentials(one.route)));
+            slot.choices.iter().filter_map(|choice| choice.conditional.as_deref()).for_each(&mut *visit);
             // A route without conditions ends every lookup.
             slot.choices.last().filter(|last| last.conditional.is_none())
         });
-        HeaderValue::try_from(Vec::from_iter(names).join(", ")).ok().filter(|value| !value.is_empty())
     }
 
     /// The routes with conditions that exceed the maximum on a host and path.

@@ -7,11 +7,11 @@ use http::{HeaderMap, HeaderName};
 use resources::{compile::CompiledRoute, document::Method};
 
 /// Whether every place that the route's methods read is absent or empty.
-pub(super) fn presents_nothing(route: &CompiledRoute, request: &AccessRequest<'_>) -> bool {
+pub(crate) fn presents_nothing(route: &CompiledRoute, request: &AccessRequest<'_>) -> bool {
     route.authenticate.methods().iter().flat_map(Method::each).all(|method| match (method, request.presented) {
         (Method::ClientCertificate, _) => request.certificate.is_none(),
         (_, Presented::Headers(headers)) => !is_in(method, route, request.target.query, headers),
-        (_, Presented::Nothing) => true,
+        (_, Presented::Nothing | Presented::Several([])) => true,
         (_, Presented::Text(_) | Presented::Id(_) | Presented::Several(_) | Presented::Proven(_)) => false,
     })
 }

@@ -13,8 +13,15 @@ use access::{
 };
 use http::{Uri, request::Parts};
 use reasons::Reason;
-use resources::document::CredentialPlace;
+use resources::{compile::Compiled, document::CredentialPlace};
 use smallvec::SmallVec;
+
+/// Whether a request needs [`route`].
+#[inline]
+pub(super) fn has_work(access: &AuthorizedRequest<'_>, compiled: &Compiled, target: &RequestTarget<'_>) -> bool {
+    access.state.changes_on_arrival
+        || (compiled.table.reads_callers() && !compiled.caller_places(&target.host, &target.path).is_empty())
+}
 
 /// Like [`RoutedRequest::new`]. `target` keeps the query as it arrived, because conditions of routes may test it.
 ///
@@ -24,6 +31,7 @@ use smallvec::SmallVec;
 pub(super) fn route<'s>(
     context: &mut RequestContext,
     access: AuthorizedRequest<'s>,
+    compiled: &Compiled,
     target: &RequestTarget<'_>,
     parts: &mut Parts,
 ) -> Result<RoutedRequest<'s>, Rejection> {
@@ -38,7 +46,8 @@ pub(super) fn route<'s>(
     if let Some(place) = access.identity.as_ref().and_then(|caller| caller.token_place(route, access.credential)) {
         kept.token = context.facts.access_request(target, &parts.headers).as_header(place, "Bearer ");
     }
-    let places: Vec<&CredentialPlace> = route.authenticate.places().collect();
+    let mut places = compiled.caller_places(&target.host, &target.path);
+    places.extend(route.authenticate.places());
     remove_parameters(&places, &mut parts.uri).ok_or(Rejection::new(ProblemType::BadRequest, Reason::Path))?;
     let mut routed = RoutedRequest::new(context, access, target, parts)?;
     CredentialPlace::remove_cookies(&places, &mut parts.headers);

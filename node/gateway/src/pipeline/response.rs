@@ -237,18 +237,14 @@ pub(crate) fn of_upgrade(
 pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: &mut Response<ResponseBody>) {
     let state = context.record.route.and_then(|route| context.record.snapshot.plan.route_states.get(route));
     let mut earlier_vary = None;
-    let is_changed = state.is_none_or(|state| !state.filters.is_empty()) || context.from_service.is_some();
+    let is_personal = context.from_service.is_some();
+    let is_changed = is_personal || state.is_none_or(|state| !state.filters.is_empty());
     if is_changed {
-        let is_personal = context.from_service.is_some();
         if let Some(added) = context.from_service.take() {
             forward_auth::add(*added, response.headers_mut());
         }
         earlier_vary = context.record.route().and_then(|route| vary::before_rules(route, response.headers()));
         filter(&mut context, parts, response);
-        if is_personal {
-            // Last, so that no response rule lets a shared cache store a login cookie.
-            vary::make_private(response.headers_mut());
-        }
     }
     let shared = &context.connection.worker.shared;
     let node = shared.settings.names_node.then_some(&shared.node_header);
@@ -275,6 +271,10 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
     }
     if is_changed && let Some(route) = context.record.route() {
         filter::apply_rules(&route.headers().always, &route.headers().always, response.headers_mut());
+        if is_personal {
+            // Last, so that no rule lets a shared cache store a login cookie.
+            vary::make_private(response.headers_mut());
+        }
     }
     if let Some(agreed) = context.agreed.take() {
         context.record.status = response.status().as_u16();

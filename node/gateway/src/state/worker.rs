@@ -206,7 +206,7 @@ pub(crate) struct RouteState {
     pub(crate) mirror: Option<Arc<Mirror>>,
     /// `None` if the route has no `forward_auth`.
     pub(crate) auth_service: Option<Box<AuthService>>,
-    /// Whether `pipeline/arrival.rs` has any work.
+    /// Whether the route's own options need `pipeline/arrival.rs`.
     pub(crate) changes_on_arrival: bool,
     pub(crate) caller_headers: CallerHeaders,
     pub(crate) meter: RouteMeter,

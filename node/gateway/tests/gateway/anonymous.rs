@@ -128,7 +128,7 @@ async fn an_office_needs_no_credential_and_explain_agrees() {
         cluster.apply(&route(&format!("authenticate: [{methods}]"))).await;
         let reply = Client::http1(from(client, cluster.address()).await).await.get("/x", "").await;
         assert_eq!(reply.status, status, "{methods} {client}");
-        let (credential, client) = (Presented::Nothing, client.parse().ok());
+        let (credential, client) = (Presented::Several(&[]), client.parse().ok());
         let request = HypotheticalRequest { credential, certificate: None, method: "GET", url: "/x", client };
         let explained = explain(&cluster.state.registry, Wall(NOW_MS), &request);
         assert!(explained.reason.starts_with(reason), "{explained:?}");

@@ -91,3 +91,17 @@ async fn another_reading_of_a_path_meets_the_callers_own_route() {
     assert_eq!(ask(cluster.address(), get("/a%2Fb", &acme)).await.status, 200);
     assert_eq!(ask(cluster.address(), get("/a%2Fb", &tester)).await.problem(), "403 forbidden");
 }
+
+#[tokio::test]
+async fn a_credential_for_a_route_that_was_tried_is_removed_and_never_anonymous_if_invalid() {
+    let upstream = Upstream::echo().await;
+    let text = "routes:
+  base: { paths: [/x], upstream: u, authenticate: [api_key, anonymous], policies: off }
+  beta: { paths: [/x], respond: {}, match: { role: beta }, authenticate: ['api_key in query:k', 'token in cookie:t'] }";
+    let (cluster, acme) = start(&upstream, text).await;
+    let cookie = format!("t={}; a=1", token(&json!({})));
+    let reply = ask(cluster.address(), with_headers(&format!("/x?k={acme}&b"), "", &[("cookie", &cookie)])).await;
+    assert_eq!((reply.json()["target"].as_str(), reply.received("cookie").as_deref()), (Some("/x?b"), Some("a=1")));
+    assert_eq!(ask(cluster.address(), get("/x?k=wrong", "")).await.problem(), "401 unauthenticated");
+    assert_eq!(ask(cluster.address(), get("/x?k=wrong", &acme)).await.json()["target"], "/x");
+}

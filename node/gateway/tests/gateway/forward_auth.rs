@@ -372,7 +372,8 @@ fn explain_and_diff_show_the_service() {
 
 #[tokio::test]
 async fn a_renewed_cookie_reaches_the_client_and_no_cache() {
-    let mut gateway = CheckedGateway::start("upstream: u, cache: {}").await;
+    let public = "headers: { always: { set: { Cache-Control: 'public, max-age=9' } } }";
+    let mut gateway = CheckedGateway::start(&format!("upstream: u, cache: {{}}, {public}")).await;
     let renewed = [("set-cookie", "a=1"), ("set-cookie", "b=2"), ("x-debug", "internal")];
     let (_, reply) = gateway.decide(gateway.get(), verdict(202, &renewed, "")).await;
     assert_eq!(Vec::from_iter(reply.headers.get_all("set-cookie")), ["a=1", "b=2"]);

@@ -172,6 +172,20 @@ impl Compiled {
     pub fn vary(&self, host: &str, path: &str) -> Option<HeaderValue> {
         self.table.vary(host, path, |index| self.routes.get(index).map(|it| it.credential_names()).unwrap_or_default())
     }
+
+    /// The parameters and cookies in which routes with conditions on the caller look for it on a host and path. Callers
+    /// send their credentials there, whichever route they then reach.
+    #[must_use]
+    pub fn caller_places(&self, host: &str, path: &str) -> Vec<&CredentialPlace> {
+        let mut places = Vec::new();
+        self.table.each_conditional(host, path, &mut |one| {
+            let route = self.routes.get(one.route).filter(|_| one.conditions.read_caller());
+            places.extend(route.into_iter().flat_map(|route| route.authenticate.places()));
+        });
+        places.sort_unstable();
+        places.dedup();
+        places
+    }
 }
 
 impl CompiledRoute {

@@ -125,9 +125,9 @@ fn a_route_whose_conditions_fail_counts_as_absent() {
             ("GET https://a.test/o/9|x-forwarded-proto:https, http|trusted:", "any"),
         ],
     );
-    assert_eq!(compiled.table.vary("a.test", "/o/7").unwrap(), "p, r");
-    assert_eq!(compiled.table.vary("other", "/o/7").unwrap(), "p");
-    assert_eq!(compiled.table.vary("other", "/x"), None);
+    assert_eq!(compiled.vary("a.test", "/o/7").unwrap(), "p, r");
+    assert_eq!(compiled.vary("other", "/o/7").unwrap(), "p");
+    assert_eq!(compiled.vary("other", "/x"), None);
 }
 
 #[test]
