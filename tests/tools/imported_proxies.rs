@@ -3,11 +3,12 @@
 //!
 //! `QUORATE_IMPORT_SEEDS=A..B` runs other generated configurations.
 
+mod addresses;
 mod cases;
 mod nginx;
 mod traefik;
 
-use std::{cell::RefCell, collections::BTreeMap, fmt::Write, fs, ops::Range, path::Path};
+use std::{cell::RefCell, collections::BTreeMap, fmt::Write, fs, net::SocketAddr, ops::Range, path::Path};
 use tests::{
     Dev, DevOptions, Upstream,
     client::{Answer, Client, Connection, call},
@@ -47,6 +48,8 @@ type Observed = BTreeMap<&'static str, String>;
 /// The old gateway, with its clients for plain HTTP and for HTTPS.
 struct OldProxy {
     clients: [Client; 2],
+    /// Its listener for plain HTTP.
+    address: SocketAddr,
     _process: Process,
 }
 
@@ -58,7 +61,7 @@ struct ImportBench {
 
 /// One configuration, running in both gateways.
 struct ProxyPair {
-    _old: OldProxy,
+    old: OldProxy,
     /// Each remark as `kind: message`.
     remarks: Vec<String>,
     /// The configuration and its import.
@@ -173,20 +176,18 @@ impl ImportBench {
         let new = [self.dev.client(1), without_server_name(self.dev.tls_client(1))];
         let connections =
             RefCell::new([&old.clients, &new].map(|both| both.each_ref().map(|one| one.connect().unwrap())));
-        ProxyPair {
-            _old: old,
-            connections,
-            remarks,
-            description: format!("{text}\n{}", imported.stdout),
-            _folder: folder,
-        }
+        ProxyPair { old, connections, remarks, description: format!("{text}\n{}", imported.stdout), _folder: folder }
     }
 }
 
 impl OldProxy {
     fn new(process: Process, folder: &Path, ports: [u16; 2]) -> Self {
         let [plain, secure] = ports.map(|port| Client::new(&format!("127.0.0.1:{port}")));
-        Self { clients: [plain, without_server_name(secure.tls(&folder.join("certificate.pem")))], _process: process }
+        Self {
+            clients: [plain, without_server_name(secure.tls(&folder.join("certificate.pem")))],
+            address: ([127, 0, 0, 1], ports[0]).into(),
+            _process: process,
+        }
     }
 }
 

@@ -263,6 +263,7 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
         let chosen = apisix.plans.chosen(|limit| (limit.plugin.name == *name).then_some(u8::from(!limit.is_of_group)));
         plans::apply(draft, &mut route, own.as_ref(), &chosen, plugin::planned_limit);
     }
+    draft.admit_guests(&mut route);
     if upstream.is_none() && route.answer.is_none() {
         route.guard.is_closed = true;
         let message = format!("route {}: no upstream found: set `upstream`, `respond` or `redirect`", route.name);

@@ -1,7 +1,7 @@
 //! What the operator tells an import because the configuration does not say it.
 
 use crate::{
-    ImportSource::{Apisix, Kong, Openapi, Traefik},
+    ImportSource::{Apisix, Htpasswd, Kong, Nginx, Openapi, Traefik},
     draft::Draft,
     remark::RemarkKind,
 };
@@ -28,7 +28,7 @@ pub struct ImportChoices {
     /// Kong, Traefik: accept the ACME CA's terms of service, and import ACME settings as `certificates`.
     #[arg(long)]
     pub acme_terms_agreed: bool,
-    /// Kong, APISIX: new folder for JWT secrets and passwords, with scripts that store them in the cluster. Only its
+    /// New folder for JWT secrets, passwords and secret headers, with scripts that store them in the cluster. Only its
     /// owner can read it.
     #[arg(long, value_name = "FOLDER")]
     pub secrets: Option<std::path::PathBuf>,
@@ -36,6 +36,9 @@ pub struct ImportChoices {
     /// parameter, otherwise radixtree_host_uri]
     #[arg(long, value_name = "NAME")]
     pub router: Option<ApisixRouter>,
+    /// htpasswd: role that the file's users get. [default: users]
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub role: Option<String>,
 }
 
 /// How APISIX chose a route.
@@ -55,7 +58,7 @@ pub enum ApisixRouter {
 impl ImportChoices {
     /// Reports the flags that had no effect on the finished draft.
     pub(crate) fn report_unused(&self, draft: &mut Draft) {
-        let Self { issuer, audience: _, bearer_keys, default_auth, acme_terms_agreed, secrets, router } = self;
+        let Self { issuer, audience: _, bearer_keys, default_auth, acme_terms_agreed, secrets, router, role } = self;
         let source = draft.source;
         let mut say = |message: String| draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
         for (flag, is_given, sources) in [
@@ -63,7 +66,8 @@ impl ImportChoices {
             ("--bearer-keys", *bearer_keys, &[Openapi]),
             ("--default-auth", default_auth.is_some(), &[Openapi]),
             ("--acme-terms-agreed", *acme_terms_agreed, &[Kong, Traefik]),
-            ("--secrets", secrets.is_some(), &[Kong, Apisix]),
+            ("--secrets", secrets.is_some(), &[Kong, Apisix, Nginx, Traefik]),
+            ("--role", role.is_some(), &[Htpasswd]),
             ("--router", router.is_some(), &[Apisix]),
         ] {
             if is_given && !sources.contains(&source) {

@@ -1,6 +1,11 @@
 //! Cross-origin resource sharing, as the field `cors` of a route.
 
-use crate::draft::RouteDraft;
+mod expression;
+
+use crate::{
+    draft::RouteDraft,
+    remark::RemarkKind::{self, Changed, Missing},
+};
 use resources::document::OriginPattern;
 use serde_json::{Map, Value, json};
 use units::Span;
@@ -11,8 +16,10 @@ const MAX_AGE_MAX: u64 = 86_400;
 /// The source gateway's CORS settings.
 #[derive(Clone, Debug, Default)]
 pub struct CorsDraft {
-    /// `*` for all.
+    /// `*` for all. A star beside other text was no wildcard.
     pub origins: Vec<String>,
+    /// Regular expressions for further origins.
+    pub expressions: Vec<String>,
     /// Empty or `*` for all.
     pub methods: Vec<String>,
     /// Empty or `*` for all.
@@ -26,14 +33,14 @@ pub struct CorsDraft {
 impl CorsDraft {
     /// Writes the settings into a route, whose methods must already be set. Returns notes on settings without an
     /// equivalent. Doubtful settings are dropped, because the result must never allow more than the original.
-    pub fn apply(mut self, route: &mut RouteDraft) -> Vec<String> {
-        let mut notes = Vec::new();
+    pub fn apply(mut self, route: &mut RouteDraft) -> Vec<(RemarkKind, String)> {
+        let mut notes = self.resolve_origins();
         let has_any = |list: &[String]| list.iter().any(|one| one == "*" || one == "**");
         if has_any(&self.origins) {
             if std::mem::take(&mut self.credentials) {
                 let note = "CORS credentials are not allowed with the origin \"*\", so browsers no longer send \
                             cookies: to allow them, list `cors.origins` and set `cors.credentials`";
-                notes.push(note.to_owned());
+                notes.push((Missing, note.to_owned()));
             }
             self.origins = vec!["*".to_owned()];
         }
@@ -42,11 +49,14 @@ impl CorsDraft {
             match OriginPattern::new(origin).map(|origin| origin.to_string()) {
                 Ok(origin) if !seen.insert(origin.clone()) => {}
                 Ok(origin) => origins.push(origin),
-                Err(error) => notes.push(error),
+                Err(error) => notes.push((Missing, error)),
             }
         }
         if origins.is_empty() {
-            notes.push("CORS is not imported, because it has no supported origin: set `cors` on the route".to_owned());
+            notes.push((
+                Missing,
+                "CORS is not imported, because it has no supported origin: set `cors` on the route".to_owned(),
+            ));
             return notes;
         }
         let mut fields = Map::from_iter([("origins".to_owned(), json!(origins))]);
@@ -55,20 +65,20 @@ impl CorsDraft {
             let is_sent = |method: &str| !matches!(method, "OPTIONS" | "CONNECT" | "TRACE");
             self.methods.retain(|one| is_sent(one) && (route.methods.is_empty() || route.methods.contains(one)));
             if self.methods.is_empty() {
-                notes.push(
-                    "CORS is not imported, because the route accepts none of its methods: set `cors` on the \
-                     route"
-                        .to_owned(),
-                );
+                let note =
+                    "CORS is not imported, because the route accepts none of its methods: set `cors` on the route";
+                notes.push((Missing, note.to_owned()));
                 return notes;
             }
             fields.insert("methods".to_owned(), json!(self.methods));
         }
-        if has_any(&self.expose) {
-            notes.push(
-                "exposing all response headers (*) is not supported: list the headers in `cors.expose`".to_owned(),
-            );
-            self.expose.clear();
+        if has_any(&self.expose) && self.credentials {
+            let note = "browsers ignore the exposed header `*` in requests with cookies, and it is left out for all others \
+                        too: list the headers in `cors.expose`";
+            notes.push((Changed, note.to_owned()));
+            self.expose.retain(|name| !name.starts_with('*'));
+        } else if has_any(&self.expose) {
+            self.expose = vec!["*".to_owned()];
         }
         if has_any(&self.headers) {
             self.headers.clear();
@@ -87,6 +97,32 @@ impl CorsDraft {
             fields.insert("max_age".to_owned(), json!(Span::from_ms(seconds.min(MAX_AGE_MAX) * 1_000).to_string()));
         }
         route.cors = Some(Value::Object(fields));
+        notes
+    }
+
+    /// Leaves only the wildcards in `origins` that the source had.
+    fn resolve_origins(&mut self) -> Vec<(RemarkKind, String)> {
+        let mut notes = Vec::new();
+        for origin in self.origins.extract_if(.., |origin| origin.contains('*') && origin.contains("://")) {
+            let what = if origin.contains("://*.") { "subdomain" } else { "other host or port" };
+            let note = format!("{origin} matched no {what}, and is left out: to allow them, add it to `cors.origins`");
+            notes.push((Changed, note));
+        }
+        for text in &self.expressions {
+            let Some(origins) = expression::origins(text) else {
+                let note = format!(
+                    "the expression {text} is not an origin pattern, so its origins are not allowed: list them in `cors.origins`"
+                );
+                notes.push((Missing, note));
+                continue;
+            };
+            let depth =
+                if origins.iter().any(|one| one.contains("://*.")) { ", with subdomains at any depth" } else { "" };
+            let note =
+                format!("the expression {text} now allows only {}{depth}: check `cors.origins`", origins.join(", "));
+            notes.push((Changed, note));
+            self.origins.extend(origins);
+        }
         notes
     }
 }

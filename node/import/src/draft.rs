@@ -4,14 +4,17 @@
 mod conditions;
 mod decided;
 mod guard;
+mod guests;
 mod header_keys;
 mod headers;
 mod lost;
 mod order;
 mod route;
+mod upstream_copies;
 
 pub use conditions::{ConditionsDraft, TestDraft};
-pub use guard::Guard;
+pub use guard::{Guard, GuestAccess};
+pub use guests::ConsumerAccess;
 pub use headers::{HeaderDraft, HeaderEdits};
 pub use lost::{LostRoute, OldMatching};
 pub use order::{RankedPath, RankedRoute};
@@ -86,6 +89,18 @@ pub struct Draft {
     pub secrets: Vec<CarriedSecret>,
     /// The names of OpenID Connect client secrets, by endpoint, client and value.
     pub client_secrets: BTreeMap<(String, String, Option<String>), String>,
+    /// The names of the secrets in request headers, by header and value.
+    header_secrets: BTreeMap<(String, String), String>,
+    /// The upstreams of which a route has a copy.
+    copied: BTreeSet<String>,
+    /// Cedar conditions that restrict single consumers on every route.
+    pub consumer_rules: Vec<String>,
+    /// The consumers, by each of their names and ids in the source.
+    profiles: BTreeMap<String, Rc<guests::ConsumerProfile>>,
+    /// The consumers that stand for a key of the source, by the key's hash.
+    key_owners: BTreeMap<String, String>,
+    /// The consumers that stand for a user of the source, with the hash of its password, by the user's name.
+    pub user_owners: BTreeMap<String, (String, String)>,
     /// Whether some consumer has the attribute `custom_id`.
     pub has_custom_ids: bool,
     secret_names: TakenNames,
@@ -177,6 +192,12 @@ impl Draft {
             jwts: Vec::new(),
             secrets: Vec::new(),
             client_secrets: BTreeMap::new(),
+            header_secrets: BTreeMap::new(),
+            copied: BTreeSet::new(),
+            consumer_rules: Vec::new(),
+            profiles: BTreeMap::new(),
+            key_owners: BTreeMap::new(),
+            user_owners: BTreeMap::new(),
             has_custom_ids: false,
             secret_names: BTreeMap::new(),
             plan_names: BTreeMap::new(),
@@ -265,6 +286,26 @@ impl Draft {
         let sha256 = hex::encode(Sha256::digest(key.as_bytes()));
         self.keys.push(KeyRow { sha256, consumer: consumer.to_owned() });
         true
+    }
+
+    /// The consumer that has this key and no other. A key that two routes accept must not admit other keys to both.
+    pub fn consumer_of_key(&mut self, key: &str, wanted: &str) -> String {
+        let sha256 = hex::encode(Sha256::digest(key.as_bytes()));
+        self.budget.spend(1, ITEM_BYTES + key.len());
+        self.key_owners.get(&sha256).cloned().unwrap_or_else(|| {
+            let consumer = self.new_consumer(wanted);
+            self.put(Section::Consumers, consumer.clone(), json!({}), Vec::new());
+            self.put_key(&consumer, key);
+            self.key_owners.insert(sha256, consumer.clone());
+            consumer
+        })
+    }
+
+    /// The role for the users of a password file. Two files never share a role.
+    pub fn role_of_file(&mut self, path: &str) -> String {
+        let wanted = format!("users-{}", valid_name(path.rsplit('/').next().unwrap_or(path)));
+        let names = &mut self.role_names;
+        self.roles.entry(("file", path.to_owned())).or_insert_with(|| free_name(names, &wanted)).clone()
     }
 
     /// Explains why a consumer gets no credentials: a plugin restricted it. A policy could not replace the plugin, since

@@ -5,6 +5,16 @@ use crate::{
     secret,
 };
 
+/// Why a header with a secret is not set.
+pub const SECRET: &str = "the value looks like a secret and is not copied: store it with `quoratectl secrets set`, and \
+                          reference it in the upstream's `credentials`";
+
+/// The field `host` of an upstream that always gets this `Host`. `None` if the text is not a host with an optional port.
+pub fn fixed_host(text: &str) -> Option<serde_json::Value> {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte));
+    (is_plain && text.parse::<http::uri::Authority>().is_ok()).then(|| serde_json::json!({ "fixed": text }))
+}
+
 /// Checks that a resource file can set a header to this value. `is_variable` means that the value is computed per
 /// request.
 ///
@@ -16,8 +26,7 @@ pub fn to_set(name: &str, value: &str, is_variable: bool) -> Result<(), &'static
                     built-in header (docs/http.md)");
     }
     if secret::is_in_header(name, value) {
-        return Err("the value looks like a secret and is not copied: store it with `quoratectl secrets set`, and \
-                    reference it in the upstream's `credentials`");
+        return Err(SECRET);
     }
     Ok(())
 }

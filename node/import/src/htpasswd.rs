@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 /// Maximum length of a user name for password authentication.
 const USER_BYTES_MAX: usize = 256;
-/// The role given to all users of the file.
+/// The role given to all users of the file, unless `--role` names another.
 const GROUP: &str = "users";
 
 /// Reads a file with a user name, a colon and a hash on each line.
@@ -38,7 +38,8 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     if !mistakes.is_empty() {
         return Err(mistakes);
     }
-    let role = draft.role(GROUP);
+    let role = draft.choices.role.clone().unwrap_or_else(|| GROUP.to_owned());
+    let role = draft.role(&role);
     let message = format!(
         "password hashes are not imported, so each user gets a new password: set `authenticate: \
                            [basic]` on their routes, and permit the role {role} in a policy"
@@ -68,6 +69,43 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         draft.users.push((user.to_owned(), consumer));
     }
     Ok(())
+}
+
+/// The principal for the users of a password file that a configuration names, and the remark that says how to import them.
+pub fn users_of(draft: &mut Draft, path: &str) -> (String, String) {
+    let role = draft.role_of_file(path);
+    let message = format!(
+        "the users of {path} get 401 until you import them, with new passwords: run `quorate import htpasswd` on that file \
+         with `--role {role}`"
+    );
+    (format!("Role::\"{role}\""), message)
+}
+
+impl Draft {
+    /// The consumer for a user that a configuration lists with the hash of its password.
+    ///
+    /// # Errors
+    /// Why the user cannot be imported.
+    pub fn consumer_of_user(&mut self, user: &str, hash: &str) -> Result<String, &'static str> {
+        if user.is_empty() || user.contains(['$', '{']) || unusable_reason(user).is_some() {
+            return Err("a user name is a variable or invalid");
+        }
+        if let Some((consumer, known)) = self.user_owners.get(user) {
+            // A user has one password here, which would open both routes.
+            return if known == hash {
+                Ok(consumer.clone())
+            } else {
+                Err("a user of this name has another password elsewhere")
+            };
+        }
+        let consumer = self.new_consumer(user);
+        let message = format!("user {user:?} is imported as consumer {consumer}, which is the name that upstreams get");
+        let remarks = Vec::from_iter((consumer != user).then(|| self.remark(RemarkKind::Changed, 0, message)));
+        self.put(Section::Consumers, consumer.clone(), json!({}), remarks);
+        self.users.push((user.to_owned(), consumer.clone()));
+        self.user_owners.insert(user.to_owned(), (consumer.clone(), hash.to_owned()));
+        Ok(consumer)
+    }
 }
 
 /// Why a user name cannot be written to the list of users, if it cannot.

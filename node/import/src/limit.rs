@@ -1,6 +1,6 @@
 //! Translates limits of the form "N requests in M seconds".
 
-use crate::draft::{Draft, Section};
+use crate::draft::{Draft, RouteDraft, Section};
 use serde_json::{Map, Value, json};
 
 /// Why a route is closed whose limit is a variable, or too small to express.
@@ -55,10 +55,25 @@ pub fn put(draft: &mut Draft, wanted: &str, rule: Map<String, Value>, per: &str,
     fields.insert("per".to_owned(), json!(per));
     if is_of_node {
         fields.insert("scope".to_owned(), json!("node"));
-    } else if per == "ip" || per.starts_with("header:") {
-        fields.insert("max_subjects".to_owned(), json!(SUBJECTS));
+    } else {
+        bound_subjects(&mut fields, per);
     }
     draft.shared(Section::Limits, wanted, Value::Object(fields), Vec::new())
+}
+
+/// Sets `max_subjects` on a cluster-wide limit that needs it.
+pub fn bound_subjects(fields: &mut Map<String, Value>, per: &str) {
+    if per == "ip" || per.starts_with("header:") {
+        fields.insert("max_subjects".to_owned(), json!(SUBJECTS));
+    }
+}
+
+/// Removes the headers that describe a route's limits from all of its responses.
+pub fn hide_headers(route: &mut RouteDraft) {
+    for name in ["RateLimit", "RateLimit-Policy"] {
+        route.response_headers.remove(name);
+        route.response_headers.keep_on_rejections(name);
+    }
 }
 
 #[cfg(test)]

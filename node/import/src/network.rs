@@ -2,6 +2,19 @@
 
 use std::net::IpAddr;
 
+/// Maximum operands in one chain of `||`. Each counts against the 64 levels that a policy may have.
+const CHAIN_MAX: usize = 12;
+
+/// The condition that a client is on the first list, if that has entries, and not on the second. `None` if both are
+/// empty, or an entry is not a network.
+pub fn admitted(allowed: &[String], denied: &[String]) -> Option<String> {
+    match (allowed.is_empty(), denied.is_empty()) {
+        (_, true) => in_any(allowed),
+        (true, false) => Some(format!("!({})", in_any(denied)?)),
+        (false, false) => Some(format!("({}) && !({})", in_any(allowed)?, in_any(denied)?)),
+    }
+}
+
 /// Joins one `context.client.isInRange(ip("10.0.0.0/8"))` per network with `||`. `None` if the list is empty or an
 /// entry is not a network.
 pub fn in_any(networks: &[String]) -> Option<String> {
@@ -13,8 +26,11 @@ pub fn in_any(networks: &[String]) -> Option<String> {
             if length.is_empty() { bits } else { length.parse::<u8>().ok().filter(|length| *length <= bits)? };
         Some(format!("context.client.isInRange(ip(\"{address}/{length}\"))"))
     };
-    let all: Option<Vec<String>> = networks.iter().map(one).collect();
-    all.filter(|all| !all.is_empty()).map(|all| all.join(" || "))
+    let mut all: Vec<String> = networks.iter().map(one).collect::<Option<_>>()?;
+    while all.len() > CHAIN_MAX {
+        all = all.chunks(CHAIN_MAX).map(|chain| format!("({})", chain.join(" || "))).collect();
+    }
+    (!all.is_empty()).then(|| all.join(" || "))
 }
 
 #[cfg(test)]

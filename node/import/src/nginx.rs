@@ -3,6 +3,7 @@
 //! nginx: the nearest block that has a directive supplies all directives of that name.
 
 mod answer;
+mod api_keys;
 mod auth_request;
 mod condition;
 mod cors;

@@ -5,6 +5,7 @@ mod bundle;
 mod fields;
 mod security;
 mod swagger;
+mod unchecked;
 
 use crate::{
     FindIncluded,
@@ -75,7 +76,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         }
         Ok(_) if is_swagger => inline_api(draft, swagger::to_openapi(&document, &budget), &title),
         Ok(true) => inline_api(draft, document, &title),
-        Ok(false) => attached_api(draft, text, &title),
+        Ok(false) => attached_api(draft, text, document, &title),
     };
     fields::report_unknown(draft, root);
     let rules = SecurityRules::new(draft, root);
@@ -155,8 +156,9 @@ fn swagger_url(root: Lookup<'_>) -> String {
     origin.unwrap_or_default() + &root.get("basePath").text().unwrap_or_default()
 }
 
-/// Adds the document's file as an API resource for request validation. `None` if it cannot be used for that.
-fn attached_api(draft: &mut Draft, text: &str, title: &str) -> Option<String> {
+/// Adds the document's file as an API resource for request validation, or a copy if the gateway rejects the file. `None` if
+/// neither can be used.
+fn attached_api(draft: &mut Draft, text: &str, document: Value, title: &str) -> Option<String> {
     let path = std::path::Path::new(&*draft.file);
     let Some(file) = path.file_name().and_then(|name| name.to_str()).filter(|_| path.is_file()) else {
         let message = format!("{UNCHECKED}: save it as a file next to the resource file and import again");
@@ -164,41 +166,58 @@ fn attached_api(draft: &mut Draft, text: &str, title: &str) -> Option<String> {
         return None;
     };
     let message = format!("the resource file refers to {file}: keep both in the same folder");
-    let attached = AttachedFile { name: draft.file.to_string(), text: text.to_owned() };
-    api(draft, json!({ "file": file }), Some(attached), title, message)
+    let (fields, attached) =
+        (json!({ "file": file }), AttachedFile { name: draft.file.to_string(), text: text.to_owned() });
+    if faults(draft, &fields, Some(&attached))?.is_empty() {
+        draft.attached = Some(attached);
+        return Some(put_api(draft, fields, title, message));
+    }
+    inline_api(draft, document, title)
 }
 
 /// Adds a converted document as an API resource. `None` if it cannot be used for validation.
 fn inline_api(draft: &mut Draft, mut document: Value, title: &str) -> Option<String> {
     bundle::remove_prose(&mut document);
+    let removed = unchecked::remove(&mut document);
+    let faults = faults(draft, &document, None)?;
+    for place in faults.iter().take(MISTAKES_MAX) {
+        let field = place.field.trim_start_matches("apis.it").trim_start_matches('.');
+        draft.remarks.push(draft.remark(RemarkKind::Missing, 0, format!("{UNCHECKED}: {field}: {}", place.message)));
+    }
+    if !faults.is_empty() {
+        return None;
+    }
+    for unchecked::RemovedKeyword { pointer, is_constraint } in removed {
+        let (kind, result) = if is_constraint {
+            (RemarkKind::Missing, "so values that only it rejected now pass: check them in the upstream")
+        } else {
+            (RemarkKind::Changed, "which changes no check")
+        };
+        draft.remarks.push(draft.remark(
+            kind,
+            0,
+            format!("{pointer} is invalid or not supported, and is left out, {result}"),
+        ));
+    }
     let message = "the resource file holds a converted copy of the document: import again when the document changes";
-    api(draft, document, None, title, message.to_owned())
+    Some(put_api(draft, document, title, message.to_owned()))
 }
 
-fn api(draft: &mut Draft, fields: Value, attached: Option<AttachedFile>, title: &str, note: String) -> Option<String> {
+/// Why the gateway would reject an API resource. `None` if the budget is spent.
+fn faults(draft: &Draft, fields: &Value, attached: Option<&AttachedFile>) -> Option<Vec<Diagnostic>> {
     let probe = format!("apis: {}", yaml::flow(&json!({ "it": fields })));
-    if !draft.budget.spend(BYTES_PER_OUTPUT_BYTE, probe.len()) {
-        return None;
-    }
-    if let Err(places) =
-        resources::parse_all([("resources", probe.as_str())], |_, _| attached.clone().ok_or_else(String::new))
-    {
-        for place in places.into_iter().take(MISTAKES_MAX) {
-            let field = place.field.trim_start_matches("apis.it").trim_start_matches('.').to_owned();
-            let message = format!("{UNCHECKED}: {field}: {}", place.message);
-            draft.remarks.push(draft.remark(
-                RemarkKind::Missing,
-                if attached.is_some() { place.line } else { 0 },
-                message,
-            ));
-        }
-        return None;
-    }
+    draft.budget.spend(BYTES_PER_OUTPUT_BYTE, probe.len()).then(|| {
+        let file =
+            resources::parse_all([("resources", probe.as_str())], |_, _| attached.cloned().ok_or_else(String::new));
+        file.and_then(|file| resources::plan(&machine::Registry::default(), &file, false)).err().unwrap_or_default()
+    })
+}
+
+fn put_api(draft: &mut Draft, fields: Value, title: &str, note: String) -> String {
     let remark = draft.remark(RemarkKind::Changed, 0, note);
     let name = draft.name(Section::Apis, title);
     draft.put(Section::Apis, name.clone(), fields, vec![remark]);
-    draft.attached = attached;
-    Some(name)
+    name
 }
 
 /// Groups the document's operations into routes.

@@ -19,6 +19,8 @@ const PLANS_MAX: usize = 256;
 /// The amounts that stand for "no limit".
 const QUOTA_MAX: u64 = machine::cap::LIMIT_TOKENS_MAX;
 const RATE_MAX: &str = "1000000/s";
+/// The fields of a limit that a plan replaces.
+pub const AMOUNT: [&str; 3] = ["rate", "burst", "quota"];
 
 /// Adds a plugin's limits to a route.
 pub type LimitTranslator = fn(&mut Draft, &PluginUse<'_>, &mut RouteDraft);
@@ -147,6 +149,11 @@ pub fn apply(
         swap(&mut probe, route);
         let own = limits_of(draft, plugin, &mut probe, translate);
         swap(&mut probe, route);
+        if probe.response_headers.has("RateLimit") && !route.response_headers.has("RateLimit") {
+            let text =
+                "the limit of a consumer or group cannot hide headers, so its callers see the `RateLimit` headers";
+            plugin.remark_once(draft, route, RemarkKind::Changed, text);
+        }
         for mut new in own {
             if let Some(per) = new.counting.get("per").filter(|_| !new.is_per_consumer()).cloned() {
                 if *is_shared {
@@ -184,6 +191,12 @@ pub fn apply(
     }
 }
 
+/// Whether a limit has the default amount that no caller reaches.
+pub fn is_unlimited(limit: &Map<String, Value>) -> bool {
+    let text = |key: &str| limit.get(key).and_then(Value::as_str).unwrap_or_default();
+    text("rate") == RATE_MAX || text("quota").starts_with(&format!("{QUOTA_MAX}/"))
+}
+
 /// The limits that a plugin would add. Its other effects on the route stay.
 fn limits_of(
     draft: &Draft,
@@ -200,7 +213,7 @@ fn limits_of(
     let limits = entries.filter_map(|entry| {
         let DraftBody::Fields(fields) = entry.body else { return None };
         let (amount, counting): (Map<_, _>, Map<_, _>) =
-            fields.into_iter().partition(|(key, _)| ["rate", "burst", "quota"].contains(&key.as_str()));
+            fields.into_iter().partition(|(key, _)| AMOUNT.contains(&key.as_str()));
         let window = amount.get("quota").and_then(|quota| Some(quota.as_str()?.split_once('/')?.1.to_owned()));
         Some(PlannedLimit { name: entry.name, counting, window, amount: Some(amount), plans: Map::new() })
     });

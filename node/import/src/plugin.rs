@@ -58,7 +58,7 @@ impl<'a> PluginUse<'a> {
     }
 
     /// The issuer of an `openid-connect` plugin, and the audiences that the operator chose for it. `url` is the issuer's
-    /// URL or its discovery URL. Closes the route if neither that nor `--issuer` is an HTTPS URL.
+    /// URL or its discovery URL. `--issuer` replaces one that is not HTTPS. Closes the route if there is no URL.
     pub fn issuer(
         &self,
         draft: &mut Draft,
@@ -69,12 +69,19 @@ impl<'a> PluginUse<'a> {
         let is_usable = own.starts_with("https://");
         let is_meant = |chosen: &String| !is_usable || chosen.trim_end_matches('/') == own.trim_end_matches('/');
         let Some(chosen) = draft.choices.issuer.clone().filter(is_meant) else {
-            if !is_usable {
-                let text = "no HTTPS issuer found: import with --issuer and --audience, or add it under `issuers` \
-                            (docs/tokens.md)";
+            let is_plain = own.starts_with("http://");
+            if is_plain {
+                let text = format!(
+                    "the keys of {own} are fetched without TLS, and tokens need that URL as their `iss`: if they have the \
+                     provider's public URL, import with --issuer and --audience"
+                );
+                self.remark_once(draft, route, RemarkKind::Changed, &text);
+            } else if !is_usable {
+                let text =
+                    "no issuer found: import with --issuer and --audience, or add it under `issuers` (docs/tokens.md)";
                 self.close(draft, route, text);
             }
-            return is_usable.then(|| (own.to_owned(), Vec::new()));
+            return (is_usable || is_plain).then(|| (own.to_owned(), Vec::new()));
         };
         let is_first = draft.is_news(ISSUER_USED);
         if draft.is_news(&format!("{ISSUER_USED} for {own}")) && !is_first {
@@ -127,10 +134,16 @@ impl<'a> PluginUse<'a> {
             }
             return "consumer".to_owned();
         }
-        let copied = route.guard.forward_auth.as_ref().and_then(|service| service.get("copy_headers")?.as_array());
-        let is_copied = copied.into_iter().flatten().filter_map(Value::as_str).any(is_named);
+        if let Some(copied) = route.copied_header(name).filter(|_| !route.request_headers.has(name)).map(str::to_owned)
+        {
+            let text = format!(
+                "requests for which the service sends no {name} now share one count instead of one for each client address"
+            );
+            self.remark_once(draft, route, RemarkKind::Changed, &text);
+            return format!("forward_auth:{copied}");
+        }
         // Kong's transformers run after its limits.
-        if is_copied || (draft.source == ImportSource::Apisix && is_replaced(route, name)) {
+        if route.copied_header(name).is_some() || (draft.source == ImportSource::Apisix && is_replaced(route, name)) {
             let subject = if route.guard.methods.is_empty() { "ip" } else { "consumer" };
             let text = format!(
                 "another plugin set {name}, but a caller could choose the value that a limit reads, so the limit counts \
@@ -147,35 +160,25 @@ impl<'a> PluginUse<'a> {
         format!("header:{name}")
     }
 
-    /// Drops the CORS origins that have a star beside other text. Neither gateway took it for a wildcard, as Quorate would.
-    pub fn without_wildcards(
-        &self,
-        draft: &mut Draft,
-        route: &mut RouteDraft,
-        mut origins: Vec<String>,
-    ) -> Vec<String> {
-        for origin in origins.extract_if(.., |origin| origin.contains("://*.")) {
-            let text =
-                format!("{origin} matched no subdomain, and is left out: to allow them, add it to `cors.origins`");
-            self.remark_once(draft, route, RemarkKind::Changed, &text);
-        }
-        origins
-    }
-
-    /// The methods that accept the consumers' JWTs in these headers. `claim` is the default for the claim that names a
-    /// token's credential.
+    /// The methods that accept the consumers' JWTs in these headers, and in other places such as `query:jwt`. `claim` is
+    /// the default for the claim that names a token's credential.
     pub fn jwt_methods(
         &self,
         draft: &mut Draft,
         route: &mut RouteDraft,
         claim: &str,
         headers: &[String],
+        places: &[String],
     ) -> Vec<String> {
         let config = self.config;
         let claim = config.get("key_claim_name").literal().unwrap_or_else(|| claim.to_owned());
-        let methods = draft.jwt_methods(&claim, config.get("secret_is_base64").truth() == Some(true), headers);
+        let methods = draft.jwt_methods(
+            &claim,
+            config.get("secret_is_base64").truth() == Some(true),
+            &[headers, places].concat(),
+        );
         if methods.is_empty() {
-            let text = "no consumer has a JWT credential that is sent in a header: add an issuer under `issuers` \
+            let text = "no consumer has a JWT credential, or the plugin reads none: add an issuer under `issuers` \
                         (docs/tokens.md)";
             self.close(draft, route, text);
             return vec!["token".to_owned()];
@@ -191,10 +194,40 @@ impl<'a> PluginUse<'a> {
             self.close(draft, route, "maximum_expiration is not supported: limit the lifetime where tokens are signed");
         }
         self.pass_token_on(draft, route, headers);
-        let message = "JWTs in the query or in cookies are not accepted, and expired ones are always rejected: clients \
-                       must send a current token in a header";
+        self.report_places(draft, route, "token", places);
+        let message = "expired JWTs are always rejected: clients must send a current token";
         draft.remark_once(draft.remark(RemarkKind::Changed, self.line, message));
         methods
+    }
+
+    /// Reports what differs for a credential in the query or in a cookie. `what` is `key` or `token`.
+    pub fn report_places(&self, draft: &mut Draft, route: &mut RouteDraft, what: &str, places: &[String]) {
+        if !places.is_empty() && self.config.get("hide_credentials").truth() != Some(true) {
+            let header = if what == "key" { "X-Api-Key" } else { "Authorization" };
+            let text = format!(
+                "a {what} from {} is removed from there: the upstream must read it in {header}",
+                places.join(" or ")
+            );
+            self.remark_once(draft, route, RemarkKind::Changed, &text);
+        }
+        if places.iter().any(|place| place.starts_with("cookie:")) {
+            let text = "a cookie now authenticates a WebSocket, or a method such as POST, only from the route's own origin: \
+                        list other sites in `cors.origins`";
+            self.remark_once(draft, route, RemarkKind::Changed, text);
+        }
+    }
+
+    /// The names in an option as places for a credential, such as `query:jwt`.
+    pub fn places(&self, kind: &str, option: &str) -> Vec<String> {
+        self.config.get(option).texts().iter().map(|name| format!("{kind}:{name}")).collect()
+    }
+
+    /// Reports a place that the plugin read although the file does not name it. URLs end up in logs, so a route reads
+    /// them only on request.
+    pub fn report_default_place(&self, draft: &mut Draft, route: &mut RouteDraft, what: &str, option: &str) {
+        let text =
+            format!("{what} are not accepted by default: if clients send them there, set {option} and import again");
+        self.remark_once(draft, route, RemarkKind::Changed, &text);
     }
 
     /// Replaces the gateway's response to one kind of rejection. `field` holds the message in the JSON body.
@@ -239,6 +272,22 @@ pub fn of_one_consumer(name: &str) -> (RemarkKind, &'static str) {
     )
 }
 
+/// The allowed and the denied networks of a plugin, each under any of its names. `None` unless every entry can be read.
+pub fn address_lists(config: Lookup<'_>, options: &[[&str; 2]; 2]) -> Option<[Vec<String>; 2]> {
+    let [allowed, denied] = options.map(|[name, old_name]| {
+        let (list, old) = (config.get(name), config.get(old_name));
+        let is_ambiguous = name != old_name && list.has_content() && old.has_content();
+        let list = if list.has_content() { list } else { old };
+        let entries: Option<Vec<String>> = list.items().into_iter().map(Lookup::text).collect();
+        entries.filter(|_| !is_ambiguous && !list.is_map())
+    });
+    Some([allowed?, denied?])
+}
+
+/// The remark for a consumer's `ip-restriction`.
+pub const CONSUMER_ADDRESSES: &str = "plugin ip-restriction: the consumer's addresses are now checked by the policy of each \
+    imported route, in addition to the route's own list: repeat the rule for routes that you add";
+
 /// Whether an earlier plugin replaced or removed a request header. The old gateways set `X-Real-IP` after all plugins.
 pub fn is_replaced(route: &RouteDraft, header: &str) -> bool {
     route.request_headers.has(header) && !header.eq_ignore_ascii_case("X-Real-IP")
@@ -261,11 +310,22 @@ pub fn trusted_variable(route: &RouteDraft, variable: String) -> Option<String> 
 /// Sets a route's methods from those of each of its plugins. Any one of them admits a caller, unless `needs_all`.
 pub fn authenticate(draft: &Draft, route: &mut RouteDraft, mut plugins: Vec<Vec<String>>, needs_all: bool) {
     plugins.retain(|methods| !methods.is_empty());
+    let is_outside = |method: &String| method.contains(" in query:") || method.contains(" in cookie:");
+    let has_header = |methods: &Vec<String>| !methods.iter().all(is_outside);
+    if needs_all && plugins.len() > 1 && plugins.iter().all(has_header) && plugins.iter().flatten().any(is_outside) {
+        plugins.iter_mut().for_each(|methods| methods.retain(|method| !is_outside(method)));
+        let message = format!(
+            "route {}: it requires two credentials, so keys in the query and tokens outside headers are not accepted: \
+             clients must send both in headers",
+            route.name
+        );
+        route.remarks.push(draft.remark(RemarkKind::Changed, route.line, message));
+    }
     // The plugin that ran last named the consumer. Kong runs `jwt`, `key-auth`, `basic-auth`, and APISIX `basic-auth`,
     // `jwt-auth`, `key-auth`.
     let place = |methods: &[String]| match methods.first().map(String::as_str) {
         Some("basic") if needs_all && draft.source == ImportSource::Kong => 0,
-        Some("api_key") => 1,
+        Some(method) if method.starts_with("api_key") => 1,
         Some("basic") if needs_all => 3,
         _ => 2,
     };
@@ -297,6 +357,9 @@ pub fn authenticate(draft: &Draft, route: &mut RouteDraft, mut plugins: Vec<Vec<
         }
     }
     if !plugins.is_empty() {
+        if draft.budget.spend(1, crate::budget::of_texts(&draft.consumer_rules)) {
+            route.guard.requirements.extend(draft.consumer_rules.iter().cloned());
+        }
         route.request_headers.set("X-Consumer-Username", HeaderDraft::From("consumer".to_owned()));
         if draft.has_custom_ids {
             route.request_headers.set("X-Consumer-Custom-ID", HeaderDraft::From("attribute:custom_id".to_owned()));

@@ -45,6 +45,7 @@ struct Rendered {
 /// If the budget is spent, there is nothing to write, or the rendered file cannot be made valid.
 pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
     draft.find_exposed();
+    draft.remove_replaced_upstreams();
     if draft.budget.is_spent() {
         return Err(Vec::new());
     }
@@ -184,17 +185,21 @@ fn translation(draft: &Draft, resources: String) -> Translation {
     for (user, consumer) in &users {
         let _ = writeln!(keys, "\"{}\",{consumer}", user.replace('"', "\"\""));
     }
+    let named: BTreeSet<&str> =
+        resources.split("\"secret:").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     let is_needed = |secret: &&CarriedSecret| match &secret.user {
         Some((consumer, _)) => consumers.contains(consumer.as_str()),
+        None if secret.name.starts_with("header-") => named.contains(secret.name.as_str()),
         None => draft.entries.contains_key(&Section::Issuers),
     };
+    let secrets = draft.secrets.iter().filter(is_needed).cloned().collect();
     Translation {
         resources,
         counts: counts.filter(|(_, count)| *count > 0).collect(),
         remarks: draft.all_remarks(),
         key_count,
         user_count: users.len(),
-        secrets: draft.secrets.iter().filter(is_needed).cloned().collect(),
+        secrets,
         keys: (key_count > 0 || !users.is_empty()).then_some(keys),
     }
 }

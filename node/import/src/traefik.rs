@@ -1,6 +1,7 @@
 //! Imports Traefik's dynamic configuration in the file provider's formats, YAML or TOML. Routers become a list of rules
 //! in the order of their priorities. Like Traefik, the importer ignores the case of field names.
 
+mod basic_auth;
 mod headers;
 mod middleware;
 mod options;

@@ -1,5 +1,6 @@
 //! Black-box tests of the importers.
 
+mod callers;
 mod ordered_rules;
 mod plugin_protection;
 mod protection;

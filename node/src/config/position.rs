@@ -28,5 +28,36 @@ fn offset_of(table: &DeTable<'_>, setting: &str) -> Option<usize> {
 /// The parser's message for a line, with a cause that is hard to see.
 pub(super) fn explained(message: &str, text: &str, line: usize) -> String {
     let line = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
-    format!("{message}{}", resources::tree::lookalike_note(line).unwrap_or_default())
+    format!("{}{}", in_plain_words(message), resources::tree::lookalike_note(line).unwrap_or_default())
+}
+
+/// Replaces the name of a Rust type in a message, and says what to write instead of a number in quotes.
+fn in_plain_words(message: &str) -> String {
+    let Some((found, kind)) = message.trim_end().rsplit_once(", expected ") else { return message.to_owned() };
+    let largest = match kind {
+        "u8" => u64::from(u8::MAX),
+        "u16" => u64::from(u16::MAX),
+        "u32" => u64::from(u32::MAX),
+        "u64" | "usize" => u64::MAX,
+        _ => return message.to_owned(),
+    };
+    let quoted = found.strip_prefix("invalid type: string ").map(|text| text.trim_matches('"'));
+    match quoted.and_then(|text| text.parse::<u64>().ok()) {
+        Some(number) => format!("must be a number without quotes: write {number}"),
+        None => format!("{found}, expected a whole number from 0 to {largest}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_in_quotes_is_explained_without_rust_types() {
+        let error = |value: &str| {
+            parse(Path::new("node.toml"), &format!("[gateway]\nrequests_max = {value}\n")).err().unwrap().to_string()
+        };
+        assert!(error("\"1500\"").ends_with("must be a number without quotes: write 1500"));
+        assert!(error("-1").ends_with("expected a whole number from 0 to 4294967295"));
+    }
 }

@@ -7,10 +7,11 @@ use super::{
 };
 use crate::{
     credentials::JwtSource,
-    draft::{Draft, Section},
+    draft::{ConsumerAccess, Draft, Section},
     lookup::Lookup,
+    network,
     plans::{PlanTable, ScopedLimit},
-    plugin::{PluginUse, of_one_consumer},
+    plugin::{CONSUMER_ADDRESSES, PluginUse, address_lists, of_one_consumer},
     remark::{Remark, RemarkKind},
 };
 use serde_json::{Map, Value, json};
@@ -46,7 +47,7 @@ pub fn read<'a>(draft: &mut Draft, root: Lookup<'a>) -> PlanTable<'a> {
                 format!("consumer group {id}: plugin {name}: {text}"),
             ));
         }
-        if is_restricted(draft, group) {
+        if is_restricted(draft, group, "") {
             restricted_groups.insert(id);
         }
     }
@@ -74,11 +75,25 @@ pub fn read<'a>(draft: &mut Draft, root: Lookup<'a>) -> PlanTable<'a> {
             draft.has_custom_ids = true;
             fields.insert("custom_id".to_owned(), json!(id));
         }
-        if is_restricted(draft, node) || node.get("group_id").text().is_some_and(|id| restricted_groups.contains(&id)) {
+        let rule = address_rule(node);
+        let is_withheld = is_restricted(draft, node, if rule.is_some() { "ip-restriction" } else { "" })
+            || node.get("group_id").text().is_some_and(|id| restricted_groups.contains(&id));
+        let access = match rule {
+            _ if is_withheld => ConsumerAccess::Withheld,
+            Some(rule) => {
+                remarks.push(draft.remark(RemarkKind::Changed, node.line(), CONSUMER_ADDRESSES));
+                ConsumerAccess::From(rule)
+            }
+            None => ConsumerAccess::Unrestricted,
+        };
+        draft.describe_consumer(&name, vec![wanted.clone()], &fields, access);
+        if is_withheld {
             remarks.push(draft.withheld_credentials(&name, node.line()));
         } else {
-            for plugins in [&node.get("plugins")].into_iter().chain(credentials.get(&wanted).into_iter().flatten()) {
-                read_credentials(draft, &name, *plugins, &mut remarks);
+            let own = node.get("plugins").entries().filter(|(plugin, _)| *plugin != "ip-restriction");
+            read_credentials(draft, &name, own, &mut remarks);
+            for plugins in credentials.get(&wanted).into_iter().flatten() {
+                read_credentials(draft, &name, plugins.entries(), &mut remarks);
             }
         }
         draft.put(Section::Consumers, name, Value::Object(fields), remarks);
@@ -95,14 +110,26 @@ fn limits_of(owner: Lookup<'_>, is_of_group: bool) -> Vec<ScopedLimit<'_>> {
     plugins.map(|plugin| ScopedLimit { plugin, is_of_group, route: None, service: None }).collect()
 }
 
-/// Whether a consumer or a group has a plugin that may refuse its requests.
-fn is_restricted(draft: &Draft, owner: Lookup<'_>) -> bool {
-    let mut plugins = plugins_of(owner).filter(is_enabled);
+/// The condition for a consumer's `ip-restriction`.
+fn address_rule(consumer: Lookup<'_>) -> Option<String> {
+    let config = consumer.lenient().get("plugins").get("ip-restriction");
+    let [allowed, denied] = address_lists(config, &[["whitelist"; 2], ["blacklist"; 2]])?;
+    network::admitted(&allowed, &denied).filter(|_| !config.get("_meta").is_there())
+}
+
+/// Whether a consumer or a group has a plugin that may refuse its requests, other than the one that is `imported`.
+fn is_restricted(draft: &Draft, owner: Lookup<'_>, imported: &str) -> bool {
+    let mut plugins = plugins_of(owner).filter(is_enabled).filter(|(name, _)| *name != imported || name.is_empty());
     plugins.any(|(name, config)| !CREDENTIALS.contains(&name) && protects(draft, name, config))
 }
 
-fn read_credentials(draft: &mut Draft, consumer: &str, plugins: Lookup<'_>, remarks: &mut Vec<Remark>) {
-    for (name, plugin) in plugins.entries().filter(is_enabled) {
+fn read_credentials<'a>(
+    draft: &mut Draft,
+    consumer: &str,
+    plugins: impl Iterator<Item = (&'a str, Lookup<'a>)>,
+    remarks: &mut Vec<Remark>,
+) {
+    for (name, plugin) in plugins.filter(is_enabled) {
         let (kind, lost) = of_one_consumer(name);
         let instead = match name {
             _ if LIMITS.contains(&name) => continue,
@@ -111,8 +138,7 @@ fn read_credentials(draft: &mut Draft, consumer: &str, plugins: Lookup<'_>, rema
                 if draft.put_key(consumer, &key) {
                     continue;
                 }
-                "the key is a reference to a variable or vault and is not imported: fill in its value and import \
-                 again, or create a new key"
+                "the key is a reference to a variable or vault and is not imported: use --env, or create a new key"
             }
             "jwt-auth" => {
                 let source = JwtSource {

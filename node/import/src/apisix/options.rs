@@ -70,7 +70,7 @@ pub const PLUGINS: &[(&str, KnownOptions)] = &[
     (
         "limit-count",
         KnownOptions::protective(
-            "count time_window group key key_type policy rejected_code rejected_msg",
+            "count time_window group key key_type policy rejected_code rejected_msg show_limit_quota_header",
             COUNTER_STORE,
             &[
                 (
@@ -80,7 +80,6 @@ pub const PLUGINS: &[(&str, KnownOptions)] = &[
                     "becomes a calendar window or a token bucket, which admits more at a window's start",
                 ),
                 ("rules", "", Exposed, "is not imported, so its limits no longer apply: add a limit for each rule"),
-                ("show_limit_quota_header", "true", Changed, "is not imported, so clients see the `RateLimit` headers"),
             ],
         ),
     ),

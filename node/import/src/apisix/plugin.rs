@@ -48,7 +48,7 @@ pub fn apply_all(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut Rout
         }
     }
     let has_consumers = identifying.iter().any(|plugin| plugin.name != "openid-connect");
-    let has_networks = !route.guard.allowed_networks.is_empty() || !route.guard.denied_networks.is_empty();
+    let has_networks = route.guard.reads_address() || (has_consumers && !draft.consumer_rules.is_empty());
     for plugin in plugins {
         if plugin.name == "consumer-restriction" && !has_consumers && !identifying.is_empty() {
             let text =
@@ -57,7 +57,11 @@ pub fn apply_all(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut Rout
         } else if plugin.name == "real-ip" && has_networks {
             let text = "address lists are compared with your load balancer's address until you list it in \
                         gateway.trusted_proxies on each node";
-            plugin.remark_once(draft, route, RemarkKind::Exposed, text);
+            if route.guard.methods.is_empty() {
+                plugin.close(draft, route, text);
+            } else {
+                plugin.remark_once(draft, route, RemarkKind::Exposed, text);
+            }
         }
         check_meta(draft, plugin, route);
     }
@@ -106,9 +110,7 @@ fn apply(draft: &mut Draft, name: &str, plugin: &PluginUse<'_>, route: &mut Rout
         "ip-restriction" => {
             keep_error(plugin, route, ("forbidden", 403), 403);
             route.guard.denied_networks.extend(config.get("blacklist").texts());
-            if !narrow(&mut route.guard.allowed_networks, config.get("whitelist").texts()) {
-                plugin.close(draft, route, TWO_LISTS);
-            }
+            route.guard.require_networks(config.get("whitelist").texts());
         }
         "proxy-rewrite" => rewrite::apply_to_request(draft, plugin, route),
         "response-rewrite" => rewrite::apply_to_response(draft, plugin, route),
@@ -199,23 +201,16 @@ fn cors(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         origins.push("*".to_owned());
     }
     let cors = CorsDraft {
-        origins: plugin.without_wildcards(draft, route, origins),
+        origins,
+        expressions: plugin.config.get("allow_origins_by_regex").texts(),
         methods: words("allow_methods"),
         headers: words("allow_headers"),
         expose: words("expose_headers"),
         credentials: plugin.config.get("allow_credential").truth() == Some(true),
         max_age: plugin.config.get("max_age").integer().map(|seconds| u64::try_from(seconds).unwrap_or(0)),
     };
-    let mut notes = cors.apply(route);
-    if by_expression {
-        notes.push(
-            "allow_origins_by_regex is not supported: list the origins in `cors.origins` \
-                    (https://*.example.com matches subdomains)"
-                .to_owned(),
-        );
-    }
-    for note in notes {
-        plugin.remark_once(draft, route, RemarkKind::Missing, &note);
+    for (kind, note) in cors.apply(route) {
+        plugin.remark_once(draft, route, kind, &note);
     }
 }
 
@@ -286,6 +281,9 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         plugin.remark_once(draft, route, RemarkKind::Exposed, text);
     }
     keep_error(plugin, route, ("rate-limited", 429), 503);
+    if config.get("show_limit_quota_header").truth() == Some(false) {
+        limit::hide_headers(route);
+    }
     let wanted = config.get("group").text().unwrap_or_else(|| plugin.owner.clone());
     let name = limit::put(draft, &wanted, rule, &per, is_of_node);
     if !route.limits.contains(&name) {

@@ -36,6 +36,9 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str, host: Option<Strin
     if nodes.is_empty() {
         return Err("the upstream has no nodes: add an upstream with at least one target");
     }
+    if nodes.iter().any(|(address, _)| crate::variables::has_placeholder(address)) {
+        return Err("the address of a node has a variable: replace any placeholders in it, or import again with --env");
+    }
     let mut remarks = Vec::new();
     let priorities =
         node.get("nodes").lenient().maps().into_iter().map(|one| one.get("priority").integer().unwrap_or(0));
@@ -90,13 +93,16 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str, host: Option<Strin
         ("pass", None) => {}
         ("node", _) => put("host", json!("target")),
         (_, Some(host)) if is_target(&host) => put("host", json!("target")),
-        _ => {
-            let message = format!(
-                "upstream {name}: a custom Host is not supported, so the upstream receives the client's Host: \
-                         set `host: target` to send the target's"
-            );
-            remarks.push(draft.remark(RemarkKind::Missing, node.line(), message));
-        }
+        (_, host) => match host.as_deref().and_then(crate::header::fixed_host) {
+            Some(host) => put("host", host),
+            None => {
+                let message = format!(
+                    "upstream {name}: a custom Host is missing or has a variable, so the upstream receives the client's \
+                     Host: set `host` on the upstream"
+                );
+                remarks.push(draft.remark(RemarkKind::Missing, node.line(), message));
+            }
+        },
     }
     if let Some(retries) = node.get("retries").number() {
         put("retries", json!(retries.min(RETRIES_MAX)));

@@ -14,7 +14,7 @@ impl Draft {
             return;
         }
         let name = self.name(Section::Routes, &route.name);
-        self.report_header_keys(&route);
+        self.finish(&mut route);
         let goes_nowhere = route.upstream.is_empty() && route.split.is_empty() && route.answer.is_none();
         if goes_nowhere {
             route.upstream = self.nowhere();

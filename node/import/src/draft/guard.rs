@@ -23,10 +23,22 @@ pub struct Guard {
     pub allowed_networks: Vec<String>,
     /// Networks from which callers are denied.
     pub denied_networks: Vec<String>,
-    /// Cedar conditions that a request must also meet.
+    /// Further Cedar conditions on the client's address.
+    pub address_conditions: Vec<String>,
+    /// Cedar conditions that an identified caller must also meet.
     pub requirements: Vec<String>,
+    /// The callers that need no credential although the route has `methods`.
+    pub guests: Option<GuestAccess>,
     /// The route rejects all requests, because its original protection has no equivalent.
     pub is_closed: bool,
+}
+
+/// Which callers without a credential a route admits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GuestAccess {
+    All,
+    /// Those that meet this Cedar condition.
+    When(String),
 }
 
 impl Guard {
@@ -36,10 +48,33 @@ impl Guard {
         if lists.iter().any(|list| !list.is_empty() && network::in_any(list).is_none()) {
             return Some("the address list has an invalid IP network: correct it and import again");
         }
-        (self.methods.is_empty() && self.has_conditions() && !self.is_closed).then_some(
-            "access restrictions require authentication, because policies apply only to authenticated \
-                        callers: set `authenticate`, and restrict addresses with `context.client.isInRange`",
-        )
+        let names_callers = [&self.allowed, &self.denied, &self.requirements].iter().any(|list| !list.is_empty());
+        (self.methods.is_empty() && names_callers && !self.is_closed)
+            .then_some("its access list names callers, but nothing identifies them: set `authenticate`")
+    }
+
+    /// Whether the client's address decides on access.
+    pub fn reads_address(&self) -> bool {
+        [&self.allowed_networks, &self.denied_networks, &self.address_conditions].iter().any(|list| !list.is_empty())
+            || matches!(self.guests, Some(GuestAccess::When(_)))
+    }
+
+    /// Whether the route lists `anonymous` after its methods.
+    pub fn admits_guests(&self) -> bool {
+        self.guests.is_some() && !self.methods.is_empty() && !self.needs_all && !self.is_closed
+    }
+
+    /// Admits only clients from these networks, among those that are admitted so far.
+    pub fn require_networks(&mut self, networks: Vec<String>) {
+        if self.allowed_networks.is_empty() {
+            self.allowed_networks = networks;
+        } else if !networks.is_empty() && networks != self.allowed_networks {
+            // An invalid list takes the first place, where it closes the route.
+            match network::in_any(&networks) {
+                Some(condition) => self.address_conditions.push(condition),
+                None => self.allowed_networks = networks,
+            }
+        }
     }
 
     /// Whether these rules may admit a caller that `other` rejects.
@@ -56,9 +91,15 @@ impl Guard {
             (false, true) => true,
             (true, true) => self.methods.first() != other.methods.first() || !is_part(&self.methods, &other.methods),
         };
+        let has_more_guests = self.guests.is_some()
+            && !other.methods.is_empty()
+            && other.guests != Some(GuestAccess::All)
+            && self.guests != other.guests;
         !self.is_closed
             && (other.is_closed
                 || accepts_more
+                || has_more_guests
+                || !is_part(&other.address_conditions, &self.address_conditions)
                 || (other.forward_auth.is_some() && self.forward_auth != other.forward_auth)
                 || allows_more(&self.allowed, &other.allowed)
                 || allows_more(&self.allowed_networks, &other.allowed_networks)
@@ -73,9 +114,10 @@ impl Guard {
             fields.insert("forward_auth".to_owned(), service.clone());
         }
         if self.methods.is_empty() {
-            // A closed route must authenticate, because policies are evaluated only for authenticated callers.
+            // A closed route keeps the default method, because `none` evaluates no policy.
             if !self.is_closed {
-                fields.insert("authenticate".to_owned(), json!(["none"]));
+                let method = if self.has_conditions() { "anonymous" } else { "none" };
+                fields.insert("authenticate".to_owned(), json!([method]));
             }
             return;
         }
@@ -83,6 +125,11 @@ impl Guard {
             let pairs: Vec<Value> = others.iter().map(|other| json!({ "all": [first, other] })).collect();
             let methods = if let [one] = pairs.as_slice() { one.clone() } else { json!(pairs) };
             fields.insert("authenticate".to_owned(), methods);
+        } else if self.admits_guests() {
+            fields.insert(
+                "authenticate".to_owned(),
+                self.methods.iter().map(String::as_str).chain(["anonymous"]).collect(),
+            );
         } else if self.methods != ["api_key"] {
             fields.insert("authenticate".to_owned(), json!(self.methods));
         }
@@ -105,9 +152,7 @@ impl Guard {
 
     /// Whether there are conditions beyond authentication.
     fn has_conditions(&self) -> bool {
-        [&self.allowed, &self.denied, &self.allowed_networks, &self.denied_networks, &self.requirements]
-            .iter()
-            .any(|list| !list.is_empty())
+        self.reads_address() || [&self.allowed, &self.denied, &self.requirements].iter().any(|list| !list.is_empty())
     }
 
     /// The policy for the named route; `None` if it needs none. That of a closed route only forbids, so that its
@@ -119,12 +164,21 @@ impl Guard {
         let resource = format!("resource == Route::\"{route}\"");
         let mut text = match self.allowed.as_slice() {
             _ if self.is_closed => String::new(),
+            [] if self.methods.is_empty() => format!("permit(principal is Anonymous, action, {resource});\n"),
             [] => format!("permit(principal, action, {resource});\n"),
             [one] => format!("permit(principal in {one}, action, {resource});\n"),
             several => {
                 format!("permit(principal, action, {resource}) when {{ principal in [{}] }};\n", several.join(", "))
             }
         };
+        if let Some(guests) = self.guests.as_ref().filter(|_| self.admits_guests()) {
+            text.push_str(&match guests {
+                GuestAccess::All => format!("permit(principal is Anonymous, action, {resource});\n"),
+                GuestAccess::When(test) => {
+                    format!("permit(principal is Anonymous, action, {resource}) when {{ {test} }};\n")
+                }
+            });
+        }
         let denied = (!self.denied.is_empty()).then(|| format!("principal in [{}]", self.denied.join(", ")));
         let allowed =
             (self.is_closed && !self.allowed.is_empty()).then(|| format!("principal in [{}]", self.allowed.join(", ")));
@@ -134,7 +188,10 @@ impl Guard {
             ("when", network::in_any(&self.denied_networks)),
             ("unless", network::in_any(&self.allowed_networks)),
         ];
-        let required = self.requirements.iter().map(|condition| ("unless", Some(condition.clone())));
+        let exempt = if self.admits_guests() { "principal is Anonymous || " } else { "" };
+        let required = self.requirements.iter().map(|condition| format!("{exempt}{condition}"));
+        let required =
+            self.address_conditions.iter().cloned().chain(required).map(|condition| ("unless", Some(condition)));
         for (word, condition) in forbidden.into_iter().chain(required) {
             if let Some(condition) = condition {
                 // Writing to a string cannot fail.

@@ -33,7 +33,7 @@ impl Draft {
                     "conditions on the header {name} now find it absent unless a trusted proxy sent it, so requests may \
                      take a route with other guards: list that proxy in gateway.trusted_proxies, or use a policy"
                 );
-                self.remark_at(route, &message);
+                self.remark_on(route, RemarkKind::Exposed, &message);
             }
         }
     }
@@ -48,11 +48,12 @@ impl Draft {
              request as it arrived, so a client can evade it by sending other values: set `per` to consumer, \
              claim:NAME, ip or route"
         );
-        self.remark_at(route, &message);
+        self.remark_on(route, RemarkKind::Exposed, &message);
     }
 
-    fn remark_at(&mut self, route: &RouteDraft, message: &str) {
-        let mut remark = self.remark(RemarkKind::Exposed, route.line, message);
+    /// Makes a remark at the first route that it applies to.
+    pub(super) fn remark_on(&mut self, route: &RouteDraft, kind: RemarkKind, message: &str) {
+        let mut remark = self.remark(kind, route.line, message);
         remark.file = route.file.clone().unwrap_or(remark.file);
         self.remark_once(remark);
     }
@@ -61,9 +62,13 @@ impl Draft {
 impl RouteDraft {
     /// Whether a header rule or the authorization service sets or removes a request header.
     pub fn replaces_header(&self, name: &str) -> bool {
-        let copied = self.guard.forward_auth.as_ref().and_then(|service| service.get("copy_headers")?.as_array());
-        let mut copied = copied.into_iter().flatten().filter_map(Value::as_str);
-        self.request_headers.has(name) || copied.any(|one| one.eq_ignore_ascii_case(name))
+        self.request_headers.has(name) || self.copied_header(name).is_some()
+    }
+
+    /// The entry of `forward_auth.copy_headers` for a header.
+    pub fn copied_header(&self, name: &str) -> Option<&str> {
+        let copied = self.guard.forward_auth.as_ref()?.get("copy_headers")?.as_array()?;
+        copied.iter().filter_map(Value::as_str).find(|one| one.eq_ignore_ascii_case(name))
     }
 }
 

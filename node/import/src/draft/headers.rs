@@ -1,12 +1,19 @@
 //! The header rules of a route, or of its `forward_auth`.
 
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Headers that describe one body, and would be wrong on the gateway's own rejections.
+const OF_BODY: [&str; 3] = ["content-disposition", "content-encoding", "content-type"];
 
 /// One rule for each header. The first map holds literal values to set, or `None` to remove the header. The second
-/// holds all other rules.
+/// holds all other rules. The set names the response headers whose rules apply to rejections too, in lower case.
 #[derive(Clone, Debug, Default)]
-pub struct HeaderEdits(pub BTreeMap<String, Option<String>>, BTreeMap<String, (&'static str, HeaderDraft)>);
+pub struct HeaderEdits(
+    pub BTreeMap<String, Option<String>>,
+    BTreeMap<String, (&'static str, HeaderDraft)>,
+    BTreeSet<String>,
+);
 
 /// The value of a header. docs/headers.md lists the variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +23,8 @@ pub enum HeaderDraft {
     From(String),
     /// Text with variables in braces. Literal braces are doubled.
     Template(String),
+    /// The name of a secret. The upstream's `credentials` send it, and the rule only removes the client's own header.
+    Secret(String),
 }
 
 impl HeaderEdits {
@@ -40,6 +49,38 @@ impl HeaderEdits {
     pub fn forget(&mut self, name: &str) {
         self.0.retain(|other, _| !other.eq_ignore_ascii_case(name));
         self.1.retain(|other, _| !other.eq_ignore_ascii_case(name));
+        self.2.remove(&name.to_ascii_lowercase());
+    }
+
+    /// Applies a response header's rule to rejections too, unless it has variables.
+    pub fn keep_on_rejections(&mut self, name: &str) {
+        self.2.extend(Some(name.to_ascii_lowercase()).filter(|name| !OF_BODY.contains(&name.as_str())));
+    }
+
+    /// The same for all rules so far.
+    pub fn keep_all_on_rejections(&mut self) {
+        let names: Vec<String> = self.0.keys().chain(self.1.keys()).cloned().collect();
+        names.iter().for_each(|name| self.keep_on_rejections(name));
+    }
+
+    /// The rules for `headers.response`, and those for `headers.always`.
+    pub fn by_reach(&self) -> [Self; 2] {
+        let is_kept = |name: &str| self.2.contains(&name.to_ascii_lowercase());
+        [false, true].map(|is_always| {
+            let mut part = self.clone();
+            part.0.retain(|name, _| is_kept(name) == is_always);
+            part.1.retain(|name, (_, value)| (is_kept(name) && matches!(value, HeaderDraft::Literal(_))) == is_always);
+            part
+        })
+    }
+
+    /// The headers whose values are secrets, each with the name of its secret.
+    pub fn secrets(&self) -> Vec<(String, String)> {
+        let secret = |(name, (_, value)): (&String, &(&str, HeaderDraft))| match value {
+            HeaderDraft::Secret(secret) => Some((name.clone(), secret.clone())),
+            _ => None,
+        };
+        self.1.iter().filter_map(secret).collect()
     }
 
     /// Whether a header has a rule.
@@ -60,12 +101,13 @@ impl HeaderEdits {
             let literals = literals.filter_map(|(name, value)| Some((name.clone(), json!(value.as_ref()?))));
             let others = self.1.iter().filter(|(_, (own, _))| *own == rule);
             let values: Map<String, Value> =
-                literals.chain(others.map(|(name, (_, value))| (name.clone(), value.field()))).collect();
+                literals.chain(others.filter_map(|(name, (_, value))| Some((name.clone(), value.field()?)))).collect();
             if !values.is_empty() {
                 fields.insert(rule.to_owned(), Value::Object(values));
             }
         }
-        let removed: Vec<&String> = self.0.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name).collect();
+        let removed = self.0.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.clone());
+        let removed: Vec<String> = removed.chain(self.secrets().into_iter().map(|(name, _)| name)).collect();
         if !removed.is_empty() {
             fields.insert("remove".to_owned(), json!(removed));
         }
@@ -74,11 +116,12 @@ impl HeaderEdits {
 }
 
 impl HeaderDraft {
-    fn field(&self) -> Value {
+    fn field(&self) -> Option<Value> {
         match self {
-            Self::Literal(text) => json!(text),
-            Self::From(variable) => json!({ "from": variable }),
-            Self::Template(template) => json!({ "template": template }),
+            Self::Literal(text) => Some(json!(text)),
+            Self::From(variable) => Some(json!({ "from": variable })),
+            Self::Template(template) => Some(json!({ "template": template })),
+            Self::Secret(_) => None,
         }
     }
 }

@@ -53,6 +53,14 @@ pub struct RouteDraft {
     /// The field `validate`.
     pub validate: Option<Value>,
     pub guard: Guard,
+    /// The consumer that stood for callers without a credential, with the line that names it.
+    pub guest_consumer: Option<(String, u32)>,
+    /// The limits for guests, if they differ from `limits`.
+    pub anonymous_limits: Option<Vec<String>>,
+    /// The field `host` of the upstream, for this route alone.
+    pub fixed_host: Option<Value>,
+    /// Whether the upstream gets the client's `X-Request-Id`.
+    pub keeps_request_id: bool,
     /// Whether the upstream gets the API key or password that identified the caller.
     pub forward_key: bool,
     /// Whether `rewrite` gets `reverse: false`, because the old gateway left `Location` as it was.
@@ -146,7 +154,7 @@ impl Draft {
             self.leave_out(Section::Routes, &name, route.remarks);
             return;
         }
-        self.report_header_keys(&route);
+        self.finish(&mut route);
         let goes_nowhere = route.upstream.is_empty() && route.split.is_empty() && route.answer.is_none();
         if goes_nowhere {
             route.upstream = self.nowhere();
@@ -195,6 +203,17 @@ impl Draft {
                 let entry = DraftEntry { name: policy, body: DraftBody::Policy(text), remarks: Vec::new() };
                 self.entries.entry(Section::Policies).or_default().push(entry);
             }
+        }
+    }
+
+    /// The last steps before a route's fields are written.
+    pub(super) fn finish(&mut self, route: &mut RouteDraft) {
+        self.report_header_keys(route);
+        self.copy_upstreams(route);
+        if route.guard.reads_address() && !route.guard.is_closed {
+            let message = "address rules test the address that connects to the gateway: list any load balancer in \
+                           gateway.trusted_proxies, or its own address decides for all of its clients";
+            self.remark_on(route, RemarkKind::Changed, message);
         }
     }
 
@@ -361,12 +380,14 @@ impl RouteDraft {
                 put("rewrite", if self.keeps_locations { one_way } else { json!({ "path": path }) });
             }
         }
-        let headers: Map<String, Value> = [("request", &self.request_headers), ("response", &self.response_headers)]
-            .into_iter()
-            // Without an upstream there is no request to change.
-            .filter(|(way, _)| *way == "response" || self.answer.is_none())
-            .filter_map(|(way, edits)| Some((way.to_owned(), edits.fields()?)))
-            .collect();
+        let [response, always] = self.response_headers.by_reach();
+        let headers: Map<String, Value> =
+            [("request", &self.request_headers), ("response", &response), ("always", &always)]
+                .into_iter()
+                // Without an upstream there is no request to change.
+                .filter(|(way, _)| *way != "request" || self.answer.is_none())
+                .filter_map(|(way, edits)| Some((way.to_owned(), edits.fields()?)))
+                .collect();
         if !headers.is_empty() {
             put("headers", Value::Object(headers));
         }
@@ -379,12 +400,18 @@ impl RouteDraft {
             put("errors", Value::Object(self.errors.clone()));
         }
         self.guard.write(&mut fields);
-        let has_key = self.guard.methods.iter().any(|method| method == "api_key" || method == "basic");
+        let has_key = self.guard.methods.iter().any(|method| method.starts_with("api_key") || method == "basic");
         if self.forward_key && has_key && self.answer.is_none() {
             fields.insert("forward_key".to_owned(), json!(true));
         }
         if !self.limits.is_empty() {
             fields.insert("limits".to_owned(), json!(self.limits));
+        }
+        if let Some(limits) = self.anonymous_limits.as_ref().filter(|_| self.guard.admits_guests()) {
+            fields.insert("anonymous_limits".to_owned(), json!(limits));
+        }
+        if self.keeps_request_id && self.answer.is_none() {
+            fields.insert("keep_request_id".to_owned(), json!(true));
         }
         let times = [("body_bytes_max", &self.body_bytes_max), ("response_timeout", &self.response_timeout)];
         for (key, value) in times {

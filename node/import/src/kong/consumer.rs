@@ -6,10 +6,11 @@ use super::{
 };
 use crate::{
     credentials::JwtSource,
-    draft::{Draft, Section},
+    draft::{ConsumerAccess, Draft, Section},
     lookup::Lookup,
+    network,
     plans::PlanTable,
-    plugin::{PluginUse, of_one_consumer},
+    plugin::{CONSUMER_ADDRESSES, PluginUse, of_one_consumer},
     remark::{Remark, RemarkKind},
 };
 use serde_json::{Map, Value, json};
@@ -54,6 +55,19 @@ fn lost_plugin(draft: &Draft, plugin: Lookup<'_>) -> Remark {
     draft.remark(kind, plugin.line(), format!("plugin {name}: {text}"))
 }
 
+/// The condition for an `ip-restriction` that is nested in a consumer and applies on all routes.
+fn address_rule(plugin: Lookup<'_>) -> Option<String> {
+    let plugin = plugin.lenient();
+    let is_general =
+        ["route", "service", "consumer_group", "_config"].iter().all(|field| !plugin.get(field).is_there());
+    let is_on = plugin.get("enabled").truth() != Some(false);
+    let config = Some(plugin.get("config")).filter(|_| is_general && is_on)?;
+    let is_known = plugin.get("name").text()? == "ip-restriction";
+    crate::plugin::address_lists(config, &[["allow", "whitelist"], ["deny", "blacklist"]])
+        .filter(|_| is_known)
+        .and_then(|[allowed, denied]| network::admitted(&allowed, &denied))
+}
+
 /// The role for a consumer group. It differs from that of an ACL group of the same name, which admits other consumers.
 pub fn group_role(draft: &mut Draft, group: &str) -> String {
     draft.prefixed_role("group-", group)
@@ -91,7 +105,9 @@ fn restricted(draft: &Draft, config: &Config<'_>) -> BTreeSet<String> {
         }
     }
     for node in root.get("consumers").maps() {
-        if listed_plugins(node).iter().any(refuses) || node.get("groups").items().into_iter().any(is_restricted) {
+        let plugins = listed_plugins(node);
+        let is_refused = plugins.iter().any(|plugin| address_rule(*plugin).is_none() && refuses(plugin));
+        if is_refused || node.get("groups").items().into_iter().any(is_restricted) {
             consumers.extend(names(node));
         }
     }
@@ -129,16 +145,32 @@ fn read_consumer(
     if name != wanted {
         fields.insert("original_name".to_owned(), json!(wanted));
     }
+    let is_restricted = names(node).iter().any(|name| restricted.contains(name));
+    let credentials = ["keyauth_credentials", "keyauth_enc_credentials", "jwt_secrets", "basicauth_credentials"];
+    let has_credentials = credentials.into_iter().any(|section| !config.owned(section, node).is_empty());
+    let mut rules = Vec::new();
     for plugin in listed_plugins(node).into_iter().filter(|plugin| !is_limit(*plugin)) {
-        remarks.push(lost_plugin(draft, plugin));
+        if let Some(rule) = address_rule(plugin) {
+            rules.push(format!("({rule})"));
+            remarks.push(draft.remark(RemarkKind::Changed, plugin.line(), CONSUMER_ADDRESSES));
+        } else if has_credentials || plugin.get("name").text().as_deref() != Some("request-termination") {
+            // Without credentials, only `anonymous` leads to this consumer, and that has its own remark.
+            remarks.push(lost_plugin(draft, plugin));
+        }
     }
+    let access = match rules.as_slice() {
+        _ if is_restricted => ConsumerAccess::Withheld,
+        [] => ConsumerAccess::Unrestricted,
+        _ => ConsumerAccess::From(rules.join(" && ")),
+    };
+    draft.describe_consumer(&name, names(node), &fields, access);
     for (section, instead) in OTHER_CREDENTIALS {
         if let Some(first) = config.owned(section, node).first() {
             remarks.push(draft.remark(RemarkKind::Missing, first.line(), format!("{section}: {instead}")));
         }
     }
-    if names(node).iter().any(|name| restricted.contains(name)) {
-        remarks.push(draft.withheld_credentials(&name, node.line()));
+    if is_restricted {
+        remarks.extend(has_credentials.then(|| draft.withheld_credentials(&name, node.line())));
     } else {
         read_credentials(draft, config, node, &name, &mut remarks);
     }

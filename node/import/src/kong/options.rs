@@ -58,19 +58,20 @@ pub const PLUGINS: &[(&str, KnownOptions)] = &[
     (
         "rate-limiting",
         KnownOptions::protective(
-            "second minute hour day month year limit_by header_name path policy error_code error_message",
+            "second minute hour day month year limit_by header_name path policy error_code error_message \
+             hide_client_headers",
             "fault_tolerant sync_rate redis redis_host redis_port redis_password redis_username redis_ssl \
              redis_ssl_verify redis_server_name redis_timeout redis_database",
-            &[LIMIT_HEADERS],
+            &[],
         ),
     ),
     (
         "rate-limiting-advanced",
         KnownOptions::protective(
-            "limit window_size window_type identifier header_name path strategy error_code error_message",
+            "limit window_size window_type identifier header_name path strategy error_code error_message \
+             hide_client_headers",
             "sync_rate redis dictionary_name lock_dictionary_name retry_after_jitter_max",
             &[
-                LIMIT_HEADERS,
                 ("namespace", "", Changed, "is not imported: if plugins shared it, give their routes one limit"),
                 ("disable_penalty", "true", Changed, "is always on: rejected requests are not counted"),
                 ("enforce_consumer_groups", "false", Exposed, "is not imported: give the groups `plans`"),
@@ -116,8 +117,6 @@ pub const PLUGINS: &[(&str, KnownOptions)] = &[
 
 const REALM: OptionDifference =
     ("realm", r#""service""#, Changed, "is not imported, so `WWW-Authenticate` names another realm");
-const LIMIT_HEADERS: OptionDifference =
-    ("hide_client_headers", "false", Changed, "is not imported, so clients see the `RateLimit` headers");
 
 const NOTHING: KnownOptions = KnownOptions::plain("", "", &[]);
 const ENTITY: KnownOptions = KnownOptions::plain("id", "tags created_at updated_at ws_id _comment _ignore", &[]);

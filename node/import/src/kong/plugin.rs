@@ -76,6 +76,7 @@ pub fn apply_all(draft: &mut Draft, config: &Config<'_>, of: &KongRoute<'_>, rou
         let chosen = config.plans.chosen(|limit| rank(limit, of).filter(|_| limit.plugin.name == name));
         plans::apply(draft, route, plugins.iter().copied().find(|plugin| plugin.name == name), &chosen, apply);
     }
+    draft.admit_guests(route);
 }
 
 fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
@@ -114,8 +115,15 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         "cors" => {
             let origins = config.get("origins").texts();
             let origins = if origins.is_empty() { vec!["*".to_owned()] } else { origins };
+            let is_expression = |text: &String| {
+                text.contains(['\\', '(', '^', '$', '+', '?', '|'])
+                    || text.contains(".*")
+                    || (text.contains('[') && !text.contains("://["))
+            };
+            let (expressions, origins) = origins.into_iter().partition(is_expression);
             let cors = CorsDraft {
-                origins: plugin.without_wildcards(draft, route, origins),
+                origins,
+                expressions,
                 methods: config.get("methods").texts(),
                 headers: config.get("headers").texts(),
                 expose: config.get("exposed_headers").texts(),
@@ -126,8 +134,8 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
                 let text = "preflight_continue is not supported, so the gateway responds to preflight requests itself";
                 plugin.remark_once(draft, route, RemarkKind::Missing, text);
             }
-            for note in cors.apply(route) {
-                plugin.remark_once(draft, route, RemarkKind::Missing, &note);
+            for (kind, note) in cors.apply(route) {
+                plugin.remark_once(draft, route, kind, &note);
             }
         }
         _ => match HARMLESS.iter().find(|(harmless, ..)| *harmless == plugin.name) {

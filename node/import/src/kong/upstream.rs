@@ -59,14 +59,19 @@ pub fn read(
     let scheme = if server.is_tls { "https" } else { "http" };
     let mut fields = Map::new();
     let mut put = |key: &str, value: Value| drop(fields.insert(key.to_owned(), value));
+    let mut fixed_host = None;
     if let Some(upstream) = config.upstream(&server.host) {
         put("targets", json!(targets(config, upstream, scheme, &name, &mut say)));
         if let Some(balance) = balance(upstream, &name, &mut say) {
             put("balance", json!(balance));
         }
-        if upstream.get("host_header").is_there() && !keeps_host {
-            let message = format!("upstream {name}: host_header is not supported, so requests carry the target's Host");
-            say(RemarkKind::Missing, upstream.get("host_header").line(), message);
+        if let Some(text) = upstream.get("host_header").text().filter(|_| !keeps_host) {
+            fixed_host = crate::header::fixed_host(&text);
+            if fixed_host.is_none() {
+                let message =
+                    format!("upstream {name}: host_header is not a host, so requests carry the target's Host");
+                say(RemarkKind::Missing, upstream.get("host_header").line(), message);
+            }
         }
         if let Some(health) = health(upstream) {
             if health.get("path").is_some() {
@@ -82,7 +87,7 @@ pub fn read(
         put("protocol", json!("http2"));
     }
     if !keeps_host {
-        put("host", json!("target"));
+        put("host", fixed_host.unwrap_or_else(|| json!("target")));
     }
     if let Some(retries) = node.get("retries").number() {
         put("retries", json!(retries.min(RETRIES_MAX)));
@@ -131,7 +136,8 @@ fn server(node: Lookup<'_>) -> Result<KongServer, &'static str> {
         _ => Err("unsupported protocol: use http, https, grpc, grpcs, ws or wss"),
     };
     if let Some(text) = node.get("url").text() {
-        let url = Url::parse(&text).map_err(|_| "invalid `url`: replace any placeholders in it and import again")?;
+        let url = Url::parse(&text)
+            .map_err(|_| "invalid `url`: replace any placeholders in it, or import again with --env")?;
         let (is_tls, speaks_grpc) = of_protocol(url.scheme())?;
         let host = url.host_str().ok_or("`url` has no host: add one and import again")?.to_owned();
         let port = url.port().map(u64::from);

@@ -1,7 +1,9 @@
 //! Translates `auth_request` into `forward_auth`, if its location does nothing but forward the question.
 
 use super::{
-    BlockScope, flow, headers,
+    BlockScope,
+    api_keys::KeyCheck,
+    flow, headers,
     location::{ActionSource, close},
     remark,
     search::{LocationKind, is_pass},
@@ -24,11 +26,23 @@ const SENT: [(&str, &str); 4] = [
 
 pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     let Some(directive) = scope.nearest_one("auth_request").filter(|one| one.word(0) != "off") else { return };
+    let asked =
+        source.server.search.find(draft, directive.word(0)).filter(|_| !directive.word(0).contains(['$', '?', '@']));
+    if let Some((check, location)) = asked.and_then(|one| Some((KeyCheck::of_location(one, &draft.budget)?, one))) {
+        return check.apply(draft, &location.scope, route);
+    }
     match service(draft, source, directive.word(0)) {
+        Ok(_) if !route.guard.methods.is_empty() => {
+            close(
+                route,
+                directive,
+                "auth_request: the service would no longer get the caller's password or key: write `forward_auth`",
+            );
+        }
         Ok(service) if route.guard.forward_auth.as_ref().is_none_or(|other| *other == service) => {
             route.guard.forward_auth = Some(service);
-            let message = "auth_request: clients now get the service's own redirects and rejections, without the route's \
-                           response headers, and 503 instead of 500 if it fails";
+            let message = "auth_request: clients now get the service's own cookies, redirects and rejections, without the \
+                           route's response headers unless they are literal and have `always`, and 503 instead of 500 if it fails";
             draft.remark_once(remark(RemarkKind::Changed, directive, message));
         }
         Ok(_) => close(route, directive, "auth_request: a route can ask only one service: combine the two"),
@@ -55,6 +69,22 @@ pub fn copy(scope: &BlockScope<'_>, header: &Directive, route: &mut RouteDraft) 
     route.request_headers.set(header.word(0), HeaderDraft::From(format!("header:{from}")));
     if !scope.nearest(&["proxy_set_header"]).iter().any(|one| one.word(0).eq_ignore_ascii_case(&from)) {
         route.request_headers.remove(&from);
+    }
+    true
+}
+
+/// Translates an `add_header` that passes a header of the service's response on to the client. Returns whether it is one.
+pub fn return_to_client(scope: &BlockScope<'_>, header: &Directive, route: &mut RouteDraft) -> bool {
+    let name = header.word(0).to_ascii_lowercase();
+    let set = scope.nearest(&["auth_request_set"]).into_iter().rfind(|one| one.word(0) == header.word(1));
+    let from = set.and_then(|set| set.word(1).strip_prefix("$upstream_http_"));
+    let is_same = from.is_some_and(|from| from.replace('_', "-").eq_ignore_ascii_case(&name));
+    let Some(Value::Object(service)) = route.guard.forward_auth.as_mut().filter(|_| is_same) else { return false };
+    // The gateway passes cookies on by default.
+    if name != "set-cookie"
+        && let Value::Array(names) = service.entry("client_headers").or_insert_with(|| json!([]))
+    {
+        names.extend(Some(json!(name)).filter(|name| !names.contains(name)));
     }
     true
 }
@@ -92,7 +122,8 @@ fn service(draft: &mut Draft, source: &ActionSource<'_, '_>, uri: &str) -> Resul
         _ => return Err("the path that its location asks for has variables"),
     };
     let mut edits = HeaderEdits::default();
-    let mut is_whole = target::custom_host(scope, &address).is_none();
+    let mut is_whole = target::custom_host(scope, &address)
+        .is_none_or(|host| target::fixed_host(scope, host).is_some() && !is_conditional(draft, scope, host.word(1)));
     for header in scope.nearest(&["proxy_set_header"]) {
         if !SENT.contains(&(header.word(0).to_ascii_lowercase().as_str(), header.word(1))) {
             is_whole &= headers::set_on_request(draft, scope, None, header, &mut edits);

@@ -220,7 +220,7 @@ fn has(values: &TextSet, text: &str, budget: &ImportBudget) -> bool {
 }
 
 /// The words between the parentheses.
-fn words(condition: &Directive) -> Vec<&str> {
+pub fn words(condition: &Directive) -> Vec<&str> {
     let mut words: Vec<&str> = condition.words.iter().map(String::as_str).collect();
     if let Some(last) = words.pop().map(|last| last.strip_suffix(')').unwrap_or(last)) {
         words.extend(Some(last).filter(|last| !last.is_empty()));

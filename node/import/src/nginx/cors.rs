@@ -35,6 +35,7 @@ pub fn read(scope: &BlockScope<'_>, budget: &ImportBudget) -> Option<CorsDraft> 
     }
     Some(CorsDraft {
         origins: origins(scope, origin, budget)?,
+        expressions: Vec::new(),
         methods: Some(words(methods)).filter(|list| !list.is_empty())?,
         headers: Some(words(headers)).filter(|list| !list.is_empty())?,
         expose: words(expose),

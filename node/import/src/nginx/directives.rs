@@ -93,8 +93,7 @@ const CONTEXTS: [&str; 6] = ["http", "server", "upstream", "location", "if", "li
 const SERVER_IF: &str = "if in server";
 
 /// Protecting directives that nginx allows once in a block. The importer reads only one.
-const SINGLE: &str =
-    "auth_basic auth_request client_max_body_size limit_except limit_req_dry_run satisfy ssl_verify_client";
+const SINGLE: &str = "auth_basic auth_basic_user_file auth_request client_max_body_size limit_except limit_req_dry_run satisfy ssl_verify_client";
 
 /// Beginnings of the variables that hold a part of the request.
 const OF_REQUEST: [&str; 3] = ["$http_", "$arg_", "$cookie_"];

@@ -36,21 +36,20 @@ pub fn apply(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>
     let limited = scope.nearest_one("limit_req_status").and_then(|one| one.word(0).parse().ok()).unwrap_or(LIMITED);
     let limited = (!route.limits.is_empty()).then_some(("rate-limited", limited));
     let problems = [("request-too-large", 413), ("upstream-unavailable", 502), ("upstream-timeout", 504)];
-    for (problem, status) in problems.into_iter().chain(limited) {
-        let mut fields = Map::new();
+    let guard = &route.guard;
+    let asks_password = guard.methods == ["basic"];
+    let refusals =
+        [(asks_password, "unauthenticated", 401), (guard.reads_address() && guard.guests.is_none(), "forbidden", 403)];
+    let refusals = refusals.into_iter().filter(|(applies, ..)| *applies).map(|(_, problem, status)| (problem, status));
+    for (problem, status) in problems.into_iter().chain(limited).chain(refusals) {
         match (find(draft, server, scope, status), page_for(scope, status)) {
-            (Some(ResponseDraft::Fixed { status: status @ 400.., content_type, body }), _) => {
-                fields.insert("status".to_owned(), json!(status));
-                fields.extend(content_type.map(|one| ("content_type".to_owned(), json!(one))));
-                fields.insert("body".to_owned(), json!(without_placeholders(&body)));
-            }
+            (Some(response @ ResponseDraft::Fixed { status: 400.., .. }), _) => replace(route, problem, &response),
             (Some(_), Some(page)) => report(draft, page),
             _ => {}
         }
         if problem == "rate-limited" && status != 429 {
-            fields.entry("status").or_insert(json!(status));
+            route.errors.entry(problem).or_insert_with(|| json!({ "status": status }));
         }
-        route.errors.extend((!fields.is_empty()).then(|| (problem.to_owned(), Value::Object(fields))));
     }
     // These are the service's own responses here.
     for status in [401, 403].into_iter().filter(|_| route.guard.forward_auth.is_some()) {
@@ -60,6 +59,15 @@ pub fn apply(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>
             draft.remark_once(remark(RemarkKind::Missing, page, message));
         }
     }
+}
+
+/// Makes a route respond to one kind of rejection with a fixed response.
+pub fn replace(route: &mut RouteDraft, problem: &str, response: &ResponseDraft) {
+    let ResponseDraft::Fixed { status, content_type, body } = response else { return };
+    let mut fields = Map::from_iter([("status".to_owned(), json!(status))]);
+    fields.extend(content_type.as_ref().map(|one| ("content_type".to_owned(), json!(one))));
+    fields.extend((!body.is_empty()).then(|| ("body".to_owned(), json!(without_placeholders(body)))));
+    route.errors.insert(problem.to_owned(), Value::Object(fields));
 }
 
 fn page_for<'a>(scope: &BlockScope<'a>, status: u16) -> Option<&'a Directive> {

@@ -3,7 +3,9 @@
 //! requests, those are followed first. That gives a list of rules in which the first match wins.
 
 use super::{
-    BlockScope, NginxGlobals, answer, condition, cors, defaults, error_page, guard,
+    BlockScope, NginxGlobals, answer,
+    api_keys::KeyCheck,
+    condition, cors, defaults, error_page, guard,
     headers::{self, MappedValue},
     location::{self, ActionSource},
     remark, remark_here,
@@ -28,7 +30,7 @@ const SEARCHES_MAX: usize = 11;
 const DEPTH_MAX: usize = 48;
 
 /// The actions so far, by the addresses of the directives that they come from and a description of the rest.
-pub type ActionCache = BTreeMap<([usize; 5], String), usize>;
+pub type ActionCache = BTreeMap<([usize; 6], String), usize>;
 
 /// One server, for one group of hosts.
 pub struct ServerFlow<'f, 'a> {
@@ -52,6 +54,8 @@ pub struct FlowState<'f, 'a> {
     pub branch: Option<&'a Directive>,
     /// A directive that may have rejected the requests and is not imported, with the reason.
     pub closed_by: Option<(&'a Directive, &'f str)>,
+    /// An `if` that rejected the requests without a known API key.
+    pub key_check: Option<&'a Directive>,
     is_rewritten: bool,
     /// Whether the path has changed since the last search.
     needs_search: bool,
@@ -179,6 +183,12 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             self.draft.remark_once(remark(RemarkKind::Missing, block, message));
         }
         if block.inside().iter().all(|one| one.name == "set") {
+            return false;
+        }
+        if state.key_check.is_none_or(|earlier| std::ptr::eq(earlier, block))
+            && KeyCheck::read(block, scope, &self.draft.budget).is_some()
+        {
+            state.key_check = Some(block);
             return false;
         }
         let found = match condition::read(block, scope, self.hosts, &self.draft.budget) {
@@ -485,7 +495,9 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         }
         let address = |directive: Option<&Directive>| directive.map_or(0, |one| std::ptr::from_ref(one).addr());
         let [location, tried] = [state.location, state.tried].map(|one| one.map(|location| location.directive));
-        let sources = [Some(cause), location, tried, state.branch, state.closed_by.map(|(one, _)| one)].map(address);
+        let sources =
+            [Some(cause), location, tried, state.branch, state.key_check, state.closed_by.map(|(one, _)| one)]
+                .map(address);
         let mut variants: Vec<(RequestSet, Option<MappedValue<'a>>)> = Vec::new();
         for (some, value) in headers::mapped_values(&scope, answer.is_none(), &self.draft.budget) {
             variants.extend(requests.and(&some, &self.draft.budget).map(|requests| (requests, Some(value))));

@@ -1,13 +1,20 @@
-//! A location's access rules, except `auth_request`. nginx has no authentication that matches Quorate's, so almost every
-//! rule here closes the route.
+//! A location's access rules, except `auth_request`. Address rules and `auth_basic` are imported. Any other rule closes
+//! the route.
 
-use super::{BlockScope, directives, remark, syntax::Directive};
-use crate::{draft::RouteDraft, network, remark::RemarkKind};
+use super::{BlockScope, directives, location, remark, syntax::Directive};
+use crate::{
+    draft::{Draft, GuestAccess, RouteDraft},
+    htpasswd, network,
+    remark::RemarkKind,
+};
 use std::collections::BTreeSet;
 
 /// Directives that switch authentication on, in nginx itself and in common modules.
 const AUTHENTICATION: [&str; 8] =
     ["auth_basic", "auth_jwt", "auth_jwt_enabled", "auth_oidc", "auth_ldap", "auth_pam", "auth_digest", "auth_gss"];
+
+/// Maximum runs of `allow` or of `deny` in one list. Each nests the policy's condition more deeply.
+const RUNS_MAX: usize = 12;
 
 /// Prefixes of directives whose scripts run before the upstream is called, and can reject the request.
 const SCRIPTS: [&str; 4] = ["js_access", "access_by_", "rewrite_by_lua", "server_rewrite_by_lua"];
@@ -18,7 +25,8 @@ pub fn is_guard(name: &str) -> bool {
 }
 
 /// Translates the directives that protect a location.
-pub fn apply(scope: &BlockScope<'_>, route: &mut RouteDraft) {
+pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
+    let passwords = password_file(scope);
     let mut close = |directive: &Directive, message: &str| {
         route.guard.is_closed = true;
         route.remarks.push(remark(RemarkKind::Closed, directive, format!("{}: {message}", directive.name)));
@@ -26,8 +34,9 @@ pub fn apply(scope: &BlockScope<'_>, route: &mut RouteDraft) {
     for name in AUTHENTICATION {
         let Some(directive) = scope.nearest_one(name).filter(|one| one.word(0) != "off") else { continue };
         let message = match name {
+            "auth_basic" if passwords.is_some() => continue,
             "auth_basic" => {
-                "users are not imported with the route: run `quorate import htpasswd` on the password \
+                "its realm or password file is missing or a variable: run `quorate import htpasswd` on the password \
                              file, set `authenticate: [basic]`, and permit the users in a policy"
             }
             "auth_jwt" | "auth_jwt_enabled" | "auth_oidc" => {
@@ -53,7 +62,40 @@ pub fn apply(scope: &BlockScope<'_>, route: &mut RouteDraft) {
             break;
         }
     }
-    addresses(scope, route);
+    let guests = addresses(draft, scope, passwords.is_some(), route);
+    if let Some(file) = passwords {
+        require_password(draft, file, guests, route);
+    }
+}
+
+/// The `auth_basic_user_file` of a location that asks every client for a password.
+fn password_file<'a>(scope: &BlockScope<'a>) -> Option<&'a Directive> {
+    let is_fixed = |one: &&Directive| !one.word(0).is_empty() && !one.word(0).contains('$');
+    scope.nearest_one("auth_basic").filter(|one| is_fixed(one) && one.word(0) != "off")?;
+    scope.nearest_one("auth_basic_user_file").filter(is_fixed)
+}
+
+fn require_password(draft: &mut Draft, file: &Directive, guests: Option<GuestAccess>, route: &mut RouteDraft) {
+    let (role, message) = htpasswd::users_of(draft, file.word(0));
+    let guard = &mut route.guard;
+    // After `try_files`, the rules of the first location apply too.
+    if guard.forward_auth.is_some()
+        || (!guard.methods.is_empty() && (guard.allowed != [role.as_str()] || guard.guests != guests))
+    {
+        return location::close(
+            route,
+            file,
+            "auth_basic is not imported beside other authentication: set `authenticate`",
+        );
+    }
+    if guests.is_some() {
+        let message =
+            "satisfy any: a client at an allowed address now gets 401 if it sends a wrong password: it must send none";
+        draft.remark_once(remark(RemarkKind::Changed, file, message));
+    }
+    (guard.methods, guard.allowed, guard.guests) = (vec!["basic".to_owned()], vec![role], guests);
+    route.forward_key = true;
+    draft.remark_once(remark(RemarkKind::Changed, file, format!("auth_basic: {message}")));
 }
 
 /// Whether a directive looks like authentication, and is not a setting of a known method.
@@ -93,43 +135,86 @@ pub fn denies_all(scope: &BlockScope<'_>) -> bool {
     let rules = scope.nearest(&["allow", "deny"]);
     let decisive = rules.iter().find(|rule| rule.name == "allow" || rule.word(0) == "all");
     decisive.is_some_and(|rule| rule.name == "deny")
-        && scope.nearest_one("satisfy").is_none_or(|one| one.word(0) != "any")
+        && !(satisfies_any(scope) && scope.levels.iter().flat_map(|level| level.iter()).any(|one| is_guard(&one.name)))
 }
 
-/// Translates `allow` and `deny`. In nginx the first matching rule decides.
-fn addresses(scope: &BlockScope<'_>, route: &mut RouteDraft) {
+fn satisfies_any(scope: &BlockScope<'_>) -> bool {
+    scope.nearest_one("satisfy").is_some_and(|one| one.word(0) == "any")
+}
+
+/// Translates `allow` and `deny`. Returns the clients that `satisfy any` admits without a password.
+fn addresses(
+    draft: &mut Draft,
+    scope: &BlockScope<'_>,
+    has_password: bool,
+    route: &mut RouteDraft,
+) -> Option<GuestAccess> {
     let mut rules = scope.nearest(&["allow", "deny"]);
+    let first = *rules.first()?;
     // `all` matches every client, so later rules never apply.
-    if let Some(all) = rules.iter().position(|rule| rule.word(0) == "all") {
-        rules.truncate(all + 1);
-    }
-    let Some(last) = rules.last() else { return };
-    let words = |name: &str| -> Vec<String> {
-        let all = rules.iter().filter(|rule| rule.name == name && rule.word(0) != "all");
-        all.map(|rule| rule.word(0).to_owned()).collect()
-    };
-    let (allowed, denied) = (words("allow"), words("deny"));
-    let denies_rest = last.name == "deny" && last.word(0) == "all";
-    if denies_rest && allowed.is_empty() {
-        route.guard.is_closed = true;
-        route.remarks.push(remark(
-            RemarkKind::Closed,
-            last,
-            "`satisfy any` is not imported: set `authenticate`, and permit the intended callers in a policy",
-        ));
-    } else if denies_rest && denied.is_empty() {
-        // After `try_files`, the list of the first location applies too.
-        let earlier = std::mem::replace(&mut route.guard.allowed_networks, allowed);
-        if earlier != route.guard.allowed_networks && !earlier.is_empty() {
-            route.guard.requirements.push(network::in_any(&earlier).unwrap_or_else(|| "false".to_owned()));
+    let all = rules.iter().position(|rule| rule.word(0) == "all");
+    let admits_rest = all.and_then(|all| rules.get(all)).map(|rule| rule.name == "allow");
+    rules.truncate(all.unwrap_or(rules.len()));
+    let runs: Vec<(bool, Vec<String>)> = rules
+        .chunk_by(|one, other| one.name == other.name)
+        .map(|run| {
+            (run.iter().all(|rule| rule.name == "allow"), run.iter().map(|rule| rule.word(0).to_owned()).collect())
+        })
+        .collect();
+    let asks_service = scope.nearest_one("auth_request").is_some_and(|one| one.word(0) != "off");
+    let is_alternative = satisfies_any(scope) && (has_password || asks_service);
+    // Without a matching rule, nginx leaves the decision to authentication.
+    let admits_rest = admits_rest.unwrap_or(!is_alternative);
+    // The last rules change nothing if they decide as the rest is decided.
+    let runs = runs
+        .split_last()
+        .filter(|((allows, _), _)| *allows == admits_rest)
+        .map_or(runs.as_slice(), |(_, others)| others);
+    if is_alternative && !has_password {
+        if admits_rest || !runs.is_empty() {
+            let message = "`satisfy any` is not imported beside `auth_request`, so the allowed addresses must pass the service \
+                           too: let it admit them by X-Forwarded-For";
+            draft.remark_once(remark(RemarkKind::Missing, first, message));
         }
-    } else if !denies_rest
-        && (allowed.is_empty() || !denied.is_empty() && rules.first().is_some_and(|rule| rule.name == "deny"))
-    {
-        route.guard.denied_networks.extend(denied);
-    } else if !denied.is_empty() {
-        route.guard.is_closed = true;
-        let message = "mixed `allow` and `deny` rules are not imported: write a policy with `context.client.isInRange`";
-        route.remarks.push(remark(RemarkKind::Closed, last, message));
+        return None;
     }
+    if let Some(proxy) = scope.nearest_one("set_real_ip_from").filter(|_| !runs.is_empty()) {
+        let message = "set_real_ip_from: `allow` and `deny` would test the address of the proxy instead of its client's: list \
+                       it in gateway.trusted_proxies on each node";
+        location::close(route, proxy, message);
+    }
+    match runs {
+        [] if is_alternative => return admits_rest.then_some(GuestAccess::All),
+        [] => route.guard.address_conditions.extend((!admits_rest).then(|| "false".to_owned())),
+        [(true, allowed)] if !is_alternative => route.guard.require_networks(allowed.clone()),
+        [(false, denied)] if !is_alternative => route.guard.denied_networks.extend(denied.iter().cloned()),
+        _ => match first_match(runs) {
+            Some(condition) if is_alternative => return Some(GuestAccess::When(condition)),
+            Some(condition) => route.guard.address_conditions.push(condition),
+            None => {
+                let message = format!(
+                    "`allow` and `deny` have an invalid IP network, or alternate more than {RUNS_MAX} times: write a policy \
+                     with `context.client.isInRange`"
+                );
+                location::close(route, first, &message);
+            }
+        },
+    }
+    None
+}
+
+/// The condition that the first run with the client's address allows it. A client that no run has gets the opposite of
+/// the last run's decision.
+fn first_match(runs: &[(bool, Vec<String>)]) -> Option<String> {
+    let mut condition: Option<String> = None;
+    for (allows, networks) in Some(runs).filter(|runs| runs.len() <= RUNS_MAX)?.iter().rev() {
+        let listed = network::in_any(networks)?;
+        condition = Some(match (*allows, condition) {
+            (true, None) => listed,
+            (false, None) => format!("!({listed})"),
+            (true, Some(later)) => format!("({listed}) || ({later})"),
+            (false, Some(later)) => format!("!({listed}) && ({later})"),
+        });
+    }
+    condition
 }

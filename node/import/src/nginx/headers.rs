@@ -26,7 +26,7 @@ const VARIABLES: [(&str, &str); 15] = [
     ("proxy_add_x_forwarded_for", "{header:X-Forwarded-For}"),
     ("scheme", "{scheme}"),
     ("host", "{host}"),
-    ("http_host", "{host}"),
+    ("http_host", "{authority}"),
     ("server_port", "{port}"),
     ("request_method", "{method}"),
     ("uri", "{path}"),
@@ -103,7 +103,13 @@ pub fn of_request(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut 
         return;
     }
     for header in all {
-        if !auth_request::copy(source.scope, header, route) {
+        let (name, written) = (header.word(0), header.word(1));
+        route.keeps_request_id |= name.eq_ignore_ascii_case("X-Request-Id") && written == "$http_x_request_id";
+        let is_switch = matches!(written, "true" | "false") || !written.contains(char::is_alphanumeric);
+        if let Some(secret) = (!is_switch && !is_managed(header)).then(|| draft.header_secret(name, written)).flatten()
+        {
+            route.request_headers.set(name, secret);
+        } else if !auth_request::copy(source.scope, header, route) {
             set_on_request(draft, source.scope, source.mapped, header, &mut route.request_headers);
         }
     }
@@ -167,6 +173,7 @@ pub fn of_response(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut
     added.retain(|one| (is_added || one.word(2) == "always") && !one.word(0).eq_ignore_ascii_case("content-length"));
     // A fixed response has its own field for this.
     added.retain(|one| status.is_none() || !one.word(0).eq_ignore_ascii_case("content-type"));
+    added.retain(|one| !auth_request::return_to_client(source.scope, one, route));
     cors_of(draft, source, &mut added, route);
     let mut lines: Vec<(&Directive, String)> = Vec::new();
     if let Some(expires) = source.scope.nearest_one("expires").filter(|one| is_added && one.word(0) != "off") {
@@ -201,7 +208,12 @@ pub fn of_response(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut
     }
     for (header, line) in lines {
         match value(source.scope, source.mapped, &name(header), &line) {
-            Ok(Some(value)) => route.response_headers.set(&name(header), value),
+            Ok(Some(value)) => {
+                route.response_headers.set(&name(header), value);
+                if status.is_none() && header.word(2) == "always" {
+                    route.response_headers.keep_on_rejections(&name(header));
+                }
+            }
             Ok(None) => {}
             Err(reason) => {
                 draft.remark_once(remark(RemarkKind::Missing, header, format!("add_header {}: {reason}", name(header))))
@@ -215,8 +227,8 @@ fn cors_of(draft: &mut Draft, source: &ActionSource<'_, '_>, added: &mut Vec<&Di
     let Some(first) = added.iter().copied().find(|one| is_cors(one)) else { return };
     if let Some(cors) = cors::read(source.scope, &draft.budget) {
         added.retain(|one| !is_cors(one));
-        for note in cors.apply(route) {
-            draft.remark_once(remark(RemarkKind::Missing, first, format!("add_header: {note}")));
+        for (kind, note) in cors.apply(route) {
+            draft.remark_once(remark(kind, first, format!("add_header: {note}")));
         }
         return;
     }

@@ -1,7 +1,9 @@
 //! What a location does with the requests that end in it: everything of a route but the requests that it matches.
 
 use super::{
-    BlockScope, NginxGlobals, auth_request, condition, defaults, error_page,
+    BlockScope, NginxGlobals,
+    api_keys::KeyCheck,
+    auth_request, condition, defaults, error_page,
     flow::FlowState,
     guard,
     headers::{self, MappedValue},
@@ -97,8 +99,16 @@ fn protect(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteDr
     // nginx checks access after `return` and redirects. A request passes the rules of both locations of a `try_files`.
     let own = Some(source.scope).filter(|_| route.answer.is_none());
     for scope in source.state.tried.map(|location| &location.scope).into_iter().chain(own) {
-        guard::apply(scope, route);
+        guard::apply(draft, scope, route);
         auth_request::apply(draft, source, scope, route);
+    }
+    if let Some(block) = source.state.key_check {
+        match KeyCheck::read(block, source.scope, &draft.budget) {
+            Some(check) => check.apply(draft, source.scope, route),
+            None => {
+                close(route, block, "this check of API keys reads a variable that `set` changes: set `authenticate`")
+            }
+        }
     }
 }
 

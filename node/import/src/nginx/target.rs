@@ -138,9 +138,13 @@ pub fn upstream(
         put("protocol", json!("http2"));
     }
     if let Some(host) = custom_host(scope, address) {
-        let message = "proxy_set_header Host: a custom Host is not supported, so the upstream receives the client's \
-                       Host: set `host: target` to send the target's";
-        remarks.push(remark(RemarkKind::Missing, host, message));
+        if let Some(fixed) = fixed_host(scope, host) {
+            put("host", fixed);
+        } else {
+            let message = "proxy_set_header Host: a custom Host with variables is not supported, so the upstream receives \
+                           the client's Host: set `host` on the upstream";
+            remarks.push(remark(RemarkKind::Missing, host, message));
+        }
     } else {
         let host = host_header(scope).map_or("$proxy_host", |host| host.word(1));
         if !CLIENT_HOST.contains(&host) {
@@ -192,6 +196,11 @@ pub fn custom_host<'a>(scope: &BlockScope<'a>, address: &PassAddress) -> Option<
     let short = address.server.strip_suffix(if address.is_tls { ":443" } else { ":80" });
     let is_target = |host: &str| host == "$proxy_host" || host == address.server || short == Some(host);
     host_header(scope).filter(|host| !CLIENT_HOST.contains(&host.word(1)) && !is_target(host.word(1)))
+}
+
+/// The field `host` for such a directive. `None` if its value depends on the request.
+pub fn fixed_host(scope: &BlockScope<'_>, header: &Directive) -> Option<Value> {
+    crate::header::fixed_host(&with_variables(scope, header.word(1))?)
 }
 
 fn targets(group: &Directive, scheme: &str, remarks: &mut Vec<Remark>) -> Vec<Value> {

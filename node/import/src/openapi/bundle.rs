@@ -11,7 +11,7 @@ use std::{
 /// Maximum files that one document may refer to.
 const FILES_MAX: usize = 2_000;
 /// The member of the document that holds the parts of other files.
-const PARTS: &str = "x-bundled";
+pub const PARTS: &str = "x-bundled";
 /// Members whose values are data, in which `$ref` means nothing.
 const DATA: [&str; 5] = ["example", "examples", "default", "const", "enum"];
 /// Members whose keys are names that the document's author chose.

@@ -37,8 +37,13 @@ struct AcceptedCredential {
 
 impl AcceptedCredential {
     fn is_in_authorization(&self) -> bool {
-        self.method != "api_key"
-            || self.key_header.as_ref().is_none_or(|name| name.to_ascii_lowercase().starts_with("authorization"))
+        let is_named = |name: &String| name.to_ascii_lowercase().starts_with("authorization");
+        self.kind() != "api_key" || (self.method == "api_key" && self.key_header.as_ref().is_none_or(is_named))
+    }
+
+    /// The method without the place of its credential.
+    fn kind(&self) -> &str {
+        self.method.split(' ').next().unwrap_or_default()
     }
 }
 
@@ -116,7 +121,7 @@ impl<'a> SecurityRules<'a> {
             }
         }
         for (method, _) in STORED {
-            let own = results.iter().flatten().flatten().filter(|one| one.method == method);
+            let own = results.iter().flatten().flatten().filter(|one| one.kind() == method);
             let schemes: BTreeSet<String> = own.map(|one| one.scheme.clone()).collect();
             self.accepted.borrow_mut().extend((!schemes.is_empty()).then_some((method, schemes)));
         }
@@ -173,7 +178,7 @@ impl<'a> SecurityRules<'a> {
             } else if all.len() > 1
                 || all
                     .iter()
-                    .any(|one| one.method == new.method || (one.is_in_authorization() && new.is_in_authorization()))
+                    .any(|one| one.kind() == new.kind() || (one.is_in_authorization() && new.is_in_authorization()))
             {
                 let reason = format!(
                     "requiring {name} with the other credentials is not imported: `authenticate.all` takes two \
@@ -208,9 +213,13 @@ impl<'a> SecurityRules<'a> {
             ("apiKey", _) if text("in") == "header" && !text("name").is_empty() => {
                 accept("api_key", Some(&text("name")), None)
             }
+            ("apiKey", _) if text("in") == "query" && !text("name").is_empty() => {
+                let note = "the key is removed from the query before the upstream gets it: to send it in X-Api-Key, set `forward_key`";
+                accept(&format!("api_key in query:{}", text("name")), None, Some(note))
+            }
             ("apiKey", _) => {
-                let note = "API keys in the query or in cookies are not accepted: clients must send the key in a \
-                            header";
+                let note = "only API keys in the query or in a header are accepted, and none in a cookie: clients must send \
+                            the key in a header";
                 accept("api_key", None, Some(note))
             }
             ("http", "basic") | ("basic", _) => {

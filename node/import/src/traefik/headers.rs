@@ -3,7 +3,7 @@
 use super::middleware::TraefikMiddleware;
 use crate::{
     cors::CorsDraft,
-    draft::{Draft, HeaderDraft, RouteDraft},
+    draft::{Draft, Guard, HeaderDraft, RouteDraft},
     header, ordered,
     remark::RemarkKind,
 };
@@ -60,7 +60,19 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
     }
     // A response passes the middlewares in reverse, so an earlier one has the last word.
     response.retain(|(name, _)| draft.budget.spend(1, ordered::cost(route)) && !route.response_headers.has(name));
-    let request: Vec<_> = custom("customRequestHeaders").collect();
+    let mut request: Vec<_> = custom("customRequestHeaders").collect();
+    let is_host =
+        |(name, value): &mut (&str, String)| name.eq_ignore_ascii_case("Host") && header::fixed_host(value).is_some();
+    for (_, host) in request.extract_if(.., is_host) {
+        route.fixed_host = header::fixed_host(&host);
+    }
+    // A middleware sees the rejections of those after it, and not of those before it.
+    let is_first = route.guard == Guard::default() && route.limits.is_empty();
+    if !is_first && !response.is_empty() {
+        let message = "it came after a middleware that rejects requests, so all rejections and the gateway's own errors are \
+                       sent without the route's response headers: to add them, move them to `headers.always`";
+        middleware.say(draft, RemarkKind::Changed, message);
+    }
     for (edits, all, is_request) in
         [(&mut route.request_headers, request, true), (&mut route.response_headers, response, false)]
     {
@@ -73,13 +85,19 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
                 }
                 _ if value.is_empty() => edits.remove(name),
                 Ok(()) => edits.set(name, HeaderDraft::Literal(value)),
-                Err(reason) => {
-                    // The client's own copy must not take its place.
-                    if is_request {
-                        edits.remove(name);
+                Err(reason) => match is_request.then(|| draft.header_secret(name, &value)).flatten() {
+                    Some(secret) => edits.set(name, secret),
+                    None => {
+                        // The client's own copy must not take its place.
+                        if is_request {
+                            edits.remove(name);
+                        }
+                        middleware.say(draft, RemarkKind::Missing, &format!("header {name}: {reason}"));
                     }
-                    middleware.say(draft, RemarkKind::Missing, &format!("header {name}: {reason}"));
-                }
+                },
+            }
+            if is_first && !is_request {
+                edits.keep_on_rejections(name);
             }
         }
     }
@@ -121,6 +139,7 @@ fn cors(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut Route
     };
     let cors = CorsDraft {
         origins: config.any_case("accessControlAllowOriginList").texts(),
+        expressions: config.any_case("accessControlAllowOriginListRegex").texts(),
         methods: or(config.any_case("accessControlAllowMethods").texts(), &["GET", "HEAD", "POST"]),
         headers: or(config.any_case("accessControlAllowHeaders").texts(), &["Accept"]),
         expose: config.any_case("accessControlExposeHeaders").texts(),
@@ -128,20 +147,13 @@ fn cors(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut Route
         max_age: config.any_case("accessControlMaxAge").integer().and_then(|seconds| seconds.try_into().ok()),
     };
     let checked_preflights = route.guard.forward_auth.is_some() && route.cors.is_none();
-    let mut notes = cors.apply(route);
+    let notes = cors.apply(route);
     if checked_preflights && route.cors.is_some() {
         let message = "CORS came after `forwardAuth`, but the gateway now responds to preflight requests without asking \
                        the service: remove `cors` if they must be checked";
         middleware.say(draft, RemarkKind::Exposed, message);
     }
-    if config.any_case("accessControlAllowOriginListRegex").is_there() {
-        notes.push(
-            "accessControlAllowOriginListRegex is not supported: list the origins in `cors.origins` \
-                    (https://*.example.com matches subdomains)"
-                .to_owned(),
-        );
-    }
-    for note in notes {
-        middleware.say(draft, RemarkKind::Missing, &format!("CORS: {note}"));
+    for (kind, note) in notes {
+        middleware.say(draft, kind, &format!("CORS: {note}"));
     }
 }

@@ -1,7 +1,7 @@
 //! Follows a router's requests through its middlewares. One that applies to only some requests, such as `stripPrefix`,
 //! splits them. A route is closed if it has an unknown middleware, or one that could reject requests and has no equivalent.
 
-use super::{headers, local_name, options, redirect, service::duration};
+use super::{basic_auth, headers, local_name, options, redirect, service::duration};
 use crate::{
     draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft, Section},
     later::UnsupportedFeature,
@@ -201,19 +201,7 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
         "headers" => headers::apply(draft, middleware, route),
         "ratelimit" => rate_limit(draft, middleware, route),
         "compress" => route.compress = Some(compress(draft, middleware)),
-        "ipallowlist" | "ipwhitelist" if !route.guard.allowed_networks.is_empty() => {
-            middleware.close(draft, route, "a second address list is not imported: add it to the route's policy");
-        }
-        "ipallowlist" | "ipwhitelist" => {
-            route.guard.allowed_networks = config.any_case("sourceRange").texts();
-            if route.guard.allowed_networks.is_empty() {
-                middleware.close(
-                    draft,
-                    route,
-                    "no sourceRange found: write a policy that permits the intended callers",
-                );
-            }
-        }
+        "ipallowlist" | "ipwhitelist" => allow_list(draft, middleware, route),
         "buffering" => {
             let size = config.any_case("maxRequestBodyBytes");
             if size.is_there() && size.number().is_none() {
@@ -223,7 +211,8 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
             let least = size.number().filter(|size| *size > 0).into_iter().chain(earlier).min();
             route.body_bytes_max = least.map(|size| format!("{size}B"));
         }
-        "basicauth" | "digestauth" => {
+        "basicauth" => basic_auth::apply(draft, middleware, route),
+        "digestauth" => {
             if !route.limits.is_empty() {
                 middleware.say(draft, RemarkKind::Changed, &format!("rateLimit: {}", limit::BEFORE_LOGIN));
             }
@@ -259,6 +248,25 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
             );
             middleware.close(draft, route, &message);
         }
+    }
+}
+
+fn allow_list(draft: &Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
+    let config = middleware.config;
+    let networks = config.any_case("sourceRange").texts();
+    if networks.is_empty() {
+        middleware.close(draft, route, "no sourceRange found: write a policy that permits the intended callers");
+    }
+    route.guard.require_networks(networks);
+    let is_used =
+        |(_, value): (&str, Lookup<'_>)| value.has_content() && value.lenient().text().as_deref() != Some("0");
+    if config.any_case("ipStrategy").entries().any(is_used) {
+        let message = "`ipStrategy` is not imported, so a proxy on the list would admit all of its clients: list the proxy \
+                       in gateway.trusted_proxies";
+        middleware.close(draft, route, message);
+    }
+    if let Some(status) = config.any_case("rejectStatusCode").number().filter(|status| !matches!(status, 0 | 403)) {
+        route.errors.insert("forbidden".to_owned(), json!({ "status": status }));
     }
 }
 
@@ -339,6 +347,9 @@ fn forward_auth(
     if route.guard.forward_auth.is_some() {
         return Err("a route can ask only one service".to_owned());
     }
+    if !route.guard.methods.is_empty() {
+        return Err("the service would no longer get the password of `basicAuth`".to_owned());
+    }
     if !requests.path.is_unchanged() {
         return Err("the service decided by a rewritten path, but would now get the client's".to_owned());
     }
@@ -358,10 +369,11 @@ fn forward_auth(
         matches!(url.scheme(), "http" | "https") && url.username().is_empty() && url.password().is_none()
     });
     let url = url.ok_or("its `address` is not an HTTP URL without credentials")?;
-    for field in ["tls", "addAuthCookiesToResponse"].into_iter().filter(is_on) {
-        middleware.say(draft, RemarkKind::Missing, &format!("`{field}` is not imported (docs/forward-auth.md)"));
+    if is_on(&"tls") {
+        middleware.say(draft, RemarkKind::Missing, "`tls` is not imported (docs/forward-auth.md)");
     }
-    let message = "clients now get the service's rejections without the route's response headers, and 503 if it fails";
+    let message = "clients now get all cookies that the service sets, only the usual headers of its rejections, and 503 if it \
+                   fails: list other headers in `forward_auth.client_headers`";
     middleware.say(draft, RemarkKind::Changed, message);
     let fields = json!({ "targets": [url.origin().ascii_serialization()], "host": "target" });
     let upstream = draft.shared(Section::Upstreams, local_name(&middleware.name), fields, Vec::new());
@@ -419,7 +431,10 @@ fn rate_limit(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut
     let per = match criterion.any_case("requestHeaderName").literal().filter(|header| !header.is_empty()) {
         // Traefik has put the client's address there.
         Some(header) if header.eq_ignore_ascii_case("X-Real-IP") && !middleware.follows_real_ip => "ip".to_owned(),
-        Some(header) => format!("header:{header}"),
+        Some(header) => match route.copied_header(&header).filter(|_| !route.request_headers.has(&header)) {
+            Some(copied) => format!("forward_auth:{copied}"),
+            None => format!("header:{header}"),
+        },
         None if criterion.any_case("requestHost").truth() == Some(true) => "route".to_owned(),
         None => "ip".to_owned(),
     };
@@ -456,7 +471,7 @@ fn rate_limit(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut
     let limit = limit::put(draft, &name, rule, &per, is_local);
     // Traefik replaces a client's X-Forwarded-* before any middleware runs.
     draft.report_replaced_key(route, &limit, |name| name.starts_with("x-forwarded-") || route.replaces_header(name));
-    if route.guard.forward_auth.is_some() {
+    if route.guard.forward_auth.is_some() && !per.starts_with("forward_auth:") {
         let (kind, consequence) = match per.as_str() {
             "ip" => (RemarkKind::Changed, "valid callers at the same address can get 429: raise the limit"),
             _ => (RemarkKind::Exposed, "a stranger can use it up for valid callers: set `per: ip`"),

@@ -114,17 +114,13 @@ const RATE_LIMIT: OptionTable = &[
     ),
 ];
 
-const ALLOW_LIST: OptionTable = &[
-    ("sourceRange", Known),
-    (
-        "ipStrategy",
-        Differs(
-            Exposed,
-            "the policy tests the address of a proxy instead of its client's: list the proxy in gateway.trusted_proxies \
-             before you open the route",
-        ),
-    ),
-    ("rejectStatusCode", Differs(Changed, "rejected clients get 403: set `errors` on the route")),
+// The route is closed if `ipStrategy` has an effect.
+const ALLOW_LIST: OptionTable =
+    &[("sourceRange rejectStatusCode", Known), ("ipStrategy", Nested(&[("depth excludedIPs ipv6Subnet", Known)]))];
+
+const BASIC_AUTH: OptionTable = &[
+    ("users usersFile removeHeader headerField", Known),
+    ("realm", Differs(Changed, "`WWW-Authenticate` names another realm")),
 ];
 
 const BUFFERING: OptionTable = &[
@@ -142,6 +138,7 @@ const COMPRESS: OptionTable = &[
 pub fn check_middleware(draft: &mut Draft, name: &str, kind: &str, config: Lookup<'_>) {
     let (table, unknown): (OptionTable, _) = match kind {
         "forwardauth" => (FORWARD_AUTH, Exposed),
+        "basicauth" => (BASIC_AUTH, Exposed),
         "ratelimit" => (RATE_LIMIT, Exposed),
         "ipallowlist" | "ipwhitelist" => (ALLOW_LIST, Exposed),
         "buffering" => (BUFFERING, Exposed),

@@ -38,16 +38,21 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
     };
     let methods = listed.iter().map(|plugin| identify(draft, plugin, route)).collect();
     authenticate(draft, route, methods, needs_all);
+    for plugin in &listed {
+        let Some(consumer) = plugin.config.get("anonymous_consumer").text() else { continue };
+        if listed.len() == 1 {
+            route.guest_consumer = Some((consumer, plugin.line));
+        } else {
+            let text = "`anonymous_consumer` is not supported beside another authentication plugin, so requests without a \
+                        credential are rejected: add `anonymous` to `authenticate`";
+            plugin.remark_once(draft, route, RemarkKind::Changed, text);
+        }
+    }
 }
 
 /// The methods that replace a plugin.
 fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -> Vec<String> {
     let config = plugin.config;
-    if config.get("anonymous_consumer").is_there() {
-        let text = "`anonymous_consumer` is not supported, so requests without a credential are rejected: add an open \
-                    route for anonymous callers";
-        plugin.remark_once(draft, route, RemarkKind::Changed, text);
-    }
     if ["key-auth", "basic-auth"].contains(&plugin.name.as_str()) {
         route.forward_key &= config.get("hide_credentials").truth() != Some(true);
     }
@@ -58,9 +63,12 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
                 plugin.close(draft, route, "keys in two headers are required: set `key_headers` to one of them");
             }
             route.guard.key_headers = vec![header];
-            let text = "API keys in the query are not accepted: clients must send the key in the header";
-            plugin.remark_once(draft, route, RemarkKind::Changed, text);
-            vec!["api_key".to_owned()]
+            let places = plugin.places("query", "query");
+            if places.is_empty() {
+                plugin.report_default_place(draft, route, "API keys in the query", "`query: apikey`");
+            }
+            plugin.report_places(draft, route, "key", &places);
+            ["api_key".to_owned()].into_iter().chain(places.iter().map(|place| format!("api_key in {place}"))).collect()
         }
         "basic-auth" => vec!["basic".to_owned()],
         "jwt-auth" => {
@@ -69,7 +77,14 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
                 let message = "a JWT in Authorization needs the prefix `Bearer`: clients that omit it must add it";
                 draft.remark_once(draft.remark(RemarkKind::Changed, plugin.line, message));
             }
-            plugin.jwt_methods(draft, route, "key", &[header])
+            let (query, cookie) = (plugin.places("query", "query"), plugin.places("cookie", "cookie"));
+            if query.is_empty() {
+                plugin.report_default_place(draft, route, "JWTs in the parameter `jwt`", "`query: jwt`");
+            }
+            if cookie.is_empty() {
+                plugin.report_default_place(draft, route, "JWTs in the cookie `jwt`", "`cookie: jwt`");
+            }
+            plugin.jwt_methods(draft, route, "key", &[header], &[query, cookie].concat())
         }
         "openid-connect" => openid::identify(draft, plugin, route),
         _ => {
@@ -104,6 +119,8 @@ pub fn forward_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut Route
     let mut fields = Map::from_iter([("upstream".to_owned(), json!(upstream)), ("path".to_owned(), json!(path))]);
     let copied = config.get("upstream_headers").texts();
     fields.extend((!copied.is_empty()).then(|| ("copy_headers".to_owned(), json!(copied))));
+    let returned = config.get("client_headers").texts();
+    fields.extend((!returned.is_empty()).then(|| ("client_headers".to_owned(), json!(returned))));
     let mut edits = HeaderEdits::default();
     // APISIX sends only the listed headers, so the service never admitted a request because of another credential.
     for name in ["Authorization", "Cookie"].into_iter().filter(|name| !is_forwarded(name)) {
@@ -122,7 +139,7 @@ pub fn forward_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut Route
             plugin.close(draft, route, &text);
         }
     }
-    if !set_headers(draft, plugin, route, config.get("extra_headers"), &mut edits) {
+    if !set_headers(draft, plugin, route, config.get("extra_headers"), &mut edits, false) {
         plugin.close(draft, route, "the service would not get all `extra_headers`: set `forward_auth.headers`");
     }
     fields.extend(edits.fields().map(|headers| ("headers".to_owned(), headers)));
@@ -132,7 +149,7 @@ pub fn forward_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut Route
     }
     route.guard.forward_auth = Some(Value::Object(fields));
     let text = "the service now gets all request headers except an accepted key and an unlisted Authorization or \
-                Cookie, a refusal keeps only the standard headers, and a failing service always gives 503 \
-                (docs/forward-auth.md)";
+                Cookie, clients get its cookies and `client_headers` after an admission too, and a failing service always \
+                gives 503 (docs/forward-auth.md)";
     plugin.remark_once(draft, route, RemarkKind::Changed, text);
 }

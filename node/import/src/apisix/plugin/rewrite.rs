@@ -17,7 +17,7 @@ const VARIABLES: [(&str, &str); 13] = [
     ("remote_addr", "ip"),
     ("scheme", "scheme"),
     ("host", "host"),
-    ("http_host", "host"),
+    ("http_host", "authority"),
     ("request_method", "method"),
     ("uri", "path"),
     ("args", "query"),
@@ -35,7 +35,7 @@ pub fn apply_to_request(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut R
         plugin.close(draft, route, "the new path has no equivalent: set `rewrite` with the route's path parameters");
     }
     let mut edits = route.request_headers.clone();
-    edit_headers(draft, plugin, route, &mut edits);
+    edit_headers(draft, plugin, route, &mut edits, true);
     route.request_headers = edits;
     for field in ["scheme", "method"].into_iter().filter(|field| config.get(field).is_there()) {
         plugin.close(draft, route, &format!("`{field}` is not supported: let the upstream accept the original"));
@@ -45,7 +45,11 @@ pub fn apply_to_request(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut R
 pub fn apply_to_response(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
     let mut edits = std::mem::take(&mut route.response_headers);
-    edit_headers(draft, plugin, route, &mut edits);
+    edit_headers(draft, plugin, route, &mut edits, false);
+    if !config.get("vars").has_content() {
+        // APISIX rewrote its own rejections too.
+        edits.keep_all_on_rejections();
+    }
     route.response_headers = edits;
     if ["body", "filters", "status_code"].iter().any(|field| config.get(field).is_there()) {
         let text = "response bodies and status codes are not rewritten, so clients see the upstream's: use `mask` to \
@@ -78,6 +82,9 @@ fn rewrite_paths(draft: &Draft, config: Lookup<'_>, rules: &mut Vec<PathRule>) -
         if !draft.budget.spend(2, path::cost(rules) + rules.len() * replacement.len()) {
             break;
         }
+        // `(^/api)/…` means the same as `^(/api)/…`.
+        let moved = expression.strip_prefix("(^").filter(|rest| !rest.contains('|')).map(|rest| format!("^({rest}"));
+        let expression = moved.as_ref().unwrap_or(expression);
         let Some(wide) = prefix_replacement(expression, replacement) else {
             let is_whole = |rule: &PathRule| rule.pattern.contains("/{*") || !rule.pattern.contains("{*");
             is_imported &= rules.iter().all(is_whole) && regex::rewrite(rules, expression, replacement);
@@ -115,11 +122,17 @@ fn prefix_replacement(expression: &str, replacement: &str) -> Option<PathRule> {
 }
 
 /// `headers` is either a map of values, or has `add`, `set` and `remove`.
-fn edit_headers(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edits: &mut HeaderEdits) {
+fn edit_headers(
+    draft: &mut Draft,
+    plugin: &PluginUse<'_>,
+    route: &mut RouteDraft,
+    edits: &mut HeaderEdits,
+    is_for_upstream: bool,
+) {
     let headers = plugin.config.get("headers");
     let is_operation = |field: &str| headers.get(field).is_there() && headers.get(field).lenient().text().is_none();
     if !["add", "set", "remove"].into_iter().any(is_operation) {
-        set_headers(draft, plugin, route, headers, edits);
+        set_headers(draft, plugin, route, headers, edits, is_for_upstream);
         return;
     }
     for (name, _) in headers.entries().filter(|(name, _)| !["add", "set", "remove"].contains(name)) {
@@ -140,10 +153,10 @@ fn edit_headers(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraf
     }
     for line in lines.into_iter().filter_map(Lookup::template) {
         let (name, value) = line.split_once(':').unwrap_or((&line, ""));
-        set_header(draft, plugin, route, (name.trim(), Some(value.trim())), edits);
+        set_header(draft, plugin, route, (name.trim(), Some(value.trim())), edits, is_for_upstream);
     }
     for values in [map, headers.get("set")] {
-        set_headers(draft, plugin, route, values, edits);
+        set_headers(draft, plugin, route, values, edits, is_for_upstream);
     }
     for name in headers.get("remove").texts() {
         edits.remove(&name);
@@ -157,13 +170,14 @@ pub fn set_headers(
     route: &mut RouteDraft,
     headers: Lookup<'_>,
     edits: &mut HeaderEdits,
+    is_for_upstream: bool,
 ) -> bool {
     let entries: Vec<_> = headers.all_entries().collect();
     let mut is_complete = draft.budget.spend(entries.len(), entries.len());
     for (name, value) in entries.into_iter().take(if is_complete { usize::MAX } else { 0 }) {
         let is_single = !value.is_there() || value.lenient().text().is_some();
         let text = is_single.then(|| value.template().unwrap_or_default());
-        is_complete &= set_header(draft, plugin, route, (name, text.as_deref()), edits);
+        is_complete &= set_header(draft, plugin, route, (name, text.as_deref()), edits, is_for_upstream);
     }
     is_complete
 }
@@ -174,6 +188,7 @@ fn set_header(
     route: &mut RouteDraft,
     (name, value): (&str, Option<&str>),
     edits: &mut HeaderEdits,
+    is_for_upstream: bool,
 ) -> bool {
     let text = value.ok_or("several values are not supported, so the header is not set: join them with commas");
     let translated = text.and_then(|text| {
@@ -182,7 +197,8 @@ fn set_header(
             Some((before, variable.and_then(|variable| trusted_variable(route, variable)), after))
         })
     });
-    match translated {
+    let secret = value.filter(|_| is_for_upstream);
+    match translated.or_else(|reason| secret.and_then(|value| draft.header_secret(name, value)).ok_or(reason)) {
         Ok(_) if value == Some("") => edits.remove(name),
         Ok(value) => edits.set(name, value),
         Err(reason) => {

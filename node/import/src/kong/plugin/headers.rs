@@ -36,6 +36,8 @@ pub fn apply_to_request(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut R
 pub fn apply_to_response(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let mut edits = std::mem::take(&mut route.response_headers);
     apply(draft, plugin, route, &mut edits, false);
+    // Kong transformed its own rejections too.
+    edits.keep_all_on_rejections();
     route.response_headers = edits;
 }
 
@@ -67,7 +69,7 @@ fn next_template(text: &str) -> Option<(&str, Option<String>, &str)> {
         let is_plain = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         match table {
             _ if !is_plain => None,
-            "headers" if key.eq_ignore_ascii_case("host") => Some("host".to_owned()),
+            "headers" if key.eq_ignore_ascii_case("host") => Some("authority".to_owned()),
             "headers" => Some(format!("header:{}", key.replace('_', "-"))),
             "query_params" => Some(format!("query:{key}")),
             "uri_captures" if key.parse::<u8>().is_ok() => Some(format!("param:g{key}")),
@@ -110,6 +112,11 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edit
     }
     for (how, list) in [("replace", &replaced), ("add", &added), ("append", &appended)] {
         for (name, value) in list.iter().filter(|(name, _)| how != "replace" || !has(&removed, name)) {
+            let is_host = is_request && how == "replace" && name.eq_ignore_ascii_case("Host");
+            if let Some(host) = header::fixed_host(value).filter(|_| is_host) {
+                route.fixed_host = Some(host);
+                continue;
+            }
             let is_alike = |(other, own): &(String, String)| other.eq_ignore_ascii_case(name) && own == value;
             let is_exact = how == "add" || has(&removed, name) || (how == "replace" && added.iter().any(is_alike));
             if !is_exact {
@@ -122,6 +129,12 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edit
                 let (before, variable, after) = next_template(text).filter(|_| is_request)?;
                 Some((before, variable.and_then(|variable| trusted_variable(route, variable)), after))
             });
+            // `add` never replaced the header that identified the caller, so that caller must not get the secret's rights.
+            let is_credential = name.eq_ignore_ascii_case("Authorization") && !route.guard.methods.is_empty()
+                || route.guard.key_headers.iter().any(|own| own.eq_ignore_ascii_case(name));
+            let is_sent = is_request && (how == "replace" || has(&removed, name) || (how == "add" && !is_credential));
+            let translated =
+                translated.or_else(|reason| is_sent.then(|| draft.header_secret(name, value)).flatten().ok_or(reason));
             match translated {
                 Ok(value) if edits.removes(name) => edits.set(name, value),
                 Ok(_) if how == "add" && edits.has(name) && !has(&removed, name) => {}

@@ -39,7 +39,7 @@ pub fn is_known(name: &str) -> bool {
 
 /// Sets the route's access rules from its plugins.
 pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDraft) {
-    let (mut methods, mut needs_all) = (Vec::new(), false);
+    let (mut methods, mut needs_all, mut optional) = (Vec::new(), false, Vec::new());
     for plugin in plugins.iter().filter(|plugin| is_known(&plugin.name)) {
         let config = plugin.config;
         match plugin.name.as_str() {
@@ -62,13 +62,9 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
                 PluginUse::set_error(route, "forbidden", status, "message", config.get("message").text());
             }
             _ => {
-                let is_optional = config.get("anonymous").text().is_some_and(|anonymous| !anonymous.is_empty());
-                needs_all |= !is_optional;
-                if is_optional {
-                    let text = "`anonymous` is not supported, so requests without a credential are rejected: add an \
-                                open route for anonymous callers";
-                    plugin.remark_once(draft, route, RemarkKind::Changed, text);
-                }
+                let anonymous = config.get("anonymous").text().filter(|anonymous| !anonymous.is_empty());
+                needs_all |= anonymous.is_none();
+                optional.extend(anonymous.map(|consumer| (*plugin, consumer)));
                 if config.get("run_on_preflight").truth() == Some(false) && plugins.iter().all(|one| one.name != "cors")
                 {
                     let text = "run_on_preflight is false, but OPTIONS now needs a credential: set `cors` on the route";
@@ -79,6 +75,15 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
         }
     }
     authenticate(draft, route, methods, needs_all);
+    if let Some((plugin, consumer)) = optional.first() {
+        if needs_all || optional.iter().any(|(_, other)| other != consumer) {
+            let text = "`anonymous` is not supported unless all authentication plugins of a route name the same consumer, so \
+                        requests without a credential are rejected: set `authenticate`";
+            plugin.remark_once(draft, route, RemarkKind::Changed, text);
+        } else {
+            route.guest_consumer = Some((consumer.clone(), plugin.line));
+        }
+    }
     let hides = |plugin: &&PluginUse<'_>| plugin.config.get("hide_credentials").truth() == Some(true);
     let has_key = |plugin: &&&PluginUse<'_>| ["key-auth", "key-auth-enc", "basic-auth"].contains(&plugin.name.as_str());
     route.forward_key = !plugins.iter().filter(has_key).any(hides);
@@ -88,29 +93,15 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
 fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -> Vec<String> {
     let config = plugin.config;
     match options::translated(&plugin.name).unwrap_or_default() {
-        "key-auth" | "key-auth-enc" => {
-            let names = config.get("key_names").texts();
-            route.guard.key_headers = if names.is_empty() { vec!["apikey".to_owned()] } else { names };
-            if config.get("key_in_header").truth() == Some(false) {
-                plugin.close(
-                    draft,
-                    route,
-                    "key_in_header is false, but API keys are accepted only in headers: clients must send the key in a \
-                     header",
-                );
-            } else if config.get("key_in_query").truth() != Some(false)
-                || config.get("key_in_body").truth() == Some(true)
-            {
-                let text = "API keys in the query or body are not accepted: clients must send the key in the header of \
-                            the same name";
-                plugin.remark_once(draft, route, RemarkKind::Changed, text);
-            }
-            vec!["api_key".to_owned()]
-        }
+        "key-auth" | "key-auth-enc" => key_auth(draft, plugin, route),
         "jwt" => {
             let names = config.get("header_names");
             let headers = if names.is_there() { names.texts() } else { vec!["Authorization".to_owned()] };
-            plugin.jwt_methods(draft, route, "iss", &headers)
+            if !config.get("uri_param_names").is_there() {
+                plugin.report_default_place(draft, route, "JWTs in the query", "`uri_param_names: [jwt]`");
+            }
+            let places = [plugin.places("query", "uri_param_names"), plugin.places("cookie", "cookie_names")].concat();
+            plugin.jwt_methods(draft, route, "iss", &headers, &places)
         }
         "openid-connect" => openid_connect(draft, plugin, route),
         _ if plugin.name == "mtls-auth" => {
@@ -127,6 +118,37 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -
             Vec::new()
         }
     }
+}
+
+fn key_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -> Vec<String> {
+    let config = plugin.config;
+    let names = Some(config.get("key_names").texts()).filter(|names| !names.is_empty());
+    let names = names.unwrap_or_else(|| vec!["apikey".to_owned()]);
+    let in_header = config.get("key_in_header").truth() != Some(false);
+    let in_query = config.get("key_in_query").truth();
+    if in_header && in_query.is_none() {
+        plugin.report_default_place(draft, route, "API keys in the query", "`key_in_query: true`");
+    }
+    if config.get("key_in_body").truth() == Some(true) {
+        let text = "API keys in the body are not accepted: clients must send the key in a header or in the query";
+        plugin.remark_once(draft, route, RemarkKind::Missing, text);
+    }
+    let places = names.iter().filter(|_| in_query.unwrap_or(!in_header)).map(|name| format!("query:{name}"));
+    let places: Vec<String> = places.collect();
+    plugin.report_places(draft, route, "key", &places);
+    if !in_header && places.is_empty() {
+        plugin.close(
+            draft,
+            route,
+            "key_in_header is false, and so is key_in_query: clients must send the key in one of them",
+        );
+    }
+    let mut methods: Vec<String> = places.iter().map(|place| format!("api_key in {place}")).collect();
+    if in_header || methods.is_empty() {
+        methods.insert(0, "api_key".to_owned());
+        route.guard.key_headers = names;
+    }
+    methods
 }
 
 fn openid_connect(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) -> Vec<String> {

@@ -66,6 +66,9 @@ fn put(
     let status = plugin.config.get("error_code").number().filter(|status| *status != 429);
     let message = plugin.config.get("error_message").text().filter(|text| text != "API rate limit exceeded");
     PluginUse::set_error(route, "rate-limited", status, "message", message);
+    if plugin.config.get("hide_client_headers").truth() == Some(true) {
+        limit::hide_headers(route);
+    }
     // On routes without authentication, Kong counts by address.
     let is_open = route.guard.methods.is_empty();
     let per = match counts_by.text().as_deref() {
