@@ -335,7 +335,8 @@ fn paths(node: Lookup<'_>, has_parameters: bool) -> Vec<RankedPath> {
         let (is_bare, before) = if text == "*" { (true, "/") } else { (false, before) };
         let segment = |(place, segment): (usize, &str)| match segment.strip_prefix(':').filter(|_| has_parameters) {
             Some(_) => format!("{{p{place}}}"),
-            None => shape::literal(segment),
+            // APISIX compares the decoded path, so these two never stood for a query or a fragment.
+            None => shape::literal(segment).replace('?', "%3F").replace('#', "%23"),
         };
         let pattern = before.split('/').enumerate().map(segment).collect::<Vec<_>>().join("/");
         let rule = path::exact(&if after.is_some() { pattern + "{*rest}" } else { pattern }, None);

@@ -29,11 +29,13 @@ pub struct ImportBudget {
     left: Cell<Option<usize>>,
     /// The lines of values that could not be read, each with its fault.
     unreadable: RefCell<BTreeSet<(u32, String)>>,
+    /// Work that need not be paid for again.
+    pub comparisons: RefCell<crate::ordered::SettledComparisons>,
 }
 
 impl Default for ImportBudget {
     fn default() -> Self {
-        Self { left: Cell::new(Some(BASE_BYTES)), unreadable: RefCell::default() }
+        Self { left: Cell::new(Some(BASE_BYTES)), unreadable: RefCell::default(), comparisons: RefCell::default() }
     }
 }
 

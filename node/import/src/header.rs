@@ -9,6 +9,12 @@ use crate::{
 pub const SECRET: &str = "the value looks like a secret and is not copied: store it with `quoratectl secrets set`, and \
                           reference it in the upstream's `credentials`";
 
+/// Whether a header describes the body of one response, so that `forward_auth.client_headers` cannot pass it on.
+pub fn describes_body(name: &str) -> bool {
+    let names = ["content-type", "content-encoding", "content-length", "content-range", "etag", "cache-control"];
+    names.iter().any(|one| one.eq_ignore_ascii_case(name))
+}
+
 /// The field `host` of an upstream that always gets this `Host`. `None` if the text is not a host with an optional port.
 pub fn fixed_host(text: &str) -> Option<serde_json::Value> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte));

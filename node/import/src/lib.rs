@@ -157,9 +157,24 @@ pub fn translate_with(
         ImportSource::Openapi => openapi::read(&mut draft, text, included),
         ImportSource::Htpasswd => htpasswd::read(&mut draft, text),
     };
+    let read = read.map_err(|errors| with_lookalike(errors, source, text));
     choices.report_unused(&mut draft);
     let translation = read.and_then(|()| settle::settle(draft));
     if budget.is_spent() { Err(vec![mistake(file_name, 0, budget::TOO_LARGE)]) } else { translation }
+}
+
+/// Names a character that only looks like the space after a YAML key. The parser reports it on a later line, or not at all.
+fn with_lookalike(mut errors: Vec<Diagnostic>, source: ImportSource, text: &str) -> Vec<Diagnostic> {
+    let is_yaml = !matches!(source, ImportSource::Nginx | ImportSource::Htpasswd);
+    let note = |(number, line): (u32, &str)| {
+        let (_, value) = line.split_once(':').filter(|_| !line.trim_start().starts_with('#'))?;
+        resources::tree::lookalike_note(value.get(..value.chars().next()?.len_utf8())?)?;
+        Some(format!("; see line {number}{}", resources::tree::lookalike_note(line)?))
+    };
+    if let Some(first) = errors.first_mut().filter(|first| is_yaml && !first.message.contains(", U+")) {
+        first.message.extend((1..).zip(text.lines()).find_map(note));
+    }
+    errors
 }
 
 /// A parse error at a line of a file.

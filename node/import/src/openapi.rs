@@ -178,6 +178,7 @@ fn attached_api(draft: &mut Draft, text: &str, document: Value, title: &str) -> 
 /// Adds a converted document as an API resource. `None` if it cannot be used for validation.
 fn inline_api(draft: &mut Draft, mut document: Value, title: &str) -> Option<String> {
     bundle::remove_prose(&mut document);
+    remove_queries(&mut document);
     let removed = unchecked::remove(&mut document);
     let faults = faults(draft, &document, None)?;
     for place in faults.iter().take(MISTAKES_MAX) {
@@ -237,6 +238,13 @@ fn groups(
                 format!("{text}: {reason}, so other routes may receive its requests: correct it and import again");
             draft.remark_at_line(RemarkKind::Exposed, written.line(), message);
         }
+        if without_query(text) != text {
+            let message = format!(
+                "{}: a query or fragment in a path is ignored, so its route matches any query: to require one, set `match.query`",
+                without_query(text)
+            );
+            draft.remark_at_line(RemarkKind::Changed, written.line(), message);
+        }
         for (method, operation) in item.entries().filter(|(name, _)| text.starts_with('/') && METHODS.contains(name)) {
             // OpenAPI allows no reference here, but tools that split documents write one.
             let own = operation.get("security");
@@ -250,7 +258,7 @@ fn groups(
             };
             let servers = [operation, item].into_iter().map(|owner| owner.get("servers")).find(|all| all.has_content());
             let server = servers.map_or_else(|| main.clone(), |servers| server(draft, servers, String::new(), title));
-            let pattern = pattern(&format!("{}{text}", server.1));
+            let pattern = pattern(&format!("{}{}", server.1, without_query(text)));
             root.spend(1, pattern.len());
             let method = method.to_ascii_uppercase();
             // `/a/{id}:cancel` and `/a/{id}:close` are the same path for routing.
@@ -313,6 +321,26 @@ fn resolved<'a>(root: Lookup<'a>, node: Lookup<'a>) -> Lookup<'a> {
         node = target;
     }
     node
+}
+
+/// A document's path without the query or fragment that some authors append, although OpenAPI allows neither.
+fn without_query(path: &str) -> &str {
+    let start = path.split(['?', '#']).next().unwrap_or(path);
+    // `/items{?page}` is a URI template.
+    start.strip_suffix('{').unwrap_or(start)
+}
+
+/// Gives a copy of the document the paths that its routes have. Two that are then equal stay, and fail validation.
+fn remove_queries(document: &mut Value) {
+    let Some(paths) = document.get_mut("paths").and_then(Value::as_object_mut) else { return };
+    let written: Vec<String> = paths.keys().filter(|path| without_query(path) != *path).cloned().collect();
+    for path in written {
+        if !paths.contains_key(without_query(&path))
+            && let Some(item) = paths.remove(&path)
+        {
+            paths.insert(without_query(&path).to_owned(), item);
+        }
+    }
 }
 
 /// Converts a document path to a route pattern, whose parameters are whole segments with plain names.

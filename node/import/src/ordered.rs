@@ -9,7 +9,7 @@ mod precedence;
 mod requests;
 
 pub use expression::{ReplacementStyle, SearchExpression};
-pub use language::TextSet;
+pub use language::{SettledComparisons, TextSet};
 pub use paths::{PathMap, PathTarget, decoded};
 pub use requests::{METHODS, RequestSet, TestedValue, is_reserved_header};
 

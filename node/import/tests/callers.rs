@@ -371,3 +371,31 @@ fn a_document_that_is_too_large_is_copied_without_its_prose() {
     let imported = openapi(HEADER_KEY, &format!("{{ type: object, description: {} }}", "a".repeat(1_100_000))).whole();
     assert!(imported.route()["validate"].is_object());
 }
+
+#[test]
+fn stars_and_queries_in_paths_lose_no_route() {
+    let routes = "[{ name: a, paths: [/a], methods: [GET] }, { name: b, paths: ['/a/docs/*', '/b?c=d', '~/e/*'] }]";
+    let text = format!("_format_version: '3.0'\nservices: [{{ url: 'http://a.test', routes: {routes} }}]");
+    let imported = Imported::new(Kong, "in.yaml", &text).whole();
+    assert!(imported.says(Changed, "literal star") && imported.says(Changed, "matched no request"));
+    assert!(imported.0.resources.contains("\"/e/{*rest}\""), "{}", imported.0.resources);
+    let text = "swagger: '2.0'\npaths: { '/a?q={q}': { get: { security: [] } } }";
+    let imported = Imported::new(Openapi, "in.yaml", text).whole();
+    assert!(imported.route()["paths"] == json!(["/a"]) && imported.route()["validate"].is_object());
+}
+
+#[test]
+fn a_no_break_space_after_a_key_is_named() {
+    for (source, text) in
+        [(Kong, "services:\n- url:\u{a0}http://a.test\n  routes: []\n"), (Openapi, "openapi:\u{a0}3.0.0\n")]
+    {
+        let errors = import::translate(source, "in.yaml", text, &|_: &str| Ok(Vec::new())).unwrap_err();
+        assert!(errors[0].message.contains("has a no-break space"), "{errors:?}");
+    }
+}
+
+#[test]
+fn a_placeholder_in_an_address_names_the_flag_that_fills_it() {
+    let text = "routes: [{ id: a, uri: /a, upstream: { nodes: { '${{BACKEND}}:80': 1 } } }]";
+    assert!(Imported::new(Apisix, "in.yaml", text).says(Closed, "--env"));
+}

@@ -134,6 +134,7 @@ impl Draft {
             route.guard.is_closed = true;
             self.say(&mut route, RemarkKind::Closed, reason);
         }
+        self.reject_starred_rewrites(&mut route);
         if route.has_lost_paths {
             let (name, hosts) = (route.name.clone(), route.hosts.clone());
             let (guard, limits) = (route.protection(), self.limits_of(&route));
@@ -204,6 +205,28 @@ impl Draft {
                 self.entries.entry(Section::Policies).or_default().push(entry);
             }
         }
+    }
+
+    /// Responds 404 on the paths whose rewrite has a literal star. The gateway would reject the whole route for it.
+    fn reject_starred_rewrites(&mut self, route: &mut RouteDraft) {
+        let has_star =
+            |rule: &mut PathRule| rule.rewrite.as_ref().is_some_and(|path| path.replace("{*", "").contains('*'));
+        let paths: Vec<PathRule> =
+            route.paths.extract_if(.., has_star).map(|rule| path::exact(&rule.pattern, None)).collect();
+        let Some(first) = paths.first() else { return };
+        let message = format!("requests for {} get 404, because a `rewrite` cannot have a literal star", first.pattern);
+        let mut rejecting = RouteDraft {
+            name: format!("{}-not-found", route.name),
+            line: route.line,
+            hosts: route.hosts.clone(),
+            methods: route.methods.clone(),
+            conditions: route.conditions.clone(),
+            answer: ResponseDraft::fixed(404, None, String::new()),
+            paths,
+            ..RouteDraft::default()
+        };
+        self.say(&mut rejecting, RemarkKind::Changed, &message);
+        self.put_route(rejecting);
     }
 
     /// The last steps before a route's fields are written.

@@ -25,9 +25,15 @@ pub fn translate(expression: &str) -> Option<Vec<ExactPattern>> {
     if expression.len() > LENGTH_MAX {
         return None;
     }
-    for (end, choices) in
-        [("/?$", ["$", "/$"]), ("(/|$)", ["$", "/"]), ("(?:/|$)", ["$", "/"]), ("(?:/.*)?$", ["$", "/.*"])]
-    {
+    // The gateway rejects two slashes in a row, so `/*` is at most one.
+    for (end, choices) in [
+        ("/?$", ["$", "/$"]),
+        ("/*$", ["$", "/$"]),
+        ("/*", ["/", ""]),
+        ("(/|$)", ["$", "/"]),
+        ("(?:/|$)", ["$", "/"]),
+        ("(?:/.*)?$", ["$", "/.*"]),
+    ] {
         if let Some(start) = expression.strip_suffix(end) {
             let [one, other] = choices.map(|choice| of_segments(&format!("{start}{choice}")));
             return Some(one?.into_iter().chain(other?).collect());

@@ -48,6 +48,14 @@ pub fn read(
         let (PathTest::Exact(text) | PathTest::Prefix(text) | PathTest::Regex(text)) = test;
         is_lost |= has_placeholder(text);
         if !matches!(test, PathTest::Regex(_)) {
+            if text.contains(['?', '#']) {
+                let start = text.split(['?', '#']).next().unwrap_or_default();
+                let message = format!(
+                    "path {start} with a query or fragment matched no request, and is left out: for a query, use `match.query`"
+                );
+                say(RemarkKind::Changed, message);
+                continue;
+            }
             if text.contains(['{', '}', '*']) {
                 let message = format!(
                     "path {text}: Kong compares braces and stars literally, and so does the imported route: for a \

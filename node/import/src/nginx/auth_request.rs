@@ -78,7 +78,9 @@ pub fn return_to_client(scope: &BlockScope<'_>, header: &Directive, route: &mut 
     let name = header.word(0).to_ascii_lowercase();
     let set = scope.nearest(&["auth_request_set"]).into_iter().rfind(|one| one.word(0) == header.word(1));
     let from = set.and_then(|set| set.word(1).strip_prefix("$upstream_http_"));
-    let is_same = from.is_some_and(|from| from.replace('_', "-").eq_ignore_ascii_case(&name));
+    let is_same = from.is_some_and(|from| from.replace('_', "-").eq_ignore_ascii_case(&name))
+        && !crate::header::describes_body(&name)
+        && !crate::ordered::is_reserved_header(&name);
     let Some(Value::Object(service)) = route.guard.forward_auth.as_mut().filter(|_| is_same) else { return false };
     // The gateway passes cookies on by default.
     if name != "set-cookie"

@@ -13,6 +13,18 @@ const NODES_MAX: usize = 4_000;
 /// The cost of deriving one node, for the import's budget.
 const NODE_BYTES: usize = 4;
 
+/// Maximum states that are remembered for each kind of comparison, and maximum nodes of each.
+const SETTLED_MAX: usize = 2_048;
+const SETTLED_NODES_MAX: usize = 256;
+
+/// States from which an earlier comparison found no text. One expression is compared with every prefix of a configuration,
+/// and those comparisons soon reach the same states.
+#[derive(Debug, Default)]
+pub struct SettledComparisons {
+    disjoint: BTreeSet<(TextSet, TextSet)>,
+    contained: BTreeSet<(TextSet, TextSet)>,
+}
+
 /// A set of texts, compared as bytes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TextSet {
@@ -151,6 +163,8 @@ impl TextSet {
             .collect();
         let mut waiting = vec![(self.clone(), other.clone())];
         let mut seen = BTreeSet::new();
+        let mut settled = budget.comparisons.borrow_mut();
+        let settled = if is_in { &mut settled.disjoint } else { &mut settled.contained };
         while let Some((own, theirs)) = waiting.pop() {
             if own.has_empty_text() && theirs.has_empty_text() == is_in {
                 return Some(true);
@@ -159,14 +173,18 @@ impl TextSet {
                 if seen.len() > STATES_MAX || !own.affords(budget) || !theirs.affords(budget) {
                     return None;
                 }
-                let next = (own.derivative(*byte), theirs.derivative(*byte));
-                let is_hopeless =
-                    next.0 == Self::NOTHING || if is_in { next.1 == Self::NOTHING } else { next.1.is_any() };
-                if !is_hopeless && seen.insert(next.clone()) {
+                let Some(rest) = Some(own.derivative(*byte)).filter(|rest| *rest != Self::NOTHING) else { continue };
+                let next = (rest, theirs.derivative(*byte));
+                let is_hopeless = if is_in { next.1 == Self::NOTHING } else { next.1.is_any() || next.0 == next.1 };
+                if !is_hopeless && !settled.contains(&next) && seen.insert(next.clone()) {
                     waiting.push(next);
                 }
             }
         }
+        let room = SETTLED_MAX.saturating_sub(settled.len());
+        settled.extend(
+            seen.into_iter().filter(|(own, theirs)| own.nodes() + theirs.nodes() <= SETTLED_NODES_MAX).take(room),
+        );
         Some(false)
     }
 

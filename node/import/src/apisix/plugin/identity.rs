@@ -119,7 +119,14 @@ pub fn forward_auth(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut Route
     let mut fields = Map::from_iter([("upstream".to_owned(), json!(upstream)), ("path".to_owned(), json!(path))]);
     let copied = config.get("upstream_headers").texts();
     fields.extend((!copied.is_empty()).then(|| ("copy_headers".to_owned(), json!(copied))));
-    let returned = config.get("client_headers").texts();
+    let mut returned = std::collections::BTreeSet::new();
+    for name in config.get("client_headers").texts().iter().map(|name| name.to_ascii_lowercase()) {
+        if !crate::header::describes_body(&name) && !crate::ordered::is_reserved_header(&name) {
+            returned.insert(name);
+        } else if !matches!(name.as_str(), "content-type" | "content-length") {
+            plugin.remark_once(draft, route, RemarkKind::Missing, &format!("clients do not get the service's {name}"));
+        }
+    }
     fields.extend((!returned.is_empty()).then(|| ("client_headers".to_owned(), json!(returned))));
     let mut edits = HeaderEdits::default();
     // APISIX sends only the listed headers, so the service never admitted a request because of another credential.
