@@ -98,8 +98,9 @@ pub fn rewrite(rules: &mut Vec<PathRule>, expression: &str, replacement: &str) -
         let new = path::exact(&pattern, Some(&target));
         if let Some(rule) = rules.iter_mut().find(|rule| path::shape(&rule.pattern) == path::shape(&pattern)) {
             *rule = new;
-        } else if rules.iter().any(|rule| path::covers(&rule.pattern, &pattern)) {
-            rules.push(new);
+        } else if let Some(wider) = rules.iter().position(|rule| path::covers(&rule.pattern, &pattern)) {
+            // Both have the rank of the route's path, so the first wins.
+            rules.insert(wider, new);
         }
         // The expression may match more than the route: `^/(.*)` on a route for `/orders`.
         for rule in rules.iter_mut().filter(|rule| rule.rewrite.is_none() && path::covers(&pattern, &rule.pattern)) {

@@ -36,18 +36,20 @@ fn traefik(rule: &str, middlewares: &str) -> Translation {
 
 #[test]
 fn nginx_address_rules_end_at_the_first_all() {
-    for (rules, refuses, kind) in [
-        ("deny all; allow 10.0.0.0/8;", true, Changed),
-        ("deny 10.0.0.0/8; deny all; allow all;", true, Changed),
-        ("satisfy any; deny all;", false, Closed),
-        ("allow 10.0.0.0/8; deny all; allow all;", false, Closed),
-        ("allow 10.0.0.1; deny 10.0.0.0/8; allow all;", false, Closed),
-        ("deny 10.0.0.0/8; allow all;", false, Closed),
-        ("allow all; deny all;", false, Changed),
-        ("allow 10.0.0.0/8;", false, Changed),
+    for (rules, refuses, policy) in [
+        ("deny all; allow 10.0.0.0/8;", true, ""),
+        ("deny 10.0.0.0/8; deny all; allow all;", true, ""),
+        ("satisfy any; deny all;", true, ""),
+        ("allow 10.0.0.0/8; deny all; allow all;", false, "unless { 10.0.0.0/8 }"),
+        ("allow 10.0.0.1; deny 10.0.0.0/8; allow all;", false, "unless { (10.0.0.1/32) || (!(10.0.0.0/8)) }"),
+        ("deny 10.0.0.0/8; allow all;", false, "when { 10.0.0.0/8 }"),
+        ("allow all; deny all;", false, ""),
+        ("allow 10.0.0.0/8;", false, ""),
     ] {
         let translation = nginx("", rules);
-        assert_eq!((translation.resources.contains("status: 403"), severity(&translation)), (refuses, kind), "{rules}");
+        let text = translation.resources.replace("context.client.isInRange(ip(\"", "").replace("\"))", "");
+        assert_eq!((text.contains("status: 403"), severity(&translation)), (refuses, Changed), "{rules}");
+        assert!(text.contains(policy) && text.contains("forbid") != policy.is_empty(), "{text}");
     }
 }
 
@@ -80,7 +82,7 @@ fn nginx_directives_without_an_equivalent_are_closed_or_reported() {
         ("", r"rewrite ^/a/(.*)\.html$ /$1 break;", Closed),
         (r"rewrite ^/(a)\1 /b;", "", Closed),
         ("", "rewrite ^/a/(.*) /index?page=$1 break;", Missing),
-        ("", "limit_except GET { allow 10.0.0.0/8; deny all; }", Closed),
+        ("", "limit_except GET { allow 10.0.0.0/8; deny all; }", Changed),
         (r"location ~ \bsecret { deny all; }", "", Exposed),
         (r"location ~ /\. { deny all; }", "rewrite ^/a/([^/]+)/b$ /c/$1 break;", Exposed),
         (r"location ~ /\. { deny all; }", r"rewrite ^/a/(\d+)/b$ /c/$1 break;", Changed),
@@ -107,9 +109,8 @@ fn a_header_that_nginx_overwrote_does_not_come_from_the_client() {
 #[test]
 fn nginx_try_files_keeps_the_rules_of_both_locations() {
     for (server, own, named, kind, forwards) in [
-        ("", "if ($http_x_key != k) { return 401; }", "", Closed, true),
+        ("", "if ($cookie_key != k) { return 401; }", "", Closed, true),
         ("", "auth_basic staff;", "auth_basic off;", Closed, true),
-        ("", "deny 10.0.0.0/8;", "allow all;", Closed, true),
         ("auth_basic staff;", "auth_basic off;", "", Closed, true),
         ("", "internal;", "", Changed, false),
         ("", "deny all;", "allow all;", Changed, false),
@@ -121,6 +122,12 @@ fn nginx_try_files_keeps_the_rules_of_both_locations() {
         );
         let translation = translated(Nginx, &text);
         assert_eq!((severity(&translation), translation.resources.contains("upstream: u")), (kind, forwards), "{text}");
+    }
+    for (own, kept) in [("deny 10.0.0.0/8;", "10.0.0.0/8"), ("if ($http_x_key != k) { return 401; }", "key_headers")] {
+        let text = format!(
+            "server {{ location /a/ {{ {own} try_files $uri @b; }} location @b {{ allow all; proxy_pass http://u; }} }}"
+        );
+        assert!(translated(Nginx, &text).resources.contains(kept), "{text}");
     }
 }
 
@@ -243,7 +250,8 @@ fn a_check_that_loses_a_header_closes_its_route() {
         ("", "proxy_set_header X-Role $role;", Closed),
         ("", "proxy_set_header X-Api-Key tulip;", Closed),
         ("", "proxy_set_header Proxy-Authorization $http_x_a;", Closed),
-        ("", "proxy_set_header Host admin.test;", Closed),
+        ("", "proxy_set_header Host $role.test;", Closed),
+        ("", "proxy_set_header Host admin.test;", Changed),
         ("set $level low; if ($http_x_a) { set $level high; }", level, Closed),
         ("set $level low;", level, Changed),
         ("", "proxy_set_header X-Role admin; proxy_set_header Host $host; proxy_method GET;", Changed),
@@ -345,7 +353,7 @@ fn a_header_that_traefik_overwrote_does_not_come_from_the_client() {
     let translation = traefik_pair("PathPrefix(`/a`)", "s", "headers: { customRequestHeaders: { X-Api-Key: tulip } }");
     assert!(translation.resources.contains("remove: [X-Api-Key]"), "{}", translation.resources);
     let translation = traefik_pair("PathPrefix(`/a`)", "s", "basicAuth: { users: ['a:b'], headerField: X-Who }");
-    assert!(translation.resources.contains("remove: [X-Who]"), "{}", translation.resources);
+    assert!(translation.resources.contains("X-Who: { from: consumer }"), "{}", translation.resources);
 }
 
 #[test]
@@ -532,7 +540,7 @@ fn traefik_limits_that_depend_on_earlier_middlewares_are_reported() {
     let asks = "forwardAuth: { address: 'http://check', authResponseHeaders: [X-Tenant] }".to_owned();
     let chain = |one: &str, two: &str| traefik("Path(`/a`)", &format!("one: {{ {one} }}, two: {{ {two} }}"));
     for (other, header, is_replaced) in [
-        (asks.clone(), "x-tenant", true),
+        (asks.clone(), "x-tenant", false),
         (asks.clone(), "X-Other", false),
         (sets("X-Tenant: a"), "X-Tenant", true),
         (sets("X-Tenant: ''"), "X-Tenant", true),
@@ -615,7 +623,7 @@ fn an_unknown_option_is_reported_in_every_map_of_a_traefik_configuration() {
 #[test]
 fn traefik_options_that_cannot_be_imported_are_closed_or_reported() {
     for (middleware, kind, text) in [
-        ("ipAllowList: { sourceRange: [10.0.0.0/8], ipStrategy: { depth: 1 } }", Exposed, "`ipStrategy`"),
+        ("ipAllowList: { sourceRange: [10.0.0.0/8], ipStrategy: { depth: 1 } }", Closed, "`ipStrategy`"),
         ("rateLimit: { average: 1, sourceCriterion: { ipStrategy: { depth: 1 } } }", Changed, "ipStrategy.depth`"),
         ("buffering: { maxResponseBodyBytes: 10 }", Exposed, "any size"),
         ("rateLimit: { average: 9, Average: 1 }", Exposed, "written twice"),

@@ -62,7 +62,8 @@ fn apisix_global_and_route_restrictions_both_apply() {
     }
 
     assert!(is_closed(&apisix_twice("consumer-restriction", "whitelist: [acme]", "whitelist: [jack]")));
-    assert!(is_closed(&apisix_twice("ip-restriction", "whitelist: [10.0.0.0/8]", "whitelist: [192.0.2.7]")));
+    let both = apisix_twice("ip-restriction", "whitelist: [10.0.0.0/8]", "whitelist: [192.0.2.7]");
+    assert_eq!(both.matches("unless { context.client").count(), 2, "{both}");
 }
 
 #[test]
@@ -176,7 +177,8 @@ fn restrictions_without_a_readable_list_close_the_route() {
     assert!(is_closed(&kong_route("{ name: key-auth }, { name: acl, _config: partners }")));
     assert!(!is_closed(&kong_route("{ name: key-auth }, { name: acl, config: { deny: [guests] } }")));
     // Traefik ignores the case of field names.
-    assert!(is_closed(&traefik_router("middlewares: [m]", "", "ipAllowList: { sourcerange: [10.0.0.0/8] }")));
+    assert!(traefik_router("middlewares: [m]", "", "ipAllowList: { sourcerange: [10.0.0.0/8] }").contains("unless {"));
+    assert!(is_closed(&traefik_router("middlewares: [m]", "", "ipAllowList: {}")));
 }
 
 #[test]
@@ -332,7 +334,8 @@ fn key_count(source: ImportSource, text: &str) -> usize {
 fn kong_consumers_that_a_plugin_restricts_get_no_keys() {
     for (own, rest, keys) in [
         ("{ name: request-termination }", "", 1),
-        ("{ name: ip-restriction, config: { allow: [10.0.0.0/8] } }", "", 1),
+        ("{ name: ip-restriction, config: { allow: [office] } }", "", 1),
+        ("{ name: ip-restriction, service: a, config: { allow: [10.0.0.0/8] } }", "", 1),
         ("", "plugins: [{ name: request-termination, consumer: { id: c1 } }]", 1),
         ("", "routes: [{ name: a, plugins: [{ name: request-termination, consumer: jack }] }]", 1),
         ("", "plugins: [{ name: request-termination, consumer_group: g }]", 1),
@@ -373,7 +376,9 @@ services: [{{ url: 'http://a.test', routes: [{{ name: a, plugins: [{{ name: key-
 fn apisix_consumers_that_a_plugin_restricts_get_no_keys() {
     let (office, harmless) = ("ip-restriction: { whitelist: [10.0.0.0/8] }", "gzip: {}");
     let disabled = "ip-restriction: { whitelist: [10.0.0.0/8], _meta: { disable: true } }";
-    for (own, group, keys) in [(office, harmless, 1), (harmless, office, 1), (disabled, harmless, 2)] {
+    for (own, group, keys) in
+        [("ip-restriction: { whitelist: [office] }", harmless, 1), (harmless, office, 1), (disabled, harmless, 2)]
+    {
         let text = format!(
             "
 consumer_groups: [{{ id: g, plugins: {{ {group} }} }}]

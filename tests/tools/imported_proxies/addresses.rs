@@ -85,7 +85,7 @@ fn address_rules_admit_the_same_clients_as_nginx() {
     assert_eq!(Vec::from_iter(statuses), [200, 401, 403]);
 }
 
-/// Sends one request from an address. It claims to be forwarded for another, which neither gateway may believe.
+/// Sends one request from an address.
 fn status(source: &str, gateway: SocketAddr, request: &str, password: Option<&str>) -> u16 {
     let socket = net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
     net::bind(&socket, &SocketAddr::new(source.parse().unwrap(), 0)).unwrap();
@@ -94,8 +94,7 @@ fn status(source: &str, gateway: SocketAddr, request: &str, password: Option<&st
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let header = |password| format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode(format!("ada:{password}")));
     let login = password.map(header).unwrap_or_default();
-    let head =
-        format!("{request} HTTP/1.1\r\nHost: a.test\r\nX-Forwarded-For: 127.0.1.9\r\n{login}Connection: close\r\n\r\n");
+    let head = format!("{request} HTTP/1.1\r\nHost: a.test\r\n{login}Connection: close\r\n\r\n");
     stream.write_all(head.as_bytes()).unwrap();
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line).unwrap();

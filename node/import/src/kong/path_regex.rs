@@ -25,6 +25,9 @@ pub fn translate(expression: &str) -> Option<Vec<ExactPattern>> {
     if expression.len() > LENGTH_MAX {
         return None;
     }
+    if expression == "/*" {
+        return of_segments("/");
+    }
     // The gateway rejects two slashes in a row, so `/*` is at most one.
     for (end, choices) in [
         ("/?$", ["$", "/$"]),

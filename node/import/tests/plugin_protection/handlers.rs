@@ -147,7 +147,7 @@ fn limits_count_by_what_the_plugin_counted_by() {
         (of_apisix("key: $http_x_user", ""), "ip", ""),
         (of_apisix("key: http_x_user, key_type: var_combination", ""), "ip", ""),
         (of_apisix("key: http_x_consumer_username", "key-auth: {}"), "consumer", ""),
-        (of_apisix("key: http_x_user", asked), "ip", "another plugin set x-user"),
+        (of_apisix("key: http_x_user", asked), "forward_auth:X-User", "share one count"),
         (of_apisix("key: http_x_user", rewritten), "ip", "another plugin set x-user"),
         (of_kong("limit_by: header, header_name: X-User", "key-auth"), "header:X-User", "share one count"),
         (of_kong("limit_by: header, header_name: X-Consumer-ID", "key-auth"), "consumer", ""),
