@@ -16,7 +16,7 @@ use crate::{
 const UNNAMED: &str = "client";
 
 /// An `if` that admits only some keys.
-pub struct KeyCheck<'a> {
+pub struct ApiKeyCheck<'a> {
     block: &'a Directive,
     /// The entry of `key_headers`.
     header: String,
@@ -25,7 +25,7 @@ pub struct KeyCheck<'a> {
     refusal: &'a Directive,
 }
 
-impl<'a> KeyCheck<'a> {
+impl<'a> ApiKeyCheck<'a> {
     /// `None` if the `if` does anything else.
     pub fn read(block: &'a Directive, scope: &BlockScope<'a>, budget: &ImportBudget) -> Option<Self> {
         let refusal = refusal(block)?;

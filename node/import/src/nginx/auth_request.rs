@@ -2,7 +2,7 @@
 
 use super::{
     BlockScope,
-    api_keys::KeyCheck,
+    api_keys::ApiKeyCheck,
     flow, headers,
     location::{ActionSource, close},
     remark,
@@ -28,7 +28,7 @@ pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScop
     let Some(directive) = scope.nearest_one("auth_request").filter(|one| one.word(0) != "off") else { return };
     let asked =
         source.server.search.find(draft, directive.word(0)).filter(|_| !directive.word(0).contains(['$', '?', '@']));
-    if let Some((check, location)) = asked.and_then(|one| Some((KeyCheck::of_location(one, &draft.budget)?, one))) {
+    if let Some((check, location)) = asked.and_then(|one| Some((ApiKeyCheck::of_location(one, &draft.budget)?, one))) {
         return check.apply(draft, &location.scope, route);
     }
     match service(draft, source, directive.word(0)) {

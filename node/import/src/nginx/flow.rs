@@ -4,7 +4,7 @@
 
 use super::{
     BlockScope, NginxGlobals, answer,
-    api_keys::KeyCheck,
+    api_keys::ApiKeyCheck,
     condition, cors, defaults, error_page, guard,
     headers::{self, MappedValue},
     location::{self, ActionSource},
@@ -186,7 +186,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             return false;
         }
         if state.key_check.is_none_or(|earlier| std::ptr::eq(earlier, block))
-            && KeyCheck::read(block, scope, &self.draft.budget).is_some()
+            && ApiKeyCheck::read(block, scope, &self.draft.budget).is_some()
         {
             state.key_check = Some(block);
             return false;

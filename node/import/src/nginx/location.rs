@@ -2,7 +2,7 @@
 
 use super::{
     BlockScope, NginxGlobals,
-    api_keys::KeyCheck,
+    api_keys::ApiKeyCheck,
     auth_request, condition, defaults, error_page,
     flow::FlowState,
     guard,
@@ -103,7 +103,7 @@ fn protect(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteDr
         auth_request::apply(draft, source, scope, route);
     }
     if let Some(block) = source.state.key_check {
-        match KeyCheck::read(block, source.scope, &draft.budget) {
+        match ApiKeyCheck::read(block, source.scope, &draft.budget) {
             Some(check) => check.apply(draft, source.scope, route),
             None => {
                 close(route, block, "this check of API keys reads a variable that `set` changes: set `authenticate`")
