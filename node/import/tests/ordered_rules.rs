@@ -265,7 +265,7 @@ fn a_check_that_loses_a_header_closes_its_route() {
         ("headers: { customRequestHeaders: { Host: admin.test } }", check, Closed),
         ("passTLSClientCert: { pem: true }", check, Closed),
         ("headers: { customRequestHeaders: { X-Role: admin } }", check, Changed),
-        (check, secret, Missing),
+        (check, secret, Changed),
     ] {
         assert_eq!(severity(&traefik("Path(`/a`)", &format!("one: {{ {one} }}, two: {{ {two} }}"))), kind, "{one}");
     }
