@@ -263,6 +263,7 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
         let chosen = apisix.plans.chosen(|limit| (limit.plugin.name == *name).then_some(u8::from(!limit.is_of_group)));
         plans::apply(draft, &mut route, own.as_ref(), &chosen, plugin::planned_limit);
     }
+    draft.admit_guests(&mut route);
     if upstream.is_none() && route.answer.is_none() {
         route.guard.is_closed = true;
         let message = format!("route {}: no upstream found: set `upstream`, `respond` or `redirect`", route.name);
@@ -334,7 +335,8 @@ fn paths(node: Lookup<'_>, has_parameters: bool) -> Vec<RankedPath> {
         let (is_bare, before) = if text == "*" { (true, "/") } else { (false, before) };
         let segment = |(place, segment): (usize, &str)| match segment.strip_prefix(':').filter(|_| has_parameters) {
             Some(_) => format!("{{p{place}}}"),
-            None => shape::literal(segment),
+            // APISIX compares the decoded path, so these two never stood for a query or a fragment.
+            None => shape::literal(segment).replace('?', "%3F").replace('#', "%23"),
         };
         let pattern = before.split('/').enumerate().map(segment).collect::<Vec<_>>().join("/");
         let rule = path::exact(&if after.is_some() { pattern + "{*rest}" } else { pattern }, None);
