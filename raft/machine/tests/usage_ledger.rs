@@ -522,3 +522,28 @@ fn the_terms_of_a_limit_are_read_from_its_document() {
     assert_eq!(LimitTerms::read(br#"{"per":["key","consumer"]}"#).consumer_part, Some(ConsumerPart::Name(1)));
     assert_eq!(LimitTerms::read(&[0xff]), LimitTerms::default());
 }
+
+#[test]
+fn a_sign_up_that_changes_the_plan_of_an_organisation_ends_its_period() {
+    let mut shop = Shop::with_limit(10, Window::Day, "");
+    let rule = |amount| Rule::Quota(Quota { amount, window: Window::Day });
+    let plans = LimitPlans {
+        rules: [(name("pro"), rule(100)), (name("top"), rule(1000))].into(),
+        plan_attribute: Some(name("plan")),
+        day_attribute: None,
+        consumer_part: Some(ConsumerPart::Attribute(0, name("org"))),
+        thresholds: 0,
+        windows_kept: 2,
+    };
+    let bytes = br#"{"per":"attribute:org"}"#.as_slice().into();
+    shop.change(Change::PutPlannedLimit { name: name("bill"), bytes, rule: rule(10), plans: plans.into() });
+    shop.put_consumer("second", &[("org", "acme"), ("plan", "pro")]);
+    assert_eq!(shop.spend(3), 3);
+    shop.pass(HOUR_MS);
+
+    shop.put_consumer("first", &[("org", "acme"), ("plan", "top")]);
+    shop.pass(HOUR_MS);
+
+    assert_eq!(shop.figures(), [(3, 0, 0)]);
+    assert_eq!(shop.records()[0].labels.plan, Some(name("pro")));
+}

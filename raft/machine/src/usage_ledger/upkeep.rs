@@ -106,11 +106,14 @@ impl Bookkeeper<'_> {
         }
     }
 
-    /// Gives a namesake its own billing day, and clears what nodes have obtained since the deletion.
+    /// Gives a namesake its own billing day, and clears what nodes have obtained since the deletion. A new member
+    /// can change the plan of a shared account.
     fn follow_sign_up(&mut self, name: &Name) {
         for id in self.accounts_of(name, self.registry) {
             if self.buckets.ledger.accounts.get(&id).is_some_and(|account| account.consumer() == Some(name)) {
                 self.buckets.restart(&*self.registry, self.at, &id);
+            } else {
+                self.follow_plan(&id);
             }
         }
     }
