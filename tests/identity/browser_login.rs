@@ -44,7 +44,7 @@ fn the_documented_login_lasts_through_refreshes_until_logout() {
     dev.ctl().apply(&resources);
     eventually("the gateway redirects to the login", || {
         let answer = dev.client(1).send(get("/").host("localhost"));
-        if answer.status == 302 { Ok(()) } else { Err(answer) }
+        if answer.status == 302 { Ok(()) } else { Err(Box::new(answer)) }
     });
 
     let users = resources.lines().find(|line| line.contains("forward_auth:X-")).expect("a limit for each user");
@@ -75,7 +75,7 @@ routes: {{ app: {{ paths: [/form, /transfer], upstream: app, authenticate: ['tok
     let token = provider.token("ES256");
     eventually("the token is accepted", || {
         let answer = dev.client(1).send(get("/form").header("cookie", &format!("auth={token}")));
-        if answer.status == 200 { Ok(()) } else { Err(answer) }
+        if answer.status == 200 { Ok(()) } else { Err(Box::new(answer)) }
     });
 
     chromium.run(&["forms", &format!("{gateway}/form"), &other.url(), &token]);

@@ -139,7 +139,7 @@ impl CombinationRig {
             },
             "limits": {
                 "seen": { "quota": "5/day", "per": "ip", "max_subjects": 5 },
-                "users": { "rate": "1/hour", "burst": 1, "per": "forward_auth:x-user", "scope": "node" },
+                "users": { "rate": "1/hour", "burst": 2, "per": "forward_auth:x-user", "scope": "node" },
                 "calls": { "rate": "1/hour", "burst": 1, "per": "header:x-call", "scope": "node" },
                 "tokens": { "rate": "1/hour", "burst": 1000, "per": "header:x-budget", "scope": "node" },
             },
@@ -208,7 +208,10 @@ impl CombinationRig {
         let unique = self.random(usize::MAX).to_string();
         let value = probe.header.1.replace("PROBE", &id.to_string()).replace("KEY", &self.key);
         let token = signed(SECRET, &json!({ "iss": "app", "aud": "api", "sub": "ann", "exp": NOW_MS / 1000 + 60 }));
+        // The cache keeps users apart, so a repeated probe comes from the same one.
+        let person = id.to_string();
         let mut headers = BTreeMap::from([
+            ("x-person", person.as_str()),
             ("x-app", if fields["authenticate"].contains("X-App") { token.as_str() } else { "" }),
             ("host", "api.test"),
             ("accept-encoding", "gzip, zstd"),
@@ -288,7 +291,7 @@ async fn respond(request: Request<Incoming>) -> Response<AnyBody> {
         .header("date", NOW_DATE)
         .header("access-control-allow-origin", "*")
         .header("x-server", "db")
-        .header("x-user", header("x-call"))
+        .header("x-user", header("x-person"))
         .header(if says("check") { "x-checked" } else { "x-fetched" }, "yes")
         .header("x-pin", "tulip")
         .header("x-got", format!("{} {:?} {}", head.uri, head.headers, String::from_utf8_lossy(&body)));

@@ -194,7 +194,9 @@ mod tests {
             for field in table.fields {
                 let is_listed = unknown.remove(&(table.name, field.name));
                 let text = format!("{} {}", field.name, field.description).to_lowercase();
-                let is_about_headers = text.contains("header") && takes_text(&field.shape);
+                // Attributes only borrow the syntax of headers.
+                let is_about_headers =
+                    text.contains("header") && takes_text(&field.shape) && field.name != "attributes";
                 assert!(is_listed || !is_about_headers, "add {}.{} to ROLES", table.name, field.name);
             }
         }

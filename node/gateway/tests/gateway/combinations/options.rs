@@ -126,7 +126,9 @@ pub const OPTIONS: &[RouteOption] = &[
         GuardProbe { holds: |r| has(r, "x-checked", "yes") && has(r, "cache-control", "private"), ..GET },
     ]),
     option(&[("limits", "[users]"), ("forward_auth", "{ upstream: w, path: '/?check', copy_headers: [X-User] }")], &[
-        GuardProbe { header: ("x-call", "PROBE"), is_repeated: true, holds: |r| r.status == 429, ..GET },
+        // The first two requests empty the bucket of this user.
+        GuardProbe { header: ("x-person", "ann"), is_repeated: true, holds: |r| has(r, "ratelimit", "users"), ..GET },
+        GuardProbe { header: ("x-person", "ann"), holds: |r| r.status == 429, ..GET },
     ]),
     option(&[GUESTS, ("policies", "on")], &[
         GuardProbe { header: ("x-api-key", "wrong"), holds: |r| r.status == 401, ..GET },
