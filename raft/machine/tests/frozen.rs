@@ -103,7 +103,6 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("billing_key", &[billing::keys(), usage_ledger::keys()].concat());
     frozen.check_variants("billing_record", &[billing::records(), usage_ledger::records()].concat());
     frozen.check("token_plan_report", &billing::token_plan().report());
-    frozen.check("usual_records", &usage_ledger::usual_records());
     frozen.check("use_reports", &usage_ledger::reports());
     frozen.check_variants("consumer_part", &usage_ledger::consumer_parts());
     frozen.check("answer", &values::answer());

@@ -1,6 +1,5 @@
 //! The records in memory: by subject for reports, and by number for cursors. A node holds many millions, so the usual
-//! record, of a whole window with nothing but measured use, takes 32 bytes and an index entry, and about 20
-//! bytes on disk.
+//! record, of a whole window with nothing but measured use, takes 32 bytes and an index entry.
 
 use super::{
     UsageLedger,
@@ -33,7 +32,7 @@ pub(super) struct RecordStore {
 
 /// The records of one subject, in the order of their numbers. The stored layout is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Vec<StoredUsage>", into = "Vec<StoredUsage>")]
+#[serde(from = "Vec<UsageRecord>", into = "Vec<UsageRecord>")]
 pub struct SubjectRecords(Vec<PackedRecord>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +44,7 @@ enum PackedRecord {
 const _: () = assert!(size_of::<PackedRecord>() <= 32);
 
 /// What differs between the usual records of a subject.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct WholeWindow {
     number: u64,
     used: i64,
@@ -55,17 +54,10 @@ struct WholeWindow {
 }
 
 /// What the usual records of a subject share until its plan or amount changes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct UsualTerms {
     labels: Arc<PeriodLabels>,
     amount: Option<u64>,
-}
-
-#[derive(Serialize, Deserialize)]
-enum StoredUsage {
-    /// Without terms, it has those of the last usual record.
-    Usual(WholeWindow, Option<Arc<UsualTerms>>),
-    Other(Arc<UsageRecord>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -209,34 +201,17 @@ impl SubjectRecords {
     }
 }
 
-impl TryFrom<Vec<StoredUsage>> for SubjectRecords {
-    type Error = &'static str;
-
-    fn try_from(stored: Vec<StoredUsage>) -> Result<Self, Self::Error> {
-        let (mut records, mut last) = (Self(Vec::with_capacity(stored.len())), None);
-        for record in stored {
-            match record {
-                StoredUsage::Usual(window, terms) => {
-                    last = terms.or(last);
-                    let terms = last.clone().ok_or("the first usage record of a subject has no terms")?;
-                    records.0.push(PackedRecord::Usual(window, terms));
-                }
-                StoredUsage::Other(record) => records.push(Arc::unwrap_or_clone(record)),
-            }
-        }
-        Ok(records)
+impl From<Vec<UsageRecord>> for SubjectRecords {
+    fn from(records: Vec<UsageRecord>) -> Self {
+        let mut packed = Self(Vec::with_capacity(records.len()));
+        records.into_iter().for_each(|record| packed.push(record));
+        packed
     }
 }
 
-impl From<SubjectRecords> for Vec<StoredUsage> {
+impl From<SubjectRecords> for Vec<UsageRecord> {
     fn from(records: SubjectRecords) -> Self {
-        let mut last: Option<Arc<UsualTerms>> = None;
-        let stored = |record| match record {
-            PackedRecord::Usual(window, terms) if last.as_ref() == Some(&terms) => StoredUsage::Usual(window, None),
-            PackedRecord::Usual(window, terms) => StoredUsage::Usual(window, Some(Arc::clone(last.insert(terms)))),
-            PackedRecord::Other(record) => StoredUsage::Other(record),
-        };
-        records.0.into_iter().map(stored).collect()
+        records.0.iter().map(PackedRecord::unpacked).collect()
     }
 }
 

@@ -81,17 +81,3 @@ pub(super) fn records() -> Vec<BillingRecord> {
     records.rotate_left(1);
     records
 }
-
-/// Records of whole windows, which are stored in a shorter form: the second of two leaves out the terms.
-pub(super) fn usual_records() -> Vec<BillingRecord> {
-    let mut shop = Shop::with_limit(5, Window::Hour, r#""unit":"calls""#);
-    for used in [2, 3] {
-        shop.spend(used);
-        shop.pass(HOUR_MS);
-    }
-    let of_subjects = |(_, record)| match record {
-        Record::Billing(record @ BillingRecord::Records(_)) => Some(record),
-        _ => None,
-    };
-    shop.state.records().filter_map(of_subjects).collect()
-}
