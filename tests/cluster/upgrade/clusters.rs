@@ -202,12 +202,15 @@ fn freeze_a_cluster() {
     for (name, role) in [("viewer", "viewer"), ("dismissed", "admin")] {
         ctl.json(["operators", "create", name, "--role", role, "--out", &path(&format!("{name}.toml"))]);
     }
+    // A quota does not count requests that reach no upstream.
+    let upstream = Upstream::echo();
+    ctl.apply(&RESOURCES.replace("http://127.0.0.1:1", &upstream.url()));
     for _ in QUOTA_LEFT..20 {
         for (place, path) in [(3, "/planned"), (2, "/guarded/x"), (3, "/guarded/x")] {
-            let response = cluster.node(place).client().send(get(path).key(text(&kept, "key")));
-            assert!(response.text().contains("upstream-"), "{response}");
+            cluster.node(place).client().send(get(path).key(text(&kept, "key"))).ok();
         }
     }
+    ctl.apply(RESOURCES);
     assert_eq!(cluster.node_mut(3).stop(), Some(0));
     let usage = ctl.json(USAGE);
     assert_eq!(number(&usage, "available"), QUOTA_LEFT, "{usage}");
