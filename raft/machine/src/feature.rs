@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: None, version: "0.5.0", level: 17 };
+const CURRENT: Release = Release { commit: None, version: "0.6.0", level: 18 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 11] = [
+pub const RELEASES: [Release; 12] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -33,6 +33,7 @@ pub const RELEASES: [Release; 11] = [
     Release { commit: Some("ca172fa"), version: "0.2.0", level: 15 },
     Release { commit: Some("e50cfea"), version: "0.3.0", level: 15 },
     Release { commit: Some("4c1232f"), version: "0.4.0", level: 16 },
+    Release { commit: Some("6412cee"), version: "0.5.0", level: 17 },
     CURRENT,
 ];
 
@@ -141,10 +142,12 @@ features! {
     UsageLedger: 17, "[Usage records](billing.md#records), credit, `overage`, `0/month`, and `attribute:` and `issuer` in `per`",
         "Reports are derived from the limits' counts. The stored history becomes records when you finalize.";
     QuotaErrors: 17, "[`errors`](responses.md) that tell a spent quota from a rate, or set headers";
-    AnonymousCallers: 17, "[Anonymous callers](anonymous.md), and credentials in the query or in cookies";
-    CallerConditions: 17, "[`match`](routes.md#routing-by-the-caller) by role, plan, attribute or claim";
-    ServiceLimits: 17, "`client_headers` of [`forward_auth`](forward-auth.md), and `forward_auth:` in `per`";
-    HeaderOptions: 17, "[`headers.always`, `keep_request_id`](headers.md), the variables `authority` and `url`, a fixed `host`, and further patterns in `cors`";
+    AnonymousCallers: 18, "[Anonymous callers](anonymous.md), and credentials in the query or in cookies";
+    CallerConditions: 18, "[`match`](routes.md#routing-by-the-caller) by role, plan, attribute or claim";
+    ServiceLimits: 18, "`client_headers` of [`forward_auth`](forward-auth.md), and `forward_auth:` in `per`";
+    HeaderOptions: 18, "[`headers.always`, `keep_request_id`](headers.md), the variables `authority` and `url`, a fixed `host`, and further patterns in `cors`";
+    PlansOfNewMembers: 18, "A sign-up that changes an organisation's plan ends its [period](billing.md#records)",
+        "The sign-up itself does not end the period.";
 }
 
 impl Feature {
@@ -182,7 +185,7 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 3] = [("0.3.0", 15), ("0.4.0", 16), ("0.5.0", 17)];
+    const PUBLISHED: [(&str, u32); 4] = [("0.3.0", 15), ("0.4.0", 16), ("0.5.0", 17), ("0.6.0", 18)];
 
     #[test]
     fn a_new_level_needs_a_new_version() {

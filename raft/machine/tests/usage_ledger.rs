@@ -523,9 +523,9 @@ fn the_terms_of_a_limit_are_read_from_its_document() {
     assert_eq!(LimitTerms::read(&[0xff]), LimitTerms::default());
 }
 
-#[test]
-fn a_sign_up_that_changes_the_plan_of_an_organisation_ends_its_period() {
-    let mut shop = Shop::with_limit(10, Window::Day, "");
+/// An organisation that has used its quota, after a sign-up has changed its plan.
+fn after_a_new_member(level: u32) -> Shop {
+    let mut shop = Shop::at_level(level, 10, Window::Day, "");
     let rule = |amount| Rule::Quota(Quota { amount, window: Window::Day });
     let plans = LimitPlans {
         rules: [(name("pro"), rule(100)), (name("top"), rule(1000))].into(),
@@ -543,7 +543,13 @@ fn a_sign_up_that_changes_the_plan_of_an_organisation_ends_its_period() {
 
     shop.put_consumer("first", &[("org", "acme"), ("plan", "top")]);
     shop.pass(HOUR_MS);
+    shop
+}
 
+#[test]
+fn a_sign_up_that_changes_the_plan_of_an_organisation_ends_its_period() {
+    let shop = after_a_new_member(Feature::PlansOfNewMembers.level());
     assert_eq!(shop.figures(), [(3, 0, 0)]);
     assert_eq!(shop.records()[0].labels.plan, Some(name("pro")));
+    assert_eq!(after_a_new_member(Feature::UsageLedger.level()).figures(), [], "older logs replay as they did");
 }

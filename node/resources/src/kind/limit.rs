@@ -250,14 +250,16 @@ impl LimitDocument {
 
     /// The feature level that the values in a stored limit's older fields need.
     pub(crate) fn level(document: &serde_json::Value) -> u32 {
-        let is_new_part = |part: &serde_json::Value| {
-            part.as_str().is_some_and(|text| {
-                text == ISSUER || text.starts_with(ATTRIBUTE_PREFIX) || text.starts_with(SERVICE_PREFIX)
-            })
+        let has_part = |is_wanted: fn(&str) -> bool| {
+            let is_part = |part: &serde_json::Value| part.as_str().is_some_and(is_wanted);
+            document
+                .get("per")
+                .is_some_and(|per| per.as_array().map_or_else(|| is_part(per), |all| all.iter().any(is_part)))
         };
-        let has_new_part = document
-            .get("per")
-            .is_some_and(|per| per.as_array().map_or_else(|| is_new_part(per), |all| all.iter().any(is_new_part)));
+        if has_part(|text| text.starts_with(SERVICE_PREFIX)) {
+            return Feature::ServiceLimits.level();
+        }
+        let has_new_part = has_part(|text| text == ISSUER || text.starts_with(ATTRIBUTE_PREFIX));
         let plans = document.get("plans").and_then(serde_json::Value::as_object).into_iter().flatten();
         let amounts = plans.map(|(_, plan)| plan).chain([document]);
         let has_zero = amounts.filter_map(|amount| amount.get("quota")?.as_str()).any(|text| text.starts_with("0/"));

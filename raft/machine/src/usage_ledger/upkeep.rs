@@ -112,7 +112,7 @@ impl Bookkeeper<'_> {
         for id in self.accounts_of(name, self.registry) {
             if self.buckets.ledger.accounts.get(&id).is_some_and(|account| account.consumer() == Some(name)) {
                 self.buckets.restart(&*self.registry, self.at, &id);
-            } else {
+            } else if self.registry.has(crate::Feature::PlansOfNewMembers) {
                 self.follow_plan(&id);
             }
         }
