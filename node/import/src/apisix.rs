@@ -27,6 +27,9 @@ use std::collections::BTreeMap;
 #[cfg(test)]
 pub use options::PLUGINS;
 
+/// Sections of `config.yaml`. APISIX does not read them from `apisix.yaml`.
+const NODE_SECTIONS: [&str; 6] = ["apisix", "deployment", "etcd", "nginx_config", "plugin_attr", "stream_plugins"];
+
 /// The parts of the configuration that routes refer to.
 struct Apisix<'a> {
     upstreams: BTreeMap<String, Lookup<'a>>,
@@ -72,6 +75,12 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
             "secrets" => {
                 "secrets: secret managers are not imported: store each secret with `quoratectl secrets set`".to_owned()
             }
+            // Such a section only holds YAML anchors.
+            _ if section.starts_with("x-") => continue,
+            _ if NODE_SECTIONS.contains(&section) => {
+                report_node_section(draft, section, value);
+                continue;
+            }
             _ => format!("section `{section}` is not supported and is ignored"),
         };
         draft.remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
@@ -106,6 +115,20 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     }
     draft.put_in_order(routes);
     Ok(())
+}
+
+/// Reports a section of `config.yaml`. One file may have served as both, and a snippet may then have rejected requests.
+fn report_node_section(draft: &mut Draft, section: &str, node: Lookup<'_>) {
+    let message = format!(
+        "section `{section}` is not imported, and APISIX reads it only from config.yaml: for a node's settings, see \
+         docs/settings.md"
+    );
+    draft.remark_at_line(RemarkKind::Changed, node.line(), message);
+    let is_code = |(name, value): &(&str, Lookup<'_>)| name.ends_with("_snippet") && value.has_content();
+    for (name, snippet) in node.lenient().entries().filter(is_code) {
+        let message = format!("`{name}` is not imported: if this file was also config.yaml, check what it rejected");
+        draft.remark_at_line(RemarkKind::Exposed, snippet.line(), message);
+    }
 }
 
 /// Reports the server names for which APISIX required a client certificate or TLS 1.3.

@@ -9,6 +9,17 @@ use crate::{
 pub const SECRET: &str = "the value looks like a secret and is not copied: store it with `quoratectl secrets set`, and \
                           reference it in the upstream's `credentials`";
 
+/// Why a header for which [`is_for_connections`] holds is not set.
+pub const OF_CONNECTIONS: &str = "not set, because the gateway handles WebSockets and keep-alive itself";
+
+/// Whether a header only asks for a WebSocket or a lasting connection, which need no rule.
+pub fn is_for_connections(name: &str, value: &str) -> bool {
+    matches!(
+        (name.to_ascii_lowercase().as_str(), value.to_ascii_lowercase().as_str()),
+        ("connection", "upgrade" | "keep-alive") | ("upgrade", "websocket" | "$http_upgrade")
+    )
+}
+
 /// Whether a header describes the body of one response, so that `forward_auth.client_headers` cannot pass it on.
 pub fn describes_body(name: &str) -> bool {
     let names = ["content-type", "content-encoding", "content-length", "content-range", "etag", "cache-control"];

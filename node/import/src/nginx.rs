@@ -11,6 +11,7 @@ mod defaults;
 mod directives;
 mod error_page;
 mod flow;
+mod forwarded;
 mod guard;
 mod headers;
 mod limit;

@@ -38,7 +38,7 @@ pub fn rule(pattern: &str, target: String) -> PathRule {
 /// Percent-encodes the characters of a literal path that a pattern cannot hold.
 pub fn literal(text: &str) -> String {
     let encoded = |byte: u8| match byte {
-        b'{' | b'}' | b' ' | b'"' | 0x80.. => format!("%{byte:02X}"),
+        b'{' | b'}' | b' ' | b'"' | b'[' | b']' | b'^' | b'|' | 0x80.. => format!("%{byte:02X}"),
         _ => char::from(byte).to_string(),
     };
     text.bytes().map(encoded).collect()

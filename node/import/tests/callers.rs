@@ -11,21 +11,21 @@ use resources::tree;
 use serde_json::{Value, json};
 
 /// An import, and its resource file as JSON. The helpers call their first route `a`.
-struct Imported(Translation, Value);
+pub struct Imported(pub Translation, pub Value);
 
 impl Imported {
-    fn new(source: ImportSource, name: &str, text: &str) -> Self {
+    pub fn new(source: ImportSource, name: &str, text: &str) -> Self {
         let translation = import::translate(source, name, text, &|_: &str| Ok(Vec::new())).unwrap();
         let file = tree::to_json(&tree::read("output", &translation.resources).unwrap()).unwrap();
         Self(translation, file)
     }
 
-    fn route(&self) -> &Value {
+    pub fn route(&self) -> &Value {
         assert!(self.1["routes"]["a"].is_object(), "{}", self.0.resources);
         &self.1["routes"]["a"]
     }
 
-    fn upstream(&self) -> &Value {
+    pub fn upstream(&self) -> &Value {
         &self.1["upstreams"][self.route()["upstream"].as_str().unwrap()]
     }
 
@@ -33,12 +33,12 @@ impl Imported {
         self.1["policies"]["a"].as_str().unwrap_or_default()
     }
 
-    fn says(&self, kind: RemarkKind, text: &str) -> bool {
+    pub fn says(&self, kind: RemarkKind, text: &str) -> bool {
         self.0.remarks.iter().any(|remark| remark.kind == kind && remark.message.contains(text))
     }
 
     #[track_caller]
-    fn whole(self) -> Self {
+    pub fn whole(self) -> Self {
         assert!(self.0.remarks.iter().all(|remark| remark.kind == Changed), "{}", self.0.resources);
         self
     }
@@ -49,18 +49,18 @@ fn kong(plugins: &str, sections: &str) -> Imported {
     Imported::new(Kong, "in.yaml", &format!("_format_version: '3.0'\nservices: [{service}]\n{sections}"))
 }
 
-fn apisix(plugins: &str, sections: &str) -> Imported {
+pub fn apisix(plugins: &str, sections: &str) -> Imported {
     let route =
         format!("{{ id: a, uri: /a/*, upstream: {{ nodes: {{ 'a.test:80': 1 }} }}, plugins: {{ {plugins} }} }}");
     Imported::new(Apisix, "in.yaml", &format!("routes: [{route}]\n{sections}"))
 }
 
-fn nginx(http: &str, location: &str, others: &str) -> Imported {
+pub fn nginx(http: &str, location: &str, others: &str) -> Imported {
     let server = format!("server {{ location /a {{ {location} proxy_pass http://a.test; }} {others} }}");
     Imported::new(Nginx, "in.conf", &format!("http {{ {http} {server} }}"))
 }
 
-fn traefik(middlewares: &[&str]) -> Imported {
+pub fn traefik(middlewares: &[&str]) -> Imported {
     let names: Vec<String> = (0..middlewares.len()).map(|number| format!("m{number}")).collect();
     let all: Vec<String> = names.iter().zip(middlewares).map(|(name, one)| format!("{name}: {{ {one} }}")).collect();
     let text = format!(

@@ -1,6 +1,7 @@
 //! Black-box tests of the importers.
 
 mod callers;
+mod idioms;
 mod ordered_rules;
 mod plugin_protection;
 mod protection;

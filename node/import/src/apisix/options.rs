@@ -59,7 +59,7 @@ pub const PLUGINS: &[(&str, KnownOptions)] = &[
             "uri request_method request_headers extra_headers upstream_headers client_headers timeout \
              allow_degradation status_on_error",
             "keepalive keepalive_timeout keepalive_pool max_req_body_size",
-            &[SSL_VERIFY],
+            &[SSL_VERIFY, ("host", "", Changed, "is ignored, as in every release of APISIX: `uri` names the service")],
         ),
     ),
     (
@@ -99,6 +99,7 @@ pub const PLUGINS: &[(&str, KnownOptions)] = &[
              expose_headers max_age allow_credential",
             "",
             &[
+                ("allow_credentials", "false", Changed, "is ignored, as by APISIX, whose option is `allow_credential`"),
                 ("timing_allow_origins", "", Missing, NO_TIMING),
                 ("timing_allow_origins_by_regex", "", Missing, NO_TIMING),
             ],

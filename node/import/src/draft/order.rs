@@ -118,6 +118,12 @@ impl RankedRoute {
 impl Draft {
     /// Adds all routes of a configuration.
     pub fn put_in_order(&mut self, mut routes: Vec<RankedRoute>) {
+        // Both gateways run on nginx, which rejects CONNECT before it looks for a route. An empty list means any method.
+        for methods in routes.iter_mut().map(|one| &mut one.route.methods) {
+            if methods.iter().any(|method| method != "CONNECT") {
+                methods.retain(|method| method != "CONNECT");
+            }
+        }
         let mut ordering = RouteOrdering { draft: self, routes: &routes, said: BTreeSet::new() };
         let mut slots: BTreeMap<(String, String), Vec<OrderedRoute>> = BTreeMap::new();
         for one in ordering.with_copies(ordering.originals()) {

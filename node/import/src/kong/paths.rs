@@ -63,6 +63,13 @@ pub fn read(
                 );
                 say(RemarkKind::Changed, message);
             }
+            if text.contains(['[', '^', '|']) {
+                let message = format!(
+                    "path {text}: Kong compares it literally, and so does the imported route: for a regular expression, \
+                     begin it with `~` and import again"
+                );
+                say(RemarkKind::Changed, message);
+            }
             let is_prefix = matches!(test, PathTest::Prefix(_));
             let pattern = shape::literal(text) + if is_prefix { "{*rest}" } else { "" };
             let prefix = (strips && text != "/").then(|| shape::literal(text));

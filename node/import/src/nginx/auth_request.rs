@@ -56,7 +56,7 @@ pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScop
 /// is one.
 pub fn copy(scope: &BlockScope<'_>, header: &Directive, route: &mut RouteDraft) -> bool {
     let set = scope.nearest(&["auth_request_set"]).into_iter().rfind(|one| one.word(0) == header.word(1));
-    let from = set.and_then(|set| set.word(1).strip_prefix("$upstream_http_")).filter(|name| !name.contains('$'));
+    let from = set.and_then(header_of).filter(|name| !name.contains('$'));
     let (Some(from), Some(Value::Object(service))) = (from, &mut route.guard.forward_auth) else { return false };
     let from = from.to_ascii_lowercase().replace('_', "-");
     if let Value::Array(copied) = service.entry("copy_headers").or_insert_with(|| json!([])) {
@@ -77,7 +77,7 @@ pub fn copy(scope: &BlockScope<'_>, header: &Directive, route: &mut RouteDraft) 
 pub fn return_to_client(scope: &BlockScope<'_>, header: &Directive, route: &mut RouteDraft) -> bool {
     let name = header.word(0).to_ascii_lowercase();
     let set = scope.nearest(&["auth_request_set"]).into_iter().rfind(|one| one.word(0) == header.word(1));
-    let from = set.and_then(|set| set.word(1).strip_prefix("$upstream_http_"));
+    let from = set.and_then(header_of);
     let is_same = from.is_some_and(|from| from.replace('_', "-").eq_ignore_ascii_case(&name))
         && !crate::header::describes_body(&name)
         && !crate::ordered::is_reserved_header(&name);
@@ -89,6 +89,11 @@ pub fn return_to_client(scope: &BlockScope<'_>, header: &Directive, route: &mut 
         names.extend(Some(json!(name)).filter(|name| !names.contains(name)));
     }
     true
+}
+
+/// The header of the service's response that an `auth_request_set` reads, as nginx spells it in variables.
+pub fn header_of(set: &Directive) -> Option<&str> {
+    ["$upstream_http_", "$sent_http_"].iter().find_map(|begin| set.word(1).strip_prefix(begin))
 }
 
 /// Whether a value has a variable that an `if` sets.

@@ -1,7 +1,7 @@
 //! The directives and parameters that the importer knows. One pass over the whole configuration reports all others, so
 //! none is dropped in silence. Names are listed in full: a module's directive may begin like one of nginx.
 
-use super::{guard, remark, remark_here, syntax::Directive};
+use super::{auth_request, guard, remark, remark_here, syntax::Directive};
 use crate::{draft::Draft, later::UnsupportedFeature, remark::RemarkKind};
 use std::collections::BTreeSet;
 
@@ -10,6 +10,7 @@ const WITHOUT_EFFECT: &str = "
     user pid events load_module env daemon master_process pcre_jit timer_resolution worker_aio_requests
     worker_cpu_affinity worker_priority worker_processes worker_rlimit_core worker_rlimit_nofile worker_shutdown_timeout
     error_log access_log log_format log_not_found log_subrequest server_tokens limit_req_log_level
+    rewrite_log uninitialized_variable_warn open_log_file_cache
     hash_bucket_size map_hash_bucket_size map_hash_max_size types_hash_bucket_size types_hash_max_size
     server_names_hash_bucket_size server_names_hash_max_size variables_hash_bucket_size variables_hash_max_size
     proxy_headers_hash_bucket_size proxy_headers_hash_max_size
@@ -56,7 +57,7 @@ const READ: &DirectiveTable = &[
          underscores_in_headers ignore_invalid_headers gzip gzip_min_length brotli brotli_min_length limit_req_dry_run
          limit_req_status proxy_pass proxy_method proxy_pass_request_headers proxy_hide_header proxy_pass_header
          proxy_read_timeout proxy_connect_timeout proxy_ssl_certificate proxy_ssl_name proxy_ssl_verify grpc_pass
-         grpc_hide_header grpc_pass_header",
+         grpc_hide_header grpc_pass_header proxy_intercept_errors grpc_intercept_errors",
         1,
         "",
     ),
@@ -195,7 +196,7 @@ fn of_variable(directive: &Directive) -> Option<(RemarkKind, String)> {
     let variable = match name {
         "set" if directive.word(0) != directive.word(1) => directive.word(0),
         // A header from the authorization service is imported.
-        "auth_request_set" if !directive.word(1).starts_with("$upstream_http_") => directive.word(0),
+        "auth_request_set" if auth_request::header_of(directive).is_none() => directive.word(0),
         "map" | "geo" | "split_clients" => directive.words.last()?,
         _ => return None,
     };
@@ -251,7 +252,11 @@ fn of_directive(directive: &Directive, is_internal: bool) -> Option<(RemarkKind,
         ),
         // An authorization service gets a GET without a body, whatever its location says.
         "proxy_pass_request_body" if is_internal || directive.word(0) == "on" => None,
-        "proxy_intercept_errors" | "grpc_intercept_errors" if is_off => None,
+        "proxy_cookie_path" | "proxy_cookie_domain" if is_off => None,
+        "proxy_cookie_path" if directive.word(0) == directive.word(1) => None,
+        "proxy_ssl_protocols" if directive.words.iter().any(|word| word == "TLSv1.2") => {
+            lost(Changed, "the gateway connects to upstreams with TLS 1.2 or 1.3")
+        }
         "proxy_redirect" if is_off || directive.word(0) == "default" => None,
         "mirror" => lost(Missing, "requests are not mirrored: set `mirror` on the route"),
         "proxy_ssl_trusted_certificate" | "grpc_ssl_trusted_certificate" => {
@@ -259,7 +264,7 @@ fn of_directive(directive: &Directive, is_internal: bool) -> Option<(RemarkKind,
         }
         "proxy_cache" if !is_off => said(Changed, UnsupportedFeature::Cache.as_str()),
         // These matter only beside `proxy_cache`.
-        _ if name.starts_with("proxy_cache") => None,
+        _ if name.starts_with("proxy_cache") || name == "proxy_no_cache" => None,
         _ => said(Missing, &format!("`{name}` is not supported and is ignored")),
     }
 }

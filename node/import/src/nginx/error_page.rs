@@ -10,6 +10,9 @@ use serde_json::{Map, Value, json};
 
 /// nginx's default for `limit_req_status`.
 const LIMITED: u16 = 503;
+/// The error page that comes with nginx, and the folders in which its builds and images have it.
+const STOCK_PAGE: &str = "/50x.html";
+const STOCK_ROOTS: [&str; 2] = ["html", "/usr/share/nginx/html"];
 
 /// The response that replaces an error of nginx. Reports a page that cannot be imported.
 pub fn find(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>, status: u16) -> Option<ResponseDraft> {
@@ -25,7 +28,11 @@ pub fn find(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>,
         };
         answer::fixed(&location.scope, status, step.word(1)).ok()
     });
-    if found.is_none() {
+    if found.is_none() && is_stock(draft, server, page) {
+        let message = "error_page: clients get the gateway's standard error instead of nginx's stock 50x.html: if you \
+                       changed that file, write it in `errors` (docs/responses.md)";
+        draft.remark_once(remark(RemarkKind::Changed, page, message));
+    } else if found.is_none() {
         report(draft, page);
     }
     found
@@ -51,6 +58,14 @@ pub fn apply(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>
             route.errors.entry(problem).or_insert_with(|| json!({ "status": status }));
         }
     }
+    let intercepts = ["proxy_intercept_errors", "grpc_intercept_errors"].map(|name| scope.nearest_one(name));
+    for intercept in intercepts.into_iter().flatten().filter(|one| one.word(0) != "off") {
+        // Without a page, nginx passes the upstream's errors on too.
+        if scope.nearest_one("error_page").is_some() {
+            let message = format!("`{}` is not supported, so clients get the upstream's own errors", intercept.name);
+            draft.remark_once(remark(RemarkKind::Missing, intercept, message));
+        }
+    }
     // These are the service's own responses here.
     for status in [401, 403].into_iter().filter(|_| route.guard.forward_auth.is_some()) {
         if let Some(page) = page_for(scope, status) {
@@ -72,6 +87,17 @@ pub fn replace(route: &mut RouteDraft, problem: &str, response: &ResponseDraft) 
 
 fn page_for<'a>(scope: &BlockScope<'a>, status: u16) -> Option<&'a Directive> {
     scope.nearest(&["error_page"]).into_iter().find(|page| page.words.contains(&status.to_string()))
+}
+
+/// Whether a page is the file that comes with nginx, and keeps the error's status.
+fn is_stock(draft: &mut Draft, server: &NginxServer<'_>, page: &Directive) -> bool {
+    page.words.last().is_some_and(|target| target == STOCK_PAGE)
+        && !page.words.iter().any(|word| word.starts_with('='))
+        && server.search.find(draft, STOCK_PAGE).is_some_and(|location| {
+            let root = location.scope.nearest_one("root").map_or("html", |one| one.word(0));
+            STOCK_ROOTS.contains(&root.trim_end_matches('/'))
+                && location.directive.inside().iter().all(|one| matches!(one.name.as_str(), "root" | "internal"))
+        })
 }
 
 fn report(draft: &mut Draft, page: &Directive) {

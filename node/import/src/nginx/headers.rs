@@ -1,7 +1,7 @@
 //! `proxy_set_header`, `add_header`, `proxy_hide_header` and `expires`, with the variables in their values.
 
 use super::{
-    BlockScope, auth_request, condition, cors, defaults,
+    BlockScope, auth_request, condition, cors, defaults, forwarded,
     location::{self, ActionSource},
     remark, remark_here,
     syntax::Directive,
@@ -56,6 +56,7 @@ pub fn mapped_values<'a>(
 ) -> Vec<(RequestSet, MappedValue<'a>)> {
     let has_cors = cors::read(scope, budget).is_some();
     let set = scope.nearest(&["proxy_set_header"]).into_iter().filter(|one| forwards && !is_managed(one));
+    let set = set.filter(|one| forwarded::of_map(scope, one).is_none());
     let added = scope.nearest(&["add_header"]).into_iter().filter(|one| !(has_cors && is_cors(one)));
     let used: Vec<&Directive> = set.chain(added).filter(|one| one.word(1).contains('$')).collect();
     let all = || scope.levels.iter().flat_map(|level| level.iter().copied());
@@ -146,6 +147,13 @@ pub fn set_on_request(
     if is_managed(header) || is_own {
         return true;
     }
+    if let Some(known) = forwarded::of_map(scope, header) {
+        if let Some(variable) = known.variable {
+            edits.set(name, HeaderDraft::From(variable.to_owned()));
+        }
+        draft.remark_once(remark(RemarkKind::Changed, header, format!("{} {name}: {}", header.name, known.remark)));
+        return true;
+    }
     if is_reserved_header(name) {
         let message = format!("{} {name}: routes cannot change this header", header.name);
         draft.remark_once(remark(RemarkKind::Missing, header, message));
@@ -173,12 +181,13 @@ pub fn of_response(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut
     added.retain(|one| (is_added || one.word(2) == "always") && !one.word(0).eq_ignore_ascii_case("content-length"));
     // A fixed response has its own field for this.
     added.retain(|one| status.is_none() || !one.word(0).eq_ignore_ascii_case("content-type"));
-    added.retain(|one| !auth_request::return_to_client(source.scope, one, route));
+    added.retain(|one| !is_always_sent(one) && !auth_request::return_to_client(source.scope, one, route));
     cors_of(draft, source, &mut added, route);
     let mut lines: Vec<(&Directive, String)> = Vec::new();
     if let Some(expires) = source.scope.nearest_one("expires").filter(|one| is_added && one.word(0) != "off") {
         match (expires.word(0), target::duration(expires.word(0))) {
             ("-1" | "epoch", _) => lines.push((expires, "no-cache".to_owned())),
+            ("0" | "0s", _) => lines.push((expires, "max-age=0".to_owned())),
             ("max", _) => lines.push((expires, "max-age=315360000".to_owned())),
             (_, Some(time)) => lines.push((expires, format!("max-age={}", time.duration().as_secs()))),
             _ => draft.remark_once(remark(
@@ -260,7 +269,9 @@ fn value(
 ) -> Result<Option<HeaderDraft>, String> {
     let text = target::with_variables(scope, written).ok_or("the value is too long, so the header is not set")?;
     let (mut template, mut literal) = (String::new(), String::new());
-    fill(&text, mapped, &mut template, &mut literal)?;
+    let text =
+        text.strip_suffix("$uri$is_args$args").map_or_else(|| text.clone(), |start| format!("{start}$request_uri"));
+    fill(scope, &text, mapped, &mut template, &mut literal)?;
     // Separators, schemes and switches are no secrets, whatever the header is called.
     if literal.contains(char::is_alphanumeric) && !matches!(literal.as_str(), "Bearer " | "Basic " | "true" | "false") {
         header::to_set(name, &literal, false)?;
@@ -276,6 +287,7 @@ fn value(
 
 /// Appends a text to a template, and what is literal in it to `literal`.
 fn fill(
+    scope: &BlockScope<'_>,
     text: &str,
     mapped: Option<MappedValue<'_>>,
     template: &mut String,
@@ -292,7 +304,12 @@ fn fill(
         match (known, name.strip_prefix("http_"), name.strip_prefix("arg_"), mapped) {
             _ if place == 0 => {}
             (.., Some(mapped)) if mapped.variable.get(1..) == Some(name) => {
-                fill(mapped.value, None, template, literal)?
+                fill(scope, mapped.value, None, template, literal)?
+            }
+            _ if name == "server_name" => {
+                let own = server_name(scope).ok_or("the server has no plain name, so the header is not set")?;
+                template.push_str(&doubled(&own));
+                literal.push_str(&own);
             }
             (Some((_, known)), ..) => template.push_str(known),
             (_, Some(header), ..) => template.push_str(&format!("{{header:{}}}", header.replace('_', "-"))),
@@ -311,6 +328,12 @@ fn fill(
     Ok(())
 }
 
+/// The value of `$server_name`: the server's first name, whichever the request has.
+fn server_name(scope: &BlockScope<'_>) -> Option<String> {
+    let name = scope.nearest(&["server_name"]).first().map_or("", |one| one.word(0));
+    (!name.contains(['~', '$'])).then(|| name.trim_start_matches('.').to_ascii_lowercase())
+}
+
 fn doubled(text: &str) -> String {
     text.replace('{', "{{").replace('}', "}}")
 }
@@ -324,6 +347,14 @@ fn is_managed(header: &Directive) -> bool {
             | ("expect" | "keep-alive" | "te" | "transfer-encoding", "")
             | ("x-forwarded-proto", "$scheme")
             | ("x-forwarded-host", "$host" | "$http_host")
+    )
+}
+
+/// Whether an `add_header` says what the gateway's responses say without a rule.
+fn is_always_sent(header: &Directive) -> bool {
+    matches!(
+        (header.word(0).to_ascii_lowercase().as_str(), header.word(1).to_ascii_lowercase().as_str()),
+        ("x-request-id", "$request_id") | ("connection", "keep-alive")
     )
 }
 

@@ -8,10 +8,24 @@ use crate::{
     weight,
 };
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 use units::Span;
 
 /// nginx's default read timeout.
 pub const READ_TIMEOUT: &str = "1min";
+/// Maximum levels of variables in an address. Each level is another pass over it.
+const VARIABLE_DEPTH_MAX: usize = 3;
+/// The units of a duration, in milliseconds. `ms` precedes `m`, because the first that fits is taken.
+const UNITS: [(&str, u64); 8] = [
+    ("ms", 1),
+    ("s", 1_000),
+    ("m", 60_000),
+    ("h", 3_600_000),
+    ("d", 86_400_000),
+    ("w", 7 * 86_400_000),
+    ("M", 30 * 86_400_000),
+    ("y", 365 * 86_400_000),
+];
 /// Address suffixes that stand for the request's path after any rewrites.
 const CURRENT_PATH: [&str; 2] = ["$uri", "$document_uri"];
 /// Address suffixes that stand for the request's query.
@@ -49,7 +63,9 @@ pub enum PassPath {
 /// # Errors
 /// The reason why the address cannot become an upstream.
 pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, &'static str> {
-    let text = with_variables(scope, pass.word(0)).ok_or("the address is too long: shorten it and import again")?;
+    let depth = if pass.word(0).contains('$') && has_constant_variables(scope) { VARIABLE_DEPTH_MAX } else { 1 };
+    let text = (0..depth).try_fold(pass.word(0).to_owned(), |text, _| with_variables(scope, &text));
+    let text = text.ok_or("the address is too long: shorten it and import again")?;
     let (scheme, rest) = match text.split_once("://") {
         Some(found) => found,
         None if pass.name == "grpc_pass" => ("grpc", text.as_str()),
@@ -84,6 +100,19 @@ pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, 
         return Err("credentials in the address are not imported: add an upstream with `credentials`");
     }
     Ok(PassAddress { is_tls, server: server.to_owned(), path, drops_query })
+}
+
+/// Whether each variable is set once, and before others read it. A variable inside another then has its final value.
+fn has_constant_variables(scope: &BlockScope<'_>) -> bool {
+    let mut later = BTreeSet::new();
+    let sets = scope.levels.iter().flat_map(|level| level.iter()).filter(|one| one.name == "set");
+    sets.rev().all(|set| {
+        let value = set.word(1).to_ascii_lowercase();
+        let mut read = value.split('$').skip(1).filter_map(|part| {
+            part.trim_start_matches('{').split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').next()
+        });
+        later.insert(set.word(0).trim_start_matches('$').to_ascii_lowercase()) && !read.any(|name| later.contains(name))
+    })
 }
 
 /// Expands the variables defined by `set`, and leaves all others unchanged. `None` if the text or the result is too long.
@@ -255,17 +284,16 @@ fn balance(group: &Directive, remarks: &mut Vec<Remark>) -> Option<String> {
     None
 }
 
-/// Parses an nginx duration: `60`, `60s`, `5m`, `1h`.
+/// Parses an nginx duration: `60`, `60s`, `5m`, `1h 30m`. `None` for zero.
 pub fn duration(text: &str) -> Option<Span> {
-    let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit());
-    let number: u64 = text.get(..text.len() - unit.len())?.parse().ok()?;
-    let ms = match unit {
-        "" | "s" => 1_000,
-        "ms" => 1,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
-    };
-    Some(Span::from_ms(number.checked_mul(ms).filter(|ms| *ms > 0)?))
+    let (mut total, mut rest) = (0_u64, text);
+    while !rest.is_empty() {
+        let after = rest.trim_start_matches(|letter: char| letter.is_ascii_digit());
+        let number: u64 = rest.strip_suffix(after)?.parse().ok()?;
+        let unit = UNITS.iter().find_map(|(name, ms)| Some((*ms, after.strip_prefix(name)?)));
+        let (ms, after) = unit.or_else(|| after.is_empty().then_some((1_000, after)))?;
+        total = total.checked_add(number.checked_mul(ms)?)?;
+        rest = after.trim_start();
+    }
+    (total > 0).then(|| Span::from_ms(total))
 }

@@ -26,7 +26,7 @@ const TEXTS: [(&str, &str); 7] = [
 ];
 
 /// The other options that are imported, in lower case.
-const OTHERS: [&str; 14] = [
+const OTHERS: [&str; 16] = [
     "accesscontrolallowcredentials",
     "accesscontrolallowheaders",
     "accesscontrolallowmethods",
@@ -41,6 +41,9 @@ const OTHERS: [&str; 14] = [
     "stspreload",
     "forcestsheader",
     "addvaryheader",
+    // These only inform `GUARDS`, and say when HSTS is sent. Routes always send it.
+    "hostsproxyheaders",
+    "sslproxyheaders",
 ];
 /// Options that reject or redirect requests, in lower case.
 const GUARDS: [&str; 4] = ["allowedhosts", "sslredirect", "ssltemporaryredirect", "sslforcehost"];
@@ -80,6 +83,9 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
         for (name, value) in all {
             match header::to_set(name, &value, false) {
                 _ if !draft.budget.spend(1, count + (edits.0.len() + 1) * 64) => return,
+                _ if header::is_for_connections(name, &value) => {
+                    middleware.say(draft, RemarkKind::Changed, &format!("header {name}: {}", header::OF_CONNECTIONS));
+                }
                 _ if ordered::is_reserved_header(name) => {
                     middleware.say(draft, RemarkKind::Missing, &format!("header {name}: routes cannot change it"));
                 }

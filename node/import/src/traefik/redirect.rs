@@ -15,6 +15,10 @@ use resources::document::RedirectTarget;
 const ANY_HOST: &str = "any.invalid";
 /// Beginnings of an expression's host that take any host.
 const ANY_HOSTS: [&str; 8] = ["[^/]+/", "[^/]*/", "([^/]+)/", "([^/]*)/", "(.*)", "(.+)", ".*", ".+"];
+/// Groups that capture exactly the host, if a slash follows.
+const HOST_GROUPS: [&str; 2] = ["([^/]+)", "([^/]*)"];
+/// Expressions that match every URL as a whole.
+const ANY_URLS: [&str; 7] = [".*", ".+", "(.*)", "^.*", "^.*$", "^(.*)", "^(.*)$"];
 
 pub fn to_scheme(
     draft: &mut Draft,
@@ -52,9 +56,22 @@ pub fn by_expression(
     let replacement = text("replacement");
     let (url, query) =
         replacement.split_once('?').map_or((replacement.as_str(), None), |(url, query)| (url, Some(query)));
-    let Some(moved) = moved(&text("regex").replace("\\/", "/"), url, &requests, &draft.budget).filter(|_| {
-        query.is_none_or(|query| !query.contains('$') && RedirectTarget::new(&format!("/?{query}")).is_ok())
-    }) else {
+    let expression = text("regex").replace("\\/", "/");
+    if expression.strip_prefix("^/").is_some_and(|rest| !rest.starts_with(['?', '*', '{']) && !rest.contains('|')) {
+        let message = "its expression matched no request, because Traefik applies it to the whole URL: to redirect a \
+                       path, add a route with `redirect`";
+        middleware.say(draft, RemarkKind::Changed, message);
+        return vec![(requests, route)];
+    }
+    // Traefik does not redirect a URL to itself, and a route would.
+    let leaves_host =
+        !requests.host.is_empty() && !requests.host.starts_with('*') && !url.contains(&format!("//{}", requests.host));
+    let is_fixed = ANY_URLS.contains(&expression.as_str()) && leaves_host && url.contains("://") && !url.contains('$');
+    let Some(moved) =
+        moved(if is_fixed { "^https?://.*" } else { &expression }, url, &requests, &draft.budget).filter(|_| {
+            query.is_none_or(|query| !query.contains('$') && RedirectTarget::new(&format!("/?{query}")).is_ok())
+        })
+    else {
         let message = "this redirect is not imported, and kept requests from the service: add a route with `redirect`";
         middleware.close(draft, &mut route, message);
         return vec![(requests, route)];
@@ -104,9 +121,17 @@ fn moved(
             literal
         }
     };
+    let after_group = HOST_GROUPS.iter().find_map(|group| rest.strip_prefix(group));
+    let (after_scheme, url) = match after_group.filter(|after| after.starts_with('/') && !scheme.contains('(')) {
+        Some(after) => {
+            let url = url.replace("${1}", &host).replace("$1/", &format!("{host}/"));
+            (format!("({}){after}", regex_syntax::escape(&host)), url)
+        }
+        None => (format!("{authority}{tail}"), url.to_owned()),
+    };
     let is_absolute = !url.starts_with('/');
-    let replacement = if is_absolute { format!("/{}", url.replacen("://", ":/", 1)) } else { url.to_owned() };
-    let expression = SearchExpression::new(&format!("^/{scheme}:/{authority}{tail}"), false)?;
+    let replacement = if is_absolute { format!("/{}", url.replacen("://", ":/", 1)) } else { url };
+    let expression = SearchExpression::new(&format!("^/{scheme}:/{after_scheme}"), false)?;
     let maps = expression.rewrites(&replacement, ReplacementStyle::Match, budget)?;
     let of_scheme = |scheme: &str| -> Option<Vec<(RequestSet, String)>> {
         let whole = requests.with(requests.path.prefixed(&format!("/{scheme}:/{host}")));

@@ -13,11 +13,12 @@ use crate::{
 use resources::document::PathTemplate;
 
 /// nginx's variables and their names in header rules.
-const VARIABLES: [(&str, &str); 13] = [
+const VARIABLES: [(&str, &str); 14] = [
     ("remote_addr", "ip"),
     ("scheme", "scheme"),
     ("host", "host"),
     ("http_host", "authority"),
+    ("server_port", "port"),
     ("request_method", "method"),
     ("uri", "path"),
     ("args", "query"),
@@ -85,22 +86,44 @@ fn rewrite_paths(draft: &Draft, config: Lookup<'_>, rules: &mut Vec<PathRule>) -
         // `(^/api)/…` means the same as `^(/api)/…`.
         let moved = expression.strip_prefix("(^").filter(|rest| !rest.contains('|')).map(|rest| format!("^({rest}"));
         let expression = moved.as_ref().unwrap_or(expression);
-        let Some(wide) = prefix_replacement(expression, replacement) else {
-            let is_whole = |rule: &PathRule| rule.pattern.contains("/{*") || !rule.pattern.contains("{*");
-            is_imported &= rules.iter().all(is_whole) && regex::rewrite(rules, expression, replacement);
+        let has_whole_segments = rules.iter().all(|rule| rule.pattern.contains("/{*") || !rule.pattern.contains("{*"));
+        let found = prefix_replacement(expression, replacement).or_else(|| unanchored(rules, expression, replacement));
+        let found = found.map(|wide| vec![wide]);
+        let Some(found) =
+            found.or_else(|| with_optional_slash(expression, replacement).filter(|_| !has_whole_segments))
+        else {
+            is_imported &= has_whole_segments && regex::rewrite(rules, expression, replacement);
             continue;
         };
-        rules.retain(|rule| {
-            let Some(common) = shape::intersection(&shape::of(&rule.pattern), &shape::of(&wide.pattern)) else {
-                return true;
-            };
-            is_imported &= rule.rewrite.is_none() && !shape::splits_parameter(&rule.pattern, &wide.pattern);
-            done.push(shape::narrow(&wide, &common));
-            !shape::covers(&wide.pattern, &rule.pattern)
-        });
+        for wide in found {
+            rules.retain(|rule| {
+                let Some(common) = shape::intersection(&shape::of(&rule.pattern), &shape::of(&wide.pattern)) else {
+                    return true;
+                };
+                is_imported &= rule.rewrite.is_none() && !shape::splits_parameter(&rule.pattern, &wide.pattern);
+                done.push(shape::narrow(&wide, &common));
+                !shape::covers(&wide.pattern, &rule.pattern)
+            });
+        }
     }
     rules.splice(..0, done);
     is_imported
+}
+
+/// The rule for an expression without `^`, such as `/api/(.*)`, if it can match these paths only at their start.
+fn unanchored(rules: &[PathRule], expression: &str, replacement: &str) -> Option<PathRule> {
+    let wide = prefix_replacement(&format!("^{expression}"), replacement)?;
+    let prefix = wide.pattern.strip_suffix("{*rest}")?;
+    let is_decided = |rule: &PathRule| {
+        rule.pattern.starts_with(prefix) || !(rule.pattern.contains('{') || rule.pattern.contains(prefix))
+    };
+    rules.iter().all(is_decided).then_some(wide)
+}
+
+/// The rules for `^/api/?(.*)`: with the slash, and then without it.
+fn with_optional_slash(expression: &str, replacement: &str) -> Option<Vec<PathRule>> {
+    let start = expression.trim_end_matches('$').strip_suffix("/?(.*)")?;
+    ["/", ""].iter().map(|slash| prefix_replacement(&format!("{start}{slash}(.*)"), replacement)).collect()
 }
 
 /// The rule for an expression that replaces a literal prefix: `^/api/(.*)` and `/v2/$1`, `^/api(/.*)` and `$1`, or
@@ -190,6 +213,10 @@ fn set_header(
     edits: &mut HeaderEdits,
     is_for_upstream: bool,
 ) -> bool {
+    if value.is_some_and(|value| header::is_for_connections(name, value)) {
+        plugin.remark_once(draft, route, RemarkKind::Changed, &format!("header {name}: {}", header::OF_CONNECTIONS));
+        return true;
+    }
     let text = value.ok_or("several values are not supported, so the header is not set: join them with commas");
     let translated = text.and_then(|text| {
         header::with_variables(name, text, |text| {

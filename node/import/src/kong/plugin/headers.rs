@@ -117,6 +117,11 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edit
                 route.fixed_host = Some(host);
                 continue;
             }
+            if header::is_for_connections(name, value) {
+                let text = format!("header {name}: {}", header::OF_CONNECTIONS);
+                plugin.remark_once(draft, route, RemarkKind::Changed, &text);
+                continue;
+            }
             let is_alike = |(other, own): &(String, String)| other.eq_ignore_ascii_case(name) && own == value;
             let is_exact = how == "add" || has(&removed, name) || (how == "replace" && added.iter().any(is_alike));
             if !is_exact {
