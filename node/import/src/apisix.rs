@@ -2,6 +2,7 @@
 //! plugins come from the route itself, its service and a plugin configuration.
 
 mod consumer;
+mod consumer_headers;
 mod options;
 mod plugin;
 mod upstream;
@@ -9,7 +10,7 @@ mod vars;
 
 use crate::{
     ApisixRouter,
-    draft::{Draft, LostRoute, RankedPath, RankedRoute, RouteDraft, Section},
+    draft::{Draft, LostRoute, RankedPath, RankedRoute, RouteDraft, Section, TestDraft},
     header,
     lookup::Lookup,
     matcher::{self, MatchDraft},
@@ -21,8 +22,9 @@ use crate::{
     shape,
     variables::has_placeholder,
 };
+use consumer_headers::ConsumerHeaders;
 use resources::{Diagnostic, tree};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[cfg(test)]
 pub use options::PLUGINS;
@@ -38,6 +40,7 @@ struct Apisix<'a> {
     /// Global plugins. Each is identified by its line and reported once, however many routes it applies to.
     global: Vec<PluginUse<'a>>,
     plans: PlanTable<'a>,
+    consumer_headers: ConsumerHeaders,
     /// The section `plugin_metadata`, by the name of the plugin.
     metadata: BTreeMap<String, Lookup<'a>>,
     /// Whether some route or service sets `enable_websocket`.
@@ -91,8 +94,10 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let rules = root.get("global_rules").maps();
     let global = rules.iter().flat_map(|rule| plugins_of(*rule));
     let mut owners = root.get("routes").maps().into_iter().chain(root.get("services").maps());
+    let mut consumer_headers = ConsumerHeaders::new(root);
     let mut apisix = Apisix {
-        plans: consumer::read(draft, root),
+        plans: consumer::read(draft, root, &mut consumer_headers),
+        consumer_headers,
         upstreams: by_id("upstreams"),
         services: by_id("services"),
         plugin_configs: by_id("plugin_configs"),
@@ -281,7 +286,9 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
     let limits = plugin::LIMITS.map(|name| (name, plugins.remove(name)));
     // Global plugins apply in addition.
     let all: Vec<&PluginUse<'_>> = apisix.global.iter().chain(plugins.values()).collect();
+    apisix.consumer_headers.apply(draft, &all, &mut route);
     plugin::apply_all(draft, &all, &mut route);
+    apisix.consumer_headers.report_guests(draft, &mut route);
     for (name, own) in &limits {
         let chosen = apisix.plans.chosen(|limit| (limit.plugin.name == *name).then_some(u8::from(!limit.is_of_group)));
         plans::apply(draft, &mut route, own.as_ref(), &chosen, plugin::planned_limit);
@@ -295,14 +302,12 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
     draft.close_if_unreadable(&mut route);
     // A rewrite may have split a path, whose parts keep its rank.
     draft.budget.spend(route.paths.len(), originals.len());
-    let ranked = |rule: PathRule| {
-        let covering = originals.iter().filter(|path| shape::covers(&path.rule.pattern, &rule.pattern));
-        Some(RankedPath { rule: rule.clone(), ..covering.max_by_key(|path| path.rank)?.clone() })
-    };
+    let mut seen = BTreeSet::new();
     let paths: Vec<RankedPath> = std::mem::take(&mut route.paths)
         .into_iter()
         .take_while(|_| !draft.budget.is_spent())
-        .filter_map(ranked)
+        .filter(|rule| seen.insert(rule.pattern.clone()))
+        .flat_map(|rule| ranked(&originals, &rule))
         .collect();
     let needs_tls = all.iter().any(|plugin| plugin::redirects_to_https(plugin));
     let mut routes = Vec::new();
@@ -314,6 +319,22 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
         routes.extend([one].into_iter().chain(plain.flatten()));
     }
     routes
+}
+
+/// Gives a path the rank of the original that it comes from. It is repeated for each original that tests its rest.
+fn ranked(originals: &[RankedPath], rule: &PathRule) -> Vec<RankedPath> {
+    let covering = originals.iter().filter(|path| shape::covers(&path.rule.pattern, &rule.pattern));
+    let (plain, tested): (Vec<&RankedPath>, Vec<&RankedPath>) = covering.partition(|path| path.params.is_empty());
+    let plain = plain.into_iter().max_by_key(|path| path.rank);
+    let part = |original: &RankedPath| {
+        if original.params.is_empty() || original.rule.pattern == rule.pattern {
+            Some(RankedPath { rule: rule.clone(), ..original.clone() })
+        } else {
+            // The test does not fit the rest of a longer pattern.
+            plain.is_none().then(|| RankedPath { is_wider: true, ..RankedPath::new(rule.clone(), original.rank) })
+        }
+    };
+    plain.into_iter().chain(tested).filter_map(part).collect()
 }
 
 /// The field of a route that names a service, plugin configuration or upstream that is not in the file, if any.
@@ -366,7 +387,23 @@ fn paths(node: Lookup<'_>, has_parameters: bool) -> Vec<RankedPath> {
         let start = rule.pattern.split('{').next().unwrap_or_default();
         let rank =
             [i64::from(start == rule.pattern), length(start) - i64::from(is_bare), priority, length(&text), 0, 0];
-        RankedPath { is_wider: after.is_some_and(|after| after.contains('/')), ..RankedPath::new(rule, rank) }
+        let tail = after.and_then(|after| after.split_once('/')).map(|(_, tail)| tail);
+        let test = tail.filter(|_| before.ends_with('/') && node.spend(text.len(), 64)).and_then(after_star);
+        let is_wider = tail.is_some() && test.is_none();
+        let params = test.map(|test| ("rest".to_owned(), test)).into_iter().collect();
+        RankedPath { params, is_wider, ..RankedPath::new(rule, rank) }
     };
     texts.into_iter().map(path).collect()
+}
+
+/// The test for the rest of `/a/*/TAIL`. APISIX makes an expression of such a path, in which a star takes any text and a
+/// dot any character.
+fn after_star(tail: &str) -> Option<TestDraft> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
+    let segments = tail.split('/').map(|segment| match segment.chars().next() {
+        Some('*') => Some(".*"),
+        Some(':') => Some("[^/]+"),
+        _ => segment.bytes().all(is_plain).then_some(segment),
+    });
+    TestDraft::regex(format!(".*/{}", segments.collect::<Option<Vec<_>>>()?.join("/")))
 }

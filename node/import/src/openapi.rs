@@ -4,13 +4,14 @@
 mod bundle;
 mod fields;
 mod security;
+mod segments;
 mod swagger;
 mod unchecked;
 
 use crate::{
     FindIncluded,
     budget::BYTES_PER_OUTPUT_BYTE,
-    draft::{Draft, Guard, RouteDraft, Section},
+    draft::{ConditionsDraft, Draft, Guard, RouteDraft, Section},
     lookup::Lookup,
     mistake, path,
     remark::RemarkKind,
@@ -37,6 +38,7 @@ type ApiServer = (String, String);
 /// Operations with the same path, server and access rules, which become one route.
 struct OperationGroup {
     pattern: String,
+    conditions: ConditionsDraft,
     /// The paths as the document spells them.
     written: Vec<String>,
     line: u32,
@@ -85,8 +87,12 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         let names_base = *base != own.1 || (draft.attached.is_none() && !base.is_empty());
         let base = if base.is_empty() { "/" } else { base };
         let validate = |api| if names_base { json!({ "api": api, "base_path": base }) } else { json!({ "api": api }) };
+        // The text beside a parameter tells the names apart.
+        let written = group.written.first().filter(|_| !group.conditions.is_empty());
+        let named = written.map(|path| format!("{base}{}", without_query(path).replace(['.', ':'], "/")));
         let mut route = RouteDraft {
-            name: route_name(&group.pattern),
+            name: route_name(named.as_ref().unwrap_or(&group.pattern)),
+            conditions: group.conditions,
             line: group.line,
             methods: group.methods,
             paths: vec![path::exact(&group.pattern, None)],
@@ -231,6 +237,7 @@ fn groups(
 ) -> Vec<OperationGroup> {
     let mut groups: Vec<OperationGroup> = Vec::new();
     let mut by_shape: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    let tested = segments::conditions(root.get("paths"));
     for (text, written) in root.get("paths").entries().filter(|(text, _)| !text.starts_with("x-")) {
         let item = resolved(root, written);
         if let Some(reason) = unread_part(text, written, item) {
@@ -261,12 +268,15 @@ fn groups(
             let pattern = pattern(&format!("{}{}", server.1, without_query(text)));
             root.spend(1, pattern.len());
             let method = method.to_ascii_uppercase();
-            // `/a/{id}:cancel` and `/a/{id}:close` are the same path for routing.
+            let conditions = tested.get(text).cloned().unwrap_or_default();
+            // Without conditions, `/a/{id}:cancel` and `/a/{id}:close` are the same path for routing.
             let alike = by_shape.entry(crate::shape::of(&pattern)).or_default();
             root.spend(alike.len(), 1);
-            let known = alike
-                .iter()
-                .find(|at| groups.get(**at).is_some_and(|group| group.guard == guard && group.server == server));
+            let known = alike.iter().find(|at| {
+                groups.get(**at).is_some_and(|group| {
+                    group.guard == guard && group.server == server && group.conditions == conditions
+                })
+            });
             match known.and_then(|at| groups.get_mut(*at)) {
                 Some(group) => {
                     if !group.methods.contains(&method) {
@@ -281,6 +291,7 @@ fn groups(
                     let line = operation.line();
                     groups.push(OperationGroup {
                         pattern: pattern.clone(),
+                        conditions,
                         written: vec![text.to_owned()],
                         line,
                         methods: vec![method],

@@ -22,7 +22,10 @@ use resources::{
     Diagnostic,
     tree::{self, YamlNode},
 };
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// Common names of public entry points without TLS, or that may have either.
 const WEB: [&str; 3] = ["web", "http", "public"];
@@ -38,6 +41,8 @@ struct RouterRules {
     has_tls: bool,
     /// Whether an entry point itself has TLS. A router that names no entry points then serves HTTPS too.
     has_secure_entry: bool,
+    /// For each action that redirects to the request's own host, a copy for the hosts that routers name.
+    for_named_hosts: BTreeMap<usize, usize>,
 }
 
 /// Reads a configuration.
@@ -80,15 +85,52 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let has_tls = routers.iter().any(|(_, router)| is_secure(*router));
     let has_secure_entry =
         routers.iter().any(|(_, router)| names_secure_entry(*router) && !router.any_case("tls").is_set());
-    let mut rules = RouterRules { routes: OrderedRoutes::default(), reversed: Vec::new(), has_tls, has_secure_entry };
+    let mut rules = RouterRules {
+        routes: OrderedRoutes::default(),
+        reversed: Vec::new(),
+        has_tls,
+        has_secure_entry,
+        for_named_hosts: BTreeMap::new(),
+    };
     for (name, router) in routers.into_iter().rev() {
         read_router(draft, root, name, router, &mut rules);
     }
     draft.report_unreadable();
-    rules.reversed.reverse();
-    rules.routes.write(draft, &[], rules.reversed);
+    let ordered = rules.in_order(draft);
+    rules.routes.write(draft, &[], ordered);
     rules.routes.finish(draft);
     Ok(())
+}
+
+impl RouterRules {
+    /// Adds the action for a route that gets the requests for `host`, which is empty for all hosts.
+    fn action(&mut self, draft: &mut Draft, route: RouteDraft, host: &str) -> usize {
+        let needs_hosts =
+            matches!(&route.answer, Some(ResponseDraft::Redirect { origin, .. }) if origin.contains("{host}"));
+        let copy = (needs_hosts && host.is_empty()).then(|| self.routes.action(draft, route.clone(), false));
+        let action = self.routes.action(draft, route, false);
+        self.for_named_hosts.extend(copy.map(|copy| (action, copy)));
+        action
+    }
+
+    /// The rules as Traefik tried them. A redirect to the request's own host needs `hosts`, so one for all hosts is
+    /// repeated for each host that a router names.
+    fn in_order(&self, draft: &Draft) -> Vec<OrderedRule> {
+        let named = self.reversed.iter().map(|rule| &rule.requests.host).filter(|host| !host.is_empty());
+        let hosts: BTreeSet<&String> = named.collect();
+        let mut ordered = Vec::new();
+        for rule in self.reversed.iter().rev() {
+            if let Some(&action) = self.for_named_hosts.get(&rule.action).filter(|_| rule.requests.host.is_empty()) {
+                for host in hosts.iter().take_while(|host| draft.budget.spend(1, host.len() + rule.requests.cost())) {
+                    let mut requests = rule.requests.clone();
+                    requests.host.clone_from(host);
+                    ordered.push(OrderedRule { requests, action });
+                }
+            }
+            ordered.push(rule.clone());
+        }
+        ordered
+    }
 }
 
 /// Parses TOML into a tree. The values carry no positions.
@@ -106,6 +148,10 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
     let http = root.any_case("http");
     draft.report_unreadable();
     options::check(draft, &format!("router {name}"), router, options::ROUTER, RemarkKind::Missing);
+    if router.is_map() && !router.any_case("rule").is_set() {
+        let message = format!("router {name}: left out, because Traefik does not serve a router without a `rule`");
+        return draft.leave_out(Section::Routes, name, vec![draft.remark(RemarkKind::Changed, router.line(), message)]);
+    }
     let mut route = common_route(draft, root, name, router);
     let middlewares = middleware::expanded(draft, http, router, &mut route);
     let text = router.any_case("rule").text().unwrap_or_default();
@@ -151,7 +197,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
                 draft.close_if_unreadable(&mut route);
             }
             let action =
-                *actions.entry(format!("{route:?}")).or_insert_with(|| rules.routes.action(draft, route, false));
+                *actions.entry(format!("{route:?}")).or_insert_with(|| rules.action(draft, route, &requests.host));
             rules.reversed.push(OrderedRule { requests, action });
         }
         // The requests that a negation excludes go to the routers after this one, or to none.

@@ -3,6 +3,7 @@
 mod callers;
 mod idioms;
 mod ordered_rules;
+mod partial_matches;
 mod plugin_protection;
 mod protection;
 mod saved_files;

@@ -179,7 +179,7 @@ fn key_schemes_of_different_operations_are_reported() {
 
 #[test]
 fn an_operation_that_an_open_route_hides_is_named_as_in_the_document() {
-    let paths = "'/a/{id}': { get: { security: [] } }, '/a/{id}.csv': { get: { security: [{ key: [] }] } }";
+    let paths = "'/a/{id}.{kind}': { get: { security: [] } }, '/a/{id}.csv': { get: { security: [{ key: [] }] } }";
     let said = exposed(&openapi(paths));
     assert!(said.starts_with("path /a/{id}.csv is now open"), "{said}");
 }

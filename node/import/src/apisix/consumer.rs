@@ -1,6 +1,7 @@
 //! Imports APISIX consumers and their credentials.
 
 use super::{
+    consumer_headers::{ConsumerHeaders, REWRITE},
     is_enabled,
     plugin::{LIMITS, protects},
     plugins_of,
@@ -18,11 +19,11 @@ use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Plugins that hold a credential when they are configured on a consumer.
-const CREDENTIALS: [&str; 7] =
+pub const CREDENTIALS: [&str; 7] =
     ["key-auth", "jwt-auth", "basic-auth", "hmac-auth", "ldap-auth", "wolf-rbac", "jwe-decrypt"];
 
 /// Reads all consumers, and returns their plans.
-pub fn read<'a>(draft: &mut Draft, root: Lookup<'a>) -> PlanTable<'a> {
+pub fn read<'a>(draft: &mut Draft, root: Lookup<'a>, headers: &mut ConsumerHeaders) -> PlanTable<'a> {
     let (mut plans, mut groups) = (PlanTable::default(), BTreeMap::new());
     // Credentials may be separate entries with ids like `jack/credentials/one`.
     let mut credentials: BTreeMap<String, Vec<Lookup<'_>>> = BTreeMap::new();
@@ -75,6 +76,7 @@ pub fn read<'a>(draft: &mut Draft, root: Lookup<'a>) -> PlanTable<'a> {
             draft.has_custom_ids = true;
             fields.insert("custom_id".to_owned(), json!(id));
         }
+        let has_headers = headers.read(&wanted, node, &mut fields);
         let rule = address_rule(node);
         let is_withheld = is_restricted(draft, node, if rule.is_some() { "ip-restriction" } else { "" })
             || node.get("group_id").text().is_some_and(|id| restricted_groups.contains(&id));
@@ -91,6 +93,7 @@ pub fn read<'a>(draft: &mut Draft, root: Lookup<'a>) -> PlanTable<'a> {
             remarks.push(draft.withheld_credentials(&name, node.line()));
         } else {
             let own = node.get("plugins").entries().filter(|(plugin, _)| *plugin != "ip-restriction");
+            let own = own.filter(|(plugin, _)| *plugin != REWRITE || !has_headers);
             read_credentials(draft, &name, own, &mut remarks);
             for plugins in credentials.get(&wanted).into_iter().flatten() {
                 read_credentials(draft, &name, plugins.entries(), &mut remarks);

@@ -150,6 +150,10 @@ impl TestDraft {
                 !values.iter().any(|value| other.accepts(value))
             }
             (Self::Present(false), _) => self != other,
+            (Self::Regex(own), Self::Regex(other)) => {
+                let (own, other) = (literal_end(own), literal_end(other));
+                !own.ends_with(other) && !other.ends_with(own)
+            }
             _ => false,
         }
     }
@@ -168,6 +172,13 @@ impl TestDraft {
             Self::Present(is_present) => json!({ "present": is_present }),
         }
     }
+}
+
+/// A text with which every match of an expression ends. It is empty if that takes more than a look at the last characters.
+fn literal_end(expression: &str) -> &str {
+    let start = expression.trim_end_matches(|letter: char| letter.is_ascii_alphanumeric() || "/:_".contains(letter));
+    let is_plain = !start.contains(['|', '(']) && !start.ends_with('\\');
+    expression.strip_prefix(start).filter(|_| is_plain).unwrap_or_default()
 }
 
 fn compiled(expression: &str) -> Option<Regex> {

@@ -260,6 +260,27 @@ impl RouteOrdering<'_> {
             self.say(other, specific, used_to_win, message);
         }
         let mut conditions = other.conditions.clone();
+        let last = other.shape.matches('/').count();
+        if other.shape.ends_with("{*}")
+            && common != other.shape
+            && let Some(test) = conditions.params.remove(&last.to_string())
+        {
+            // The test reads the whole rest of the path, which a longer pattern divides.
+            let rest = common.splitn(last + 1, '/').last().unwrap_or_default();
+            if rest.contains('{') {
+                let result =
+                    if used_to_win { format!("go to route {}", self.name(specific)) } else { "get 405".to_owned() };
+                let message = format!(
+                    "its requests that also match {} now {result}: add a route for them with `match.params`",
+                    specific.rule.pattern
+                );
+                self.say(other, specific, used_to_win, message);
+                return None;
+            }
+            if !test.accepts(rest) {
+                return None;
+            }
+        }
         for (place, segment) in common.split('/').enumerate().filter(|(_, segment)| !segment.contains('{')) {
             if conditions.params.remove(&place.to_string()).is_some_and(|test| !test.accepts(segment)) {
                 return None;

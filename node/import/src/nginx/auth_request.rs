@@ -1,12 +1,13 @@
-//! Translates `auth_request` into `forward_auth`, if its location does nothing but forward the question.
+//! Translates `auth_request` into `forward_auth`, if its location only forwards the question or admits `OPTIONS`.
 
 use super::{
     BlockScope,
     api_keys::ApiKeyCheck,
-    flow, headers,
+    cors, flow, headers,
     location::{ActionSource, close},
     remark,
-    search::{LocationKind, is_pass},
+    search::{LocationKind, NginxLocation, is_pass},
+    server::NginxServer,
     syntax::Directive,
     target::{self, PassPath},
 };
@@ -26,12 +27,17 @@ const SENT: [(&str, &str); 4] = [
 
 pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     let Some(directive) = scope.nearest_one("auth_request").filter(|one| one.word(0) != "off") else { return };
+    // Only the last location of a `try_files` gets a route for OPTIONS.
+    let is_last = std::ptr::eq(scope, source.scope);
+    if is_last && source.state.skips_service {
+        return;
+    }
     let asked =
         source.server.search.find(draft, directive.word(0)).filter(|_| !directive.word(0).contains(['$', '?', '@']));
     if let Some((check, location)) = asked.and_then(|one| Some((ApiKeyCheck::of_location(one, &draft.budget)?, one))) {
         return check.apply(draft, &location.scope, route);
     }
-    match service(draft, source, directive.word(0)) {
+    match service(draft, source, directive.word(0), is_last) {
         Ok(_) if !route.guard.methods.is_empty() => {
             close(
                 route,
@@ -50,6 +56,29 @@ pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScop
             close(route, directive, &format!("auth_request: {reason}: write `forward_auth` (docs/forward-auth.md)"))
         }
     }
+}
+
+/// Whether nginx forwarded `OPTIONS` requests without asking the service. `$request_method` is the client's method in
+/// the location of `auth_request` too.
+pub fn skips_options(draft: &Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>) -> bool {
+    let asked = scope.nearest_one("auth_request").map(|one| one.word(0)).filter(|uri| !uri.contains(['$', '?', '@']));
+    let location = asked.filter(|uri| *uri != "off").and_then(|uri| server.search.find(draft, uri));
+    // `cors` replaces an `if` that kept OPTIONS from the upstream, so those requests must not become open.
+    location.is_some_and(|location| only_admits_options(location, scope)) && cors::read(scope, &draft.budget).is_none()
+}
+
+/// Whether the only step of a location is an `if` that responds to `OPTIONS` with success, and nothing else in the
+/// `caller` depends on that response.
+fn only_admits_options(location: &NginxLocation<'_>, caller: &BlockScope<'_>) -> bool {
+    matches!(flow::steps_of(location.directive).as_slice(), [step] if cors::answers_preflight(step))
+        && caller.nearest_one("satisfy").is_none_or(|one| one.word(0) != "any")
+        && !caller.nearest(&["auth_request_set"]).iter().any(|one| one.word(1).starts_with("$sent_http_"))
+}
+
+/// Whether a header's value comes from the response of a service that was not asked. nginx then omits the header.
+pub fn is_unanswered(source: &ActionSource<'_, '_>, header: &Directive) -> bool {
+    let sets = |one: &&Directive| one.word(0) == header.word(1) && header_of(one).is_some();
+    source.state.skips_service && source.scope.nearest(&["auth_request_set"]).iter().any(sets)
 }
 
 /// Translates a `proxy_set_header` whose value `auth_request_set` took from the service's response. Returns whether it
@@ -109,12 +138,13 @@ fn is_after_name(letter: char) -> bool {
     !letter.is_ascii_alphanumeric() && letter != '_'
 }
 
-fn service(draft: &mut Draft, source: &ActionSource<'_, '_>, uri: &str) -> Result<Value, &'static str> {
+fn service(draft: &mut Draft, source: &ActionSource<'_, '_>, uri: &str, is_last: bool) -> Result<Value, &'static str> {
     let location = source.server.search.find(draft, uri).filter(|_| !uri.contains(['$', '?', '@']));
     let location = location.ok_or("its path has no location, or has variables or a query")?;
     let scope = &location.scope;
     let pass = location.directive.inside().iter().find(|one| is_pass(one));
-    let pass = pass.filter(|_| flow::steps_of(location.directive).is_empty());
+    let has_options_route = is_last && only_admits_options(location, source.scope);
+    let pass = pass.filter(|_| has_options_route || flow::steps_of(location.directive).is_empty());
     let pass = pass.ok_or("its location does more than `proxy_pass`")?;
     if scope.nearest_one("proxy_method").is_some_and(|one| one.word(0) != "GET") {
         return Err("the gateway asks with GET, and its location has another `proxy_method`");

@@ -5,7 +5,7 @@
 use super::{
     BlockScope, NginxGlobals, answer,
     api_keys::ApiKeyCheck,
-    condition, cors, defaults, error_page, guard,
+    auth_request, condition, cors, defaults, error_page, guard,
     headers::{self, MappedValue},
     location::{self, ActionSource},
     remark, remark_here,
@@ -56,6 +56,8 @@ pub struct FlowState<'f, 'a> {
     pub closed_by: Option<(&'a Directive, &'f str)>,
     /// An `if` that rejected the requests without a known API key.
     pub key_check: Option<&'a Directive>,
+    /// Whether the location of `auth_request` admits the requests without asking its service.
+    pub skips_service: bool,
     is_rewritten: bool,
     /// Whether the path has changed since the last search.
     needs_search: bool,
@@ -339,6 +341,13 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             let state = FlowState { location: Some(named), tried: Some(location), ..state };
             return self.enter(named, requests, state, rules);
         }
+        if !state.skips_service && auth_request::skips_options(self.draft, self.server, &scope) {
+            let mut options = RequestSet::all();
+            options.methods = vec!["OPTIONS".to_owned()];
+            if let Some(options) = requests.and(&options, &self.draft.budget) {
+                self.serve(location, &options, FlowState { skips_service: true, ..state }, rules);
+            }
+        }
         let forwarded = match pass.and_then(|pass| target::address(&scope, pass).ok()).map(|address| address.path) {
             Some(PassPath::Moved(onto)) if !state.keeps_rewrite => {
                 let (kind, prefix) = location.kind();
@@ -507,7 +516,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         }
         let smaller = state.body_bytes_max.filter(|bytes| answer.is_none() && *bytes < defaults::body_bytes(&scope));
         for (requests, mapped) in variants {
-            let key = (sources, format!("{answer:?} {mapped:?} {smaller:?}"));
+            let key = (sources, format!("{answer:?} {mapped:?} {smaller:?} {}", state.skips_service));
             let action = self.actions.get(&key).copied().unwrap_or_else(|| {
                 let source =
                     ActionSource { shared: self.shared, server: self.server, scope: &scope, state, cause, mapped };

@@ -110,6 +110,8 @@ pub fn of_request(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut 
         if let Some(secret) = (!is_switch && !is_managed(header)).then(|| draft.header_secret(name, written)).flatten()
         {
             route.request_headers.set(name, secret);
+        } else if auth_request::is_unanswered(source, header) {
+            route.request_headers.remove(name);
         } else if !auth_request::copy(source.scope, header, route) {
             set_on_request(draft, source.scope, source.mapped, header, &mut route.request_headers);
         }
@@ -181,6 +183,7 @@ pub fn of_response(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut
     added.retain(|one| (is_added || one.word(2) == "always") && !one.word(0).eq_ignore_ascii_case("content-length"));
     // A fixed response has its own field for this.
     added.retain(|one| status.is_none() || !one.word(0).eq_ignore_ascii_case("content-type"));
+    added.retain(|one| !auth_request::is_unanswered(source, one));
     added.retain(|one| !is_always_sent(one) && !auth_request::return_to_client(source.scope, one, route));
     cors_of(draft, source, &mut added, route);
     let mut lines: Vec<(&Directive, String)> = Vec::new();

@@ -42,6 +42,7 @@ pub fn action(draft: &mut Draft, source: &ActionSource<'_, '_>, answer: Option<R
         (Some(ResponseDraft::Redirect { .. }), "rewrite") => "-moved",
         (Some(_), "server") => "-not-found",
         _ if refuses && (state.branch.is_some() || state.location.is_none()) => "-rejected",
+        _ if state.skips_service => "-options",
         _ => "",
     };
     let mut route = RouteDraft {

@@ -72,6 +72,7 @@ pub fn read_all<'a>(draft: &mut Draft, shared: &NginxGlobals<'a>, blocks: &[(Blo
     let listeners = listeners(&servers);
     let groups = host_groups(draft, shared, &servers, &listeners);
     report_ports(draft, &servers, &listeners);
+    report_unreached(draft, &servers, &groups);
     let default = groups.iter().find(|(hosts, _)| hosts.is_empty()).map(|(_, choice)| choice);
     if let Some(first) = servers.first().filter(|_| default.is_none()) {
         let message = "hosts that match no server_name now get 404 instead of reaching the first server: to serve \
@@ -277,6 +278,22 @@ fn host_groups(
     }
     groups.extend(for_all.iter().any(|chain| !chain.is_empty()).then_some((Vec::new(), for_all)));
     groups
+}
+
+/// Reports the servers that nginx chose for no host. One with names that are not imported has its own remark.
+fn report_unreached(draft: &mut Draft, servers: &[NginxServer<'_>], groups: &[(Vec<String>, ServerChoice)]) {
+    let reached: BTreeSet<&usize> = groups.iter().flat_map(|(_, choice)| choice).flatten().collect();
+    for (_, server) in servers.iter().enumerate().filter(|(index, one)| !reached.contains(index) && !one.has_lost_names)
+    {
+        let message = if server.has_names {
+            "this server is left out, because nginx gave its names to an earlier server of its port: to serve its \
+             locations, merge the two and import again"
+        } else {
+            "this server is left out, because it has no server_name and another server is the default of its port: to \
+             serve its locations, name it and import again"
+        };
+        draft.remarks.push(remark(RemarkKind::Changed, server.directive, message));
+    }
 }
 
 /// Reports the servers that a port of their own may have protected.

@@ -33,6 +33,14 @@ const OF_GATEWAYS: [&str; 14] = [
     "x-wso2-",
 ];
 
+/// Extensions of Amazon's gateway that only describe the API, or the bodies that it must not convert to text.
+const WITHOUT_EFFECT: [&str; 4] = [
+    "x-amazon-apigateway-binary-media-types",
+    "x-amazon-apigateway-documentation",
+    "x-amazon-apigateway-importexport-version",
+    "x-amazon-apigateway-tag-value",
+];
+
 pub fn report_unknown(draft: &mut Draft, root: Lookup<'_>) {
     let mut owners = vec![(root, OF_DOCUMENT)];
     for (_, item) in root.get("paths").entries().filter(|(text, _)| text.starts_with('/')) {
@@ -54,7 +62,16 @@ pub fn report_unknown(draft: &mut Draft, root: Lookup<'_>) {
                 continue;
             }
             let lower = name.to_ascii_lowercase();
-            let (kind, text) = if lower == "security" || OF_GATEWAYS.iter().any(|begin| lower.starts_with(begin)) {
+            let (kind, text) = if WITHOUT_EFFECT.contains(&lower.as_str()) {
+                extensions.insert(name);
+                continue;
+            } else if lower == "x-amazon-apigateway-integration" {
+                (
+                    RemarkKind::Exposed,
+                    "is not imported, so requests go unchanged to the document's server, without the integration's \
+                     backend, mappings or fixed responses: set the routes' `upstream` and `headers`",
+                )
+            } else if lower == "security" || OF_GATEWAYS.iter().any(|begin| lower.starts_with(begin)) {
                 (
                     RemarkKind::Exposed,
                     "is not imported, so any requests that it rejected are admitted: review the routes",

@@ -244,7 +244,7 @@ fn protection_outside_of_plugins_closes_the_route_or_is_reported() {
     }
     for (translation, remark) in [
         (
-            apisix("", "consumers: [{ username: ada, plugins: { proxy-rewrite: { headers: { X-T: a } } } }]"),
+            apisix("", "consumers: [{ username: ada, plugins: { proxy-rewrite: { headers: { X-T: $host } } } }]"),
             "unchanged",
         ),
         (kong("paths: [/a]", "consumers: [{ username: ada, plugins: [{ name: response-transformer }] }]"), "unchanged"),
