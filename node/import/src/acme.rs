@@ -32,6 +32,14 @@ impl AcmeDraft {
             say(draft, RemarkKind::Missing, message);
         }
         for domain in self.domains.iter().filter(|domain| !domain.contains('*')) {
+            if self.directory.is_none() && is_local(domain) {
+                let message = format!(
+                    "no certificate is ordered for {domain}, because a public CA issues none for a local name: upload one \
+                     (docs/certificates.md)"
+                );
+                say(draft, RemarkKind::Missing, &message);
+                continue;
+            }
             let mut acme = Map::new();
             acme.insert("domains".to_owned(), json!([domain]));
             acme.insert("terms_agreed".to_owned(), json!(true));
@@ -50,4 +58,10 @@ impl AcmeDraft {
             say(draft, RemarkKind::Changed, message);
         }
     }
+}
+
+/// Whether a name exists only on one machine or in a private network.
+fn is_local(domain: &str) -> bool {
+    let domain = domain.trim_end_matches('.').to_ascii_lowercase();
+    domain.rsplit_once('.').is_none_or(|(_, last)| matches!(last, "localhost" | "local" | "internal" | "arpa"))
 }

@@ -9,6 +9,7 @@ mod header_keys;
 mod headers;
 mod lost;
 mod order;
+mod rejections;
 mod route;
 mod upstream_copies;
 
@@ -52,6 +53,9 @@ const CLOSED_ROUTES_MAX: usize = 250;
 /// The comment at the top of that policy.
 const OPENING: &str = "// These routes reject all requests. To open one, set its `authenticate`, permit its callers in \
                        a policy, and delete its line.\n";
+
+/// Bytes of the digest in a name. More would identify a guessed key more surely, and fewer would let names collide.
+const DIGEST_BYTES: usize = 4;
 
 /// The contents of a resource.
 #[derive(Clone, Debug, PartialEq)]
@@ -289,11 +293,11 @@ impl Draft {
     }
 
     /// The consumer that has this key and no other. A key that two routes accept must not admit other keys to both.
-    pub fn consumer_of_key(&mut self, key: &str, wanted: &str) -> String {
+    pub fn consumer_of_key(&mut self, key: &str, label: &str) -> String {
         let sha256 = hex::encode(Sha256::digest(key.as_bytes()));
         self.budget.spend(1, ITEM_BYTES + key.len());
         self.key_owners.get(&sha256).cloned().unwrap_or_else(|| {
-            let consumer = self.new_consumer(wanted);
+            let consumer = self.new_consumer(&stable_name(label, key));
             self.put(Section::Consumers, consumer.clone(), json!({}), Vec::new());
             self.put_key(&consumer, key);
             self.key_owners.insert(sha256, consumer.clone());
@@ -303,7 +307,7 @@ impl Draft {
 
     /// The role for the users of a password file. Two files never share a role.
     pub fn role_of_file(&mut self, path: &str) -> String {
-        let wanted = format!("users-{}", valid_name(path.rsplit('/').next().unwrap_or(path)));
+        let wanted = stable_name(&format!("users-{}", valid_name(path.rsplit('/').next().unwrap_or(path))), path);
         let names = &mut self.role_names;
         self.roles.entry(("file", path.to_owned())).or_insert_with(|| free_name(names, &wanted)).clone()
     }
@@ -342,11 +346,17 @@ impl Draft {
 
     /// Adds an issuer of tokens, and returns the authentication method that accepts them.
     pub fn token_method(&mut self, issuer: &str, audiences: &[String], grace_seconds: Option<u64>) -> String {
-        let host = issuer.split('/').nth(2).unwrap_or("issuer");
         let fields = [("issuer", json!(issuer)), ("audiences", json!(audiences))].into_iter();
         let fields =
             fields.chain(grace_seconds.map(|seconds| ("clock_skew", credentials::clock_skew(seconds)))).collect();
-        format!("token:{}", self.shared(Section::Issuers, host, fields, Vec::new()))
+        self.issuer_method(issuer, fields)
+    }
+
+    /// Like [`Self::token_method`], with all fields of the issuer. One host can serve several issuers and audiences.
+    pub fn issuer_method(&mut self, issuer: &str, fields: Value) -> String {
+        let host = issuer.split('/').nth(2).unwrap_or("issuer");
+        let name = stable_name(host, &json!([issuer, fields.get("audiences")]).to_string());
+        format!("token:{}", self.shared(Section::Issuers, &name, fields, Vec::new()))
     }
 
     /// Adds a resource under a name reserved by [`Self::name`].
@@ -452,6 +462,15 @@ pub fn client_certificate(upstream: &str) -> (Value, String) {
     (json!(format!("file:{file}")), message)
 }
 
+/// A name for something that grants access and has no name of its own: a label, and a short digest of what identifies
+/// it. A number would depend on the order, so a later import could give the name, and its access, to something else.
+pub fn stable_name(label: &str, identity: &str) -> String {
+    let label: String = valid_name(label).chars().take(Name::BYTES_MAX / 2).collect();
+    // The salt keeps the digest from matching a key's plain SHA-256, and tables of such hashes.
+    let digest = Sha256::digest(format!("quorate import name\0{label}\0{identity}"));
+    format!("{label}-{}", hex::encode(digest.iter().take(DIGEST_BYTES).copied().collect::<Vec<u8>>()))
+}
+
 /// Reserves an unused name that is as close as possible to `wanted`.
 fn free_name(taken: &mut TakenNames, wanted: &str) -> String {
     let plain = valid_name(wanted);
@@ -461,7 +480,8 @@ fn free_name(taken: &mut TakenNames, wanted: &str) -> String {
     name
 }
 
-fn valid_name(wanted: &str) -> String {
+/// `wanted`, without what a name cannot have.
+pub fn valid_name(wanted: &str) -> String {
     let allowed = |letter: char| if letter.is_ascii_alphanumeric() || "._-+@".contains(letter) { letter } else { '-' };
     // Leave room for a numeric suffix.
     let plain: String = wanted.chars().map(allowed).take(Name::BYTES_MAX - 8).collect();

@@ -5,7 +5,8 @@
 //! on every node and in every backup, which otherwise hold only argon2id hashes.
 
 use crate::{
-    draft::{Draft, Section},
+    credentials::is_reference,
+    draft::{Draft, Section, stable_name, valid_name},
     mistake,
     remark::RemarkKind,
 };
@@ -17,6 +18,8 @@ use std::collections::BTreeSet;
 const USER_BYTES_MAX: usize = 256;
 /// The role given to all users of the file, unless `--role` names another.
 const GROUP: &str = "users";
+/// The header variable for a caller's user name, which may differ from the name of its consumer.
+pub const USER_VARIABLE: &str = "attribute:user";
 
 /// Reads a file with a user name, a colon and a hash on each line.
 ///
@@ -45,6 +48,13 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
                            [basic]` on their routes, and permit the role {role} in a policy"
     );
     draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
+    let has_own_role = draft.choices.role.is_some();
+    if has_own_role {
+        let message = "a user name has one password in the cluster: if a name is already taken, `quoratectl keys import` \
+                       skips it, and that user gets 403 on this role's routes: give the user another name, or add the \
+                       role to the existing consumer";
+        draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
+    }
     let mut seen = BTreeSet::new();
     for (number, user) in users {
         let remark = |draft: &Draft, message: String| vec![draft.remark(RemarkKind::Missing, number, message)];
@@ -61,6 +71,12 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
             draft.leave_out(Section::Consumers, user, remarks);
             continue;
         }
+        if has_own_role {
+            let consumer = draft.new_consumer(&name_in_role(user, &role));
+            draft.put(Section::Consumers, consumer.clone(), json!({ "roles": [role], "user": user }), Vec::new());
+            draft.users.push((user.to_owned(), consumer));
+            continue;
+        }
         let consumer = draft.new_consumer(user);
         let message = format!("user {user:?} is imported as consumer {consumer}; the user name does not change");
         let is_renamed = consumer != user;
@@ -69,6 +85,13 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         draft.users.push((user.to_owned(), consumer));
     }
     Ok(())
+}
+
+/// The name of a user's consumer, which no other pair of user and role has. If two files shared a consumer, the password
+/// from one would open the routes of the other.
+fn name_in_role(user: &str, role: &str) -> String {
+    let name = format!("{user}@{role}");
+    if valid_name(&name) == name && !role.contains('@') { name } else { stable_name(&name, &format!("{user}:{role}")) }
 }
 
 /// The principal for the users of a password file that a configuration names, and the remark that says how to import them.
@@ -90,6 +113,9 @@ impl Draft {
         if user.is_empty() || user.contains(['$', '{']) || unusable_reason(user).is_some() {
             return Err("a user name is a variable or invalid");
         }
+        if is_reference(hash) {
+            return Err("a password is a variable, which --env can fill in");
+        }
         if let Some((consumer, known)) = self.user_owners.get(user) {
             // A user has one password here, which would open both routes.
             return if known == hash {
@@ -99,9 +125,9 @@ impl Draft {
             };
         }
         let consumer = self.new_consumer(user);
-        let message = format!("user {user:?} is imported as consumer {consumer}, which is the name that upstreams get");
+        let message = format!("user {user:?} is imported as consumer {consumer}; the user name does not change");
         let remarks = Vec::from_iter((consumer != user).then(|| self.remark(RemarkKind::Changed, 0, message)));
-        self.put(Section::Consumers, consumer.clone(), json!({}), remarks);
+        self.put(Section::Consumers, consumer.clone(), json!({ "user": user }), remarks);
         self.users.push((user.to_owned(), consumer.clone()));
         self.user_owners.insert(user.to_owned(), (consumer.clone(), hash.to_owned()));
         Ok(consumer)

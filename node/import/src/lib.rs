@@ -149,10 +149,18 @@ pub fn translate_with(
     draft.choices = choices.clone();
     let budget = std::rc::Rc::clone(&draft.budget);
     budget.add_input(text.len());
+    // An OpenAPI document and a password file are read as they are.
+    let cleaned = (!matches!(source, ImportSource::Openapi | ImportSource::Htpasswd))
+        .then(|| variables::without_secret_defaults(text));
+    let text = cleaned.as_deref().unwrap_or(text);
+    let included_cleaned = |pattern: &str| {
+        let files = included(pattern)?.into_iter();
+        Ok(files.map(|(name, text)| (name, variables::without_secret_defaults(&text))).collect())
+    };
     let read = match source {
         ImportSource::Kong => kong::read(&mut draft, text),
         ImportSource::Apisix => apisix::read(&mut draft, text),
-        ImportSource::Nginx => nginx::read(&mut draft, text, included),
+        ImportSource::Nginx => nginx::read(&mut draft, text, &included_cleaned),
         ImportSource::Traefik => traefik::read(&mut draft, text),
         ImportSource::Openapi => openapi::read(&mut draft, text, included),
         ImportSource::Htpasswd => htpasswd::read(&mut draft, text),

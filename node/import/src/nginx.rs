@@ -97,6 +97,15 @@ impl<'a> BlockScope<'a> {
         self.nearest(&[name]).last().copied()
     }
 
+    /// The `map` that gives a variable its value. Of several definitions, nginx uses the last, and ignores the name's case.
+    fn map_of(&self, variable: &str) -> Option<&'a Directive> {
+        let defines = |one: &&Directive| {
+            matches!(one.name.as_str(), "map" | "geo" | "split_clients")
+                && one.words.last().is_some_and(|own| own.eq_ignore_ascii_case(variable))
+        };
+        self.levels.iter().flat_map(|level| level.iter().copied()).rfind(defines).filter(|one| one.name == "map")
+    }
+
     /// The directives with this name in the innermost block only.
     fn here(&self, name: &str) -> impl Iterator<Item = &'a Directive> {
         self.levels.last().into_iter().flat_map(|level| level.iter().copied()).filter(move |one| one.name == name)

@@ -140,7 +140,7 @@ pub fn apply(
         if !draft.budget.spend(limits.len() + 8, ITEM_BYTES) {
             return;
         }
-        // The plugin sees the route's access rules and may close it, but its error responses are not the route's.
+        // The plugin sees the route's access rules and may close it.
         let mut probe = RouteDraft::default();
         let swap = |probe: &mut RouteDraft, route: &mut RouteDraft| {
             std::mem::swap(&mut probe.guard, &mut route.guard);
@@ -149,6 +149,11 @@ pub fn apply(
         swap(&mut probe, route);
         let own = limits_of(draft, plugin, &mut probe, translate);
         swap(&mut probe, route);
+        // A route has one response for all of its limits. The first limit decides it.
+        if !route.rejections.iter().any(|(problem, ..)| *problem == "rate-limited") {
+            route.errors.append(&mut probe.errors);
+        }
+        route.rejections.append(&mut probe.rejections);
         if probe.response_headers.has("RateLimit") && !route.response_headers.has("RateLimit") {
             let text =
                 "the limit of a consumer or group cannot hide headers, so its callers see the `RateLimit` headers";

@@ -134,6 +134,11 @@ impl<'a> PluginUse<'a> {
             }
             return "consumer".to_owned();
         }
+        if let Some(subject) = route.guard.subject_instead_of(&format!("header:{name}"))
+            && route.copied_header(name).is_none()
+        {
+            return subject.to_owned();
+        }
         if let Some(copied) = route.copied_header(name).filter(|_| !route.request_headers.has(name)).map(str::to_owned)
         {
             let text = format!(
@@ -243,6 +248,15 @@ impl<'a> PluginUse<'a> {
         if !fields.is_empty() {
             route.errors.insert(problem.to_owned(), Value::Object(fields));
         }
+    }
+
+    /// Records the status with which the plugin rejected requests.
+    pub fn rejected_with(&self, route: &mut RouteDraft, problem: &'static str, status: u64) {
+        route.rejected_with(
+            problem,
+            status,
+            format!("requests that the plugin {} of {} rejected", self.name, self.owner),
+        );
     }
 
     /// Closes the route because the plugin has no equivalent.

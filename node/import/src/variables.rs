@@ -1,7 +1,10 @@
 //! Fills in environment variables before a configuration is parsed, as the gateways and `envsubst` do. Only the
 //! variables that the operator names are read, so a configuration cannot copy others into the output.
 
+mod defaults;
 mod template;
+
+pub use defaults::without_secret_defaults;
 
 use crate::TEXT_BYTES_MAX;
 use std::collections::BTreeMap;

@@ -29,7 +29,7 @@ impl Imported {
         &self.1["upstreams"][self.route()["upstream"].as_str().unwrap()]
     }
 
-    fn policy(&self) -> &str {
+    pub fn policy(&self) -> &str {
         self.1["policies"]["a"].as_str().unwrap_or_default()
     }
 
@@ -44,7 +44,7 @@ impl Imported {
     }
 }
 
-fn kong(plugins: &str, sections: &str) -> Imported {
+pub fn kong(plugins: &str, sections: &str) -> Imported {
     let service = format!("{{ url: 'http://a.test', routes: [{{ name: a, paths: [/a/], plugins: [{plugins}] }}] }}");
     Imported::new(Kong, "in.yaml", &format!("_format_version: '3.0'\nservices: [{service}]\n{sections}"))
 }
@@ -132,7 +132,7 @@ fn an_access_list_without_authentication_admits_no_guest() {
 fn satisfy_any_beside_a_service_asks_the_service_about_every_client() {
     let service = "location = /ask { internal; proxy_pass http://check.test; }";
     let imported = nginx("", "satisfy any; allow 10.0.0.0/8; deny all; auth_request /ask;", service);
-    assert!(imported.route()["forward_auth"].is_object() && imported.says(Missing, "must pass the service"));
+    assert!(imported.route()["forward_auth"].is_object() && imported.says(Missing, "must pass that check"));
 }
 
 #[test]
@@ -344,7 +344,7 @@ fn an_issuer_may_be_discovered_without_tls() {
     let plugin = "openid-connect: { discovery: 'http://id.test/.well-known/openid-configuration', client_id: shop, \
                   bearer_only: true, use_jwks: true }";
     let imported = apisix(plugin, "").whole();
-    assert!(imported.1["issuers"]["id.test"]["issuer"] == "http://id.test" && imported.says(Changed, "without TLS"));
+    assert!(imported.0.resources.contains("issuer: \"http://id.test\"") && imported.says(Changed, "without TLS"));
 }
 
 #[test]

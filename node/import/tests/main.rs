@@ -6,6 +6,7 @@ mod ordered_rules;
 mod partial_matches;
 mod plugin_protection;
 mod protection;
+mod repeated;
 mod saved_files;
 mod settings;
 mod unreadable;

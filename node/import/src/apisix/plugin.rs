@@ -234,8 +234,13 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         (None | Some("var"), Some(_)) => "remote_addr",
         _ => &key,
     };
-    let per = match variable {
+    let place = [("arg_", "query"), ("cookie_", "cookie")]
+        .iter()
+        .find_map(|(prefix, kind)| Some(format!("{kind}:{}", variable.strip_prefix(prefix)?)));
+    let of_credential = place.and_then(|place| route.guard.subject_instead_of(&place));
+    let per = match of_credential.unwrap_or(variable) {
         _ if kind.as_deref() == Some("constant") => "route".to_owned(),
+        subject if of_credential.is_some() => subject.to_owned(),
         "server_addr" => "route".to_owned(),
         "remote_addr" => "ip".to_owned(),
         "consumer_name" if is_open => "ip".to_owned(),
@@ -370,9 +375,10 @@ fn compress(plugin: &PluginUse<'_>, route: &mut RouteDraft) {
 }
 
 /// Keeps the status and the message with which a plugin rejected requests. `standard` is Quorate's own status.
-fn keep_error(plugin: &PluginUse<'_>, route: &mut RouteDraft, (problem, standard): (&str, u64), default: u64) {
+fn keep_error(plugin: &PluginUse<'_>, route: &mut RouteDraft, (problem, standard): (&'static str, u64), default: u64) {
     let config = plugin.config;
     let status = config.either(&["rejected_code", "response_code"]).number().unwrap_or(default);
+    plugin.rejected_with(route, problem, status);
     let field = if problem == "forbidden" { "message" } else { "error_msg" };
     let message = config.either(&["rejected_msg", "message"]).text();
     PluginUse::set_error(route, problem, Some(status).filter(|status| *status != standard), field, message);

@@ -55,8 +55,29 @@ impl Guard {
 
     /// Whether the client's address decides on access.
     pub fn reads_address(&self) -> bool {
+        self.denies_addresses() || matches!(self.guests, Some(GuestAccess::When(_)))
+    }
+
+    /// Whether some addresses are denied even with a credential.
+    pub fn denies_addresses(&self) -> bool {
         [&self.allowed_networks, &self.denied_networks, &self.address_conditions].iter().any(|list| !list.is_empty())
-            || matches!(self.guests, Some(GuestAccess::When(_)))
+    }
+
+    /// What a limit must count by instead of a place such as `header:apikey` or `query:jwt`, if a credential is read from
+    /// there. A credential has several spellings, such as `Bearer K` and `bearer K`, and each would get its own count.
+    pub fn subject_instead_of(&self, place: &str) -> Option<&'static str> {
+        let is_header = |name: &str| {
+            let name = name.split(':').next().unwrap_or(name);
+            place.strip_prefix("header:").is_some_and(|own| own.eq_ignore_ascii_case(name))
+        };
+        let reads = |method: &String| match method.split_once(" in ") {
+            Some((_, own)) if own.contains(':') => own == place,
+            Some((_, header)) => is_header(header),
+            None if method == "api_key" => self.key_headers.iter().any(|name| is_header(name)),
+            None => (method == "basic" || method.starts_with("token")) && is_header("authorization"),
+        };
+        let has_keys = self.methods.iter().all(|method| method == "basic" || method.starts_with("api_key"));
+        self.methods.iter().any(reads).then_some(if has_keys { "key" } else { "consumer" })
     }
 
     /// Whether the route lists `anonymous` after its methods.

@@ -13,7 +13,11 @@ use crate::{
     shape,
 };
 use serde_json::{Map, Value, json};
-use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+};
 
 /// The most paths that the gateway accepts for one route.
 const PATHS_MAX: usize = 256;
@@ -69,6 +73,8 @@ pub struct RouteDraft {
     pub compress: Option<Value>,
     /// The field `errors`.
     pub errors: Map<String, Value>,
+    /// What the old gateway rejected: the entry of `errors`, its status, and a description of the requests.
+    pub rejections: BTreeSet<(&'static str, u64, String)>,
     pub limits: Vec<String>,
     pub request_headers: HeaderEdits,
     pub response_headers: HeaderEdits,
@@ -232,6 +238,7 @@ impl Draft {
     /// The last steps before a route's fields are written.
     pub(super) fn finish(&mut self, route: &mut RouteDraft) {
         self.report_header_keys(route);
+        self.report_statuses(route);
         self.copy_upstreams(route);
         if route.guard.reads_address() && !route.guard.is_closed {
             let message = "address rules test the address that connects to the gateway: list any load balancer in \

@@ -12,7 +12,7 @@ use crate::{
     secret,
 };
 
-/// The name of a consumer whose key has no label.
+/// The label of a key that has none of its own.
 const UNNAMED: &str = "client";
 
 /// An `if` that admits only some keys.
@@ -20,9 +20,11 @@ pub struct ApiKeyCheck<'a> {
     block: &'a Directive,
     /// The entry of `key_headers`.
     header: String,
-    /// Each key, with a name for its consumer.
+    /// Each key, with a label for its consumer.
     keys: Vec<(&'a str, &'a str)>,
     refusal: &'a Directive,
+    /// The `return` of an earlier `if` that rejects requests without a key.
+    of_missing: Option<&'a Directive>,
 }
 
 impl<'a> ApiKeyCheck<'a> {
@@ -38,7 +40,7 @@ impl<'a> ApiKeyCheck<'a> {
             if sign.is_empty() { !matches!(value, "" | "0") } else { (value == written) == (sign == "=") }
         };
         let all = || scope.levels.iter().flat_map(|level| level.iter().copied());
-        let (source, mut keys) = match all().find(|one| one.name == "map" && one.word(1) == variable) {
+        let (source, mut keys) = match scope.map_of(variable) {
             Some(map) if budget.spend(1, map.cost()) => (map.word(0), admitted(map, rejects)?),
             None if sign == "!=" => (variable, vec![(written, UNNAMED)]),
             _ => return None,
@@ -57,7 +59,13 @@ impl<'a> ApiKeyCheck<'a> {
             "Authorization: Bearer".clone_into(&mut header);
         }
         let is_key = |key: &str| !key.is_empty() && !is_reference(key) && !key.contains([' ', '$', '\\']);
-        (!keys.is_empty() && keys.iter().all(|(key, _)| is_key(key))).then_some(Self { block, header, keys, refusal })
+        (!keys.is_empty() && keys.iter().all(|(key, _)| is_key(key))).then_some(Self {
+            block,
+            header,
+            keys,
+            refusal,
+            of_missing: None,
+        })
     }
 
     /// The check of a location that `auth_request` asks, if it only rejects unknown keys and returns success otherwise.
@@ -70,7 +78,7 @@ impl<'a> ApiKeyCheck<'a> {
         let rejects_missing =
             |one: &&Directive| refusal(one).is_some() && condition::words(one) == [own.as_str(), "=", ""];
         (last.name == "return" && matches!(last.word(0), "200" | "204") && earlier.iter().all(rejects_missing))
-            .then_some(check)
+            .then_some(Self { of_missing: earlier.first().copied().and_then(refusal), ..check })
     }
 
     /// Makes a route require one of the keys.
@@ -85,7 +93,12 @@ impl<'a> ApiKeyCheck<'a> {
         route.guard.methods = vec!["api_key".to_owned()];
         route.guard.key_headers = vec![self.header.clone()];
         route.forward_key = true;
-        let status = if self.refusal.word(0) == "401" { 401 } else { 403 };
+        let status_of = |refusal: &Directive| if refusal.word(0) == "401" { 401_u16 } else { 403 };
+        let status = status_of(self.refusal);
+        route.rejected_with("forbidden", status.into(), "requests with a key that only other routes accept");
+        if let Some(refusal) = self.of_missing {
+            route.rejected_with("unauthenticated", status_of(refusal).into(), "requests without a key");
+        }
         if let Ok(response) = answer::fixed(scope, status, self.refusal.word(1)) {
             // A key that another location accepts is known to the gateway, and only forbidden here.
             for problem in ["unauthenticated", "forbidden"] {

@@ -49,8 +49,7 @@ const HEADERS: [ForwardedHeader; 3] = [
 /// Which header a `proxy_set_header` sets, if its value comes from such a map.
 pub fn of_map(scope: &BlockScope<'_>, header: &Directive) -> Option<ForwardedHeader> {
     let known = HEADERS.into_iter().find(|one| one.name.eq_ignore_ascii_case(header.word(0)))?;
-    let mut all = scope.levels.iter().flat_map(|level| level.iter());
-    let map = all.rfind(|one| one.name == "map" && one.word(1) == header.word(1))?;
+    let map = scope.map_of(header.word(1))?;
     let is_faithful = |entry: &Directive| {
         let value = entry.word(0);
         value == known.received || known.own.contains(&value) || (value == entry.name && value != "default")

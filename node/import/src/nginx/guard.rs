@@ -172,8 +172,9 @@ fn addresses(
         .map_or(runs.as_slice(), |(_, others)| others);
     if is_alternative && !has_password {
         if admits_rest || !runs.is_empty() {
-            let message = "`satisfy any` is not imported beside `auth_request`, so the allowed addresses must pass the service \
-                           too: let it admit them by X-Forwarded-For";
+            let message = "`satisfy any` is not imported beside `auth_request`, so the allowed addresses must pass \
+                           that check too: give them a key if it checks keys, or let its service admit them by \
+                           X-Forwarded-For";
             draft.remark_once(remark(RemarkKind::Missing, first, message));
         }
         return None;

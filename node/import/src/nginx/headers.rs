@@ -11,7 +11,7 @@ use crate::{
     answer::ResponseDraft,
     budget::ImportBudget,
     draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft},
-    header,
+    header, htpasswd,
     ordered::{RequestSet, SearchExpression, TextSet, is_reserved_header},
     remark::RemarkKind,
 };
@@ -67,7 +67,7 @@ pub fn mapped_values<'a>(
     let is_used =
         |map: &&Directive| budget.spend(used.len(), 8) && used.iter().any(|one| one.word(1).contains(map.word(1)));
     let map = all().filter(|one| one.name == "map").find(is_used).filter(|map| !is_set(map.word(1)));
-    map.and_then(|map| entries(map, budget)).unwrap_or_default()
+    map.and_then(|map| entries(scope.map_of(map.word(1))?, budget)).unwrap_or_default()
 }
 
 fn entries<'a>(map: &'a Directive, budget: &ImportBudget) -> Option<Vec<(RequestSet, MappedValue<'a>)>> {
@@ -112,6 +112,8 @@ pub fn of_request(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut 
             route.request_headers.set(name, secret);
         } else if auth_request::is_unanswered(source, header) {
             route.request_headers.remove(name);
+        } else if written == "$remote_user" && route.guard.methods == ["basic"] && !is_reserved_header(name) {
+            route.request_headers.set(name, HeaderDraft::From(htpasswd::USER_VARIABLE.to_owned()));
         } else if !auth_request::copy(source.scope, header, route) {
             set_on_request(draft, source.scope, source.mapped, header, &mut route.request_headers);
         }

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 /// Adds the limits that apply to a location.
 pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_>, route: &mut RouteDraft) {
+    let mut of_guests = Vec::new();
     for limit in scope.nearest(&["limit_req"]) {
         let name = limit.words.iter().find_map(|word| word.strip_prefix("zone=")).unwrap_or_default();
         let Some(zone) = shared.zones.get(name) else {
@@ -31,6 +32,7 @@ pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_
             route.remarks.push(remark(RemarkKind::Exposed, zone, message));
             continue;
         };
+        let per = route.guard.subject_instead_of(&per).map_or(per, str::to_owned);
         if zone.word(0).ends_with("uri") && per == "route" {
             let message = format!(
                 "limit_req_zone {name}: all paths of a route now share one limit instead of one each: raise \
@@ -80,9 +82,12 @@ pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_
             draft.remarks.push(remark(RemarkKind::Exposed, limit, message));
         }
         if !route.limits.contains(&own) {
+            // A guest sends no credential, and nginx does not count an empty key.
+            of_guests.extend((per != "key").then(|| own.clone()));
             route.limits.push(own);
         }
     }
+    route.anonymous_limits = (of_guests != route.limits).then_some(of_guests);
 }
 
 /// Converts `10r/s` to `10/s`.

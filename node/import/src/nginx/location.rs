@@ -103,6 +103,9 @@ fn protect(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteDr
         guard::apply(draft, scope, route);
         auth_request::apply(draft, source, scope, route);
     }
+    if route.guard.denies_addresses() && !route.guard.methods.is_empty() {
+        route.checked_address_first(403);
+    }
     if let Some(block) = source.state.key_check {
         match ApiKeyCheck::read(block, source.scope, &draft.budget) {
             Some(check) => check.apply(draft, source.scope, route),
@@ -110,6 +113,10 @@ fn protect(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteDr
                 close(route, block, "this check of API keys reads a variable that `set` changes: set `authenticate`")
             }
         }
+    }
+    // A denied address gets 403, whatever a check of keys returned.
+    if route.guard.denies_addresses() {
+        route.errors.remove("forbidden");
     }
 }
 

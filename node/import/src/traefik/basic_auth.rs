@@ -14,7 +14,11 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
         middleware.say(draft, RemarkKind::Changed, &format!("rateLimit: {}", limit::BEFORE_LOGIN));
     }
     if let Some(name) = config.any_case("headerField").text().filter(|name| !name.is_empty()) {
-        route.request_headers.set(&name, HeaderDraft::From("consumer".to_owned()));
+        route.request_headers.set(&name, HeaderDraft::From(htpasswd::USER_VARIABLE.to_owned()));
+    }
+    let lists = route.rejections.iter().filter(|(problem, ..)| *problem == "forbidden");
+    for status in lists.map(|(_, status, _)| *status).collect::<Vec<_>>() {
+        route.checked_address_first(status);
     }
     match users(draft, middleware) {
         _ if !route.guard.methods.is_empty() || route.guard.forward_auth.is_some() => {
@@ -43,8 +47,8 @@ fn users(draft: &mut Draft, middleware: &TraefikMiddleware<'_>) -> Result<Vec<St
     for entry in middleware.config.any_case("users").items().into_iter().filter_map(Lookup::text) {
         let (user, hash) = entry.split_once(':').ok_or("an entry of `users` is not USER:HASH")?;
         allowed.push(format!("Consumer::\"{}\"", draft.consumer_of_user(user, hash)?));
-        let message =
-            "password hashes are not imported, so each user gets a new password when you import the file of --keys";
+        let message = "password hashes are not imported, so each user gets a new password when you import the file of \
+                       --keys. If the cluster already has a consumer of that name, its password opens these routes too";
         middleware.say(draft, RemarkKind::Changed, message);
     }
     if let Some(file) = middleware.config.any_case("usersFile").literal().filter(|file| !file.is_empty()) {

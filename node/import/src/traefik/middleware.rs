@@ -27,6 +27,8 @@ pub struct TraefikMiddleware<'a> {
     line: u32,
     /// Whether a later middleware adds a prefix.
     precedes_prefix: bool,
+    /// Whether a later middleware is `basicAuth`, and no redirect responds before it.
+    precedes_login: bool,
     /// Whether an earlier middleware sets a request header that is not imported.
     follows_lost_header: bool,
     /// Whether an earlier middleware replaces `X-Real-IP`.
@@ -74,6 +76,7 @@ pub fn expanded<'a>(
             config,
             line,
             precedes_prefix: false,
+            precedes_login: false,
             follows_lost_header,
             follows_real_ip,
         };
@@ -95,6 +98,8 @@ pub fn expanded<'a>(
             waiting.extend(names(config).into_iter().rev());
         } else {
             found.iter_mut().for_each(|earlier| earlier.precedes_prefix |= middleware.kind == "addprefix");
+            let since_redirect = found.iter_mut().rev().take_while(|earlier| !earlier.kind.starts_with("redirect"));
+            since_redirect.for_each(|earlier| earlier.precedes_login |= middleware.kind == "basicauth");
             follows_lost_header |= middleware.kind == "passtlsclientcert" || headers::loses_request_header(&middleware);
             let copied = config.any_case("authResponseHeaders").items().into_iter().filter_map(Lookup::text);
             let set = config.any_case("customRequestHeaders").all_entries().map(|(name, _)| name.to_owned());
@@ -265,7 +270,9 @@ fn allow_list(draft: &Draft, middleware: &TraefikMiddleware<'_>, route: &mut Rou
                        in gateway.trusted_proxies";
         middleware.close(draft, route, message);
     }
-    if let Some(status) = config.any_case("rejectStatusCode").number().filter(|status| !matches!(status, 0 | 403)) {
+    let status = config.any_case("rejectStatusCode").number().filter(|status| *status != 0).unwrap_or(403);
+    route.rejected_with("forbidden", status, format!("requests that the middleware {} rejected", middleware.name));
+    if status != 403 {
         route.errors.insert("forbidden".to_owned(), json!({ "status": status }));
     }
 }
@@ -438,6 +445,8 @@ fn rate_limit(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut
         None if criterion.any_case("requestHost").truth() == Some(true) => "route".to_owned(),
         None => "ip".to_owned(),
     };
+    let is_of_login = middleware.precedes_login && per.eq_ignore_ascii_case("header:authorization");
+    let per = route.guard.subject_instead_of(&per).or(is_of_login.then_some("key")).map_or(per, str::to_owned);
     let period = duration(&config.any_case("period").text().unwrap_or_else(|| "1s".to_owned()));
     let Some(period) = period.and_then(|period| period.parse::<units::Span>().ok()) else {
         return middleware.close(draft, route, limit::UNREADABLE);

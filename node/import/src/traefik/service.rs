@@ -71,9 +71,8 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
     let mut remarks = Vec::new();
     for server in balancer.any_case("servers").maps() {
         let text = server.any_case("url").text().unwrap_or_default();
-        let url = Url::parse(&text).map_err(|_| {
-            "invalid server `url`: replace any placeholders in it, or import again with --env".to_owned()
-        })?;
+        let url = Url::parse(&text).ok().filter(|url| !url.host_str().is_some_and(|host| host.contains(['$', '{'])));
+        let url = url.ok_or("invalid server `url`: replace any placeholders in it, or import again with --env")?;
         let (scheme, host) = match (url.scheme(), url.host_str()) {
             (scheme @ ("http" | "https" | "h2c"), Some(host)) => (scheme, host),
             _ => return Err("unsupported server URL: use http, https or h2c".to_owned()),

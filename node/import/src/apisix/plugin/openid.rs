@@ -3,7 +3,7 @@
 
 use crate::{
     CarriedSecret, credentials,
-    draft::{Draft, RouteDraft, Section},
+    draft::{Draft, RouteDraft},
     plugin::PluginUse,
     remark::RemarkKind,
     yaml,
@@ -76,8 +76,7 @@ pub fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraf
         plugin.remark_once(draft, route, RemarkKind::Exposed, text);
     }
     plugin.accept_tokens(draft, route, !is_bearer_only);
-    let host = issuer.split('/').nth(2).unwrap_or("issuer");
-    vec![format!("token:{}", draft.shared(Section::Issuers, host, fields, Vec::new()))]
+    vec![draft.issuer_method(&issuer, fields)]
 }
 
 /// The field `introspection`. The client's secret is carried like a JWT secret.

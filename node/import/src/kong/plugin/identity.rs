@@ -59,6 +59,7 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
                     plugin.close(draft, route, NO_LIST);
                 }
                 let status = config.get("status").number().filter(|status| *status != 403);
+                plugin.rejected_with(route, "forbidden", status.unwrap_or(403));
                 PluginUse::set_error(route, "forbidden", status, "message", config.get("message").text());
             }
             _ => {
@@ -194,6 +195,7 @@ fn access_list(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft
     };
     route.guard.allowed = roles("allow", "whitelist");
     route.guard.denied = roles("deny", "blacklist");
+    plugin.rejected_with(route, "forbidden", 403);
     if plugin.config.get("hide_groups_header").truth() != Some(true) {
         route.request_headers.set("X-Consumer-Groups", HeaderDraft::From("roles".to_owned()));
     }

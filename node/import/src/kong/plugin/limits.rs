@@ -65,6 +65,7 @@ fn put(
     let Some(rule) = allowed.rule() else { return plugin.close(draft, route, limit::UNREADABLE) };
     let status = plugin.config.get("error_code").number().filter(|status| *status != 429);
     let message = plugin.config.get("error_message").text().filter(|text| text != "API rate limit exceeded");
+    plugin.rejected_with(route, "rate-limited", status.unwrap_or(429));
     PluginUse::set_error(route, "rate-limited", status, "message", message);
     if plugin.config.get("hide_client_headers").truth() == Some(true) {
         limit::hide_headers(route);

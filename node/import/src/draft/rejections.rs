@@ -1,0 +1,42 @@
+//! The statuses of rejections. A route has one response for each kind of rejection, whereas the old gateway may have had
+//! one for each rule. Importers record each rule's status, and the finished route reports those that it does not keep.
+
+use super::{Draft, RouteDraft};
+use crate::remark::RemarkKind;
+
+impl RouteDraft {
+    /// Records the status that the old gateway sent to some `requests`. `problem` is their entry in `errors`.
+    pub fn rejected_with(&mut self, problem: &'static str, status: u64, requests: impl Into<String>) {
+        self.rejections.insert((problem, status, requests.into()));
+    }
+
+    /// Records that the address rules so far ran before authentication, which comes first here.
+    pub fn checked_address_first(&mut self, status: u64) {
+        self.rejected_with("unauthenticated", status, "requests from a denied address without a valid credential");
+    }
+
+    /// The status with which the route responds to one kind of rejection.
+    pub fn status_of(&self, problem: &str) -> u64 {
+        let standard = match problem {
+            "unauthenticated" => 401,
+            "rate-limited" => 429,
+            _ => 403,
+        };
+        self.errors.get(problem).and_then(|error| error.get("status")?.as_u64()).unwrap_or(standard)
+    }
+}
+
+impl Draft {
+    /// Reports the rejections of a finished route that get another status.
+    pub(super) fn report_statuses(&mut self, route: &RouteDraft) {
+        for (problem, old, requests) in route.rejections.iter().filter(|_| !route.guard.is_closed) {
+            let new = route.status_of(problem);
+            if new != *old {
+                let message = format!(
+                    "{requests} now get {new} instead of {old}, because a route has one status in `errors.{problem}`"
+                );
+                self.remark_on(route, RemarkKind::Changed, &message);
+            }
+        }
+    }
+}
