@@ -352,11 +352,10 @@ impl Draft {
         self.issuer_method(issuer, fields)
     }
 
-    /// Like [`Self::token_method`], with all fields of the issuer. One host can serve several issuers and audiences.
+    /// Like [`Self::token_method`], with all fields of the issuer.
     pub fn issuer_method(&mut self, issuer: &str, fields: Value) -> String {
         let host = issuer.split('/').nth(2).unwrap_or("issuer");
-        let name = stable_name(host, &json!([issuer, fields.get("audiences")]).to_string());
-        format!("token:{}", self.shared(Section::Issuers, &name, fields, Vec::new()))
+        format!("token:{}", self.shared(Section::Issuers, host, fields, Vec::new()))
     }
 
     /// Adds a resource under a name reserved by [`Self::name`].

@@ -344,7 +344,7 @@ fn an_issuer_may_be_discovered_without_tls() {
     let plugin = "openid-connect: { discovery: 'http://id.test/.well-known/openid-configuration', client_id: shop, \
                   bearer_only: true, use_jwks: true }";
     let imported = apisix(plugin, "").whole();
-    assert!(imported.0.resources.contains("issuer: \"http://id.test\"") && imported.says(Changed, "without TLS"));
+    assert!(imported.1["issuers"]["id.test"]["issuer"] == "http://id.test" && imported.says(Changed, "without TLS"));
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use crate::callers::{Imported, apisix, kong, nginx, traefik};
 use import::{
     ImportChoices,
-    ImportSource::{self, Htpasswd, Openapi, Traefik},
+    ImportSource::{self, Htpasswd, Traefik},
     RemarkKind::{Changed, Closed, Missing},
 };
 use resources::tree;
@@ -48,15 +48,8 @@ fn the_consumer_of_a_key_does_not_depend_on_other_keys() {
 }
 
 #[test]
-fn password_files_and_issuers_of_two_imports_get_different_names() {
+fn password_files_of_two_imports_get_different_names() {
     assert_ne!(nginx("", LOGIN, "").policy(), nginx("", &LOGIN.replace("/a/", "/b/"), "").policy());
-    let text = "{ openapi: 3.1.0, components: { securitySchemes: { o: { type: oauth2 } } }, \
-                paths: { /a: { get: { security: [{ o: [] }] } } } }";
-    let [first, realm, audience] = [("a", "shop"), ("b", "shop"), ("a", "admin")].map(|(realm, audience)| {
-        let (issuer, audience) = (Some(format!("https://id.test/{realm}")), vec![audience.to_owned()]);
-        names(&chosen(Openapi, text, &ImportChoices { issuer, audience, ..ImportChoices::default() }), "issuers")
-    });
-    assert!(first != realm && first != audience);
 }
 
 #[test]
