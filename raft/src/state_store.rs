@@ -42,6 +42,9 @@ const BATCH_RECORDS: usize = 1024;
 /// Maximum batches queued for decoding.
 const BATCHES_WAITING: usize = 8;
 
+/// Maximum encoded changes in memory. At the end of a month, those of a million customers take more than a gigabyte.
+const CHANGES_BYTES_MAX: usize = if cfg!(test) { 256 } else { 32 << 20 };
+
 /// Errors of the state store.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateStoreError {
@@ -185,13 +188,7 @@ impl StateStore {
         // `take` clears `last`: after an error there is nothing on disk to build on, so the next checkpoint is written
         // in full.
         let written = on_own_thread(|| match slot.last.take() {
-            Some((before, _)) => {
-                let (changes, written) = encoded_changes(&applied.state, &before)?;
-                // The older state holds its own copy of every node that has changed. Writing can take seconds.
-                drop(before);
-                slot.store.commit(changes, marker)?;
-                Ok(written)
-            }
+            Some((before, _)) => commit(&mut slot.store, &applied.state, before, marker),
             None => replace(&mut slot.store, applied, marker),
         })?;
         slot.last = Some((applied.state.clone(), applied.last));
@@ -318,17 +315,31 @@ fn on_own_thread<T: Send>(work: impl FnOnce() -> Result<T, StateStoreError> + Se
     })
 }
 
-/// The changes since `earlier`, and their number.
-fn encoded_changes(state: &State, earlier: &State) -> Result<(RecordChanges, usize), StateStoreError> {
-    let (mut changes, mut count, mut failed) = (RecordChanges::default(), 0, None);
-    state.for_each_change(earlier, &mut |key, record| {
-        count += 1;
-        match (codec::encode_plain(&key), record.as_ref().map(codec::encode).transpose()) {
-            (Ok(key), Ok(value)) => changes.push(&key, value.as_deref()),
-            (Err(error), _) | (_, Err(error)) => failed = Some(error),
+/// Writes the changes since `earlier`, and returns their number.
+fn commit(
+    store: &mut Checkpoint,
+    state: &State,
+    earlier: State,
+    marker: bytes::Bytes,
+) -> Result<usize, StateStoreError> {
+    let (mut changes, mut count, mut result) = (RecordChanges::default(), 0, Ok(()));
+    let mut add = |key: RecordKey, record: Option<Record>| -> Result<(), StateStoreError> {
+        changes.push(&codec::encode_plain(&key)?, record.as_ref().map(codec::encode).transpose()?.as_deref());
+        if changes.bytes() >= CHANGES_BYTES_MAX {
+            store.commit_part(std::mem::take(&mut changes))?;
+        }
+        Ok(())
+    };
+    state.for_each_change(&earlier, &mut |key, record| {
+        if result.is_ok() {
+            (count, result) = (count + 1, add(key, record));
         }
     });
-    failed.map_or(Ok((changes, count)), |error| Err(error.into()))
+    result?;
+    // The older state holds its own copy of every node that has changed. Writing can take seconds.
+    drop(earlier);
+    store.commit(changes, marker)?;
+    Ok(count)
 }
 
 /// Logs a failed checkpoint. The snapshot file holds the same state, and the next checkpoint is written in full.
@@ -485,6 +496,23 @@ mod tests {
         store.close();
         let refused = StateStore::open(&folders, &Environment::System).map(drop).unwrap_err().to_string();
         assert!(refused.contains(&format!("feature level {}", FEATURE_LEVEL_MAX + 1)), "{refused}");
+    }
+
+    #[test]
+    fn a_checkpoint_whose_changes_are_written_in_parts_holds_them_all() {
+        let folder = tempfile::tempdir().unwrap();
+        let folders = folders_in(folder.path());
+        let (store, _) = StateStore::open(&folders, &Environment::System).unwrap();
+        store.checkpoint(&applied_at(5)).unwrap();
+        let mut state = State::default();
+        for node in 1..=CHANGES_BYTES_MAX as u64 {
+            state.buckets.sessions.insert(node, machine::allowance::AcquireSession { incarnation: 1, request: 1 });
+        }
+        let later = AppliedState::new(state, applied_at(6).last, StoredMembershipForm::default());
+        assert_eq!(store.checkpoint(&later).unwrap(), CHANGES_BYTES_MAX);
+        store.close();
+        let stored = Checkpoint::open(&folders.checkpoint).unwrap().load(|it| it.records.by_ref().count()).unwrap();
+        assert_eq!(stored, Some(later.state.records().count()));
     }
 
     #[test]

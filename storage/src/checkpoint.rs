@@ -115,17 +115,26 @@ impl Checkpoint {
     /// checkpoint. A larger commit is written in slices, and a crash during it loses the checkpoint. After an error the
     /// checkpoint is gone, but nothing else is lost: continue without it, and replace it.
     pub fn commit(&mut self, changes: impl Into<RecordChanges>, marker: Bytes) -> Result<(), Error> {
+        self.write(changes.into(), Some(&marker))
+    }
+
+    /// Writes a part of a commit that is too large to hold in memory. A crash before [`Checkpoint::commit`] has written
+    /// the rest loses the checkpoint.
+    pub fn commit_part(&mut self, changes: impl Into<RecordChanges>) -> Result<(), Error> {
+        self.write(changes.into(), None)
+    }
+
+    fn write(&mut self, mut changes: RecordChanges, marker: Option<&[u8]>) -> Result<(), Error> {
         let (Some(tree), Some(total)) = (&self.tree, self.total) else {
             return Err(Error::refused("there is no complete checkpoint to change: replace it first"));
         };
-        let mut changes = changes.into();
         // The lookups then follow the order of sled's pages.
         let changes = changes.sorted();
         let written = (|| {
             let mut total = total;
             let mut writes = Writes::default();
             // A commit that cannot be atomic uses small batches, which take less memory.
-            let mut is_sliced = Writes::cannot_hold(changes.len());
+            let mut is_sliced = marker.is_none() || Writes::cannot_hold(changes.len());
             for (key, value) in changes {
                 if writes.full() || is_sliced && writes.enough() {
                     is_sliced = true;
@@ -134,7 +143,12 @@ impl Checkpoint {
                 }
                 tree.change(&mut writes, &mut total, key, value)?;
             }
-            tree.finish(writes, &total, &marker)?;
+            if let Some(marker) = marker {
+                tree.finish(writes, &total, marker)?;
+            } else {
+                tree.begin(&mut writes);
+                tree.apply(&mut writes)?;
+            }
             Ok(total)
         })();
         match written {

@@ -94,6 +94,23 @@ fn a_commit_that_exceeds_one_batch_is_written_whole() {
 }
 
 #[test]
+fn a_commit_in_parts_is_loaded_only_when_it_is_complete() {
+    for is_completed in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut checkpoint = Checkpoint::open(dir.path()).unwrap();
+        checkpoint.replace([(vec![1], vec![1]), (vec![2], vec![2])], marker(1)).unwrap();
+        checkpoint.commit_part(vec![(vec![1], None), (vec![3], Some(vec![3; 9_000]))]).unwrap();
+        checkpoint.commit_part(vec![(vec![3], Some(vec![4]))]).unwrap();
+        if is_completed {
+            checkpoint.commit(vec![(vec![2], Some(vec![5]))], marker(2)).unwrap();
+        }
+        drop(checkpoint);
+        let expected = is_completed.then(|| (marker(2), State::from([(vec![2], vec![5]), (vec![3], vec![4])])));
+        assert_eq!(loaded(&mut Checkpoint::open(dir.path()).unwrap()), expected);
+    }
+}
+
+#[test]
 fn a_deleted_folder_loads_as_no_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("checkpoint");

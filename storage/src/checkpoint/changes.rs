@@ -28,6 +28,11 @@ impl RecordChanges {
         self.places.push(ChangePlace { start, key_end, value_end: value.map(|_| self.bytes.len()) });
     }
 
+    /// The bytes of all keys and values.
+    pub const fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// The last change to each key, in the order of the keys.
     pub(super) fn sorted(&mut self) -> impl ExactSizeIterator<Item = (&[u8], Option<&[u8]>)> {
         let bytes = self.bytes.as_slice();
