@@ -134,9 +134,7 @@ impl State {
                 }
                 self.add_bucket(&id, Arc::new(bucket))
             }
-            (RecordKey::Billing(key), record) => {
-                self.buckets.ledger.add_stored(key, record, |id| self.registry.shared_id(id))?
-            }
+            (RecordKey::Billing(key), record) => self.buckets.ledger.add_stored(key, record, &self.registry)?,
             _ => return None,
         })
     }

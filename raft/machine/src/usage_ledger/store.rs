@@ -1,5 +1,5 @@
 //! The records in memory: by subject for reports, and by number for cursors. A node holds many millions, so the usual
-//! record, of a whole window with nothing but measured use, takes 32 bytes and an index entry.
+//! record, of a whole window with nothing but measured use, takes 24 bytes and an index entry.
 
 use super::{
     UsageLedger,
@@ -41,16 +41,17 @@ enum PackedRecord {
     Other(Arc<UsageRecord>),
 }
 
-const _: () = assert!(size_of::<PackedRecord>() <= 32);
+const _: () = assert!(size_of::<PackedRecord>() <= 24);
 
-/// What differs between the usual records of a subject.
+/// What differs between the usual records of a subject. A record whose values do not fit is not a usual one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct WholeWindow {
-    number: u64,
-    used: i64,
+    number_high: u16,
+    number_low: u32,
+    used: u32,
     /// Minutes since 1970.
     start: u32,
-    minutes: u32,
+    minutes: u16,
 }
 
 /// What the usual records of a subject share until its plan or amount changes.
@@ -188,16 +189,21 @@ impl SubjectRecords {
         let terms = UsualTerms { labels: Arc::clone(&record.labels), amount: record.amount };
         let known = self.0.iter().rev().find_map(PackedRecord::terms).filter(|known| ***known == terms);
         let terms = known.cloned().unwrap_or_else(|| Arc::new(terms));
-        let minutes = |ms: u64| u32::try_from(ms / MINUTE_MS).unwrap_or(0);
-        let window = WholeWindow {
-            number: record.number,
-            used: record.figures.used,
-            start: minutes(record.window_start.0),
-            minutes: minutes(record.window_end.0.saturating_sub(record.window_start.0)),
-        };
-        let usual = PackedRecord::Usual(window, terms);
+        let usual = WholeWindow::of(&record).map(|window| PackedRecord::Usual(window, terms));
+        let usual = usual.filter(|usual| usual.unpacked() == record);
         self.0.reserve_exact(1);
-        self.0.push(if usual.unpacked() == record { usual } else { PackedRecord::Other(Arc::new(record)) });
+        self.0.push(usual.unwrap_or_else(|| PackedRecord::Other(Arc::new(record))));
+    }
+
+    /// Replaces the labels of the usual records with equal ones that take less memory.
+    pub(super) fn share_labels(&mut self, shared: impl Fn(&PeriodLabels) -> Arc<PeriodLabels>) {
+        let mut last: Option<Arc<UsualTerms>> = None;
+        for record in &mut self.0 {
+            let PackedRecord::Usual(_, terms) = record else { continue };
+            let known = last.take().filter(|last| last == terms);
+            *terms = known.unwrap_or_else(|| Arc::new(UsualTerms { labels: shared(&terms.labels), ..**terms }));
+            last = Some(Arc::clone(terms));
+        }
     }
 }
 
@@ -216,6 +222,20 @@ impl From<SubjectRecords> for Vec<UsageRecord> {
 }
 
 impl WholeWindow {
+    fn of(record: &UsageRecord) -> Option<Self> {
+        Some(Self {
+            number_high: u16::try_from(record.number >> u32::BITS).ok()?,
+            number_low: u32::try_from(record.number & u64::from(u32::MAX)).ok()?,
+            used: u32::try_from(record.figures.used).ok()?,
+            start: u32::try_from(record.window_start.0 / MINUTE_MS).ok()?,
+            minutes: u16::try_from(record.window_end.0.saturating_sub(record.window_start.0) / MINUTE_MS).ok()?,
+        })
+    }
+
+    fn number(self) -> u64 {
+        u64::from(self.number_high) << u32::BITS | u64::from(self.number_low)
+    }
+
     fn start(self) -> Wall {
         Wall(u64::from(self.start).saturating_mul(MINUTE_MS))
     }
@@ -228,7 +248,7 @@ impl WholeWindow {
 impl PackedRecord {
     fn number(&self) -> u64 {
         match self {
-            Self::Usual(window, _) => window.number,
+            Self::Usual(window, _) => window.number(),
             Self::Other(record) => record.number,
         }
     }
@@ -258,7 +278,7 @@ impl PackedRecord {
         match self {
             Self::Other(record) => UsageRecord::clone(record),
             Self::Usual(window, terms) => UsageRecord {
-                number: window.number,
+                number: window.number(),
                 corrects: None,
                 labels: Arc::clone(&terms.labels),
                 amount: terms.amount,
@@ -269,10 +289,46 @@ impl PackedRecord {
                 until: window.end(),
                 row: window.start(),
                 ends_row: false,
-                figures: UsageFigures { used: window.used, ..UsageFigures::default() },
+                figures: UsageFigures { used: window.used.into(), ..UsageFigures::default() },
                 restored_at: None,
                 note: None,
             },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn month(number: u64, used: i64, plan: &str) -> UsageRecord {
+        let (plan, window) = (crate::Name::new(plan).ok(), Window::Month);
+        let labels = Arc::new(PeriodLabels { unit: None, consumer: None, plan, is_known: true, window, kept_ms: 1 });
+        let january = WholeWindow { number_high: 0, number_low: 0, used: 0, start: 0, minutes: 31 * 24 * 60 };
+        let usual = PackedRecord::Usual(january, Arc::new(UsualTerms { labels, amount: Some(5) })).unpacked();
+        UsageRecord { number, figures: UsageFigures { used, ..usual.figures }, ..usual }
+    }
+
+    #[test]
+    fn values_at_the_edges_of_the_short_form_are_kept() {
+        let most = i64::from(u32::MAX);
+        for (number, used, is_usual) in
+            [((1 << 48) - 1, most, true), (1 << 32, 0, true), (1 << 48, 1, false), (1, most + 1, false), (1, -1, false)]
+        {
+            let records = vec![month(number, used, "free")];
+            let packed = SubjectRecords::from(records.clone());
+            assert_eq!(packed.0[0].terms().is_some(), is_usual, "{number} {used}");
+            assert_eq!(Vec::from(packed), records);
+        }
+    }
+
+    #[test]
+    fn shared_labels_change_no_record() {
+        let records = vec![month(1, 1, "free"), month(2, 1, "free"), month(3, -1, "pro"), month(4, 1, "pro")];
+        let free = Arc::new(PeriodLabels::clone(&records[0].labels));
+        let mut packed = SubjectRecords::from(records.clone());
+        packed.share_labels(|labels| if *labels == *free { Arc::clone(&free) } else { Arc::new(labels.clone()) });
+        assert!(Arc::ptr_eq(packed.0[1].labels(), &free));
+        assert_eq!(Vec::from(packed), records);
     }
 }

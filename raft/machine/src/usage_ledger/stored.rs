@@ -4,6 +4,7 @@ use super::{
     LedgerCounters, LimitMarks, UsageLedger,
     booking::{BOOKED_MAX, USE_RECEIPTS_MAX},
     period::{PERIODS_MAX, UsageAccount},
+    record::PeriodLabels,
     store::SubjectRecords,
 };
 use crate::{
@@ -11,7 +12,9 @@ use crate::{
     billing_record::{BillingKey, BillingRecord},
     cap::SUBJECT_BYTES_MAX,
     name::Name,
+    plan::LimitSource,
     record::{ChangeSink, Record, RecordKey, add_differences},
+    registry::Registry,
 };
 use std::sync::Arc;
 
@@ -35,26 +38,39 @@ impl UsageLedger {
     }
 
     /// Adds a record that was read. Returns whether its key was new, or `None` if the key does not fit it.
-    pub(crate) fn add_stored(
-        &mut self,
-        key: BillingKey,
-        record: BillingRecord,
-        shared: impl Fn(&BucketId) -> BucketId,
-    ) -> Option<bool> {
+    pub(crate) fn add_stored(&mut self, key: BillingKey, record: BillingRecord, registry: &Registry) -> Option<bool> {
         Some(match (key, record) {
-            (BillingKey::Account(id), BillingRecord::Account(it)) => {
+            (BillingKey::Account(id), BillingRecord::Account(mut it)) => {
                 let is_new = !self.accounts.contains_key(&id);
-                self.put(&shared(&id), None, Some(it));
+                for period in &mut Arc::make_mut(&mut it).periods {
+                    period.terms.labels = self.shared_labels(&id, &period.terms.labels, registry);
+                }
+                self.put(&registry.shared_id(&id), None, Some(it));
                 is_new
             }
-            (BillingKey::Records(id), BillingRecord::Records(it)) => {
-                self.records.subjects.insert(shared(&id), it).is_none()
+            (BillingKey::Records(id), BillingRecord::Records(mut it)) => {
+                Arc::make_mut(&mut it).share_labels(|labels| self.shared_labels(&id, labels, registry));
+                self.records.subjects.insert(registry.shared_id(&id), it).is_none()
             }
             (BillingKey::Marks(limit), BillingRecord::Marks(it)) => self.marks.insert(limit, it).is_none(),
             (BillingKey::LedgerCounters, BillingRecord::LedgerCounters(it)) => {
                 std::mem::replace(&mut self.counters, *it) == LedgerCounters::default()
             }
             _ => return None,
+        })
+    }
+
+    /// Equal labels that share their memory with the subject's account or with the registry, as before they were stored.
+    fn shared_labels(&self, id: &BucketId, labels: &PeriodLabels, registry: &Registry) -> Arc<PeriodLabels> {
+        let mut known = self.accounts.get(id).into_iter().flat_map(|it| &it.periods).map(|it| &it.terms.labels);
+        known.find(|known| ***known == *labels).cloned().unwrap_or_else(|| {
+            let consumer = |name: &Name| Some(registry.consumers.get_key_value(name)?.0.clone());
+            let plan = |name: &Name| Some(registry.limit_plans.get(&id.limit)?.rules.get_key_value(name)?.0.clone());
+            Arc::new(PeriodLabels {
+                consumer: labels.consumer.as_ref().and_then(consumer).or_else(|| labels.consumer.clone()),
+                plan: labels.plan.as_ref().and_then(plan).or_else(|| labels.plan.clone()),
+                ..labels.clone()
+            })
         })
     }
 
