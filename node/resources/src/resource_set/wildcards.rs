@@ -33,7 +33,7 @@ enum TextRole {
 /// The fields that take names of headers or the like, by their table.
 ///
 /// INVARIANT: no field that takes a header name is missing: `every_field_about_headers_has_a_role`.
-const ROLES: [(&str, &str, TextRole); 28] = [
+const ROLES: [(&str, &str, TextRole); 32] = [
     ("all_of", "all", TextRole::Names),
     ("cache", "vary", TextRole::Names),
     ("cors", "expose", TextRole::NamesOrAll),
@@ -52,9 +52,13 @@ const ROLES: [(&str, &str, TextRole); 28] = [
     ("header_value", "template", TextRole::Template),
     ("limit", "per", TextRole::Names),
     ("mask", "headers", TextRole::Patterns),
+    ("match", "attributes", TextRole::Conditions),
+    ("match", "claims", TextRole::Conditions),
     ("match", "headers", TextRole::Conditions),
     ("match", "params", TextRole::Conditions),
+    ("match", "plan", TextRole::Names),
     ("match", "query", TextRole::Conditions),
+    ("match", "role", TextRole::Names),
     ("respond", "headers", TextRole::Keys),
     ("route", "authenticate", TextRole::Names),
     ("route", "key_headers", TextRole::Names),
@@ -194,9 +198,7 @@ mod tests {
             for field in table.fields {
                 let is_listed = unknown.remove(&(table.name, field.name));
                 let text = format!("{} {}", field.name, field.description).to_lowercase();
-                // Attributes only borrow the syntax of headers.
-                let is_about_headers =
-                    text.contains("header") && takes_text(&field.shape) && field.name != "attributes";
+                let is_about_headers = text.contains("header") && takes_text(&field.shape);
                 assert!(is_listed || !is_about_headers, "add {}.{} to ROLES", table.name, field.name);
             }
         }
@@ -224,7 +226,8 @@ mod tests {
             ("header_value", _) => rules("set: { A: { template: '* {header:NAME}' } }"),
             ("limit", _) => "limits: { l: { rate: 1/s, per: 'header:NAME', scope: node } }".to_owned(),
             ("mask", _) => route("mask: [{ headers: ['NAME'] }]"),
-            ("match", "params") => route("match: { params: { id: 'NAME' } }"),
+            ("match", "attributes" | "claims" | "params") => route(&format!("match: {{ {field}: {{ id: 'NAME' }} }}")),
+            ("match", "plan" | "role") => route(&format!("match: {{ {field}: 'NAME' }}")),
             ("match", _) => route(&format!("match: {{ {field}: {{ 'NAME': {{ regex: 'a*' }} }} }}")),
             ("respond", _) => route("").replace("upstream: u,", "respond: { headers: { 'NAME': '*' } }"),
             ("route", "authenticate") => route("authenticate: ['token in NAME']"),
