@@ -16,6 +16,8 @@ mod guard;
 mod headers;
 mod limit;
 mod location;
+mod names;
+mod rewritten;
 mod search;
 mod server;
 mod syntax;
@@ -30,6 +32,7 @@ use crate::{
     remark::{Remark, RemarkKind},
 };
 use resources::Diagnostic;
+use rewritten::RewriteHistory;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -56,17 +59,19 @@ struct BlockScope<'a> {
     /// Each block's own directives, without its locations and servers, of which there can be thousands.
     levels: Vec<Arc<[&'a Directive]>>,
     innermost: &'a [Directive],
+    /// What rewrites did to the requests for which the directives are read.
+    rewrites: RewriteHistory,
 }
 
 impl<'a> BlockScope<'a> {
     fn new(block: &'a [Directive]) -> Self {
-        Self { levels: Vec::new(), innermost: &[] }.with(block)
+        Self { levels: Vec::new(), innermost: &[], rewrites: RewriteHistory::default() }.with(block)
     }
 
     fn with(&self, inner: &'a [Directive]) -> Self {
         let mut levels = self.levels.clone();
         levels.push(inner.iter().filter(|one| !BLOCKS.contains(&one.name.as_str())).collect());
-        Self { levels, innermost: inner }
+        Self { levels, innermost: inner, rewrites: self.rewrites }
     }
 
     /// The cost of reading all directives in scope, for the import's budget.
@@ -78,7 +83,7 @@ impl<'a> BlockScope<'a> {
 
     /// The outer two blocks of this scope: `http` and the server.
     fn server(&self) -> Self {
-        Self { levels: self.levels.iter().take(2).cloned().collect(), innermost: &[] }
+        Self { levels: self.levels.iter().take(2).cloned().collect(), innermost: &[], rewrites: self.rewrites }
     }
 
     /// The directives with these names from the nearest block that has any.
@@ -97,11 +102,11 @@ impl<'a> BlockScope<'a> {
         self.nearest(&[name]).last().copied()
     }
 
-    /// The `map` that gives a variable its value. Of several definitions, nginx uses the last, and ignores the name's case.
+    /// The `map` that gives a variable its value. Of several definitions, nginx uses the last.
     fn map_of(&self, variable: &str) -> Option<&'a Directive> {
         let defines = |one: &&Directive| {
             matches!(one.name.as_str(), "map" | "geo" | "split_clients")
-                && one.words.last().is_some_and(|own| own.eq_ignore_ascii_case(variable))
+                && one.words.last().is_some_and(|own| own == variable)
         };
         self.levels.iter().flat_map(|level| level.iter().copied()).rfind(defines).filter(|one| one.name == "map")
     }
@@ -122,7 +127,8 @@ impl<'a> BlockScope<'a> {
 /// # Errors
 /// The first error that nginx would also report, or an error if there is no server.
 pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result<(), Vec<Diagnostic>> {
-    let (root, unread) = syntax::read(&draft.file, text, included).map_err(|place| vec![place])?;
+    let (mut root, unread) = syntax::read(&draft.file, text, included).map_err(|place| vec![place])?;
+    names::fold(&mut root);
     draft.remarks.extend(unread);
     // A standalone file from `conf.d` or `sites-enabled` has no `http` block around its servers.
     let http = root.iter().filter(|one| one.name == "http").map(Directive::inside);

@@ -113,6 +113,7 @@ impl<'a> PluginUse<'a> {
     /// Lets the upstream receive the token in these headers, unless the plugin hides it.
     fn pass_token_on(&self, draft: &mut Draft, route: &mut RouteDraft, headers: &[String]) {
         if self.config.get("hide_credentials").truth() == Some(true) {
+            route.hides_token = true;
             // Another route may make the upstream receive tokens.
             for header in headers {
                 route.request_headers.remove(header);
@@ -134,8 +135,10 @@ impl<'a> PluginUse<'a> {
             }
             return "consumer".to_owned();
         }
-        if let Some(subject) = route.guard.subject_instead_of(&format!("header:{name}"))
-            && route.copied_header(name).is_none()
+        // Kong's transformers run after its limits.
+        let is_rewritten = draft.source == ImportSource::Apisix && is_replaced(route, name);
+        if route.copied_header(name).is_none()
+            && let Some(subject) = draft.credential_subject(route, &format!("header:{name}"), is_rewritten)
         {
             return subject.to_owned();
         }
@@ -147,8 +150,7 @@ impl<'a> PluginUse<'a> {
             self.remark_once(draft, route, RemarkKind::Changed, &text);
             return format!("forward_auth:{copied}");
         }
-        // Kong's transformers run after its limits.
-        if route.copied_header(name).is_some() || (draft.source == ImportSource::Apisix && is_replaced(route, name)) {
+        if route.copied_header(name).is_some() || is_rewritten {
             let subject = if route.guard.methods.is_empty() { "ip" } else { "consumer" };
             let text = format!(
                 "another plugin set {name}, but a caller could choose the value that a limit reads, so the limit counts \

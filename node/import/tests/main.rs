@@ -11,3 +11,4 @@ mod saved_files;
 mod settings;
 mod unreadable;
 mod untrusted;
+mod variables;

@@ -237,7 +237,7 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let place = [("arg_", "query"), ("cookie_", "cookie")]
         .iter()
         .find_map(|(prefix, kind)| Some(format!("{kind}:{}", variable.strip_prefix(prefix)?)));
-    let of_credential = place.and_then(|place| route.guard.subject_instead_of(&place));
+    let of_credential = place.and_then(|place| draft.credential_subject(route, &place, false));
     let per = match of_credential.unwrap_or(variable) {
         _ if kind.as_deref() == Some("constant") => "route".to_owned(),
         subject if of_credential.is_some() => subject.to_owned(),

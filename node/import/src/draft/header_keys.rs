@@ -51,6 +51,25 @@ impl Draft {
         self.remark_on(route, RemarkKind::Exposed, &message);
     }
 
+    /// What a limit counts by instead of a place that holds the route's credential. Flags the limit if the old gateway
+    /// had removed the credential by then, or if `is_replaced` says that another step had changed the place.
+    pub fn credential_subject(&mut self, route: &RouteDraft, place: &str, is_replaced: bool) -> Option<&'static str> {
+        let subject = route.guard.subject_instead_of(place)?;
+        let has_key = route.guard.methods.iter().any(|method| method == "basic" || method.starts_with("api_key"));
+        if is_replaced || route.hides_token || (has_key && !route.forward_key) {
+            self.report_removed_credential(route, place, subject);
+        }
+        Some(subject)
+    }
+
+    pub fn report_removed_credential(&mut self, route: &RouteDraft, place: &str, subject: &str) {
+        let message = format!(
+            "a limit counted by {place} after the credential was removed or replaced there, so callers shared a count, but \
+             it now counts per {subject} and admits more requests: to share the count again, set `per` to ip or route"
+        );
+        self.remark_on(route, RemarkKind::Exposed, &message);
+    }
+
     /// Makes a remark at the first route that it applies to.
     pub(super) fn remark_on(&mut self, route: &RouteDraft, kind: RemarkKind, message: &str) {
         let mut remark = self.remark(kind, route.line, message);

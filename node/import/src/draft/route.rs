@@ -67,6 +67,8 @@ pub struct RouteDraft {
     pub keeps_request_id: bool,
     /// Whether the upstream gets the API key or password that identified the caller.
     pub forward_key: bool,
+    /// Whether the old gateway removed a token after checking it.
+    pub hides_token: bool,
     /// Whether `rewrite` gets `reverse: false`, because the old gateway left `Location` as it was.
     pub keeps_locations: bool,
     /// The field `compress`.

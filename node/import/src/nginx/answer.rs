@@ -61,9 +61,13 @@ impl RewriteUrl {
         Ok((redirect(&self.origin, self.query.as_deref(), status)?, note))
     }
 
+    pub fn changes_query(&self) -> bool {
+        self.query.is_some() || !self.keeps_query
+    }
+
     /// Reports a rewrite that changes the query.
     pub fn report_query(&self, draft: &mut Draft, rewrite: &Directive) {
-        if self.query.is_some() || !self.keeps_query {
+        if self.changes_query() {
             let message = format!(
                 "rewrite {}: routes do not change the query string, so the upstream gets the client's",
                 rewrite.word(0)

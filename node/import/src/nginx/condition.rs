@@ -13,6 +13,9 @@ use std::collections::BTreeSet;
 const CHOSEN: [&str; 6] =
     ["$http_user_agent", "$http_referer", "$host", "$http_host", "$http_upgrade", "$invalid_referer"];
 
+/// Why routes cannot test a query parameter.
+pub const AFTER_REWRITE: &str = "a `rewrite` had changed the query, and routes see only the client's";
+
 /// The requests for which an `if` holds.
 #[derive(Default)]
 pub struct IfCondition {

@@ -8,7 +8,8 @@ use super::{
     auth_request, condition, cors, defaults, error_page, guard,
     headers::{self, MappedValue},
     location::{self, ActionSource},
-    remark, remark_here,
+    names, remark, remark_here,
+    rewritten::{self, RewriteHistory},
     search::{LocationKind, NginxLocation, is_pass},
     server::NginxServer,
     syntax::Directive,
@@ -58,7 +59,7 @@ pub struct FlowState<'f, 'a> {
     pub key_check: Option<&'a Directive>,
     /// Whether the location of `auth_request` admits the requests without asking its service.
     pub skips_service: bool,
-    is_rewritten: bool,
+    rewrites: RewriteHistory,
     /// Whether the path has changed since the last search.
     needs_search: bool,
     /// Whether `break` followed a rewrite. `proxy_pass` then ignores its own path, even in a later location.
@@ -145,7 +146,8 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
                 self.redirect(rewrite, url.redirect(status), matched, state, rules);
             } else {
                 url.report_query(self.draft, rewrite);
-                (state.is_rewritten, state.needs_search) = (true, rewrite.word(2) != "break");
+                state.rewrites.record(url.changes_query());
+                state.needs_search = rewrite.word(2) != "break";
                 state.keeps_rewrite |= !state.needs_search;
                 self.run(if rewrite.word(2).is_empty() { rest } else { &[] }, &matched, state, rules);
             }
@@ -191,6 +193,11 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             && ApiKeyCheck::read(block, scope, &self.draft.budget).is_some()
         {
             state.key_check = Some(block);
+            return false;
+        }
+        let mut tested = block.words.iter().flat_map(|word| names::in_text(word));
+        if tested.any(|name| rewritten::is_of_query(name) && state.rewrites.changes(name)) {
+            self.skip(block, condition::AFTER_REWRITE, state);
             return false;
         }
         let found = match condition::read(block, scope, self.hosts, &self.draft.budget) {
@@ -260,7 +267,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         if let Some(merged) = requests.path.merged_part(&self.draft.budget) {
             self.search(&requests.with(merged), FlowState { searches: state.searches - 1, ..state }, rules);
         }
-        state = FlowState { branch: None, needs_search: false, ..state };
+        state = FlowState { branch: None, needs_search: false, rewrites: state.rewrites.entering(), ..state };
         for entry in &server.search.entries {
             let Some(location) = server.search.location(entry.location).filter(|_| self.draft.budget.spend(1, 16))
             else {
@@ -271,7 +278,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             let body_bytes_max =
                 Some(defaults::body_bytes(&location.scope).min(state.body_bytes_max.unwrap_or(u64::MAX)));
             let state = FlowState { location: Some(location), body_bytes_max, ..state };
-            if location.scope.nearest_one("internal").is_some() && !state.is_rewritten {
+            if location.scope.nearest_one("internal").is_some() && !state.rewrites.changes_path() {
                 self.refuse(location.directive, 404, &matched, state, rules);
             } else if entry.adds_slash {
                 matched.path = matched.path.to_fixed(location.kind().1);
@@ -338,7 +345,12 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         if let Some(named) = fallback.and_then(|name| self.server.search.find(self.draft, name)) {
             let message = "try_files: static files are not served, so all requests go to the named location";
             self.draft.remark_once(remark(RemarkKind::Changed, location.directive, message));
-            let state = FlowState { location: Some(named), tried: Some(location), ..state };
+            let state = FlowState {
+                location: Some(named),
+                tried: Some(location),
+                rewrites: state.rewrites.entering(),
+                ..state
+            };
             return self.enter(named, requests, state, rules);
         }
         if !state.skips_service && auth_request::skips_options(self.draft, self.server, &scope) {
@@ -516,7 +528,8 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         }
         let smaller = state.body_bytes_max.filter(|bytes| answer.is_none() && *bytes < defaults::body_bytes(&scope));
         for (requests, mapped) in variants {
-            let key = (sources, format!("{answer:?} {mapped:?} {smaller:?} {}", state.skips_service));
+            let rewrites = headers::depends_on_rewrites(&scope, mapped).then_some(state.rewrites);
+            let key = (sources, format!("{answer:?} {mapped:?} {smaller:?} {rewrites:?} {}", state.skips_service));
             let action = self.actions.get(&key).copied().unwrap_or_else(|| {
                 let source =
                     ActionSource { shared: self.shared, server: self.server, scope: &scope, state, cause, mapped };
@@ -539,7 +552,8 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
 
     fn scope(&self, state: FlowState<'_, 'a>) -> BlockScope<'a> {
         let scope = state.location.map_or(&self.server.scope, |location| &location.scope);
-        state.branch.map_or_else(|| scope.clone(), |block| scope.with(block.inside()))
+        let scope = state.branch.map_or_else(|| scope.clone(), |block| scope.with(block.inside()));
+        BlockScope { rewrites: state.rewrites, ..scope }
     }
 }
 

@@ -89,8 +89,8 @@ fn require_password(draft: &mut Draft, file: &Directive, guests: Option<GuestAcc
         );
     }
     if guests.is_some() {
-        let message =
-            "satisfy any: a client at an allowed address now gets 401 if it sends a wrong password: it must send none";
+        let message = "satisfy any: a client at an allowed address now gets 401 if it sends any invalid credential in \
+             Authorization, such as a wrong password or a token for the upstream: it must send none";
         draft.remark_once(remark(RemarkKind::Changed, file, message));
     }
     (guard.methods, guard.allowed, guard.guests) = (vec!["basic".to_owned()], vec![role], guests);

@@ -3,7 +3,8 @@
 use super::{
     BlockScope, auth_request, condition, cors, defaults, forwarded,
     location::{self, ActionSource},
-    remark, remark_here,
+    names, remark, remark_here,
+    rewritten::{self, ORIGINAL, UNKNOWN},
     syntax::Directive,
     target,
 };
@@ -42,6 +43,8 @@ const VARIABLES: [(&str, &str); 15] = [
 /// The value that a `map` gives its variable for some requests.
 #[derive(Clone, Copy, Debug)]
 pub struct MappedValue<'a> {
+    /// The text that the `map` looks up.
+    source: &'a str,
     variable: &'a str,
     value: &'a str,
     /// Whether the entry takes almost any value, as `default` does.
@@ -70,6 +73,13 @@ pub fn mapped_values<'a>(
     map.and_then(|map| entries(scope.map_of(map.word(1))?, budget)).unwrap_or_default()
 }
 
+/// Whether the headers or the address can differ between requests that were rewritten and others.
+pub fn depends_on_rewrites(scope: &BlockScope<'_>, mapped: Option<MappedValue<'_>>) -> bool {
+    let all = scope.levels.iter().flat_map(|level| level.iter());
+    let values = all.filter(|one| one.name == "set" || one.name.ends_with("_header")).map(|one| one.word(1));
+    values.chain(mapped.into_iter().flat_map(|one| [one.source, one.value])).any(rewritten::is_read_by)
+}
+
 fn entries<'a>(map: &'a Directive, budget: &ImportBudget) -> Option<Vec<(RequestSet, MappedValue<'a>)>> {
     let (default, mut keys): (Vec<&Directive>, Vec<&Directive>) =
         map.inside().iter().partition(|one| one.name == "default");
@@ -86,14 +96,14 @@ fn entries<'a>(map: &'a Directive, budget: &ImportBudget) -> Option<Vec<(Request
     for same in keys.chunk_by(|one, other| one.word(0) == other.word(0)) {
         let values = TextSet::either(same.iter().map(texts).collect::<Option<Vec<_>>>()?);
         let takes_any = values.after(b"https://any.invalid", budget)?.has_empty_text();
-        let value = MappedValue { variable: map.word(1), value: same.first()?.word(0), takes_any };
+        let value = MappedValue { source: map.word(0), variable: map.word(1), value: same.first()?.word(0), takes_any };
         let written = same.iter().map(|one| &one.name).find(|key| header::to_set("", key, false).is_err());
         let requests =
             condition::with_value(map.word(0), values, written.unwrap_or(&same.first()?.name), budget).ok()?;
         found.extend(requests.into_iter().map(|requests| (requests, value)));
     }
     let value = default.last().map_or("", |one| one.word(0));
-    found.push((RequestSet::all(), MappedValue { variable: map.word(1), value, takes_any: true }));
+    found.push((RequestSet::all(), MappedValue { source: map.word(0), variable: map.word(1), value, takes_any: true }));
     Some(found)
 }
 
@@ -274,6 +284,7 @@ fn value(
 ) -> Result<Option<HeaderDraft>, String> {
     let text = target::with_variables(scope, written).ok_or("the value is too long, so the header is not set")?;
     let (mut template, mut literal) = (String::new(), String::new());
+    let text = as_received(scope, &text)?;
     let text =
         text.strip_suffix("$uri$is_args$args").map_or_else(|| text.clone(), |start| format!("{start}$request_uri"));
     fill(scope, &text, mapped, &mut template, &mut literal)?;
@@ -288,6 +299,17 @@ fn value(
         None if template == doubled(&literal) => Some(HeaderDraft::Literal(literal)),
         None => Some(HeaderDraft::Template(template)),
     })
+}
+
+/// A text whose variables all describe the request as it arrived, as those of routes do.
+fn as_received(scope: &BlockScope<'_>, text: &str) -> Result<String, &'static str> {
+    if names::in_text(text).any(|name| scope.rewrites.changes(name) || name.starts_with(UNKNOWN)) {
+        return Err(
+            "a `rewrite` changed the path or query in the value, and routes see only the client's, so the header \
+                    is not set: let the upstream read its own request line",
+        );
+    }
+    Ok(names::renamed(text, |name| name.strip_prefix(ORIGINAL).map(str::to_owned)))
 }
 
 /// Appends a text to a template, and what is literal in it to `literal`.
@@ -309,7 +331,8 @@ fn fill(
         match (known, name.strip_prefix("http_"), name.strip_prefix("arg_"), mapped) {
             _ if place == 0 => {}
             (.., Some(mapped)) if mapped.variable.get(1..) == Some(name) => {
-                fill(scope, mapped.value, None, template, literal)?
+                as_received(scope, mapped.source)?;
+                fill(scope, &as_received(scope, mapped.value)?, None, template, literal)?
             }
             _ if name == "server_name" => {
                 let own = server_name(scope).ok_or("the server has no plain name, so the header is not set")?;

@@ -1,6 +1,10 @@
 //! Resolves the destination of `proxy_pass` and creates its upstream.
 
-use super::{BlockScope, NginxGlobals, remark, syntax::Directive};
+use super::{
+    BlockScope, NginxGlobals, names, remark,
+    rewritten::{self, ORIGINAL, UNKNOWN},
+    syntax::Directive,
+};
 use crate::{
     draft::{Draft, Section},
     path::URL_BYTES_MAX,
@@ -28,6 +32,8 @@ const UNITS: [(&str, u64); 8] = [
 ];
 /// Address suffixes that stand for the request's path after any rewrites.
 const CURRENT_PATH: [&str; 2] = ["$uri", "$document_uri"];
+/// The same, if `set` copied them before any rewrite.
+const ORIGINAL_PATH: [&str; 2] = ["$original__uri", "$original__document_uri"];
 /// Address suffixes that stand for the request's query.
 const QUERY: [&str; 4] = ["$is_args$args", "$is_args$query_string", "?$args", "?$query_string"];
 /// Values of the `Host` header that stand for the client's.
@@ -66,6 +72,13 @@ pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, 
     let depth = if pass.word(0).contains('$') && has_constant_variables(scope) { VARIABLE_DEPTH_MAX } else { 1 };
     let text = (0..depth).try_fold(pass.word(0).to_owned(), |text, _| with_variables(scope, &text));
     let text = text.ok_or("the address is too long: shorten it and import again")?;
+    if names::in_text(&text).any(|name| name.starts_with(UNKNOWN)) {
+        return Err("the address has a path or query that `set` copied between rewrites: set `upstream` and `rewrite`");
+    }
+    // Routes always send the client's query.
+    let text = names::renamed(&text, |name| {
+        name.strip_prefix(ORIGINAL).filter(|name| rewritten::is_of_query(name)).map(str::to_owned)
+    });
     let (scheme, rest) = match text.split_once("://") {
         Some(found) => found,
         None if pass.name == "grpc_pass" => ("grpc", text.as_str()),
@@ -83,16 +96,17 @@ pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, 
     let original = rest.strip_suffix("$request_uri");
     let rest = original.or(without_query).unwrap_or(rest);
     let current = CURRENT_PATH.iter().find_map(|end| rest.strip_suffix(end));
-    let rest = current.unwrap_or(rest);
+    let copied = ORIGINAL_PATH.iter().find_map(|end| rest.strip_suffix(end));
+    let rest = current.or(copied).unwrap_or(rest);
     let (server, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let path = match path.to_owned() {
-        path if original.is_some() => PassPath::BeforeOriginal(path),
+        path if original.or(copied).is_some() => PassPath::BeforeOriginal(path),
         path if current.is_some() => PassPath::BeforeCurrent(path),
         path if path.is_empty() => PassPath::Unchanged,
         path if pass.word(0).contains('$') => PassPath::Whole(path),
         path => PassPath::Moved(path),
     };
-    let drops_query = without_query.is_none() && matches!(path, PassPath::BeforeCurrent(_) | PassPath::Whole(_));
+    let drops_query = original.or(without_query).is_none() && !matches!(path, PassPath::Unchanged | PassPath::Moved(_));
     if server.is_empty() || server.contains('$') {
         return Err("variables in the address are not supported: add an upstream and a route for each destination");
     }
@@ -128,11 +142,11 @@ pub fn with_variables(scope: &BlockScope<'_>, text: &str) -> Option<String> {
         let start = part.trim_start_matches('{');
         let rest = start.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || letter == '_');
         let name = start.get(..start.len() - rest.len()).unwrap_or_default();
-        // The last assignment wins, and names ignore case.
+        // The last assignment wins.
         let mut sets = scope.levels.iter().flat_map(|level| level.iter().copied()).filter(|one| one.name == "set");
-        match sets.rfind(|set| set.word(0).strip_prefix('$').is_some_and(|own| own.eq_ignore_ascii_case(name))) {
+        match sets.rfind(|set| set.word(0).strip_prefix('$').is_some_and(|own| own == name)) {
             Some(set) => {
-                filled.push_str(set.word(1));
+                filled.push_str(&rewritten::value_of(scope, set));
                 filled.push_str(if is_braced { rest.trim_start_matches('}') } else { rest });
             }
             None => filled.extend(["$", part]),

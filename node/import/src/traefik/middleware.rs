@@ -446,7 +446,12 @@ fn rate_limit(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut
         None => "ip".to_owned(),
     };
     let is_of_login = middleware.precedes_login && per.eq_ignore_ascii_case("header:authorization");
-    let per = route.guard.subject_instead_of(&per).or(is_of_login.then_some("key")).map_or(per, str::to_owned);
+    let is_replaced = per.strip_prefix("header:").is_some_and(|name| route.replaces_header(name));
+    if is_of_login && is_replaced {
+        draft.report_removed_credential(route, &per, "key");
+    }
+    let per =
+        draft.credential_subject(route, &per, is_replaced).or(is_of_login.then_some("key")).map_or(per, str::to_owned);
     let period = duration(&config.any_case("period").text().unwrap_or_else(|| "1s".to_owned()));
     let Some(period) = period.and_then(|period| period.parse::<units::Span>().ok()) else {
         return middleware.close(draft, route, limit::UNREADABLE);

@@ -11,8 +11,9 @@ use crate::{
 };
 use resources::document::RedirectTarget;
 
-/// Stands for the request's host while an expression that takes any host is applied.
-const ANY_HOST: &str = "any.invalid";
+/// Each stands for the request's host while an expression that takes any host is applied. They share no label, so
+/// the results differ if any part of the host remains in them.
+const STAND_INS: [&str; 2] = ["any.invalid", "some.other.example"];
 /// Beginnings of an expression's host that take any host.
 const ANY_HOSTS: [&str; 8] = ["[^/]+/", "[^/]*/", "([^/]+)/", "([^/]*)/", "(.*)", "(.+)", ".*", ".+"];
 /// Groups that capture exactly the host, if a slash follows.
@@ -95,6 +96,17 @@ fn moved(
     requests: &RequestSet,
     budget: &ImportBudget,
 ) -> Option<Vec<(RequestSet, String)>> {
+    let [one, other] = STAND_INS.map(|stand_in| moved_with(stand_in, expression, url, requests, budget));
+    one.filter(|one| other.as_ref() == Some(one))
+}
+
+fn moved_with(
+    stand_in: &str,
+    expression: &str,
+    url: &str,
+    requests: &RequestSet,
+    budget: &ImportBudget,
+) -> Option<Vec<(RequestSet, String)>> {
     let (scheme, rest) =
         expression.trim_start_matches('^').split_once("://").filter(|_| !expression.contains("\\?"))?;
     // In a host, a dot before a letter is meant literally.
@@ -113,7 +125,7 @@ fn moved(
     let mut requests = requests.clone();
     let host = match requests.host.as_str() {
         own if !own.is_empty() && !own.starts_with('*') => own.to_owned(),
-        _ if ANY_HOSTS.iter().any(|any| rest.starts_with(any)) => ANY_HOST.to_owned(),
+        _ if ANY_HOSTS.iter().any(|any| rest.starts_with(any)) => stand_in.to_owned(),
         _ if !literal.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)) => return None,
         own if !own.is_empty() && !path::is_within(&literal, own) => return Some(Vec::new()),
         _ => {
@@ -136,7 +148,8 @@ fn moved(
     let of_scheme = |scheme: &str| -> Option<Vec<(RequestSet, String)>> {
         let whole = requests.with(requests.path.prefixed(&format!("/{scheme}:/{host}")));
         let all = maps.iter().filter_map(|map| whole.then(map, budget));
-        all.map(|some| if is_absolute { without_origin(&some, budget) } else { Some((some, String::new())) }).collect()
+        all.map(|some| if is_absolute { without_origin(&some, stand_in, budget) } else { Some((some, String::new())) })
+            .collect()
     };
     if let Some(scheme) = requests.scheme {
         return of_scheme(scheme);
@@ -152,11 +165,11 @@ fn moved(
 }
 
 /// Splits a target like `/https:/example.com/a` into its path and its origin.
-fn without_origin(requests: &RequestSet, budget: &ImportBudget) -> Option<(RequestSet, String)> {
+fn without_origin(requests: &RequestSet, stand_in: &str, budget: &ImportBudget) -> Option<(RequestSet, String)> {
     let template = requests.path.template()?;
     let mut segments = template.split('/').skip(1);
     let (scheme, host) = (segments.next()?, segments.next()?);
-    let origin = format!("{scheme}//{}", host.replace(ANY_HOST, "{host}"));
+    let origin = format!("{scheme}//{}", host.replace(stand_in, "{host}"));
     RedirectTarget::new(&origin).ok().filter(|_| !origin.contains("{*"))?;
     let rest = requests.then(&PathMap::moved(format!("/{scheme}/{host}").as_bytes(), b""), budget)?;
     Some((rest, origin))
