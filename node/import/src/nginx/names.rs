@@ -16,7 +16,7 @@ const BUILT_IN: &str = "args binary_remote_addr document_uri http_authorization 
 
 /// The variables that a configuration defines, by their names in lower case.
 #[derive(Default)]
-struct DefinedNames {
+struct NginxVariableNames {
     assigned: BTreeSet<String>,
     /// The spellings of each named group.
     groups: BTreeMap<String, BTreeSet<String>>,
@@ -24,7 +24,7 @@ struct DefinedNames {
 
 /// Respells the variables of a whole configuration.
 pub fn fold(root: &mut [Directive]) {
-    let mut names = DefinedNames::default();
+    let mut names = NginxVariableNames::default();
     names.collect(root);
     names.fold(root, None);
 }
@@ -43,7 +43,7 @@ pub fn in_text(text: &str) -> impl Iterator<Item = &str> {
     text.split('$').skip(1).map(|part| split_name(part).1)
 }
 
-impl DefinedNames {
+impl NginxVariableNames {
     fn collect(&mut self, block: &[Directive]) {
         for directive in block {
             self.assigned.extend(assigned(directive).map(|(_, name)| name));
