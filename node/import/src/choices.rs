@@ -39,6 +39,10 @@ pub struct ImportChoices {
     /// htpasswd: role that the file's users get. [default: users]
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub role: Option<String>,
+    /// nginx, Traefik, htpasswd: give the consumers of keys and password files, and the roles of those files, names that
+    /// no other import uses. Use it if the cluster gets several imports.
+    #[arg(long)]
+    pub unique_names: bool,
 }
 
 /// How APISIX chose a route.
@@ -58,7 +62,17 @@ pub enum ApisixRouter {
 impl ImportChoices {
     /// Reports the flags that had no effect on the finished draft.
     pub(crate) fn report_unused(&self, draft: &mut Draft) {
-        let Self { issuer, audience: _, bearer_keys, default_auth, acme_terms_agreed, secrets, router, role } = self;
+        let Self {
+            issuer,
+            audience: _,
+            bearer_keys,
+            default_auth,
+            acme_terms_agreed,
+            secrets,
+            router,
+            role,
+            unique_names,
+        } = self;
         let source = draft.source;
         let mut say = |message: String| draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
         for (flag, is_given, sources) in [
@@ -68,6 +82,7 @@ impl ImportChoices {
             ("--acme-terms-agreed", *acme_terms_agreed, &[Kong, Traefik]),
             ("--secrets", secrets.is_some(), &[Kong, Apisix, Nginx, Traefik]),
             ("--role", role.is_some(), &[Htpasswd]),
+            ("--unique-names", *unique_names, &[Nginx, Traefik, Htpasswd]),
             ("--router", router.is_some(), &[Apisix]),
         ] {
             if is_given && !sources.contains(&source) {

@@ -297,7 +297,7 @@ impl Draft {
         let sha256 = hex::encode(Sha256::digest(key.as_bytes()));
         self.budget.spend(1, ITEM_BYTES + key.len());
         self.key_owners.get(&sha256).cloned().unwrap_or_else(|| {
-            let consumer = self.new_consumer(&stable_name(label, key));
+            let consumer = self.new_consumer(&self.name_of_unnamed(label, key));
             self.put(Section::Consumers, consumer.clone(), json!({}), Vec::new());
             self.put_key(&consumer, key);
             self.key_owners.insert(sha256, consumer.clone());
@@ -307,9 +307,14 @@ impl Draft {
 
     /// The role for the users of a password file. Two files never share a role.
     pub fn role_of_file(&mut self, path: &str) -> String {
-        let wanted = stable_name(&format!("users-{}", valid_name(path.rsplit('/').next().unwrap_or(path))), path);
+        let label = format!("users-{}", valid_name(path.rsplit('/').next().unwrap_or(path)));
+        let wanted = self.name_of_unnamed(&label, path);
         let names = &mut self.role_names;
         self.roles.entry(("file", path.to_owned())).or_insert_with(|| free_name(names, &wanted)).clone()
+    }
+
+    fn name_of_unnamed(&self, label: &str, identity: &str) -> String {
+        if self.choices.unique_names { stable_name(label, identity) } else { label.to_owned() }
     }
 
     /// Explains why a consumer gets no credentials: a plugin restricted it. A policy could not replace the plugin, since

@@ -6,7 +6,7 @@
 
 use crate::{
     credentials::is_reference,
-    draft::{Draft, Section, stable_name, valid_name},
+    draft::{Draft, HeaderDraft, Section, stable_name, valid_name},
     mistake,
     remark::RemarkKind,
 };
@@ -18,8 +18,6 @@ use std::collections::BTreeSet;
 const USER_BYTES_MAX: usize = 256;
 /// The role given to all users of the file, unless `--role` names another.
 const GROUP: &str = "users";
-/// The header variable for a caller's user name, which may differ from the name of its consumer.
-pub const USER_VARIABLE: &str = "attribute:user";
 
 /// Reads a file with a user name, a colon and a hash on each line.
 ///
@@ -48,11 +46,14 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
                            [basic]` on their routes, and permit the role {role} in a policy"
     );
     draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
-    let has_own_role = draft.choices.role.is_some();
-    if has_own_role {
+    if draft.choices.unique_names {
         let message = "a user name has one password in the cluster: if a name is already taken, `quoratectl keys import` \
                        skips it, and that user gets 403 on this role's routes: give the user another name, or add the \
                        role to the existing consumer";
+        draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
+    } else if draft.choices.role.is_some() {
+        let message = "if the cluster already has a consumer of a user's name, it loses its roles, and its password opens \
+                       this role's routes: for several password files, use --unique-names in every import";
         draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
     }
     let mut seen = BTreeSet::new();
@@ -71,7 +72,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
             draft.leave_out(Section::Consumers, user, remarks);
             continue;
         }
-        if has_own_role {
+        if draft.choices.unique_names {
             let consumer = draft.new_consumer(&name_in_role(user, &role));
             draft.put(Section::Consumers, consumer.clone(), json!({ "roles": [role], "user": user }), Vec::new());
             draft.users.push((user.to_owned(), consumer));
@@ -97,14 +98,23 @@ fn name_in_role(user: &str, role: &str) -> String {
 /// The principal for the users of a password file that a configuration names, and the remark that says how to import them.
 pub fn users_of(draft: &mut Draft, path: &str) -> (String, String) {
     let role = draft.role_of_file(path);
+    let rest = match draft.choices.unique_names {
+        true => " and --unique-names",
+        false => ". If another import has a role of that name, its users pass here too: use --unique-names",
+    };
     let message = format!(
         "the users of {path} get 401 until you import them, with new passwords: run `quorate import htpasswd` on that file \
-         with `--role {role}`"
+         with `--role {role}`{rest}"
     );
     (format!("Role::\"{role}\""), message)
 }
 
 impl Draft {
+    /// The value of a header that holds the caller's user name.
+    pub fn user_header(&self) -> HeaderDraft {
+        HeaderDraft::From(if self.choices.unique_names { "attribute:user" } else { "consumer" }.to_owned())
+    }
+
     /// The consumer for a user that a configuration lists with the hash of its password.
     ///
     /// # Errors
@@ -125,9 +135,13 @@ impl Draft {
             };
         }
         let consumer = self.new_consumer(user);
-        let message = format!("user {user:?} is imported as consumer {consumer}; the user name does not change");
+        let (fields, effect) = match self.choices.unique_names {
+            true => (json!({ "user": user }), "; the user name does not change"),
+            false => (json!({}), ", which is the name that upstreams get"),
+        };
+        let message = format!("user {user:?} is imported as consumer {consumer}{effect}");
         let remarks = Vec::from_iter((consumer != user).then(|| self.remark(RemarkKind::Changed, 0, message)));
-        self.put(Section::Consumers, consumer.clone(), json!({ "user": user }), remarks);
+        self.put(Section::Consumers, consumer.clone(), fields, remarks);
         self.users.push((user.to_owned(), consumer.clone()));
         self.user_owners.insert(user.to_owned(), (consumer.clone(), hash.to_owned()));
         Ok(consumer)

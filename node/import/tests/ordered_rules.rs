@@ -353,7 +353,7 @@ fn a_header_that_traefik_overwrote_does_not_come_from_the_client() {
     let translation = traefik_pair("PathPrefix(`/a`)", "s", "headers: { customRequestHeaders: { X-Api-Key: tulip } }");
     assert!(translation.resources.contains("remove: [X-Api-Key]"), "{}", translation.resources);
     let translation = traefik_pair("PathPrefix(`/a`)", "s", "basicAuth: { users: ['a:b'], headerField: X-Who }");
-    assert!(translation.resources.contains(r#"X-Who: { from: "attribute:user" }"#), "{}", translation.resources);
+    assert!(translation.resources.contains("X-Who: { from: consumer }"), "{}", translation.resources);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use crate::callers::{Imported, apisix, kong, nginx, traefik};
 use import::{
     ImportChoices,
-    ImportSource::{self, Htpasswd, Traefik},
+    ImportSource::{self, Htpasswd, Nginx, Traefik},
     RemarkKind::{Changed, Closed, Missing},
 };
 use resources::tree;
@@ -30,16 +30,37 @@ fn per(imported: &Imported) -> &Value {
     &imported.1["limits"][imported.route()["limits"][0].as_str().unwrap()]["per"]
 }
 
+fn unique(http: &str, location: &str, others: &str) -> Imported {
+    let text =
+        format!("http {{ {http} server {{ location /a {{ {location} proxy_pass http://a.test; }} {others} }} }}");
+    chosen(Nginx, &text, &ImportChoices { unique_names: true, ..ImportChoices::default() })
+}
+
+#[test]
+fn plain_names_are_the_default_and_a_remark_gives_their_risk() {
+    let keyed = nginx("", KEY_CHECK, "");
+    assert_eq!(names(&keyed, "consumers"), ["client"]);
+    let login = nginx("", &format!("{LOGIN} proxy_set_header X-User $remote_user;"), "");
+    assert!(login.policy().contains("Role::\"users-users\""));
+    assert_eq!(login.route()["headers"]["request"]["set"]["X-User"], json!({ "from": "consumer" }));
+    let users = chosen(Htpasswd, "ann:x", &ImportChoices { role: Some("wiki".to_owned()), ..ImportChoices::default() });
+    assert_eq!(users.1["consumers"], json!({ "ann": { "roles": ["wiki"] } }));
+    for imported in [keyed, login, users] {
+        assert!(imported.says(Changed, "use --unique-names"), "{}", imported.0.resources);
+    }
+    assert!(!unique("", KEY_CHECK, "").says(Changed, "use --unique-names"));
+}
+
 #[test]
 fn the_consumer_of_a_key_does_not_depend_on_other_keys() {
     let check = |key: &str| KEY_CHECK.replace("tulip", key);
-    let first = nginx("", KEY_CHECK, "");
-    assert_ne!(first.policy(), nginx("", &check("rose"), "").policy());
+    let first = unique("", KEY_CHECK, "");
+    assert_ne!(first.policy(), unique("", &check("rose"), "").policy());
     let others = format!("location = /0 {{ {} proxy_pass http://a.test; }}", check("rose"));
-    assert_eq!(first.policy(), nginx("", KEY_CHECK, &others).policy());
+    assert_eq!(first.policy(), unique("", KEY_CHECK, &others).policy());
     for label in ["shop".to_owned(), "x".repeat(200)] {
         let map = |key: &str| format!("map $http_x_api_key $who {{ default ''; {key} {label}; }}");
-        let [one, other] = ["tulip", "rose"].map(|key| nginx(&map(key), "if ($who = '') { return 401; }", ""));
+        let [one, other] = ["tulip", "rose"].map(|key| unique(&map(key), "if ($who = '') { return 401; }", ""));
         assert_ne!(names(&one, "consumers"), names(&other, "consumers"));
     }
     let keys = first.0.keys.unwrap();
@@ -49,13 +70,17 @@ fn the_consumer_of_a_key_does_not_depend_on_other_keys() {
 
 #[test]
 fn password_files_of_two_imports_get_different_names() {
-    assert_ne!(nginx("", LOGIN, "").policy(), nginx("", &LOGIN.replace("/a/", "/b/"), "").policy());
+    assert_ne!(unique("", LOGIN, "").policy(), unique("", &LOGIN.replace("/a/", "/b/"), "").policy());
 }
 
 #[test]
 fn users_of_two_roles_share_no_consumer() {
     let users = |text, role: Option<&str>| {
-        chosen(Htpasswd, text, &ImportChoices { role: role.map(str::to_owned), ..ImportChoices::default() })
+        chosen(
+            Htpasswd,
+            text,
+            &ImportChoices { role: role.map(str::to_owned), unique_names: role.is_some(), ..ImportChoices::default() },
+        )
     };
     let wiki = users("ann:x", Some("wiki"));
     assert_eq!(wiki.1["consumers"], json!({ "ann@wiki": { "roles": ["wiki"], "user": "ann" } }));
@@ -68,9 +93,8 @@ fn users_of_two_roles_share_no_consumer() {
 
 #[test]
 fn the_upstream_gets_the_user_name() {
-    let imported = nginx("", &format!("{LOGIN} proxy_set_header X-User $remote_user;"), "").whole();
+    let imported = unique("", &format!("{LOGIN} proxy_set_header X-User $remote_user;"), "").whole();
     assert_eq!(imported.route()["headers"]["request"]["set"]["X-User"], json!({ "from": "attribute:user" }));
-    assert_eq!(traefik(&[BASIC]).1["consumers"]["ann"]["user"], "ann");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::{
     answer::ResponseDraft,
     budget::ImportBudget,
     draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft},
-    header, htpasswd,
+    header,
     ordered::{RequestSet, SearchExpression, TextSet, is_reserved_header},
     remark::RemarkKind,
 };
@@ -123,7 +123,7 @@ pub fn of_request(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut 
         } else if auth_request::is_unanswered(source, header) {
             route.request_headers.remove(name);
         } else if written == "$remote_user" && route.guard.methods == ["basic"] && !is_reserved_header(name) {
-            route.request_headers.set(name, HeaderDraft::From(htpasswd::USER_VARIABLE.to_owned()));
+            route.request_headers.set(name, draft.user_header());
         } else if !auth_request::copy(source.scope, header, route) {
             set_on_request(draft, source.scope, source.mapped, header, &mut route.request_headers);
         }

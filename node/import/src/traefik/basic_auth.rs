@@ -2,7 +2,7 @@
 
 use super::middleware::TraefikMiddleware;
 use crate::{
-    draft::{Draft, HeaderDraft, RouteDraft},
+    draft::{Draft, RouteDraft},
     htpasswd, limit,
     lookup::Lookup,
     remark::RemarkKind,
@@ -14,7 +14,7 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
         middleware.say(draft, RemarkKind::Changed, &format!("rateLimit: {}", limit::BEFORE_LOGIN));
     }
     if let Some(name) = config.any_case("headerField").text().filter(|name| !name.is_empty()) {
-        route.request_headers.set(&name, HeaderDraft::From(htpasswd::USER_VARIABLE.to_owned()));
+        route.request_headers.set(&name, draft.user_header());
     }
     let lists = route.rejections.iter().filter(|(problem, ..)| *problem == "forbidden");
     for status in lists.map(|(_, status, _)| *status).collect::<Vec<_>>() {
