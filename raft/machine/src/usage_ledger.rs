@@ -17,6 +17,8 @@ mod correction;
 mod cursor;
 mod import;
 mod keeper;
+mod number_index;
+mod packed;
 mod period;
 mod record;
 mod report;
@@ -28,9 +30,9 @@ pub(crate) use correction::correct;
 pub use correction::{REASON_BYTES_MAX, UsageCorrection};
 pub use cursor::{CursorError, InvalidCursor, RecordsPage, UsageCursor};
 pub(crate) use keeper::Bookkeeper;
+pub use packed::SubjectRecords;
 pub use period::UsageAccount;
 pub use record::{CorrectionNote, PeriodLabels, UsageFigures, UsageRecord};
-pub use store::SubjectRecords;
 
 use crate::{allowance::BucketId, bucket::Bucket, limit::Window, name::Name, plan::SubjectLimit, time::Wall};
 use imbl::{OrdMap, OrdSet};
@@ -38,17 +40,17 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use store::RecordStore;
 
-/// The open periods and the records of all quotas.
+/// The open periods and the records of all quotas. A subject's id is in several maps, which share one copy of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UsageLedger {
-    accounts: OrdMap<BucketId, Arc<UsageAccount>>,
+    accounts: OrdMap<Arc<BucketId>, Arc<UsageAccount>>,
     records: RecordStore,
     marks: OrdMap<Name, LimitMarks>,
     counters: LedgerCounters,
     /// Every account, by when it next needs attention.
-    by_due: OrdSet<(Wall, BucketId)>,
+    by_due: OrdSet<(Wall, Arc<BucketId>)>,
     /// The accounts of each consumer, apart from those whose subject is its name.
-    by_consumer: OrdSet<(Name, BucketId)>,
+    by_consumer: OrdSet<(Name, Arc<BucketId>)>,
 }
 
 /// What the ledger remembers of a limit, even a deleted one.
@@ -132,8 +134,14 @@ impl UsageLedger {
         subject.set_amount(subject.included.max(covered).saturating_add(paid));
     }
 
+    /// The ledger's copy of an id, if the subject has an account or records.
+    fn known_id(&self, id: &BucketId) -> Option<Arc<BucketId>> {
+        let of_records = || Some(self.records.subjects.get_key_value(id)?.0);
+        self.accounts.get_key_value(id).map(|(id, _)| id).or_else(of_records).cloned()
+    }
+
     /// Stores an account in the place of `before`, or removes it.
-    fn put(&mut self, id: &BucketId, before: Option<&UsageAccount>, after: Option<Arc<UsageAccount>>) {
+    fn put(&mut self, id: &Arc<BucketId>, before: Option<&UsageAccount>, after: Option<Arc<UsageAccount>>) {
         let due = [before, after.as_deref()].map(|account| account.map(UsageAccount::due));
         let owner = [before, after.as_deref()]
             .map(|account| account?.consumer().filter(|name| name.as_str().as_bytes() != &*id.subject).cloned());
@@ -147,7 +155,11 @@ impl UsageLedger {
     }
 }
 
-fn reindex<K: Ord + Clone>(index: &mut OrdSet<(K, BucketId)>, id: &BucketId, [before, after]: [Option<K>; 2]) {
+fn reindex<K: Ord + Clone>(
+    index: &mut OrdSet<(K, Arc<BucketId>)>,
+    id: &Arc<BucketId>,
+    [before, after]: [Option<K>; 2],
+) {
     if before != after {
         before.and_then(|key| index.remove(&(key, id.clone())));
         after.and_then(|key| index.insert((key, id.clone())));

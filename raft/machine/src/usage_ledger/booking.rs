@@ -183,7 +183,7 @@ impl Bookkeeper<'_> {
     /// The period of the last record that `fits`, so that more use can be added to it as a correction.
     fn reopened(&self, id: &BucketId, fits: impl Fn(Wall, Wall) -> bool, now: Option<&PeriodTerms>) -> Option<Period> {
         let records = &self.buckets.ledger.records;
-        let record = records.of(id).rfind(|it| it.corrects.is_none() && fits(it.from, it.window_end))?;
+        let record = records.of(id).filter(|it| it.corrects.is_none() && fits(it.from, it.window_end)).last()?;
         let of_row = records.of(id).filter(|it| (it.window_end, it.row) == (record.window_end, record.row));
         let sum = of_row.map(|it| it.figures).fold(UsageFigures::default(), UsageFigures::plus);
         let total = tokens(sum.used.saturating_add(sum.estimated));

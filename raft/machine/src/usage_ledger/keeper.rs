@@ -73,12 +73,13 @@ impl<'a> Bookkeeper<'a> {
 
     pub(super) fn edit<T>(&mut self, id: &BucketId, change: impl FnOnce(&mut Self, &mut UsageAccount) -> T) -> T {
         let stored = self.buckets.ledger.accounts.get_key_value(id).map(|(id, it)| (id.clone(), Arc::clone(it)));
-        let (id, before) = stored.map_or_else(|| (self.registry.shared_id(id), None), |(id, it)| (id, Some(it)));
+        let new_id = || self.buckets.ledger.known_id(id).unwrap_or_else(|| Arc::new(self.registry.shared_id(id)));
+        let (id, before) = stored.map_or_else(|| (new_id(), None), |(id, it)| (id, Some(it)));
         let mut account = before.as_deref().cloned().unwrap_or_else(|| self.import(&id));
         self.end_periods(&id, &mut account);
         let result = change(self, &mut account);
         self.write_records(&id, &mut account);
-        if self.buckets.ledger.counters.importing.as_ref().is_some_and(|next| *next <= id) {
+        if self.buckets.ledger.counters.importing.as_ref().is_some_and(|next| *next <= *id) {
             // The account is the only sign that its subject is imported.
             account.kept_until = account.kept_until.max(self.at.wall.plus_ms(KEPT_MIN_MS));
         }

@@ -82,6 +82,13 @@ pub struct CorrectionNote {
     pub reason: String,
 }
 
+impl UsageRecord {
+    /// When it is no longer kept.
+    pub(super) fn expires(&self) -> Wall {
+        self.window_end.plus_ms(self.labels.kept_ms)
+    }
+}
+
 impl UsageFigures {
     /// The sum of two sets of figures.
     #[must_use]

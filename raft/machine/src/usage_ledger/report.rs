@@ -30,8 +30,8 @@ struct ReportRow {
 impl UsageLedger {
     /// The subjects after `from` that have an account or records. Each of the two lists is in order.
     pub(crate) fn subjects(&self, from: Bound<BucketId>, most: usize) -> impl Iterator<Item = &BucketId> {
-        let open = self.accounts.range((from.clone(), Bound::Unbounded)).map(|(id, _)| id).take(most);
-        open.chain(self.records.subjects.range((from, Bound::Unbounded)).map(|(id, _)| id).take(most))
+        let open = self.accounts.range((from.clone(), Bound::Unbounded)).map(|(id, _)| &**id).take(most);
+        open.chain(self.records.subjects.range((from, Bound::Unbounded)).map(|(id, _)| &**id).take(most))
     }
 
     pub(crate) fn knows(&self, limit: &Name) -> bool {

@@ -3,9 +3,9 @@
 use super::{
     LedgerCounters, LimitMarks, UsageLedger,
     booking::{BOOKED_MAX, USE_RECEIPTS_MAX},
+    packed::SubjectRecords,
     period::{PERIODS_MAX, UsageAccount},
     record::PeriodLabels,
-    store::SubjectRecords,
 };
 use crate::{
     allowance::BucketId,
@@ -45,12 +45,12 @@ impl UsageLedger {
                 for period in &mut Arc::make_mut(&mut it).periods {
                     period.terms.labels = self.shared_labels(&id, &period.terms.labels, registry);
                 }
-                self.put(&registry.shared_id(&id), None, Some(it));
+                self.put(&self.stored_id(&id, registry), None, Some(it));
                 is_new
             }
             (BillingKey::Records(id), BillingRecord::Records(mut it)) => {
                 Arc::make_mut(&mut it).share_labels(|labels| self.shared_labels(&id, labels, registry));
-                self.records.subjects.insert(registry.shared_id(&id), it).is_none()
+                self.records.subjects.insert(self.stored_id(&id, registry), it).is_none()
             }
             (BillingKey::Marks(limit), BillingRecord::Marks(it)) => self.marks.insert(limit, it).is_none(),
             (BillingKey::LedgerCounters, BillingRecord::LedgerCounters(it)) => {
@@ -58,6 +58,10 @@ impl UsageLedger {
             }
             _ => return None,
         })
+    }
+
+    fn stored_id(&self, id: &BucketId, registry: &Registry) -> Arc<BucketId> {
+        self.known_id(id).unwrap_or_else(|| Arc::new(registry.shared_id(id)))
     }
 
     /// Equal labels that share their memory with the subject's account or with the registry, as before they were stored.
@@ -104,12 +108,18 @@ impl UsageAccount {
     }
 }
 
-fn account((id, it): (&BucketId, &Arc<UsageAccount>)) -> (RecordKey, Record) {
-    (RecordKey::Billing(BillingKey::Account(id.clone())), Record::Billing(BillingRecord::Account(Arc::clone(it))))
+fn account((id, it): (&Arc<BucketId>, &Arc<UsageAccount>)) -> (RecordKey, Record) {
+    (
+        RecordKey::Billing(BillingKey::Account(BucketId::clone(id))),
+        Record::Billing(BillingRecord::Account(Arc::clone(it))),
+    )
 }
 
-fn records((id, it): (&BucketId, &Arc<SubjectRecords>)) -> (RecordKey, Record) {
-    (RecordKey::Billing(BillingKey::Records(id.clone())), Record::Billing(BillingRecord::Records(Arc::clone(it))))
+fn records((id, it): (&Arc<BucketId>, &Arc<SubjectRecords>)) -> (RecordKey, Record) {
+    (
+        RecordKey::Billing(BillingKey::Records(BucketId::clone(id))),
+        Record::Billing(BillingRecord::Records(Arc::clone(it))),
+    )
 }
 
 fn marks((limit, it): (&Name, &LimitMarks)) -> (RecordKey, Record) {

@@ -17,7 +17,7 @@ use crate::{
     state::State,
 };
 use imbl::ordmap::DiffItem;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// For this time after an edit that shortens the life of a limit's records, new ones get the longer life. An edit that is
 /// a mistake is undone by then, and the use in between is still there for the next invoice.
@@ -121,8 +121,9 @@ impl Bookkeeper<'_> {
     /// The accounts that a consumer has, or shares with others.
     fn accounts_of(&self, name: &Name, before: &Registry) -> BTreeSet<BucketId> {
         let ledger = &self.buckets.ledger;
-        let indexed = ledger.by_consumer.range((name.clone(), first_of(&Name::least()))..);
-        let mut ids: BTreeSet<BucketId> = indexed.take_while(|(of, _)| of == name).map(|(_, id)| id.clone()).collect();
+        let indexed = ledger.by_consumer.range((name.clone(), Arc::new(first_of(&Name::least())))..);
+        let mut ids: BTreeSet<BucketId> =
+            indexed.take_while(|(of, _)| of == name).map(|(_, id)| BucketId::clone(id)).collect();
         // Steps from one limit that has accounts to the next.
         let mut next = ledger.accounts.get_min().map(|(id, _)| id.limit.clone());
         while let Some(limit) = next {
@@ -144,10 +145,10 @@ impl Bookkeeper<'_> {
     pub(crate) fn sweep(&mut self, most: usize) {
         let now = self.at.wall;
         let due = self.buckets.ledger.by_due.iter().take_while(|(due, _)| *due <= now).take(most);
-        let mut ids: Vec<BucketId> = due.map(|(_, id)| id.clone()).collect();
+        let mut ids: Vec<BucketId> = due.map(|(_, id)| BucketId::clone(id)).collect();
         let ledger = &mut self.buckets.ledger;
         if let Some(next) = ledger.counters.reviewing.pop() {
-            let accounts = ledger.accounts.range(next.clone()..).map(|(id, _)| id.clone());
+            let accounts = ledger.accounts.range(next.clone()..).map(|(id, _)| BucketId::clone(id));
             let mut unseen = accounts.take_while(|id| id.limit == next.limit);
             ids.extend(unseen.by_ref().take(most));
             ledger.counters.reviewing.extend(unseen.next());
@@ -237,7 +238,7 @@ impl State {
         let accounts = self.buckets.ledger.accounts.range(first_of(limit)..).take_while(|(id, _)| id.limit == *limit);
         let counted =
             accounts.filter(|(_, it)| it.periods.iter().any(|period| period.counts != WindowCounts::default()));
-        let ids: Vec<BucketId> = counted.map(|(id, _)| id.clone()).collect();
+        let ids: Vec<BucketId> = counted.map(|(id, _)| BucketId::clone(id)).collect();
         if let Some(mut keeper) = Bookkeeper::of(&mut self.registry, &mut self.buckets, self.at) {
             ids.iter().for_each(|id| keeper.reset(id));
         }
