@@ -4,6 +4,7 @@
 //! upstream.
 
 use crate::traffic::grpc;
+use futures::future::{join, join_all};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -184,14 +185,14 @@ fn two(address: &str, tally: &Arc<Tally>, target: &'static str) {
                     // No request was sent, so none was lost.
                     Err(_) => continue,
                 };
-            let connection = tokio::spawn(connection);
-            let streams: Vec<_> =
-                (0..8).map(|_| tokio::spawn(stream_of(sender.clone(), Arc::clone(tally), target))).collect();
+            let streams = join_all((0..8).map(|_| stream_of(sender.clone(), Arc::clone(tally), target)));
             drop(sender);
-            for stream in streams {
-                stream.await.unwrap();
+            // One task for both: a request that another thread queues just as the connection ends can wait for ever,
+            // because tokio's channel may accept it after the receiver has been emptied.
+            let all = tokio::time::timeout(Duration::from_secs(180), join(streams, connection));
+            if all.await.is_err() {
+                return tally.lost(format!("HTTP/2 {target}: the connection has not ended"));
             }
-            let _ = connection.await;
         }
     });
 }
