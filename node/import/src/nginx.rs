@@ -4,6 +4,7 @@
 
 mod answer;
 mod api_keys;
+mod assignments;
 mod auth_request;
 mod condition;
 mod cors;
@@ -31,10 +32,12 @@ use crate::{
     mistake,
     remark::{Remark, RemarkKind},
 };
+use assignments::VariableValues;
 use resources::Diagnostic;
 use rewritten::RewriteHistory;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    rc::Rc,
     sync::Arc,
 };
 use syntax::Directive;
@@ -54,24 +57,28 @@ struct NginxGlobals<'a> {
 const BLOCKS: [&str; 3] = ["location", "server", "upstream"];
 
 /// The blocks around a directive, the outermost first.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct BlockScope<'a> {
     /// Each block's own directives, without its locations and servers, of which there can be thousands.
     levels: Vec<Arc<[&'a Directive]>>,
     innermost: &'a [Directive],
     /// What rewrites did to the requests for which the directives are read.
     rewrites: RewriteHistory,
+    /// What `set` has assigned for those requests.
+    variables: Rc<VariableValues<'a>>,
+    /// The path of the subrequest, if the directives are read for an `auth_request`.
+    subrequest: Option<&'a str>,
 }
 
 impl<'a> BlockScope<'a> {
     fn new(block: &'a [Directive]) -> Self {
-        Self { levels: Vec::new(), innermost: &[], rewrites: RewriteHistory::default() }.with(block)
+        Self::default().with(block)
     }
 
     fn with(&self, inner: &'a [Directive]) -> Self {
         let mut levels = self.levels.clone();
         levels.push(inner.iter().filter(|one| !BLOCKS.contains(&one.name.as_str())).collect());
-        Self { levels, innermost: inner, rewrites: self.rewrites }
+        Self { levels, innermost: inner, variables: Rc::clone(&self.variables), ..*self }
     }
 
     /// The cost of reading all directives in scope, for the import's budget.
@@ -83,7 +90,8 @@ impl<'a> BlockScope<'a> {
 
     /// The outer two blocks of this scope: `http` and the server.
     fn server(&self) -> Self {
-        Self { levels: self.levels.iter().take(2).cloned().collect(), innermost: &[], rewrites: self.rewrites }
+        let levels = self.levels.iter().take(2).cloned().collect();
+        Self { levels, innermost: &[], variables: Rc::clone(&self.variables), ..*self }
     }
 
     /// The directives with these names from the nearest block that has any.
@@ -109,6 +117,14 @@ impl<'a> BlockScope<'a> {
                 && one.words.last().is_some_and(|own| own == variable)
         };
         self.levels.iter().flat_map(|level| level.iter().copied()).rfind(defines).filter(|one| one.name == "map")
+    }
+
+    /// Whether a variable has been assigned, or a `set` in these blocks may assign it.
+    fn may_assign(&self, variable: &str) -> bool {
+        let all = || self.levels.iter().flat_map(|level| level.iter().copied());
+        let inner = all().filter(|one| one.name == "if").flat_map(Directive::inside);
+        variable.strip_prefix('$').is_some_and(|name| self.variables.get(name).is_some())
+            || all().chain(inner).any(|one| assignments::is_assignment(one) && one.word(0) == variable)
     }
 
     /// The directives with this name in the innermost block only.
@@ -147,6 +163,12 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         )]);
     }
     directives::report_unknown(draft, "", &root);
+    if let Some(reader) = names::first_to_read_parameter(&root) {
+        let message = "$arg_NAME ignored the case of the parameter's name, but routes do not: a request that spells it in \
+                       another case now gets 400 where a condition depends on it, and no header that copies it: write \
+                       the name as clients do";
+        draft.remarks.push(remark(RemarkKind::Changed, reader, message));
+    }
     for stream in root.iter().filter(|one| ["stream", "mail"].contains(&one.name.as_str())) {
         let message = format!("`{}` is not imported: only HTTP proxying is supported", stream.name);
         draft.remarks.push(remark(RemarkKind::Missing, stream, message));

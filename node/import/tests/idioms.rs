@@ -108,10 +108,10 @@ fn nginx_durations_have_every_unit() {
 fn an_nginx_address_may_have_nested_variables() {
     let text = "server { location /a { set $h b.test; set $u http://$h:81; proxy_pass $u; } }";
     assert_eq!(Imported::new(Nginx, "in.conf", text).whole().upstream()["targets"], json!(["http://b.test:81"]));
-    for other in ["set $h $u;", "set $h b.test; set $u http://$h; set $h c.test;"] {
-        let text = format!("server {{ location /a {{ set $u http://$h; {other} proxy_pass $u; }} }}");
-        assert!(Imported::new(Nginx, "in.conf", &text).says(Closed, "proxy_pass"), "{other}");
-    }
+    let changed = text.replace("proxy_pass", "set $h c.test; proxy_pass");
+    assert_eq!(Imported::new(Nginx, "in.conf", &changed).upstream()["targets"], json!(["http://b.test:81"]));
+    let early = "server { location /a { set $u http://$h; set $h b.test; proxy_pass $u; } }";
+    assert!(Imported::new(Nginx, "in.conf", early).says(Closed, "proxy_pass"));
 }
 
 #[test]

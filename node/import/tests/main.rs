@@ -1,5 +1,6 @@
 //! Black-box tests of the importers.
 
+mod assignments;
 mod callers;
 mod idioms;
 mod ordered_rules;

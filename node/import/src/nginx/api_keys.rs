@@ -39,14 +39,12 @@ impl<'a> ApiKeyCheck<'a> {
         let rejects = |value: &str| {
             if sign.is_empty() { !matches!(value, "" | "0") } else { (value == written) == (sign == "=") }
         };
-        let all = || scope.levels.iter().flat_map(|level| level.iter().copied());
         let (source, mut keys) = match scope.map_of(variable) {
             Some(map) if budget.spend(1, map.cost()) => (map.word(0), admitted(map, rejects)?),
             None if sign == "!=" => (variable, vec![(written, UNNAMED)]),
             _ => return None,
         };
-        let inner = all().filter(|one| one.name == "if").flat_map(Directive::inside);
-        if all().chain(inner).any(|one| one.name == "set" && [variable, source].contains(&one.word(0))) {
+        if scope.may_assign(variable) || scope.may_assign(source) {
             return None;
         }
         let is_name = |name: &&str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');

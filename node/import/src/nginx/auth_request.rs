@@ -3,6 +3,7 @@
 use super::{
     BlockScope,
     api_keys::ApiKeyCheck,
+    assignments::VariableValues,
     cors, flow, headers,
     location::{ActionSource, close},
     remark,
@@ -16,6 +17,7 @@ use crate::{
     remark::RemarkKind,
 };
 use serde_json::{Value, json};
+use std::rc::Rc;
 
 /// What the gateway tells every authorization service.
 const SENT: [(&str, &str); 4] = [
@@ -32,8 +34,7 @@ pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScop
     if is_last && source.state.skips_service {
         return;
     }
-    let asked =
-        source.server.search.find(draft, directive.word(0)).filter(|_| !directive.word(0).contains(['$', '?', '@']));
+    let asked = asked(draft, source.server, scope);
     if let Some((check, location)) = asked.and_then(|one| Some((ApiKeyCheck::of_location(one, &draft.budget)?, one))) {
         return check.apply(draft, &location.scope, route);
     }
@@ -58,11 +59,20 @@ pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScop
     }
 }
 
+/// The location that the `auth_request` in scope asks.
+pub fn asked<'s, 'a>(
+    draft: &Draft,
+    server: &'s NginxServer<'a>,
+    scope: &BlockScope<'_>,
+) -> Option<&'s NginxLocation<'a>> {
+    let uri = scope.nearest_one("auth_request")?.word(0);
+    (uri != "off" && !uri.contains(['$', '?', '@'])).then(|| server.search.find(draft, uri))?
+}
+
 /// Whether nginx forwarded `OPTIONS` requests without asking the service. `$request_method` is the client's method in
 /// the location of `auth_request` too.
 pub fn skips_options(draft: &Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>) -> bool {
-    let asked = scope.nearest_one("auth_request").map(|one| one.word(0)).filter(|uri| !uri.contains(['$', '?', '@']));
-    let location = asked.filter(|uri| *uri != "off").and_then(|uri| server.search.find(draft, uri));
+    let location = asked(draft, server, scope);
     // `cors` replaces an `if` that kept OPTIONS from the upstream, so those requests must not become open.
     location.is_some_and(|location| only_admits_options(location, scope)) && cors::read(scope, &draft.budget).is_none()
 }
@@ -125,23 +135,11 @@ pub fn header_of(set: &Directive) -> Option<&str> {
     ["$upstream_http_", "$sent_http_"].iter().find_map(|begin| set.word(1).strip_prefix(begin))
 }
 
-/// Whether a value has a variable that an `if` sets.
-fn is_conditional(draft: &Draft, scope: &BlockScope<'_>, value: &str) -> bool {
-    let names = || value.split('$').skip(1).filter_map(|part| part.trim_start_matches('{').split(is_after_name).next());
-    let conditions = scope.levels.iter().flat_map(|level| level.iter()).filter(|one| one.name == "if");
-    let mut inner = conditions.flat_map(|one| one.inside()).take_while(|_| draft.budget.spend(1, value.len()));
-    value.contains('$')
-        && inner.any(|one| one.name == "set" && names().any(|name| one.word(0).strip_prefix('$') == Some(name)))
-}
-
-fn is_after_name(letter: char) -> bool {
-    !letter.is_ascii_alphanumeric() && letter != '_'
-}
-
 fn service(draft: &mut Draft, source: &ActionSource<'_, '_>, uri: &str, is_last: bool) -> Result<Value, &'static str> {
     let location = source.server.search.find(draft, uri).filter(|_| !uri.contains(['$', '?', '@']));
     let location = location.ok_or("its path has no location, or has variables or a query")?;
-    let scope = &location.scope;
+    let variables = Rc::new(VariableValues::of_subrequest(source.server, location, &draft.budget));
+    let scope = &BlockScope { variables, subrequest: Some(uri), ..location.scope.clone() };
     let pass = location.directive.inside().iter().find(|one| is_pass(one));
     let has_options_route = is_last && only_admits_options(location, source.scope);
     let pass = pass.filter(|_| has_options_route || flow::steps_of(location.directive).is_empty());
@@ -159,12 +157,11 @@ fn service(draft: &mut Draft, source: &ActionSource<'_, '_>, uri: &str, is_last:
         _ => return Err("the path that its location asks for has variables"),
     };
     let mut edits = HeaderEdits::default();
-    let mut is_whole = target::custom_host(scope, &address)
-        .is_none_or(|host| target::fixed_host(scope, host).is_some() && !is_conditional(draft, scope, host.word(1)));
+    let mut is_whole =
+        target::custom_host(scope, &address).is_none_or(|host| target::fixed_host(scope, host).is_some());
     for header in scope.nearest(&["proxy_set_header"]) {
         if !SENT.contains(&(header.word(0).to_ascii_lowercase().as_str(), header.word(1))) {
             is_whole &= headers::set_on_request(draft, scope, None, header, &mut edits);
-            is_whole &= !is_conditional(draft, scope, header.word(1));
         }
     }
     if !is_whole {

@@ -215,7 +215,7 @@ fn is_set_later(scope: &BlockScope<'_>, variable: &str) -> bool {
     let inner = all().filter(|one| one.name == "if").flat_map(Directive::inside);
     let setters: Vec<&Directive> =
         all().chain(inner).filter(|one| one.name != "map" && one.word(0) == variable).collect();
-    !setters.is_empty() && setters.iter().all(|one| one.name == "auth_request_set")
+    !scope.may_assign(variable) && !setters.is_empty() && setters.iter().all(|one| one.name == "auth_request_set")
 }
 
 fn has(values: &TextSet, text: &str, budget: &ImportBudget) -> bool {

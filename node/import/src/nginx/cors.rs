@@ -66,11 +66,8 @@ fn origins(scope: &BlockScope<'_>, value: &str, budget: &ImportBudget) -> Option
     if value == "$http_origin" {
         return Some(vec!["*".to_owned()]);
     }
-    let all = || scope.levels.iter().flat_map(|level| level.iter().copied());
     let map = scope.map_of(value).filter(|map| map.word(0) == "$http_origin")?;
-    let sets = |one: &Directive| one.name == "set" && one.word(0) == value;
-    let is_overridden = all().any(|one| sets(one) || one.name == "if" && one.inside().iter().any(sets));
-    if is_overridden || !budget.spend(1, map.cost()) {
+    if scope.may_assign(value) || !budget.spend(1, map.cost()) {
         return None;
     }
     let mut origins = Vec::new();

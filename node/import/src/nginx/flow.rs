@@ -2,9 +2,13 @@
 //! order, then the search for a location, then the same directives there. Where a directive applies to only some of the
 //! requests, those are followed first. That gives a list of rules in which the first match wins.
 
+mod responses;
+mod variables;
+
 use super::{
     BlockScope, NginxGlobals, answer,
     api_keys::ApiKeyCheck,
+    assignments::{self, VariableValues},
     auth_request, condition, cors, defaults, error_page, guard,
     headers::{self, MappedValue},
     location::{self, ActionSource},
@@ -23,7 +27,8 @@ use crate::{
     },
     remark::RemarkKind,
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, rc::Rc};
+use variables::script_of;
 
 /// nginx responds 500 if a request needs more searches for a location.
 const SEARCHES_MAX: usize = 11;
@@ -42,6 +47,8 @@ pub struct ServerFlow<'f, 'a> {
     pub hosts: &'f [String],
     pub routes: &'f mut OrderedRoutes,
     pub actions: &'f mut ActionCache,
+    /// The values of variables after each change so far.
+    pub versions: Vec<Rc<VariableValues<'a>>>,
 }
 
 /// What has happened to some requests so far.
@@ -60,6 +67,10 @@ pub struct FlowState<'f, 'a> {
     /// Whether the location of `auth_request` admits the requests without asking its service.
     pub skips_service: bool,
     rewrites: RewriteHistory,
+    /// An index into [`ServerFlow::versions`]. `None` if no variable is assigned.
+    variables: Option<usize>,
+    /// Whether an `if` that is not imported may have skipped the rest of the block.
+    may_have_stopped: bool,
     /// Whether the path has changed since the last search.
     needs_search: bool,
     /// Whether `break` followed a rewrite. `proxy_pass` then ignores its own path, even in a later location.
@@ -73,7 +84,7 @@ pub struct FlowState<'f, 'a> {
 impl<'f, 'a> ServerFlow<'f, 'a> {
     /// Appends the rules for these requests.
     pub fn follow(mut self, requests: RequestSet, rules: &mut Vec<OrderedRule>) {
-        let steps = steps_of(self.server.directive);
+        let steps = script_of(self.server.directive);
         self.run(&steps, &requests, FlowState::default(), rules);
     }
 
@@ -103,7 +114,12 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
                     break;
                 }
                 "rewrite" => self.rewrite(step, rest, requests, &mut state, rules),
-                _ => self.branch(step, rest, requests, &mut state, rules),
+                "if" => self.branch(step, rest, requests, &mut state, rules),
+                _ => {
+                    let (server, is_certain) = (self.server, !state.may_have_stopped);
+                    self.change(&mut state, |values, budget| values.assign(server, step, is_certain, budget));
+                    false
+                }
             };
             if is_done {
                 return;
@@ -146,6 +162,8 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
                 self.redirect(rewrite, url.redirect(status), matched, state, rules);
             } else {
                 url.report_query(self.draft, rewrite);
+                let earlier = state.rewrites;
+                self.change(&mut state, |values, budget| values.rewrite(earlier, url.changes_query(), budget));
                 state.rewrites.record(url.changes_query());
                 state.needs_search = rewrite.word(2) != "break";
                 state.keeps_rewrite |= !state.needs_search;
@@ -174,19 +192,19 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         state: &mut FlowState<'f, 'a>,
         rules: &mut Vec<OrderedRule>,
     ) -> bool {
-        let scope = state.location.map_or(&self.server.scope, |location| &location.scope);
+        let scope = &self.scope(FlowState { branch: None, ..*state });
         if cors::answers_preflight(block) && cors::read(scope, &self.draft.budget).is_some() {
             let message = "`if` on OPTIONS is replaced by `cors`, which responds only to the preflight requests of routes \
                            that have it: other OPTIONS requests now reach the upstream";
             self.draft.remark_once(remark(RemarkKind::Changed, block, message));
             return false;
         }
-        if block.inside().iter().any(|one| one.name == "set") {
-            let message =
-                "`set` inside `if` is not supported and is ignored: write a route with `match` for each value";
-            self.draft.remark_once(remark(RemarkKind::Missing, block, message));
-        }
-        if block.inside().iter().all(|one| one.name == "set") {
+        if block.inside().iter().all(assignments::is_assignment) {
+            if !block.inside().is_empty() {
+                let message = "an `if` that only has `set` is not imported: write a route with `match` for each value";
+                self.draft.remark_once(remark(RemarkKind::Missing, block, message));
+            }
+            self.pass_over(block, state);
             return false;
         }
         if state.key_check.is_none_or(|earlier| std::ptr::eq(earlier, block))
@@ -216,7 +234,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         if let Some(message) = condition::other_spelling(block, &found) {
             remark_here(self.draft, RemarkKind::Exposed, block, &message);
         }
-        let inside = [steps_of(block), rest.to_vec()].concat();
+        let inside = [script_of(block), rest.to_vec()].concat();
         let entered = FlowState { branch: state.location.and(Some(block)), ..*state };
         let budget = &self.draft.budget;
         let by_value =
@@ -241,6 +259,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
 
     /// Handles an `if` whose condition routes cannot test.
     fn skip(&mut self, block: &'a Directive, reason: &str, state: &mut FlowState<'f, 'a>) {
+        self.pass_over(block, state);
         let subject = condition::subject(block);
         let redirects = block.inside().iter().any(|one| one.name == "return" || one.name == "rewrite");
         let left_out = format!("`if` on {subject} is not imported, because {reason}");
@@ -267,7 +286,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         if let Some(merged) = requests.path.merged_part(&self.draft.budget) {
             self.search(&requests.with(merged), FlowState { searches: state.searches - 1, ..state }, rules);
         }
-        state = FlowState { branch: None, needs_search: false, rewrites: state.rewrites.entering(), ..state };
+        state = FlowState { branch: None, needs_search: false, ..state };
         for entry in &server.search.entries {
             let Some(location) = server.search.location(entry.location).filter(|_| self.draft.budget.spend(1, 16))
             else {
@@ -309,10 +328,13 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         &mut self,
         location: &'f NginxLocation<'a>,
         requests: &RequestSet,
-        state: FlowState<'f, 'a>,
+        mut state: FlowState<'f, 'a>,
         rules: &mut Vec<OrderedRule>,
     ) {
-        let steps = steps_of(location.directive);
+        let server = self.server;
+        self.change(&mut state, |values, budget| values.enter(server, budget));
+        state.may_have_stopped = false;
+        let steps = script_of(location.directive);
         let Some(limit) = location.scope.here("limit_except").next() else {
             return self.run(&steps, requests, state, rules);
         };
@@ -332,9 +354,10 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         &mut self,
         location: &'f NginxLocation<'a>,
         requests: &RequestSet,
-        state: FlowState<'f, 'a>,
+        mut state: FlowState<'f, 'a>,
         rules: &mut Vec<OrderedRule>,
     ) {
+        self.ask(&mut state);
         let scope = self.scope(state);
         if guard::denies_all(&scope) {
             return self.refuse(location.directive, 403, requests, state, rules);
@@ -345,12 +368,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         if let Some(named) = fallback.and_then(|name| self.server.search.find(self.draft, name)) {
             let message = "try_files: static files are not served, so all requests go to the named location";
             self.draft.remark_once(remark(RemarkKind::Changed, location.directive, message));
-            let state = FlowState {
-                location: Some(named),
-                tried: Some(location),
-                rewrites: state.rewrites.entering(),
-                ..state
-            };
+            let state = FlowState { location: Some(named), tried: Some(location), ..state };
             return self.enter(named, requests, state, rules);
         }
         if !state.skips_service && auth_request::skips_options(self.draft, self.server, &scope) {
@@ -393,114 +411,6 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         maps.iter().filter_map(|map| requests.then(map, &self.draft.budget)).collect()
     }
 
-    fn respond(
-        &mut self,
-        directive: &'a Directive,
-        requests: &RequestSet,
-        state: FlowState<'f, 'a>,
-        rules: &mut Vec<OrderedRule>,
-    ) {
-        // `return URL` is `return 302 URL`.
-        let (status, text) =
-            directive.word(0).parse().map_or((302, directive.word(0)), |status| (status, directive.word(1)));
-        if matches!(status, 301 | 302 | 303 | 307 | 308) && !text.is_empty() {
-            let url = answer::ReturnUrl::of(text, &self.server.label, &requests.path);
-            let moved = match state.location.filter(|_| url.groups.is_some() && state.branch.is_none()) {
-                Some(location) => {
-                    let both = location.expression().zip(url.groups.as_ref());
-                    let style = ReplacementStyle::WholePath;
-                    self.moved(requests, both.and_then(|(one, path)| one.rewrites(path, style, &self.draft.budget)))
-                }
-                None => vec![requests.with(url.path.clone())],
-            };
-            return moved.into_iter().for_each(|one| self.redirect(directive, url.redirect(status), one, state, rules));
-        }
-        if status >= 400 && text.is_empty() {
-            return self.refuse(directive, status, requests, state, rules);
-        }
-        match answer::fixed(&self.scope(state), status, text) {
-            Ok(answer) => self.emit(directive, Some(answer), requests, state, rules),
-            Err(reason) => {
-                self.emit(directive, None, requests, FlowState { closed_by: Some((directive, reason)), ..state }, rules)
-            }
-        }
-    }
-
-    /// Responds with an error of nginx itself, or with the `error_page` for it.
-    fn refuse(
-        &mut self,
-        cause: &'a Directive,
-        status: u16,
-        requests: &RequestSet,
-        state: FlowState<'f, 'a>,
-        rules: &mut Vec<OrderedRule>,
-    ) {
-        if status == 444 {
-            let message = "`return 444` closed the connection, but the route responds 404";
-            self.draft.remark_once(remark(RemarkKind::Changed, cause, message));
-        }
-        let page = error_page::find(self.draft, self.server, &self.scope(state), status);
-        let plain = || {
-            ResponseDraft::fixed(if matches!(status, 444 | 600..) { 404 } else { status.into() }, None, String::new())
-        };
-        self.emit(cause, page.or_else(plain), requests, state, rules);
-    }
-
-    fn redirect(
-        &mut self,
-        cause: &'a Directive,
-        redirect: answer::RedirectResult,
-        mut requests: RequestSet,
-        state: FlowState<'f, 'a>,
-        rules: &mut Vec<OrderedRule>,
-    ) {
-        let (origin, query, status) = match redirect {
-            Ok((ResponseDraft::Redirect { origin, query, status }, note)) => {
-                if let Some(note) = note {
-                    self.draft.remark_once(remark(RemarkKind::Changed, cause, note));
-                }
-                (origin, query, status)
-            }
-            Ok(_) => return,
-            Err(reason) => {
-                return self.emit(
-                    cause,
-                    None,
-                    &requests,
-                    FlowState { closed_by: Some((cause, reason)), ..state },
-                    rules,
-                );
-            }
-        };
-        let own = requests.scheme;
-        // Without a TLS server, routes match both schemes, and a redirect to HTTPS would loop.
-        let host = origin.strip_prefix("https://").and_then(|authority| authority.split(':').next());
-        let is_own = |host: &str| {
-            host == "{host}" || self.hosts.is_empty() || self.hosts.iter().any(|own| crate::path::is_within(host, own))
-        };
-        let loops = own.is_none() && requests.path.is_unchanged() && host.is_some_and(is_own) && !self.server.has_tls();
-        let schemes = match own {
-            None if origin.starts_with("$scheme") => vec![Some("http"), Some("https")],
-            None if loops => vec![Some("http")],
-            own => vec![own],
-        };
-        for scheme in schemes {
-            requests.scheme = scheme;
-            let origin = origin.replace("$scheme", scheme.unwrap_or_default());
-            self.emit(
-                cause,
-                Some(ResponseDraft::Redirect { origin, query: query.clone(), status }),
-                &requests,
-                state,
-                rules,
-            );
-        }
-        if loops && state.depth + usize::from(state.location.is_some()) > 1 {
-            requests.scheme = Some("https");
-            self.refuse(self.server.directive, 404, &requests, state, rules);
-        }
-    }
-
     /// Appends a rule, or one for each value of a `map` that the headers use. Without `answer`, the action forwards.
     fn emit(
         &mut self,
@@ -527,9 +437,12 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             variants.push((requests.clone(), None));
         }
         let smaller = state.body_bytes_max.filter(|bytes| answer.is_none() && *bytes < defaults::body_bytes(&scope));
+        let values = variables::read_in(&scope);
         for (requests, mapped) in variants {
             let rewrites = headers::depends_on_rewrites(&scope, mapped).then_some(state.rewrites);
-            let key = (sources, format!("{answer:?} {mapped:?} {smaller:?} {rewrites:?} {}", state.skips_service));
+            let key =
+                (sources, format!("{answer:?} {mapped:?} {smaller:?} {rewrites:?} {values:?} {}", state.skips_service));
+            self.draft.budget.spend(1, values.values().map(|value| value.len()).sum());
             let action = self.actions.get(&key).copied().unwrap_or_else(|| {
                 let source =
                     ActionSource { shared: self.shared, server: self.server, scope: &scope, state, cause, mapped };
@@ -553,11 +466,15 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
     fn scope(&self, state: FlowState<'_, 'a>) -> BlockScope<'a> {
         let scope = state.location.map_or(&self.server.scope, |location| &location.scope);
         let scope = state.branch.map_or_else(|| scope.clone(), |block| scope.with(block.inside()));
-        BlockScope { rewrites: state.rewrites, ..scope }
+        BlockScope { rewrites: state.rewrites, variables: self.values(state), ..scope }
     }
 }
 
-/// The directives of a block that nginx runs in their order.
+/// The directives of a block that decide where a request goes, in the order in which nginx runs them.
 pub fn steps_of(block: &Directive) -> Vec<&Directive> {
-    block.inside().iter().filter(|one| matches!(one.name.as_str(), "rewrite" | "if" | "return" | "break")).collect()
+    block.inside().iter().filter(|one| is_step(one)).collect()
+}
+
+fn is_step(directive: &Directive) -> bool {
+    matches!(directive.name.as_str(), "rewrite" | "if" | "return" | "break")
 }

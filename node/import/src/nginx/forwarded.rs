@@ -1,7 +1,7 @@
 //! Recognizes a `map` that passes on a load balancer's `X-Forwarded-*` header, and otherwise describes the request
 //! itself. The gateway does the same for its trusted proxies, so the map needs no routes.
 
-use super::{BlockScope, syntax::Directive, target};
+use super::{BlockScope, syntax::Directive};
 
 /// Maximum entries of such a map. Real ones have two or three.
 const ENTRIES_MAX: usize = 8;
@@ -54,7 +54,7 @@ pub fn of_map(scope: &BlockScope<'_>, header: &Directive) -> Option<ForwardedHea
         let value = entry.word(0);
         value == known.received || known.own.contains(&value) || (value == entry.name && value != "default")
     };
-    let is_mapped = target::with_variables(scope, header.word(1)).as_deref() == Some(header.word(1));
+    let is_mapped = scope.variables.expand(header.word(1)).as_deref() == Some(header.word(1));
     let entries = map.inside();
     (is_mapped && map.word(0) == known.received && entries.len() <= ENTRIES_MAX && entries.iter().all(is_faithful))
         .then_some(known)

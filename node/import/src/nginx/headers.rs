@@ -1,7 +1,7 @@
 //! `proxy_set_header`, `add_header`, `proxy_hide_header` and `expires`, with the variables in their values.
 
 use super::{
-    BlockScope, auth_request, condition, cors, defaults, forwarded,
+    BlockScope, assignments, auth_request, condition, cors, defaults, forwarded,
     location::{self, ActionSource},
     names, remark, remark_here,
     rewritten::{self, ORIGINAL, UNKNOWN},
@@ -14,6 +14,7 @@ use crate::{
     draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft},
     header,
     ordered::{RequestSet, SearchExpression, TextSet, is_reserved_header},
+    path::URL_BYTES_MAX,
     remark::RemarkKind,
 };
 
@@ -63,13 +64,9 @@ pub fn mapped_values<'a>(
     let added = scope.nearest(&["add_header"]).into_iter().filter(|one| !(has_cors && is_cors(one)));
     let used: Vec<&Directive> = set.chain(added).filter(|one| one.word(1).contains('$')).collect();
     let all = || scope.levels.iter().flat_map(|level| level.iter().copied());
-    let sets = |one: &Directive, variable: &str| one.name == "set" && one.word(0) == variable;
-    let is_set = |variable| {
-        all().any(|one| sets(one, variable) || (one.name == "if" && one.inside().iter().any(|one| sets(one, variable))))
-    };
     let is_used =
         |map: &&Directive| budget.spend(used.len(), 8) && used.iter().any(|one| one.word(1).contains(map.word(1)));
-    let map = all().filter(|one| one.name == "map").find(is_used).filter(|map| !is_set(map.word(1)));
+    let map = all().filter(|one| one.name == "map").find(is_used).filter(|map| !scope.may_assign(map.word(1)));
     map.and_then(|map| entries(scope.map_of(map.word(1))?, budget)).unwrap_or_default()
 }
 
@@ -157,7 +154,7 @@ pub fn set_on_request(
     let (name, written) = (header.word(0), header.word(1));
     let is_own = written.strip_prefix("$http_").is_some_and(|own| own.replace('_', "-").eq_ignore_ascii_case(name));
     // `set` can give that variable another value.
-    let is_own = is_own && target::with_variables(scope, written).as_deref() == Some(written);
+    let is_own = is_own && scope.variables.expand(written).as_deref() == Some(written);
     if is_managed(header) || is_own {
         return true;
     }
@@ -256,7 +253,7 @@ fn cors_of(draft: &mut Draft, source: &ActionSource<'_, '_>, added: &mut Vec<&Di
         }
         return;
     }
-    let written = cors::header(added, "origin").and_then(|origin| target::with_variables(source.scope, origin));
+    let written = cors::header(added, "origin").and_then(|origin| source.scope.variables.expand(origin));
     let origin = match source.mapped.filter(|mapped| written.as_deref() == Some(mapped.variable)) {
         Some(mapped) => {
             if mapped.takes_any {
@@ -282,7 +279,12 @@ fn value(
     name: &str,
     written: &str,
 ) -> Result<Option<HeaderDraft>, String> {
-    let text = target::with_variables(scope, written).ok_or("the value is too long, so the header is not set")?;
+    let in_subrequest = |text: String| match scope.subrequest {
+        Some(path) => names::replaced(&text, URL_BYTES_MAX, |name| rewritten::in_subrequest(name, path)),
+        None => Some(text),
+    };
+    let text = scope.variables.expand(written).and_then(in_subrequest);
+    let text = text.ok_or("the value is too long, so the header is not set")?;
     let (mut template, mut literal) = (String::new(), String::new());
     let text = as_received(scope, &text)?;
     let text =
@@ -303,6 +305,10 @@ fn value(
 
 /// A text whose variables all describe the request as it arrived, as those of routes do.
 fn as_received(scope: &BlockScope<'_>, text: &str) -> Result<String, &'static str> {
+    if assignments::is_uncertain(text) {
+        return Err("the import cannot tell which value a variable had, because an `if`, `auth_request`, a regular \
+                    expression or a module may have changed it, so the header is not set: add it to `headers`");
+    }
     if names::in_text(text).any(|name| scope.rewrites.changes(name) || name.starts_with(UNKNOWN)) {
         return Err(
             "a `rewrite` changed the path or query in the value, and routes see only the client's, so the header \

@@ -38,6 +38,45 @@ pub fn renamed(text: &str, rename: impl Fn(&str) -> Option<String>) -> String {
     result
 }
 
+/// Replaces each variable for which `value_of` has a text. `None` if the text or the result exceeds `bytes_max`.
+pub fn replaced<'v>(text: &str, bytes_max: usize, value_of: impl Fn(&str) -> Option<&'v str>) -> Option<String> {
+    let mut result = text.split('$').next().unwrap_or_default().to_owned();
+    for part in text.split('$').skip(1) {
+        if result.len().max(text.len()) > bytes_max {
+            return None;
+        }
+        let (brace, name, rest) = split_name(part);
+        match value_of(name) {
+            Some(value) => {
+                append(&mut result, value);
+                append(&mut result, rest.strip_prefix('}').filter(|_| !brace.is_empty()).unwrap_or(rest));
+            }
+            None => result.extend(["$", part]),
+        }
+    }
+    (result.len() <= bytes_max).then_some(result)
+}
+
+/// The named groups of all regular expressions in a block, in lower case and as they are spelled.
+pub fn groups_in(block: &[Directive]) -> BTreeSet<String> {
+    let mut names = NginxVariableNames::default();
+    names.collect(block);
+    names.groups.into_iter().flat_map(|(lower, spellings)| spellings.into_iter().chain([lower])).collect()
+}
+
+/// The first condition, assignment or header that has an `$arg_NAME`.
+pub fn first_to_read_parameter(block: &[Directive]) -> Option<&Directive> {
+    block.iter().find_map(|one| {
+        let is_imported = matches!(one.name.as_str(), "if" | "map" | "set") || one.name.ends_with("_header");
+        let mut read = one.words.iter().flat_map(|word| in_text(word));
+        if is_imported && read.any(|name| name.starts_with("arg_")) {
+            Some(one)
+        } else {
+            first_to_read_parameter(one.inside())
+        }
+    })
+}
+
 /// The names of the variables in a text.
 pub fn in_text(text: &str) -> impl Iterator<Item = &str> {
     text.split('$').skip(1).map(|part| split_name(part).1)
@@ -111,6 +150,21 @@ fn assigned(directive: &Directive) -> Option<(usize, String)> {
     Some((place, in_text(directive.word(place)).next()?.to_ascii_lowercase()))
 }
 
+/// Appends a text, after putting braces around a final variable whose name it would continue.
+fn append(text: &mut String, more: &str) {
+    let start = text.trim_end_matches(is_of_name).len();
+    let (before, name) = text.split_at(start);
+    if more.starts_with(is_of_name) && before.ends_with('$') && name.starts_with(|one: char| !one.is_ascii_digit()) {
+        text.insert(start, '{');
+        text.push('}');
+    }
+    text.push_str(more);
+}
+
+fn is_of_name(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || letter == '_'
+}
+
 fn is_match_sign(word: &str) -> bool {
     matches!(word, "~" | "~*" | "!~" | "!~*")
 }
@@ -118,7 +172,7 @@ fn is_match_sign(word: &str) -> bool {
 /// Splits the text after a dollar sign into its opening brace, the name and the rest.
 fn split_name(part: &str) -> (&str, &str, &str) {
     let (brace, part) = part.strip_prefix('{').map_or(("", part), |part| ("{", part));
-    let end = part.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').unwrap_or(part.len());
+    let end = part.find(|letter| !is_of_name(letter)).unwrap_or(part.len());
     let (name, rest) = part.split_at(end);
     (brace, name, rest)
 }

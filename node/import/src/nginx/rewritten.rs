@@ -2,34 +2,35 @@
 //! rewrites, but `set` copies the value that they have at its own line. In `set $p $uri; rewrite … break;`, `$p` thus
 //! expands to `$original__uri`, which tells it from `$uri`.
 
-use super::{BlockScope, names, syntax::Directive};
+use super::names;
 
 /// Precedes the name of a variable that was read before any rewrite.
 pub const ORIGINAL: &str = "original__";
-/// Precedes the name of a variable that may have been read between two rewrites, or not at all.
+/// Precedes the name of a variable that was read between two rewrites.
 pub const UNKNOWN: &str = "unknown__";
 
 /// What rewrites have done to some requests so far.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RewriteHistory {
-    before_location: bool,
-    in_location: bool,
+    changes_path: bool,
     changes_query: bool,
 }
 
 impl RewriteHistory {
     pub fn record(&mut self, changes_query: bool) {
-        self.in_location = true;
+        self.changes_path = true;
         self.changes_query |= changes_query;
     }
 
-    /// The history at the start of the next location.
-    pub fn entering(self) -> Self {
-        Self { before_location: self.changes_path(), in_location: false, ..self }
+    /// Marks the variables in a value that the next rewrite changes.
+    pub fn marked(self, value: &str, changes_query: bool) -> String {
+        let next = Self { changes_path: true, changes_query };
+        let mark = |name: &str| if self.changes(name) { UNKNOWN } else { ORIGINAL };
+        names::renamed(value, |name| next.changes(name).then(|| format!("{}{name}", mark(name))))
     }
 
     pub fn changes_path(self) -> bool {
-        self.before_location || self.in_location
+        self.changes_path
     }
 
     /// Whether a variable may no longer have the value that the client sent.
@@ -43,22 +44,9 @@ pub fn is_read_by(text: &str) -> bool {
     names::in_text(text).any(|name| is_of_path(name) || is_of_query(name))
 }
 
-/// The value of a `set`, in which the variables that changed afterwards are marked.
-pub fn value_of(scope: &BlockScope<'_>, set: &Directive) -> String {
-    let (history, value) = (scope.rewrites, set.word(1));
-    if !names::in_text(value).any(|name| history.changes(name)) {
-        return value.to_owned();
-    }
-    let is_set = |one: &&Directive| std::ptr::eq(*one, set);
-    let is_of_server = scope.server().levels.iter().any(|level| level.iter().any(is_set));
-    let before = scope.levels.iter().flat_map(|level| level.iter()).take_while(|one| !is_set(one));
-    let is_first = !before.flat_map(|one| one.inside().iter().chain([*one])).any(|one| one.name == "rewrite");
-    let mark = match (is_of_server, history.before_location, history.in_location) {
-        (false, _, false) => "",
-        (true, ..) | (_, false, _) if is_first => ORIGINAL,
-        _ => UNKNOWN,
-    };
-    names::renamed(value, |name| history.changes(name).then(|| format!("{mark}{name}")))
+/// The value of a variable in a subrequest for `path`, which has no query. `None` if it is the request's own.
+pub fn in_subrequest<'p>(name: &str, path: &'p str) -> Option<&'p str> {
+    if is_of_path(name) { Some(path) } else { is_of_query(name).then_some("") }
 }
 
 fn is_of_path(name: &str) -> bool {

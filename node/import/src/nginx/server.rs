@@ -29,6 +29,8 @@ pub struct NginxServer<'a> {
     /// Whether it was reachable only from its own machine.
     pub is_local: bool,
     pub search: LocationSearch<'a>,
+    /// The named groups of its regular expressions.
+    pub groups: BTreeSet<String>,
     /// Its names as a route's `hosts`.
     hosts: Vec<String>,
     has_names: bool,
@@ -109,7 +111,8 @@ pub fn read_all<'a>(draft: &mut Draft, shared: &NginxGlobals<'a>, blocks: &[(Blo
                                    (docs/certificates.md)";
                     draft.remark_once(remark(RemarkKind::Changed, server.directive, message));
                 }
-                let flow = ServerFlow { draft, shared, server, hosts, routes: &mut routes, actions: &mut actions };
+                let (routes, actions) = (&mut routes, &mut actions);
+                let flow = ServerFlow { draft, shared, server, hosts, routes, actions, versions: Vec::new() };
                 flow.follow(requests.clone(), &mut rules);
             }
             // In nginx, a request never leaves the server of its host. Here it would go on to less specific hosts.
@@ -150,7 +153,8 @@ impl<'a> NginxServer<'a> {
         let search = LocationSearch::read(draft, &scope, &label, shared.has_several_servers);
         let is_local = listens(directive).iter().all(|(address, _)| address.is_local);
         let (has_names, reads_host) = (!names.is_empty(), reads_host(directive));
-        Self { directive, scope, label, is_local, search, hosts, has_names, has_lost_names, reads_host }
+        let groups = super::names::groups_in(directive.inside());
+        Self { directive, scope, label, is_local, search, groups, hosts, has_names, has_lost_names, reads_host }
     }
 
     pub fn has_tls(&self) -> bool {

@@ -1,24 +1,20 @@
 //! Resolves the destination of `proxy_pass` and creates its upstream.
 
 use super::{
-    BlockScope, NginxGlobals, names, remark,
+    BlockScope, NginxGlobals, assignments, names, remark,
     rewritten::{self, ORIGINAL, UNKNOWN},
     syntax::Directive,
 };
 use crate::{
     draft::{Draft, Section},
-    path::URL_BYTES_MAX,
     remark::{Remark, RemarkKind},
     weight,
 };
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
 use units::Span;
 
 /// nginx's default read timeout.
 pub const READ_TIMEOUT: &str = "1min";
-/// Maximum levels of variables in an address. Each level is another pass over it.
-const VARIABLE_DEPTH_MAX: usize = 3;
 /// The units of a duration, in milliseconds. `ms` precedes `m`, because the first that fits is taken.
 const UNITS: [(&str, u64); 8] = [
     ("ms", 1),
@@ -69,9 +65,13 @@ pub enum PassPath {
 /// # Errors
 /// The reason why the address cannot become an upstream.
 pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, &'static str> {
-    let depth = if pass.word(0).contains('$') && has_constant_variables(scope) { VARIABLE_DEPTH_MAX } else { 1 };
-    let text = (0..depth).try_fold(pass.word(0).to_owned(), |text, _| with_variables(scope, &text));
-    let text = text.ok_or("the address is too long: shorten it and import again")?;
+    let text = scope.variables.expand(pass.word(0)).ok_or("the address is too long: shorten it and import again")?;
+    if assignments::is_uncertain(&text) {
+        return Err(
+            "the import cannot tell which value a variable in the address had, because an `if`, `auth_request`, \
+                    a regular expression or a module may have changed it: set `upstream` and `rewrite`",
+        );
+    }
     if names::in_text(&text).any(|name| name.starts_with(UNKNOWN)) {
         return Err("the address has a path or query that `set` copied between rewrites: set `upstream` and `rewrite`");
     }
@@ -114,45 +114,6 @@ pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, 
         return Err("credentials in the address are not imported: add an upstream with `credentials`");
     }
     Ok(PassAddress { is_tls, server: server.to_owned(), path, drops_query })
-}
-
-/// Whether each variable is set once, and before others read it. A variable inside another then has its final value.
-fn has_constant_variables(scope: &BlockScope<'_>) -> bool {
-    let mut later = BTreeSet::new();
-    let sets = scope.levels.iter().flat_map(|level| level.iter()).filter(|one| one.name == "set");
-    sets.rev().all(|set| {
-        let value = set.word(1).to_ascii_lowercase();
-        let mut read = value.split('$').skip(1).filter_map(|part| {
-            part.trim_start_matches('{').split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').next()
-        });
-        later.insert(set.word(0).trim_start_matches('$').to_ascii_lowercase()) && !read.any(|name| later.contains(name))
-    })
-}
-
-/// Expands the variables defined by `set`, and leaves all others unchanged. `None` if the text or the result is too long.
-pub fn with_variables(scope: &BlockScope<'_>, text: &str) -> Option<String> {
-    let mut filled = String::new();
-    let mut parts = text.split('$');
-    filled.push_str(parts.next().unwrap_or_default());
-    for part in parts {
-        if filled.len().max(text.len()) > URL_BYTES_MAX {
-            return None;
-        }
-        let is_braced = part.starts_with('{');
-        let start = part.trim_start_matches('{');
-        let rest = start.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || letter == '_');
-        let name = start.get(..start.len() - rest.len()).unwrap_or_default();
-        // The last assignment wins.
-        let mut sets = scope.levels.iter().flat_map(|level| level.iter().copied()).filter(|one| one.name == "set");
-        match sets.rfind(|set| set.word(0).strip_prefix('$').is_some_and(|own| own == name)) {
-            Some(set) => {
-                filled.push_str(&rewritten::value_of(scope, set));
-                filled.push_str(if is_braced { rest.trim_start_matches('}') } else { rest });
-            }
-            None => filled.extend(["$", part]),
-        }
-    }
-    (filled.len() <= URL_BYTES_MAX).then_some(filled)
 }
 
 /// The name of the upstream for an address.
@@ -243,7 +204,7 @@ pub fn custom_host<'a>(scope: &BlockScope<'a>, address: &PassAddress) -> Option<
 
 /// The field `host` for such a directive. `None` if its value depends on the request.
 pub fn fixed_host(scope: &BlockScope<'_>, header: &Directive) -> Option<Value> {
-    crate::header::fixed_host(&with_variables(scope, header.word(1))?)
+    crate::header::fixed_host(&scope.variables.expand(header.word(1))?)
 }
 
 fn targets(group: &Directive, scheme: &str, remarks: &mut Vec<Remark>) -> Vec<Value> {
