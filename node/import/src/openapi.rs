@@ -82,7 +82,9 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
     };
     fields::report_unknown(draft, root);
     let rules = SecurityRules::new(draft, root);
-    for group in groups(draft, root, &own, &title, &rules) {
+    let mut groups = groups(draft, root, &own, &title, &rules);
+    let narrowed = segments::narrow(&mut groups, &budget);
+    for (group, narrowed) in groups.into_iter().zip(narrowed) {
         let (upstream, base) = &group.server;
         let names_base = *base != own.1 || (draft.attached.is_none() && !base.is_empty());
         let base = if base.is_empty() { "/" } else { base };
@@ -92,7 +94,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         let named = written.map(|path| format!("{base}{}", without_query(path).replace(['.', ':'], "/")));
         let mut route = RouteDraft {
             name: route_name(named.as_ref().unwrap_or(&group.pattern)),
-            conditions: group.conditions,
+            conditions: narrowed.unwrap_or(group.conditions),
             line: group.line,
             methods: group.methods,
             paths: vec![path::exact(&group.pattern, None)],

@@ -161,3 +161,14 @@ fn amazon_extensions_are_flagged_only_if_they_had_an_effect() {
     assert!(imported.says(Changed, "binary-media-types"));
     assert!(openapi("paths: { /a: { get: { x-amazon-apigateway-integration: {} } } }").says(Exposed, "backend"));
 }
+
+#[test]
+fn a_parameter_inside_a_segment_takes_no_requests_of_a_wider_path() {
+    let with = |open: &str| {
+        openapi(&format!("paths: {{ '{open}': {{ get: {{ security: [] }} }}, '/s/{{a}}/{{b}}': {{ get: {{}} }} }}"))
+    };
+    let tested = with("/s/{a}.png/info").whole();
+    assert_eq!(tested.1["routes"]["s-part1-info"]["match"], json!({ "params": { "part1": { "regex": r".+\.png" } } }));
+    assert!(with("/t/{a}.png/info").1["routes"]["t-part1-info"]["match"].is_null());
+    assert!(with("/s/{a}%20x/info").says(Exposed, "gets some requests of /s/{a}/{b}"));
+}
