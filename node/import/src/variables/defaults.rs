@@ -1,7 +1,13 @@
 //! Removes secrets from the defaults of references that were not filled in. Such a default is never used, but its
 //! reference may be copied to the resource file or quoted in a remark.
 
-use super::split_name;
+use super::{
+    split_name,
+    template::{
+        self,
+        TemplateToken::{Quoted, Unreadable, Word},
+    },
+};
 use crate::secret;
 
 const REDACTED: &str = "REDACTED";
@@ -22,20 +28,17 @@ fn after_each(text: &str, open: &str, edit: fn(&str) -> Option<String>) -> Strin
 /// `env "NAME" | default "x" }}`, in any order. Every string but the variable's name counts as a default.
 fn of_template(text: &str) -> Option<String> {
     let (action, after) = text.split_once("}}")?;
-    let is_quote = |letter: char| matches!(letter, '"' | '`');
-    // Inside a YAML or JSON string, the quotes are escaped.
-    let content = |part: &str| part.trim_end_matches(['"', '`', '\\']).to_owned();
-    let parts: Vec<&str> = action.split_inclusive(is_quote).collect();
-    let name_at = parts.iter().position(|part| content(part).trim_end().ends_with("env"))? + 1;
-    let name = content(parts.get(name_at)?);
-    let has_secret_name = is_secret_name(&name);
-    let edited = parts.iter().enumerate().map(|(at, part)| {
-        let value = content(part);
-        if at % 2 == 1 && at != name_at && !value.is_empty() && (has_secret_name || has_secret(&value)) {
-            part.replacen(&value, REDACTED, 1)
-        } else {
-            (*part).to_owned()
+    let tokens = template::tokens(action);
+    let string = |token| if let Quoted(value) | Unreadable(value) = token { Some(value) } else { None };
+    let is_before_env = |(_, (_, token)): &(usize, &(&str, _))| !matches!(*token, Word(word) if word.ends_with("env"));
+    let mut from_env = tokens.iter().enumerate().skip_while(is_before_env);
+    let (name_at, name) = from_env.find_map(|(at, (_, token))| Some((at, string(*token)?)))?;
+    let has_secret_name = is_secret_name(name);
+    let edited = tokens.iter().enumerate().map(|(at, (source, token))| match string(*token) {
+        Some(value) if at != name_at && !value.is_empty() && (has_secret_name || has_secret(value)) => {
+            source.replacen(value, REDACTED, 1)
         }
+        _ => (*source).to_owned(),
     });
     Some(edited.collect::<String>() + "}}" + after)
 }

@@ -3,19 +3,22 @@
 
 use std::collections::BTreeMap;
 
+/// The quotes of a string. They are escaped if the template is inside a YAML or JSON string.
+const QUOTES: [&str; 3] = ["\\\"", "\"", "`"];
+
 #[derive(Clone, Copy, Debug)]
-enum TemplateToken<'t> {
-    /// A function's name, a parenthesis or a pipe.
+pub enum TemplateToken<'t> {
+    /// A function's name, or one other character, such as a parenthesis or a pipe.
     Word(&'t str),
     Quoted(&'t str),
+    /// A string that has an escape or is not closed.
+    Unreadable(&'t str),
 }
 
 /// The value of the text between `{{` and `}}`. `None` if it does anything but read one of these variables.
 pub fn evaluate(action: &str, values: &BTreeMap<String, String>) -> Option<String> {
     use TemplateToken::{Quoted, Word};
-    // A file that was converted to JSON has its quotes escaped.
-    let action = action.replace("\\\"", "\"");
-    let tokens = tokens(&action)?;
+    let tokens: Vec<_> = tokens(action).into_iter().map(|(_, token)| token).collect();
     let mut stages = tokens.split(|token| matches!(token, Word("|")));
     let or = |value: &str, default: &str| if value.is_empty() { default } else { value }.to_owned();
     let first = match stages.next()? {
@@ -39,21 +42,26 @@ pub fn evaluate(action: &str, values: &BTreeMap<String, String>) -> Option<Strin
     })
 }
 
-/// `None` if a string is not closed or has an escape.
-fn tokens(action: &str) -> Option<Vec<TemplateToken<'_>>> {
-    let (mut found, mut rest) = (Vec::new(), action.trim_start());
-    while let Some(first) = rest.chars().next() {
-        let after = if matches!(first, '"' | '`') {
-            let (text, after) = rest.get(1..)?.split_once(first).filter(|(text, _)| !text.contains('\\'))?;
-            found.push(TemplateToken::Quoted(text));
-            after
-        } else {
-            let end = rest.find(|letter: char| !letter.is_ascii_alphanumeric()).unwrap_or(rest.len());
-            let (word, after) = rest.split_at_checked(end.max(1))?;
-            found.push(TemplateToken::Word(word));
-            after
-        };
-        rest = after.trim_start();
+/// Splits any text between `{{` and `}}`. Each token comes with its source, which includes the spaces around it.
+pub fn tokens(action: &str) -> Vec<(&str, TemplateToken<'_>)> {
+    let (mut found, mut rest) = (Vec::new(), action);
+    while let Some((token, after)) = first_token(rest.trim_start()) {
+        let after = after.trim_start();
+        found.push((rest.strip_suffix(after).unwrap_or(rest), token));
+        rest = after;
     }
-    Some(found)
+    found
+}
+
+fn first_token(text: &str) -> Option<(TemplateToken<'_>, &str)> {
+    let Some((quote, inside)) = QUOTES.iter().find_map(|quote| Some((*quote, text.strip_prefix(quote)?))) else {
+        let end = text.find(|letter: char| !letter.is_ascii_alphanumeric()).unwrap_or(text.len());
+        let (word, after) = text.split_at_checked(end.max(text.chars().next()?.len_utf8()))?;
+        return Some((TemplateToken::Word(word), after));
+    };
+    Some(match inside.split_once(quote) {
+        Some((value, after)) if !value.contains('\\') => (TemplateToken::Quoted(value), after),
+        Some((value, after)) => (TemplateToken::Unreadable(value.trim_end_matches('\\')), after),
+        None => (TemplateToken::Unreadable(inside), ""),
+    })
 }
