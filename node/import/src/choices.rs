@@ -39,8 +39,8 @@ pub struct ImportChoices {
     /// htpasswd: role that the file's users get. [default: users]
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub role: Option<String>,
-    /// nginx, Traefik, htpasswd: give the consumers of keys and password files, and the roles of those files, names that
-    /// no other import uses. Use it if the cluster gets several imports.
+    /// nginx, Traefik, htpasswd: name consumers after their key or role, and roles after their password file's path.
+    /// Use it if the cluster gets several imports. Two password files with the same path still get the same role.
     #[arg(long)]
     pub unique_names: bool,
 }

@@ -2,6 +2,7 @@
 //! added with their access rules ([`Guard`]), and the draft generates the matching fields and policies.
 
 mod conditions;
+mod copied_credentials;
 mod decided;
 mod guard;
 mod guests;
@@ -52,7 +53,9 @@ const CLOSED_ROUTES_MAX: usize = 250;
 
 /// The comment at the top of that policy.
 const OPENING: &str = "// These routes reject all requests. To open one, set its `authenticate`, permit its callers in \
-                       a policy, and delete its line.\n";
+                       a policy, and delete its line.\n\
+                       // If you import again and the new file lacks this policy, `apply` keeps it: remove it with \
+                       `quoratectl policies delete`.\n";
 
 /// Bytes of the digest in a name. More would identify a guessed key more surely, and fewer would let names collide.
 const DIGEST_BYTES: usize = 4;
@@ -305,7 +308,7 @@ impl Draft {
         })
     }
 
-    /// The role for the users of a password file. Two files never share a role.
+    /// The role for the users of a password file. Each path has its own, but another import may have the same path.
     pub fn role_of_file(&mut self, path: &str) -> String {
         let label = format!("users-{}", valid_name(path.rsplit('/').next().unwrap_or(path)));
         let wanted = self.name_of_unnamed(&label, path);

@@ -46,6 +46,9 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
                            [basic]` on their routes, and permit the role {role} in a policy"
     );
     draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
+    let message = "if you remove a user from this file and import it again, that user keeps its access: run `quoratectl \
+                   consumers delete`, or apply each version with `--owner NAME --prune`, with a NAME for this file alone";
+    draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
     if draft.choices.unique_names {
         let message = "a user name has one password in the cluster: if a name is already taken, `quoratectl keys import` \
                        skips it, and that user gets 403 on this role's routes: give the user another name, or add the \
@@ -73,13 +76,17 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
             continue;
         }
         if draft.choices.unique_names {
+            draft.report_encoded_user(user, number);
             let consumer = draft.new_consumer(&name_in_role(user, &role));
             draft.put(Section::Consumers, consumer.clone(), json!({ "roles": [role], "user": user }), Vec::new());
             draft.users.push((user.to_owned(), consumer));
             continue;
         }
         let consumer = draft.new_consumer(user);
-        let message = format!("user {user:?} is imported as consumer {consumer}; the user name does not change");
+        let message = format!(
+            "user {user:?} is imported as consumer {consumer}, which is the name that upstreams get; the user name \
+             does not change"
+        );
         let is_renamed = consumer != user;
         let remarks = is_renamed.then(|| draft.remark(RemarkKind::Changed, number, message)).into_iter().collect();
         draft.put(Section::Consumers, consumer.clone(), json!({ "roles": [role] }), remarks);
@@ -99,7 +106,10 @@ fn name_in_role(user: &str, role: &str) -> String {
 pub fn users_of(draft: &mut Draft, path: &str) -> (String, String) {
     let role = draft.role_of_file(path);
     let rest = match draft.choices.unique_names {
-        true => " and --unique-names",
+        true => {
+            " and --unique-names. If another import has a different file at this path, its users pass here too: change \
+             the path in one configuration"
+        }
         false => ". If another import has a role of that name, its users pass here too: use --unique-names",
     };
     let message = format!(
@@ -134,6 +144,9 @@ impl Draft {
                 Err("a user of this name has another password elsewhere")
             };
         }
+        if self.choices.unique_names {
+            self.report_encoded_user(user, 0);
+        }
         let consumer = self.new_consumer(user);
         let (fields, effect) = match self.choices.unique_names {
             true => (json!({ "user": user }), "; the user name does not change"),
@@ -145,6 +158,15 @@ impl Draft {
         self.users.push((user.to_owned(), consumer.clone()));
         self.user_owners.insert(user.to_owned(), (consumer.clone(), hash.to_owned()));
         Ok(consumer)
+    }
+
+    /// Reports the first user name that a header rule encodes when it reads the attribute `user`.
+    fn report_encoded_user(&mut self, user: &str, line: u32) {
+        if !user.is_ascii() || user.contains('%') || user.trim() != user {
+            let message = "a user name with `%`, characters outside ASCII or a space at either end is percent-encoded in a \
+                           header that names the user, so `José` arrives as `Jos%C3%A9`: decode it in the upstream";
+            self.remark_once(self.remark(RemarkKind::Changed, line, message));
+        }
     }
 }
 

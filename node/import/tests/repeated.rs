@@ -14,6 +14,8 @@ use serde_json::{Value, json};
 const SECRET: &str = "k2dddd3333eeee4444ffff";
 const LOGIN: &str = "auth_basic a; auth_basic_user_file /a/users;";
 const BASIC: &str = "basicAuth: { users: ['ann:x'] }";
+const JWT_USER: &str =
+    "consumers: [{ username: c, plugins: { jwt-auth: { key: k, secret: k2dddd3333eeee4444ffff5555gggg6666 } } }]";
 const KEY_CHECK: &str = "if ($http_x_api_key != tulip) { return 401; }";
 
 fn chosen(source: ImportSource, text: &str, choices: &ImportChoices) -> Imported {
@@ -174,7 +176,7 @@ fn a_rejection_keeps_its_status_or_is_reported() {
     let lists = traefik(&[hidden, "ipAllowList: { sourceRange: [10.1.0.0/16] }"]);
     assert!(lists.says(Changed, "m1 rejected now get 404 instead of 403"));
     assert!(traefik(&[hidden, BASIC]).says(Changed, "credential now get 401 instead of 404"));
-    assert!(!traefik(&[BASIC, hidden]).says(Changed, "instead of"));
+    assert!(!traefik(&[BASIC, hidden]).says(Changed, "instead of 404"));
 
     let consumer = "consumers: [{ username: c, plugins: { limit-count: { count: 1, time_window: 60 } } }]";
     assert_eq!(apisix("key-auth: {}", consumer).route()["errors"]["rate-limited"]["status"], 503);
@@ -192,4 +194,59 @@ fn hosts_that_cannot_work_are_reported() {
     let imported = chosen(Traefik, text, &ImportChoices { acme_terms_agreed: true, ..ImportChoices::default() });
     assert!(imported.says(Closed, "--env"));
     assert!(imported.says(Missing, "a.localhost") && imported.1["certificates"].is_null());
+}
+
+#[test]
+fn unique_names_keep_the_warning_about_a_shared_role() {
+    assert!(unique("", LOGIN, "").says(Changed, "its users pass here too"));
+}
+
+#[test]
+fn what_a_second_import_leaves_in_force_is_named() {
+    assert!(Imported::new(Htpasswd, "users", "ann:x").says(Changed, "--prune"));
+    let closed = nginx("", "auth_jwt on;", "");
+    assert!(closed.1["policies"]["closed-by-import"].as_str().unwrap().contains("quoratectl policies delete"));
+}
+
+#[test]
+fn a_header_that_copies_the_credential_is_reported() {
+    let copy = |hides: bool| {
+        let add = "{ name: request-transformer, config: { add: { headers: ['X-Copy:$(headers.apikey)'] } } }";
+        kong(&format!("{{ name: key-auth, config: {{ hide_credentials: {hides} }} }}, {add}"), "")
+    };
+    for imported in [
+        nginx("", &format!("{KEY_CHECK} proxy_set_header X-Copy $http_x_api_key;"), ""),
+        nginx("", &format!("{LOGIN} proxy_set_header X-Copy $host/$http_authorization;"), ""),
+        apisix("key-auth: { query: k }, proxy-rewrite: { headers: { set: { X-Copy: $arg_k } } }", ""),
+        copy(false),
+    ] {
+        assert!(imported.says(Missing, "header X-Copy is not sent"), "{}", imported.0.resources);
+    }
+    let token = apisix("jwt-auth: {}, proxy-rewrite: { headers: { set: { X-Copy: $http_authorization } } }", JWT_USER);
+    assert_eq!(token.upstream()["forward_token"], true);
+    for imported in [token, copy(true), nginx("", "proxy_set_header X-Copy $http_authorization;", "")] {
+        assert!(!imported.says(Missing, "is not sent"), "{}", imported.0.resources);
+    }
+}
+
+#[test]
+fn user_names_that_headers_encode_are_reported() {
+    let choices = ImportChoices { unique_names: true, ..ImportChoices::default() };
+    for (user, is_encoded) in [("jörg", true), ("a%b", true), ("a b", false)] {
+        let text = format!(
+            "http: {{ routers: {{ a: {{ rule: 'Path(`/a`)', service: s, middlewares: [m] }} }}, \
+             middlewares: {{ m: {{ basicAuth: {{ users: ['{user}:x'], headerField: X-User }} }} }}, \
+             services: {{ s: {{ loadBalancer: {{ servers: [{{ url: 'http://a.test' }}] }} }} }} }}"
+        );
+        for imported in [chosen(Htpasswd, &format!("{user}:x"), &choices), chosen(Traefik, &text, &choices)] {
+            assert_eq!(imported.says(Changed, "percent-encoded"), is_encoded, "{user}");
+        }
+    }
+}
+
+#[test]
+fn the_status_for_a_user_of_another_list_is_reported() {
+    for imported in [nginx("", LOGIN, ""), traefik(&[BASIC])] {
+        assert!(imported.says(Changed, "only other routes accept now get 403 instead of 401"));
+    }
 }

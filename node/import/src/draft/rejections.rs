@@ -15,6 +15,11 @@ impl RouteDraft {
         self.rejected_with("unauthenticated", status, "requests from a denied address without a valid credential");
     }
 
+    /// Records that the old gateway did not know the users of other lists, whereas here they are only forbidden.
+    pub fn checked_own_users(&mut self) {
+        self.rejected_with("forbidden", 401, "requests with a password that only other routes accept");
+    }
+
     /// The status with which the route responds to one kind of rejection.
     pub fn status_of(&self, problem: &str) -> u64 {
         let standard = match problem {

@@ -240,6 +240,7 @@ impl Draft {
     /// The last steps before a route's fields are written.
     pub(super) fn finish(&mut self, route: &mut RouteDraft) {
         self.report_header_keys(route);
+        self.report_copied_credentials(route);
         self.report_statuses(route);
         self.copy_upstreams(route);
         if route.guard.reads_address() && !route.guard.is_closed {

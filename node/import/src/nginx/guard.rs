@@ -95,6 +95,7 @@ fn require_password(draft: &mut Draft, file: &Directive, guests: Option<GuestAcc
     }
     (guard.methods, guard.allowed, guard.guests) = (vec!["basic".to_owned()], vec![role], guests);
     route.forward_key = true;
+    route.checked_own_users();
     draft.remark_once(remark(RemarkKind::Changed, file, format!("auth_basic: {message}")));
 }
 

@@ -31,6 +31,7 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
         Ok(allowed) => {
             route.guard.methods = vec!["basic".to_owned()];
             route.guard.allowed = allowed;
+            route.checked_own_users();
             route.forward_key = config.any_case("removeHeader").truth() != Some(true);
         }
         Err(reason) => {
