@@ -100,8 +100,7 @@ impl Electorate {
     pub(crate) fn check_caller(&self, caller: AuthenticatedNode) -> Result<(), Status> {
         let applied = self.applied.borrow();
         let raft_status = self.raft_status.get().map(|raft_status| Arc::clone(&raft_status.borrow()));
-        let none = BTreeSet::new();
-        check(&applied.state.registry, raft_status.as_ref().map_or(&none, |raft_status| &raft_status.voters), caller)
+        check(&applied.state.registry, raft_status.as_ref().map_or(&[], |raft_status| &raft_status.voter_sets), caller)
     }
 
     /// Checks whether a peer's response with this vote may end this node's leadership or candidacy. The error says why
@@ -137,7 +136,7 @@ impl Electorate {
     }
 }
 
-fn check(registry: &Registry, voters: &BTreeSet<NodeId>, caller: AuthenticatedNode) -> Result<(), Status> {
+fn check(registry: &Registry, voter_sets: &[BTreeSet<NodeId>], caller: AuthenticatedNode) -> Result<(), Status> {
     use member::MemberStanding::{Eligible, Learner, Leaving};
     // Before the cluster is initialized there is no registry to check against.
     if !registry.is_initialized() {
@@ -146,12 +145,17 @@ fn check(registry: &Registry, voters: &BTreeSet<NodeId>, caller: AuthenticatedNo
     let AuthenticatedNode { node, endorsed_at } = caller;
     let knows_less = registry.revision < endorsed_at;
     let standing = |node: &NodeId| registry.members.get(node).map(|member| member.standing);
+    let needs_others = |voters: &BTreeSet<NodeId>| {
+        voters.iter().filter(|voter| standing(voter) == Some(Eligible)).count() * 2 <= voters.len()
+    };
+    let mut own_sets = voter_sets.iter().filter(|voters| voters.contains(&node));
     let may_lead = match standing(&node) {
         Some(Eligible) => true,
         // A demoted voter hands over leadership before Raft removes its vote.
-        Some(Learner) => knows_less || voters.contains(&node),
-        // A leaving voter may lead until an eligible voter can take over.
-        Some(Leaving) => voters.contains(&node) && !voters.iter().any(|voter| standing(voter) == Some(Eligible)),
+        Some(Learner) => knows_less || own_sets.next().is_some(),
+        // While the eligible voters are no majority, a leaving one may have the only copy of committed entries, and it
+        // cannot vote for a node that lacks them.
+        Some(Leaving) => own_sets.any(needs_others),
         None if node < registry.next_member => return Err(removed(node)),
         None => knows_less,
     };
@@ -209,8 +213,7 @@ mod tests {
     }
 
     fn code(registry: &Registry, node: NodeId, endorsed_at: u64) -> Code {
-        let voters = BTreeSet::from([1, 2, 3]);
-        check(registry, &voters, AuthenticatedNode { node, endorsed_at })
+        check(registry, &[BTreeSet::from([1, 2, 3])], AuthenticatedNode { node, endorsed_at })
             .map_or_else(|status| status.code(), |()| Code::Ok)
     }
 
@@ -234,13 +237,49 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_leader_is_not_followed_unless_it_is_the_only_voter() {
+    fn a_removed_leader_is_followed_only_while_the_others_are_no_majority() {
         let mut registry = registry();
         set(&mut registry, 1, Wanted::Leaving);
         assert_eq!(code(&registry, 1, 99), Code::NotFound);
         set(&mut registry, 2, Wanted::Learner);
-        set(&mut registry, 3, Wanted::Learner);
         assert_eq!(code(&registry, 1, 0), Code::Ok, "the next one has to get its log from somewhere");
         assert_eq!(code(&registry, 2, 0), Code::Ok, "demoted, but raft has not taken its vote yet");
+    }
+
+    /// Tries every combination of standings and log lengths. A voter grants its vote to a candidate that passes the check
+    /// and whose log is not shorter.
+    #[test]
+    fn running_voters_can_always_elect_a_leader() {
+        for count in 1..=4_u32 {
+            let voters = [(1..=u64::from(count)).collect::<BTreeSet<NodeId>>()];
+            let digit = |number: u64, base: u64, id: NodeId| number / base.pow(u32::try_from(id - 1).unwrap()) % base;
+            for (standings, logs) in
+                (0..3_u64.pow(count)).flat_map(|it| (0..4_u64.pow(count)).map(move |logs| (it, logs)))
+            {
+                let mut registry = registry();
+                for id in &voters[0] {
+                    let standing = usize::try_from(digit(standings, 3, *id)).unwrap();
+                    set(&mut registry, *id, [Wanted::Eligible, Wanted::Learner, Wanted::Leaving][standing]);
+                }
+                let wins = |node: &NodeId| {
+                    let is_accepted =
+                        check(&registry, &voters, AuthenticatedNode { node: *node, endorsed_at: 0 }).is_ok();
+                    let votes = voters[0].iter().filter(|voter| digit(logs, 4, **voter) <= digit(logs, 4, *node));
+                    is_accepted && votes.count() * 2 > voters[0].len()
+                };
+                assert!(voters[0].iter().any(wins), "{count} voters, standings {standings}, logs {logs}");
+            }
+        }
+    }
+
+    #[test]
+    fn in_joint_consensus_each_set_of_voters_needs_its_own_majority() {
+        let mut registry = registry();
+        set(&mut registry, 1, Wanted::Leaving);
+        set(&mut registry, 4, Wanted::Eligible);
+        let caller = AuthenticatedNode { node: 1, endorsed_at: 0 };
+        assert!(check(&registry, &[BTreeSet::from([1, 2]), BTreeSet::from([2, 3, 4])], caller).is_ok());
+        assert!(check(&registry, &[BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3, 4])], caller).is_err());
+        assert!(check(&registry, &[BTreeSet::from([2])], caller).is_err(), "it has lost its vote");
     }
 }

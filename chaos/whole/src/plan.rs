@@ -4,6 +4,7 @@ mod date_step;
 mod low_disk;
 mod mixed;
 mod old_disk;
+mod removals;
 mod takeover;
 
 use super::{Mutation, record::Figures, shape::Shape};
@@ -205,6 +206,9 @@ impl Plan {
         }
         if shape.takeover {
             plan.lose_voters_one_timeout_apart(&mut random);
+        }
+        if shape.removals {
+            plan.remove_a_majority(&mut random);
         }
         if shape.low_disk {
             plan.fill_the_voters_disks(&mut random);

@@ -46,6 +46,9 @@ pub(super) struct Shape {
     /// Inject no faults but these: voters die one voter timeout apart. Needs more nodes than voters.
     #[arg(long, requires = "nodes", conflicts_with_all = ["calm", "failover", "old_disk", "low_disk", "date_step", "regions", "timing"])]
     pub(super) takeover: bool,
+    /// Inject no faults but these: a majority of the voters is removed at once, and the leader may restart meanwhile.
+    #[arg(long, conflicts_with_all = ["calm", "failover", "old_disk", "low_disk", "date_step", "takeover"])]
+    pub(super) removals: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -64,7 +67,13 @@ impl Shape {
 
     /// Whether the seed chooses faults, and slow disks, links and workers.
     pub(super) const fn is_hostile(&self) -> bool {
-        !self.calm && !self.date_step && !self.failover && !self.old_disk && !self.low_disk && !self.takeover
+        !(self.calm
+            || self.date_step
+            || self.failover
+            || self.old_disk
+            || self.low_disk
+            || self.takeover
+            || self.removals)
     }
 
     /// The timing of all nodes; `None` if they differ.
@@ -109,6 +118,7 @@ impl Shape {
             .chain(self.old_disk.then(|| "--old-disk".to_owned()))
             .chain(self.low_disk.then(|| "--low-disk".to_owned()))
             .chain(self.takeover.then(|| "--takeover".to_owned()))
+            .chain(self.removals.then(|| "--removals".to_owned()))
             .collect()
     }
 }

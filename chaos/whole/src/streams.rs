@@ -64,8 +64,9 @@ impl Streams {
                 let least_us = handle.timing().lease.as_micros() * u128::from(OUTLASTS_PERCENT) / 100;
                 // Without a spare, the second death of a takeover costs the majority.
                 let lacks_spare = cluster.shape.takeover && cluster.shape.nodes == Some(3);
-                let has_partitions = cluster.shape.is_hostile() || cluster.shape.old_disk || lacks_spare;
-                if cut > 0 && expiry_us > 0 && (without_us < least_us || !has_partitions) {
+                let shape = cluster.shape;
+                let may_lose_leases = shape.is_hostile() || shape.old_disk || shape.removals || lacks_spare;
+                if cut > 0 && expiry_us > 0 && (without_us < least_us || !may_lose_leases) {
                     cluster
                         .record
                         .violated(format!("G5: node {} cut its streams {without_us} µs after its lease", seat.id));

@@ -70,6 +70,13 @@ fn only_a_spare_keeps_writes_going_when_a_second_voter_dies() {
     assert!(!held && said.contains("no write was acknowledged"), "{said}");
 }
 
+/// In seed 19, a leader commits its own removal while the only other voter cannot win an election without it.
+#[test]
+fn writes_resume_after_a_majority_of_the_voters_is_removed() {
+    let (held, said) = whole(&["--removals", "--seed", "19"]);
+    assert!(held && number_after(&said, "leaders=") >= 3, "{said}");
+}
+
 #[test]
 fn three_regions_survive_their_leader() {
     let (held, said) = whole(&["--seed", "1", "--nodes", "3", "--regions", "3", "--seconds", "6", "--failover"]);

@@ -63,6 +63,8 @@ pub(crate) struct RaftStatus {
     pub(crate) snapshot: u64,
     /// All voters. During joint consensus, the union of both sets.
     pub(crate) voters: BTreeSet<NodeId>,
+    /// The sets of voters of which each must have a majority: two during joint consensus, otherwise one.
+    pub(crate) voter_sets: Vec<BTreeSet<NodeId>>,
     /// Every node in Raft's membership, with its address.
     pub(crate) peers: Arc<BTreeMap<NodeId, String>>,
     /// The entry that set the membership.
@@ -101,6 +103,7 @@ impl RaftStatus {
             committed: index(&metrics.local_committed),
             snapshot: index(&metrics.snapshot),
             voters: membership.voter_ids().collect(),
+            voter_sets: membership.get_joint_config().clone(),
             peers,
             membership: set_by,
             joint: membership.get_joint_config().len() > 1,
