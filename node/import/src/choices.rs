@@ -39,8 +39,9 @@ pub struct ImportChoices {
     /// htpasswd: role that the file's users get. [default: users]
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub role: Option<String>,
-    /// nginx, Traefik, htpasswd: name consumers after their key or role, and roles after their password file's path.
-    /// Use it if the cluster gets several imports. Two password files with the same path still get the same role.
+    /// All but OpenAPI: name consumers after their key or role, roles after their password file's path, and the secrets
+    /// of headers after their value. Use it if the cluster gets several imports. Two password files with the same path
+    /// still get the same role.
     #[arg(long)]
     pub unique_names: bool,
 }
@@ -82,7 +83,7 @@ impl ImportChoices {
             ("--acme-terms-agreed", *acme_terms_agreed, &[Kong, Traefik]),
             ("--secrets", secrets.is_some(), &[Kong, Apisix, Nginx, Traefik]),
             ("--role", role.is_some(), &[Htpasswd]),
-            ("--unique-names", *unique_names, &[Nginx, Traefik, Htpasswd]),
+            ("--unique-names", *unique_names, &[Kong, Apisix, Nginx, Traefik, Htpasswd]),
             ("--router", router.is_some(), &[Apisix]),
         ] {
             if is_given && !sources.contains(&source) {

@@ -250,3 +250,17 @@ fn the_status_for_a_user_of_another_list_is_reported() {
         assert!(imported.says(Changed, "only other routes accept now get 403 instead of 401"));
     }
 }
+
+#[test]
+fn with_unique_names_no_import_replaces_the_header_secret_of_another() {
+    let header = |token: &str| format!("proxy_set_header Authorization 'Bearer {token}';");
+    let name = |imported: Imported| {
+        let [secret] = &imported.0.secrets[..] else { panic!("{}", imported.0.resources) };
+        assert!(imported.0.resources.contains(&format!("secret:{}", secret.name)));
+        secret.name.clone()
+    };
+    let [first, again, other] = [SECRET, SECRET, "k3aaaa5555"].map(|token| name(unique("", &header(token), "")));
+    assert_eq!(first, again);
+    assert_ne!(first, other);
+    assert_eq!(name(nginx("", &header(SECRET), "")), "header-authorization");
+}

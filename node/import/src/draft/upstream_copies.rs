@@ -18,7 +18,7 @@ impl Draft {
         }
         let key = (name.to_ascii_lowercase(), value.to_owned());
         let secret = self.header_secrets.get(&key).cloned().unwrap_or_else(|| {
-            let secret = self.secret_name(&format!("header-{name}"));
+            let secret = self.secret_name(&self.name_of_unnamed(&format!("header-{}", key.0), value));
             self.secrets.push(CarriedSecret { name: secret.clone(), value: Some(value.to_owned()), user: None });
             self.header_secrets.insert(key, secret.clone());
             secret
