@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Records of one subject: a day of minutes, and room for the months beside them.
-pub(super) const SUBJECT_RECORDS_MAX: usize = 2_048;
+const SUBJECT_RECORDS_MAX: usize = 2_048;
+/// Windows in one run. Finding or adding a record reads a whole run.
+const RUN_WINDOWS_MAX: usize = 16;
 const MINUTE_MS: u64 = 60_000;
 
 /// The records of one subject, in the order of their numbers. The stored layout is frozen.
@@ -69,6 +71,11 @@ impl SubjectRecords {
         })
     }
 
+    /// Whether there are more records than a subject may have.
+    pub(super) fn is_too_long(&self) -> bool {
+        self.0.len() * RUN_WINDOWS_MAX > SUBJECT_RECORDS_MAX && self.numbers().count() > SUBJECT_RECORDS_MAX
+    }
+
     /// These records and a further one.
     pub(super) fn with(&self, record: UsageRecord) -> Self {
         let (last, earlier) = self.0.split_last().map_or((None, &[][..]), |(last, earlier)| (Some(last), earlier));
@@ -77,8 +84,7 @@ impl SubjectRecords {
 
     /// Whether there are some records, in order, with numbers below `next`.
     pub(super) fn check(&self, next: u64) -> bool {
-        (1..=SUBJECT_RECORDS_MAX).contains(&self.numbers().count())
-            && self.numbers().chain([next]).is_sorted_by(|one, other| one < other)
+        !self.0.is_empty() && !self.is_too_long() && self.numbers().chain([next]).is_sorted_by(|one, other| one < other)
     }
 
     /// Replaces the labels of the usual records with equal ones that take less memory.
@@ -105,10 +111,9 @@ impl SubjectRecords {
             let has_same_terms = |next: &&UsageRecord| next.labels == labels && next.amount == amount;
             bytes.clear();
             last.write(WholeWindow::default(), &mut bytes);
-            while let Some(next) = records.peek().filter(has_same_terms).and_then(WholeWindow::of)
-                && last.number < next.number
-                && last.end <= next.start
-            {
+            for _ in 1..RUN_WINDOWS_MAX {
+                let next = records.peek().filter(has_same_terms).and_then(WholeWindow::of);
+                let Some(next) = next.filter(|next| last.number < next.number && last.end <= next.start) else { break };
                 next.write(std::mem::replace(&mut last, next), &mut bytes);
                 records.next();
             }
@@ -297,6 +302,17 @@ mod tests {
         let packed = SubjectRecords::from(year.collect::<Vec<_>>());
         let [run] = &*packed.0 else { panic!("{packed:?}") };
         assert!((1..=12 * 11).contains(&run.parts().0.len()), "{run:?}");
+    }
+
+    #[test]
+    fn a_long_history_is_divided_into_runs_and_has_a_cap() {
+        let records: Vec<_> = (0..=SUBJECT_RECORDS_MAX as u64).map(|it| month(it, it * MONTH, "free")).collect();
+        let (last, earlier) = records.split_last().unwrap();
+        let full = earlier.iter().fold(SubjectRecords::default(), |all, record| all.with(record.clone()));
+        assert_eq!(full, SubjectRecords::from(earlier.to_vec()));
+        assert_eq!(full.0.len(), SUBJECT_RECORDS_MAX / RUN_WINDOWS_MAX);
+        assert!(earlier.iter().all(|record| full.get(record.number).as_ref() == Some(record)));
+        assert!(!full.is_too_long() && full.with(last.clone()).is_too_long());
     }
 
     #[test]

@@ -1,11 +1,6 @@
 //! The records in memory: by subject for reports, and by number for cursors.
 
-use super::{
-    UsageLedger,
-    number_index::NumberIndex,
-    packed::{SUBJECT_RECORDS_MAX, SubjectRecords},
-    record::UsageRecord,
-};
+use super::{UsageLedger, number_index::NumberIndex, packed::SubjectRecords, record::UsageRecord};
 use crate::{
     allowance::BucketId,
     limit::Window,
@@ -44,8 +39,8 @@ impl UsageLedger {
         let record = UsageRecord { number, ..record };
         let records = known.map_or(&SubjectRecords::default(), |known| known).with(record);
         // The shortest windows go first, so that a quota that is `/min` by mistake does not displace its months.
-        let is_full = records.numbers().count() > SUBJECT_RECORDS_MAX;
-        let least = is_full.then(|| records.iter().min_by_key(|it| it.labels.window.longest_ms())).flatten();
+        let least =
+            records.is_too_long().then(|| records.iter().min_by_key(|it| it.labels.window.longest_ms())).flatten();
         let shared = self.known_id(id).unwrap_or_else(|| Arc::new(id.clone()));
         self.records.by_number.set(number, Some(&shared));
         self.records.subjects.insert(shared, Arc::new(records));
