@@ -1,6 +1,7 @@
 //! Decides which nodes this node accepts as its leader. openraft follows any node that presents a higher vote, so every
 //! Raft message, and every response that carries a vote, is checked here first. Each check uses this node's current
-//! state, so a node that is removed or loses its vote is rejected immediately, on open streams too.
+//! state, so a node that is removed or loses its vote is rejected immediately, on open streams too. The exception is a
+//! removed voter without which the others are no majority.
 //!
 //! A lagging follower knows less than its caller. It may know the leader only as a learner, or not at all, and can only
 //! learn otherwise by following it. Such a caller presents endorsements ([`crate::Endorsed`]). They count only on

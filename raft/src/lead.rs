@@ -141,7 +141,7 @@ impl Node {
     }
 
     /// Whether a command removes this node's own vote. Another node should be leading when it is applied: followers
-    /// accept nothing from a removed leader, and would have to wait for an election timeout.
+    /// usually accept nothing from a removed leader, and would have to wait for an election timeout.
     fn ends_own_vote(&self, command: &Command) -> bool {
         matches!(command, Command::SetStanding { id, standing } if *id == self.id && *standing != MemberStanding::Eligible)
             || matches!(command, Command::RemoveMember { id, .. } if *id == self.id)

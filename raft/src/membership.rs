@@ -264,12 +264,12 @@ fn voters(cluster: &ClusterView) -> Option<Step> {
     if let Some(heir) = voters.iter().copied().find(|id| cluster.voters.contains(id) && cluster.is_ready(*id)) {
         return Some(Step::HandOver(heir));
     }
-    // The successor must become a voter before this leader can transfer leadership to it.
-    let with_me: BTreeSet<NodeId> = voters.into_iter().chain([cluster.me]).collect();
-    if with_me == cluster.voters {
+    // Dropping voters now could make every commit depend on one that lags because it refuses a removed leader.
+    if voters.is_subset(&cluster.voters) {
         return Some(Step::Hold("no other voter is up to date and can become leader"));
     }
-    Some(change(cluster, with_me))
+    // The successor must become a voter before this leader can transfer leadership to it.
+    Some(change(cluster, voters.into_iter().chain([cluster.me]).collect()))
 }
 
 /// Adds candidates until there are enough voters. Prefers the leader, then reachable nodes with disk space, then nodes whose zone has

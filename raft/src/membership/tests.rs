@@ -69,6 +69,16 @@ fn a_fourth_node_and_a_learner_do_not_vote() {
 }
 
 #[test]
+fn a_removed_leader_keeps_the_voters_that_follow_it_until_a_successor_is_ready() {
+    let mut cluster = three();
+    cluster.wanted.extend([(1, MemberStanding::Leaving), (2, MemberStanding::Leaving)]);
+    cluster.behind.insert(3, CAUGHT_UP_LAG_MAX + 1);
+    assert!(matches!(plan(&cluster), Some(Step::Hold(_))), "{:?}", plan(&cluster));
+    newcomer(&mut cluster, 4, MemberStanding::Eligible);
+    assert_eq!(plan(&cluster), vote([1, 3, 4]));
+}
+
+#[test]
 fn a_joint_configuration_is_completed_first() {
     assert_eq!(plan(&ClusterView { joint: true, ..three() }), Some(Step::Settle));
     assert_eq!(plan(&ClusterView { joint: true, settled: false, ..three() }), None, "it is on its way");
