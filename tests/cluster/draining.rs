@@ -187,7 +187,7 @@ fn two(address: &str, tally: &Arc<Tally>, target: &'static str) {
                 };
             let streams = join_all((0..8).map(|_| stream_of(sender.clone(), Arc::clone(tally), target)));
             drop(sender);
-            // One task for both: a request that another thread queues just as the connection ends can wait for ever,
+            // One task for both: a request that another thread queues just as the connection ends may never finish,
             // because tokio's channel may accept it after the receiver has been emptied.
             let all = tokio::time::timeout(Duration::from_secs(180), join(streams, connection));
             if all.await.is_err() {
