@@ -35,6 +35,8 @@ struct ClusterView {
     me: NodeId,
     /// Each member's standing in the registry, which is the desired state.
     wanted: BTreeMap<NodeId, MemberStanding>,
+    /// The revision at which each member last changed.
+    revisions: BTreeMap<NodeId, u64>,
     addresses: BTreeMap<NodeId, String>,
     /// The failure domains of members that name one.
     zones: BTreeMap<NodeId, String>,
@@ -76,8 +78,23 @@ impl ClusterView {
     }
 
     fn is_ready(&self, id: NodeId) -> bool {
+        self.is_eligible(id) && self.is_able(id)
+    }
+
+    fn is_able(&self, id: NodeId) -> bool {
         let has_caught_up = self.behind.get(&id).is_some_and(|lack| *lack <= CAUGHT_UP_LAG_MAX);
-        self.is_eligible(id) && self.reachable.contains(&id) && has_caught_up && !self.low_disks.contains(&id)
+        self.reachable.contains(&id) && has_caught_up && !self.low_disks.contains(&id)
+    }
+
+    /// For a removed leader, the voter that was removed or demoted last, if that was later. A node that has applied
+    /// only the leader's removal still counts on that voter for a majority, so it refuses the leader and learns no
+    /// more. Every node accepts the last one.
+    fn removed_later(&self) -> Option<NodeId> {
+        let others = self.voters.iter().copied().filter(|id| !self.is_eligible(*id));
+        let is_removed = self.wanted.get(&self.me) == Some(&MemberStanding::Leaving);
+        let are_needed = others.clone().count() * 2 >= self.voters.len();
+        let last = others.filter(|id| self.is_able(*id)).max_by_key(|id| self.revisions.get(id))?;
+        (is_removed && are_needed && self.revisions.get(&last) > self.revisions.get(&self.me)).then_some(last)
     }
 
     /// The non-voters that could vote now. Without an endorsement, lagging followers would reject a node as leader, and
@@ -171,6 +188,7 @@ fn cluster(node: &Node, leader_state: &LeaderState, steadiness: &mut Steadiness)
     ClusterView {
         me: node.id,
         wanted: registry.members.iter().map(|(id, member)| (*id, member.standing)).collect(),
+        revisions: registry.members.iter().map(|(id, member)| (*id, member.revision)).collect(),
         addresses: registry.members.iter().map(|(id, member)| (*id, member.address.clone())).collect(),
         zones: registry.members.iter().filter_map(|(id, member)| Some((*id, member.zone.clone()?))).collect(),
         voters_wanted: usize::from(registry.settings.voters),
@@ -218,6 +236,9 @@ fn plan(cluster: &ClusterView) -> Option<Step> {
     // There is nothing to reconcile before the cluster is initialized, and only one change may run at a time.
     if !cluster.wanted.contains_key(&cluster.me) || !cluster.settled {
         return None;
+    }
+    if let Some(heir) = cluster.removed_later() {
+        return Some(Step::HandOver(heir));
     }
     if cluster.joint {
         return Some(Step::Settle);

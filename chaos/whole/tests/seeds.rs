@@ -70,11 +70,14 @@ fn only_a_spare_keeps_writes_going_when_a_second_voter_dies() {
     assert!(!held && said.contains("no write was acknowledged"), "{said}");
 }
 
-/// In seed 19, a leader commits its own removal while the only other voter cannot win an election without it.
+/// In seed 19, a leader commits its own removal while the only other voter cannot win an election without it. In
+/// seed 89, the remaining voter has applied only the first of two removals, which is the leader's.
 #[test]
 fn writes_resume_after_a_majority_of_the_voters_is_removed() {
-    let (held, said) = whole(&["--removals", "--seed", "19"]);
-    assert!(held && number_after(&said, "leaders=") >= 3, "{said}");
+    for seed in ["19", "89"] {
+        let (held, said) = whole(&["--removals", "--seed", seed]);
+        assert!(held && number_after(&said, "leaders=") >= 3, "{said}");
+    }
 }
 
 #[test]

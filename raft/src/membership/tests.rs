@@ -79,6 +79,16 @@ fn a_removed_leader_keeps_the_voters_that_follow_it_until_a_successor_is_ready()
 }
 
 #[test]
+fn of_two_removed_voters_the_later_one_leads() {
+    let mut cluster = ClusterView { revisions: [(1, 5), (2, 6), (3, 7)].into(), ..three() };
+    cluster.wanted.extend([(1, MemberStanding::Leaving), (2, MemberStanding::Leaving)]);
+    assert_eq!(plan(&cluster), Some(Step::HandOver(2)), "node 3 may refuse node 1");
+    assert_eq!(plan(&ClusterView { me: 2, ..cluster.clone() }), Some(Step::HandOver(3)));
+    cluster.reachable.remove(&2);
+    assert_eq!(plan(&cluster), Some(Step::HandOver(3)));
+}
+
+#[test]
 fn a_joint_configuration_is_completed_first() {
     assert_eq!(plan(&ClusterView { joint: true, ..three() }), Some(Step::Settle));
     assert_eq!(plan(&ClusterView { joint: true, settled: false, ..three() }), None, "it is on its way");
