@@ -40,10 +40,13 @@ pub struct ImportChoices {
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub role: Option<String>,
     /// All but OpenAPI: name consumers after their key or role, roles after their password file's path, and the secrets
-    /// of headers after their value. Use it if the cluster gets several imports. Two password files with the same path
-    /// still get the same role.
+    /// of headers after their value. Use it if the cluster gets several imports.
     #[arg(long)]
     pub unique_names: bool,
+    /// nginx, Traefik: name of this configuration, which keeps the role of its password file apart from that of another
+    /// configuration's file at the same path. Use the same name when you import the configuration again.
+    #[arg(long, value_name = "NAME", requires = "unique_names", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub site: Option<String>,
 }
 
 /// How APISIX chose a route.
@@ -73,6 +76,7 @@ impl ImportChoices {
             router,
             role,
             unique_names,
+            site,
         } = self;
         let source = draft.source;
         let mut say = |message: String| draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
@@ -84,6 +88,7 @@ impl ImportChoices {
             ("--secrets", secrets.is_some(), &[Kong, Apisix, Nginx, Traefik]),
             ("--role", role.is_some(), &[Htpasswd]),
             ("--unique-names", *unique_names, &[Kong, Apisix, Nginx, Traefik, Htpasswd]),
+            ("--site", site.is_some(), &[Nginx, Traefik]),
             ("--router", router.is_some(), &[Apisix]),
         ] {
             if is_given && !sources.contains(&source) {

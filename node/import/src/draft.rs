@@ -308,10 +308,14 @@ impl Draft {
         })
     }
 
-    /// The role for the users of a password file. Each path has its own, but another import may have the same path.
+    /// The role for the users of a password file. Each path has its own. Only `--site` tells it from the same path in
+    /// another import.
     pub fn role_of_file(&mut self, path: &str) -> String {
         let label = format!("users-{}", valid_name(path.rsplit('/').next().unwrap_or(path)));
-        let wanted = self.name_of_unnamed(&label, path);
+        let wanted = match &self.choices.site {
+            Some(site) => stable_name(&label, &format!("{site}\0{path}")),
+            None => self.name_of_unnamed(&label, path),
+        };
         let names = &mut self.role_names;
         self.roles.entry(("file", path.to_owned())).or_insert_with(|| free_name(names, &wanted)).clone()
     }

@@ -105,12 +105,15 @@ fn name_in_role(user: &str, role: &str) -> String {
 /// The principal for the users of a password file that a configuration names, and the remark that says how to import them.
 pub fn users_of(draft: &mut Draft, path: &str) -> (String, String) {
     let role = draft.role_of_file(path);
-    let rest = match draft.choices.unique_names {
-        true => {
-            " and --unique-names. If another import has a different file at this path, its users pass here too: change \
-             the path in one configuration"
+    let rest = match (draft.choices.unique_names, &draft.choices.site) {
+        (_, Some(_)) => " and --unique-names",
+        (true, None) => {
+            " and --unique-names. If another import has a different file at this path, its users pass here too: give \
+             each configuration its own --site"
         }
-        false => ". If another import has a role of that name, its users pass here too: use --unique-names",
+        (false, None) => {
+            ". If another import has a role of that name, its users pass here too: use --unique-names and --site"
+        }
     };
     let message = format!(
         "the users of {path} get 401 until you import them, with new passwords: run `quorate import htpasswd` on that file \

@@ -92,6 +92,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         // The text beside a parameter tells the names apart.
         let written = group.written.first().filter(|_| !group.conditions.is_empty());
         let named = written.map(|path| format!("{base}{}", without_query(path).replace(['.', ':'], "/")));
+        let separation = segments::separation_remark(&group, narrowed.is_some());
         let mut route = RouteDraft {
             name: route_name(named.as_ref().unwrap_or(&group.pattern)),
             conditions: narrowed.unwrap_or(group.conditions),
@@ -104,7 +105,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
             validate: api.as_ref().map(validate),
             ..RouteDraft::default()
         };
-        for (kind, message) in group.said {
+        for (kind, message) in group.said.into_iter().chain(separation) {
             route.remarks.push(draft.remark(kind, group.line, message));
         }
         draft.put_route(route);

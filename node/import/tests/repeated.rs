@@ -264,3 +264,39 @@ fn with_unique_names_no_import_replaces_the_header_secret_of_another() {
     assert_ne!(first, other);
     assert_eq!(name(nginx("", &header(SECRET), "")), "header-authorization");
 }
+
+#[test]
+fn password_files_of_two_sites_share_no_role() {
+    let at = |site: &str| {
+        let text = format!("server {{ location /a {{ {LOGIN} proxy_pass http://a.test; }} }}");
+        chosen(
+            Nginx,
+            &text,
+            &ImportChoices { unique_names: true, site: Some(site.to_owned()), ..ImportChoices::default() },
+        )
+    };
+    assert_eq!(at("shop").policy(), at("shop").policy());
+    assert_ne!(at("shop").policy(), at("wiki").policy());
+    assert!(at("shop").says(Changed, at("shop").policy().split('"').nth(1).unwrap()));
+    assert!(!at("shop").says(Changed, "pass here too"));
+    assert!(unique("", LOGIN, "").says(Changed, "its own --site"));
+}
+
+#[test]
+fn the_secret_that_a_changed_header_leaves_behind_is_reported() {
+    let header = format!("proxy_set_header Authorization 'Bearer {SECRET}';");
+    assert!(unique("", &header, "").says(Changed, "quoratectl secrets delete"));
+    assert!(!nginx("", &header, "").says(Changed, "quoratectl secrets delete"));
+}
+
+#[test]
+fn routes_that_a_condition_separates_warn_about_policies() {
+    let warns = |one: &str, other: &str| {
+        let text =
+            format!("openapi: 3.1.0\nsecurity: []\npaths: {{ '{one}': {{ get: {{}} }}, '{other}': {{ get: {{}} }} }}");
+        Imported::new(ImportSource::Openapi, "in.yaml", &text).says(Changed, "`forbid` of yours")
+    };
+    assert!(warns("/a/{id}", "/a/{id}.csv"));
+    assert!(warns("/a/{id}/{name}", "/a/{id}.csv/info"));
+    assert!(!warns("/a/{id}", "/b/{id}.csv"));
+}

@@ -45,6 +45,13 @@ impl Draft {
                  client's own header in every request, and health checks carry it too"
             );
             self.remark_on(route, RemarkKind::Changed, &message);
+            if self.choices.unique_names {
+                let message = format!(
+                    "header {name}: a changed value gets a new secret, and the old one stays in the cluster: after \
+                     `apply`, find it with `quoratectl secrets list` and remove it with `quoratectl secrets delete`"
+                );
+                self.remark_on(route, RemarkKind::Changed, &message);
+            }
         }
         if !changes.is_empty() {
             route.upstream = self.copy_of(&route.upstream, &changes);

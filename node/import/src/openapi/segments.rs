@@ -45,6 +45,19 @@ pub fn narrow(groups: &mut [OperationGroup], budget: &ImportBudget) -> Vec<Optio
     each.map(|(group, outcome)| outcome?.map_err(|remark| group.said.push(remark)).ok()).collect()
 }
 
+/// Warns that a policy on one route does not cover the requests that a condition gives to another.
+pub fn separation_remark(group: &OperationGroup, is_narrowed: bool) -> Option<(RemarkKind, String)> {
+    (is_narrowed || !group.conditions.is_empty()).then(|| {
+        let message = format!(
+            "path {}: a condition separates its route from the others that match {}, so a `forbid` of yours that names \
+             only one of them does not cover the rest: name each of them",
+            group.written.join(", "),
+            group.pattern
+        );
+        (RemarkKind::Changed, message)
+    })
+}
+
 /// `None` if the group takes no requests that the document gives to another pattern.
 fn narrowed(
     group: &OperationGroup,
