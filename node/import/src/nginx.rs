@@ -47,6 +47,7 @@ struct NginxGlobals<'a> {
     upstreams: BTreeMap<&'a str, &'a Directive>,
     /// Zones of `limit_req`.
     zones: BTreeMap<&'a str, &'a Directive>,
+    zone_uses: limit::ZoneUses,
     /// Whether route names must include the server's name.
     has_several_servers: bool,
     /// Whether the `http` block is there. A site's file alone does not show what it inherits, or which server is first.
@@ -181,10 +182,12 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
     let shared = NginxGlobals {
         upstreams: named("upstream").map(|upstream| (upstream.word(0), upstream)).collect(),
         zones: zones.collect(),
+        zone_uses: limit::ZoneUses::default(),
         has_several_servers: servers.iter().filter(|(_, server)| has_locations(server)).count() > 1,
         is_whole: contexts.len() > 1,
     };
     server::read_all(draft, &shared, &servers);
+    shared.zone_uses.join(draft);
     // A remark that stands above a route is not repeated for the whole file.
     let attached: BTreeSet<&Remark> = draft.entries.values().flatten().flat_map(|entry| &entry.remarks).collect();
     draft.remarks.retain(|remark| !attached.contains(remark));

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-use crate::callers::{Imported, apisix, nginx, traefik};
+use crate::callers::{Imported, apisix, kong, nginx, traefik};
 use import::{
     ImportChoices,
     ImportSource::{Apisix, Kong, Nginx, Traefik},
@@ -205,4 +205,65 @@ fn an_expression_without_its_tilde_is_a_literal_path_in_kong_3() {
     let imported = Imported::new(Kong, "in.yaml", &text).whole();
     assert_eq!(imported.route()["paths"], json!(["/a/%5B0-9%5D+/{*rest}"]));
     assert!(imported.says(Changed, "`~`"));
+}
+
+#[test]
+fn the_largest_burst_of_a_zone_bounds_all_of_its_routes() {
+    let import = |other: &str| {
+        let other = format!("location /b {{ limit_req zone=z burst=20 nodelay; {other} proxy_pass http://a.test; }}");
+        nginx("limit_req_zone $binary_remote_addr zone=z:1m rate=1r/s;", "limit_req zone=z burst=5 nodelay;", &other)
+    };
+    let imported = import("").whole();
+    let bursts = |route: &str| -> Vec<Value> {
+        let names = imported.1["routes"][route]["limits"].as_array().unwrap().iter();
+        names.map(|name| imported.1["limits"][name.as_str().unwrap()]["burst"].clone()).collect()
+    };
+    assert_eq!((bursts("a"), bursts("b")), (vec![json!(6), json!(21)], vec![json!(21)]));
+    assert!(imported.says(Changed, "bounds the whole zone"));
+    // A limit in shadow mode bounds nothing.
+    assert!(import("limit_req_dry_run on;").says(Exposed, "count separately"));
+}
+
+#[test]
+fn the_stock_page_for_404_is_reported_like_that_for_50x() {
+    let import = |root: &str| {
+        nginx("", "", &format!("error_page 404 /404.html; location = /404.html {{ root {root}; internal; }}"))
+    };
+    assert!(import("/usr/share/nginx/html").whole().says(Changed, "stock 404.html"));
+    assert!(import("/srv/shop").says(Missing, "error_page"));
+}
+
+#[test]
+fn ssl_redirect_becomes_a_redirect_for_http() {
+    let import = |router: &str, options: &str| {
+        let text = format!(
+            "http:\n  routers: {{ a: {{ rule: 'Host(`a.test`)', service: s, middlewares: [m], {router} }} }}\n  \
+             middlewares: {{ m: {{ headers: {{ sslRedirect: true, frameDeny: true, {options} }} }} }}\n  \
+             services: {{ s: {{ loadBalancer: {{ servers: [{{ url: 'http://b.test' }}] }} }} }}"
+        );
+        Imported::new(Traefik, "in.yaml", &text)
+    };
+    for (options, status) in [("", 301), ("sslTemporaryRedirect: true", 307)] {
+        let imported = import("", options).whole();
+        let routes = imported.1["routes"].as_object().unwrap();
+        let of = |scheme: &str| routes.values().find(|route| route["match"]["scheme"] == scheme).unwrap();
+        assert_eq!(of("http")["redirect"]["status"], status);
+        assert_eq!(of("https")["headers"]["always"]["set"]["X-Frame-Options"], "DENY");
+        assert!(of("https")["upstream"].is_string() && imported.says(Changed, "Traefik 3 ignored"));
+    }
+    assert!(import("tls: {}", "").whole().route()["upstream"].is_string());
+    for options in ["sslHost: b.test", "sslForceHost: true", "isDevelopment: true"] {
+        assert!(import("", options).says(Closed, "is not imported"), "{options}");
+    }
+}
+
+#[test]
+fn a_repeated_group_of_any_character_matches_every_url() {
+    assert_eq!(redirect("(.)*", "https://b.test/").whole().1, redirect(".*", "https://b.test/").1);
+}
+
+#[test]
+fn kong_preflights_still_allow_a_private_network() {
+    let imported = kong("{ name: cors, config: { origins: ['https://b.test'], private_network: true } }", "").whole();
+    assert_eq!(imported.route()["headers"]["always"]["set"]["Access-Control-Allow-Private-Network"], "true");
 }

@@ -99,9 +99,9 @@ pub const PLUGINS: &[(&str, KnownOptions)] = &[
     (
         "cors",
         KnownOptions::protective(
-            "origins headers exposed_headers methods max_age credentials preflight_continue",
+            "origins headers exposed_headers methods max_age credentials preflight_continue private_network",
             "allow_origin_absent",
-            &[("private_network", "false", Missing, "is not imported, so browsers may block calls from public sites")],
+            &[],
         ),
     ),
     (

@@ -14,13 +14,14 @@ use super::{
 use crate::{
     acme::AcmeDraft,
     cors::CorsDraft,
-    draft::{Draft, RouteDraft},
+    draft::{Draft, HeaderDraft, RouteDraft},
     later::UnsupportedFeature,
     plans,
     plugin::PluginUse,
     remark::RemarkKind,
 };
 
+const PRIVATE_NETWORK: &str = "Access-Control-Allow-Private-Network";
 /// Plugins whose function is built into the gateway, or that do not affect access control.
 const HARMLESS: [(&str, RemarkKind, &str); 19] = [
     ("prometheus", RemarkKind::Changed, "metrics are built in: scrape them with Prometheus (docs/metrics.md)"),
@@ -136,6 +137,11 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
             }
             for (kind, note) in cors.apply(route) {
                 plugin.remark_once(draft, route, kind, &note);
+            }
+            // Browsers read the header only in the response to a preflight, which only `headers.always` reaches.
+            if route.cors.is_some() && config.get("private_network").truth() == Some(true) {
+                route.response_headers.set(PRIVATE_NETWORK, HeaderDraft::Literal("true".to_owned()));
+                route.response_headers.keep_on_rejections(PRIVATE_NETWORK);
             }
         }
         _ => match HARMLESS.iter().find(|(harmless, ..)| *harmless == plugin.name) {

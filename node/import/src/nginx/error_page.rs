@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 
 /// nginx's default for `limit_req_status`.
 const LIMITED: u16 = 503;
-/// The error page that comes with nginx, and the folders in which its builds and images have it.
-const STOCK_PAGE: &str = "/50x.html";
+/// The error pages that come with nginx or its Fedora and RHEL packages, and the folders in which they are.
+const STOCK_PAGES: [&str; 2] = ["/50x.html", "/404.html"];
 const STOCK_ROOTS: [&str; 2] = ["html", "/usr/share/nginx/html"];
 
 /// The response that replaces an error of nginx. Reports a page that cannot be imported.
@@ -29,8 +29,11 @@ pub fn find(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>,
         answer::fixed(&location.scope, status, step.word(1)).ok()
     });
     if found.is_none() && is_stock(draft, server, page) {
-        let message = "error_page: clients get the gateway's standard error instead of nginx's stock 50x.html: if you \
-                       changed that file, write it in `errors` (docs/responses.md)";
+        let message = format!(
+            "error_page: clients get the gateway's standard error instead of nginx's stock {}: if you changed that file, \
+             write it in `errors` (docs/responses.md)",
+            target.trim_start_matches('/')
+        );
         draft.remark_once(remark(RemarkKind::Changed, page, message));
     } else if found.is_none() {
         report(draft, page);
@@ -91,9 +94,9 @@ fn page_for<'a>(scope: &BlockScope<'a>, status: u16) -> Option<&'a Directive> {
 
 /// Whether a page is the file that comes with nginx, and keeps the error's status.
 fn is_stock(draft: &mut Draft, server: &NginxServer<'_>, page: &Directive) -> bool {
-    page.words.last().is_some_and(|target| target == STOCK_PAGE)
-        && !page.words.iter().any(|word| word.starts_with('='))
-        && server.search.find(draft, STOCK_PAGE).is_some_and(|location| {
+    let Some(target) = page.words.last().filter(|target| STOCK_PAGES.contains(&target.as_str())) else { return false };
+    !page.words.iter().any(|word| word.starts_with('='))
+        && server.search.find(draft, target).is_some_and(|location| {
             let root = location.scope.nearest_one("root").map_or("html", |one| one.word(0));
             STOCK_ROOTS.contains(&root.trim_end_matches('/'))
                 && location.directive.inside().iter().all(|one| matches!(one.name.as_str(), "root" | "internal"))

@@ -1,11 +1,15 @@
 //! `limit_req`: one leaky bucket per value of a variable, local to each machine.
 
+mod zones;
+
+pub use zones::ZoneUses;
+
 use super::{BlockScope, NginxGlobals, remark};
 use crate::{
-    draft::{Draft, RouteDraft, Section},
+    draft::{Draft, RouteDraft},
     remark::RemarkKind,
 };
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 
 /// Adds the limits that apply to a location.
 pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_>, route: &mut RouteDraft) {
@@ -73,14 +77,7 @@ pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_
         if scope.nearest_one("limit_req_dry_run").is_some_and(|one| one.word(0) == "on") {
             fields.insert("mode".to_owned(), json!("shadow"));
         }
-        let own = draft.shared(Section::Limits, name, Value::Object(fields), Vec::new());
-        if draft.is_news(&format!("limit {own}")) && !draft.is_news(&format!("zone {name}")) {
-            let message = format!(
-                "limit_req: zone {name} is used with different settings, which now count separately, so the limit \
-                 {own} admits clients that used up the zone elsewhere: give the routes one limit, or lower the rates"
-            );
-            draft.remarks.push(remark(RemarkKind::Exposed, limit, message));
-        }
+        let own = shared.zone_uses.put(draft, name, limit, "burst", fields);
         if !route.limits.contains(&own) {
             // A guest sends no credential, and nginx does not count an empty key.
             of_guests.extend((per != "key").then(|| own.clone()));

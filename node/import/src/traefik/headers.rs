@@ -111,6 +111,9 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
     for (field, _) in config.entries().filter(|(_, value)| value.lenient().text().as_deref() != Some("false")) {
         let lower = field.to_ascii_lowercase();
         let named = SWITCHES.iter().map(|(one, ..)| one).chain(TEXTS.iter().map(|(one, _)| one));
+        if matches!(lower.as_str(), "sslredirect" | "ssltemporaryredirect") && redirects(middleware) {
+            continue;
+        }
         if GUARDS.contains(&lower.as_str()) {
             let message =
                 format!("`{field}` is not imported, and rejected or redirected requests: set `hosts` or `match`");
@@ -119,6 +122,12 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
             middleware.say(draft, RemarkKind::Missing, &format!("`{field}` is not supported and is ignored"));
         }
     }
+}
+
+/// Whether the middleware redirects HTTP to HTTPS on the same host.
+pub fn redirects(middleware: &TraefikMiddleware<'_>) -> bool {
+    let is_on = |field| middleware.config.any_case(field).truth() == Some(true);
+    is_on("sslRedirect") && !middleware.config.any_case("sslHost").has_content() && !is_on("isDevelopment")
 }
 
 /// Whether the middleware sets a request header that is not imported.

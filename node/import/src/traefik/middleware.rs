@@ -173,6 +173,10 @@ fn apply(
         }
         "addprefix" => requests.path = requests.path.prefixed(&text("prefix")),
         "redirectscheme" => return redirect::to_scheme(draft, middleware, requests, route),
+        "headers" if headers::redirects(middleware) => {
+            headers::apply(draft, middleware, &mut route);
+            return redirect::to_https(draft, middleware, requests, route);
+        }
         "redirectregex" => return redirect::by_expression(draft, middleware, requests, route),
         "forwardauth" => match forward_auth(draft, middleware, &requests, &route) {
             Ok(service) => {

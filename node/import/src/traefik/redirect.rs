@@ -1,4 +1,4 @@
-//! The middlewares `redirectScheme` and `redirectRegex`.
+//! The middlewares `redirectScheme` and `redirectRegex`, and `sslRedirect` in `headers`.
 
 use super::middleware::{MiddlewareOutcome, TraefikMiddleware};
 use crate::{
@@ -19,7 +19,7 @@ const ANY_HOSTS: [&str; 8] = ["[^/]+/", "[^/]*/", "([^/]+)/", "([^/]*)/", "(.*)"
 /// Groups that capture exactly the host, if a slash follows.
 const HOST_GROUPS: [&str; 2] = ["([^/]+)", "([^/]*)"];
 /// Expressions that match every URL as a whole.
-const ANY_URLS: [&str; 7] = [".*", ".+", "(.*)", "^.*", "^.*$", "^(.*)", "^(.*)$"];
+const ANY_URLS: [&str; 8] = [".*", ".+", "(.*)", "(.)*", "^.*", "^.*$", "^(.*)", "^(.*)$"];
 
 pub fn to_scheme(
     draft: &mut Draft,
@@ -43,6 +43,24 @@ pub fn to_scheme(
     }
     let moved = with_scheme(&requests, from).map(|moved| (moved, redirecting(draft, middleware, &route, origin, None)));
     moved.into_iter().chain(with_scheme(&requests, to).map(|others| (others, route))).collect()
+}
+
+/// Translates `sslRedirect` and `sslTemporaryRedirect`, with the statuses of Traefik 2.
+pub fn to_https(
+    draft: &mut Draft,
+    middleware: &TraefikMiddleware<'_>,
+    requests: RequestSet,
+    route: RouteDraft,
+) -> Vec<MiddlewareOutcome> {
+    let Some(plain) = with_scheme(&requests, "http") else { return vec![(requests, route)] };
+    let message = "`sslRedirect` redirects HTTP to port 443 as in Traefik 2, but Traefik 3 ignored it: if you ran that, \
+                   remove the option and import again. `sslProxyHeaders` and `hostsProxyHeaders` are not read: behind \
+                   a proxy that terminates TLS, set gateway.trusted_proxies";
+    middleware.say(draft, RemarkKind::Changed, message);
+    let status = if middleware.config.any_case("sslTemporaryRedirect").truth() == Some(true) { 307 } else { 301 };
+    let answer = Some(ResponseDraft::Redirect { origin: "https://{host}".to_owned(), query: None, status });
+    let moved = (plain, RouteDraft { answer, ..route.clone() });
+    [moved].into_iter().chain(with_scheme(&requests, "https").map(|others| (others, route))).collect()
 }
 
 /// The expression is for the whole URL. With a known host, that is a path like `/https:/example.com/a`, and can be
