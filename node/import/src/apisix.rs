@@ -285,13 +285,17 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
     // A consumer's limit replaces that of its group, and both replace the route's.
     let limits = plugin::LIMITS.map(|name| (name, plugins.remove(name)));
     // Global plugins apply in addition.
-    let all: Vec<&PluginUse<'_>> = apisix.global.iter().chain(plugins.values()).collect();
+    let (in_flight, all): (Vec<&PluginUse<'_>>, Vec<&PluginUse<'_>>) =
+        apisix.global.iter().chain(plugins.values()).partition(|plugin| plugin.name == plugin::IN_FLIGHT);
     apisix.consumer_headers.apply(draft, &all, &mut route);
     plugin::apply_all(draft, &all, &mut route);
     apisix.consumer_headers.report_guests(draft, &mut route);
     for (name, own) in &limits {
         let chosen = apisix.plans.chosen(|limit| (limit.plugin.name == *name).then_some(u8::from(!limit.is_of_group)));
         plans::apply(draft, &mut route, own.as_ref(), &chosen, plugin::planned_limit);
+    }
+    for own in in_flight {
+        plugin::limit_in_flight(draft, own, &mut route);
     }
     draft.admit_guests(&mut route);
     if upstream.is_none() && route.answer.is_none() {

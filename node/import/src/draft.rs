@@ -12,6 +12,7 @@ mod lost;
 mod order;
 mod rejections;
 mod route;
+mod route_counts;
 mod upstream_copies;
 
 pub use conditions::{ConditionsDraft, TestDraft};
@@ -21,6 +22,7 @@ pub use headers::{HeaderDraft, HeaderEdits};
 pub use lost::{LostRoute, OldMatching};
 pub use order::{RankedPath, RankedRoute};
 pub use route::RouteDraft;
+pub use route_counts::OldCount;
 
 use crate::{
     ImportChoices, ImportSource,
@@ -126,6 +128,8 @@ pub struct Draft {
     taken: BTreeMap<(String, String), Vec<PathClaim>>,
     /// The headers by which each limit counts.
     limit_headers: BTreeMap<String, Vec<String>>,
+    /// The limits that count `per: route`, each with what it replaces and its position.
+    route_counts: BTreeMap<String, (OldCount, Remark)>,
     closed: Vec<String>,
     /// The names of the policies that close them.
     closing: Vec<String>,
@@ -216,6 +220,7 @@ impl Draft {
             role_names: BTreeMap::new(),
             taken: BTreeMap::new(),
             limit_headers: BTreeMap::new(),
+            route_counts: BTreeMap::new(),
             closed: Vec::new(),
             closing: vec![CLOSED.to_owned()],
             lost: Vec::new(),

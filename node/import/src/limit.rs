@@ -1,10 +1,13 @@
-//! Translates limits of the form "N requests in M seconds".
+//! Translates limits of the forms "N requests in M seconds" and "N requests at once".
 
 use crate::draft::{Draft, RouteDraft, Section};
 use serde_json::{Map, Value, json};
 
 /// Why a route is closed whose limit is a variable, or too small to express.
 pub const UNREADABLE: &str = "the limit is not a whole number of at least one request per day: add it under `limits`";
+
+/// The same for a limit on requests in flight.
+pub const UNREADABLE_IN_FLIGHT: &str = "the limit is not a whole number of at least one request: add it under `limits`";
 
 /// The remark for a limit that the old gateway checked before a password.
 pub const BEFORE_LOGIN: &str = "limits are checked after authentication, so wrong passwords no longer count against \
@@ -47,6 +50,13 @@ impl Allowed {
                 .collect(),
         )
     }
+}
+
+/// The rule for a number of requests at once. `None` if it would admit nothing, or the gateway rejects the number.
+pub fn in_flight(places: u64) -> Option<Map<String, Value>> {
+    (1..=machine::cap::LIMIT_TOKENS_MAX)
+        .contains(&places)
+        .then(|| Map::from_iter([("in_flight".to_owned(), json!(places))]))
 }
 
 /// Adds a limit, or reuses an identical one of the same name.

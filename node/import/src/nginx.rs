@@ -45,7 +45,7 @@ use syntax::Directive;
 /// Settings shared by all servers.
 struct NginxGlobals<'a> {
     upstreams: BTreeMap<&'a str, &'a Directive>,
-    /// Zones of `limit_req`.
+    /// Zones of `limit_req` and `limit_conn`.
     zones: BTreeMap<&'a str, &'a Directive>,
     zone_uses: limit::ZoneUses,
     /// Whether route names must include the server's name.
@@ -175,7 +175,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         draft.remarks.push(remark(RemarkKind::Missing, stream, message));
     }
     let named = |name: &'static str| everything().filter(move |one| one.name == name);
-    let zones = named("limit_req_zone").filter_map(|zone| {
+    let zones = named("limit_req_zone").chain(named("limit_conn_zone")).filter_map(|zone| {
         let name = zone.words.iter().find_map(|word| word.strip_prefix("zone="))?;
         Some((name.split(':').next().unwrap_or(name), zone))
     });

@@ -275,7 +275,12 @@ pub const HEALTH_STATUSES: &str = "health checks count 200 to 399 as healthy and
 /// The remark for a plugin of one consumer or group. Credentials are withheld only if the plugin decides who may call, so
 /// one that changes or filters messages no longer protects anything.
 pub fn of_one_consumer(name: &str) -> (RemarkKind, &'static str) {
-    let guards = ["transformer", "rewrite", "size-limiting", "client-control", "limit-conn", "ratelimiting"];
+    if name == "limit-conn" {
+        let text = "per-consumer plugins are not imported, so only a route's own `in_flight` limit applies to these \
+                    callers, if it has one: give that limit `plans`";
+        return (RemarkKind::Exposed, text);
+    }
+    let guards = ["transformer", "rewrite", "size-limiting", "client-control", "ratelimiting"];
     let filters = ["bot-detection", "ua-restriction", "referer-restriction"];
     if guards.iter().chain(&filters).any(|part| name.contains(part)) {
         let text = "per-consumer plugins are not imported, so these callers' requests and responses pass unchanged and \

@@ -45,6 +45,7 @@ struct Rendered {
 /// If the budget is spent, there is nothing to write, or the rendered file cannot be made valid.
 pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
     draft.find_exposed();
+    draft.report_route_counts();
     draft.remove_replaced_upstreams();
     if draft.budget.is_spent() {
         return Err(Vec::new());

@@ -3,6 +3,7 @@
 mod assignments;
 mod callers;
 mod idioms;
+mod in_flight;
 mod ordered_rules;
 mod partial_matches;
 mod plugin_protection;

@@ -189,7 +189,8 @@ fn traefik_features_without_an_equivalent_are_closed_or_reported() {
         ("Path(`/a`)", check, check, Closed),
         ("Path(`/a`)", "rateLimit: { average: 5, period: $PERIOD }", plain, Closed),
         ("Path(`/a`)", "rateLimit: { average: 5, period: 100ms }", plain, Changed),
-        ("Path(`/a`)", "rateLimit: { average: 5, sourceCriterion: { requestHost: true } }", plain, Exposed),
+        ("Path(`/a`)", "rateLimit: { average: 5, sourceCriterion: { requestHost: true } }", plain, Changed),
+        ("PathPrefix(`/`)", "rateLimit: { average: 5, sourceCriterion: { requestHost: true } }", strip, Exposed),
         ("Path(`/a`)", "buffering: { maxRequestBodyBytes: 2M }", plain, Closed),
         ("Path(`/a`)", "forwardAuth: { address: 'http://check', authResponseHeadersRegex: ^X- }", plain, Closed),
         ("Path(`/a`)", "forwardAuth: { address: 'http://ann:tulip@check' }", plain, Closed),
@@ -329,7 +330,7 @@ fn traefik_routers_share_a_counter_only_in_redis() {
 
 #[test]
 fn an_nginx_zone_that_becomes_two_counters_is_reported() {
-    for (key, burst, kind) in [("$remote_addr", 5, Exposed), ("$remote_addr", 2, Changed), ("$host", 2, Exposed)] {
+    for (key, burst, kind) in [("$remote_addr", 5, Changed), ("$host", 5, Exposed), ("$host", 2, Exposed)] {
         let text = format!(
             "limit_req_zone {key} zone=z:1m rate=1r/m; server {{
                location /a/ {{ limit_req zone=z burst=2 nodelay; proxy_pass http://u; }}

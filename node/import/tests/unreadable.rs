@@ -267,7 +267,7 @@ fn nginx_rules_that_are_not_read_are_reported() {
         (inside("location /$ADMIN { deny all; }"), "has a variable"),
         (inside("if ($http_role ~ $BANNED) { return 403; }"), "two variables"),
         (inside("if ($arg_a) { deny all; }"), "`deny` is not allowed here"),
-        (inside("limit_conn a 1;"), "concurrency limits"),
+        (inside("limit_conn a 1;"), "unknown zone a"),
         (format!("deny all; http {{ {server} }}"), "`deny` is not allowed here"),
         (format!("location /a {{ deny all; }} {server}"), "`location` is not allowed here"),
         (format!("auth_basic a;\n# configuration file /n.conf:\n{server}"), "auth_basic"),

@@ -91,6 +91,17 @@ pub const PLUGINS: &[(&str, KnownOptions)] = &[
             &[],
         ),
     ),
+    (
+        "limit-conn",
+        KnownOptions::protective(
+            "conn burst default_conn_delay only_use_default_delay key key_type policy rejected_code rejected_msg",
+            COUNTER_STORE,
+            &[
+                ("key_ttl", "3600", Changed, "is not imported, so a request counts until it ends"),
+                ("rules", "", Exposed, "is not imported, so its limits no longer apply: add a limit for each rule"),
+            ],
+        ),
+    ),
     ("client-control", KnownOptions::protective("max_body_size", "", &[])),
     (
         "cors",

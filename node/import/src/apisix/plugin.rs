@@ -6,7 +6,6 @@ use crate::{
     cors::{self, CorsDraft},
     draft::{Draft, DraftBody, RouteDraft, Section},
     later::UnsupportedFeature,
-    limit::{self, Allowed},
     lookup::Lookup,
     plugin::PluginUse,
     remark::RemarkKind,
@@ -15,6 +14,7 @@ use serde_json::{Value, json};
 
 mod answers;
 mod identity;
+mod limits;
 mod openid;
 mod rewrite;
 
@@ -26,6 +26,8 @@ const TWO_LISTS: &str = "a second whitelist also applies: write a policy that pe
 
 /// The plugins whose settings for a consumer or a group become plans.
 pub const LIMITS: [&str; 2] = ["limit-count", "limit-req"];
+/// The plugin that limits requests in flight.
+pub const IN_FLIGHT: &str = "limit-conn";
 
 /// Whether a plugin may refuse requests, other than by a rate limit.
 pub fn protects(draft: &Draft, name: &str, config: Lookup<'_>) -> bool {
@@ -96,7 +98,8 @@ fn apply(draft: &mut Draft, name: &str, plugin: &PluginUse<'_>, route: &mut Rout
     let config = plugin.config;
     match name {
         "forward-auth" => identity::forward_auth(draft, plugin, route),
-        "limit-count" | "limit-req" => limit(draft, plugin, route),
+        "limit-count" | "limit-req" => limits::rate(draft, plugin, route),
+        IN_FLIGHT => limits::in_flight(draft, plugin, route),
         "ip-restriction" | "consumer-restriction"
             if !["whitelist", "blacklist", "allowed_by_methods"].iter().any(|list| config.get(list).has_content()) =>
         {
@@ -141,11 +144,6 @@ fn report(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
             RemarkKind::Changed,
             "client address settings are not imported: list your load balancers in gateway.trusted_proxies on each \
              node",
-        ),
-        "limit-conn" => say(
-            RemarkKind::Exposed,
-            "concurrency limits are not imported: set gateway.requests_per_address_max on each node, or `requests_max` \
-             on the upstream",
         ),
         "api-breaker" => say(
             RemarkKind::Changed,
@@ -216,84 +214,14 @@ fn cors(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
 
 /// Translates a limit that plans may replace, or that of a plan.
 pub fn planned_limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
-    limit(draft, plugin, route);
+    limits::rate(draft, plugin, route);
     check_meta(draft, plugin, route);
 }
 
-fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
-    let config = plugin.config;
-    let is_open = route.guard.methods.is_empty();
-    let key = config.get("key").template().unwrap_or_else(|| "remote_addr".to_owned());
-    let kind = config.get("key_type").text();
-    // APISIX counts by address if the key names no variable: `$name` under `var`, or `name` under `var_combination`.
-    let variable = match (kind.as_deref(), key.strip_prefix('$')) {
-        (Some("var_combination"), Some(name)) => {
-            name.strip_prefix('{').and_then(|name| name.strip_suffix('}')).unwrap_or(name)
-        }
-        (Some("var_combination"), None) if !key.contains('$') => "remote_addr",
-        (None | Some("var"), Some(_)) => "remote_addr",
-        _ => &key,
-    };
-    let place = [("arg_", "query"), ("cookie_", "cookie")]
-        .iter()
-        .find_map(|(prefix, kind)| Some(format!("{kind}:{}", variable.strip_prefix(prefix)?)));
-    let of_credential = place.and_then(|place| draft.credential_subject(route, &place, false));
-    let per = match of_credential.unwrap_or(variable) {
-        _ if kind.as_deref() == Some("constant") => "route".to_owned(),
-        subject if of_credential.is_some() => subject.to_owned(),
-        "server_addr" => "route".to_owned(),
-        "remote_addr" => "ip".to_owned(),
-        "consumer_name" if is_open => "ip".to_owned(),
-        "consumer_name" => "consumer".to_owned(),
-        other => match other
-            .strip_prefix("http_")
-            .filter(|name| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)))
-        {
-            Some(name) => plugin.subject_of_header(draft, route, &name.replace('_', "-")),
-            None => {
-                let text = "unsupported limit key, so the limit is not imported: add a limit per key, consumer, IP \
-                            address, header or route";
-                plugin.remark_once(draft, route, RemarkKind::Exposed, text);
-                return;
-            }
-        },
-    };
-    // Without Redis, APISIX counts per node.
-    let is_of_node = config.get("policy").text().is_none_or(|policy| policy == "local");
-    let rule = if plugin.name == "limit-count" {
-        let (count, seconds) = (config.get("count").number(), config.get("time_window").number());
-        count.zip(seconds).and_then(|(count, seconds)| Allowed { count, seconds }.rule())
-    } else {
-        let rate = config.get("rate").number().unwrap_or_default();
-        let burst = config.get("burst").number().unwrap_or_default();
-        let mut rule = Allowed { count: rate, seconds: 1 }.rule();
-        if let Some(rule) = &mut rule {
-            rule.insert("burst".to_owned(), json!(burst.saturating_add(1)));
-        }
-        if burst > 0 && config.get("nodelay").truth() != Some(true) {
-            let text =
-                "a burst is no longer delayed, so the upstream gets it at once: lower `burst` if that is too much";
-            plugin.remark_once(draft, route, RemarkKind::Changed, text);
-        }
-        rule
-    };
-    let Some(rule) = rule else {
-        plugin.close(draft, route, limit::UNREADABLE);
-        return;
-    };
-    if per == "route" && (config.get("group").is_there() || !(route.name.is_empty() || plugin.owner == route.name)) {
-        let text = "a count that several routes share is not supported, so each route has its own: divide the amount";
-        plugin.remark_once(draft, route, RemarkKind::Exposed, text);
-    }
-    keep_error(plugin, route, ("rate-limited", 429), 503);
-    if config.get("show_limit_quota_header").truth() == Some(false) {
-        limit::hide_headers(route);
-    }
-    let wanted = config.get("group").text().unwrap_or_else(|| plugin.owner.clone());
-    let name = limit::put(draft, &wanted, rule, &per, is_of_node);
-    if !route.limits.contains(&name) {
-        route.limits.push(name);
-    }
+/// Translates `limit-conn`, after all other plugins of a route.
+pub fn limit_in_flight(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
+    limits::in_flight(draft, plugin, route);
+    check_meta(draft, plugin, route);
 }
 
 /// Translates the allow and deny lists of consumers or consumer groups.

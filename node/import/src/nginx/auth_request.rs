@@ -168,9 +168,12 @@ fn service(draft: &mut Draft, source: &ActionSource<'_, '_>, uri: &str, is_last:
         return Err("a `proxy_set_header` of its location is not imported, and the service may decide by that header");
     }
     headers::withhold(draft, scope, &mut edits);
-    if let Some(limit) = scope.here("limit_req").next() {
-        let message = "limit_req in the location of `auth_request` is not imported, so the requests that it rejected are \
-                       admitted: add a limit to the routes that ask the service";
+    for limit in super::limit::DIRECTIVES.into_iter().filter_map(|name| scope.here(name).next()) {
+        let message = format!(
+            "{} in the location of `auth_request` is not imported, so the requests that it rejected are admitted: add a \
+             limit to the routes that ask the service",
+            limit.name
+        );
         draft.remark_once(remark(RemarkKind::Exposed, limit, message));
     }
     let upstream = target::upstream(draft, source.shared, scope, pass, &address);

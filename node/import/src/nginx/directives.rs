@@ -10,7 +10,7 @@ const WITHOUT_EFFECT: &str = "
     user pid events load_module env daemon master_process pcre_jit timer_resolution worker_aio_requests
     worker_cpu_affinity worker_priority worker_processes worker_rlimit_core worker_rlimit_nofile worker_shutdown_timeout
     error_log access_log log_format log_not_found log_subrequest server_tokens limit_req_log_level
-    rewrite_log uninitialized_variable_warn open_log_file_cache
+    limit_conn_log_level rewrite_log uninitialized_variable_warn open_log_file_cache
     hash_bucket_size map_hash_bucket_size map_hash_max_size types_hash_bucket_size types_hash_max_size
     server_names_hash_bucket_size server_names_hash_max_size variables_hash_bucket_size variables_hash_max_size
     proxy_headers_hash_bucket_size proxy_headers_hash_max_size
@@ -57,7 +57,8 @@ const READ: &DirectiveTable = &[
          underscores_in_headers ignore_invalid_headers gzip gzip_min_length brotli brotli_min_length limit_req_dry_run
          limit_req_status proxy_pass proxy_method proxy_pass_request_headers proxy_hide_header proxy_pass_header
          proxy_read_timeout proxy_connect_timeout proxy_ssl_certificate proxy_ssl_name proxy_ssl_verify grpc_pass
-         grpc_hide_header grpc_pass_header proxy_intercept_errors grpc_intercept_errors",
+         grpc_hide_header grpc_pass_header proxy_intercept_errors grpc_intercept_errors limit_conn_dry_run
+         limit_conn_status",
         1,
         "",
     ),
@@ -67,6 +68,8 @@ const READ: &DirectiveTable = &[
     ("rewrite", 2, "last break redirect permanent"),
     ("limit_req", 0, "zone burst nodelay delay"),
     ("limit_req_zone", 1, "zone rate"),
+    ("limit_conn", 2, ""),
+    ("limit_conn_zone", 1, "zone"),
     (
         "listen",
         1,
@@ -94,7 +97,8 @@ const CONTEXTS: [&str; 6] = ["http", "server", "upstream", "location", "if", "li
 const SERVER_IF: &str = "if in server";
 
 /// Protecting directives that nginx allows once in a block. The importer reads only one.
-const SINGLE: &str = "auth_basic auth_basic_user_file auth_request client_max_body_size limit_except limit_req_dry_run satisfy ssl_verify_client";
+const SINGLE: &str = "auth_basic auth_basic_user_file auth_request client_max_body_size limit_except \
+                      limit_conn_dry_run limit_req_dry_run satisfy ssl_verify_client";
 
 /// Beginnings of the variables that hold a part of the request.
 const OF_REQUEST: [&str; 3] = ["$http_", "$arg_", "$cookie_"];
@@ -136,13 +140,13 @@ fn report_misplaced(draft: &mut Draft, context: &str, level: &[Directive]) {
             "location" => !matches!(context, "server" | "location"),
             "limit_except" => context != "location",
             "if" | "return" | "rewrite" => !matches!(context, "server" | "location" | "if" | SERVER_IF),
-            "allow" | "deny" | "internal" | "limit_req" => is_unread,
+            "allow" | "deny" | "internal" | "limit_req" | "limit_conn" => is_unread,
             _ => is_unread && (guard::is_guard(name) || is_listed(SINGLE, name)),
         };
         let subject = match name {
             "location" => Some(directive.words.concat().replace("^~", "")).filter(|path| !path.starts_with('~')),
             "upstream" => Some(directive.word(0).to_owned()),
-            "limit_req_zone" => {
+            "limit_req_zone" | "limit_conn_zone" => {
                 directive.words.iter().find_map(|word| word.strip_prefix("zone=")?.split(':').next()).map(str::to_owned)
             }
             _ => is_listed(SINGLE, name).then(String::new),
@@ -228,11 +232,6 @@ fn of_directive(directive: &Directive, is_internal: bool) -> Option<(RemarkKind,
         "set_real_ip_from" | "real_ip_header" | "real_ip_recursive" => said(
             Changed,
             "client address settings are not imported: list your load balancers in gateway.trusted_proxies on each node",
-        ),
-        "limit_conn" | "limit_conn_zone" | "limit_conn_status" | "limit_conn_log_level" => said(
-            Exposed,
-            "concurrency limits are not imported: set gateway.requests_per_address_max on each node, or `requests_max` \
-             on the upstream",
         ),
         "large_client_header_buffers" => lost(Changed, "the node's bound applies: set gateway.header_bytes_max"),
         "client_header_timeout" => lost(Changed, "the node's bound applies: set gateway.header_timeout"),

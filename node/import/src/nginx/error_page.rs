@@ -8,8 +8,6 @@ use crate::{
 };
 use serde_json::{Map, Value, json};
 
-/// nginx's default for `limit_req_status`.
-const LIMITED: u16 = 503;
 /// The error pages that come with nginx or its Fedora and RHEL packages, and the folders in which they are.
 const STOCK_PAGES: [&str; 2] = ["/50x.html", "/404.html"];
 const STOCK_ROOTS: [&str; 2] = ["html", "/usr/share/nginx/html"];
@@ -41,17 +39,23 @@ pub fn find(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>,
     found
 }
 
-/// Sets `errors` on a route that forwards.
-pub fn apply(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>, route: &mut RouteDraft) {
-    let limited = scope.nearest_one("limit_req_status").and_then(|one| one.word(0).parse().ok()).unwrap_or(LIMITED);
-    let limited = (!route.limits.is_empty()).then_some(("rate-limited", limited));
+/// Sets `errors` on a route that forwards. `limited` is the status of its limits, with the blocks that checked them.
+pub fn apply(
+    draft: &mut Draft,
+    server: &NginxServer<'_>,
+    scope: &BlockScope<'_>,
+    limited: Option<(u16, &BlockScope<'_>)>,
+    route: &mut RouteDraft,
+) {
     let problems = [("request-too-large", 413), ("upstream-unavailable", 502), ("upstream-timeout", 504)];
     let guard = &route.guard;
     let asks_password = guard.methods == ["basic"];
     let refusals =
         [(asks_password, "unauthenticated", 401), (guard.reads_address() && guard.guests.is_none(), "forbidden", 403)];
     let refusals = refusals.into_iter().filter(|(applies, ..)| *applies).map(|(_, problem, status)| (problem, status));
-    for (problem, status) in problems.into_iter().chain(limited).chain(refusals) {
+    let errors = problems.into_iter().chain(limited.map(|(status, _)| ("rate-limited", status))).chain(refusals);
+    for (problem, status) in errors {
+        let scope = limited.filter(|_| problem == "rate-limited").map_or(scope, |(_, scope)| scope);
         match (find(draft, server, scope, status), page_for(scope, status)) {
             (Some(response @ ResponseDraft::Fixed { status: 400.., .. }), _) => replace(route, problem, &response),
             (Some(_), Some(page)) => report(draft, page),

@@ -1,90 +1,136 @@
-//! `limit_req`: one leaky bucket per value of a variable, local to each machine.
+//! `limit_req` and `limit_conn`: one leaky bucket, or one count of requests in flight, for each value of a variable. Both
+//! are local to each machine.
 
 mod zones;
 
 pub use zones::ZoneUses;
 
-use super::{BlockScope, NginxGlobals, remark};
+use super::{BlockScope, location::ActionSource, remark, syntax::Directive};
 use crate::{
-    draft::{Draft, RouteDraft},
+    draft::{Draft, OldCount, RouteDraft},
+    limit,
     remark::RemarkKind,
 };
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 
-/// Adds the limits that apply to a location.
-pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_>, route: &mut RouteDraft) {
-    let mut of_guests = Vec::new();
-    for limit in scope.nearest(&["limit_req"]) {
-        let name = limit.words.iter().find_map(|word| word.strip_prefix("zone=")).unwrap_or_default();
-        let Some(zone) = shared.zones.get(name) else {
-            route.remarks.push(remark(
-                RemarkKind::Exposed,
-                limit,
-                format!(
-                    "limit_req: unknown zone {name}, so the limit is not imported: include its limit_req_zone and \
-                         import again"
-                ),
+/// The directives, in the order in which nginx checks them. Their settings have names such as `limit_req_status`.
+pub const DIRECTIVES: [&str; 2] = ["limit_req", "limit_conn"];
+/// nginx's default status for both.
+const LIMITED: u16 = 503;
+
+/// Adds the limits that apply to a location. Returns the status of their rejections, and the blocks that set it.
+pub fn apply<'s, 'a>(
+    draft: &mut Draft,
+    source: &ActionSource<'s, 'a>,
+    route: &mut RouteDraft,
+) -> Option<(u16, &'s BlockScope<'a>)> {
+    let (mut of_guests, mut statuses) = (Vec::new(), Vec::new());
+    for name in DIRECTIVES {
+        // A request is checked once, in the first location that has the directive.
+        let tried = source.state.tried.map(|location| &location.scope);
+        let scope = tried.filter(|scope| scope.nearest_one(name).is_some()).unwrap_or(source.scope);
+        let setting = |suffix: &str| scope.nearest_one(&format!("{name}_{suffix}")).map(|one| one.word(0));
+        let is_dry = setting("dry_run") == Some("on");
+        for used in scope.nearest(&[name]) {
+            let Some((own, per)) = put(draft, source, used, is_dry, route) else { continue };
+            if scope.nearest_one("auth_basic").is_some_and(|one| one.word(0) != "off") {
+                draft.remark_once(remark(RemarkKind::Changed, used, format!("{name}: {}", limit::BEFORE_LOGIN)));
+            }
+            if !route.limits.contains(&own) {
+                // A guest sends no credential, and nginx does not count an empty key.
+                of_guests.extend((per != "key").then(|| own.clone()));
+                route.limits.push(own);
+            }
+            statuses.push((
+                is_dry,
+                name,
+                setting("status").and_then(|text| text.parse().ok()).unwrap_or(LIMITED),
+                scope,
             ));
-            continue;
-        };
-        let rate = zone.words.iter().find_map(|word| word.strip_prefix("rate=")).and_then(rate);
-        let (Some(per), Some(rate)) = (subject(zone.word(0)), rate) else {
-            let message = format!(
-                "limit_req_zone {name}: unsupported key or rate, so the limit is not imported: add a limit \
-                         per IP address, header or route"
-            );
-            route.remarks.push(remark(RemarkKind::Exposed, zone, message));
-            continue;
-        };
-        let per = route.guard.subject_instead_of(&per).map_or(per, str::to_owned);
-        if zone.word(0).ends_with("uri") && per == "route" {
-            let message = format!(
-                "limit_req_zone {name}: all paths of a route now share one limit instead of one each: raise \
-                         the rate, or split the route"
-            );
-            draft.remark_once(remark(RemarkKind::Changed, zone, message));
-        } else if per == "route" {
-            let message = format!(
-                "limit_req_zone {name}: each route now counts separately, so a host with several routes admits more \
-                 requests: divide the rate among them"
-            );
-            draft.remark_once(remark(RemarkKind::Exposed, zone, message));
-        }
-        if let Some(header) = per.strip_prefix("header:") {
-            let message = format!(
-                "limit_req_zone {name}: requests without the header {header} were not counted, but now share one \
-                 count: to exempt them, add a route without the limit that matches `present: false`"
-            );
-            draft.remark_once(remark(RemarkKind::Changed, zone, message));
-        }
-        if scope.nearest_one("auth_basic").is_some_and(|one| one.word(0) != "off") {
-            draft.remark_once(remark(RemarkKind::Changed, limit, format!("limit_req: {}", crate::limit::BEFORE_LOGIN)));
-        }
-        let burst =
-            limit.words.iter().find_map(|word| word.strip_prefix("burst=")).and_then(|text| text.parse::<u64>().ok());
-        let waits = burst.is_some() && !limit.words.iter().any(|word| word == "nodelay");
-        let message = "limit_req without nodelay: requests within the burst now pass immediately instead of being \
-                       delayed: lower `burst` if the upstream needs it";
-        if waits && draft.is_news(message) {
-            route.remarks.push(remark(RemarkKind::Changed, limit, message));
-        }
-        let mut fields = Map::new();
-        fields.insert("rate".to_owned(), json!(rate));
-        // nginx's `burst` counts requests in addition to the first.
-        fields.insert("burst".to_owned(), json!(burst.unwrap_or_default().saturating_add(1)));
-        fields.insert("per".to_owned(), json!(per));
-        fields.insert("scope".to_owned(), json!("node"));
-        if scope.nearest_one("limit_req_dry_run").is_some_and(|one| one.word(0) == "on") {
-            fields.insert("mode".to_owned(), json!("shadow"));
-        }
-        let own = shared.zone_uses.put(draft, name, limit, "burst", fields);
-        if !route.limits.contains(&own) {
-            // A guest sends no credential, and nginx does not count an empty key.
-            of_guests.extend((per != "key").then(|| own.clone()));
-            route.limits.push(own);
         }
     }
     route.anonymous_limits = (of_guests != route.limits).then_some(of_guests);
+    // A route has one status for all of its limits. The first that rejects requests decides it.
+    let (_, _, status, scope) = *statuses.iter().min_by_key(|(is_dry, ..)| *is_dry)?;
+    for (_, name, other, _) in statuses.iter().filter(|(is_dry, _, other, _)| !is_dry && *other != status) {
+        route.rejected_with("rate-limited", (*other).into(), format!("requests that {name} rejected"));
+    }
+    Some((status, scope))
+}
+
+/// Adds the limit for one directive. Returns its name and its `per`.
+fn put(
+    draft: &mut Draft,
+    source: &ActionSource<'_, '_>,
+    used: &Directive,
+    is_dry: bool,
+    route: &mut RouteDraft,
+) -> Option<(String, String)> {
+    let (directive, is_rate) = (&used.name, used.name == "limit_req");
+    let name = if is_rate { parameter(used, "zone=").unwrap_or_default() } else { used.word(0) };
+    let Some(zone) = source.shared.zones.get(name).filter(|zone| zone.name.starts_with(directive)) else {
+        let message = format!(
+            "{directive}: unknown zone {name}, so the limit is not imported: include its {directive}_zone and import again"
+        );
+        route.remarks.push(remark(RemarkKind::Exposed, used, message));
+        return None;
+    };
+    let (rule, what) = match is_rate {
+        true => (bucket(zone, used), "rate"),
+        false => (used.word(1).parse().ok().and_then(limit::in_flight), "number"),
+    };
+    let label = format!("{} {name}", zone.name);
+    let (Some(per), Some(mut fields)) = (subject(zone.word(0)), rule) else {
+        let message = format!(
+            "{label}: unsupported key or {what}, so the limit is not imported: add a limit per IP address, header or route"
+        );
+        route.remarks.push(remark(RemarkKind::Exposed, zone, message));
+        return None;
+    };
+    let per = route.guard.subject_instead_of(&per).map_or(per, str::to_owned);
+    let waits = parameter(used, "burst=").is_some() && !used.words.iter().any(|word| word == "nodelay");
+    let message = "limit_req without nodelay: requests within the burst now pass immediately instead of being delayed: \
+                   lower `burst` if the upstream needs it";
+    if waits && draft.is_news(message) {
+        route.remarks.push(remark(RemarkKind::Changed, used, message));
+    }
+    fields.insert("per".to_owned(), json!(per));
+    fields.insert("scope".to_owned(), json!("node"));
+    fields.extend(is_dry.then(|| ("mode".to_owned(), json!("shadow"))));
+    let own = source.shared.zone_uses.put(draft, name, used, if is_rate { "burst" } else { "in_flight" }, fields);
+    report_key(draft, zone, &label, &own, &per);
+    Some((own, per))
+}
+
+/// Reports the requests that share a count now and did not in nginx, or the reverse.
+fn report_key(draft: &mut Draft, zone: &Directive, label: &str, limit: &str, per: &str) {
+    if let Some(header) = per.strip_prefix("header:") {
+        let message = format!(
+            "{label}: requests without the header {header} were not counted, but now share one count: to exempt them, \
+             add a route without the limit that matches `present: false`"
+        );
+        draft.remark_once(remark(RemarkKind::Changed, zone, message));
+    } else if per == "route" && zone.word(0).ends_with("uri") {
+        let message = format!(
+            "{label}: all paths of a route now share one limit instead of one each: raise the amount, or split the route"
+        );
+        draft.remark_once(remark(RemarkKind::Changed, zone, message));
+    } else if per == "route" {
+        let old = if zone.word(0) == "$host" { OldCount::EachHost } else { OldCount::AllRequests };
+        draft.counts_by_route(limit, old, remark(RemarkKind::Changed, zone, label));
+    }
+}
+
+/// The rate and the burst of a `limit_req`.
+fn bucket(zone: &Directive, used: &Directive) -> Option<Map<String, Value>> {
+    let rate = parameter(zone, "rate=").and_then(rate)?;
+    let burst: u64 = parameter(used, "burst=").and_then(|text| text.parse().ok()).unwrap_or_default();
+    // nginx's `burst` counts requests in addition to the first.
+    Some(Map::from_iter([("rate".to_owned(), json!(rate)), ("burst".to_owned(), json!(burst.saturating_add(1)))]))
+}
+
+fn parameter<'d>(directive: &'d Directive, prefix: &str) -> Option<&'d str> {
+    directive.words.iter().find_map(|word| word.strip_prefix(prefix))
 }
 
 /// Converts `10r/s` to `10/s`.

@@ -58,17 +58,12 @@ pub fn action(draft: &mut Draft, source: &ActionSource<'_, '_>, answer: Option<R
     if route.answer.is_none() && cause.name == "location" {
         upstream(draft, source, &mut route);
         // `return` and redirects respond before limits are checked.
-        limit::apply(
-            draft,
-            source.shared,
-            state.tried.filter(|one| !one.scope.nearest(&["limit_req"]).is_empty()).map_or(scope, |one| &one.scope),
-            &mut route,
-        );
+        let limited = limit::apply(draft, source, &mut route);
         headers::of_request(draft, source, &mut route);
         let read = scope.nearest_one("proxy_read_timeout").and_then(|one| target::duration(one.word(0)));
         route.response_timeout = read.map(|read| read.to_string()).filter(|read| read != target::READ_TIMEOUT);
         defaults::apply(draft, source.shared, scope, pass(state), &mut route);
-        error_page::apply(draft, server, scope, &mut route);
+        error_page::apply(draft, server, scope, limited, &mut route);
     }
     headers::of_response(draft, source, &mut route);
     let has_body = route.answer.as_ref().is_none_or(|one| matches!(one, ResponseDraft::Fixed { status: 200, .. }));

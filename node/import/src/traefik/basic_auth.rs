@@ -11,7 +11,7 @@ use crate::{
 pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
     let config = middleware.config;
     if !route.limits.is_empty() {
-        middleware.say(draft, RemarkKind::Changed, &format!("rateLimit: {}", limit::BEFORE_LOGIN));
+        middleware.say(draft, RemarkKind::Changed, &format!("an earlier limit: {}", limit::BEFORE_LOGIN));
     }
     if let Some(name) = config.any_case("headerField").text().filter(|name| !name.is_empty()) {
         route.request_headers.set(&name, draft.user_header());

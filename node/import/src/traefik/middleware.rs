@@ -1,7 +1,9 @@
 //! Follows a router's requests through its middlewares. One that applies to only some requests, such as `stripPrefix`,
 //! splits them. A route is closed if it has an unknown middleware, or one that could reject requests and has no equivalent.
 
-use super::{basic_auth, headers, local_name, options, redirect, service::duration};
+mod limits;
+
+use super::{basic_auth, headers, local_name, options, redirect};
 use crate::{
     draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft, Section},
     later::UnsupportedFeature,
@@ -208,7 +210,8 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
             "not defined in this file, and may have rejected requests: add it and import again",
         ),
         "headers" => headers::apply(draft, middleware, route),
-        "ratelimit" => rate_limit(draft, middleware, route),
+        "ratelimit" => limits::rate(draft, middleware, route),
+        "inflightreq" => limits::in_flight(draft, middleware, route),
         "compress" => route.compress = Some(compress(draft, middleware)),
         "ipallowlist" | "ipwhitelist" => allow_list(draft, middleware, route),
         "buffering" => {
@@ -223,7 +226,7 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
         "basicauth" => basic_auth::apply(draft, middleware, route),
         "digestauth" => {
             if !route.limits.is_empty() {
-                middleware.say(draft, RemarkKind::Changed, &format!("rateLimit: {}", limit::BEFORE_LOGIN));
+                middleware.say(draft, RemarkKind::Changed, &format!("an earlier limit: {}", limit::BEFORE_LOGIN));
             }
             middleware.close(draft, route, UnsupportedFeature::BasicAuthentication.as_str());
             if let Some(name) = config.any_case("headerField").text().filter(|name| !name.is_empty()) {
@@ -237,11 +240,6 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
             let message = "settings are not imported: failing targets are ejected automatically, and the upstream's \
                            `retries` applies to idempotent requests";
             middleware.say(draft, RemarkKind::Changed, message);
-        }
-        "inflightreq" => {
-            let message = "concurrency limits are not imported: set gateway.requests_per_address_max on each node, or \
-                           `requests_max` on the upstream";
-            middleware.say(draft, RemarkKind::Exposed, message);
         }
         "errors" => {
             let message = "error pages from a service are not supported: write fixed ones for the gateway's own errors \
@@ -433,74 +431,4 @@ fn compress(draft: &mut Draft, middleware: &TraefikMiddleware<'_>) -> Value {
     let encodings = config.any_case("encodings").texts();
     fields.extend((!encodings.is_empty()).then(|| ("encodings".to_owned(), json!(encodings))));
     if fields.is_empty() { json!(true) } else { Value::Object(fields) }
-}
-
-/// Translates `rateLimit`, which is a token bucket as in Quorate: `average` per `period`, with a capacity of `burst`.
-fn rate_limit(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
-    let config = middleware.config;
-    let criterion = config.any_case("sourceCriterion");
-    let per = match criterion.any_case("requestHeaderName").literal().filter(|header| !header.is_empty()) {
-        // Traefik has put the client's address there.
-        Some(header) if header.eq_ignore_ascii_case("X-Real-IP") && !middleware.follows_real_ip => "ip".to_owned(),
-        Some(header) => match route.copied_header(&header).filter(|_| !route.request_headers.has(&header)) {
-            Some(copied) => format!("forward_auth:{copied}"),
-            None => format!("header:{header}"),
-        },
-        None if criterion.any_case("requestHost").truth() == Some(true) => "route".to_owned(),
-        None => "ip".to_owned(),
-    };
-    let is_of_login = middleware.precedes_login && per.eq_ignore_ascii_case("header:authorization");
-    let is_replaced = per.strip_prefix("header:").is_some_and(|name| route.replaces_header(name));
-    if is_of_login && is_replaced {
-        draft.report_removed_credential(route, &per, "key");
-    }
-    let per =
-        draft.credential_subject(route, &per, is_replaced).or(is_of_login.then_some("key")).map_or(per, str::to_owned);
-    let period = duration(&config.any_case("period").text().unwrap_or_else(|| "1s".to_owned()));
-    let Some(period) = period.and_then(|period| period.parse::<units::Span>().ok()) else {
-        return middleware.close(draft, route, limit::UNREADABLE);
-    };
-    let period_ms = u64::try_from(period.duration().as_millis()).unwrap_or(u64::MAX).max(1);
-    let average = config.any_case("average").number().unwrap_or_default();
-    let rate = |unit: u64| {
-        average.checked_mul(unit * 1_000).filter(|count| count.is_multiple_of(period_ms)).map(|count| count / period_ms)
-    };
-    let units = [("s", 1), ("min", 60), ("hour", 3_600), ("day", 86_400)];
-    let rate = units.iter().find_map(|(name, length)| Some((rate(*length).filter(|rate| *rate > 0)?, name)));
-    let Some((rate, unit)) = rate else {
-        // Without an average the middleware limits nothing.
-        if config.any_case("average").text().is_some_and(|average| average != "0") {
-            middleware.close(draft, route, limit::UNREADABLE);
-        }
-        return;
-    };
-    let burst = config.any_case("burst").number().unwrap_or(1).max(1);
-    let rule = [("rate".to_owned(), json!(format!("{rate}/{unit}"))), ("burst".to_owned(), json!(burst))]
-        .into_iter()
-        .collect();
-    if per == "route" {
-        let message = "`requestHost`: each route now counts separately, so a host admits more requests if its router \
-                       became several routes: divide the rate among them";
-        middleware.say(draft, RemarkKind::Exposed, message);
-    }
-    // Without Redis, each router of each Traefik instance counts separately.
-    let (is_local, name) = (!config.any_case("redis").is_there(), local_name(&middleware.name));
-    let name = if is_local { format!("{}-{name}", route.name) } else { name.to_owned() };
-    let limit = limit::put(draft, &name, rule, &per, is_local);
-    // Traefik replaces a client's X-Forwarded-* before any middleware runs.
-    draft.report_replaced_key(route, &limit, |name| name.starts_with("x-forwarded-") || route.replaces_header(name));
-    if route.guard.forward_auth.is_some() && !per.starts_with("forward_auth:") {
-        let (kind, consequence) = match per.as_str() {
-            "ip" => (RemarkKind::Changed, "valid callers at the same address can get 429: raise the limit"),
-            _ => (RemarkKind::Exposed, "a stranger can use it up for valid callers: set `per: ip`"),
-        };
-        let message = format!(
-            "rateLimit came after `forwardAuth`, but now also counts the requests that the service refuses, so \
-             {consequence}"
-        );
-        middleware.say(draft, kind, &message);
-    }
-    if !route.limits.contains(&limit) {
-        route.limits.push(limit);
-    }
 }

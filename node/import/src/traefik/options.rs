@@ -90,25 +90,23 @@ const RATE_LIMIT: OptionTable = &[
             ("readTimeout writeTimeout dialTimeout", Known),
         ]),
     ),
+    ("sourceCriterion", Nested(SOURCE)),
+];
+
+const IN_FLIGHT: OptionTable = &[("amount", Known), ("sourceCriterion", Nested(SOURCE))];
+
+const SOURCE: OptionTable = &[
+    ("requestHeaderName requestHost", Known),
     (
-        "sourceCriterion",
+        "ipStrategy",
         Nested(&[
-            ("requestHeaderName requestHost", Known),
             (
-                "ipStrategy",
-                Nested(&[
-                    (
-                        "depth excludedIPs",
-                        Differs(
-                            Changed,
-                            "all clients behind a proxy share one count until it is in gateway.trusted_proxies",
-                        ),
-                    ),
-                    (
-                        "ipv6Subnet",
-                        Differs(Changed, "each /64 has its own count, so a client with a larger network gets several"),
-                    ),
-                ]),
+                "depth excludedIPs",
+                Differs(Changed, "all clients behind a proxy share one count until it is in gateway.trusted_proxies"),
+            ),
+            (
+                "ipv6Subnet",
+                Differs(Changed, "each /64 has its own count, so a client with a larger network gets several"),
             ),
         ]),
     ),
@@ -140,6 +138,7 @@ pub fn check_middleware(draft: &mut Draft, name: &str, kind: &str, config: Looku
         "forwardauth" => (FORWARD_AUTH, Exposed),
         "basicauth" => (BASIC_AUTH, Exposed),
         "ratelimit" => (RATE_LIMIT, Exposed),
+        "inflightreq" => (IN_FLIGHT, Exposed),
         "ipallowlist" | "ipwhitelist" => (ALLOW_LIST, Exposed),
         "buffering" => (BUFFERING, Exposed),
         "chain" => (&[("middlewares", Known)], Exposed),

@@ -47,10 +47,13 @@ impl ZoneUses {
         for (zone, limits) in self.0.into_inner() {
             let Some((largest, widest)) = limits.iter().max_by_key(|(_, limit)| limit.amount) else { continue };
             for (name, limit) in limits.iter().filter(|(name, _)| *name != largest) {
-                let (kind, consequence) = if limit.counting == widest.counting && add_beside(draft, name, largest) {
+                // A count for each route bounds no sum.
+                let is_alike =
+                    limit.counting == widest.counting && limit.counting.get("per").is_some_and(|per| per != "route");
+                let (kind, consequence) = if is_alike && add_beside(draft, name, largest) {
                     let text = format!(
-                        "so the limit {largest} bounds the whole zone, and {name} counts only the requests of its own \
-                         routes: a client that is busy elsewhere is now rejected there only by {largest}"
+                        "so the limit {largest} bounds the whole zone, and {name} counts only its own routes: they now admit \
+                         a client whose requests elsewhere exceed {name} but not {largest}"
                     );
                     (RemarkKind::Changed, text)
                 } else {

@@ -1,0 +1,62 @@
+//! Limits that count `per: route` in place of a count for a host, a server or one route of the old gateway. Whether that
+//! is the same count shows only when all routes are written.
+
+use super::{Draft, DraftBody, Section};
+use crate::remark::{Remark, RemarkKind, plain};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What had one count in the old gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OldCount {
+    EachHost,
+    AllRequests,
+}
+
+impl Draft {
+    /// Records a limit that counts `per: route`. `source` has its position, and the beginning of its remarks.
+    pub fn counts_by_route(&mut self, limit: &str, old: OldCount, source: Remark) {
+        self.route_counts.entry(limit.to_owned()).or_insert((old, source));
+    }
+
+    /// Reports the recorded limits whose count is now divided among routes, or shared by hosts.
+    pub fn report_route_counts(&mut self) {
+        let recorded = std::mem::take(&mut self.route_counts);
+        // For each limit, the hosts of each of its routes.
+        let mut users: BTreeMap<&str, Vec<Vec<&str>>> = BTreeMap::new();
+        for route in self.entries.get(&Section::Routes).into_iter().flatten() {
+            let DraftBody::Fields(fields) = &route.body else { continue };
+            let list =
+                |field| fields.get(field).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+            for limit in list("limits").filter(|limit| recorded.contains_key(*limit)) {
+                users.entry(limit).or_default().push(list("hosts").collect());
+            }
+        }
+        let mut remarks = Vec::new();
+        for (limit, routes) in users {
+            let Some((old, source)) = recorded.get(limit) else { continue };
+            let (kind, text) = match old {
+                _ if routes.len() > 1 && (*old == OldCount::AllRequests || may_share_a_host(&routes)) => (
+                    RemarkKind::Exposed,
+                    "each route now counts separately, so together they admit more requests: divide the amount among them",
+                ),
+                OldCount::EachHost if routes.iter().any(|hosts| hosts.len() > 1 || is_open_ended(hosts)) => (
+                    RemarkKind::Changed,
+                    "all hosts of a route now share one count instead of one each: raise the amount, or split the route",
+                ),
+                _ => continue,
+            };
+            remarks.push(Remark { kind, message: plain(&format!("{}: {text}", source.message)), ..source.clone() });
+        }
+        remarks.into_iter().for_each(|remark| self.remark_once(remark));
+    }
+}
+
+fn may_share_a_host(routes: &[Vec<&str>]) -> bool {
+    let mut seen = BTreeSet::new();
+    routes.iter().any(|hosts| is_open_ended(hosts) || !hosts.iter().all(|host| seen.insert(*host)))
+}
+
+fn is_open_ended(hosts: &[&str]) -> bool {
+    hosts.is_empty() || hosts.iter().any(|host| host.contains('*'))
+}
