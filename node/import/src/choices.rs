@@ -45,7 +45,8 @@ pub struct ImportChoices {
     pub unique_names: bool,
     /// nginx, Traefik: name of this configuration, which keeps the role of its password file apart from that of another
     /// configuration's file at the same path. Use the same name when you import the configuration again.
-    #[arg(long, value_name = "NAME", requires = "unique_names", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "NAME", requires = "unique_names")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub site: Option<String>,
 }
 

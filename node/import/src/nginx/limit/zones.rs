@@ -52,8 +52,8 @@ impl ZoneUses {
                     limit.counting == widest.counting && limit.counting.get("per").is_some_and(|per| per != "route");
                 let (kind, consequence) = if is_alike && add_beside(draft, name, largest) {
                     let text = format!(
-                        "so the limit {largest} bounds the whole zone, and {name} counts only its own routes: they now admit \
-                         a client whose requests elsewhere exceed {name} but not {largest}"
+                        "so the limit {largest} bounds the whole zone, and {name} counts only its own routes: \
+                         they now admit a client whose requests elsewhere exceed {name} but not {largest}"
                     );
                     (RemarkKind::Changed, text)
                 } else {
