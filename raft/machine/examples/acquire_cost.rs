@@ -146,7 +146,7 @@ struct Node {
 
 impl Node {
     const fn new(id: NodeId) -> Self {
-        Self { id, request: 0, answer: AcquireReply { grants: Vec::new(), denied: Vec::new(), shares: Vec::new() } }
+        Self { id, request: 0, answer: AcquireReply::default() }
     }
 
     fn acquire(&mut self, wants: Vec<Want>) -> Acquire {

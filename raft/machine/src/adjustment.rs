@@ -88,15 +88,15 @@ pub enum AdjustmentAction {
 /// Why an adjustment or a plan is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AdjustmentRejection {
-    /// A rate was to be granted tokens or reset.
-    #[error("the limit {limit} is a rate, which refills by itself: only a quota takes grants and resets")]
+    /// A limit of another kind was to be granted tokens or reset.
+    #[error("the limit {limit} is no quota, and frees its capacity by itself: only a quota takes grants and resets")]
     NotAQuota {
         /// The limit's name.
         limit: Name,
     },
     /// The amount is not like the limit's own.
     #[error(
-        "the amount does not fit the limit {limit}: a rate needs a rate, and a quota needs a quota of the same window"
+        "the amount does not fit the limit {limit}: a rate needs a rate, in_flight needs in_flight, and a quota needs a quota of the same window"
     )]
     OtherKind {
         /// The limit's name.

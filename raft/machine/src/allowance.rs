@@ -5,16 +5,18 @@
 //! (Serving each limit separately cut utilisation to 3 % in the model when tokens were scarce.)
 //!
 //! This file defines the requests and replies. [`Buckets`] serves them step by step, `allocator` holds the buckets that
-//! one log entry touches, and `allocation_batch` divides the tokens.
+//! one log entry touches, and `allocation_batch` divides the tokens. `places` serves limits on requests in flight.
 
 mod allocation_batch;
 mod allocator;
 mod buckets;
+mod places;
 mod quotas;
 mod tenancy;
 
 pub(crate) use buckets::insert_shared;
 pub use buckets::{AcquireSession, Buckets, Served, Sharing};
+pub use places::{PlaceBucket, PlaceGrant, PlaceHolder, PlaceUpkeep, Places};
 pub(crate) use quotas::forgive_unconfirmed;
 pub use tenancy::{Tenancies, Tenancy};
 
@@ -82,6 +84,9 @@ pub struct AcquireReply {
     /// New standing shares. Serialized separately, so that a reply without shares keeps its original encoding.
     #[serde(skip)]
     pub shares: Vec<ShareGrant>,
+    /// One for each bucket of places that the request reported on. Serialized separately too.
+    #[serde(skip)]
+    pub places: Vec<PlaceGrant>,
 }
 
 /// A new allowance.
@@ -151,7 +156,7 @@ pub struct Recall {
     pub node: NodeId,
     /// The share's bucket.
     pub bucket: BucketId,
-    /// The share's id.
+    /// The share's id, or a [round](Recall::round) of recalls of places.
     pub share: AllowanceId,
 }
 

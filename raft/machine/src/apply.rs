@@ -5,7 +5,7 @@ use crate::{
     Feature, adjustment,
     allowance::{self, Acquire, BucketId, Served, Sharing},
     authority,
-    bucket::{BucketReport, QuotaReport, Spent, Terms},
+    bucket::{BucketReport, PlaceReport, QuotaReport, Spent, Terms},
     canary,
     cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, EVICTED_PER_INSERT_MAX, SWEEP_PER_ENTRY_MAX},
     cluster,
@@ -119,7 +119,7 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
             state.keep_replaced(&before);
             adjustment::forget_deleted_consumers(&mut state.registry, &before);
             match &proposal.command {
-                Command::ForgetMember { id } => state.buckets.forget(*id),
+                Command::ForgetMember { id } => state.buckets.forget(*id, state.at.tick),
                 // Absent buckets count as full, or as used up if the limit's `spent_until` says so.
                 Command::Restore(_) => {
                     state.buckets.forget_all(&state.registry, state.at.wall);
@@ -141,7 +141,7 @@ fn change_unaudited(state: &mut State, command: &Command) -> Option<Result<(), P
     Some(match command {
         Command::StageChanges { stage, part, changes } => state.stage(*stage, *part, changes),
         Command::EndTenancy { node, number } => {
-            state.buckets.end_tenancy(*node, *number);
+            state.buckets.end_tenancy(*node, *number, state.at.tick);
             Ok(())
         }
         Command::IssueCanary { id, hash } => canary::issue(&mut state.registry, state.at.wall, *id, *hash),
@@ -296,13 +296,16 @@ impl State {
         let members = self.registry.members.values().filter(|member| !member.is_leaving()).count();
         let sharing = Sharing::at_level(self.registry.feature_level, u32::try_from(members).unwrap_or(u32::MAX));
         let (at, registry) = (self.at, &self.registry);
-        // Voiding a request records a session, which only members may have.
-        let is_void = |(_, spent): &(BucketId, Spent)| {
-            registry.has(Feature::Tallies) && matches!(spent.meaning(), BucketReport::Quota(QuotaReport::Void { .. }))
+        // For a leaving member, or for a node that is none. Only members may have a session or a tenancy.
+        let is_barred = |(_, spent): &(BucketId, Spent), is_member: bool| match spent.meaning() {
+            BucketReport::Quota(QuotaReport::Void { .. }) => !is_member && registry.has(Feature::Tallies),
+            BucketReport::Places(PlaceReport::Keeps { places, .. }) => !is_member && places > 0,
+            BucketReport::Places(PlaceReport::Wants { .. }) => true,
+            _ => false,
         };
         let may_have = |acquire: &Acquire| match registry.members.get(&acquire.node) {
-            Some(member) => acquire.wants.is_empty() || !member.is_leaving(),
-            None => acquire.wants.is_empty() && !acquire.reports.iter().any(is_void),
+            Some(member) if !member.is_leaving() => true,
+            member => acquire.wants.is_empty() && !acquire.reports.iter().any(|it| is_barred(it, member.is_some())),
         };
         let knows_holds = registry.has(Feature::Holds);
         let is_known =
@@ -316,7 +319,7 @@ impl State {
                 let mut acquire = acquire.clone();
                 if !may_have(&acquire) {
                     acquire.wants.clear();
-                    acquire.reports.retain(|report| !is_void(report) || registry.members.contains_key(&acquire.node));
+                    acquire.reports.retain(|report| !is_barred(report, registry.members.contains_key(&acquire.node)));
                 }
                 acquire.reports.retain(is_known);
                 acquire
@@ -343,6 +346,7 @@ impl State {
         if !self.buckets.ledger.is_importing() {
             self.sweep_buckets(buckets_before);
         }
+        self.buckets.sweep_places(self.at, SWEEP_PER_ENTRY_MAX);
         self.buckets.usage.sweep(self.at.wall, SWEEP_PER_ENTRY_MAX);
         self.registry.adjustments.forget_ended(self.at.wall, SWEEP_PER_ENTRY_MAX);
         self.forget_requests(SWEEP_PER_ENTRY_MAX);

@@ -22,7 +22,7 @@ pub use allowances::AllowanceList;
 pub use billing::BucketBilling;
 pub use meter::{Meter, MeterLevel};
 pub(crate) use report::TAGGED_VALUE_MAX;
-pub use report::{BucketReport, QuotaReport, UNCOVERED_TOKENS_MAX, UseReport};
+pub use report::{BucketReport, PlaceReport, QuotaReport, UNCOVERED_TOKENS_MAX, UseReport};
 pub use shares::{Share, Shares, WHOLE_RATE};
 pub use sticky::TOKEN_FRACTIONS;
 pub(crate) use tally::QuotaShareWanted;
@@ -409,13 +409,14 @@ impl Bucket {
                 let part = if ttl_us > terms.ttl_us { quota.amount / u64::from(one_of) / QUOTA_SHARE_PART } else { 0 };
                 (part, 0, terms.end(at, ttl_us))
             }
+            Rule::InFlight(_) => return false,
         };
         let spare = self.available().saturating_sub(wanted.promised);
         let level = u32::try_from(part.min(spare)).unwrap_or(u32::MAX);
         // A share that does not refill needs no capacity beyond its initial level.
         let burst = if one_of == 0 { level } else { u32::try_from(part).unwrap_or(u32::MAX) };
         let room = match self.rule() {
-            Rule::Rate(rate) => rate.burst.saturating_sub(self.held()),
+            rule @ (Rule::Rate(_) | Rule::InFlight(_)) => rule.burst().saturating_sub(self.held()),
             Rule::Quota(_) => self.available(),
         };
         let is_free =
@@ -464,7 +465,7 @@ impl Bucket {
     #[must_use]
     pub fn ttl_us(&self, at: At, terms: Terms) -> u64 {
         match self.rule() {
-            Rule::Rate(_) => terms.ttl_us,
+            Rule::Rate(_) | Rule::InFlight(_) => terms.ttl_us,
             // Two clocks, each off by the assumed 1 %.
             Rule::Quota(_) => terms.ttl_us.min(self.until_window_end_us(at) / 100 * 98),
         }
@@ -500,11 +501,11 @@ impl Bucket {
 }
 
 impl Limit {
-    /// For a quota, a copy whose absent buckets count as used up until the current window ends. A rate is unchanged.
+    /// For a quota, a copy whose absent buckets count as used up until the current window ends. Others are unchanged.
     pub(crate) fn spent(self, now: Wall) -> Self {
         match self.rule {
             Rule::Quota(quota) => Self { spent_until: quota.window.end(now), ..self },
-            Rule::Rate(_) => self,
+            Rule::Rate(_) | Rule::InFlight(_) => self,
         }
     }
 }

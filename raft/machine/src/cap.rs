@@ -138,6 +138,11 @@ pub const TERMS_MAX_US: u64 = 60_000_000;
 /// Standing shares in all buckets. Each share keeps its bucket stored, so this leaves capacity for other buckets. At
 /// the cap, nodes get allowances instead, which expire on their own.
 pub const SHARES_MAX: usize = BUCKETS_MAX / 2;
+/// Buckets of limits on requests in flight in which nodes hold places: five times what one node can have in use. At
+/// the cap, a new bucket gets none.
+pub const PLACE_BUCKETS_MAX: usize = 1_000_000;
+/// Processes that hold places of one bucket: one for each member, and those whose tenancy has just ended.
+pub const PLACE_HOLDERS_MAX: usize = 2 * MEMBERS_MAX;
 /// Shares that one entry recalls. Recalls are repeated while requests find too few tokens.
 pub const RECALLS_PER_ENTRY_MAX: usize = 65_536;
 /// How long no share of a bucket is granted after it could not serve all waiting requests, in microseconds. A contended

@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: None, version: "0.6.0", level: 18 };
+const CURRENT: Release = Release { commit: None, version: "0.7.0", level: 19 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 12] = [
+pub const RELEASES: [Release; 13] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -34,6 +34,7 @@ pub const RELEASES: [Release; 12] = [
     Release { commit: Some("e50cfea"), version: "0.3.0", level: 15 },
     Release { commit: Some("4c1232f"), version: "0.4.0", level: 16 },
     Release { commit: Some("6412cee"), version: "0.5.0", level: 17 },
+    Release { commit: Some("36aaf52"), version: "0.6.0", level: 18 },
     CURRENT,
 ];
 
@@ -148,6 +149,7 @@ features! {
     HeaderOptions: 18, "[`headers.always`, `keep_request_id`](headers.md), the variables `authority` and `url`, a fixed `host`, and further patterns in `cors`";
     PlansOfNewMembers: 18, "A sign-up that changes an organisation's plan ends its [period](billing.md#records)",
         "The sign-up itself does not end the period.";
+    InFlight: 19, "[Limits on requests in flight](in-flight.md)";
 }
 
 impl Feature {
@@ -185,7 +187,7 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 4] = [("0.3.0", 15), ("0.4.0", 16), ("0.5.0", 17), ("0.6.0", 18)];
+    const PUBLISHED: [(&str, u32); 5] = [("0.3.0", 15), ("0.4.0", 16), ("0.5.0", 17), ("0.6.0", 18), ("0.7.0", 19)];
 
     #[test]
     fn a_new_level_needs_a_new_version() {

@@ -392,6 +392,8 @@ fn buckets(state: &State) -> Result<(), BrokenInvariant> {
     })?;
     let shares = buckets.buckets.values().map(|bucket| bucket.shares().len()).sum::<usize>();
     rule("standing shares are counted", shares == buckets.shares && shares <= SHARES_MAX, &shares)?;
+    let are_sound = buckets.places.check(buckets.next_allowance, state.at, &buckets.tenancies);
+    rule("places are held as they can be granted", are_sound, &buckets.places.buckets.len())?;
     let mut known = buckets.sessions.keys().chain(buckets.tenancies.keys());
     known.try_for_each(|id| {
         rule("only members are known to ask for allowances", state.registry.members.contains_key(id), id)

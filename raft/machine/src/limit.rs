@@ -1,5 +1,5 @@
 //! Limits: how much may be admitted, in integers. A rate is a token bucket; a quota is an amount per UTC calendar
-//! window. The data plane decides what a limit counts by (key, consumer, …); here that is just a bucket's subject.
+//! window; `in_flight` is a number of places. The data plane decides what a limit counts by (key, consumer, …); here that is just a bucket's subject.
 
 use crate::{
     cap::{LIMIT_PERIOD_MAX_US, LIMIT_TOKENS_MAX},
@@ -15,24 +15,34 @@ pub enum Rule {
     Rate(Rate),
     /// At most `amount` in each window.
     Quota(Quota),
+    /// At most this many requests at any instant. It has no tokens: see [`crate::allowance::PlaceBucket`]. Only with
+    /// [`crate::Feature::InFlight`].
+    InFlight(u64),
 }
 
 impl Rule {
-    /// The most tokens that a bucket can hold.
+    /// The most tokens or places that a bucket can hold.
     #[must_use]
     pub const fn burst(&self) -> u64 {
         match self {
             Self::Rate(Rate { burst, .. }) => *burst,
             Self::Quota(Quota { amount, .. }) => *amount,
+            Self::InFlight(places) => *places,
         }
     }
 
-    /// Whether both are rates, or both are quotas whose windows have the same length. Only such a rule can replace a
+    /// Whether it limits the requests in flight.
+    #[must_use]
+    pub const fn is_in_flight(&self) -> bool {
+        matches!(self, Self::InFlight(_))
+    }
+
+    /// Whether both are of one kind, and their windows, if any, have the same length. Only such a rule can replace a
     /// limit's own for one subject.
     #[must_use]
     pub fn is_like(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Rate(_), Self::Rate(_)) => true,
+            (Self::Rate(_), Self::Rate(_)) | (Self::InFlight(_), Self::InFlight(_)) => true,
             (Self::Quota(one), Self::Quota(other)) => one.window.calendar() == other.window.calendar(),
             _ => false,
         }
@@ -46,6 +56,7 @@ impl Rule {
                 Self::Rate(Rate { tokens: LIMIT_TOKENS_MAX, period_us: 1_000_000, burst: LIMIT_TOKENS_MAX })
             }
             Self::Quota(quota) => Self::Quota(Quota { amount: LIMIT_TOKENS_MAX, ..quota }),
+            Self::InFlight(_) => Self::InFlight(LIMIT_TOKENS_MAX),
         }
     }
 
@@ -55,20 +66,20 @@ impl Rule {
         *self == self.unlimited()
     }
 
-    /// A quota's window; `None` for a rate.
+    /// A quota's window; `None` for any other rule.
     #[must_use]
     pub const fn window(&self) -> Option<Window> {
         match self {
-            Self::Rate(_) => None,
+            Self::Rate(_) | Self::InFlight(_) => None,
             Self::Quota(quota) => Some(quota.window),
         }
     }
 
-    /// A quota with `tokens` more. A rate is unchanged.
+    /// A quota with `tokens` more. Any other rule is unchanged.
     #[must_use]
     pub fn plus(self, tokens: u64) -> Self {
         match self {
-            Self::Rate(_) => self,
+            Self::Rate(_) | Self::InFlight(_) => self,
             Self::Quota(quota) => {
                 Self::Quota(Quota { amount: quota.amount.saturating_add(tokens).min(LIMIT_TOKENS_MAX), ..quota })
             }
@@ -98,6 +109,7 @@ impl Rule {
                 within(Field::LimitBurst, *burst, LIMIT_TOKENS_MAX)
             }
             Self::Quota(Quota { amount, .. }) => within(Field::LimitAmount, (*amount).max(1), LIMIT_TOKENS_MAX),
+            Self::InFlight(places) => within(Field::LimitAmount, *places, LIMIT_TOKENS_MAX),
         }
     }
 

@@ -2,7 +2,7 @@
 //! million keys is written record by record, and a checkpoint writes only the records that changed.
 
 use crate::{
-    allowance::{AcquireSession, BucketId, Tenancy, insert_shared},
+    allowance::{AcquireSession, BucketId, PlaceBucket, PlaceUpkeep, Tenancy, insert_shared},
     audit::AuditEntry,
     authority::Authority,
     billing_record::{BillingKey, BillingRecord},
@@ -98,6 +98,10 @@ pub enum RecordKey {
     AllowedRoles(Name),
     /// The [`Record::Takeover`], if there is one.
     Takeover,
+    /// A bucket of places.
+    Places(BucketId),
+    /// The [`Record::PlaceUpkeep`], if there is one.
+    PlaceUpkeep,
 }
 
 /// A record. Indexes are not stored; they are rebuilt from the records.
@@ -177,6 +181,10 @@ pub enum Record {
     ReplacedWithOwners(Arc<ReplacedResources>, Vec<(crate::owner::Ownable, Option<Name>)>),
     /// The voter timeout and the former voters.
     Takeover(Takeover),
+    /// A bucket of places.
+    Places(Arc<PlaceBucket>),
+    /// What is needed to free the places of dead processes.
+    PlaceUpkeep(PlaceUpkeep),
 }
 
 /// The scalars of the state.
@@ -258,6 +266,8 @@ impl State {
             .chain(registry.owners.iter().map(crate::owner::record))
             .chain(registry.allowed_roles.iter().map(crate::provisioner::record))
             .chain(registry.takeover.record())
+            .chain(self.buckets.places.buckets.iter().map(places))
+            .chain(self.place_upkeep_record().map(|record| (RecordKey::PlaceUpkeep, record)))
     }
 
     /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
@@ -316,6 +326,10 @@ impl State {
         add_differences(each, &then.allowed_roles, &now.allowed_roles, crate::provisioner::record);
         if then.takeover != now.takeover {
             each(RecordKey::Takeover, now.takeover.record().map(|(_, record)| record));
+        }
+        add_differences(each, &earlier.buckets.places.buckets, &self.buckets.places.buckets, places);
+        if earlier.buckets.places.upkeep != self.buckets.places.upkeep {
+            each(RecordKey::PlaceUpkeep, self.place_upkeep_record());
         }
     }
 
@@ -421,6 +435,10 @@ impl State {
                 (RecordKey::Takeover, Record::Takeover(it)) if it != Takeover::default() => {
                     std::mem::replace(&mut state.registry.takeover, it) == Takeover::default()
                 }
+                (RecordKey::Places(id), Record::Places(it)) => state.buckets.places.buckets.insert(id, it).is_none(),
+                (RecordKey::PlaceUpkeep, Record::PlaceUpkeep(it)) if it != PlaceUpkeep::default() => {
+                    std::mem::replace(&mut state.buckets.places.upkeep, it) == PlaceUpkeep::default()
+                }
                 _ => return Err(MISFILED),
             };
             if !is_new {
@@ -474,6 +492,11 @@ impl State {
 
     fn ledger_record(&self) -> LedgerRecord {
         LedgerRecord { next_allowance: self.buckets.next_allowance, swept: self.swept.clone() }
+    }
+
+    fn place_upkeep_record(&self) -> Option<Record> {
+        let upkeep = &self.buckets.places.upkeep;
+        (*upkeep != PlaceUpkeep::default()).then(|| Record::PlaceUpkeep(upkeep.clone()))
     }
 
     fn set_cluster_record(&mut self, record: ClusterRecord) {
@@ -624,6 +647,10 @@ fn audit((number, entry): (&u64, &Arc<AuditEntry>)) -> (RecordKey, Record) {
         Some(previous) => Record::ChainedAudit(Arc::clone(entry), previous),
     };
     (RecordKey::Audit(*number), record)
+}
+
+fn places((id, bucket): (&BucketId, &Arc<PlaceBucket>)) -> (RecordKey, Record) {
+    (RecordKey::Places(id.clone()), Record::Places(Arc::clone(bucket)))
 }
 
 fn limit((name, limit): (&Name, &Limit)) -> (RecordKey, Record) {

@@ -429,6 +429,12 @@ pub(crate) fn put_limit_rule(
     rule: &Rule,
 ) -> Result<bool, ProposalRejection> {
     rule.check_new(kind == Kind::Limit && registry.has(Feature::UsageLedger))?;
+    if rule.is_in_flight() {
+        registry.require(Feature::InFlight)?;
+        if kind != Kind::Limit {
+            return Err(crate::adjustment::AdjustmentRejection::OtherKind { limit: name.clone() }.into());
+        }
+    }
     // Bucket ids contain only the limit's name, so limits and suspension rules share one namespace.
     let other = if kind == Kind::Limit { Kind::Suspension } else { Kind::Limit };
     if registry.document(other, name).is_some() {

@@ -7,6 +7,7 @@
 
 mod billing;
 mod owners;
+mod places;
 mod quota;
 mod upkeep;
 mod usage_ledger;
@@ -89,14 +90,21 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("key_origin", &values::key_origins());
     frozen.check_variants(
         "record_key",
-        &[values::record_keys(), vec![billing::record_key()], owners::record_keys(), upkeep::record_keys()].concat(),
+        &[
+            values::record_keys(),
+            vec![billing::record_key()],
+            owners::record_keys(),
+            upkeep::record_keys(),
+            places::record_keys(),
+        ]
+        .concat(),
     );
     frozen.check_variants(
         "record",
-        &[values::records(), vec![billing::record()], owners::records(), upkeep::records()].concat(),
+        &[values::records(), vec![billing::record()], owners::records(), upkeep::records(), places::records()].concat(),
     );
     frozen.check("record-quota_bucket", &quota::plain_record());
-    frozen.check_variants("rule", &values::rules());
+    frozen.check_variants("rule", &[values::rules(), vec![places::RULE]].concat());
     frozen.check_variants("window", &[values::windows(), billing::windows()].concat());
     frozen.check_variants("adjustment_action", &[billing::actions(), usage_ledger::actions()].concat());
     frozen.check_variants("adjustment_rejection", &[billing::rejections(), usage_ledger::rejections()].concat());
@@ -112,6 +120,9 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("consumer_edit", &owners::consumer_edits());
     frozen.check_variants("ownable", &owners::ownables());
     frozen.check("recall", &values::recall());
+    frozen.check("place_reports", &places::reports());
+    frozen.check("place_grants", &places::grants());
+    frozen.check("place_recall", &places::recall());
     for entry in fs::read_dir(&frozen.folder).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         if name.ends_with(".hex") && !frozen.seen.contains(&name) {

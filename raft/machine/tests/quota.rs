@@ -78,7 +78,7 @@ fn a_crash_loop_folds_old_shares_into_one_sum() {
     for process in 0..300 {
         plan.send(process.into(), WANTS_SHARE);
         plan.send(process.into(), QuotaReport::Charge { number: 1, tokens: 1 });
-        plan.buckets.end_tenancy(1, process);
+        plan.buckets.end_tenancy(1, process, machine::Tick(0));
     }
     assert_eq!(plan.bucket().allowances().len(), EXPIRED_ALLOWANCES_MAX);
     assert_eq!(plan.bucket().quota_use(), QuotaUse { used: 300, unconfirmed: 300 * 32, ..QuotaUse::default() });

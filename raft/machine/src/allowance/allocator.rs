@@ -40,7 +40,7 @@ pub(super) struct Allocator<'a> {
 /// A bucket, stored or absent.
 pub(super) struct BucketEntry<'a> {
     pub(super) id: &'a BucketId,
-    /// The bucket's limit, if it exists.
+    /// The bucket's limit, if it exists and has tokens.
     limit: Option<SubjectLimit>,
     /// The plan of the newest token that the entry's requests name.
     token_plan: Option<TokenPlan>,
@@ -256,7 +256,8 @@ impl<'a> Allocator<'a> {
         for entry in &mut self.entries {
             // The buckets of one limit are adjacent.
             if limit.as_ref().is_none_or(|(name, _)| *name != entry.id.limit) {
-                limit = limits.rules().get_key_value(&entry.id.limit).map(|(name, limit)| (name.clone(), *limit));
+                let own = limits.rules().get_key_value(&entry.id.limit).filter(|(_, it)| !it.rule.is_in_flight());
+                limit = own.map(|(name, limit)| (name.clone(), *limit));
             }
             entry.tallies = self.tallies && limit.as_ref().is_some_and(|(_, it)| matches!(it.rule, Rule::Quota(_)));
             entry.bucket = buckets.get(entry.id).map(Arc::clone);
@@ -342,6 +343,7 @@ impl<'a> Allocator<'a> {
                 | BucketReport::Quota(_)
                 | BucketReport::Plan(_)
                 | BucketReport::Use(_)
+                | BucketReport::Places(_)
                 | BucketReport::Stopped { .. } => {}
             }
         }

@@ -1,9 +1,10 @@
 //! The buckets of all limits, and the fixed order of steps that serves a log entry's requests.
 
 use super::{
-    Acquire, AcquireReply, BucketId, DeniedBucket, Grant, Recall, Refill, ShareGrant, Tenancies,
+    Acquire, AcquireReply, BucketId, DeniedBucket, Grant, Places, Recall, Refill, ShareGrant, Tenancies,
     allocation_batch::AllocationBatch,
     allocator::{Allocator, Allotment},
+    places::Occasion,
     tenancy::Tenant,
 };
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
     limit::Rule,
     member::NodeId,
     plan::LimitSource,
-    time::{At, Wall},
+    time::{At, Tick, Wall},
     usage::UsageBook,
     usage_ledger::UsageLedger,
 };
@@ -44,6 +45,8 @@ pub struct Buckets {
     pub usage: UsageBook,
     /// What the subjects of quotas have used.
     pub ledger: UsageLedger,
+    /// The buckets of limits on requests in flight.
+    pub places: Places,
 }
 
 /// A node's latest request, for detecting duplicates.
@@ -73,6 +76,8 @@ pub struct Sharing {
     tallies: bool,
     /// Whether shares are sized by the nodes in use.
     is_sticky: bool,
+    /// Whether nodes may hold places.
+    has_places: bool,
 }
 
 impl Sharing {
@@ -83,6 +88,7 @@ impl Sharing {
             members: if Feature::Shares.is_at(level) { members } else { 0 },
             tallies: Feature::Tallies.is_at(level),
             is_sticky: Feature::StickyShares.is_at(level),
+            has_places: Feature::InFlight.is_at(level),
         }
     }
 }
@@ -95,12 +101,16 @@ impl Buckets {
         limits: &impl LimitSource,
         at: At,
         terms: Terms,
-        sharing @ Sharing { members, tallies, is_sticky }: Sharing,
+        sharing @ Sharing { members, tallies, is_sticky, has_places }: Sharing,
         acquires: &[Acquire],
     ) -> Served {
         let tenants: Vec<Tenant> = match members {
             0 => Vec::new(),
-            _ => acquires.iter().take(ACQUIRES_PER_ENTRY_MAX).map(|acquire| self.tenant(acquire, tallies)).collect(),
+            _ => acquires
+                .iter()
+                .take(ACQUIRES_PER_ENTRY_MAX)
+                .map(|acquire| self.tenant(acquire, tallies, has_places))
+                .collect(),
         };
         let mut allocator = Allocator::load(self, (limits, at.wall), acquires, BUCKETS_MAX, tallies);
         allocator.refill_and_expire(at, &self.tenancies);
@@ -125,7 +135,11 @@ impl Buckets {
         let served = allocator.acquires;
         allocator.store(&mut self.buckets, &mut self.shares, &mut self.usage, (limits, at.wall));
         served.iter().for_each(|acquire| self.usage.book_late(acquire, REPORTS_PER_ACQUIRE_MAX, at.wall));
-        Served { answers, recalls }
+        let mut result = Served { answers, recalls };
+        if has_places {
+            self.serve_places(limits, Occasion { at, terms, members }, (served, &tenants), &mut result);
+        }
+        result
     }
 
     /// Like `serve`, without shares.
@@ -266,11 +280,11 @@ impl Buckets {
         self.next_allowance = self.next_allowance.saturating_add(1);
     }
 
-    /// A copy of a bucket brought up to `at`, for display; `None` if its limit does not exist.
+    /// A copy of a bucket brought up to `at`, for display; `None` if its limit does not exist or has no tokens.
     #[must_use]
     pub fn peek(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<Bucket> {
         let stored = self.buckets.get(id);
-        let subject = self.limit_of(limits, at.wall, id, stored.map(|bucket| &**bucket))?;
+        let subject = self.token_limit(limits, at.wall, id, stored.map(|bucket| &**bucket))?;
         let Some(mut bucket) = stored.map(|bucket| Bucket::clone(bucket)) else {
             return Some(Bucket::full(&subject.limit, at));
         };
@@ -295,7 +309,7 @@ impl Buckets {
             self.buckets.range((from, Unbounded)).take(most).map(|(id, bucket)| (id.clone(), bucket.clone())).collect();
         for (id, bucket) in &checked {
             let (mut now, window) = (Bucket::clone(bucket), bucket.rule().window());
-            let (closed, kept, is_over) = match self.limit_of(limits, at.wall, id, Some(bucket)) {
+            let (closed, kept, is_over) = match self.token_limit(limits, at.wall, id, Some(bucket)) {
                 Some(subject) => {
                     let closed = now.advance(&subject, at, &self.tenancies, false);
                     ([closed, None], subject.retention(), now.is_absent())
@@ -328,12 +342,13 @@ impl Buckets {
     }
 
     /// Forgets a node that can no longer hold a lease. This ends its shares; its allowances expire on their own.
-    pub fn forget(&mut self, node: NodeId) {
+    pub fn forget(&mut self, node: NodeId, now: Tick) {
+        self.places.end_tenancy(node, now);
         self.sessions.remove(&node);
         self.tenancies.remove(&node);
     }
 
-    /// Forgets all buckets, sessions and tenancies. Only the next allowance id and the usage are kept. Windows
+    /// Forgets all buckets, places, sessions and tenancies. Only the next allowance id and the usage are kept. Windows
     /// that cannot continue after `now` are added to the history first.
     pub(crate) fn forget_all(&mut self, limits: &impl LimitSource, now: Wall) {
         let mut usage = std::mem::take(&mut self.usage);
@@ -422,7 +437,7 @@ fn share_grant(bucket: &Bucket, id: &BucketId, share: &Share, at: At) -> ShareGr
             Refill::Rate { tokens: rate.tokens, period_us }
         }
         // The limit has since changed from a quota to a rate. The node closes the share when it sees that.
-        Rule::Rate(_) => Refill::Never { ttl_us: 0 },
+        Rule::Rate(_) | Rule::InFlight(_) => Refill::Never { ttl_us: 0 },
         Rule::Quota(_) => Refill::Never { ttl_us: bucket.share_ttl_us(at) },
     };
     ShareGrant {

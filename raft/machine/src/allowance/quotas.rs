@@ -67,8 +67,19 @@ impl Buckets {
         self.limit_of(limits, now, id, self.buckets.get(id).map(|bucket| &**bucket))
     }
 
+    /// Like [`Buckets::limit_of`], for a bucket of tokens. To that, a limit on requests in flight is a deleted limit.
+    pub(super) fn token_limit(
+        &self,
+        limits: &impl LimitSource,
+        now: Wall,
+        id: &BucketId,
+        bucket: Option<&Bucket>,
+    ) -> Option<SubjectLimit> {
+        self.limit_of(limits, now, id, bucket).filter(|subject| !subject.limit.rule.is_in_flight())
+    }
+
     /// Like [`Buckets::subject_limit`], given the stored bucket.
-    pub(super) fn limit_of(
+    fn limit_of(
         &self,
         limits: &impl LimitSource,
         now: Wall,
@@ -96,7 +107,7 @@ impl Buckets {
     }
 
     pub(crate) fn current_quota(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<CurrentQuota> {
-        let subject = self.subject_limit(limits, at.wall, id)?;
+        let subject = self.token_limit(limits, at.wall, id, self.buckets.get(id).map(|bucket| &**bucket))?;
         let mut bucket =
             self.buckets.get(id).map_or_else(|| Bucket::tallied(&subject.limit, at), |it| Bucket::clone(it));
         let closed_kind = bucket.rule().window();

@@ -1,10 +1,11 @@
-//! Tenancies: which process of a node may hold the node's shares. One small entry ends all shares of a dead process.
-//! Each share is removed later, when its bucket is next used or swept.
+//! Tenancies: which process of a node may hold the node's shares and places. One small entry ends all of them for a
+//! dead process. Each is removed later, when its bucket is next used or swept.
 
 use super::{Acquire, Buckets};
 use crate::{
-    bucket::{BucketReport, Incarnation, QuotaReport, Share, Spent},
+    bucket::{BucketReport, Incarnation, PlaceReport, QuotaReport, Share, Spent},
     member::NodeId,
+    time::Tick,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,7 @@ pub struct Tenancy {
     pub number: u32,
     /// The process that holds the tenancy; `None` if it is free. The first process to ask for a share takes it.
     pub process: Option<Incarnation>,
-    /// The latest request in which that process reported holding no share of some bucket.
+    /// The latest request in which that process reported holding no share of some bucket, or claimed places.
     pub request: u64,
 }
 
@@ -34,17 +35,22 @@ impl Share {
 impl Buckets {
     /// Determines whether a request comes from the process that holds its node's tenancy, and whether it may disown
     /// shares. Disowning needs a request number above the last one, because an older request knows nothing of shares
-    /// granted since. A free tenancy goes to the first process that reports no share along with a want. Non-members get
-    /// no tenancy.
+    /// granted since. A free tenancy goes to the first process that reports no share along with a want, or that keeps
+    /// or wants places. Non-members get no tenancy.
     ///
     /// [`Buckets::sessions`] cannot be used for this, because a late message from a dead process resets it.
-    pub(super) fn tenant(&mut self, acquire: &Acquire, tallies: bool) -> Tenant {
+    pub(super) fn tenant(&mut self, acquire: &Acquire, tallies: bool, has_places: bool) -> Tenant {
         let wants_share = |spent: &Spent| match spent.meaning() {
             BucketReport::NoShare => true,
             BucketReport::Quota(QuotaReport::WantsShare { .. }) => tallies,
             _ => false,
         };
-        let says_so = !acquire.wants.is_empty() && acquire.reports.iter().any(|(_, spent)| wants_share(spent));
+        let claims_places = |spent: &Spent| match spent.meaning() {
+            BucketReport::Places(PlaceReport::Keeps { places, .. } | PlaceReport::Wants { places, .. }) => places > 0,
+            _ => false,
+        };
+        let says_so = |spent| (!acquire.wants.is_empty() && wants_share(spent)) || (has_places && claims_places(spent));
+        let says_so = acquire.reports.iter().any(|(_, spent)| says_so(spent));
         let known = self.tenancies.get(&acquire.node).copied().unwrap_or_default();
         let holds = known.process == Some(acquire.incarnation);
         let may_disown = says_so && (known.process.is_none() || (holds && acquire.request > known.request));
@@ -57,9 +63,10 @@ impl Buckets {
 
     /// Ends a tenancy, and with it all shares of the node. Its process must certainly have lost its lease. Does nothing
     /// if that tenancy has already ended.
-    pub fn end_tenancy(&mut self, node: NodeId, number: u32) {
+    pub fn end_tenancy(&mut self, node: NodeId, number: u32, now: Tick) {
         if let Some(tenancy) = self.tenancies.get_mut(&node).filter(|tenancy| tenancy.number == number) {
             *tenancy = Tenancy { number: number.saturating_add(1), process: None, request: 0 };
+            self.places.end_tenancy(node, now);
         }
     }
 }
@@ -70,6 +77,6 @@ pub(super) struct Tenant {
     pub(super) number: u32,
     /// The sender holds the tenancy and may close shares.
     pub(super) holds: bool,
-    /// The sender may report which shares it does not hold, and get new ones.
+    /// The sender may report which shares it does not hold, and get new ones, and places.
     pub(super) may_disown: bool,
 }

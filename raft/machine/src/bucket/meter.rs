@@ -47,11 +47,16 @@ impl MeterLevel {
 }
 
 impl Meter {
+    /// The meter of a rule that has places instead of tokens. It is empty, and stays so.
+    const WITHOUT_TOKENS: Self =
+        Self::Rate { rule: Rate { tokens: 0, period_us: 1, burst: 0 }, level: MeterLevel(0), updated: Tick(0) };
+
     /// A full meter.
     pub fn full(rule: Rule, at: At) -> Self {
         match rule {
             Rule::Rate(rule) => Self::Rate { rule, level: MeterLevel(parts(rule.burst, &rule)), updated: at.tick },
             Rule::Quota(rule) => Self::Quota { rule, used: 0, window_end: rule.window.end(at.wall) },
+            Rule::InFlight(_) => Self::WITHOUT_TOKENS,
         }
     }
 
@@ -60,6 +65,7 @@ impl Meter {
         match rule {
             Rule::Rate(rule) => Self::Rate { rule, level: MeterLevel(0), updated: at.tick },
             Rule::Quota(rule) => Self::Quota { rule, used: rule.amount, window_end: rule.window.end(at.wall) },
+            Rule::InFlight(_) => Self::WITHOUT_TOKENS,
         }
     }
 
@@ -155,6 +161,7 @@ impl Meter {
                 (Self::Rate { rule, level: MeterLevel(room(&rule, gone)), updated: changed }, true)
             }
             (_, Rule::Quota(rule)) => (Self::Quota { rule, used: gone, window_end: rule.window.end(at.wall) }, true),
+            (_, Rule::InFlight(_)) => (Self::WITHOUT_TOKENS, true),
         };
         *self = next;
         is_other_window

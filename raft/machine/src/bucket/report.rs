@@ -5,7 +5,12 @@
 //! [`BucketReport`] and a feature level.
 
 use super::{AllowanceId, Spent, TOKEN_FRACTIONS};
-use crate::{plan::TokenPlan, time::Wall};
+use crate::{
+    allowance::{BucketId, Recall},
+    member::NodeId,
+    plan::TokenPlan,
+    time::Wall,
+};
 
 const TAG_SHIFT: u32 = 60;
 /// The largest value beside a tag.
@@ -17,8 +22,10 @@ const PLAN: u64 = 4;
 const SERVED: u64 = 5;
 const ESTIMATED: u64 = 6;
 const UNCOVERED: u64 = 7;
-/// The only tag that goes with `close`.
+/// The tags that go with `close`. `KEEPS_PLACES` also marks a [`Recall`] of places.
 const STOPPED: u64 = 1;
+const KEEPS_PLACES: u64 = 2;
+const WANTS_PLACES: u64 = 3;
 /// The minute of [`UseReport::Uncovered`] is in these bits of `spent`.
 const MINUTE_SHIFT: u32 = 36;
 /// The most tokens in one [`UseReport::Uncovered`].
@@ -69,6 +76,27 @@ pub enum BucketReport {
         allowance: AllowanceId,
         /// The holder had stopped spending it this long before it sent the report.
         ago_us: u64,
+    },
+    /// Concerns a limit on requests in flight.
+    Places(PlaceReport),
+}
+
+/// A report on places. Ignored without [`crate::Feature::InFlight`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlaceReport {
+    /// The process returns all other places, including those in replies to its earlier requests.
+    Keeps {
+        /// The places that it may still use.
+        places: u64,
+        /// The latest round of recalls that has reached it.
+        round: u64,
+    },
+    /// Follows [`PlaceReport::Keeps`] if requests are waiting.
+    Wants {
+        /// How many more places they need.
+        places: u64,
+        /// How long after the end of its tenancy the process may still use its places.
+        grace_us: u64,
     },
 }
 
@@ -144,6 +172,8 @@ impl Spent {
         match (close, allowance >> TAG_SHIFT) {
             (true, _) if allowance == Self::NO_SHARE.allowance && spent == 0 => BucketReport::NoShare,
             (true, STOPPED) => BucketReport::Stopped { allowance: value, ago_us: spent },
+            (true, KEEPS_PLACES) => BucketReport::Places(PlaceReport::Keeps { places: spent, round: value }),
+            (true, WANTS_PLACES) => BucketReport::Places(PlaceReport::Wants { places: spent, grace_us: value }),
             (true, _) => BucketReport::Closed { allowance, spent },
             (false, _) if allowance & HOLD != 0 => BucketReport::Held { allowance: allowance & !HOLD, kept: spent },
             (false, WANTS_SHARE) => BucketReport::Quota(QuotaReport::WantsShare { target: spent, call: value }),
@@ -212,7 +242,33 @@ impl From<BucketReport> for Spent {
                 tagged(UNCOVERED, number, (minute << MINUTE_SHIFT) | tokens.min(UNCOVERED_TOKENS_MAX))
             }
             BucketReport::Stopped { allowance, ago_us } => Self { close: true, ..tagged(STOPPED, allowance, ago_us) },
+            BucketReport::Places(PlaceReport::Keeps { places, round }) => {
+                Self { close: true, ..tagged(KEEPS_PLACES, round, places) }
+            }
+            BucketReport::Places(PlaceReport::Wants { places, grace_us }) => {
+                Self { close: true, ..tagged(WANTS_PLACES, grace_us, places) }
+            }
         }
+    }
+}
+
+impl From<PlaceReport> for Spent {
+    fn from(report: PlaceReport) -> Self {
+        BucketReport::Places(report).into()
+    }
+}
+
+impl Recall {
+    /// Recalls a node's idle places of a bucket.
+    #[must_use]
+    pub const fn places(node: NodeId, bucket: BucketId, round: u64) -> Self {
+        Self { node, bucket, share: (KEEPS_PLACES << TAG_SHIFT) | (round & TAGGED_VALUE_MAX) }
+    }
+
+    /// The round of a recall of places; `None` for the recall of a share.
+    #[must_use]
+    pub const fn round(&self) -> Option<u64> {
+        if self.share >> TAG_SHIFT == KEEPS_PLACES { Some(self.share & TAGGED_VALUE_MAX) } else { None }
     }
 }
 
@@ -254,6 +310,8 @@ mod tests {
                 BucketReport::Use(UseReport::Estimated { allowance: id, tokens }),
                 BucketReport::Use(UseReport::Uncovered { number: id, minute: id >> 32, tokens: tokens >> 28 }),
                 BucketReport::Stopped { allowance: id, ago_us: tokens },
+                BucketReport::Places(PlaceReport::Keeps { places: tokens, round: id }),
+                BucketReport::Places(PlaceReport::Wants { places: tokens, grace_us: id }),
             ] {
                 prop_assert_eq!(Spent::from(report).meaning(), report);
             }

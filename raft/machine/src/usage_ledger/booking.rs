@@ -109,7 +109,11 @@ impl Bookkeeper<'_> {
                 }
                 return;
             }
-            BucketReport::NoShare | BucketReport::Quota(_) | BucketReport::Plan(_) | BucketReport::Stopped { .. } => {
+            BucketReport::NoShare
+            | BucketReport::Quota(_)
+            | BucketReport::Plan(_)
+            | BucketReport::Stopped { .. }
+            | BucketReport::Places(_) => {
                 return;
             }
         };

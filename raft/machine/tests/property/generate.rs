@@ -5,7 +5,7 @@ use machine::{
     Actor, Command, Entry, Name, Proposal, RequestId, State,
     allowance::{Acquire, BucketId, Part, Want},
     authority::Phase,
-    bucket::{QuotaReport, Spent, Terms},
+    bucket::{PlaceReport, QuotaReport, Spent, Terms},
     command::{Initialize, Precondition},
     consumer::ConsumerSpec,
     key::{ImportedKey, KeyId, SecretHash},
@@ -143,6 +143,13 @@ fn acquires() -> impl Strategy<Value = Acquire> {
     ];
     let spent = prop_oneof![spent, of_quota.prop_map(Spent::from)];
     let reports = collection::vec((bucket_ids(), prop_oneof![5 => spent, 2 => Just(Spent::NO_SHARE)]), 0..6);
+    let places = (bucket_ids(), 0..6_u64, 0..40_u64, 0..6_u64, select(vec![0, 2_500_000, u64::MAX >> 4]));
+    let places = places.prop_map(|(id, places, round, wanted, grace_us)| {
+        [PlaceReport::Keeps { places, round }, PlaceReport::Wants { places: wanted, grace_us }]
+            .map(|it| (id.clone(), it.into()))
+    });
+    let reports =
+        (reports, collection::vec(places, 0..3)).prop_map(|(reports, places)| [reports, places.concat()].concat());
     let wants = collection::vec(wants(), 0..5);
     (0..4_u64, 0..3_u64, 0..40_u64, reports, wants).prop_map(|(node, incarnation, request, reports, wants)| Acquire {
         node,
@@ -356,6 +363,7 @@ fn rules() -> impl Strategy<Value = Rule> {
         (tokens(), prop_oneof![20 => 1_000..2_000_000_u64, 1 => any::<u64>()], tokens())
             .prop_map(|(tokens, period_us, burst)| Rule::Rate(Rate { tokens, period_us, burst })),
         (tokens(), select(windows)).prop_map(|(amount, window)| Rule::Quota(Quota { amount, window })),
+        tokens().prop_map(Rule::InFlight),
     ]
 }
 
