@@ -156,5 +156,10 @@ fn gauge_limits(node: &Node) -> Duration {
     metrics::gauge!(metric_names::LIMIT_WAITING).set(holds.waiting as f64);
     metrics::gauge!(metric_names::LIMIT_STRANDED_TOKENS).set(holds.tokens as f64);
     metrics::gauge!(metric_names::LIMIT_SHARES).set(holds.shares as f64);
+    metrics::gauge!(metric_names::LIMIT_PLACES_HELD).set(holds.places.unwrap_or(0) as f64);
+    for (limit, in_use) in holds.places.map(|_| node.allowances().places_in_use()).unwrap_or_default() {
+        metrics::gauge!(metric_names::LIMIT_PLACES_IN_USE, "limit" => limit.to_string(), "scope" => "cluster")
+            .set(in_use as f64);
+    }
     LIMIT_GAUGES_PAUSE_PER_SLOT.saturating_mul(u32::try_from(holds.slots).unwrap_or(u32::MAX))
 }

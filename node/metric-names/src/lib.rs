@@ -141,7 +141,7 @@ metrics! {
         COST_OWED_TOTAL: "quorate_cost_owed_total", ["limit"],
             "Cost of metered calls beyond their reservations. If it grows, `reserve` is too low.";
         LIMIT_WAITS_TOTAL: "quorate_limit_waits_total", ["result"],
-            "Requests that waited because the node held no tokens for them: `admitted`, `refused`, or `dry`, which means `limit-unavailable` unless the limit then counts locally.";
+            "Requests that waited because the node held no tokens or no place for them: `admitted`, `refused`, or `dry`, which means `limit-unavailable` unless the limit then counts locally.";
         OPT_OUT_REQUESTS_TOTAL: "quorate_opt_out_requests_total", ["opt_out"],
             "Requests admitted [without the cluster](outages.md): `when_isolated`, `when_unavailable` or `serve_isolated`. One request can count under two.";
         SERVE_ISOLATED: "quorate_serve_isolated", [],
@@ -149,7 +149,7 @@ metrics! {
         LIMIT_UNBOOKED_TOKENS: "quorate_limit_unbooked_tokens", [],
             "Quota tokens that this node admitted without the cluster, and that the cluster has not booked yet.";
         LIMIT_WAIT_SECONDS: "quorate_limit_wait_seconds", [],
-            "Time that requests waited because the node held no tokens for them.";
+            "Time that requests waited because the node held no tokens or no place for them.";
         LIMIT_WAITING: "quorate_limit_waiting", [],
             "Requests that are waiting for a limit now.";
         LIMIT_SLOTS: "quorate_limit_slots", [],
@@ -168,6 +168,10 @@ metrics! {
             "Standing shares that this node was granted.";
         LIMIT_SHARES_RECALLED_TOTAL: "quorate_limit_shares_recalled_total", [],
             "Requests from the leader to this node to return a standing share, including repeats.";
+        LIMIT_PLACES_HELD: "quorate_limit_places_held", [],
+            "Places of cluster-wide [limits on requests in flight](in-flight.md) that this node holds, in use or idle.";
+        LIMIT_PLACES_IN_USE: "quorate_limit_places_in_use", ["limit", "scope"],
+            "Requests on this node that hold a place of the limit, over all subjects. `scope` is `node` for those that the node counts by itself, otherwise `cluster`.";
         LIMIT_GRANTS_TOTAL: "quorate_limit_grants_total", [],
             "Allowances that this node was granted.";
         LIMIT_GRANTED_TOKENS_TOTAL: "quorate_limit_granted_tokens_total", [],

@@ -8,11 +8,15 @@
 mod clock;
 pub mod mutation;
 pub mod outage;
+mod places;
 
 pub use clock::Clock;
+pub use places::NoPlace;
 pub use session::{
     lease::Lease,
-    ledger::{RefreshSettings, Reservation, Reservations, Slot, TokenResult, admit, reserve},
+    ledger::{
+        Place, PlaceCover, PlaceTicket, RefreshSettings, Reservation, Reservations, Slot, TokenResult, admit, reserve,
+    },
     with_drift,
 };
 
@@ -33,7 +37,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::{Notify, oneshot},
+    sync::{Notify, Semaphore, oneshot},
     time::Instant,
 };
 
@@ -68,6 +72,9 @@ pub struct Allowances {
     /// Wakes the refresher when there is something to request before its next cycle.
     wanted: Arc<Notify>,
     outage: Arc<OutageState>,
+    cover: Arc<PlaceCover>,
+    /// Bounds the requests that wait for a place.
+    place_waits: Semaphore,
 }
 
 struct AllowancesState {
@@ -100,18 +107,20 @@ struct TokenWaiter {
 pub struct AllowanceStats {
     /// Buckets in use.
     pub slots: usize,
-    /// Requests waiting for tokens.
+    /// Requests waiting for tokens or places.
     pub waiting: usize,
     /// Unspent tokens in the allowances and shares that this node holds.
     pub tokens: u64,
     /// Standing shares this node holds.
     pub shares: usize,
+    /// Places that this node holds, in use or idle; `None` if no bucket of places is in use.
+    pub places: Option<u64>,
 }
 
 /// Token counts of a bucket that only this node knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallTokens {
-    /// Tokens reserved by calls in flight.
+    /// Tokens reserved by calls in flight, or places in use.
     pub reserved: u64,
     /// Unpaid tokens that calls cost beyond their reservations.
     pub owed: u64,
@@ -155,7 +164,9 @@ impl Allowances {
         };
         // The ledger's patience is the duration of a lease.
         let outage = Arc::new(OutageState::new(Arc::clone(&clock), pace.patience_us, caps.waiting));
-        Self { clock, caps, inner: Mutex::new(inner), wanted, outage }
+        let cover = Arc::clone(inner.ledger.place_cover());
+        let place_waits = Semaphore::new(caps.waiting.min(Semaphore::MAX_PERMITS));
+        Self { clock, caps, inner: Mutex::new(inner), wanted, outage, cover, place_waits }
     }
 
     /// The node's state for serving without the cluster.
@@ -168,7 +179,8 @@ impl Allowances {
     #[must_use]
     pub fn with_lease(self, lease: Arc<Lease>) -> Self {
         let inner = self.inner.into_inner().unwrap_or_else(PoisonError::into_inner);
-        Self { inner: Mutex::new(AllowancesState { ledger: inner.ledger.with_lease(lease), ..inner }), ..self }
+        let ledger = inner.ledger.with_lease(lease);
+        Self { cover: Arc::clone(ledger.place_cover()), inner: Mutex::new(AllowancesState { ledger, ..inner }), ..self }
     }
 
     /// Returns the slot of a bucket, creating it on first use; `None` if that would exceed the node's cap on slots.
@@ -367,10 +379,11 @@ impl Allowances {
         })
     }
 
-    /// Returns recalled standing shares, because requests are waiting for their tokens.
+    /// Returns recalled standing shares and places, because requests are waiting for them.
     pub fn recall(&self, recalls: &[Recall], now_us: u64) {
         lock(&self.inner).ledger.recall(recalls, now_us);
-        metrics::counter!(metric_names::LIMIT_SHARES_RECALLED_TOTAL).increment(recalls.len() as u64);
+        let shares = recalls.iter().filter(|recall| recall.round().is_none()).count();
+        metrics::counter!(metric_names::LIMIT_SHARES_RECALLED_TOTAL).increment(shares as u64);
         self.wanted.notify_one();
     }
 
@@ -400,7 +413,8 @@ impl Allowances {
     pub fn calls(&self, id: &BucketId) -> CallTokens {
         let ledger = &lock(&self.inner).ledger;
         let (reserved, owed) = ledger.calls(id);
-        CallTokens { reserved, owed, unreported: ledger.unreported(id) }
+        let places = ledger.find(id).and_then(|slot| slot.places()).map_or(0, |places| places.used);
+        CallTokens { reserved: reserved.saturating_add(places), owed, unreported: ledger.unreported(id) }
     }
 
     /// Current counts, for metrics. Iterates over all slots.
@@ -414,7 +428,11 @@ impl Allowances {
             .map(|slot| slot.remaining(now_us).saturating_add(slot.share_level(now_us)))
             .fold(0, u64::saturating_add);
         let shares = inner.ledger.slots().filter(|slot| slot.held_share(now_us).is_some()).count();
-        AllowanceStats { slots: inner.ledger.len(), waiting: inner.waiting, tokens, shares }
+        let places =
+            inner.ledger.slots().filter_map(|slot| slot.places()).map(|places| places.held).reduce(u64::saturating_add);
+        let for_places = self.caps.waiting.saturating_sub(self.place_waits.available_permits());
+        let waiting = inner.waiting.saturating_add(for_places);
+        AllowanceStats { slots: inner.ledger.len(), waiting, tokens, shares, places }
     }
 }
 

@@ -19,9 +19,12 @@
 //!   that requires that state takes effect ([`Ledger::enforce_level`], [`Ledger::limit_changed`]);
 //! - a node reports that it holds no share only when no earlier request can still deliver one.
 //!
+//! A slot of a limit on requests in flight holds **places** instead of tokens: see `places`.
+//!
 //! A slot is checked only when due, not in every cycle, so the cost follows current use rather than recent use.
 
 mod account;
+mod places;
 mod plans;
 mod quotas;
 mod recalls;
@@ -31,6 +34,7 @@ mod served;
 mod share;
 mod slot;
 
+pub use places::{Place, PlaceCounts, PlaceCover, PlaceTicket};
 pub use reservation::{Reservation, Reservations, reserve};
 pub use slot::{HeldAllowance, HeldShare, Slot, TakenTokens, TokenResult, admit, admit_arrived};
 
@@ -128,6 +132,9 @@ pub struct Ledger {
     enforced: (Registry, Wall),
     /// How far the wall clock of that state was ahead of local time, in milliseconds.
     wall_offset_ms: i128,
+    cover: Arc<PlaceCover>,
+    /// The accounts with places in use whose tenancy has ended, until the cluster confirms them.
+    doubted: BTreeSet<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -210,13 +217,15 @@ impl Ledger {
             accepted: 0,
             enforced: Default::default(),
             wall_offset_ms: 0,
+            cover: Arc::new(PlaceCover::new(Arc::default(), pace.patience_us)),
+            doubted: BTreeSet::new(),
         }
     }
 
-    /// Sets the node's lease, which must be valid for standing shares to be spent.
+    /// Sets the node's lease, which must be valid for standing shares to be spent and places to be taken.
     #[must_use]
     pub fn with_lease(self, lease: Arc<Lease>) -> Self {
-        Self { lease, ..self }
+        Self { cover: Arc::new(PlaceCover::new(Arc::clone(&lease), self.pace.patience_us)), lease, ..self }
     }
 
     /// Changes the incarnation, for simulations of a restart.
@@ -317,6 +326,7 @@ impl Ledger {
                 self.retire(number, now_us);
             }
             let Some(account) = self.accounts.get_mut(&number) else { continue };
+            account.slot.places.get().into_iter().for_each(|cell| cell.retire());
             if account.is_quota() != is_quota || account.slot.has_share_that(|_, _, granted| granted < generation) {
                 account.close_share(now_us);
                 self.check_requests.attach(account, is_quota, now_us);
@@ -371,6 +381,7 @@ impl Ledger {
         if self.tenancy.replace(number).is_none_or(|before| before == number) {
             return;
         }
+        self.doubt_places(number, now_us);
         for account in self.accounts.values_mut() {
             if account.slot.has_share_that(|_, tenancy, _| tenancy < number) {
                 account.drop_share(now_us);
@@ -394,6 +405,11 @@ impl Ledger {
     /// [`Ledger::wait`], [`Ledger::accept`] or [`Ledger::slot`] may make it earlier.
     #[must_use]
     pub fn next_us(&self) -> Option<u64> {
+        let doubt_ends_us = (!self.doubted.is_empty()).then(|| self.cover.doubt_ends_us());
+        self.next_request_us().into_iter().chain(doubt_ends_us).min()
+    }
+
+    fn next_request_us(&self) -> Option<u64> {
         if let Some(under_way) = &self.under_way {
             return Some(under_way.sent_us.saturating_add(self.pace.patience_us));
         }
@@ -431,6 +447,7 @@ impl Ledger {
     ///
     /// A request stays within the node's budget and the cluster's caps. Whatever does not fit goes in a later one.
     pub fn collect(&mut self, now_us: u64) -> Option<Acquire> {
+        self.check_cover(now_us);
         if let Some(under_way) = &self.under_way {
             if now_us.saturating_sub(under_way.sent_us) < self.pace.patience_us {
                 return None;
@@ -439,7 +456,7 @@ impl Ledger {
             self.give_up();
         }
         self.schedule_requested_checks(now_us);
-        if self.next_us().is_none_or(|next_us| next_us > now_us) {
+        if self.next_request_us().is_none_or(|next_us| next_us > now_us) {
             return None;
         }
         let mut draft = AcquireBuilder::default();
@@ -560,6 +577,10 @@ impl Ledger {
     /// Checks an account: adds its reports and wants to the draft as far as they fit, and schedules the next check.
     /// Removes the account if it is no longer needed.
     fn check(&mut self, number: u64, now_us: u64, is_waited_for: bool, reports_max: usize, draft: &mut AcquireBuilder) {
+        // Places are reported when the account is due, which is later in the same request.
+        if !is_waited_for && !self.report_places(number, now_us, draft) {
+            return;
+        }
         let Some(account) = self.accounts.get_mut(&number) else { return };
         account.charge_debt(self.requests.saturating_add(1), now_us);
         account.report_uncovered(self.requests.saturating_add(1), now_us);
@@ -650,7 +671,7 @@ impl Ledger {
         self.accounts.get_mut(self.numbers.get(id)?).map(Box::as_mut)
     }
 
-    /// Builds the final requests of a stopping node, which return all its tokens. One request may not fit everything,
+    /// Builds the final requests of a stopping node, which return all its tokens and idle places. One request may not fit everything,
     /// so call this again after accepting each reply, until it returns `None`. A reply to the request that was in
     /// flight may still arrive; its grants are returned in the next request.
     pub fn close_all(&mut self, now_us: u64) -> Option<Acquire> {
@@ -668,6 +689,10 @@ impl Ledger {
             let reports = account.reports(now_us).into_iter().take(room);
             let id = account.slot.id().clone();
             draft.reports.extend(reports.map(|spent| (id.clone(), spent)));
+            account.slot.places.get().into_iter().for_each(|cell| cell.close());
+        }
+        for number in self.accounts.keys() {
+            self.report_places(*number, now_us, &mut draft);
         }
         self.send(draft, now_us)
     }

@@ -151,7 +151,7 @@ impl LocalLedger {
                     let (window_end, remainder) = remainder(state, id, quota, wall);
                     self.reserve_quota(part, (id.clone(), window_end), cost, remainder / members, now_us)
                 }
-                None => Err(LocalDenial::Unavailable),
+                Some(Rule::InFlight(_)) | None => Err(LocalDenial::Unavailable),
             };
             match one {
                 Ok(tokens) => taken.push(tokens),

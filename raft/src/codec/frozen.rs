@@ -203,6 +203,15 @@ fn what_peers_say_stays_readable() {
     check("acquire-1", &acquire());
     check("answer-1", &granted());
     check("shares-1", &vec![share()]);
+    let places = machine::allowance::PlaceGrant {
+        bucket: share().bucket,
+        places: 306,
+        tenancy: 301,
+        reusable: 307,
+        next_round: 70_008,
+        full_round: 70_007,
+    };
+    check("places-1", &vec![places]);
     check("recalls-1", &vec![Recall { node: 2, bucket: share().bucket, share: 70_005 }]);
     let refused = Outcome::Refused(ProposalRejection::Conflict { object: ObjectKind::Key, expected: 3, actual: 4 });
     check("outcome-1", &[Outcome::Done { revision: 8 }, Outcome::Admitted { revision: 9, id: 3 }, refused]);

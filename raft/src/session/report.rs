@@ -331,7 +331,8 @@ fn date_of(said: &Advice) -> ClusterDate {
 fn answer_of(said: &Advice) -> Result<AcquireReply, CodecError> {
     let answer: AcquireReply = codec::decode(&said.answer)?;
     let shares = if said.shares.is_empty() { Vec::new() } else { codec::decode(&said.shares)? };
-    Ok(AcquireReply { shares, ..answer })
+    let places = if said.places.is_empty() { Vec::new() } else { codec::decode(&said.places)? };
+    Ok(AcquireReply { shares, places, ..answer })
 }
 
 fn ended(status: &tonic::Status) -> SessionEnd {

@@ -385,7 +385,8 @@ fn serve(node: &Arc<Node>, member: NodeId, record: &[u8]) -> Result<PendingReply
         // After an error the node retries with the next leader.
         let answer = answer.map_err(|why| Status::failed_precondition(format!("not served: {why:?}")))?;
         let shares = if answer.shares.is_empty() { Bytes::new() } else { encode(&answer.shares)? };
-        Ok(Advice { answer: encode(&answer)?, shares, request, ..Advice::default() })
+        let places = if answer.places.is_empty() { Bytes::new() } else { encode(&answer.places)? };
+        Ok(Advice { answer: encode(&answer)?, shares, places, request, ..Advice::default() })
     }))
 }
 

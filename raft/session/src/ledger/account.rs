@@ -495,7 +495,11 @@ impl Account {
                 held.for_each(|it| it.is_known = true);
             }
             BucketReport::NoShare => {}
-            BucketReport::Quota(_) | BucketReport::Plan(_) | BucketReport::Use(_) | BucketReport::Stopped { .. } => {
+            BucketReport::Quota(_)
+            | BucketReport::Plan(_)
+            | BucketReport::Use(_)
+            | BucketReport::Stopped { .. }
+            | BucketReport::Places(_) => {
                 return;
             }
         }
@@ -541,6 +545,7 @@ impl Account {
             && self.in_flight.is_empty()
             && !self.has_book_news()
             && self.next_uncovered_us().is_none()
+            && self.next_place_check_us(pace).is_none()
     }
 
     /// When to check the account next.
@@ -552,10 +557,14 @@ impl Account {
             Some(due_us) if self.slot.holdings.load().is_empty() => due_us,
             due_us => self.next_token_check_us(now_us, pace).min(due_us.unwrap_or(u64::MAX)),
         };
-        let next_us =
-            next_us.min(self.next_uncovered_us().map_or(u64::MAX, |due_us| due_us.max(now_us.saturating_add(1))));
+        let others_us = self.next_uncovered_us().into_iter().chain(self.next_place_check_us(pace));
+        let next_us = others_us.map(|due_us| due_us.max(now_us.saturating_add(1))).fold(next_us, u64::min);
         // Check again soon: calls in flight may have ended, and the holds of the others must be renewed.
         if self.in_flight.is_empty() { next_us } else { next_us.min(now_us.saturating_add(pace.return_us.max(1))) }
+    }
+
+    fn next_place_check_us(&self, pace: RefreshSettings) -> Option<u64> {
+        self.slot.places.get()?.next_check_us(pace)
     }
 
     fn next_token_check_us(&self, now_us: u64, pace: RefreshSettings) -> u64 {

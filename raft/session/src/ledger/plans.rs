@@ -166,6 +166,7 @@ impl Ledger {
         let Some(account) = self.accounts.get_mut(&number) else { return };
         account.recall(now_us);
         account.close(|_| true);
+        account.slot.places.get().into_iter().for_each(|cell| cell.retire());
         (account.outdated_request, account.retired_request) = (self.requests, self.requests);
         let ((registry, wall), slot) = (&self.enforced, &account.slot);
         slot.refused_until_us.store(0, Ordering::Release);

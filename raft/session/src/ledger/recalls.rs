@@ -1,4 +1,4 @@
-//! The cluster's recalls of standing shares.
+//! The cluster's recalls of standing shares and of places.
 
 use super::Ledger;
 use machine::{allowance::Recall, bucket::Spent};
@@ -7,10 +7,12 @@ use machine::{allowance::Recall, bucket::Spent};
 const EARLY_RECALLS_MAX: usize = 1_024;
 
 impl Ledger {
-    /// Handles the cluster's recall of shares whose tokens other requests are waiting for.
+    /// Handles the cluster's recall of shares and places that other requests are waiting for.
     pub fn recall<'a>(&mut self, recalls: impl IntoIterator<Item = &'a Recall>, now_us: u64) {
         for recall in recalls {
-            if self.early_recalls.len() < EARLY_RECALLS_MAX {
+            if let Some(round) = recall.round() {
+                self.recall_places(&recall.bucket, round, now_us);
+            } else if self.early_recalls.len() < EARLY_RECALLS_MAX {
                 self.early_recalls.push((recall.bucket.clone(), recall.share));
             }
         }

@@ -17,6 +17,7 @@ impl Ledger {
         for number in under_way.asked {
             if let Some(account) = self.accounts.get_mut(&number) {
                 (account.asked, account.received) = (0, 0);
+                account.slot.places.get().into_iter().for_each(|cell| cell.abandon());
                 if account.is_quota() {
                     // The request may have been granted, and its reply lost.
                     account.void(self.accepted.saturating_add(1), under_way.acquire.request);
@@ -95,6 +96,7 @@ impl Ledger {
             };
             self.schedule_check(number, due_us);
         }
+        self.accept_places(&answer.places, &under_way.asked, now_us);
         self.answer_recalls(now_us);
         true
     }

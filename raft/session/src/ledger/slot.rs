@@ -2,6 +2,7 @@
 //! are the refresher's job, in [`super::Ledger`].
 
 use super::{
+    places::PlaceCell,
     quotas::CheckRequests,
     reservation::ReservationSource,
     served::{UncoveredUse, UseExceptions},
@@ -50,6 +51,8 @@ pub struct Slot {
     /// The plan of the subject's newest token, for limits that take plans from tokens.
     pub(super) token_plan: super::plans::TokenPlanCell,
     pub(super) uncovered: UncoveredUse,
+    /// Set once a request has asked for a place.
+    pub(super) places: OnceLock<Arc<PlaceCell>>,
 }
 
 /// The node's side of an allowance.
@@ -199,6 +202,7 @@ impl Slot {
             owed: AtomicU64::new(0),
             token_plan: Default::default(),
             uncovered: UncoveredUse::default(),
+            places: OnceLock::new(),
         }
     }
 
