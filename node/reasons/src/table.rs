@@ -102,7 +102,7 @@ reasons! {
             "The node has lost contact with a majority.",
             "Run `quoratectl cluster status`, and see [outages](outages.md).";
         LeaseEnded: "lease-ended", "503, -",
-            "The node lost contact with a majority while the request was in flight, so it could have missed a revocation.",
+            "The node lost contact with a majority while the request was in flight, so it could have missed a revocation or lost the request's [place](in-flight.md#failures).",
             "Restore the majority. The upstream may have received the request.";
         IsolatedMax: "isolated-max", "503",
             "The node has served without the cluster for the route's `isolated_max`.",
@@ -257,11 +257,14 @@ reasons! {
             "Check the service and its upstream's `targets`.";
         UsedUp: "used-up", "429",
             "The limit in the log's `limit` field is used up.", "Wait for `Retry-After`, or raise the limit.";
+        NoPlace: "no-place", "429",
+            "All places of the [limit on requests in flight](in-flight.md) in the log's `limit` field are in use.",
+            "Send fewer requests at once, or raise `in_flight`.";
         OverTheLimit: "over-the-limit", "429",
             "The call reserves more than the limit's whole capacity.",
             "Lower the call's maximum, or raise the burst or quota.";
         NoAllowance: "no-allowance", "503",
-            "The cluster granted the node no tokens in time.",
+            "The cluster granted the node no tokens or no place in time.",
             "Check the cluster, and see [outages](outages.md#short-faults).";
         TooManyBuckets: "too-many-buckets", "503",
             "The node tracks its maximum number of buckets.", "Set `max_subjects` on limits with many subjects.";

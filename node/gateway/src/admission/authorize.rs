@@ -75,6 +75,13 @@ pub(crate) fn authorize<'s>(
     if identity.is_some() && snapshot.plan.compiled.watches_callers {
         note_caller(worker, facts, record);
     }
+    record.selected_limits = Some(access::select_limits(route, identity.as_ref()));
+    let (Some(state), Some(limits)) = (
+        snapshot.plan.route_states.get(route.index),
+        snapshot.plan.selected_limits(record.route, record.selected_limits),
+    ) else {
+        return Err(UNREADABLE.into());
+    };
     // From here on, every revocation check on this worker finds the request. There is no await between reading the view
     // and this point.
     let is_guarded = route.cuts_on_revoke && (identity.is_some() || facts.certificate.is_some());
@@ -83,13 +90,9 @@ pub(crate) fn authorize<'s>(
         let certificate = facts.certificate.as_ref().map(|shown| shown.sha256);
         worker.in_flight.guard(route.name.clone(), credential, certificate, facts.connection_id)
     });
-    record.selected_limits = Some(access::select_limits(route, identity.as_ref()));
-    let (Some(state), Some(limits)) = (
-        snapshot.plan.route_states.get(route.index),
-        snapshot.plan.selected_limits(record.route, record.selected_limits),
-    ) else {
-        return Err(UNREADABLE.into());
-    };
+    // A node that is cut off must abort every request that holds a place of the cluster, whatever its credential.
+    let of_places = || worker.in_flight.guard(route.name.clone(), None, None, facts.connection_id);
+    let guard = guard.or_else(|| limits.has_cluster_places.then(of_places));
     Ok(AuthorizedRequest {
         route,
         state,

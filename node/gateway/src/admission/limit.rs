@@ -5,7 +5,7 @@
 //! are charged together by [`allowances::admit`], from allowances that the node holds. A warm request (its worker has
 //! cached its slots, and they hold tokens) does not wait and shares no lock with another thread, because the slots are
 //! in a per-worker map (`state/limit/slots.rs`). If the node holds no tokens, the request waits for them ([`waiting`]).
-//! Shadow limits are counted afterwards and never reject.
+//! Limits on requests in flight have [`places`] instead. Shadow limits are counted afterwards and never reject.
 //!
 //! [`resources::compile`] compiles the limits of a route, [`resources::subject`] determines the subject that they
 //! count, and [`allowances::Allowances`] obtains tokens for the node.
@@ -13,6 +13,7 @@
 mod amounts;
 mod messages;
 mod metered;
+mod places;
 mod quotas;
 mod rejected;
 mod waiting;
@@ -38,9 +39,10 @@ use access::{
     Stage,
     problem::{ProblemType, Rejection},
 };
-use allowances::TokenResult;
+use allowances::{NoPlace, TokenResult};
 use machine::Name;
 use metered::ReserveAttempt;
+use places::{HeldPlaces, PlaceClaim};
 use reasons::Reason;
 use resources::{
     compile::CallerAmount,
@@ -62,6 +64,8 @@ pub(crate) struct LimitState {
     pub(crate) amounts: CallerAmounts,
     /// What the request owes to quotas, until its response begins.
     pub(crate) quotas: QuotaCharges,
+    /// The request's places, until its response ends.
+    pub(crate) places: HeldPlaces,
     /// Index of the enforced limit that rejected the request.
     stopped_by: Option<usize>,
     /// That limit and the subject, for the record of failed requests.
@@ -85,8 +89,13 @@ enum ChargeResult {
         place: usize,
         retry_us: u64,
     },
-    /// The node holds no allowance for one of the limits.
+    /// The node holds no allowance or no idle place for one of the limits.
     Dry(SlotCharges),
+    /// The limit on requests in flight at index `place` has no place for the request.
+    Busy {
+        place: usize,
+        why: NoPlace,
+    },
     /// The node has reached its maximum number of buckets.
     Crowded {
         place: usize,
@@ -113,8 +122,10 @@ pub(crate) async fn limit(
 ) -> Result<LimitsPassed, Rejection> {
     let limits = access.limits;
     record.stage = Stage::Limit;
+    let must_wait = !limits.places.is_empty()
+        && !PlaceClaim { worker, limits, traits, guard: access.guard.as_ref() }.take(&mut record.limited);
     if record.call.is_some() {
-        let reserved = match metered::reserve(record, worker, limits, traits) {
+        let reserved = match metered::reserve(record, worker, limits, traits, must_wait) {
             ReserveAttempt::Decided(decided) => decided,
             // Boxed so that the future stays small for requests that do not wait.
             ReserveAttempt::Waits(parts) => Box::pin(metered::wait(worker, facts, record, access, traits, parts)).await,
@@ -122,10 +133,10 @@ pub(crate) async fn limit(
         return reserved.map(LimitsPassed);
     }
     let mut attempt = Attempt::new(worker, limits, traits, &record.limited);
-    let spent = match attempt.spend(&mut record.limited) {
+    let spent = match attempt.spend(&mut record.limited, must_wait) {
         ChargeResult::Dry(parts) => {
             // Boxed so that the future stays small for requests that do not wait.
-            let waited = Box::pin(waiting::wait(worker, facts, record, access, traits.headers, &parts)).await;
+            let waited = Box::pin(waiting::wait(worker, facts, record, access, traits, &parts)).await;
             let obtained = waited.inspect_err(|_| record.limited.statuses.clear())?;
             let now_us = worker.shared.clock.boot_us();
             let spent = attempt.judge_obtained(&obtained, &parts, now_us, &mut record.limited.statuses);
@@ -137,8 +148,8 @@ pub(crate) async fn limit(
     let limited = &mut record.limited;
     if matches!(spent, ChargeResult::Admitted) {
         attempt.settle(true);
-        limited.admitted_us = attempt.admitted_us.get();
-        limited.shadowed = attempt.count_shadows(&mut limited.quotas);
+        limited.admitted_us = attempt.admitted_us.get().max(limited.admitted_us);
+        attempt.count_shadows(limited);
         if limits.of_messages {
             record.messages = Some(MessageLimits::new(limits, traits));
         }
@@ -152,6 +163,7 @@ pub(crate) async fn limit(
 fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitState) -> Rejection {
     let (worker, limits) = (attempt.worker, attempt.limits);
     let was_asked = !matches!(spent, ChargeResult::Unfit { .. });
+    let is_full = matches!(spent, ChargeResult::UsedUp { .. } | ChargeResult::Busy { why: NoPlace::Full, .. });
     let retry_us = if let ChargeResult::UsedUp { retry_us, .. } = spent { Some(retry_us) } else { None };
     let (place, rejection) = match spent {
         ChargeResult::Admitted => (0, Rejection::new(ProblemType::LimitUnavailable, Reason::Admitted)),
@@ -170,15 +182,25 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
             limits.meter(place, |meter| &meter.unavailable);
             (place, Rejection::new(ProblemType::LimitUnavailable, Reason::NoAllowance))
         }
+        ChargeResult::Busy { place, why: NoPlace::Full } => {
+            limits.meter(place, |meter| &meter.refused);
+            limited.statuses.get_mut(place).into_iter().for_each(|status| status.left = 0);
+            (place, Rejection::new(ProblemType::RateLimited, Reason::NoPlace).retrying_after(1))
+        }
+        ChargeResult::Busy { place, why: NoPlace::Unavailable } => {
+            limits.meter(place, |meter| &meter.unavailable);
+            (place, Rejection::new(ProblemType::LimitUnavailable, Reason::NoAllowance))
+        }
         ChargeResult::Crowded { place } => {
             limits.meter(place, |meter| &meter.unavailable);
             (place, Rejection::new(ProblemType::LimitUnavailable, Reason::TooManyBuckets))
         }
     };
     attempt.settle(false);
+    limited.free_places();
     attempt.complete(was_asked.then_some(place), &mut limited.statuses);
     limited.stopped_by = Some(place);
-    limited.rejection = rejected::describe(attempt, place, retry_us);
+    limited.rejection = rejected::describe(attempt, place, is_full, retry_us);
     rejection
 }
 
@@ -201,7 +223,8 @@ impl<'a> Attempt<'a> {
         Self { worker, limits, traits, amounts, held: SmallVec::new(), admitted_us: Cell::new(0) }
     }
 
-    pub(crate) fn spend(&mut self, limited: &mut LimitState) -> ChargeResult {
+    /// Charges the rates and quotas. If the request `must_wait` for a place, no token of the cluster is taken yet.
+    pub(crate) fn spend(&mut self, limited: &mut LimitState, must_wait: bool) -> ChargeResult {
         let limits = self.limits;
         limited.statuses.resize(limits.enforced.len(), RateLimitStatus::default());
         let mut subject = self.worker.scratch.lock();
@@ -219,6 +242,7 @@ impl<'a> Attempt<'a> {
                 false => Some(self.admit_single(*place, part, &mut limited.statuses)),
             };
             if limits.shared.len() == 1
+                && !must_wait
                 && let Some(Some(verdict)) = limit.slots.with(&subject, single)
             {
                 return verdict;
@@ -229,6 +253,9 @@ impl<'a> Attempt<'a> {
             }
         }
         drop(subject);
+        if must_wait {
+            return ChargeResult::Dry(parts);
+        }
         if parts.is_empty() {
             return ChargeResult::Admitted;
         }
@@ -353,6 +380,9 @@ impl<'a> Attempt<'a> {
             }
             subject::encode(&limit.node.compiled.per, self.traits, &mut subject);
             *status = match &limit.node.locals {
+                _ if limit.node.compiled.rule.is_in_flight() => {
+                    limit.place_status(&subject, self.amounts.at(place, &limit.node.compiled).rule.burst())
+                }
                 Some(locals) => {
                     let left = locals.left(self.amounts.at(place, &limit.node.compiled).rule, &subject, now);
                     RateLimitStatus { left: left.tokens, seconds: fields::seconds(left.more_us).max(1) }
@@ -367,26 +397,28 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Counts an admitted request against the shadow limits. Returns a bit for each that would have rejected it.
-    fn count_shadows(&self, quotas: &mut QuotaCharges) -> u64 {
-        let mut shadowed = 0;
+    /// Counts an admitted request against the shadow limits. Sets a bit for each that would have rejected it.
+    fn count_shadows(&self, limited: &mut LimitState) {
         if self.limits.shadow.is_empty() {
-            return shadowed;
+            return;
         }
         let mut subject = self.worker.scratch.lock();
         for (place, limit) in self.limits.shadow.iter().enumerate() {
             subject::encode(&limit.node.compiled.per, self.traits, &mut subject);
             let amount = self.amounts.at(self.limits.enforced.len() + place, &limit.node.compiled);
+            let bit = 1 << place.min(63);
             let would_refuse = match limit.is_cluster_quota() {
-                true => quotas.count_shadow(self, limit, &subject),
+                true => limited.quotas.count_shadow(self, limit, &subject),
+                false if amount.rule.is_in_flight() => {
+                    limit.count_shadow_place(self.worker, &subject, (amount.rule.burst(), bit), &mut limited.places)
+                }
                 false => limit.would_refuse(self.worker, self.limits, &subject, amount),
             };
             if would_refuse {
                 limit.node.meter.refused.increment(1);
-                shadowed |= 1 << place.min(63);
+                limited.shadowed |= bit;
             }
         }
-        shadowed
     }
 }
 

@@ -232,12 +232,13 @@ impl AccessRecord {
         self.limited.quotas.settle(is_free, worker, self.decided_us);
     }
 
-    /// Releases what the request holds: its place among its client's requests, and its reserved cost.
+    /// Releases what the request holds: its count among its client's requests, its places, and its reserved cost.
     #[inline]
     pub(crate) fn settle(&mut self, worker: &Worker, now_us: u64) {
         if let Some(client) = self.counted.take() {
             worker.shared.client_requests.leave(client);
         }
+        self.limited.free_places();
         if !self.limited.quotas.is_empty() {
             // The client has left. If it was only waiting for an upstream to take the request, that is no use.
             let is_free = !self.was_sent && self.is_admitted();

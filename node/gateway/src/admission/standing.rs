@@ -72,6 +72,10 @@ pub(crate) fn check_running(worker: &Worker) -> Vec<Arc<KnownToken>> {
         let served: HashSet<&Name> = served.map(|route| &route.name).collect();
         worker.in_flight.cut_off(|route| served.contains(route));
     }
+    let first_epoch = shared.settings.allowances.place_cover().first_epoch(shared.clock.boot_us());
+    if first_epoch > 0 {
+        worker.in_flight.end_places(first_epoch);
+    }
     worker.in_flight.check_expiry(&published.view, &shared.resolver.known, shared.clock.presumed())
 }
 

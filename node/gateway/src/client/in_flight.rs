@@ -1,12 +1,13 @@
 //! The authenticated requests that one worker has in flight. A request is cancelled when its credential becomes
 //! invalid: its key, token or client certificate is revoked or expires, the overlap of a rotation ends, or its consumer
 //! is disabled or deleted. A token also ends when its issuer withdraws it or its signing key. A request is also
-//! cancelled when its node is cut off, and so cannot learn of a revocation.
+//! cancelled when its node is cut off, and so cannot learn of a revocation, or when the cluster may no longer count
+//! its place under a limit on requests in flight.
 //!
 //! A worker checks its list when a view with changed keys or consumers is published, before that view counts as
 //! enforced. It checks for expiry and for the lease once a second. Both checks run on the worker's own thread, and a request reads its
 //! view and enters the list without an `await` in between. So at each check a request is either in the list or has not
-//! begun. Requests on routes with `on_revoke: finish` are not in the list.
+//! begun. Requests on routes with `on_revoke: finish` are in the list only for their places.
 //!
 //! A cancelled request is woken. If it has not ended after 100 ms, its connection is closed, because a request whose
 //! client reads nothing is blocked on the socket and would not notice.
@@ -76,6 +77,8 @@ struct TrackedRequest {
     cancellation: Option<Cancellation>,
     /// Whether the request waits for tokens. That wait has its own deadline, and ends with a check of the lease.
     waits_for_tokens: bool,
+    /// The earliest [`allowances::Place::epoch`] among its places, if it has any.
+    place_epoch: Option<u64>,
     waker: Option<Waker>,
     /// The task that sends the upload, if that is not the request's own.
     upload_waker: Option<Waker>,
@@ -114,6 +117,7 @@ impl RequestsInFlight {
             holders: 1,
             cancellation: None,
             waits_for_tokens: false,
+            place_epoch: None,
             waker: None,
             upload_waker: None,
         };
@@ -161,6 +165,13 @@ impl RequestsInFlight {
     /// Cancels the requests of all routes but those that the node serves without a lease.
     pub(crate) fn cut_off(&self, is_served: impl Fn(&Name) -> bool) {
         self.cancel(Cancellation::LeaseEnded, |place| !place.waits_for_tokens && !is_served(&place.route));
+    }
+
+    /// Cancels the requests that hold a place from before `first_epoch`.
+    pub(crate) fn end_places(&self, first_epoch: u64) {
+        let is_lost =
+            |it: &mut TrackedRequest| !it.waits_for_tokens && it.place_epoch.is_some_and(|it| it < first_epoch);
+        self.cancel(Cancellation::LeaseEnded, is_lost);
     }
 
     /// Records that the periodic check runs.
@@ -268,6 +279,13 @@ impl RevocationGuard {
     pub(crate) fn set_waiting_for_tokens(&self, is_waiting: bool) {
         if let Some(Some(place)) = self.in_flight.list.lock().places.get_mut(self.index) {
             place.waits_for_tokens = is_waiting;
+        }
+    }
+
+    /// Records the earliest epoch among the request's places.
+    pub(crate) fn set_place_epoch(&self, epoch: Option<u64>) {
+        if let Some(Some(request)) = self.in_flight.list.lock().places.get_mut(self.index) {
+            request.place_epoch = epoch;
         }
     }
 

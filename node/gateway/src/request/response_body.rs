@@ -54,6 +54,16 @@ impl ResponseBody {
             stream.allow_quiet_body(!context.record.finished);
         }
         self.context = Some(context);
+        self.free_places_if(|body, context| context.record.finished || body.size_hint().exact() == Some(0));
+    }
+
+    /// Frees the request's places if the client is about to have the whole response, although the body has not ended.
+    #[inline]
+    fn free_places_if(&mut self, is_complete: impl FnOnce(&FilteredBody, &RequestContext) -> bool) {
+        let holder = self.context.as_mut().filter(|context| !context.record.limited.places.is_empty());
+        if let Some(context) = holder.filter(|context| is_complete(&self.content, context)) {
+            context.record.limited.free_places();
+        }
     }
 
     /// Moves the next bytes into a pipe, if they have arrived and nothing reads or changes them. Returns how many. After
@@ -180,10 +190,13 @@ impl ResponseBody {
                 }
                 if is_last {
                     self.finish();
+                } else {
+                    self.free_places_if(|body, _| frame.is_trailers() || body.size_hint().exact() == Some(0));
                 }
                 Poll::Ready(Some(Ok(frame)))
             }
             Poll::Ready(Some(Err(error))) => {
+                self.free_places_if(|_, _| true);
                 match self.context.as_deref_mut().and_then(|context| grpc::closing_trailers(context, error)) {
                     Some(trailers) => Poll::Ready(Some(Ok(Frame::trailers(trailers)))),
                     None => self.fail(BodyError::Response(error), error.reason()),

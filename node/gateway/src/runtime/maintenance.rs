@@ -44,7 +44,11 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
     let mut issuers = Vec::new();
     loop {
         let settings = &worker.shared.settings;
-        let patience = settings.allowances.outage().patience_left(&settings.lease);
+        // This is when the node is cut off, or earlier if its places are in doubt.
+        let places_end_us = settings.allowances.place_cover().ends_us();
+        let of_places = Duration::from_micros(places_end_us.saturating_sub(worker.shared.clock.boot_us()));
+        let of_lease = settings.allowances.outage().patience_left(&settings.lease);
+        let patience = [of_places, of_lease].into_iter().filter(|left| !left.is_zero()).min().unwrap_or_default();
         tokio::select! {
             check = asked.recv() => {
                 let Some(done) = check else { return };

@@ -5,5 +5,6 @@ pub(crate) mod fields;
 pub(crate) mod kept;
 pub(crate) mod local;
 pub(crate) mod locals;
+pub(crate) mod places;
 pub(crate) mod slots;
 mod subjects;

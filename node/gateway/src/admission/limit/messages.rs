@@ -20,6 +20,7 @@ use futures::future::BoxFuture;
 use machine::{Name, limit::Rule, plan::TokenPlan};
 use parking_lot::Mutex;
 use resources::{
+    compile::CompiledLimit,
     document::Per,
     subject::{self, SubjectInputs},
 };
@@ -61,7 +62,7 @@ struct ReservedTokens {
 impl MessageLimits {
     /// `traits` come from the request that opens the WebSocket.
     pub(crate) fn new(limits: &RouteLimits, traits: &SubjectInputs<'_>) -> Box<Self> {
-        let counted = limits.enforced.iter().map(|limit| {
+        let counted = limits.enforced.iter().filter(|limit| !limit.node.compiled.rule.is_in_flight()).map(|limit| {
             let compiled = &limit.node.compiled;
             let mut subject = Vec::new();
             subject::encode(&compiled.per, traits, &mut subject);
@@ -101,7 +102,8 @@ impl MessageLimits {
             // With a single limit nothing else can reject the message, so the tokens are spent immediately.
             let is_single = self.limits.len() == 1;
             for MessageLimit { limit, per, subject, caller: (consumer, token), reserved } in &mut self.limits {
-                let Some(limit) = plan.limits.get(limit).filter(|limit| limit.node.compiled.is_enforced) else {
+                let has_tokens = |limit: &CompiledLimit| limit.is_enforced && !limit.rule.is_in_flight();
+                let Some(limit) = plan.limits.get(limit).filter(|limit| has_tokens(&limit.node.compiled)) else {
                     continue;
                 };
                 let (rule, now) = (limit.node.compiled.rule, kept::now(worker, Some(limit.node.compiled.rule)));

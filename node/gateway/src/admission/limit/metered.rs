@@ -80,7 +80,7 @@ impl NodeReservation {
 /// The result of an attempt to reserve.
 pub(crate) enum ReserveAttempt {
     Decided(Result<(), Rejection>),
-    /// The node holds no allowance for at least one of these cluster limits.
+    /// The node holds no allowance for at least one of these cluster limits, or no idle place.
     Waits(SlotCharges),
 }
 
@@ -90,11 +90,12 @@ pub(crate) fn reserve(
     worker: &Worker,
     limits: &RouteLimits,
     traits: &SubjectInputs<'_>,
+    must_wait: bool,
 ) -> ReserveAttempt {
     if reserve_single(record, worker, limits, traits).is_some() {
         return ReserveAttempt::Decided(Ok(()));
     }
-    reserve_each(record, worker, limits, traits)
+    reserve_each(record, worker, limits, traits, must_wait)
 }
 
 /// The fast path for nearly all calls: the route has a single cluster limit, whose slot is cached and has enough
@@ -133,16 +134,18 @@ fn reserve_each(
     worker: &Worker,
     limits: &RouteLimits,
     traits: &SubjectInputs<'_>,
+    must_wait: bool,
 ) -> ReserveAttempt {
     let Some(call) = record.call.as_mut() else { return ReserveAttempt::Decided(Ok(())) };
     let limited = &mut record.limited;
     let mut attempt = Attempt::new(worker, limits, traits, limited);
+    let with_tokens = || limits.enforced.iter().enumerate().filter(|(_, it)| !it.node.compiled.rule.is_in_flight());
     let cost_at = |call: &MeteredCall, place: usize| call.reserved(place).unwrap_or(limits.cost);
     limited.statuses.resize(limits.enforced.len(), RateLimitStatus::default());
     let mut refused =
         |spent, limited: &mut LimitState| ReserveAttempt::Decided(Err(refuse(&mut attempt, spent, limited)));
 
-    for (place, limit) in limits.enforced.iter().enumerate() {
+    for (place, limit) in with_tokens() {
         let cost = cost_at(call, place);
         if cost > limited.amounts.at(place, &limit.node.compiled).rule.burst() {
             return refused(ChargeResult::Unfit { place, cost }, limited);
@@ -150,7 +153,7 @@ fn reserve_each(
     }
     let mut parts = SlotCharges::new();
     let mut subject = worker.scratch.lock();
-    for (place, limit) in limits.enforced.iter().enumerate() {
+    for (place, limit) in with_tokens() {
         subject::encode(&limit.node.compiled.per, traits, &mut subject);
         let tokens = cost_at(call, place);
         let Some(locals) = &limit.node.locals else {
@@ -184,6 +187,9 @@ fn reserve_each(
         call.hold(place, tokens, HeldCost::Node(Box::new(reservation)));
     }
     drop(subject);
+    if must_wait {
+        return ReserveAttempt::Waits(parts);
+    }
     // Read the clock only now: an older reading could let an expired allowance be spent.
     let now_us = worker.shared.clock.boot_us();
     let reserved = if parts.is_empty() { Ok(Reservations::new()) } else { allowances::reserve(&parts, now_us) };
@@ -204,7 +210,7 @@ pub(crate) async fn wait(
     traits: &SubjectInputs<'_>,
     parts: SlotCharges,
 ) -> Result<(), Rejection> {
-    let reserved = waiting::wait(worker, facts, record, access, traits.headers, &parts).await.inspect_err(|_| {
+    let reserved = waiting::wait(worker, facts, record, access, traits, &parts).await.inspect_err(|_| {
         record.limited.statuses.clear();
         record.call.iter_mut().for_each(|call| call.give_back(worker));
     })?;
@@ -238,7 +244,7 @@ fn decide(
             call.hold(*place, *tokens, held);
         }
     }
-    limited.shadowed = attempt.count_shadows(&mut limited.quotas);
+    attempt.count_shadows(limited);
     call.admitted(worker);
     Ok(())
 }

@@ -50,8 +50,13 @@ pub(super) fn mark_spent_quota(
     })
 }
 
-/// Describes the enforced limit at `place`. `retry_us` is set if it is used up.
-pub(super) fn describe(attempt: &Attempt<'_>, place: usize, retry_us: Option<u64>) -> Option<Box<LimitRejection>> {
+/// Describes the enforced limit at `place`. It `is_full` if it is used up, and `retry_us` says for how long.
+pub(super) fn describe(
+    attempt: &Attempt<'_>,
+    place: usize,
+    is_full: bool,
+    retry_us: Option<u64>,
+) -> Option<Box<LimitRejection>> {
     let limit = attempt.limits.enforced.get(place)?;
     let (compiled, is_global) = (&limit.node.compiled, limit.node.locals.is_none());
     let mut encoded = attempt.worker.scratch.lock();
@@ -66,7 +71,7 @@ pub(super) fn describe(attempt: &Attempt<'_>, place: usize, retry_us: Option<u64
     };
     let subject = compiled.per.iter().map(written).collect();
     // A subject that was charged to a bucket of its own has a cached slot.
-    let is_overflow = is_global && retry_us.is_some() && compiled.subjects_max.is_some() && {
+    let is_overflow = is_global && is_full && compiled.subjects_max.is_some() && {
         subject::encode(&compiled.per, attempt.traits, &mut encoded);
         limit.slots.with(&encoded, |_| ()).is_none()
     };

@@ -1,9 +1,9 @@
-//! Requests for which the node holds no tokens. They wait for the cluster, through a short fault if need be. If the
+//! Requests for which the node holds no tokens or no idle place. They wait for the cluster, through a short fault if need be. If the
 //! cluster is out of reach and all their limits allow it, they use the node's part of those limits instead.
 //!
 //! Tokens are only reserved here, so a request that is rejected after its wait is not charged.
 
-use super::{Attempt, ChargeResult, HeldCost, RateLimitStatuses};
+use super::{Attempt, ChargeResult, HeldCost, RateLimitStatuses, places::PlaceClaim};
 use crate::{
     admission::{
         authorize::AuthorizedRequest,
@@ -21,8 +21,9 @@ use crate::{
     },
 };
 use access::problem::Rejection;
-use allowances::{TokenResult, outage::LocalDenial};
-use http::{HeaderMap, header::HOST};
+use allowances::{NoPlace, TokenResult, outage::LocalDenial};
+use http::header::HOST;
+use resources::subject::SubjectInputs;
 use smallvec::SmallVec;
 use std::{pin::pin, time::Duration};
 use tokio::time::Instant;
@@ -35,9 +36,25 @@ pub(super) type ObtainedTokens = Result<SmallVec<[HeldCost; 2]>, NoTokens>;
 pub(super) enum NoTokens {
     Cluster(TokenResult),
     Local(LocalDenial),
+    /// The enforced limit at this index has no place for the request.
+    Place(usize, NoPlace),
+    /// The node has no room for another bucket of the enforced limit at this index.
+    Crowded(usize),
 }
 
-/// Obtains a request's tokens, and then checks that the node may still admit it.
+/// Reserved tokens that are returned when they are dropped.
+struct UnspentTokens<'w> {
+    held: SmallVec<[HeldCost; 2]>,
+    worker: &'w Worker,
+}
+
+impl Drop for UnspentTokens<'_> {
+    fn drop(&mut self) {
+        self.held.drain(..).for_each(|held| held.settle(0, self.worker, self.worker.shared.clock.boot_us()));
+    }
+}
+
+/// Obtains a request's tokens and then its places, and checks that the node may still admit it.
 ///
 /// # Errors
 /// If the node has lost its lease or the caller its access. Nothing is reserved then.
@@ -46,10 +63,13 @@ pub(crate) async fn wait(
     facts: &AdmissionFacts,
     record: &mut AccessRecord,
     access: &AuthorizedRequest<'_>,
-    headers: &HeaderMap,
+    traits: &SubjectInputs<'_>,
     parts: &[SlotCharge],
 ) -> Result<ObtainedTokens, Rejection> {
     let (shared, limits, guard) = (&worker.shared, access.limits, access.guard.as_ref());
+    let (headers, places) = (traits.headers, PlaceClaim { worker, limits, traits, guard });
+    record.limited.free_places();
+    record.limited.admitted_us = 0;
     let mut recheck = Recheck::new(
         worker,
         facts,
@@ -62,8 +82,15 @@ pub(crate) async fn wait(
                 Ok(held) => held,
                 none => return Ok::<_, Rejection>(none),
             };
-            let Err(obstacle) = recheck.check(record) else { return Ok(Ok(held)) };
-            held.into_iter().for_each(|held| held.settle(0, worker, shared.clock.boot_us()));
+            // Returns the tokens also if the client leaves or the request is cancelled.
+            let mut unspent = UnspentTokens { held, worker };
+            match places.obtain(&mut record.limited, until).await {
+                Ok(is_isolated) => record.opt_outs.serve_isolated |= is_isolated,
+                Err(none) => return Ok(Err(none)),
+            }
+            let Err(obstacle) = recheck.check(record) else { return Ok(Ok(std::mem::take(&mut unspent.held))) };
+            drop(unspent);
+            record.limited.free_places();
             // After a fault, tokens can arrive before the lease. They are taken again because they may expire meanwhile.
             recheck.wait_out(record, obstacle, until).await?;
         }
@@ -93,6 +120,9 @@ pub(super) async fn obtain(
     until: Instant,
     admit_locally: bool,
 ) -> ObtainedTokens {
+    if parts.is_empty() {
+        return Ok(SmallVec::new());
+    }
     let (allowances, lease) = (&shared.settings.allowances, &shared.settings.lease);
     let outage = allowances.outage();
     let is_local = || {
@@ -136,6 +166,8 @@ impl Attempt<'_> {
                 }
                 ChargeResult::UsedUp { place, retry_us }
             }
+            &Err(NoTokens::Place(place, why)) => ChargeResult::Busy { place, why },
+            &Err(NoTokens::Crowded(place)) => ChargeResult::Crowded { place },
             Err(NoTokens::Local(_)) => self.judge(TokenResult::Dry, parts, now_us, statuses),
             Err(NoTokens::Cluster(verdict)) => self.judge(*verdict, parts, now_us, statuses),
         }

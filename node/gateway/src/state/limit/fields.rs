@@ -6,6 +6,9 @@
 //! something other than requests. A unit that the draft does not register is repeated in `quorate-unit`. It stays in
 //! `qu` too: clients read it there, and without `qu` the quota would mean requests.
 //!
+//! A limit on requests in flight has no window: `"parallel";q=4;qu="concurrent-requests"`. Its `r` is the limit less the
+//! caller's requests on this node.
+//!
 //! `RateLimit` reports what this node knows without asking the cluster. For a limit with `scope: node` that is exact.
 //! For a cluster limit, `r` is the tokens that this node holds plus those that no node held when the cluster last
 //! responded, about a second ago. Other nodes may have taken some of the latter since. `t` is then 1, because a node
@@ -56,10 +59,14 @@ impl RateLimitFields {
         for limit in limits {
             // A limit name needs no escaping in a quoted string.
             let (name, comma) = (limit.name.as_str(), if policy.is_empty() { "" } else { ", " });
-            let (quota, window) = (limit.rule.burst().min(INTEGER_MAX), window_seconds(&limit.rule).min(INTEGER_MAX));
-            let _ = write!(policy, "{comma}\"{name}\";q={quota};w={window}");
+            let _ = write!(policy, "{comma}\"{name}\";q={}", limit.rule.burst().min(INTEGER_MAX));
+            if let Some(window) = window_seconds(&limit.rule) {
+                let _ = write!(policy, ";w={}", window.min(INTEGER_MAX));
+            }
             let before_unit = policy.len();
-            if let Some(unit) = &limit.unit {
+            if limit.rule.is_in_flight() {
+                policy.push_str(";qu=\"concurrent-requests\"");
+            } else if let Some(unit) = &limit.unit {
                 let _ = write!(policy, ";qu=\"{unit}\"");
                 if !REGISTERED_UNITS.contains(&unit.as_str()) {
                     let _ = write!(policy, ";quorate-unit=\"{unit}\"");
@@ -129,8 +136,10 @@ impl RateLimitFields {
             }
             text.extend_from_slice(name.as_bytes());
             text.extend_from_slice(digits.format(amount.rule.burst()).as_bytes());
-            text.extend_from_slice(b";w=");
-            text.extend_from_slice(digits.format(window_seconds(&amount.rule).min(INTEGER_MAX)).as_bytes());
+            if let Some(window) = window_seconds(&amount.rule) {
+                text.extend_from_slice(b";w=");
+                text.extend_from_slice(digits.format(window.min(INTEGER_MAX)).as_bytes());
+            }
             text.extend_from_slice(units.as_bytes());
         }
     }
@@ -143,14 +152,15 @@ pub(crate) fn is_rate_limit_field(name: &[u8]) -> bool {
 }
 
 /// The seconds in which a limit grants its whole burst or quota.
-fn window_seconds(rule: &Rule) -> u64 {
+fn window_seconds(rule: &Rule) -> Option<u64> {
     match rule {
         Rule::Rate(Rate { tokens, period_us, burst }) => {
             let us = u128::from(*burst) * u128::from(*period_us) / u128::from((*tokens).max(1));
-            seconds(u64::try_from(us).unwrap_or(u64::MAX)).max(1)
+            Some(seconds(u64::try_from(us).unwrap_or(u64::MAX)).max(1))
         }
         // The longest month: a client that spreads a quota over this time stays within it in any month.
-        Rule::Quota(quota) => quota.window.longest_ms() / 1_000,
+        Rule::Quota(quota) => Some(quota.window.longest_ms() / 1_000),
+        Rule::InFlight(_) => None,
     }
 }
 
@@ -160,7 +170,7 @@ fn window_seconds(rule: &Rule) -> u64 {
 pub(crate) const fn wait_us(rule: &Rule, due_us: u64) -> u64 {
     match rule {
         Rule::Rate(_) => allowances::with_drift(due_us),
-        Rule::Quota(_) => due_us,
+        Rule::Quota(_) | Rule::InFlight(_) => due_us,
     }
 }
 

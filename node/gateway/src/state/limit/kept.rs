@@ -5,6 +5,7 @@ use super::{
     fields::RateLimitFields,
     local::Now,
     locals::LocalBuckets,
+    places::LocalPlaces,
     slots::{Entries, SlotCharge, Slots},
     subjects::Subjects,
 };
@@ -18,7 +19,7 @@ use allowances::{Slot, TokenResult};
 use machine::{Name, Wall, allowance::BucketId, limit::Rule};
 use resources::{
     compile::{CallerAmount, CompiledLimit, CompiledRoute},
-    document::Scope,
+    document::{Per, Scope},
     subject::OVERFLOW,
 };
 use std::{
@@ -29,7 +30,7 @@ use std::{
 };
 
 /// The default number of subjects that get their own bucket in a limit with `scope: node`: about ten megabytes.
-const LOCAL_SUBJECTS_MAX: u32 = 100_000;
+pub(crate) const LOCAL_SUBJECTS_MAX: u32 = 100_000;
 /// Maximum requests per worker that wait to be counted by shadow limits. Kept low because each occupies a position in
 /// the queue for allowances, which requests under enforced limits need.
 const SHADOWS_MAX: usize = 256;
@@ -43,6 +44,8 @@ pub(crate) struct NodeLimit {
     pub(crate) locals: Option<Arc<LocalBuckets>>,
     /// The subjects in use, for a cluster limit whose subjects are chosen by clients.
     subjects: Option<Arc<Subjects>>,
+    /// The requests in flight that the node counts by itself. They outlast every edit of the limit.
+    pub(crate) places: Option<Arc<LocalPlaces>>,
     pub(crate) meter: LimitMeter,
 }
 
@@ -68,9 +71,13 @@ pub(crate) struct WorkerLimits(HashMap<Name, Arc<WorkerLimit>>);
 pub(crate) struct RouteLimits {
     /// The limits that can reject a request, in the order in which the route lists them.
     pub(crate) enforced: Vec<Arc<WorkerLimit>>,
-    /// Indices into `enforced` of the limits with `scope: node`.
+    /// Indices into `enforced` of the limits on requests in flight, in the order in which their places are taken.
+    pub(crate) places: Vec<usize>,
+    /// Whether any of those is a cluster limit.
+    pub(crate) has_cluster_places: bool,
+    /// Indices into `enforced` of the rates and quotas with `scope: node`.
     pub(crate) locals: Vec<usize>,
-    /// Indices into `enforced` of the cluster limits.
+    /// Indices into `enforced` of the rates and quotas of the cluster.
     pub(crate) shared: Vec<usize>,
     /// The limits that count but never reject.
     pub(crate) shadow: Vec<Arc<WorkerLimit>>,
@@ -199,6 +206,8 @@ impl NodeLimits {
                     // Slow requests still use the old rule. Shared buckets would refill at each switch between the two.
                     && (limit.scope != Scope::Node || keeps_level(of.rule, limit.rule))
             };
+            let new_places = || limit.rule.is_in_flight().then(|| Arc::new(LocalPlaces::new(limit.name.as_str())));
+            let places = known.and_then(|known| known.places.clone()).or_else(new_places);
             let known = known.filter(|known| counts_the_same(&known.compiled));
             let (locals, subjects) = match known {
                 Some(known) => (known.locals.clone(), known.subjects.clone()),
@@ -208,7 +217,7 @@ impl NodeLimits {
                 None => (None, limit.subjects_max.map(|most| Arc::new(Subjects::new(most, &limit.per)))),
             };
             let meter = LimitMeter::new(limit.name.as_str(), limit.is_enforced);
-            Arc::new(NodeLimit { compiled: Arc::clone(limit), locals, subjects, meter })
+            Arc::new(NodeLimit { compiled: Arc::clone(limit), locals, subjects, places, meter })
         };
         Self(limits.iter().map(|limit| (limit.name.clone(), share(limit))).collect())
     }
@@ -252,6 +261,9 @@ impl WorkerLimits {
 
     /// Evicts the slots that were not used since the last call, and returns them for the caller to drop.
     pub(crate) fn age(&self) -> Vec<Entries> {
+        // A subject without its permit could take the places of the overflow bucket in addition to its own.
+        let capped = self.0.values().filter(|it| it.node.subjects.is_some() && it.node.compiled.rule.is_in_flight());
+        capped.for_each(|limit| limit.slots.renew(|slot| slot.places().is_some_and(|places| places.used > 0)));
         self.0.values().map(|limit| limit.slots.age()).filter(|entries| !entries.is_empty()).collect()
     }
 }
@@ -267,20 +279,29 @@ impl RouteLimits {
             .limits(route)
             .filter_map(|limit| limits.0.get(&limit.name).cloned())
             .partition(|limit| limit.node.compiled.is_enforced);
-        let (locals, shared) = (0..enforced.len())
+        let compiled = |index: &usize| enforced.get(*index).map(|limit| &*limit.node.compiled);
+        let (mut places, with_tokens): (Vec<_>, Vec<_>) =
+            (0..enforced.len()).partition(|index| compiled(index).is_some_and(|limit| limit.rule.is_in_flight()));
+        // The narrowest limit goes first, so that a caller above its own limit takes no place that others share.
+        let is_of_all = |limit: &CompiledLimit| limit.per.iter().all(|per| *per == Per::Route);
+        places.sort_by_key(|index| compiled(index).map(|limit| (is_of_all(limit), limit.rule.burst(), &limit.name)));
+        let has_cluster_places = places.iter().filter_map(compiled).any(|limit| limit.scope == Scope::Cluster);
+        let (locals, shared): (Vec<_>, Vec<_>) = with_tokens
+            .into_iter()
             .partition(|place| enforced.get(*place).is_some_and(|limit| limit.node.locals.is_some()));
         let fields = RateLimitFields::of(enforced.iter().map(|limit| &*limit.node.compiled));
         let is_metered = selection.limits(route).any(|limit| route.metered_costs().of(&limit.name).is_some());
         let told = RouteCosts::of(route.metered_costs(), &enforced).filter(|_| is_metered);
         let (cost, wait, of_messages) = (route.cost, route.allowance_wait, route.limits_messages());
-        let admit_locally =
-            enforced.iter().all(|limit| limit.node.locals.is_some() || limit.node.compiled.admits_locally);
+        let admit_locally = !has_cluster_places && shared.iter().filter_map(compiled).all(|limit| limit.admits_locally);
         let has_plans = enforced.iter().chain(&shadow).any(|limit| limit.node.compiled.plans.is_some());
         let has_cluster_quota = enforced.iter().any(|limit| limit.is_cluster_quota());
         Self {
             has_cluster_quota,
             follows_service: selection.follows_service(route),
             enforced,
+            places,
+            has_cluster_places,
             locals,
             shared,
             shadow,

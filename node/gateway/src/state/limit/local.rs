@@ -76,7 +76,7 @@ impl LocalBucket {
             // A cost above the burst can never be met, so its wait is capped at the time until the bucket is full.
             let wanted = match rule {
                 Rule::Rate(rate) => cost.min(rate.burst),
-                Rule::Quota(_) => cost,
+                Rule::Quota(_) | Rule::InFlight(_) => cost,
             };
             return Err(self.wait_us(wanted, now).max(1));
         }

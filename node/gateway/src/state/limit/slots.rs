@@ -59,6 +59,12 @@ impl Slots {
         self.generations.lock().young.insert(subject, CachedSlot { part: (slot, 1), _permit: permit });
     }
 
+    /// Marks the slots that `is_busy` selects as used.
+    pub(crate) fn renew(&self, is_busy: impl Fn(&Slot) -> bool) {
+        let Generations { young, old } = &mut *self.generations.lock();
+        young.extend(old.extract_if(|_, entry| is_busy(&entry.part.0)));
+    }
+
     /// Evicts the entries that were not used since the last call, and returns them for the caller to drop.
     pub(crate) fn age(&self) -> Entries {
         let mut generations = self.generations.lock();
