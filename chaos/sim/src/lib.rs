@@ -20,6 +20,7 @@ pub mod levels;
 mod mischarged;
 pub mod mutation;
 mod node;
+mod places;
 mod quotas;
 pub mod random;
 mod replica;

@@ -130,4 +130,22 @@ crate::bugs! {
     LostGrantNotVoided = "lost-grant-not-voided",
     /// A repeated charge counts again.
     ChargedTwice = "charged-twice",
+    /// Places are free as soon as their tenancy has ended.
+    PlacesFreeWithTenancy = "places-free-with-tenancy",
+    /// A node that is cut off goes on relaying the requests that hold places.
+    PlacesKeptWhenCutOff = "places-kept-when-cut-off",
+    /// A new lease is enough to keep the places of an ended tenancy.
+    PlacesKeptInDoubt = "places-kept-in-doubt",
+    /// A node keeps its places when its tenancy has ended.
+    PlacesOutliveTenancy = "places-outlive-tenancy",
+    /// A late report lowers a process's places, although later requests were granted more.
+    OldReportReturnsPlaces = "old-report-returns-places",
+    /// A node reuses its places although the limit was lowered, or another node has none.
+    PlacesAlwaysReused = "places-always-reused",
+    /// A node never returns a place.
+    PlacesNeverReturned = "places-never-returned",
+    /// A request is rejected as soon as the cluster has no free place.
+    DeniedWithoutRecall = "denied-without-recall",
+    /// A request is rejected once every holder has replied to one recall.
+    DeniedAfterOneRound = "denied-after-one-round",
 }

@@ -5,6 +5,7 @@ use super::{
     costs::Calls,
     leader::Leading,
     mutation::Mutation,
+    places::{Relay, misreport_places},
     random::Random,
     replica::{Change, Payload, Replica, TERMS},
     trace::{Admit, Trace},
@@ -75,6 +76,8 @@ pub enum Wake {
     Request(Request),
     /// The numbered call has ended.
     EndCall { process: u64, number: u64 },
+    /// The numbered request that holds a place has ended.
+    EndRelay { process: u64, number: u64 },
     /// Wakes the task that requests allowances.
     Ask { process: u64 },
 }
@@ -164,7 +167,7 @@ pub struct Node {
     /// local expiry time.
     remembered: Vec<(Grant, u64)>,
     /// The limits as the ledger last saw them.
-    limits: OrdMap<Name, Limit>,
+    pub(super) limits: OrdMap<Name, Limit>,
     /// Requests whose worker paused between two limits.
     pub(super) halfway: BTreeMap<u64, Halfway>,
     pub(super) halfways: u64,
@@ -174,6 +177,8 @@ pub struct Node {
     extra: Vec<(BucketId, Spent)>,
     /// Calls whose cost is not known yet.
     pub(super) calls: Calls,
+    /// Requests under a limit on requests in flight.
+    pub(super) relay: Relay,
 }
 
 impl Node {
@@ -226,6 +231,7 @@ impl Node {
             looked_over: BTreeMap::new(),
             extra: Vec::new(),
             calls: Calls::default(),
+            relay: Relay::default(),
         }
     }
 
@@ -339,6 +345,7 @@ impl Node {
             self.report(None, context);
         }
         self.tick_calls(context);
+        self.tick_relay(context);
         self.ask(context);
         let (gone, waiting): (Vec<_>, Vec<_>) = std::mem::take(&mut self.waiting)
             .into_iter()
@@ -439,6 +446,11 @@ impl Node {
                     self.end_call(number, context);
                 }
             }
+            Wake::EndRelay { process, number } => {
+                if process == self.process {
+                    self.end_relay(number, context);
+                }
+            }
             Wake::Ask { process } => {
                 if process == self.process {
                     self.asks_soon = false;
@@ -449,8 +461,9 @@ impl Node {
     }
 
     /// Sends a report to the leader, which also requests a lease.
-    pub fn report(&mut self, acquire: Option<Acquire>, context: &mut Context<'_>) {
+    pub fn report(&mut self, mut acquire: Option<Acquire>, context: &mut Context<'_>) {
         let Some(leader) = self.consensus.leader() else { return };
+        acquire.iter_mut().for_each(|acquire| misreport_places(acquire, context.mutation));
         let now_us = self.now(context);
         self.sequence += 1;
         self.sent.insert(self.sequence, now_us);
@@ -534,6 +547,7 @@ impl Node {
             }
             _ => {}
         }
+        self.misread_places(&mut answer, context.mutation);
         let sent_us = self.first_sent_us;
         let now_us = if context.mutation == Some(Mutation::ShareRefillsFromSending) { sent_us } else { now_us };
         if self.ledger.accept(request, &answer, now_us) {
@@ -541,6 +555,7 @@ impl Node {
                 self.go_on(request, context);
             }
             self.retry_calls(context);
+            self.serve_waiting(context);
         }
     }
 
@@ -598,6 +613,7 @@ impl Node {
     fn recalled(&mut self, recalls: Vec<Recall>, context: &mut Context<'_>) {
         let now_us = self.now(context);
         for recall in &recalls {
+            self.relay.round = self.relay.round.max(recall.round().unwrap_or(0));
             let held = self.slots.get(&recall.bucket).and_then(|slot| slot.held_share(now_us));
             let held = held.filter(|held| held.share == recall.share);
             match (context.mutation, held) {

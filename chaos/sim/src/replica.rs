@@ -117,6 +117,7 @@ impl Replica {
                 self.at = self.at.max(*at);
                 let served = self.serve(acquires, mutation);
                 self.buckets.sweep(&self.limits, self.at, None, 8);
+                self.buckets.sweep_places(self.at, 8);
                 served
             }
             Payload::Write { at, change, .. } => {
@@ -126,7 +127,7 @@ impl Replica {
             }
             Payload::End { at, node, number } => {
                 self.at = self.at.max(*at);
-                self.buckets.end_tenancy(*node, *number);
+                self.buckets.end_tenancy(*node, *number, self.at.tick);
                 Served::default()
             }
         }
@@ -156,7 +157,7 @@ impl Replica {
             }
             Change::Forget(node) => {
                 self.members.remove(node);
-                self.buckets.forget(*node);
+                self.buckets.forget(*node, self.at.tick);
             }
         }
     }
@@ -174,6 +175,13 @@ impl Replica {
                     *sum += spent.spent;
                     spent.spent = *sum;
                 }
+                self.serve_soundly(&acquires)
+            }
+            Some(Mutation::OldReportReturnsPlaces) => {
+                // Numbered by their position in the log, late requests look new.
+                let mut acquires = acquires.to_vec();
+                let of_places = acquires.iter_mut().filter(|acquire| acquire.wants.is_empty());
+                of_places.for_each(|acquire| acquire.request = self.applied as u64);
                 self.serve_soundly(&acquires)
             }
             Some(Mutation::QuotaReturnsIntoNextWindow) => self.returning_into_any_window(acquires),

@@ -49,6 +49,10 @@ pub enum Scenario {
     Costs,
     /// Light, busy and metered callers under a quota, with random faults: see [`super::quotas`].
     Quotas,
+    /// Requests of all lengths under a limit on requests in flight, with faults and edits: see [`super::places`].
+    Places,
+    /// Callers that each send one request after another under such a limit, without faults.
+    ParallelCallers,
     /// Only a steady load, for [`super::figures`].
     Steady(Steady),
 }
@@ -66,7 +70,7 @@ pub struct Steady {
 
 impl Scenario {
     /// All scenarios that check correctness. The others only measure.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 16] = [
         Self::Chance,
         Self::LateAnswers,
         Self::UnknownCommit,
@@ -81,6 +85,8 @@ impl Scenario {
         Self::UndoneRequests,
         Self::Costs,
         Self::Quotas,
+        Self::Places,
+        Self::ParallelCallers,
     ];
 
     /// The name on the command line.
@@ -101,6 +107,8 @@ impl Scenario {
             Self::UndoneRequests => "undone-requests",
             Self::Costs => "costs",
             Self::Quotas => "quotas",
+            Self::Places => "places",
+            Self::ParallelCallers => "parallel-callers",
             Self::Steady(_) => "steady",
         }
     }
@@ -108,6 +116,11 @@ impl Scenario {
     /// Whether the scenario uses light callers that hold standing shares.
     pub(super) const fn is_about_shares(self) -> bool {
         matches!(self, Self::Shares | Self::DeadRequests | Self::LeaseAtTheEnd | Self::NextWindow) || self.is_exact()
+    }
+
+    /// Whether the scenario has a limit on requests in flight.
+    pub(super) const fn is_about_places(self) -> bool {
+        matches!(self, Self::Places | Self::ParallelCallers)
     }
 
     /// Whether the scenario runs only its scripted steps: see [`super::accounts`].
@@ -119,7 +132,7 @@ impl Scenario {
     pub(super) fn opening(self) -> Option<(u64, Scene)> {
         match self {
             Self::Chance | Self::LateAnswers | Self::Costs | Self::Quotas => None,
-            it if it.is_about_shares() => None,
+            it if it.is_about_shares() || it.is_about_places() => None,
             Self::Steady(_) => Some((2 * SECOND_US, Scene::Load)),
             _ => Some((2 * SECOND_US, Scene::Leader { patience_us: 6 * SECOND_US })),
         }
@@ -283,6 +296,7 @@ impl World {
     pub(super) fn held_up_us(&mut self, from: NodeId, to: NodeId, packet: &Packet) -> Option<u64> {
         match (self.scenario, packet) {
             (scenario, _) if scenario.is_about_shares() => self.held_up_by_shares_us(from, to, packet),
+            (Scenario::Places, _) => self.held_up_by_places_us(from, to, packet),
             (Scenario::LateAnswers, Packet::Answered { .. }) if self.slow == Some(to) => {
                 Some(self.random.between(200_000, TERMS.ttl_us / 2))
             }

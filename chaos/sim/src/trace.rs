@@ -2,6 +2,7 @@
 
 use super::{
     charged::WindowAccounts,
+    places::PlaceTrace,
     replica::{Change, Payload},
     worker::{Source, Spending},
 };
@@ -76,6 +77,8 @@ pub struct Trace {
     pub(super) accounts: BTreeMap<(BucketId, Wall), WindowAccounts>,
     /// Whether quotas had tallies from the start, so that G6 applies.
     pub(super) is_tallied: bool,
+    /// What became of the requests under a limit on requests in flight.
+    pub(super) places: PlaceTrace,
 }
 
 impl Trace {
@@ -123,6 +126,14 @@ impl Trace {
                 self.changed_by.push((name.clone(), number));
             }
         }
+    }
+
+    /// The rules of a limit from its last acknowledged edit on, oldest first.
+    pub(super) fn rules_in_force(&self, limit: &Name) -> &[Rule] {
+        let newest = self.acknowledged.iter().map(|(index, _)| *index).max().unwrap_or(0);
+        let replaced =
+            self.changed_by.iter().filter(|(name, number)| name == limit && *number as u64 <= newest).count();
+        self.rules.get(limit).and_then(|rules| rules.get(replaced..)).unwrap_or_default()
     }
 
     /// Records the nodes' tenancies after an entry, which implies that the previous ones have ended.
@@ -195,7 +206,7 @@ impl Trace {
                 .iter()
                 .filter_map(|rule| match rule {
                     Rule::Rate(rate) => Some(*rate),
-                    Rule::Quota(_) => None,
+                    Rule::Quota(_) | Rule::InFlight(_) => None,
                 })
                 .collect();
             let Some(period_us) = rates.first().map(|rate| rate.period_us) else { continue };
@@ -234,7 +245,7 @@ impl Trace {
                 .iter()
                 .filter_map(|rule| match rule {
                     Rule::Quota(quota) => Some(quota.amount),
-                    Rule::Rate(_) => None,
+                    Rule::Rate(_) | Rule::InFlight(_) => None,
                 })
                 .max();
             if amount.is_some_and(|amount| admitted > amount + self.forgiven(id, window)) {

@@ -66,7 +66,7 @@ impl Replica {
                 self.buckets.tenancies.insert(acquire.node, Tenancy { process, request, ..tenancy });
             }
             if mutation == Mutation::NewProcessEndsShares && is_other {
-                self.buckets.end_tenancy(acquire.node, tenancy.number);
+                self.buckets.end_tenancy(acquire.node, tenancy.number, self.at.tick);
             }
             if mutation == Mutation::UnknownCloseReturns {
                 for (id, spent) in acquire.reports.iter().filter(|(_, spent)| spent.close) {

@@ -238,11 +238,15 @@ impl Node {
                 }
                 request.stage = Stage::Clock;
                 self.waiting.push(request);
-                // A separate task sends the acquire a moment later, so other workers may run first.
-                if !std::mem::replace(&mut self.asks_soon, true) {
-                    context.later.push((ASK_DELAY_US, Wake::Ask { process: self.process }));
-                }
+                self.ask_soon(context);
             }
+        }
+    }
+
+    /// A separate task sends the acquire a moment later, so other workers may run first.
+    pub(super) fn ask_soon(&mut self, context: &mut Context<'_>) {
+        if !std::mem::replace(&mut self.asks_soon, true) {
+            context.later.push((ASK_DELAY_US, Wake::Ask { process: self.process }));
         }
     }
 

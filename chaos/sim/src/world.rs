@@ -8,6 +8,7 @@ use super::{
     levels::RunLevels,
     mutation::Mutation,
     node::{Context, LocalClock, Node, Packet, Wake},
+    places::{self, PlaceMove},
     quotas,
     random::Random,
     replica::{Change, Replica},
@@ -56,6 +57,7 @@ pub(super) enum Event {
     Adversary(Attack),
     Scene(Scene),
     Share(Move),
+    Places(PlaceMove),
     /// Cuts one direction of a link.
     Cut(NodeId, NodeId),
 }
@@ -134,7 +136,9 @@ impl World {
         // A scripted scenario has only its own faults.
         let is_about_shares = scenario.is_about_shares();
         let is_about_quotas = scenario == Scenario::Quotas;
-        let by_chance = matches!(scenario, Scenario::Chance | Scenario::Costs) || is_about_quotas || is_about_shares;
+        let by_chance = matches!(scenario, Scenario::Chance | Scenario::Costs | Scenario::Places)
+            || is_about_quotas
+            || is_about_shares;
         let voter_count = if random.chance(250) && by_chance { 5 } else { 3 };
         let voters: Vec<NodeId> = (1..=voter_count).collect();
         let learner_count = random.between(0, 1);
@@ -153,8 +157,9 @@ impl World {
         let quota = Rule::Quota(Quota { amount, window: Window::Minute });
         let quota = if is_about_quotas { quotas::rule(&mut random) } else { quota };
         let names = ["rate", "narrow", "quota"].map(|name| Name::new(name).ok());
-        let limits: Vec<(Name, Rule)> =
+        let mut limits: Vec<(Name, Rule)> =
             names.into_iter().zip([rate, narrow, quota]).filter_map(|(name, rule)| Some((name?, rule))).collect();
+        limits.extend(scenario.is_about_places().then(|| places::limit(&mut random)).flatten());
         // A window ends in the middle of the run.
         let window_ends_ms = random.between(4_000, 9_000);
         let wall = Wall(1_795_348_800_000 + 60_000 - window_ends_ms);
@@ -164,6 +169,7 @@ impl World {
         initial.levels = match scenario {
             Scenario::Quotas => RunLevels::of(seed, Feature::Tallies.level()),
             Scenario::Costs => RunLevels::of(seed, Feature::Holds.level()),
+            Scenario::Places | Scenario::ParallelCallers => RunLevels::of(seed, Feature::InFlight.level()),
             _ if has_shares => RunLevels::of(seed, Feature::Shares.level()),
             Scenario::Chance if seed % 8 == 7 => RunLevels { first: 1, last: FEATURE_LEVEL_MAX },
             _ => RunLevels::only(1),
@@ -197,7 +203,9 @@ impl World {
             nodes.insert(*id, node);
         }
         let lossy = random.chance(400) && by_chance && !scenario.is_exact();
-        let heals_us = random.between(7, 11) * SECOND_US * if is_about_shares || is_about_quotas { 2 } else { 1 };
+        let heals_us = random.between(7, 11)
+            * SECOND_US
+            * if is_about_shares || is_about_quotas || scenario == Scenario::Places { 2 } else { 1 };
         let heals_us = if matches!(scenario, Scenario::Steady(_)) { u64::MAX / 4 } else { heals_us };
         let subjects = |limit: &Name| BucketId { limit: limit.clone(), subject: b"anna".as_slice().into() };
         let mut world = Self {
@@ -216,7 +224,8 @@ impl World {
             duplication: if lossy { random.between(1, 100) } else { 0 },
             reorder: if by_chance && !scenario.is_exact() { random.between(0, 30) } else { 0 },
             heals_us,
-            ends_us: heals_us + 7 * SECOND_US,
+            ends_us: heals_us
+                + if scenario.is_about_places() { places::RECOVERY_US + SECOND_US } else { 7 * SECOND_US },
             gap_us: SECOND_US / random.between(tokens / 3 + 1, tokens * 3),
             warm_gap_us: 2 * SECOND_US / tokens,
             buckets: limits
@@ -274,6 +283,8 @@ impl World {
             } else {
                 world.schedule(2_000_000, Event::Share(Move::Choose { bucket: FIRST_SUBJECT, patience_us }));
             }
+        } else if scenario.is_about_places() {
+            world.schedule(places::START_US, Event::Places(PlaceMove::Begin));
         } else if is_about_quotas {
             world.schedule(1_500_000, Event::Quota);
             world.schedule(1_500_000, Event::Call);
@@ -350,8 +361,10 @@ impl World {
         let verdict = self.trace.check().and_then(|()| self.full_rate_is_reached(admitted_before));
         let verdict =
             verdict.and_then(|()| if self.scenario == Scenario::Quotas { self.quotas_are_settled() } else { Ok(()) });
+        let verdict =
+            verdict.and_then(|()| if self.scenario.is_about_places() { self.places_are_kept() } else { Ok(()) });
         Outcome {
-            admits: self.trace.admits.len() as u64,
+            admits: self.trace.admits.len() as u64 + self.place_admits(),
             refused: self.trace.refused,
             isolated: self.trace.isolated,
             unavailable: self.trace.unavailable,
@@ -412,6 +425,7 @@ impl World {
             Event::Adversary(attack) => self.attack(attack),
             Event::Scene(scene) => self.scene(scene),
             Event::Share(next) => self.share_move(next),
+            Event::Places(next) => self.place_move(next),
             Event::Cut(from, to) => {
                 self.cut.insert((from, to));
             }
@@ -444,6 +458,7 @@ impl World {
         for (delay_us, wake) in later {
             self.schedule(delay_us, Event::Wake { node: id, wake });
         }
+        self.check_places();
     }
 
     fn carry(&mut self, from: NodeId, to: NodeId, packet: Packet) {

@@ -137,4 +137,13 @@ finds! {
     finds_share_never_reported: ShareNeverReported by Quotas from 1,
     finds_lost_grant_not_voided: LostGrantNotVoided by Quotas from 1,
     finds_charged_twice: ChargedTwice by Quotas from 26,
+    finds_places_free_with_tenancy: PlacesFreeWithTenancy by Places from 1,
+    finds_places_kept_when_cut_off: PlacesKeptWhenCutOff by Places from 8,
+    finds_places_kept_in_doubt: PlacesKeptInDoubt by Places from 15,
+    finds_places_outlive_tenancy: PlacesOutliveTenancy by Places from 1,
+    finds_old_report_returns_places: OldReportReturnsPlaces by Places from 1,
+    finds_places_always_reused: PlacesAlwaysReused by Places from 7,
+    finds_places_never_returned: PlacesNeverReturned by Places from 1,
+    finds_denied_without_recall: DeniedWithoutRecall by ParallelCallers from 1,
+    finds_denied_after_one_round: DeniedAfterOneRound by ParallelCallers from 1,
 }
