@@ -5,6 +5,7 @@ use crate::identify::{Caller, Identity};
 use machine::{
     Name, Registry,
     consumer::Consumer,
+    limit::Rule,
     plan::{ConsumerPart, attribute_part},
 };
 use resources::{
@@ -98,12 +99,12 @@ impl LimitSelection {
     }
 
     /// The limits that are charged together, in the route's order. Only plain rates precede the service: a request that
-    /// a later limit rejects must not use a quota.
+    /// a later limit rejects must not use a quota or hold a place.
     pub fn limits(self, route: &CompiledRoute) -> impl Iterator<Item = &Arc<CompiledLimit>> {
         let is_split = Self(self.0 & ANONYMOUS).follows_service(route) && !route.limits_messages();
         let precedes = move |limit: &CompiledLimit| {
-            let is_plain =
-                limit.is_enforced && limit.rule.window().is_none() && route.metered_costs().of(&limit.name).is_none();
+            let is_rate = matches!(limit.rule, Rule::Rate(_));
+            let is_plain = limit.is_enforced && is_rate && route.metered_costs().of(&limit.name).is_none();
             is_split && is_plain && !counts_by_service(limit)
         };
         self.of_caller(route).iter().filter(move |limit| precedes(limit) == (self.0 & BEFORE_SERVICE != 0))

@@ -37,7 +37,11 @@ pub(crate) const FILE: FieldTable = FieldTable::new(
             "Which requests go where, and who may send them, by name.",
         ),
         FieldSpec::new("consumers", Is::Map(&Is::Table(&consumer::CONSUMER)), "Named callers."),
-        FieldSpec::new("limits", Is::Map(&Is::Table(&limit::LIMIT)), "Rate limits and quotas, by name."),
+        FieldSpec::new(
+            "limits",
+            Is::Map(&Is::Table(&limit::LIMIT)),
+            "Limits on rates, quotas and requests in flight, by name.",
+        ),
         FieldSpec::new("issuers", Is::Map(&Is::Table(&issuer::ISSUER)), "Trusted token issuers, by name."),
         FieldSpec::new("policies", Is::Map(&Is::Text), "Cedar policies, by name."),
         FieldSpec::new(

@@ -5,6 +5,7 @@ mod conditions;
 mod fallback;
 mod forbids;
 mod idle_guards;
+mod in_flight;
 mod index;
 mod limit;
 mod offline;
@@ -264,6 +265,7 @@ impl ResourceSet {
         self.check_issuers(&mut findings);
         self.check_overlaps(callers, budget, &mut findings);
         self.check_limits(&mut findings);
+        self.check_in_flight(callers, &mut findings);
         self.check_supplied_headers(&mut findings);
         self.check_undone_headers(&mut findings);
         self.check_suspensions(&mut findings);

@@ -197,13 +197,14 @@ pub(crate) fn server_of(text: &str) -> Option<String> {
     whole.ok().or_else(|| Target::of(&url.parse().ok()?).ok().map(|target| target.to_string()))
 }
 
-/// The field of a limit for `100/min`, `{ rate: 100/s }` or `{ quota: 100/day }`.
+/// The field of a limit for `100/min`, `{ rate: 100/s }`, `{ quota: 100/day }` or `{ in_flight: 4 }`.
 fn limit_in(node: &YamlNode) -> Option<String> {
     match &node.value {
         Value::Text(text) => limit_field(text).ok(),
         Value::Map(entries) => entries.iter().find_map(|entry| match (entry.key.as_str(), &entry.value.value) {
             ("rate", Value::Text(text)) => rule::read_rate(text).ok().map(|_| format!("rate: {text}")),
             ("quota", Value::Text(text)) => rule::read_quota(text).ok().map(|_| format!("quota: {text}")),
+            ("in_flight", Value::Integer(places @ 1..)) => Some(format!("in_flight: {places}")),
             _ => None,
         }),
         _ => None,
@@ -261,6 +262,7 @@ mod tests {
             ("100/s", "rate: 100/s"),
             ("[{ rate: 5/min, per: key }]", "rate: 5/min"),
             ("{ quota: 9/month }", "quota: 9/month"),
+            ("[{ in_flight: 4 }]", "in_flight: 4"),
         ] {
             let message = only_error(&route(&format!("limits: {written}")));
             let [here, section] = shown(&message)[..] else { panic!("{message}") };

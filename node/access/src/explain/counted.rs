@@ -31,6 +31,8 @@ pub struct AppliedLimit {
     pub token_capacity: Option<u64>,
     /// The tokens that the request costs. For a metered cost, the minimum that is reserved.
     pub cost: u64,
+    /// Whether the limit counts requests in flight. The request then takes one place.
+    pub is_in_flight: bool,
     /// `enforce`, or `shadow` (counts but never rejects).
     pub mode: &'static str,
     /// `cluster`, or `node` (each node counts separately).
@@ -51,6 +53,7 @@ pub(super) fn counted(
     let counts = |ready: &CompiledLimit| {
         let name = &ready.name;
         let limit = limit_of(registry, name)?;
+        let is_in_flight = limit.rule.is_in_flight();
         let part = |per| part(per, route_name, caller, client, registry);
         let text = |per| part(per).map_or_else(|| format!("<{per}>"), |part| part.to_string());
         let parts: Vec<String> = limit.per.iter().map(text).collect();
@@ -64,6 +67,7 @@ pub(super) fn counted(
         let token = ready.token_plan(caller.and_then(Identity::token).map(|known| &known.token));
         let consumer = caller.and_then(|caller| billed_consumer(ready, caller, registry));
         let amount = ready.amount(consumer, token, adjustment.map(|it| (&**it, view.at.wall)));
+        let cost = route.cost.of(name).map_or(route.cost.fixed(), MeteredCost::least);
         Some(AppliedLimit {
             limit: name.clone(),
             subject: parts.join(","),
@@ -72,7 +76,8 @@ pub(super) fn counted(
             source: amount.source,
             plan: ready.plan_name(&amount).filter(|_| amount.source == AmountSource::Plan).cloned(),
             token_capacity: token.map(|_| amount.rule.burst()),
-            cost: route.cost.of(name).map_or(route.cost.fixed(), MeteredCost::least),
+            cost: if is_in_flight { 1 } else { cost },
+            is_in_flight,
             mode: limit.mode.as_str(),
             scope: limit.scope.as_str(),
             bucket: bucket.filter(|_| limit.scope == Scope::Cluster),

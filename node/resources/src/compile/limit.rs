@@ -3,7 +3,7 @@
 use super::{Compiled, Read};
 use crate::{
     document::{LimitDocument, LimitMode, Overage, Per, Resource, Route, Scope, WhenUnavailable, amount_text},
-    kind::limit::plans::UNLIMITED,
+    kind::limit::{in_flight, plans::UNLIMITED},
     resource_set,
 };
 use machine::{
@@ -25,7 +25,7 @@ pub struct CompiledLimit {
     pub name: Name,
     /// The revision of the limit's document.
     pub revision: u64,
-    /// Rate and burst.
+    /// The kind and the amount.
     pub rule: Rule,
     /// The request attributes that select a bucket.
     pub per: Vec<Per>,
@@ -87,7 +87,7 @@ impl CallerAmount {
         self.has_unlimited_overage || (self.source != AmountSource::Default && self.rule.is_unlimited())
     }
 
-    /// `100/s, burst 200`, `10000/day` or `unlimited`.
+    /// `100/s, burst 200`, `10000/day`, `4 in flight` or `unlimited`.
     pub fn text(&self) -> String {
         if self.is_unlimited() { UNLIMITED.to_owned() } else { amount_text(&self.rule, self.source) }
     }
@@ -188,7 +188,7 @@ impl CompiledLimit {
             scope: limit.scope,
             is_enforced: limit.mode == LimitMode::Enforce,
             subjects_max: limit.max_subjects,
-            unit: limit.unit,
+            unit: if limit.rule.is_in_flight() { Name::new(in_flight::UNIT).ok() } else { limit.unit },
             admits_locally: limit.when_unavailable == WhenUnavailable::Local,
         }
     }

@@ -1,5 +1,6 @@
-//! Rate limits and quotas.
+//! Rate limits, quotas and limits on requests in flight.
 
+pub(crate) mod in_flight;
 pub(crate) mod overage;
 pub(crate) mod plans;
 
@@ -41,7 +42,7 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
             "rate",
             Is::Text,
             "A token bucket that refills evenly by this many tokens per `/s`, `/min`, `/hour` or `/day`. Set \
-         this or `quota`.",
+         this, `quota` or `in_flight`.",
         ),
         FieldSpec::new(
             "burst",
@@ -55,6 +56,12 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
             "An amount per UTC calendar window: `/min`, `/hour`, `/day`, `/week` (from Monday) or `/month`. \
          With 0, a subject has only its credit.",
         ),
+        FieldSpec::new(
+            "in_flight",
+            in_flight::SHAPE,
+            "The maximum number of requests at once. Each takes one place until it ends, whatever its `cost`.",
+        )
+        .since(Feature::InFlight),
         FieldSpec::new(
             "overage",
             overage::SHAPE,
@@ -128,10 +135,10 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
     ],
 );
 
-/// A rate limit or quota.
+/// A rate limit, a quota, or a limit on requests in flight.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitDocument {
-    /// Rate and burst.
+    /// The kind and the amount.
     pub rule: Rule,
     /// The attributes that select a bucket; at least one. Each combination of values has its own bucket.
     pub per: Vec<Per>,
@@ -237,9 +244,18 @@ impl Serialize for LimitDocument {
 }
 
 impl LimitDocument {
-    /// `100/s, burst 200` or `10000/day`.
+    /// `100/s, burst 200`, `10000/day` or `4 in flight`.
     pub fn rule_text(&self) -> String {
         plans::rule_text(&self.rule)
+    }
+
+    /// The field that holds the amount, and so gives the limit its kind.
+    pub(crate) const fn amount_field(&self) -> &'static str {
+        match self.rule {
+            Rule::Rate(_) => "rate",
+            Rule::Quota(_) => "quota",
+            Rule::InFlight(_) => "in_flight",
+        }
     }
 
     /// `consumer,route`.
@@ -356,18 +372,23 @@ impl DocumentReader<'_> {
         let limit = LimitDocument { rule: rule?, per: per?, scope, mode, max_subjects, unit, when_unavailable, plans };
         self.check_subjects(&limit, &fields, node, path);
         self.check_plan_settings(&limit, &fields, path);
+        self.check_in_flight_settings(&limit, &fields, path);
         (self.places.len() == before).then_some(limit)
     }
 
     pub(crate) fn rule(&mut self, fields: &Fields<'_>, resource_set: &YamlNode, path: &Path<'_>) -> Option<Rule> {
+        if fields.get("in_flight").is_some() {
+            return self.in_flight_rule(fields, path);
+        }
         let quota =
             self.field(fields, path, "quota", |reader, node, path| reader.written(node, path, rule::read_quota));
         let rate = self.field(fields, path, "rate", |reader, node, path| reader.written(node, path, rule::read_rate));
-        let burst = self.field(fields, path, "burst", Self::burst);
+        let burst = self.field(fields, path, "burst", Self::capacity);
         let position_of = |key: &str| fields.get(key).map(|node| node.position);
         match (position_of("rate"), position_of("quota"), position_of("burst")) {
             (None, None, _) => {
-                self.wrong(resource_set.position, path, "needs a rate (rate: 100/s) or a quota (quota: 10000/day)");
+                let message = "needs a rate (rate: 100/s), a quota (quota: 10000/day) or a number of requests at once (in_flight: 4)";
+                self.wrong(resource_set.position, path, message);
                 None
             }
             (Some(_), Some(position), _) => {
@@ -389,13 +410,14 @@ impl DocumentReader<'_> {
         }
     }
 
-    fn burst(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<u64> {
-        let burst = self.integer(node, path)?;
-        let burst = u64::try_from(burst).ok().filter(|burst| (1..=LIMIT_TOKENS_MAX).contains(burst));
-        if burst.is_none() {
+    /// Reads the size of a bucket: a burst, or a number of places.
+    fn capacity(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<u64> {
+        let capacity = self.integer(node, path)?;
+        let capacity = u64::try_from(capacity).ok().filter(|capacity| (1..=LIMIT_TOKENS_MAX).contains(capacity));
+        if capacity.is_none() {
             self.wrong(node.position, path, format!("must be from 1 to {LIMIT_TOKENS_MAX}"));
         }
-        burst
+        capacity
     }
 
     /// Reads one attribute or a list of them.

@@ -69,7 +69,7 @@ impl LimitEdit<'_> {
         if !before.rule.is_like(&after.rule) {
             let message =
                 |counts| format!("a change of the kind or window deletes the limit's overrides and grants ({counts})");
-            warnings.extend(deleted.map(|counts| (if is_quota(after) { "quota" } else { "rate" }, message(counts))));
+            warnings.extend(deleted.map(|counts| (after.amount_field(), message(counts))));
             (counts.overrides, counts.grants) = (0, 0);
         }
         if before.unit != after.unit {
@@ -88,7 +88,7 @@ impl LimitEdit<'_> {
                 "only a quota with scope: cluster spends credit, so the balances are kept but cannot be used (subjects \
                  with credit: {credits})"
             );
-            warnings.push((if is_quota(after) { "scope" } else { "rate" }, message));
+            warnings.push((if is_quota(after) { "scope" } else { after.amount_field() }, message));
         }
         warnings
     }

@@ -11,13 +11,16 @@ pub(super) fn warning(name: &Name, before: &LimitDocument, after: &LimitDocument
     } else if before.per != after.per {
         ("per", "a change of per".to_owned())
     } else if !before.rule.is_like(&after.rule) {
-        let field = if after.rule.window().is_some() { "quota" } else { "rate" };
-        (field, format!("the change from {} to {}", before.rule_text(), after.rule_text()))
+        (after.amount_field(), format!("the change from {} to {}", before.rule_text(), after.rule_text()))
     } else {
         return None;
     };
     if before.rule.window().is_none() && after.rule.window().is_none() {
-        return Some((field, format!("{change} resets the limit: its buckets start full")));
+        let effect = match after.rule.is_in_flight() {
+            true => "requests that are already in flight may not count, so the upstream can see more until they end",
+            false => "its buckets start full",
+        };
+        return Some((field, format!("{change} resets the limit: {effect}")));
     }
     let remedy = remedy(name, &[before, after]);
     Some((field, format!("{change} can restart the quota's counts, so callers can get their amount again{remedy}")))

@@ -140,6 +140,9 @@ impl ResourceSet {
                 unreportable(limit_name, limit, route).into_iter().for_each(wrong);
                 continue;
             }
+            if limit.rule.is_in_flight() {
+                continue;
+            }
             // A route may be meant for the larger plans only.
             let of_plan = |(plan, rule): (&Name, &Rule)| rule.plus(limit.plans.overage_of(plan).tokens()).burst();
             let most = limit.plans.rules.iter().map(of_plan).fold(own_capacity(limit), u64::max);
@@ -207,7 +210,9 @@ fn is_prepaid(limit: &LimitDocument) -> bool {
 
 /// Says why a `usage` route cannot report a limit.
 fn unreportable(name: &Name, limit: &LimitDocument, route: &Route) -> Option<String> {
-    if limit.scope == Scope::Node {
+    if limit.rule.is_in_flight() {
+        Some(format!("the limit {name:?} has in_flight, so each node knows only its own requests: remove it here"))
+    } else if limit.scope == Scope::Node {
         Some(format!("the limit {name:?} has scope: node, so each node knows only its own count: remove it here"))
     } else if limit.per.contains(&Per::Route) {
         Some(format!("the limit {name:?} counts by route, so this route would report only on itself: remove it here"))

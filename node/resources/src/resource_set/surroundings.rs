@@ -5,8 +5,8 @@
 //! must add them here. `any_file_is_planned_alike_with_and_without_an_index` checks this.
 
 use super::{
-    Callers, IndexedRoute, ResourceIndex, ResourceSet, conditions, fallback, idle_guards, index::references, stored,
-    supplied_headers,
+    Callers, IndexedRoute, ResourceIndex, ResourceSet, conditions, fallback, idle_guards, in_flight, index::references,
+    stored, supplied_headers,
 };
 use crate::{
     ResourceFile, ResourceKind,
@@ -35,10 +35,15 @@ impl ResourceSet {
             DocumentSelection { index, keys: BTreeSet::new(), upstreams: BTreeMap::new(), seen: SeenPaths::default() };
         for (kind, name, resource) in written {
             selection.add_written(kind, name, resource);
+            if matches!(resource, Resource::Defaults(defaults) if in_flight::can_warn(defaults)) {
+                selection.add_routes_with_places(registry);
+            }
         }
         let mut keys = selection.keys;
         if !keys.is_empty() {
-            keys.extend(registry.documents_of(Kind::Issuer).map(|(name, _)| (Kind::Issuer, name.clone())));
+            for kind in [Kind::Issuer, Kind::Defaults] {
+                keys.extend(registry.documents_of(kind).map(|(name, _)| (kind, name.clone())));
+            }
         }
         // Limits and policies give a consumer's attributes their meaning.
         if file.resources.values().any(|one| matches!(one, Resource::Consumer(spec) if !spec.attributes.is_empty())) {
@@ -137,6 +142,14 @@ impl DocumentSelection<'_> {
             | Resource::Policy(_)
             | Resource::Suspension(_)
             | Resource::Certificate(_) => {}
+        }
+    }
+
+    /// Adds the routes that have a limit on requests in flight.
+    fn add_routes_with_places(&mut self, registry: &Registry) {
+        let index = self.index;
+        for (name, _) in registry.limits.iter().filter(|(_, limit)| limit.rule.is_in_flight()) {
+            index.users_of(Kind::Limit, name).for_each(|route| self.add_route(route));
         }
     }
 

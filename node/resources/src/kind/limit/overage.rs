@@ -40,6 +40,7 @@ impl Serialize for Overage {
 pub(super) fn misfit(rule: Option<Rule>, scope: Scope, mode: LimitMode) -> Option<&'static str> {
     match (rule, scope, mode) {
         (Some(Rule::Rate(_)), ..) => Some("applies only to a quota: raise the rate or its burst"),
+        (Some(Rule::InFlight(_)), ..) => Some("applies only to a quota: remove it, or raise in_flight"),
         (_, Scope::Node, _) => Some("does not apply with scope: node, whose use the cluster does not record"),
         (.., LimitMode::Shadow) => Some("does not apply with mode: shadow, which admits every request: remove it"),
         _ => None,

@@ -1,7 +1,7 @@
 //! A limit's settings for billing: amounts by plan, billing days, thresholds and the length of the usage history.
 
 use super::{
-    LimitDocument, Per, Scope,
+    LimitDocument, Per, Scope, in_flight,
     overage::{self, Overage},
 };
 use crate::{
@@ -35,6 +35,8 @@ pub(crate) const PLAN: FieldTable = FieldTable::new(
         FieldSpec::new("burst", Is::Integer(1, LIMIT_TOKENS_MAX), "The bucket size of that rate.")
             .or("one second's worth, at least 1"),
         FieldSpec::new("quota", Is::Text, "The plan's quota, if the limit is a quota. Both have the same window."),
+        FieldSpec::new("in_flight", in_flight::SHAPE, "The plan's maximum at once, if the limit has `in_flight`.")
+            .since(Feature::InFlight),
         FieldSpec::new("overage", overage::SHAPE, "The plan's overage. 0 turns it off.")
             .or("the limit's")
             .since(Feature::UsageLedger),
@@ -156,6 +158,7 @@ pub(super) fn write_rule<M: SerializeMap>(map: &mut M, rule: &Rule) -> Result<()
             Ok(())
         }
         Rule::Quota(quota) => map.serialize_entry("quota", &rule::quota_text(quota)),
+        Rule::InFlight(places) => map.serialize_entry("in_flight", places),
     }
 }
 
@@ -163,10 +166,11 @@ pub(super) fn rule_text(rule: &Rule) -> String {
     match rule {
         Rule::Rate(rate) => format!("{}, burst {}", rule::rate_text(rate), rate.burst),
         Rule::Quota(quota) => rule::quota_text(quota),
+        Rule::InFlight(places) => format!("{places} in flight"),
     }
 }
 
-/// The text of a subject's amount: `100/s, burst 200`, `10000/day` or `unlimited`.
+/// The text of a subject's amount: `100/s, burst 200`, `10000/day`, `4 in flight` or `unlimited`.
 pub fn amount_text(rule: &Rule, source: AmountSource) -> String {
     if source != AmountSource::Default && rule.is_unlimited() { UNLIMITED.to_owned() } else { rule_text(rule) }
 }
@@ -189,6 +193,7 @@ fn misfit(rule: &Rule, own: &Rule) -> Option<String> {
         _ if rule.is_like(own) => return None,
         Rule::Rate(_) => "a rate",
         Rule::Quota(_) => "a quota with the same window",
+        Rule::InFlight(_) => "an in_flight amount",
     };
     Some(format!(
         "must be {kind}, because the limit is {}: a subject keeps its count when its amount changes",
@@ -243,6 +248,18 @@ impl LimitDocument {
             }
         };
         read.and_then(|rule| misfit(&rule, &self.rule).map_or(Ok(rule), Err)).map_err(|why| format!("{field}: {why}"))
+    }
+
+    /// Checks the number of places in an override.
+    ///
+    /// # Errors
+    /// As for [`Self::read_override`].
+    pub fn in_flight_override(&self, places: u64) -> Result<Rule, String> {
+        if !(1..=LIMIT_TOKENS_MAX).contains(&places) {
+            return Err(format!("in_flight: must be from 1 to {LIMIT_TOKENS_MAX}"));
+        }
+        let rule = Rule::InFlight(places);
+        misfit(&rule, &self.rule).map_or(Ok(rule), |why| Err(format!("in_flight: {why}")))
     }
 }
 
@@ -327,6 +344,10 @@ impl DocumentReader<'_> {
                 return Some(WrittenPlan { rule: own?.unlimited(), overage: None });
             }
             Value::Map(_) => {}
+            _ if own.is_some_and(|own| own.is_in_flight()) => {
+                self.wrong(node.position, path, "must be unlimited, or a map such as { in_flight: 32 }");
+                return None;
+            }
             _ => {
                 self.wrong(
                     node.position,
@@ -366,8 +387,14 @@ impl DocumentReader<'_> {
         wrong_if(!is_monthly, "window_start", "applies only to a quota per month: remove it");
         wrong_if(is_monthly && !has_consumer, "window_start", no_consumer);
         let is_recorded = limit.rule.window().is_some() && limit.scope == Scope::Cluster;
+        let unrecorded = match limit.rule {
+            Rule::InFlight(_) => "applies only to a quota: in_flight has no windows and no records, so remove it",
+            Rule::Rate(_) | Rule::Quota(_) => {
+                "applies only to a quota with scope: cluster, whose use the cluster records"
+            }
+        };
         for key in ["notify_at", "keep_windows"] {
-            wrong_if(!is_recorded, key, "applies only to a quota with scope: cluster, whose use the cluster records");
+            wrong_if(!is_recorded, key, unrecorded);
         }
     }
 }
