@@ -94,6 +94,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let path = format!(".quorate.admin.v1.LimitUse.{field}");
         builder = builder.field_attribute(path, r#"#[serde(skip_serializing_if = "String::is_empty")]"#);
     }
+    builder = builder.field_attribute(
+        ".quorate.admin.v1.Outstanding.free_in_ms",
+        r#"#[serde(skip_serializing_if = "Option::is_none")]"#,
+    );
     for message in PRINTED {
         builder = builder.type_attribute(format!(".quorate.admin.v1.{message}"), "#[derive(serde::Serialize)]");
     }

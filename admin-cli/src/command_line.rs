@@ -13,7 +13,7 @@ mod usage;
 pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
 pub use history::{HistoryQuery, Rollback};
 pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
-pub use limits::{LimitGrant, LimitOverride, LimitReport, LimitTakeBack, LimitUsage, LimitsVerb};
+pub use limits::{InFlightAmount, LimitGrant, LimitOverride, LimitReport, LimitTakeBack, LimitUsage, LimitsVerb};
 pub use nodes::{
     ClusterVerb, JoinTokenVerb, LosingVote, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb,
 };
@@ -122,7 +122,7 @@ pub enum AdminCommand {
     /// Manage upstreams.
     #[command(subcommand)]
     Upstreams(UpstreamsVerb),
-    /// Manage rate limits and quotas.
+    /// Manage rate limits, quotas and limits on requests in flight.
     #[command(subcommand)]
     Limits(LimitsVerb),
     /// Read and correct the usage records of quotas, for billing.

@@ -5,7 +5,7 @@ mod report;
 
 pub use report::{csv_text, non_empty};
 
-use crate::command_line::{LimitGrant, LimitOverride, LimitTakeBack, LimitUsage, LimitsVerb};
+use crate::command_line::{InFlightAmount, LimitGrant, LimitOverride, LimitTakeBack, LimitUsage, LimitsVerb};
 use crate::duration;
 use crate::exit::Failure;
 use crate::keys;
@@ -52,6 +52,9 @@ struct UsageData {
     #[serde(skip_serializing_if = "Option::is_none")]
     carried: Option<u64>,
     held: u64,
+    /// The places in use. Set only for a limit on requests in flight.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    in_use: Option<u64>,
     limit_value: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     window_end: Option<String>,
@@ -123,6 +126,11 @@ pub async fn set_override(session: &Session, asked: LimitOverride) -> Result<Com
         quota: asked.quota.unwrap_or_default(),
         rate: asked.rate.unwrap_or_default(),
         burst: asked.burst.unwrap_or(0),
+        in_flight: match asked.in_flight {
+            Some(InFlightAmount::Places(places)) => Some(places),
+            Some(InFlightAmount::Unlimited) | None => None,
+        },
+        unlimited: asked.in_flight == Some(InFlightAmount::Unlimited),
         remove: asked.remove,
         lasts_ms: asked.lasts.map_or(0, duration::millis),
     };
@@ -217,13 +225,7 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         ("rule", rule_text(&reply.rule, &reply.source, &reply.plan)),
         ("mode", reply.mode.clone()),
         ("subject", reply.subject.clone()),
-        (
-            "available",
-            match (reply.rule.as_str(), reply.overage_allowed.as_str()) {
-                (text @ "unlimited", _) | (_, text @ "unlimited") => text.to_owned(),
-                _ => format!("{} of {}", reply.available, reply.limit_value),
-            },
-        ),
+        summary(&reply),
     ];
     if reply.window_end_ms.is_some() {
         pairs.push(("used", used.to_string()));
@@ -240,11 +242,8 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
     let of_allowed = allowed.as_ref().map(|allowed| format!(" of {allowed}")).unwrap_or_default();
     pairs.extend(reply.overage.map(|tokens| ("overage", format!("{tokens}{of_allowed}"))));
     let outstanding = reply.outstanding;
-    let row =
-        |one: &Outstanding| [one.node, one.amount, one.reserved, one.owed].map(|number| number.to_string()).to_vec();
-    let rows = outstanding.iter().map(row).collect();
-    let columns = vec!["NODE", "HOLDS UP TO", "RESERVED", "OWED"];
-    let people = vec![Block::Pairs(pairs), Block::Table(columns, rows, "no node holds an allowance")];
+    let nodes = if reply.in_use.is_some() { place_table(&outstanding) } else { allowance_table(&outstanding) };
+    let people = vec![Block::Pairs(pairs), nodes];
     let data = UsageData {
         limit: reply.limit,
         subject: reply.subject,
@@ -256,6 +255,7 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         unconfirmed: reply.unconfirmed,
         carried: reply.carried,
         held,
+        in_use: reply.in_use,
         limit_value: reply.limit_value,
         window_end,
         reset_ms: reply.reset_ms,
@@ -268,6 +268,33 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         overage_allowed: allowed.map(|text| text.parse::<u64>().map_or_else(|_| text.into(), Value::from)),
     };
     CommandOutput::new(data, people)
+}
+
+/// The tokens that are available, or the places that are in use.
+fn summary(reply: &LimitUsageReply) -> (&'static str, String) {
+    let is_unlimited = reply.rule == "unlimited" || reply.overage_allowed == "unlimited";
+    match (reply.in_use, is_unlimited) {
+        (Some(places), true) => ("in use", places.to_string()),
+        (Some(places), false) => ("in use", format!("{places} of {}", reply.limit_value)),
+        (None, true) => ("available", "unlimited".to_owned()),
+        (None, false) => ("available", format!("{} of {}", reply.available, reply.limit_value)),
+    }
+}
+
+fn allowance_table(nodes: &[Outstanding]) -> Block {
+    let row =
+        |one: &Outstanding| [one.node, one.amount, one.reserved, one.owed].map(|number| number.to_string()).to_vec();
+    let columns = vec!["NODE", "HOLDS UP TO", "RESERVED", "OWED"];
+    Block::Table(columns, nodes.iter().map(row).collect(), "no node holds an allowance")
+}
+
+fn place_table(nodes: &[Outstanding]) -> Block {
+    let row = |one: &Outstanding| {
+        let lost = |ms: u64| format!("lost: free in {}", duration::text(ms.div_ceil(100).saturating_mul(100)));
+        let lease = one.free_in_ms.map_or_else(|| "held".to_owned(), lost);
+        vec![one.node.to_string(), one.amount.to_string(), one.reserved.to_string(), lease]
+    };
+    Block::Table(vec!["NODE", "HOLDS", "IN USE", "LEASE"], nodes.iter().map(row).collect(), "no node holds a place")
 }
 
 /// Extracts a limit's `per` list from its specification.

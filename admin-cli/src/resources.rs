@@ -116,6 +116,15 @@ impl KindArg {
             _ => &[],
         }
     }
+
+    /// A last column, which a list has only if a resource has its field: the field's name, and the column.
+    fn rare_column(self) -> Option<(&'static str, WideColumn)> {
+        match self {
+            Self::Route => Some(("anonymous_limits", ("ANONYMOUS LIMITS", anonymous_limits))),
+            Self::Limit => Some(("in_flight", ("IN FLIGHT", |spec| cell(spec.get("in_flight"), "-")))),
+            _ => None,
+        }
+    }
 }
 
 /// Creates the service's client with a raised response size limit.
@@ -233,8 +242,8 @@ pub fn listed(kind: KindArg, resources: Vec<ResourceInfo>, wide: bool) -> Result
         .map(|info| ResourceData::new(kind, info))
         .collect::<Result<Vec<ResourceData>, Failure>>()?;
     let has_owners = found.iter().any(|resource| resource.owner.is_some());
-    let added = if wide { kind.wide_columns() } else { &[] };
-    let rows = found.iter().map(|resource| row(kind, resource, has_owners, added)).collect();
+    let added = added_columns(kind, found.iter().map(|resource| &resource.spec), wide);
+    let rows = found.iter().map(|resource| row(kind, resource, has_owners, &added)).collect();
     let mut columns = vec!["NAME"];
     if kind == KindArg::Consumer {
         columns.extend(["ENABLED", "KEYS"]);
@@ -261,6 +270,13 @@ pub fn listed(kind: KindArg, resources: Vec<ResourceInfo>, wide: bool) -> Result
     Ok(CommandOutput::new(found, vec![Block::Table(columns, rows, none)]))
 }
 
+/// The columns after those that every list of this kind has.
+fn added_columns<'a>(kind: KindArg, mut specs: impl Iterator<Item = &'a Value>, wide: bool) -> Vec<WideColumn> {
+    let rare = kind.rare_column().filter(|(field, _)| specs.any(|spec| spec.get(field).is_some()));
+    let wide = kind.wide_columns().iter().copied().filter(|_| wide);
+    wide.chain(rare.map(|(_, column)| column)).collect()
+}
+
 fn row(kind: KindArg, resource: &ResourceData, has_owners: bool, added: &[WideColumn]) -> Vec<String> {
     let mut row = vec![resource.name.clone()];
     row.extend(resource.enabled.map(|enabled| if enabled { "yes".to_owned() } else { "no".to_owned() }));
@@ -276,6 +292,14 @@ fn row(kind: KindArg, resource: &ResourceData, has_owners: bool, added: &[WideCo
 
 fn other_attributes(spec: &Value) -> String {
     pairs(Some(spec), |name| !["roles", "certificates", "plan"].contains(&name))
+}
+
+/// Without the field, anonymous callers have the route's `limits`. With an empty list, they have none.
+fn anonymous_limits(spec: &Value) -> String {
+    match spec.get("anonymous_limits") {
+        Some(Value::Array(names)) if names.is_empty() => "none".to_owned(),
+        names => cell(names, "-"),
+    }
 }
 
 fn split(spec: &Value) -> String {
@@ -362,6 +386,19 @@ async fn delete(session: &Session, kind: KindArg, name: String) -> Result<Comman
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_list_has_a_rare_column_only_if_a_resource_has_its_field() {
+        let last_column = |kind: KindArg, specs: &[Value]| {
+            let (heading, cell) = added_columns(kind, specs.iter(), false).pop()?;
+            Some(format!("{heading}: {}", specs.iter().map(cell).collect::<Vec<_>>().join(" ")))
+        };
+        let routes = [json!({}), json!({ "anonymous_limits": ["a", "b"] }), json!({ "anonymous_limits": [] })];
+        assert_eq!(last_column(KindArg::Route, &routes).unwrap(), "ANONYMOUS LIMITS: - a,b none");
+        let limits = [json!({ "rate": "5/s" }), json!({ "in_flight": 4 })];
+        assert_eq!(last_column(KindArg::Limit, &limits).unwrap(), "IN FLIGHT: - 4");
+        assert_eq!(last_column(KindArg::Limit, &limits[..1]), None);
+    }
 
     #[test]
     fn cells_are_short_and_readable() {

@@ -30,6 +30,9 @@ struct AffectedLimitData {
     of_one_bucket: u64,
     limit_value: u64,
     missing_ms: u64,
+    /// Whether the tokens are places of a limit on requests in flight.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    in_flight: bool,
 }
 
 /// Requests the prediction and formats it.
@@ -71,6 +74,7 @@ pub async fn run(session: &Session, lose: Vec<String>) -> Result<CommandOutput, 
                 of_one_bucket: lost.of_one_bucket,
                 limit_value: lost.limit_value,
                 missing_ms: lost.missing_ms,
+                in_flight: lost.in_flight,
             })
             .collect(),
     };
@@ -122,7 +126,11 @@ fn row(lost: &LostTokens) -> Vec<String> {
         lost.buckets.to_string(),
         lost.tokens.to_string(),
         format!("{} of {}", lost.of_one_bucket, lost.limit_value),
-        if lost.quota { format!("for {missing}, the rest of the window") } else { format!("for {missing}") },
+        match (lost.quota, lost.in_flight) {
+            (true, _) => format!("for {missing}, the rest of the window"),
+            (_, true) => format!("for about {missing}, then these places return"),
+            _ => format!("for {missing}"),
+        },
     ]
 }
 

@@ -199,6 +199,7 @@ async fn command_output_matches_the_golden_files() {
         ("limits-delete", "limits delete burst"),
         ("limits-usage", "limits usage burst --subject acme,blue"),
         ("limits-usage-quota", "limits usage plan --subject qk_abcdefghijklmn27_secret"),
+        ("limits-usage-in-flight", "limits usage parallel --overflow"),
         ("limits-usage-overflow", "limits usage burst --overflow"),
         ("upstreams-health", "upstreams health orders"),
         ("policies-get", "policies get readers"),

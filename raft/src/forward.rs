@@ -243,7 +243,9 @@ impl Node {
 
     pub(crate) fn usage_here(&self, state: &State, id: &BucketId) -> Usage {
         let at = state.at.max(self.time());
-        let Some(bucket) = state.buckets.peek(&state.registry, at, id) else { return Usage::default() };
+        let Some(bucket) = state.buckets.peek(&state.registry, at, id) else {
+            return crate::holdings::place_usage(state, at, id).unwrap_or_default();
+        };
         let mut outstanding: BTreeMap<NodeId, u64> = BTreeMap::new();
         for allowance in bucket.allowances().values().filter(|allowance| !allowance.expired) {
             let of_node = outstanding.entry(allowance.node).or_default();
@@ -260,6 +262,7 @@ impl Node {
             outstanding: outstanding.into_iter().filter(|(_, amount)| *amount > 0).collect(),
             window_end: matches!(bucket.rule(), Rule::Quota(_)).then(|| bucket.window_end()),
             quota: state.buckets.peek_quota(&state.registry, at, id).map(|bucket| bucket.quota_use()),
+            places: None,
         }
     }
 

@@ -147,7 +147,7 @@ pub struct Backup {
 /// The current state of a limit's bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// The bucket's capacity: the burst of a rate, or the amount of a quota. 0 if there is no such limit.
+    /// The bucket's capacity: the burst of a rate, the amount of a quota, or the places. 0 if there is no such limit.
     pub limit_value: u64,
     /// Whole tokens available in the bucket.
     pub available: u64,
@@ -158,6 +158,8 @@ pub struct Usage {
     pub window_end: Option<Wall>,
     /// A quota's accounts; `None` for a rate.
     pub quota: Option<machine::bucket::QuotaUse>,
+    /// The nodes that hold places; `None` unless the limit counts requests in flight.
+    pub places: Option<Vec<machine::allowance::PlaceHolder>>,
 }
 
 /// The tonic services that the node's cluster port mounts, with their message sizes set.
@@ -240,7 +242,7 @@ impl Handle {
     }
 
     /// Up to `most` buckets with a fifth or less of their tokens left, emptiest first, according to this node's applied
-    /// state. Scans only the first 100,000 buckets. Blocks for some milliseconds.
+    /// state. Scans only the first 100,000 buckets, and none with places. Blocks for some milliseconds.
     #[must_use]
     pub fn nearly_used(&self, most: usize) -> Vec<(BucketId, Usage)> {
         self.node.nearly_used(most)

@@ -3,7 +3,7 @@
 use super::ResourceVerb;
 use crate::duration;
 use clap::{ArgGroup, Args, Subcommand, builder::NonEmptyStringValueParser, value_parser};
-use std::time::Duration;
+use std::{str::FromStr, time::Duration};
 
 /// `limits`.
 #[derive(Debug, Subcommand)]
@@ -50,7 +50,7 @@ pub struct LimitUsage {
 
 /// `limits override`.
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("amount").required(true).args(["quota", "rate", "remove", "show"])))]
+#[command(group(ArgGroup::new("amount").required(true).args(["quota", "rate", "in_flight", "remove", "show"])))]
 pub struct LimitOverride {
     /// The limit and the subject.
     #[command(flatten)]
@@ -62,8 +62,11 @@ pub struct LimitOverride {
     #[arg(long, value_name = "R")]
     pub rate: Option<String>,
     /// Burst of the rate. The default is one second's worth.
-    #[arg(long, value_name = "B", conflicts_with_all = ["quota", "remove"], value_parser = value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "B", conflicts_with_all = ["quota", "in_flight", "remove"], value_parser = value_parser!(u64).range(1..))]
     pub burst: Option<u64>,
+    /// Maximum number of requests at once, or `unlimited`.
+    #[arg(long, value_name = "N")]
+    pub in_flight: Option<InFlightAmount>,
     /// Remove the override.
     #[arg(long)]
     pub remove: bool,
@@ -73,6 +76,27 @@ pub struct LimitOverride {
     /// Let the override expire after this time, such as `7d`.
     #[arg(long = "for", value_name = "DURATION", conflicts_with = "remove", value_parser = duration::parse_positive)]
     pub lasts: Option<Duration>,
+}
+
+/// The places in an override of a limit on requests in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InFlightAmount {
+    /// At least 1.
+    Places(u64),
+    /// No request is rejected.
+    Unlimited,
+}
+
+impl FromStr for InFlightAmount {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.parse() {
+            Ok(places @ 1..) => Ok(Self::Places(places)),
+            _ if text == "unlimited" => Ok(Self::Unlimited),
+            _ => Err("must be a whole number from 1, or unlimited"),
+        }
+    }
 }
 
 /// `limits grant`.

@@ -35,7 +35,7 @@ pub const KINDS: &[DocumentKind] = &[
     kind("upstream", "upstreams", "An upstream: the servers that requests are forwarded to."),
     kind("route", "routes", "A route: which requests go to which upstream."),
     kind("policy", "policies", "Who may do what: the text of a Cedar policy."),
-    kind("limit", "limits", "A rate limit or quota."),
+    kind("limit", "limits", "A rate limit, a quota, or a limit on requests in flight."),
     kind("issuer", "issuers", "An issuer whose tokens are trusted."),
     kind("schema", "schemas", "A JSON Schema for request bodies."),
     kind("api", "apis", "An OpenAPI document that describes the requests of an API."),

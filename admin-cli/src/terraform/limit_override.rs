@@ -1,7 +1,7 @@
 //! `quorate_limit_override`: one subject's own amount of a limit. It has no end, because the next `apply` would
 //! recreate an override that has expired.
 
-use crate::command_line::{LimitOverride, LimitUsage};
+use crate::command_line::{InFlightAmount, LimitOverride, LimitUsage};
 use crate::exit::Failure;
 use crate::resources::{self, KindArg};
 use crate::session::Session;
@@ -15,6 +15,10 @@ pub const DESCRIPTION: &str = "One subject's own amount of a limit. It goes befo
 const UNLIMITED: &str = "unlimited";
 /// Separates a rate from its burst in the cluster's text of a rule.
 const BURST: &str = ", burst ";
+/// Follows the number of places in that text.
+const IN_FLIGHT: &str = " in flight";
+/// The attributes that can hold the amount. A limit has the field of the same name.
+const AMOUNTS: [&str; 3] = ["quota", "rate", "in_flight"];
 
 const fn text_attribute(name: &'static str, value_source: AttributeSource, description: &'static str) -> Attribute {
     Attribute { name, kind: "\"string\"", description, value_source, is_sensitive: false }
@@ -42,6 +46,11 @@ pub const ATTRIBUTES: &[Attribute] = &[
         is_sensitive: false,
     },
     text_attribute(
+        "in_flight",
+        AttributeSource::OptionalInConfiguration,
+        "The maximum number of requests at once, or `unlimited`.",
+    ),
+    text_attribute(
         "expires_at",
         AttributeSource::Provider,
         "An end that was set outside Terraform. The next `apply` removes it.",
@@ -61,16 +70,19 @@ pub async fn read(session: &Session, state: &Value) -> Result<ProviderResponse, 
     if rule(&state) == reply.override_rule {
         return Ok(ProviderResponse::state(state));
     }
-    let is_quota = resources::spec(session, KindArg::Limit, &reply.limit).await?.get("quota").is_some();
-    Ok(ProviderResponse::state(with_rule(state, &reply.override_rule, is_quota)))
+    let spec = resources::spec(session, KindArg::Limit, &reply.limit).await?;
+    let attribute = AMOUNTS.into_iter().find(|field| spec.get(field).is_some()).unwrap_or("rate");
+    Ok(ProviderResponse::state(with_rule(state, &reply.override_rule, attribute)))
 }
 
 /// Plans a change. Another limit or subject replaces the override, and another amount updates it.
 pub fn plan(prior: &Value, proposed: Value) -> Result<ProviderResponse, Failure> {
-    let (quota, rate, burst) = (get(&proposed, "quota"), get(&proposed, "rate"), get(&proposed, "burst"));
-    if is_known(quota) && is_known(rate) && quota.is_nil() == rate.is_nil() {
-        return Err(Failure::usage("set exactly one of quota and rate", "use the one that the limit has"));
+    let (rate, burst) = (get(&proposed, "rate"), get(&proposed, "burst"));
+    let amounts = AMOUNTS.map(|name| get(&proposed, name));
+    if amounts.into_iter().all(is_known) && amounts.iter().filter(|amount| !amount.is_nil()).count() != 1 {
+        return Err(Failure::usage("set exactly one of quota, rate and in_flight", "use the one that the limit has"));
     }
+    in_flight(&proposed)?;
     if is_known(burst) && !burst.is_nil() && (rate.is_nil() || burst.as_u64().is_none_or(|burst| burst == 0)) {
         return Err(Failure::usage("burst: must be a whole number from 1, and needs a rate", ""));
     }
@@ -86,6 +98,7 @@ pub async fn set(session: &Session, planned: Value) -> Result<ProviderResponse, 
         quota: amount("quota"),
         rate: amount("rate"),
         burst: get(&planned, "burst").as_u64(),
+        in_flight: in_flight(&planned)?,
         remove: false,
         ..removal(&planned)
     };
@@ -108,6 +121,7 @@ pub async fn import(session: &Session, id: &str) -> Result<ProviderResponse, Fai
         ("quota", Value::Nil),
         ("rate", Value::Nil),
         ("burst", Value::Nil),
+        ("in_flight", Value::Nil),
         ("expires_at", Value::Nil),
     ]);
     let found = read(session, &state).await?;
@@ -124,11 +138,30 @@ fn bucket(state: &Value) -> LimitUsage {
 
 fn removal(state: &Value) -> LimitOverride {
     let bucket = bucket(state);
-    LimitOverride { bucket, quota: None, rate: None, burst: None, remove: true, show: false, lasts: None }
+    LimitOverride {
+        bucket,
+        quota: None,
+        rate: None,
+        burst: None,
+        in_flight: None,
+        remove: true,
+        show: false,
+        lasts: None,
+    }
 }
 
-/// The state's amount as the cluster writes it: `100/s, burst 200`, `5000/month` or `unlimited`.
+fn in_flight(state: &Value) -> Result<Option<InFlightAmount>, Failure> {
+    let amount = get(state, "in_flight").as_str().map(str::parse).transpose();
+    amount.map_err(|why| Failure::usage(format!("in_flight: {why}"), ""))
+}
+
+/// The state's amount as the cluster writes it: `100/s, burst 200`, `5000/month`, `4 in flight` or `unlimited`.
 fn rule(state: &Value) -> String {
+    match in_flight(state) {
+        Ok(Some(InFlightAmount::Places(places))) => return format!("{places}{IN_FLIGHT}"),
+        Ok(Some(InFlightAmount::Unlimited)) => return UNLIMITED.to_owned(),
+        Ok(None) | Err(_) => {}
+    }
     match text(state, "rate") {
         "" => text(state, "quota").trim_start_matches('0').to_owned(),
         UNLIMITED => UNLIMITED.to_owned(),
@@ -139,12 +172,13 @@ fn rule(state: &Value) -> String {
     }
 }
 
-/// Sets the state's amount to the cluster's `rule`. A default burst is left out.
-fn with_rule(state: Value, rule: &str, is_quota: bool) -> Value {
+/// Sets the amount in `attribute` to the cluster's `rule`. A default burst is left out.
+fn with_rule(state: Value, rule: &str, attribute: &str) -> Value {
     let (amount, burst) = rule.split_once(BURST).unwrap_or((rule, ""));
     let burst = burst.parse::<u64>().ok().filter(|burst| Some(*burst) != default_burst(amount));
-    let (used, unused) = if is_quota { ("quota", "rate") } else { ("rate", "quota") };
-    let state = with(with(state, used, amount.into()), unused, Value::Nil);
+    let amount = amount.strip_suffix(IN_FLIGHT).unwrap_or(amount);
+    let set = |state, name| with(state, name, if name == attribute { amount.into() } else { Value::Nil });
+    let state = AMOUNTS.into_iter().fold(state, set);
     with(state, "burst", burst.map_or(Value::Nil, Value::from))
 }
 
@@ -162,16 +196,27 @@ mod tests {
 
     #[test]
     fn the_clusters_rules_round_trip() {
-        for (written, is_quota, burst) in [
-            ("5000/month", true, None),
-            (UNLIMITED, true, None),
-            (UNLIMITED, false, None),
-            ("6000/min, burst 100", false, None),
-            ("5/hour, burst 1", false, None),
-            ("100/s, burst 200", false, Some(200)),
+        for (written, attribute, burst) in [
+            ("5000/month", "quota", None),
+            (UNLIMITED, "quota", None),
+            (UNLIMITED, "rate", None),
+            ("6000/min, burst 100", "rate", None),
+            ("5/hour, burst 1", "rate", None),
+            ("100/s, burst 200", "rate", Some(200)),
+            ("8 in flight", "in_flight", None),
+            (UNLIMITED, "in_flight", None),
         ] {
-            let state = with_rule(object([]), written, is_quota);
+            let state = with_rule(object([]), written, attribute);
             assert_eq!((rule(&state).as_str(), get(&state, "burst").as_u64()), (written, burst));
         }
+    }
+
+    #[test]
+    fn a_plan_needs_one_valid_amount() {
+        let is_valid = |state| plan(&Value::Nil, state).is_ok();
+        assert!(is_valid(object([("in_flight", "8".into())])));
+        assert!(!is_valid(object([("in_flight", "0".into())])));
+        assert!(!is_valid(object([("in_flight", "8".into()), ("rate", "5/s".into())])));
+        assert!(!is_valid(object([("in_flight", "8".into()), ("burst", 9.into())])));
     }
 }

@@ -55,6 +55,7 @@ impl Cluster for Node {
             of_one_bucket: 40,
             limit_value: 100,
             quota,
+            in_flight: limit == "parallel",
             missing_ms,
         };
         Ok(Response::new(WhatIfReply {
@@ -66,7 +67,7 @@ impl Cluster for Node {
             writes_pause_ms: 1200,
             lease_ms: 1900,
             better_leader: 0,
-            limits: vec![lost("pace", false, 2000), lost("plan", true, DAY_MS)],
+            limits: vec![lost("pace", false, 2000), lost("parallel", false, 4500), lost("plan", true, DAY_MS)],
             limits_left_out: false,
             tolerance_returns_ms: Some(301_200),
         }))

@@ -626,9 +626,23 @@ impl Resources for Node {
         let request = request.into_inner();
         self.gate("resources.limit_usage", None, &request).await?;
         let outstanding = vec![
-            Outstanding { node: 1, amount: 20, reserved: 7, owed: 0 },
-            Outstanding { node: 3, amount: 5, reserved: 0, owed: 12 },
+            Outstanding { node: 1, amount: 20, reserved: 7, owed: 0, free_in_ms: None },
+            Outstanding { node: 3, amount: 5, reserved: 0, owed: 12, free_in_ms: None },
         ];
+        if request.name == "parallel" {
+            let held = |node, amount, reserved, free_in_ms| Outstanding { node, amount, reserved, owed: 0, free_in_ms };
+            return Ok(Response::new(LimitUsageReply {
+                limit: request.name,
+                subject: "(overflow)".into(),
+                rule: "8 in flight".into(),
+                mode: "enforce".into(),
+                limit_value: 8,
+                available: 2,
+                outstanding: vec![held(1, 4, 3, None), held(3, 2, 2, Some(2_450))],
+                in_use: Some(5),
+                ..LimitUsageReply::default()
+            }));
+        }
         let is_quota = request.name == "plan";
         Ok(Response::new(LimitUsageReply {
             limit: request.name,

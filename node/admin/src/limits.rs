@@ -1,6 +1,7 @@
 //! Overrides, grants and credit for one subject of a limit, and the reports on its subjects.
 
 mod of_consumer;
+pub(super) mod places;
 mod running_out;
 
 pub(super) use running_out::LowSubjectIndexes;
@@ -130,7 +131,14 @@ impl Admin {
         if matches!(action, AdjustmentAction::Credit { .. } | AdjustmentAction::TakeBack { .. }) {
             registry.require(Feature::UsageLedger)?;
         }
-        if !matches!(action, AdjustmentAction::Override { .. } | AdjustmentAction::RemoveOverride) || asked.overflow {
+        let is_override = matches!(action, AdjustmentAction::Override { .. } | AdjustmentAction::RemoveOverride);
+        if limit.rule.is_in_flight() {
+            registry.require(Feature::InFlight)?;
+            if !is_override {
+                return Err(places::no_adjustment(&name, &action));
+            }
+        }
+        if !is_override || asked.overflow {
             check_counted(&name, &limit)?;
         }
         let subject = subject_of(&name, &limit, asked, registry)?;
@@ -175,9 +183,10 @@ fn check_level(registry: &Registry) -> Result<(), Problem> {
 }
 
 fn override_action(request: &OverrideLimitRequest, limit: &LimitDocument) -> Result<AdjustmentAction, Problem> {
-    let OverrideLimitRequest { quota, rate, burst, remove, lasts_ms, .. } = request;
-    if [!quota.is_empty(), !rate.is_empty(), *remove].into_iter().filter(|is_set| *is_set).count() != 1 {
-        return Err(Problem::invalid("set exactly one of quota, rate and remove"));
+    let OverrideLimitRequest { quota, rate, burst, remove, lasts_ms, in_flight, unlimited, .. } = request;
+    let choices = [!quota.is_empty(), !rate.is_empty(), in_flight.is_some(), *unlimited, *remove];
+    if choices.into_iter().filter(|is_set| *is_set).count() != 1 {
+        return Err(Problem::invalid("set exactly one of quota, rate, in_flight, unlimited and remove"));
     }
     if *remove && (*burst > 0 || *lasts_ms > 0) {
         return Err(Problem::invalid("remove: cannot be combined with burst or lasts_ms"));
@@ -188,7 +197,12 @@ fn override_action(request: &OverrideLimitRequest, limit: &LimitDocument) -> Res
     if *lasts_ms > OVERRIDE_MS_MAX {
         return Err(Problem::invalid("lasts_ms: must be at most ten years").hint("leave it out for a lasting override"));
     }
-    let rule = limit.read_override(quota, rate, *burst).map_err(Problem::invalid)?;
+    let rule = match in_flight {
+        Some(places) if *burst == 0 => limit.in_flight_override(*places),
+        None if *unlimited && *burst == 0 => Ok(limit.rule.unlimited()),
+        _ => limit.read_override(quota, rate, *burst),
+    };
+    let rule = rule.map_err(Problem::invalid)?;
     let text = amount_text(&rule, AmountSource::Override);
     Ok(AdjustmentAction::Override { rule, text, lasts_ms: (*lasts_ms > 0).then_some(*lasts_ms) })
 }
@@ -307,7 +321,11 @@ pub(super) fn reported_quota(state: &State, name: &Name) -> Result<Option<Window
         return Ok(window);
     }
     state.registry.document(Kind::Limit, name).ok_or_else(|| missing(name))?;
-    check_counted(name, &find(&state.registry, name)?)?;
+    let limit = find(&state.registry, name)?;
+    if limit.rule.is_in_flight() {
+        return Err(places::not_a_quota(name, "only quotas have reports and records"));
+    }
+    check_counted(name, &limit)?;
     let is_rate = || Problem::refused("not_a_quota", format!("the limit {name:?} is a rate: only quotas have reports"));
     window.map(Some).ok_or_else(is_rate)
 }
@@ -352,6 +370,41 @@ mod tests {
         assert_eq!(read_instant("1970-01-01T01:01:00+01:00").ok(), Some(Wall(60_000)));
         for text in ["2026-02-30", "2026-11", "2026-11-17T09:30:00", "1969-12-31", "last"] {
             assert!(read_instant(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_override_has_the_kind_of_its_limit() {
+        let text = |json: &str, request: OverrideLimitRequest| {
+            let (mut registry, name) = (Registry::default(), Name::new("l").unwrap());
+            let document = machine::resource::Document { bytes: json.as_bytes().into(), revision: 1 };
+            registry.documents.insert((Kind::Limit, name.clone()), document);
+            match override_action(&request, &find(&registry, &name).unwrap()) {
+                Ok(AdjustmentAction::Override { text, .. }) => text,
+                Ok(other) => format!("{other:?}"),
+                Err(problem) => Status::from(problem.at(Wall(0))).message().to_owned(),
+            }
+        };
+        let (places, rate) = (r#"{"in_flight":4,"per":"key"}"#, r#"{"rate":"5/s","per":"key"}"#);
+        let in_flight = |places| OverrideLimitRequest { in_flight: Some(places), ..OverrideLimitRequest::default() };
+        let unlimited = || OverrideLimitRequest { unlimited: true, ..OverrideLimitRequest::default() };
+        for (limit, request, starts) in [
+            (places, in_flight(8), "8 in flight"),
+            (places, unlimited(), "unlimited"),
+            (rate, unlimited(), "unlimited"),
+            (places, in_flight(0), "in_flight: must be from 1"),
+            (rate, in_flight(8), "in_flight: must be a rate"),
+            (
+                places,
+                OverrideLimitRequest { rate: "5/s".to_owned(), ..Default::default() },
+                "rate: must be an in_flight",
+            ),
+            (places, OverrideLimitRequest { burst: 9, ..in_flight(8) }, "burst: applies only to a rate"),
+            (places, OverrideLimitRequest { burst: 9, ..unlimited() }, "burst: applies only to a rate"),
+            (places, OverrideLimitRequest { unlimited: true, ..in_flight(8) }, "set exactly one of"),
+        ] {
+            let text = text(limit, request);
+            assert!(text.starts_with(starts), "{text}");
         }
     }
 

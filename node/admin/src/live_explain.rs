@@ -1,7 +1,7 @@
 //! Completes an explanation with what the configuration cannot tell: whether a limit is used up, and whether an operator
 //! has ordered this node to serve without the cluster.
 
-use super::{Admin, resource_files::explain_reply};
+use super::{Admin, limits::places, resource_files::explain_reply};
 use access::{Stage, explain::Explanation};
 use futures::future::join_all;
 use machine::allowance::BucketId;
@@ -12,17 +12,19 @@ impl Admin {
         let remaining =
             explained.limits.iter().map(|limit| self.remaining(limit.bucket.as_ref(), limit.token_capacity));
         let remaining = join_all(remaining).await;
+        let is_in_flight: Vec<bool> = explained.limits.iter().map(|limit| limit.is_in_flight).collect();
         let mut reply = explain_reply(explained);
-        for (limit, remaining) in reply.limits.iter_mut().zip(remaining) {
+        for ((limit, remaining), is_in_flight) in reply.limits.iter_mut().zip(remaining).zip(is_in_flight) {
             limit.remaining = remaining;
             if let Some(left) = remaining.filter(|left| *left < limit.cost && limit.mode == "enforce" && reply.allowed)
             {
                 reply.allowed = false;
                 Stage::Limit.name().clone_into(&mut reply.stage);
-                reply.reason = format!(
-                    "429 rate-limited: the limit {} ({}) has {left} left for {}, and the request costs {}",
-                    limit.limit, limit.rule, limit.subject, limit.cost
-                );
+                let lack = match is_in_flight {
+                    true => format!("no free place for {} at the moment", limit.subject),
+                    false => format!("{left} left for {}, and the request costs {}", limit.subject, limit.cost),
+                };
+                reply.reason = format!("429 rate-limited: the limit {} ({}) has {lack}", limit.limit, limit.rule);
             }
         }
         if self.raft().allowances().outage().serves_all(&self.raft().lease()) {
@@ -36,6 +38,10 @@ impl Admin {
     async fn remaining(&self, id: Option<&BucketId>, capacity: Option<u64>) -> Option<u64> {
         let id = id.filter(|_| self.raft().local().authority_ms > 0)?;
         let usage = self.led(self.raft().usage(id)).await.ok().filter(|it| it.limit_value > 0 || it.quota.is_some())?;
+        if let Some(holders) = &usage.places {
+            let nodes = places::by_node(holders, &self.calls(id).await, self.raft().time().tick);
+            return Some(capacity.unwrap_or(usage.limit_value).saturating_sub(places::in_use(&nodes)));
+        }
         let known = usage.outstanding.iter().map(|(_, held)| *held).fold(usage.available, u64::saturating_add);
         let spent =
             usage.quota.map_or(usage.limit_value.saturating_sub(known), |it| it.used + it.unconfirmed + it.carried);

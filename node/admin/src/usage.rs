@@ -4,7 +4,7 @@
 use super::{
     Admin,
     cluster::now,
-    limits::{report_on, source_text},
+    limits::{places, report_on, source_text},
     name,
 };
 use allowances::CallTokens;
@@ -15,7 +15,7 @@ use machine::{
     cap::LIMIT_TOKENS_MAX,
     limit::{Quota, Rule},
     member::NodeId,
-    plan::AmountSource,
+    plan::{AmountSource, LimitSource},
     resource::Kind,
     usage::ReportedWindow,
 };
@@ -57,12 +57,24 @@ impl Admin {
         let now = now(&view, self.raft());
         // Query the nodes second: tokens that a node reports in between then count as held, not as spent twice.
         let calls = self.calls(&id).await;
+        if let Some(holders) = &usage.places {
+            let outstanding = places::by_node(holders, &calls, self.raft().time().tick);
+            return Ok(LimitUsageReply {
+                limit_value: usage.limit_value,
+                available: usage.available,
+                in_use: Some(places::in_use(&outstanding)),
+                outstanding,
+                ..self.amount_of(&id, subject.text, &limit, now)?
+            });
+        }
         let mut outstanding: BTreeMap<u64, Outstanding> = BTreeMap::new();
         for (node, amount) in usage.outstanding {
             outstanding.insert(node, Outstanding { node, amount, ..Outstanding::default() });
         }
         let mut confirmed: u64 = 0;
-        for (node, CallTokens { reserved, owed, unreported }) in calls {
+        for (node, CallTokens { reserved, owed, unreported }) in
+            calls.into_iter().filter(|(_, calls)| *calls != CallTokens::default())
+        {
             let held = outstanding.entry(node).or_insert(Outstanding { node, ..Outstanding::default() });
             (held.reserved, held.owed) = (reserved, owed);
             confirmed = confirmed.saturating_add(unreported.min(held.amount));
@@ -96,12 +108,16 @@ impl Admin {
         now: Wall,
     ) -> Result<LimitUsageReply, Problem> {
         let state = self.raft().state();
-        let own = state.buckets.subject_limit(&state.registry, now, id).ok_or_else(|| missing(&id.limit))?;
+        let own = match limit.rule.is_in_flight() {
+            true => state.registry.subject_limit(id, now, state.buckets.peek_places(state.at, id).token_plan()),
+            false => state.buckets.subject_limit(&state.registry, now, id),
+        };
+        let own = own.ok_or_else(|| missing(&id.limit))?;
         let adjustment = state.registry.adjustments.get(&id.limit, &id.subject);
         let override_rule = adjustment.and_then(|it| it.override_at(now));
         let included = match own.limit.rule {
             Rule::Quota(quota) => Rule::Quota(Quota { amount: own.included, ..quota }),
-            rate @ Rule::Rate(_) => rate,
+            other @ (Rule::Rate(_) | Rule::InFlight(_)) => other,
         };
         Ok(LimitUsageReply {
             limit: id.limit.to_string(),
@@ -144,7 +160,11 @@ impl Admin {
             overflow: request.overflow,
             rule_only: false,
         };
-        let subject = bucket_of(&name, &find(registry, &name)?, &asked, registry)?;
+        let limit = find(registry, &name)?;
+        if limit.rule.is_in_flight() {
+            return Err(places::no_reset(&name));
+        }
+        let subject = bucket_of(&name, &limit, &asked, registry)?;
         if registry.limits.get(&name).is_some_and(|limit| matches!(limit.rule, Rule::Rate(_))) {
             let message = format!("the limit {name:?} is a rate: only a quota has unconfirmed tokens");
             return Err(Problem::refused("not_a_quota", message).hint("a rate refills without a reset"));
@@ -157,11 +177,10 @@ impl Admin {
 }
 
 impl Admin {
-    /// Each node's local token counts for a bucket, which the replicated state does not have.
+    /// The local token counts of each node that responds, which the replicated state does not have.
     pub(super) async fn calls(&self, id: &BucketId) -> Vec<(NodeId, CallTokens)> {
         let replies = ask_members(&self.registrar, PATIENCE, |channel| self.calls_of(channel, id)).await;
-        let replies = replies.into_iter().filter_map(|(member, calls)| Some((member.id, calls?)));
-        replies.filter(|(_, calls)| *calls != CallTokens::default()).collect()
+        replies.into_iter().filter_map(|(member, calls)| Some((member.id, calls?))).collect()
     }
 
     async fn calls_of(&self, channel: Option<Channel>, id: &BucketId) -> Result<CallTokens, Status> {

@@ -69,6 +69,7 @@ impl Admin {
             of_one_bucket: held.of_one_bucket,
             limit_value: held.limit_value,
             quota: held.is_quota,
+            in_flight: held.is_in_flight,
             missing_ms: held.missing_ms,
         });
         Ok(WhatIfReply {

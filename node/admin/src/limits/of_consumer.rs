@@ -133,7 +133,9 @@ fn emptiest(
         prefixes.iter().flat_map(|prefix| stored_subjects(state, &limit.name, prefix).chain(adjusted(prefix)));
     let ranked = subjects.take(COMPARED_MAX).filter_map(|subject| {
         let id = BucketId { limit: limit.name.clone(), subject };
-        Some((rank(&state.buckets.peek(&state.registry, at, &id)?), id.subject))
+        // The cluster does not know which places are in use, so such subjects keep their own order.
+        let rank = if limit.rule.is_in_flight() { 0 } else { rank(&state.buckets.peek(&state.registry, at, &id)?) };
+        Some((rank, id.subject))
     });
     let ranked: BTreeSet<_> = ranked.collect();
     let has_more = ranked.len() > SUBJECTS_MAX || (keys.len() > COMPARED_MAX && limit.per.contains(&Per::Key));
@@ -178,9 +180,11 @@ pub(super) fn stored_subjects<'a>(
     limit: &'a Name,
     prefix: &'a [u8],
 ) -> impl Iterator<Item = Arc<[u8]>> + 'a {
-    let from = state.buckets.buckets.range(BucketId { limit: limit.clone(), subject: prefix.into() }..);
-    let own = from.take_while(move |(id, _)| id.limit == *limit && has_parts(&id.subject, prefix));
-    own.map(|(id, _)| Arc::clone(&id.subject))
+    let first = BucketId { limit: limit.clone(), subject: prefix.into() };
+    let is_own = move |id: &&BucketId| id.limit == *limit && has_parts(&id.subject, prefix);
+    let with_tokens = state.buckets.buckets.range(first.clone()..).map(|(id, _)| id).take_while(is_own);
+    let with_places = state.buckets.places.buckets.range(first..).map(|(id, _)| id).take_while(is_own);
+    with_tokens.chain(with_places).map(|id| Arc::clone(&id.subject))
 }
 
 /// The separator sorts before every character of a name, so the subjects with the same first parts are adjacent.

@@ -77,6 +77,9 @@ impl LowSubjectIndexes {
         let name = name(&request.name)?;
         let limit = find(&state.registry, &name)?;
         check_counted(&name, &limit)?;
+        if limit.rule.is_in_flight() {
+            return Err(super::places::not_listed(&name));
+        }
         let (after, size) = (read_token(&request.page_token)?, page_size(request.page_size)?);
         let known = self.0.iter().position(|index| index.limit == name).map(|place| self.0.remove(place));
         let mut index = known.unwrap_or_else(|| LowSubjectIndex::new(name.clone()));

@@ -46,6 +46,10 @@ fn takes_grants(usage: &LimitUsageReply) -> bool {
     usage.window_end_ms.is_some() && usage.rule != limits::UNLIMITED
 }
 
+fn is_in_flight(limit: &ResourceInfo) -> bool {
+    !resource::field(limit, "in_flight").is_empty()
+}
+
 /// Renders the forms for the subject that `usage` describes. `subject` is as the operator wrote it.
 pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply) -> Html {
     let form = |what: &str, inputs: Html, text: &str| {
@@ -60,6 +64,7 @@ pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply
     };
     let example = |field| format!("such as {}, or unlimited", resource::field(limit, field));
     let amount = match resource::field(limit, "quota").as_str() {
+        "" if is_in_flight(limit) => input("Requests at once", "amount", "", &example("in_flight")),
         "" => html!(
             "{}{}",
             input("Rate", "amount", "", &example("rate")),
@@ -100,7 +105,7 @@ pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
     };
     let (title, lines, consequence) = match visit.fields.get("do") {
         "grant" => {
-            let (amount, left) = (granted(visit)?, limits::left(&now));
+            let (amount, left) = (required_amount(visit)?, limits::left(&now));
             (
                 format!("Grant {who} {amount} more of {name}"),
                 format!(" amount: {}\n left: {left}\n+granted: {amount}\n", now.rule),
@@ -110,11 +115,17 @@ pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
         "override" => {
             let burst = number(visit, "burst")?.map(|burst| format!(", burst {burst}")).unwrap_or_default();
             let lasts = number(visit, "lasts")?.map(|ms| format!(" for {}", span(ms))).unwrap_or_default();
-            (
-                format!("Override {name} for {who}"),
-                format!("{before}+override: {}{burst}{lasts}\n", amount(visit)?),
-                "Every node enforces this amount instead of the plan's. What the subject has used still counts.",
-            )
+            let (amount, consequence) = match amount(visit)? {
+                text if text != limits::UNLIMITED && is_in_flight(&limit) => (
+                    format!("{}{}", required_amount(visit)?, limits::IN_FLIGHT),
+                    "Every node enforces this amount instead of the plan's. Requests in flight keep their places.",
+                ),
+                text => (
+                    text.to_owned(),
+                    "Every node enforces this amount instead of the plan's. What the subject has used still counts.",
+                ),
+            };
+            (format!("Override {name} for {who}"), format!("{before}+override: {amount}{burst}{lasts}\n"), consequence)
         }
         _ => (
             format!("Remove the override of {name} for {who}"),
@@ -139,16 +150,19 @@ pub(super) async fn make(visit: &Visit, options: Option<WriteOptions>) -> Result
     let LimitSubject { limit: name, parts: subject, overflow, .. } = LimitSubject::of(&limit, fields.get("subject"));
     let mut client = visit.admin.limits(ReadAt::Cluster);
     if fields.get("do") == "grant" {
-        let (amount, id) = (granted(visit)?, fields.get("id").to_owned());
+        let (amount, id) = (required_amount(visit)?, fields.get("id").to_owned());
         let request = GrantLimitRequest { write: options, name, subject, overflow, amount, id, credit: false };
         return write(client.grant(request)).await;
     }
     let mut request =
         OverrideLimitRequest { write: options, name, subject, overflow, ..OverrideLimitRequest::default() };
     if fields.get("do") == "override" {
-        let is_rate = resource::field(&limit, "quota").is_empty();
-        let rule = if is_rate { &mut request.rate } else { &mut request.quota };
-        amount(visit)?.clone_into(rule);
+        match amount(visit)? {
+            limits::UNLIMITED if is_in_flight(&limit) => request.unlimited = true,
+            _ if is_in_flight(&limit) => request.in_flight = number(visit, "amount")?,
+            rate if resource::field(&limit, "quota").is_empty() => rate.clone_into(&mut request.rate),
+            quota => quota.clone_into(&mut request.quota),
+        }
         request.burst = number(visit, "burst")?.unwrap_or_default();
         request.lasts_ms = number(visit, "lasts")?.unwrap_or_default();
     } else {
@@ -161,7 +175,7 @@ fn amount(visit: &Visit) -> Result<&str, ApiFailure> {
     Some(visit.fields.get("amount")).filter(|amount| !amount.is_empty()).ok_or_else(|| invalid("The amount is missing"))
 }
 
-fn granted(visit: &Visit) -> Result<u64, ApiFailure> {
+fn required_amount(visit: &Visit) -> Result<u64, ApiFailure> {
     number(visit, "amount")?.ok_or_else(|| invalid("The amount is missing"))
 }
 

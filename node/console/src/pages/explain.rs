@@ -112,10 +112,11 @@ async fn used_up(visit: &Visit, reply: &ExplainReply) -> Html {
 }
 
 /// The colour and the words of the result. It is green only if every quota was checked. A rate, whose rule names its
-/// burst, refills by itself.
+/// burst, refills by itself, and places become free.
 fn outcome(reply: &ExplainReply) -> (&'static str, &'static str) {
     let is_unchecked = |used: &LimitUse| {
-        let is_quota = used.rule != limits::UNLIMITED && !used.rule.contains("burst");
+        let is_quota =
+            used.rule != limits::UNLIMITED && !used.rule.contains("burst") && !used.rule.ends_with(limits::IN_FLIGHT);
         is_quota && used.mode != "shadow" && used.remaining.is_none()
     };
     match (reply.allowed, reply.limits.iter().any(is_unchecked)) {
@@ -160,7 +161,10 @@ fn limit(used: &LimitUse) -> Vec<Html> {
     let mode = if used.mode == "shadow" { badge("idle", "Shadow") } else { html!("enforced") };
     let remaining = match used.remaining {
         _ if used.rule == limits::UNLIMITED => html!("unlimited"),
-        Some(0) => badge(if used.mode == "shadow" { "warn" } else { "bad" }, "Used up"),
+        Some(0) => {
+            let text = if used.rule.ends_with(limits::IN_FLIGHT) { "No free place" } else { "Used up" };
+            badge(if used.mode == "shadow" { "warn" } else { "bad" }, text)
+        }
         Some(left) => html!("{}", left),
         None => html!("not checked"),
     };

@@ -12,13 +12,15 @@ use super::{PageContent, Visit, adjust, resource};
 use crate::{
     api::{ApiFailure, ReadAt},
     html::{Html, html},
-    parts::{button, code, facts, hidden, input, link, section, still, table, table_with_caption},
+    parts::{button, code, facts, hidden, input, link, section, span, still, table, table_with_caption},
 };
 use proto::admin::{LimitUsageReply, ResourceInfo};
 use serde_json::Value;
 
 /// The rule of a subject that is counted but never rejected.
 pub(super) const UNLIMITED: &str = "unlimited";
+/// The end of the rule of a limit on requests in flight, after its number of places.
+pub(super) const IN_FLIGHT: &str = " in flight";
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let name = visit.fields.get("name");
@@ -77,10 +79,18 @@ fn subject_form(limit: &ResourceInfo) -> Html {
 async fn details(visit: &Visit, limit: &ResourceInfo, subject: &LimitSubject, usage: &LimitUsageReply) -> Html {
     let name = visit.node_names().await;
     let rows = usage.outstanding.iter().map(|node| {
-        vec![html!("{}", name(node.node)), html!("{}", node.amount), html!("{}", node.reserved), html!("{}", node.owed)]
+        let last = match (usage.in_use, node.free_in_ms) {
+            (None, _) => html!("{}", node.owed),
+            (Some(_), None) => html!("Held"),
+            (Some(_), Some(ms)) => html!("Lost: free in {}", span(ms)),
+        };
+        vec![html!("{}", name(node.node)), html!("{}", node.amount), html!("{}", node.reserved), last]
     });
-    let columns = ["Node", "Holds", "Reserved by calls", "Owed"];
-    let held = table_with_caption("Allowances by node", &columns, &rows.collect::<Vec<_>>(), &Html::default());
+    let (caption, columns) = match usage.in_use {
+        Some(_) => ("Places by node", ["Node", "Holds", "In use", "Lease"]),
+        None => ("Allowances by node", ["Node", "Holds", "Reserved by calls", "Owed"]),
+    };
+    let held = table_with_caption(caption, &columns, &rows.collect::<Vec<_>>(), &Html::default());
     // A token's subject has a slash, and no page.
     let named = per(&limit.json).into_iter().zip(&subject.parts).filter(|(_, part)| !part.contains('/'));
     let mut shown: Vec<(&str, Html)> = named
@@ -128,6 +138,9 @@ fn plan_by(spec: &Value) -> &str {
 
 /// The amount of a limit or a plan, as its resource file has it.
 fn rule_text(rule: &Value) -> String {
+    if let Some(places) = rule.get("in_flight") {
+        return format!("{places}{IN_FLIGHT}");
+    }
     let amount = rule.get("quota").or_else(|| rule.get("rate")).unwrap_or(rule).as_str().unwrap_or_default();
     rule.get("burst").map_or_else(|| amount.to_owned(), |burst| format!("{amount}, burst {burst}"))
 }
@@ -135,6 +148,12 @@ fn rule_text(rule: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn amounts_are_written_as_the_services_write_them() {
+        assert_eq!(rule_text(&serde_json::json!({ "in_flight": 4, "per": "key" })), "4 in flight");
+        assert_eq!(rule_text(&serde_json::json!({ "rate": "5/s", "burst": 9 })), "5/s, burst 9");
+    }
 
     #[test]
     fn limits_count_by_one_part_or_several() {

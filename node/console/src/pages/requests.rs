@@ -8,6 +8,7 @@ use crate::{
 };
 use percent_encoding::percent_decode_str;
 use proto::admin::{FailedRequest, FailuresReply, ListFailuresRequest, RejectingLimit, ShowFailureRequest};
+use reasons::Reason;
 
 /// The number of failures on the list's own page.
 const LISTED: u32 = 50;
@@ -110,14 +111,15 @@ fn details(visit: &Visit, request: &FailedRequest) -> Html {
         ("Reason", code(&request.reason)),
         ("Firewall rules", text(&rules.join(", "))),
     ];
+    let lacked_place = Reason::find(&request.reason, Some(request.status)) == Some(Reason::NoPlace);
     if let Some(limit) = &request.limit {
         shown.push(("Limit", html!("<a href=\"{}\">{}</a>", limit_url(limit), limit.name)));
         shown.push(("Limit subject", text(&limit.subject.join(","))));
-        shown.push(("Refills", ago(limit.refills_ms, visit.here.now_ms)));
+        shown.extend((!lacked_place).then(|| ("Refills", ago(limit.refills_ms, visit.here.now_ms))));
     }
     let command = Some(&request.command).filter(|command| !command.is_empty());
     let command = command.map(|command| html!("<p>{}</p>", code(command)));
-    let adjust = request.limit.as_ref().filter(|limit| limit.refills_ms != 0 && !limit.overflow);
+    let adjust = request.limit.as_ref().filter(|limit| (limit.refills_ms != 0 || lacked_place) && !limit.overflow);
     let adjust = adjust.filter(|_| visit.operator.may_write).map(|limit| {
         let (form, text) =
             if limit.grantable { ("grant", "Grant more…") } else { ("override", "Override the limit…") };

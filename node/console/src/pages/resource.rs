@@ -87,11 +87,12 @@ const VIEWS: [ResourceView; 8] = [
             ("Rate", "rate"),
             ("Burst", "burst"),
             ("Quota", "quota"),
+            ("In flight", "in_flight"),
             ("Per", "per"),
             ("Scope", "scope"),
             ("Mode", "mode"),
         ],
-        none: "A limit caps how often callers may send requests, across all nodes.",
+        none: "A limit caps how many requests callers may send, in a period or at once, across all nodes.",
     },
     ResourceView {
         kind: "policy",

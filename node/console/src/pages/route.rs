@@ -262,6 +262,9 @@ fn limit_table(limits: &[ResourceInfo]) -> Html {
     let row = |info: &ResourceInfo| {
         let field = |name| resource::field(info, name);
         let mut amount = format!("{}{}", field("rate"), field("quota"));
+        if !field("in_flight").is_empty() {
+            amount = format!("{}{}", field("in_flight"), super::limits::IN_FLIGHT);
+        }
         if !field("burst").is_empty() {
             amount.push_str(&format!(", burst {}", field("burst")));
         }

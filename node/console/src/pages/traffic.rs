@@ -109,6 +109,7 @@ pub(super) fn in_words(error: &CountedError<'_>) -> &'static str {
         (_, Some(Reason::NotPermitted)) => "No policy permits the request",
         (_, Some(Reason::Firewall)) => "The firewall denied the request",
         (_, Some(Reason::UsedUp)) => "A rate limit or quota is used up",
+        (_, Some(Reason::NoPlace)) => "Too many requests are in flight",
         (
             _,
             Some(

@@ -41,6 +41,9 @@ pub(super) fn add(request: &mut FailedRequest, rule: Option<Rule>, origin: impl 
         (Some(Reason::UsedUp), Some((limit, rule))) => {
             (request.cause, request.remedy, request.command) = used_up(limit, rule)
         }
+        (Some(Reason::NoPlace), Some((limit, rule))) => {
+            (request.cause, request.remedy, request.command) = no_place(limit, rule)
+        }
         (Some(Reason::UpstreamError), _) => {
             request.cause = format!("The upstream itself responded with {}.", request.status)
         }
@@ -80,11 +83,7 @@ fn explain_command(request: &FailedRequest, origin: &str) -> String {
 /// The cause, the remedy and the command for a limit that is used up.
 fn used_up(limit: &RejectingLimit, rule: Rule) -> (String, String, String) {
     let (name, amount, is_quota) = (&limit.name, amount_text(&rule, AmountSource::Default), rule.window().is_some());
-    let who = match limit.subject.join(",") {
-        _ if limit.overflow => " for the subjects beyond max_subjects, which share one bucket".to_owned(),
-        subject if subject.is_empty() => String::new(),
-        subject => format!(" for {subject}"),
-    };
+    let who = for_subject(limit);
     let cause = format!("The {} {name} ({amount}) is used up{who}.", if is_quota { "quota" } else { "rate limit" });
     let (other, verb, amount) = match (limit.grantable, is_quota) {
         (true, _) => ("grant more for this window", "grant", "--amount N"),
@@ -97,6 +96,28 @@ fn used_up(limit: &RejectingLimit, rule: Rule) -> (String, String, String) {
     }
     let command = format!("quoratectl limits {verb} {}{} {amount}", quoted(name), subject_options(&limit.subject));
     (cause, format!("{wait}, or {other}."), command)
+}
+
+/// The cause, the remedy and the command for a limit on requests in flight that had no free place.
+fn no_place(limit: &RejectingLimit, rule: Rule) -> (String, String, String) {
+    let (name, amount) = (&limit.name, amount_text(&rule, AmountSource::Default));
+    let cause = format!("The limit {name} ({amount}) had no free place{}.", for_subject(limit));
+    let wait = "Retry when another request has ended";
+    if limit.overflow {
+        return (cause, format!("{wait}, or raise max_subjects."), String::new());
+    }
+    let command =
+        format!("quoratectl limits override {}{} --in-flight N", quoted(name), subject_options(&limit.subject));
+    (cause, format!("{wait}, or give the subject more places."), command)
+}
+
+/// The end of a sentence that names the subject, if there is one.
+fn for_subject(limit: &RejectingLimit) -> String {
+    match limit.subject.join(",") {
+        _ if limit.overflow => " for the subjects beyond max_subjects, which share one bucket".to_owned(),
+        subject if subject.is_empty() => String::new(),
+        subject => format!(" for {subject}"),
+    }
 }
 
 /// The `--subject` options that name these parts.
@@ -141,6 +162,17 @@ mod tests {
         let limit = RejectingLimit { name: "l".to_owned(), ..RejectingLimit::default() };
         assert_eq!(used_up(&limit, QUOTA).0, "The quota l (5/month) is used up.");
         assert_eq!(used_up(&limit, RATE).0, "The rate limit l (2/s, burst 4) is used up.");
+    }
+
+    #[test]
+    fn a_request_without_a_place_gets_an_override_and_no_time() {
+        let limit = RejectingLimit { name: "l".to_owned(), subject: vec!["a".to_owned()], ..RejectingLimit::default() };
+        let mut request =
+            FailedRequest { status: 429, reason: "no-place".into(), limit: Some(limit), ..FailedRequest::default() };
+        add(&mut request, Some(Rule::InFlight(4)), String::new);
+        assert_eq!(request.cause, "The limit l (4 in flight) had no free place for a.");
+        assert_eq!(request.remedy, "Retry when another request has ended, or give the subject more places.");
+        assert_eq!(request.command, "quoratectl limits override l --subject a --in-flight N");
     }
 
     #[test]

@@ -12,6 +12,11 @@ use proto::admin::{LowSubject, ResourceInfo, RunningOutRequest};
 pub(super) async fn subjects(visit: &Visit, limit: &ResourceInfo) -> Html {
     let content = match resource::field(limit, "scope").as_str() {
         "node" => html!("<p class=\"about\">Each node counts this limit by itself, so its use is not shown.</p>"),
+        _ if !resource::field(limit, "in_flight").is_empty() => html!(
+            "<p class=\"about\">Only the nodes know which places are in use, so look up one subject. {} name the callers \
+             that found no free place.</p>",
+            link("/requests", &[], "Recent errors")
+        ),
         _ => page(visit, limit).await.unwrap_or_else(|trouble| trouble.to_html()),
     };
     section("low", "Who is running out", &content)

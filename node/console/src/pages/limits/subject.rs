@@ -116,6 +116,18 @@ pub(super) fn gauge(usage: &LimitUsageReply) -> Html {
     if usage.limit_value == 0 && usage.window_end_ms.is_none() {
         return html!("<p class=\"about\">Each node counts this limit by itself, so its use is not shown.</p>");
     }
+    if let Some(in_use) = usage.in_use {
+        let is_full = in_use >= usage.limit_value;
+        let state = is_full.then(|| badge("warn", "No free place"));
+        let bar = bar(&[(if is_full { "low" } else { "held" }, in_use.min(usage.limit_value))], usage.limit_value);
+        return html!(
+            "<p class=\"level\"><span><b>{}</b> of {} places in use</span>{}</p>{}",
+            in_use,
+            usage.limit_value,
+            state,
+            bar
+        );
+    }
     let left = left(usage);
     let (state, bar) = level(left, usage.limit_value);
     html!("<p class=\"level\"><span><b>{}</b> of {} left</span>{}</p>{}", left, usage.limit_value, state, bar)
@@ -145,6 +157,7 @@ pub(super) fn amounts(visit: &Visit, usage: &LimitUsageReply) -> Vec<(&'static s
     shown.extend(usage.override_until_ms.map(|end| ("Override ends", moment(end))));
     shown.extend(some("Of which granted", Some(usage.granted)));
     shown.extend(usage.used.map(|tokens| ("Used", html!("{}", tokens))));
+    shown.extend(usage.in_use.filter(|_| usage.rule == UNLIMITED).map(|places| ("In flight", html!("{}", places))));
     shown.extend(some("Unconfirmed", usage.unconfirmed));
     shown.extend(some("Carried over", usage.carried));
     shown.extend(usage.window_end_ms.map(|end| ("New window", ago(end, visit.here.now_ms))));
@@ -177,6 +190,15 @@ pub(super) fn history(windows: &ClosedWindows, caption: &str) -> Html {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_gauge_of_places_shows_their_use_and_not_what_nodes_hold() {
+        let shown = |in_use| {
+            gauge(&LimitUsageReply { limit_value: 4, in_use: Some(in_use), ..Default::default() }).into_string()
+        };
+        assert!(shown(1).contains("<b>1</b> of 4 places in use") && !shown(1).contains("No free place"));
+        assert!(shown(5).contains("No free place"));
+    }
 
     #[test]
     fn listed_subjects_are_written_as_the_services_read_them() {
