@@ -7,6 +7,7 @@ pub mod grpc;
 mod http_cache;
 pub mod https;
 mod https_certificates;
+mod in_flight;
 mod limit_usage;
 mod limits;
 mod masks;

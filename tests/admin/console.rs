@@ -289,8 +289,9 @@ consumers:
 limits:
   burst: {{ rate: 100/s, burst: 200, per: key }}
   daily: {{ quota: 50000/day, per: consumer }}
+  parallel: {{ in_flight: 4, per: consumer }}
 routes:
-  orders: {{ paths: ["/orders/{{*rest}}"], upstream: orders, limits: [burst, daily] }}
+  orders: {{ paths: ["/orders/{{*rest}}"], upstream: orders, limits: [burst, daily, parallel] }}
   invoices: {{ paths: ["/invoices/{{*rest}}"], upstream: invoices, limits: [burst] }}
 policies:
   customers: |

@@ -53,6 +53,14 @@ async function healthy() {
   await sees("Done on every node");
   await look("applied");
 
+  // How many requests does a customer have in flight?
+  await open("Limits");
+  await page.getByRole("link", { name: "parallel", exact: true }).first().click();
+  await page.getByLabel("Counted by consumer").fill("acme");
+  await page.getByRole("button", { name: "Show", exact: true }).click();
+  await sees("0 of 4 places in use");
+  await look("places");
+
   // And a key revoked.
   await open("Keys");
   await look("keys");

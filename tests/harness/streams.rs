@@ -163,13 +163,13 @@ fn head(reader: &mut impl BufRead) -> std::io::Result<String> {
 }
 
 /// The value of a header.
-fn field<'h>(head: &'h str, name: &str) -> Option<&'h str> {
+pub(crate) fn field<'h>(head: &'h str, name: &str) -> Option<&'h str> {
     let fields = head.lines().filter_map(|line| line.split_once(": "));
     fields.into_iter().find_map(|(one, value)| one.eq_ignore_ascii_case(name).then_some(value))
 }
 
 /// The `Sec-WebSocket-Accept` value for a key (RFC 6455, 4.2.2).
-fn accept(key: &str) -> String {
+pub(crate) fn accept(key: &str) -> String {
     let text = format!("{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11");
     STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes()))
 }

@@ -30,6 +30,10 @@ variable "password" { type = string }
 variable "request" { type = string }
 variable "rate" { default = "100/s" }
 variable "pause" { default = "10min" }
+variable "places" {
+  type    = number
+  default = 4
+}
 variable "internal" {
   type    = list(string)
   default = ["stock", "billing"]
@@ -49,6 +53,10 @@ resource "quorate_upstream" "orders" {
 resource "quorate_limit" "burst" {
   name = "burst"
   spec = { rate = var.rate, per = "consumer" }
+}
+resource "quorate_limit" "parallel" {
+  name = "parallel"
+  spec = { in_flight = var.places, per = "consumer", plans = { pro = { in_flight = 32 } } }
 }
 resource "quorate_schema" "order" {
   name = "order"
@@ -78,7 +86,7 @@ resource "quorate_route" "orders" {
   spec = {
     paths    = ["/orders/{*rest}"]
     upstream = quorate_upstream.orders.name
-    limits   = [quorate_limit.burst.name]
+    limits   = [quorate_limit.burst.name, quorate_limit.parallel.name]
   }
 }
 resource "quorate_consumer" "acme" {
@@ -267,6 +275,14 @@ fn terraform_creates_updates_and_destroys_cluster_resources() {
     let (is_done, told) = terraform.try_run(&["plan", "-no-color"]);
     assert!(!is_done && told.contains("limits.burst.rate"), "{told}");
     terraform.set("rate", "100/s");
+
+    // A limit on requests in flight changes in place.
+    terraform.set("places", "2");
+    assert_eq!(terraform.changes(), changed(&[("quorate_limit.parallel", "update")]));
+    terraform.apply();
+    let answer = client.send(get("/orders/1").key(&key)).ok();
+    let policy = answer.header("ratelimit-policy").unwrap();
+    assert!(policy.ends_with(r#""parallel";q=2;qu="concurrent-requests""#), "{answer}");
 
     // A change to resource files is one revision, which includes both deletions and additions.
     terraform.set("internal", r#"["stock", "returns"]"#);

@@ -1,0 +1,85 @@
+//! Partitions on loopback, without root. Each node advertises a relay instead of its cluster port. The relays stop
+//! carrying the connections to one node and those from its process. Clients still reach that node.
+
+use crate::{cluster::Node, runtime::runtime};
+use std::{fs, io, sync::Mutex};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::watch,
+    task::{JoinSet, spawn_blocking},
+};
+
+/// The relays of one cluster, stopped when dropped.
+#[derive(Debug, Default)]
+pub struct Links {
+    cut: watch::Sender<Option<CutNode>>,
+    relays: Mutex<JoinSet<()>>,
+}
+
+#[derive(Clone, Debug)]
+struct CutNode {
+    cluster: String,
+    process: u32,
+}
+
+impl Links {
+    /// Puts a relay in front of a node that has not joined yet.
+    pub fn attach(&self, node: &Node) {
+        let listener = runtime().block_on(TcpListener::bind("127.0.0.1:0")).expect("a free port");
+        let advertise = format!("[cluster]\nadvertise = \"{}\"\n", listener.local_addr().expect("an address"));
+        let settings = fs::read_to_string(node.config()).expect("a settings file");
+        fs::write(node.config(), settings.replace("[cluster]\n", &advertise)).expect("a settings file");
+        let (target, cut) = (node.cluster.clone(), self.cut.subscribe());
+        let relay = async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(carry(stream, target.clone(), cut.clone()));
+            }
+        };
+        self.relays.lock().expect("never poisoned").spawn_on(relay, runtime().handle());
+    }
+
+    /// Cuts a running node off from the others. Its connections stay open and silent.
+    pub fn cut(&self, node: &Node) {
+        let process = node.process.as_ref().expect("it runs").pid();
+        self.cut.send_replace(Some(CutNode { cluster: node.cluster.clone(), process }));
+    }
+
+    /// Ends the partition, and closes the connections that it has silenced.
+    pub fn heal(&self) {
+        self.cut.send_replace(None);
+    }
+}
+
+async fn carry(mut near: TcpStream, target: String, mut cut: watch::Receiver<Option<CutNode>>) -> io::Result<()> {
+    let ports = (near.peer_addr()?.port(), near.local_addr()?.port());
+    let mut far = TcpStream::connect(&target).await?;
+    near.set_nodelay(true)?;
+    far.set_nodelay(true)?;
+    let copy = tokio::io::copy_bidirectional(&mut near, &mut far);
+    tokio::pin!(copy);
+    loop {
+        let node = cut.borrow_and_update().clone();
+        if let Some(node) = node
+            && (node.cluster == target || spawn_blocking(move || has_connection(node.process, ports)).await?)
+        {
+            return cut.changed().await.map_err(io::Error::other);
+        }
+        tokio::select! {
+            copied = &mut copy => return copied.map(drop),
+            changed = cut.changed() => changed.map_err(io::Error::other)?,
+        }
+    }
+}
+
+/// Whether a process has the loopback connection with this source and destination port.
+fn has_connection(process: u32, (from, to): (u16, u16)) -> bool {
+    let sockets = fs::read_to_string("/proc/net/tcp").expect("Linux lists its sockets");
+    let ends = format!(":{from:04X} 0100007F:{to:04X} 01 ");
+    let inode = sockets.lines().find(|line| line.contains(&ends)).and_then(|line| line.split_whitespace().nth(9));
+    // The list can miss a socket while others come and go. Silencing one too many only makes its node reconnect.
+    let Some(inode) = inode else { return true };
+    let files = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
+    files
+        .filter_map(|file| fs::read_link(file.path()).ok())
+        .any(|link| link.as_os_str() == &*format!("socket:[{inode}]"))
+}
