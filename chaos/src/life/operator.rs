@@ -8,7 +8,7 @@ use super::{
     journal::Journal,
     probe::{Promise, Sizes},
     site::{COMMAND_LIMIT, Fault, Site},
-    step::{Colleague, Key},
+    step::{Colleague, Key, PlaceLimit},
     traffic::{Backend, Bill},
 };
 use anyhow::Context as _;
@@ -21,7 +21,7 @@ use std::{
     thread::sleep,
     time::{Duration, Instant},
 };
-use tests::{Ran, process::Process};
+use tests::{Ran, occupancy::Occupancy, process::Process};
 
 /// The first pause between two tries, and the longest. A try may start a program, which takes a core for 0.1 s.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
@@ -33,6 +33,10 @@ const TRANSIENT: [&str; 2] = ["disk_full", "overloaded"];
 pub struct Life {
     pub site: Site,
     pub backend: Backend,
+    /// The upstream behind the limit on requests in flight.
+    pub occupancy: Occupancy,
+    /// That limit, while it exists.
+    pub place_limit: Option<PlaceLimit>,
     pub calendar: Calendar,
     pub journal: Journal,
     pub random: Random,
@@ -71,6 +75,8 @@ impl Life {
         site.receiver = backend.url();
         Ok(Self {
             catalog: Catalog::new(&folder.join("files"))?,
+            occupancy: Occupancy::start(site.network.own()),
+            place_limit: None,
             site,
             backend,
             calendar: Calendar::default(),

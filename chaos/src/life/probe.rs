@@ -7,7 +7,7 @@ use super::{
     operator::{Life, list},
     programs::Need,
     site::COMMAND_LIMIT,
-    step::{access, disaster, faults, keys, members, rolling},
+    step::{access, disaster, faults, keys, members, places, rolling},
     traffic::{self, Credential},
 };
 use serde_json::Value;
@@ -38,6 +38,8 @@ pub enum Promise {
     Fence,
     /// A quota's figures and usage records agree with what the upstream received.
     Bill,
+    /// The upstream never has more requests than an `in_flight` limit allows, and at rest all places are free.
+    Places,
     /// With a majority of healthy voters, an admin can revoke a key, an empty node can join and serve, any node can
     /// restart and complete handshakes, and a backup restores.
     NoDeadEnd,
@@ -87,6 +89,7 @@ pub(super) fn all(life: &mut Life, is_last: bool) -> anyhow::Result<()> {
         can_revoke(life)?;
         keys_agree(life)?;
         traffic::check_bill(life)?;
+        places::check(life)?;
         nothing_grows(life)
     })?;
 
@@ -223,6 +226,7 @@ impl fmt::Display for Violation {
         let name = match self.promise {
             Promise::Fence => "Fence",
             Promise::Bill => "Bill",
+            Promise::Places => "Places",
             Promise::NoDeadEnd => "No dead end",
             Promise::NoSurprise => "No surprise",
             Promise::TruthfulHealth => "Truthful health",

@@ -7,11 +7,13 @@ pub(super) mod faults;
 mod invoices;
 pub(super) mod keys;
 pub(super) mod members;
+pub(super) mod places;
 mod resources;
 pub(super) mod rolling;
 
 pub(super) use access::Colleague;
 pub(super) use keys::Key;
+pub(super) use places::PlaceLimit;
 
 use super::{
     billing::LEDGER,
@@ -21,6 +23,7 @@ use super::{
     probe::HEALTH,
     programs::Need::{self, DatedCommands, Disks, Help, Namespaces, OlderRelease},
 };
+use places::IN_FLIGHT;
 use std::time::Duration;
 
 /// One kind of step.
@@ -61,6 +64,11 @@ pub const ALL: &[Step] = &[
     lasting("correct-usage", 3, invoices::correct).needs(LEDGER),
     lasting("sell-credit", 2, invoices::sell_credit).needs(LEDGER),
     lasting("take-back", 2, invoices::take_back).needs(LEDGER),
+    routine("edit-places", places::edit).needs(IN_FLIGHT),
+    lasting("override-places", 3, places::adjust).needs(IN_FLIGHT),
+    lasting("rollback-places", 3, places::rollback).needs(IN_FLIGHT),
+    lasting("delete-places", 2, places::delete).needs(IN_FLIGHT),
+    lasting("lose-place-holder", 2, places::lose_holder).needs(IN_FLIGHT),
     routine("lift-suspension", resources::lift_suspension),
     routine("renew-https", resources::renew_https),
     routine("reseal", resources::reseal),

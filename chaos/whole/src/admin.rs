@@ -62,6 +62,7 @@ fn said(rule: Rule) -> Said {
     match rule {
         Rule::Rate(Rate { tokens, period_us, burst }) => Said::Rate { tokens, period_us, burst },
         Rule::Quota(Quota { amount, .. }) => Said::Quota { amount, window_us: 86_400_000_000 },
+        Rule::InFlight(_) => unreachable!("`LIMITS` has only rates and quotas"),
     }
 }
 

@@ -43,7 +43,7 @@ fn no_rate_is_exceeded(known: &Known) -> Result<(), String> {
             .iter()
             .filter_map(|rule| match rule {
                 Rule::Rate(rate) => Some(rate),
-                Rule::Quota(_) => None,
+                Rule::Quota(_) | Rule::InFlight(_) => None,
             })
             .collect();
         let Some(period_us) = rates.first().map(|rate| u128::from(rate.period_us)) else { continue };
@@ -70,7 +70,7 @@ fn no_quota_is_exceeded(known: &Known) -> Result<(), String> {
     for (limit, rules) in &known.rules {
         let quotas = rules.iter().filter_map(|rule| match rule {
             Rule::Quota(quota) => Some(quota.amount),
-            Rule::Rate(_) => None,
+            Rule::Rate(_) | Rule::InFlight(_) => None,
         });
         let Some(most) = quotas.max() else { continue };
         let admitted = admits_under(known, limit).count() as u64;

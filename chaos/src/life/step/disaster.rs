@@ -1,6 +1,6 @@
 //! Steps in which the majority is lost, and the way back that `docs/recover.md` and `docs/outages.md` describe.
 
-use super::{faults, invoices, keys, members};
+use super::{faults, invoices, keys, members, places};
 use crate::life::{
     billing::{self, LEDGER},
     operator::{Life, output, string},
@@ -114,6 +114,7 @@ fn resume(life: &mut Life) -> anyhow::Result<()> {
         keys::open_accounts(life)
     })?;
     members::tend(life)?;
+    places::check(life)?;
     traffic::check_bill(life)
 }
 
