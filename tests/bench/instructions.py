@@ -62,6 +62,7 @@ ROWS = {
     "key": Row("policies: off"),
     "full": Row("limits: [calls]", full_stack=True),
     "limit": Row("policies: off, limits: [calls]", limit="rate: 1000000/s, per: consumer"),
+    "in-flight": Row("policies: off, limits: [calls]", limit="in_flight: 32, per: consumer"),
     "quota": Row("policies: off, limits: [calls]", limit="quota: 1000000000/month, per: consumer"),
     "plan": Row("policies: off, limits: [calls]", limit=PLANS),
 }
