@@ -6,7 +6,7 @@ use allowances::Allowances;
 use clock::SystemClock;
 use machine::{
     At, Name, State, Tick, Wall,
-    allowance::{Buckets, Sharing},
+    allowance::{Buckets, Served, Sharing},
     bucket::{Limit, Terms},
     limit::Rule,
 };
@@ -18,8 +18,6 @@ use std::{
 use tokio::{task::JoinHandle, time::sleep};
 
 const TERMS: Terms = Terms { ttl_us: 20_000_000, margin_us: 1_000_000 };
-/// Quota accounts as at the newest feature level, without standing shares.
-const SHARING: Sharing = Sharing::at_level(machine::FEATURE_LEVEL_MAX, 0);
 
 /// The cluster's buckets and limit definitions.
 #[derive(Clone, Default)]
@@ -58,16 +56,22 @@ impl Bank {
                 }
                 let now_us = SystemClock.boot_us();
                 let Some(acquire) = allowances.collect(now_us) else { continue };
-                let answer = {
+                let Served { answers, recalls } = {
                     let mut safe = bank.0.lock().unwrap();
                     let at = At { tick: Tick(SystemClock.boot_us()), wall: Wall(NOW_MS) };
                     let mut limits = machine::Registry::default().limits;
                     limits.extend(safe.limits.clone());
-                    safe.buckets.serve(&limits, at, TERMS, SHARING, std::slice::from_ref(&acquire)).answers.remove(0)
+                    // Without members there are no standing shares. Only a member can hold places.
+                    let members = u32::from(limits.values().any(|limit| limit.rule.is_in_flight()));
+                    let sharing = Sharing::at_level(machine::FEATURE_LEVEL_MAX, members);
+                    safe.buckets.serve(&limits, at, TERMS, sharing, std::slice::from_ref(&acquire))
                 };
                 // Simulates the network round trip.
                 sleep(Duration::from_millis(1)).await;
-                allowances.accept(acquire.request, &answer, SystemClock.boot_us());
+                allowances.accept(acquire.request, &answers[0], SystemClock.boot_us());
+                if !recalls.is_empty() {
+                    allowances.recall(&recalls, SystemClock.boot_us());
+                }
             }
         }))
     }

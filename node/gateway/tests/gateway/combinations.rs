@@ -141,6 +141,7 @@ impl CombinationRig {
                 "seen": { "quota": "5/day", "per": "ip", "max_subjects": 5 },
                 "users": { "rate": "1/hour", "burst": 2, "per": "forward_auth:x-user", "scope": "node" },
                 "calls": { "rate": "1/hour", "burst": 1, "per": "header:x-call", "scope": "node" },
+                "places": { "in_flight": 1, "per": "header:x-client-format", "scope": "node" },
                 "tokens": { "rate": "1/hour", "burst": 1000, "per": "header:x-budget", "scope": "node" },
             },
             "policies": { "p": r#"permit(principal, action, resource) unless { context.path == "/private" };

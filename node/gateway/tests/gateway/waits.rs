@@ -26,6 +26,7 @@ use tokio_util::task::AbortOnDropHandle;
 enum Wait {
     AuthorizationService,
     Tokens,
+    FreePlace,
     BodyForCost,
     BodyForValidation,
     CacheFill,
@@ -79,6 +80,7 @@ fn configuration(wait: Wait, url: &str, patience: &str) -> String {
     let (upstream, route) = match wait {
         Wait::AuthorizationService => ("", "forward_auth: { upstream: u, path: /check }"),
         Wait::Tokens => ("", "limits: [shared]"),
+        Wait::FreePlace => ("", "limits: [parallel]"),
         Wait::BodyForCost => ("", "limits: [own], cost: { reserve: n }"),
         Wait::BodyForValidation => ("", "validate: { body: any }"),
         Wait::SecondAttempt => ("retries: 1", ""),
@@ -90,7 +92,8 @@ fn configuration(wait: Wait, url: &str, patience: &str) -> String {
 upstreams: {{ u: {{ targets: ['{url}'], remove_headers: [X-Debug], {upstream} }} }}
 consumers: {{ acme: {{ roles: [reader, billing] }} }}
 schemas: {{ any: {{ type: object }} }}
-limits: {{ shared: {{ quota: 1000/day, per: route }}, own: {{ quota: 1000/day, per: route, scope: node }} }}
+limits: {{ shared: {{ quota: 1000/day, per: route }}, own: {{ quota: 1000/day, per: route, scope: node }},
+  parallel: {{ in_flight: 1, per: route }} }}
 issuers: {{ opaque: {{ issuer: '{ISSUER}', introspection: {{ url: '{ISSUER}/introspect', client_id: gateway, client_secret: 'env:IDP' }} }} }}
 policies: {{ readers: 'permit(principal in Role::\"reader\", action, resource);' }}
 routes: {{ r: {{ paths: [/x], upstream: u, authenticate: [api_key, basic, token], on_revoke: finish,
@@ -215,6 +218,9 @@ async fn outcome(wait: Wait, loss: Loss) -> (String, bool) {
         if wait == Wait::SecondAttempt { format!("http://{}", dead.local_addr().unwrap()) } else { upstream.url() };
     let text = configuration(wait, &url, if loss == Loss::Lease { "2s" } else { "10s" });
     let mut cluster = Cluster::start_with(options, &text).await;
+    if wait == Wait::FreePlace {
+        allowances.enforce(7, &cluster.state.registry.limits, &cluster.state);
+    }
     let (header, key) = credential(&mut cluster, loss).await;
     // A request that is rejected for its length has its credential checked, and waits for nothing else.
     let long = format!("POST /x HTTP/1.1\r\nhost: a\r\n{header}\r\ncontent-length: 999999999999\r\n\r\n");
@@ -274,6 +280,11 @@ async fn a_request_is_decided_again_after_its_authorization_service() {
 #[tokio::test]
 async fn a_request_is_decided_again_after_its_tokens_arrive() {
     assert_decided_again(Wait::Tokens).await;
+}
+
+#[tokio::test]
+async fn a_request_is_decided_again_after_its_place_arrives() {
+    assert_decided_again(Wait::FreePlace).await;
 }
 
 #[tokio::test]

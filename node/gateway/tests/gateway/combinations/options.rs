@@ -159,6 +159,10 @@ pub const OPTIONS: &[RouteOption] = &[
     option(&[LIMITS], &[
         GuardProbe { header: ("x-call", "PROBE"), is_repeated: true, holds: |r| r.status == 429, ..GET },
     ]),
+    // With one place, every later probe fails if a request keeps it.
+    option(&[("limits", "[places]")], &[
+        GuardProbe { is_repeated: true, holds: |r| r.status != 429 && has(r, "ratelimit-policy", "concurrent-requests"), ..GET },
+    ]),
     option(&[("cost", "[{ limit: tokens, reserve: 'most or 1', settle: used }]"), LIMITS], &[
         GuardProbe { body: r#"{"id":"1","most":5000}"#, holds: |r| r.status == 429, ..POST },
         GuardProbe { target: "x?costly", header: ("x-budget", "PROBE"), is_repeated: true, holds: |r| r.status == 429, ..POST },
