@@ -49,14 +49,6 @@ fn use_of(
     subject::encode(&limit.node.compiled.per, traits, &mut subject);
     let id = BucketId { limit: name.clone(), subject: subject.into() };
     let allowances = &worker.shared.settings.allowances;
-    if amount.rule.is_in_flight() {
-        // Only this node's requests are known without asking the others.
-        let (used, most) = (allowances.calls(&id).reserved, (!amount.is_unlimited()).then(|| amount.rule.burst()));
-        let remaining = most.map(|most| most.saturating_sub(used));
-        return Some(
-            json!({ "name": name.as_str(), "limit": most, "used": used, "remaining": remaining, "window_end": null }),
-        );
-    }
     let bucket = allowances.peek(&id, worker.shared.clock.time())?;
     // Read second: tokens that this node reports in between are then left out, instead of counted twice.
     let counts = bucket.quota_use();
