@@ -48,9 +48,9 @@ struct Apisix<'a> {
 }
 
 impl<'a> Apisix<'a> {
-    fn plugin(&self, name: &str, config: Lookup<'a>, owner: &str) -> PluginUse<'a> {
+    fn plugin(&self, name: &str, config: Lookup<'a>, owner: &str, scope: &str) -> PluginUse<'a> {
         let metadata = self.metadata.get(name).copied().unwrap_or_default();
-        PluginUse { metadata, ..PluginUse::new(name, config, config.line(), owner) }
+        PluginUse { metadata, scope: scope.to_owned(), ..PluginUse::new(name, config, config.line(), owner) }
     }
 }
 
@@ -105,17 +105,18 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         limits_websockets: owners.any(|owner| owner.get("enable_websocket").is_there()),
         global: Vec::new(),
     };
-    apisix.global = global.filter(is_enabled).map(|(name, node)| apisix.plugin(name, node, "all")).collect();
+    apisix.global =
+        global.filter(is_enabled).map(|(name, node)| apisix.plugin(name, node, "all", "global rules")).collect();
     options::report(draft, root);
     report_tls(draft, root);
     choose_router(draft, root);
     draft.report_unreadable();
     let mut routes = Vec::new();
-    for route in root.get("routes").maps() {
+    for (index, route) in root.get("routes").maps().into_iter().enumerate() {
         if !apisix.global.iter().all(|plugin| budget.spend(1, plugin.cost())) {
             break;
         }
-        routes.extend(read_route(draft, &apisix, route));
+        routes.extend(read_route(draft, &apisix, index, route));
         draft.report_unreadable();
     }
     draft.put_in_order(routes);
@@ -185,7 +186,7 @@ fn is_enabled((_, node): &(&str, Lookup<'_>)) -> bool {
 }
 
 /// Returns a route for each alternative of the route's `vars`.
-fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> Vec<RankedRoute> {
+fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, index: usize, node: Lookup<'a>) -> Vec<RankedRoute> {
     // Only ASCII letters and digits survive in a resource name.
     let is_usable = |name: &String| name.contains(|letter: char| letter.is_ascii_alphanumeric());
     let name = node.get("name").text().filter(is_usable).or_else(|| node.get("id").text());
@@ -211,11 +212,16 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, node: Lookup<'a>) -> V
         ["uri", "uris"].iter().flat_map(|field| node.get(field).texts()).any(|uri| has_placeholder(&uri));
     // For each plugin name, the most specific definition wins.
     let mut plugins: BTreeMap<&str, PluginUse<'_>> = BTreeMap::new();
-    for owner in [Some(service), shared, Some(node)].into_iter().flatten() {
+    let referenced = |field: &str| format!("{field} {}", node.get(field).text().unwrap_or_default());
+    for (owner, scope) in [
+        (service, referenced("service_id")),
+        (shared.unwrap_or_default(), referenced("plugin_config_id")),
+        (node, format!("route {index}")),
+    ] {
         let owner_name = owner.either(&["name", "id"]).text().unwrap_or_else(|| route.name.clone());
         for (name, plugin) in plugins_of(owner) {
             if is_enabled(&(name, plugin)) {
-                plugins.insert(name, apisix.plugin(name, plugin, &owner_name));
+                plugins.insert(name, apisix.plugin(name, plugin, &owner_name, &scope));
             } else {
                 plugins.remove(name);
             }

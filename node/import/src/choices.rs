@@ -43,8 +43,8 @@ pub struct ImportChoices {
     /// of headers after their value. Use it if the cluster gets several imports.
     #[arg(long)]
     pub unique_names: bool,
-    /// nginx, Traefik: name of this configuration, which keeps the role of its password file apart from that of another
-    /// configuration's file at the same path. Use the same name when you import the configuration again.
+    /// Kong, APISIX, nginx, Traefik: name of this configuration, which keeps its limits, its upstreams and the roles of
+    /// its password files apart from those of other imports. Use the same name when you import the configuration again.
     #[arg(long, value_name = "NAME", requires = "unique_names")]
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub site: Option<String>,
@@ -89,7 +89,7 @@ impl ImportChoices {
             ("--secrets", secrets.is_some(), &[Kong, Apisix, Nginx, Traefik]),
             ("--role", role.is_some(), &[Htpasswd]),
             ("--unique-names", *unique_names, &[Kong, Apisix, Nginx, Traefik, Htpasswd]),
-            ("--site", site.is_some(), &[Nginx, Traefik]),
+            ("--site", site.is_some(), &[Kong, Apisix, Nginx, Traefik]),
             ("--router", router.is_some(), &[Apisix]),
         ] {
             if is_given && !sources.contains(&source) {

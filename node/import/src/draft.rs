@@ -3,6 +3,7 @@
 
 mod conditions;
 mod copied_credentials;
+mod counters;
 mod decided;
 mod guard;
 mod guests;
@@ -62,6 +63,12 @@ const OPENING: &str = "// These routes reject all requests. To open one, set its
 /// Bytes of the digest in a name. More would identify a guessed key more surely, and fewer would let names collide.
 const DIGEST_BYTES: usize = 4;
 
+/// Maximum characters of `--site` in a name. The digest covers all of them.
+const SITE_CHARS_MAX: usize = 16;
+
+/// Maximum bytes of a name, with room left for a numeric suffix.
+const PLAIN_BYTES_MAX: usize = Name::BYTES_MAX - 8;
+
 /// The contents of a resource.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DraftBody {
@@ -119,6 +126,8 @@ pub struct Draft {
     names: BTreeMap<Section, TakenNames>,
     /// Names of the resources that routes share, keyed by section and by requested name plus contents.
     shared: BTreeMap<(Section, String), String>,
+    /// Names of the limits, by the source's counter and their fields.
+    counters: BTreeMap<(String, String), String>,
     /// Maps the source's consumer names to the imported names.
     consumers: BTreeMap<String, String>,
     /// Maps the source's groups to roles, by the prefix of their kind and their name.
@@ -215,6 +224,7 @@ impl Draft {
             attached: None,
             names: BTreeMap::from([(Section::Policies, BTreeMap::from([(CLOSED.to_owned(), 2)]))]),
             shared: BTreeMap::new(),
+            counters: BTreeMap::new(),
             consumers: BTreeMap::new(),
             roles: BTreeMap::new(),
             role_names: BTreeMap::new(),
@@ -325,6 +335,20 @@ impl Draft {
         self.roles.entry(("file", path.to_owned())).or_insert_with(|| free_name(names, &wanted)).clone()
     }
 
+    /// The name for a resource with state, such as a count or the health of targets. Each `--site` has its own.
+    fn name_in_site(&self, wanted: &str) -> String {
+        let Some(site) = self.choices.site.as_ref().filter(|_| self.source != ImportSource::Openapi) else {
+            return wanted.to_owned();
+        };
+        let suffix = stable_name(&site.chars().take(SITE_CHARS_MAX).collect::<String>(), site);
+        // A copy is named after its original.
+        if wanted.contains(&suffix) {
+            return wanted.to_owned();
+        }
+        let label: String = valid_name(wanted).chars().take(PLAIN_BYTES_MAX - suffix.len() - 1).collect();
+        format!("{label}-{suffix}")
+    }
+
     fn name_of_unnamed(&self, label: &str, identity: &str) -> String {
         if self.choices.unique_names { stable_name(label, identity) } else { label.to_owned() }
     }
@@ -391,13 +415,15 @@ impl Draft {
     }
 
     /// Returns the name of an identical resource, creating it if necessary, so that shared resources are written once.
+    /// A counter of the source needs [`Self::limit_for`] instead.
     pub fn shared(&mut self, section: Section, wanted: &str, fields: Value, remarks: Vec<Remark>) -> String {
         let key = (section, format!("{wanted} {fields}"));
         if let Some(name) = self.shared.get(&key) {
             return name.clone();
         }
         self.budget.spend(key.1.len(), BYTES_PER_OUTPUT_BYTE);
-        let name = self.name(section, wanted);
+        let has_state = section == Section::Upstreams && wanted != NOWHERE;
+        let name = self.name(section, &if has_state { self.name_in_site(wanted) } else { wanted.to_owned() });
         self.shared.insert(key, name.clone());
         self.put(section, name.clone(), fields, remarks);
         name
@@ -499,8 +525,7 @@ fn free_name(taken: &mut TakenNames, wanted: &str) -> String {
 /// `wanted`, without what a name cannot have.
 pub fn valid_name(wanted: &str) -> String {
     let allowed = |letter: char| if letter.is_ascii_alphanumeric() || "._-+@".contains(letter) { letter } else { '-' };
-    // Leave room for a numeric suffix.
-    let plain: String = wanted.chars().map(allowed).take(Name::BYTES_MAX - 8).collect();
+    let plain: String = wanted.chars().map(allowed).take(PLAIN_BYTES_MAX).collect();
     let plain = plain.trim_matches(|letter: char| !letter.is_ascii_alphanumeric());
     if plain.is_empty() { "unnamed" } else { plain }.to_owned()
 }

@@ -1,6 +1,6 @@
 //! Translates limits of the forms "N requests in M seconds" and "N requests at once".
 
-use crate::draft::{Draft, RouteDraft, Section};
+use crate::draft::{Draft, RouteDraft};
 use serde_json::{Map, Value, json};
 
 /// Why a route is closed whose limit is a variable, or too small to express.
@@ -59,8 +59,15 @@ pub fn in_flight(places: u64) -> Option<Map<String, Value>> {
         .then(|| Map::from_iter([("in_flight".to_owned(), json!(places))]))
 }
 
-/// Adds a limit, or reuses an identical one of the same name.
-pub fn put(draft: &mut Draft, wanted: &str, rule: Map<String, Value>, per: &str, is_of_node: bool) -> String {
+/// Adds a limit, or reuses an identical one for the same counter.
+pub fn put(
+    draft: &mut Draft,
+    counter: &str,
+    wanted: &str,
+    rule: Map<String, Value>,
+    per: &str,
+    is_of_node: bool,
+) -> String {
     let mut fields = rule;
     fields.insert("per".to_owned(), json!(per));
     if is_of_node {
@@ -68,7 +75,7 @@ pub fn put(draft: &mut Draft, wanted: &str, rule: Map<String, Value>, per: &str,
     } else {
         bound_subjects(&mut fields, per);
     }
-    draft.shared(Section::Limits, wanted, Value::Object(fields), Vec::new())
+    draft.limit_for(counter, wanted, fields)
 }
 
 /// Sets `max_subjects` on a cluster-wide limit that needs it.

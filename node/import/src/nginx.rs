@@ -18,6 +18,7 @@ mod headers;
 mod limit;
 mod location;
 mod names;
+mod page_headers;
 mod rewritten;
 mod search;
 mod server;

@@ -54,6 +54,8 @@ type ChosenLimit<'t, 'a> = (&'t str, &'t ScopedLimit<'a>, bool);
 /// A limit while its plans are collected.
 struct PlannedLimit {
     name: String,
+    /// The counter of the source that it stands for.
+    counter: String,
     /// Its fields without the amount.
     counting: Map<String, Value>,
     /// The window of a quota.
@@ -169,8 +171,10 @@ pub fn apply(
                 new.counting.insert("per".to_owned(), per);
             }
             let amount = Value::Object(new.amount.take().unwrap_or_default());
-            let is_same =
-                |old: &PlannedLimit| (&old.name, &old.counting, &old.window) == (&new.name, &new.counting, &new.window);
+            let is_same = |old: &PlannedLimit| {
+                (&old.name, &old.counter, &old.counting, &old.window)
+                    == (&new.name, &new.counter, &new.counting, &new.window)
+            };
             let at = limits.iter().position(is_same).unwrap_or(limits.len());
             if at == limits.len() {
                 limits.push(new);
@@ -181,7 +185,7 @@ pub fn apply(
             draft.remark_once(remark);
         }
     }
-    for PlannedLimit { name, counting, window, amount, plans } in limits {
+    for PlannedLimit { name, counter, counting, window, amount, plans } in limits {
         let none = match window {
             Some(window) => ("quota".to_owned(), json!(format!("{QUOTA_MAX}/{window}"))),
             None => ("rate".to_owned(), json!(RATE_MAX)),
@@ -189,7 +193,7 @@ pub fn apply(
         let mut fields = amount.unwrap_or_else(|| Map::from_iter([none]));
         fields.extend(counting);
         fields.extend((!plans.is_empty()).then(|| ("plans".to_owned(), Value::Object(plans))));
-        let name = draft.shared(Section::Limits, &name, Value::Object(fields), Vec::new());
+        let name = draft.limit_for(&counter, &name, fields);
         if !route.limits.contains(&name) {
             route.limits.push(name);
         }
@@ -220,7 +224,8 @@ fn limits_of(
         let (amount, counting): (Map<_, _>, Map<_, _>) =
             fields.into_iter().partition(|(key, _)| AMOUNT.contains(&key.as_str()));
         let window = amount.get("quota").and_then(|quota| Some(quota.as_str()?.split_once('/')?.1.to_owned()));
-        Some(PlannedLimit { name: entry.name, counting, window, amount: Some(amount), plans: Map::new() })
+        let counter = scratch.counter_of(&entry.name)?.to_owned();
+        Some(PlannedLimit { name: entry.name, counter, counting, window, amount: Some(amount), plans: Map::new() })
     });
     limits.collect()
 }

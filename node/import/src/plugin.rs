@@ -34,6 +34,8 @@ pub struct PluginUse<'a> {
     pub line: u32,
     /// The name of the plugin's owner, used to name derived resources.
     pub owner: String,
+    /// Tells the owner from all others, even those of the same name. A plugin has one counter in each scope.
+    pub scope: String,
     /// The settings that APISIX keeps for all instances of the plugin.
     pub metadata: Lookup<'a>,
 }
@@ -41,7 +43,15 @@ pub struct PluginUse<'a> {
 impl<'a> PluginUse<'a> {
     pub fn new(name: &str, config: Lookup<'a>, line: u32, owner: &str) -> Self {
         let owner = owner.chars().take(machine::Name::BYTES_MAX * 8).collect();
-        Self { name: name.to_owned(), config, line, owner, metadata: Lookup::default() }
+        Self { name: name.to_owned(), config, line, owner, scope: String::new(), metadata: Lookup::default() }
+    }
+
+    /// Identifies the plugin's counter. Plugins share one if they have the same text in the field `shared_by`.
+    pub fn counter(&self, shared_by: Option<&str>) -> String {
+        match shared_by.and_then(|field| self.config.get(field).text()) {
+            Some(shared) => format!("{} shared as {shared}", self.name),
+            None => format!("{} of {}", self.name, self.scope),
+        }
     }
 
     /// The cost of applying the plugin to one more route, without reading its configuration.

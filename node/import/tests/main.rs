@@ -2,6 +2,8 @@
 
 mod assignments;
 mod callers;
+mod counters;
+mod error_pages;
 mod idioms;
 mod in_flight;
 mod ordered_rules;

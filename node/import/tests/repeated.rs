@@ -18,13 +18,13 @@ const JWT_USER: &str =
     "consumers: [{ username: c, plugins: { jwt-auth: { key: k, secret: k2dddd3333eeee4444ffff5555gggg6666 } } }]";
 const KEY_CHECK: &str = "if ($http_x_api_key != tulip) { return 401; }";
 
-fn chosen(source: ImportSource, text: &str, choices: &ImportChoices) -> Imported {
+pub fn chosen(source: ImportSource, text: &str, choices: &ImportChoices) -> Imported {
     let translation = import::translate_with(source, "in.yaml", text, &|_: &str| Ok(Vec::new()), choices).unwrap();
     let file = tree::to_json(&tree::read("output", &translation.resources).unwrap()).unwrap();
     Imported(translation, file)
 }
 
-fn names(imported: &Imported, section: &str) -> Vec<String> {
+pub fn names(imported: &Imported, section: &str) -> Vec<String> {
     imported.1[section].as_object().unwrap().keys().cloned().collect()
 }
 

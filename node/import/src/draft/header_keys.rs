@@ -45,8 +45,8 @@ impl Draft {
         };
         let message = format!(
             "limit {limit}: it counted by the header {name} after that was set or removed, but limits see only the \
-             request as it arrived, so a client can evade it by sending other values: set `per` to consumer, \
-             claim:NAME, ip or route"
+             request as it arrived, so all honest users, who do not send it, share one count, and a client can evade \
+             it by sending other values: set `per` to consumer, claim:NAME, ip or route"
         );
         self.remark_on(route, RemarkKind::Exposed, &message);
     }

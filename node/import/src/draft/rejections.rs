@@ -2,7 +2,7 @@
 //! one for each rule. Importers record each rule's status, and the finished route reports those that it does not keep.
 
 use super::{Draft, RouteDraft};
-use crate::remark::RemarkKind;
+use crate::{ImportSource, answer::ResponseDraft, remark::RemarkKind};
 
 impl RouteDraft {
     /// Records the status that the old gateway sent to some `requests`. `problem` is their entry in `errors`.
@@ -34,6 +34,13 @@ impl RouteDraft {
 impl Draft {
     /// Reports the rejections of a finished route that get another status.
     pub(super) fn report_statuses(&mut self, route: &RouteDraft) {
+        let has_444 = matches!(route.answer, Some(ResponseDraft::Fixed { status: 444, .. }))
+            || route.errors.keys().any(|problem| route.status_of(problem) == 444);
+        if has_444 && matches!(self.source, ImportSource::Nginx | ImportSource::Kong | ImportSource::Apisix) {
+            let message = "clients get a response with the status 444, whereas the old gateway may have closed the \
+                           connection: set a standard status in `errors` or `respond`";
+            self.remark_on(route, RemarkKind::Changed, message);
+        }
         for (problem, old, requests) in route.rejections.iter().filter(|_| !route.guard.is_closed) {
             let new = route.status_of(problem);
             if new != *old {

@@ -78,6 +78,8 @@ pub struct RouteDraft {
     /// What the old gateway rejected: the entry of `errors`, its status, and a description of the requests.
     pub rejections: BTreeSet<(&'static str, u64, String)>,
     pub limits: Vec<String>,
+    /// The value of nginx's `$server_name`, by which a limit may have counted.
+    pub server_name: String,
     pub request_headers: HeaderEdits,
     pub response_headers: HeaderEdits,
     /// `10MiB`
@@ -242,6 +244,7 @@ impl Draft {
         self.report_header_keys(route);
         self.report_copied_credentials(route);
         self.report_statuses(route);
+        self.report_server_counts(route);
         self.copy_upstreams(route);
         if route.guard.reads_address() && !route.guard.is_closed {
             let message = "address rules test the address that connects to the gateway: list any load balancer in \

@@ -1,15 +1,20 @@
 //! Limits that count `per: route` in place of a count for a host, a server or one route of the old gateway. Whether that
 //! is the same count shows only when all routes are written.
 
-use super::{Draft, DraftBody, Section};
+use super::{Draft, DraftBody, RouteDraft, Section};
 use crate::remark::{Remark, RemarkKind, plain};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+
+const DIVIDED: &str =
+    "each route now counts separately, so together they admit more requests: divide the amount among them";
 
 /// What had one count in the old gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OldCount {
     EachHost,
+    /// Each `server_name` of nginx.
+    EachServer,
     AllRequests,
 }
 
@@ -17,6 +22,17 @@ impl Draft {
     /// Records a limit that counts `per: route`. `source` has its position, and the beginning of its remarks.
     pub fn counts_by_route(&mut self, limit: &str, old: OldCount, source: Remark) {
         self.route_counts.entry(limit.to_owned()).or_insert((old, source));
+    }
+
+    /// Reports the limits of a finished route whose count it shared with an earlier route of the same server name.
+    pub(super) fn report_server_counts(&mut self, route: &RouteDraft) {
+        for limit in &route.limits {
+            let Some((OldCount::EachServer, source)) = self.route_counts.get(limit).cloned() else { continue };
+            if !self.is_news(&format!("limit {limit} of server {}", route.server_name)) {
+                let message = plain(&format!("{}: {DIVIDED}", source.message));
+                self.remark_once(Remark { kind: RemarkKind::Exposed, message, ..source });
+            }
+        }
     }
 
     /// Reports the recorded limits whose count is now divided among routes, or shared by hosts.
@@ -36,10 +52,8 @@ impl Draft {
         for (limit, routes) in users {
             let Some((old, source)) = recorded.get(limit) else { continue };
             let (kind, text) = match old {
-                _ if routes.len() > 1 && (*old == OldCount::AllRequests || may_share_a_host(&routes)) => (
-                    RemarkKind::Exposed,
-                    "each route now counts separately, so together they admit more requests: divide the amount among them",
-                ),
+                OldCount::AllRequests if routes.len() > 1 => (RemarkKind::Exposed, DIVIDED),
+                OldCount::EachHost if routes.len() > 1 && may_share_a_host(&routes) => (RemarkKind::Exposed, DIVIDED),
                 OldCount::EachHost if routes.iter().any(|hosts| hosts.len() > 1 || is_open_ended(hosts)) => (
                     RemarkKind::Changed,
                     "all hosts of a route now share one count instead of one each: raise the amount, or split the route",

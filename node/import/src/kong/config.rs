@@ -178,6 +178,7 @@ impl<'a> Config<'a> {
                 let service = of_service.map_or(Some(service), |name| services.get(&name).copied().map(Some));
                 // `options::report` names a reference to something that is not in the file.
                 let (Some(route), Some(service)) = (route, service) else { continue };
+                plugin.scope = scope(route, service);
                 if !placed.insert((route, service, plugin.name.clone())) && !is_filter {
                     say(
                         RemarkKind::Exposed,
@@ -307,7 +308,12 @@ pub fn reference(node: Lookup<'_>) -> Option<String> {
     name.text()
 }
 
-/// The name for an entity's limits. Entities without a name must not share one, or they would share a count.
+/// The scope of a plugin for the route and the service with these indexes. Kong counts separately for each such pair.
+pub fn scope(route: Option<usize>, service: Option<usize>) -> String {
+    format!("{route:?} {service:?}")
+}
+
+/// The name for an entity's limits.
 pub fn owner_name(node: Lookup<'_>, kind: &str, index: usize) -> String {
     node.get("name").text().unwrap_or_else(|| format!("{kind}-{}", index + 1))
 }

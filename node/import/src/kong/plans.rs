@@ -65,9 +65,10 @@ impl<'a> ScopedLimits<'a> {
                 let of_route = route.and_then(|index| Some(owner_name(config.routes.get(index)?.node, "route", index)));
                 let of_service =
                     || service.and_then(|index| Some(owner_name(config.services.get(index)?.node, "service", index)));
-                let scope = of_route.or_else(of_service).unwrap_or_else(|| "all".to_owned());
+                let owner = of_route.or_else(of_service).unwrap_or_else(|| "all".to_owned());
                 let name = node.get("name").text().unwrap_or_default();
-                let plugin = PluginUse::new(&name, node.get("config"), node.get("name").line(), &scope);
+                let mut plugin = PluginUse::new(&name, node.get("config"), node.get("name").line(), &owner);
+                plugin.scope = super::config::scope(route, service);
                 let is_of_group = caller.0;
                 found.entry(caller).or_default().push(ScopedLimit { plugin, is_of_group, route, service });
             }

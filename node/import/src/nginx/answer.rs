@@ -9,6 +9,9 @@ use crate::{
 };
 use resources::document::RedirectTarget;
 
+/// The statuses for which nginx closes the connection without a response, unless `return` has a body.
+pub const CLOSING: [u16; 3] = [408, 444, 499];
+
 /// Endings of a URL that stand for the request's query.
 const QUERY: [&str; 4] = ["$is_args$args", "$is_args$query_string", "?$args", "?$query_string"];
 

@@ -1,6 +1,11 @@
 //! Translates `error_page` if its location returns a fixed body. Like nginx, the gateway replaces only its own errors.
 
-use super::{BlockScope, answer, flow, remark, server::NginxServer, syntax::Directive};
+use super::{
+    BlockScope, answer, flow, page_headers, remark,
+    search::{LocationKind, NginxLocation},
+    server::NginxServer,
+    syntax::Directive,
+};
 use crate::{
     answer::ResponseDraft,
     draft::{Draft, RouteDraft},
@@ -12,8 +17,16 @@ use serde_json::{Map, Value, json};
 const STOCK_PAGES: [&str; 2] = ["/50x.html", "/404.html"];
 const STOCK_ROOTS: [&str; 2] = ["html", "/usr/share/nginx/html"];
 
-/// The response that replaces an error of nginx. Reports a page that cannot be imported.
-pub fn find(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>, status: u16) -> Option<ResponseDraft> {
+/// Directives that change a page although its location begins with `return`, and that nothing else reads or reports.
+const UNREAD: [&str; 3] = ["charset", "limit_except", "types"];
+
+/// The response that replaces an error of nginx, after its location. Reports a page that cannot be imported.
+pub fn find<'s, 'a>(
+    draft: &mut Draft,
+    server: &'s NginxServer<'a>,
+    scope: &BlockScope<'_>,
+    status: u16,
+) -> Option<(&'s NginxLocation<'a>, ResponseDraft)> {
     let page = page_for(scope, status)?;
     let target = page.words.last()?;
     let found = server.search.find(draft, target).and_then(|location| {
@@ -24,8 +37,16 @@ pub fn find(draft: &mut Draft, server: &NginxServer<'_>, scope: &BlockScope<'_>,
             Some(written) => written.parse().ok()?,
             None => status,
         };
-        answer::fixed(&location.scope, status, step.word(1)).ok()
+        Some((location, answer::fixed(&location.scope, status, step.word(1)).ok()?))
     });
+    let inside = found.iter().flat_map(|(location, _)| location.directive.inside());
+    for unread in inside.filter(|one| UNREAD.contains(&one.name.as_str()) && !is_default_charset(one)) {
+        let message = format!(
+            "`{}` in the location of an error_page is not imported: check the page in `errors` or `respond`",
+            unread.name
+        );
+        draft.remark_once(remark(RemarkKind::Missing, unread, message));
+    }
     if found.is_none() && is_stock(draft, server, page) {
         let message = format!(
             "error_page: clients get the gateway's standard error instead of nginx's stock {}: if you changed that file, \
@@ -53,15 +74,25 @@ pub fn apply(
     let refusals =
         [(asks_password, "unauthenticated", 401), (guard.reads_address() && guard.guests.is_none(), "forbidden", 403)];
     let refusals = refusals.into_iter().filter(|(applies, ..)| *applies).map(|(_, problem, status)| (problem, status));
+    // A check of keys has set its status, and its body if `return` had one.
+    let of_keys =
+        route.errors.iter().filter(|(_, error)| error.get("body").is_none()).filter_map(|(problem, error)| {
+            let problem = ["unauthenticated", "forbidden"].into_iter().find(|own| own == problem)?;
+            Some((problem, u16::try_from(error.get("status")?.as_u64()?).ok()?))
+        });
     let errors = problems.into_iter().chain(limited.map(|(status, _)| ("rate-limited", status))).chain(refusals);
-    for (problem, status) in errors {
+    let own = scope;
+    for (problem, status) in errors.chain(of_keys).collect::<Vec<_>>() {
         let scope = limited.filter(|_| problem == "rate-limited").map_or(scope, |(_, scope)| scope);
         match (find(draft, server, scope, status), page_for(scope, status)) {
-            (Some(response @ ResponseDraft::Fixed { status: 400.., .. }), _) => replace(route, problem, &response),
+            (Some((page, response @ ResponseDraft::Fixed { status: 400.., .. })), _) => {
+                replace(route, problem, &response);
+                page_headers::of_error(draft, &page.scope, own, problem, route);
+            }
             (Some(_), Some(page)) => report(draft, page),
             _ => {}
         }
-        if problem == "rate-limited" && status != 429 {
+        if problem == "rate-limited" && !matches!(status, 429 | 444) {
             route.errors.entry(problem).or_insert_with(|| json!({ "status": status }));
         }
     }
@@ -83,6 +114,12 @@ pub fn apply(
     }
 }
 
+/// Whether a location exists only for a page that comes with nginx.
+pub fn serves_only_stock_page(location: &NginxLocation<'_>) -> bool {
+    let (kind, path) = location.kind();
+    kind == LocationKind::Exact && STOCK_PAGES.contains(&path) && has_only_stock_files(location)
+}
+
 /// Makes a route respond to one kind of rejection with a fixed response.
 pub fn replace(route: &mut RouteDraft, problem: &str, response: &ResponseDraft) {
     let ResponseDraft::Fixed { status, content_type, body } = response else { return };
@@ -93,18 +130,25 @@ pub fn replace(route: &mut RouteDraft, problem: &str, response: &ResponseDraft) 
 }
 
 fn page_for<'a>(scope: &BlockScope<'a>, status: u16) -> Option<&'a Directive> {
-    scope.nearest(&["error_page"]).into_iter().find(|page| page.words.contains(&status.to_string()))
+    let page = scope.nearest(&["error_page"]).into_iter().find(|page| page.words.contains(&status.to_string()));
+    page.filter(|_| !answer::CLOSING.contains(&status))
+}
+
+fn is_default_charset(directive: &Directive) -> bool {
+    directive.name == "charset" && ["utf-8", "off"].iter().any(|one| directive.word(0).eq_ignore_ascii_case(one))
 }
 
 /// Whether a page is the file that comes with nginx, and keeps the error's status.
 fn is_stock(draft: &mut Draft, server: &NginxServer<'_>, page: &Directive) -> bool {
     let Some(target) = page.words.last().filter(|target| STOCK_PAGES.contains(&target.as_str())) else { return false };
     !page.words.iter().any(|word| word.starts_with('='))
-        && server.search.find(draft, target).is_some_and(|location| {
-            let root = location.scope.nearest_one("root").map_or("html", |one| one.word(0));
-            STOCK_ROOTS.contains(&root.trim_end_matches('/'))
-                && location.directive.inside().iter().all(|one| matches!(one.name.as_str(), "root" | "internal"))
-        })
+        && server.search.find(draft, target).is_some_and(has_only_stock_files)
+}
+
+fn has_only_stock_files(location: &NginxLocation<'_>) -> bool {
+    let root = location.scope.nearest_one("root").map_or("html", |one| one.word(0));
+    STOCK_ROOTS.contains(&root.trim_end_matches('/'))
+        && location.directive.inside().iter().all(|one| matches!(one.name.as_str(), "root" | "internal"))
 }
 
 fn report(draft: &mut Draft, page: &Directive) {

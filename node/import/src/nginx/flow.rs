@@ -58,6 +58,8 @@ pub struct FlowState<'f, 'a> {
     pub location: Option<&'f NginxLocation<'a>>,
     /// The location whose `try_files` led here.
     pub tried: Option<&'f NginxLocation<'a>>,
+    /// The location of the `error_page` that responds.
+    pub page: Option<&'f NginxLocation<'a>>,
     /// The location's last `if` that held. Its settings apply.
     pub branch: Option<&'a Directive>,
     /// A directive that may have rejected the requests and is not imported, with the reason.
@@ -361,6 +363,11 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         let scope = self.scope(state);
         if guard::denies_all(&scope) {
             return self.refuse(location.directive, 403, requests, state, rules);
+        }
+        if error_page::serves_only_stock_page(location) {
+            let message = "nginx's stock error pages are not served, so requests for their own paths get 404";
+            self.draft.remark_once(remark(RemarkKind::Changed, location.directive, message));
+            return self.refuse(location.directive, 404, requests, state, rules);
         }
         let pass = location::pass(state);
         let fallback = location.scope.here("try_files").next().and_then(|files| files.words.last());

@@ -21,7 +21,7 @@ use crate::{
 /// Maximum entries of a `map` whose variable a header uses. Each may become a route.
 const MAP_ENTRIES_MAX: usize = 32;
 /// The statuses to which `add_header` applies without `always`.
-const ADDED_STATUSES: [u16; 10] = [200, 201, 204, 206, 301, 302, 303, 304, 307, 308];
+pub const ADDED_STATUSES: [u16; 10] = [200, 201, 204, 206, 301, 302, 303, 304, 307, 308];
 /// Variables of nginx, and the template for each.
 const VARIABLES: [(&str, &str); 15] = [
     ("remote_addr", "{ip}"),
@@ -273,7 +273,7 @@ fn cors_of(draft: &mut Draft, source: &ActionSource<'_, '_>, added: &mut Vec<&Di
 }
 
 /// A header's value; `None` if it is empty.
-fn value(
+pub fn value(
     scope: &BlockScope<'_>,
     mapped: Option<MappedValue<'_>>,
     name: &str,
@@ -385,7 +385,7 @@ fn is_managed(header: &Directive) -> bool {
 }
 
 /// Whether an `add_header` says what the gateway's responses say without a rule.
-fn is_always_sent(header: &Directive) -> bool {
+pub fn is_always_sent(header: &Directive) -> bool {
     matches!(
         (header.word(0).to_ascii_lowercase().as_str(), header.word(1).to_ascii_lowercase().as_str()),
         ("x-request-id", "$request_id") | ("connection", "keep-alive")

@@ -5,7 +5,7 @@ mod zones;
 
 pub use zones::ZoneUses;
 
-use super::{BlockScope, location::ActionSource, remark, syntax::Directive};
+use super::{BlockScope, answer::CLOSING, location::ActionSource, remark, syntax::Directive};
 use crate::{
     draft::{Draft, OldCount, RouteDraft},
     limit,
@@ -25,6 +25,8 @@ pub fn apply<'s, 'a>(
     route: &mut RouteDraft,
 ) -> Option<(u16, &'s BlockScope<'a>)> {
     let (mut of_guests, mut statuses) = (Vec::new(), Vec::new());
+    let first_name = source.scope.nearest(&["server_name"]).first().map_or("", |one| one.word(0));
+    route.server_name = first_name.trim_start_matches('.').to_ascii_lowercase();
     for name in DIRECTIVES {
         // A request is checked once, in the first location that has the directive.
         let tried = source.state.tried.map(|location| &location.scope);
@@ -52,6 +54,14 @@ pub fn apply<'s, 'a>(
     route.anonymous_limits = (of_guests != route.limits).then_some(of_guests);
     // A route has one status for all of its limits. The first that rejects requests decides it.
     let (_, _, status, scope) = *statuses.iter().min_by_key(|(is_dry, ..)| *is_dry)?;
+    for (_, name, own, scope) in statuses.iter().filter(|(is_dry, _, own, _)| !is_dry && CLOSING.contains(own)) {
+        let message = format!(
+            "`{name}_status {own}` closed the connection, but clients now get a response: set its status in \
+             `errors.rate-limited`"
+        );
+        let setting = scope.nearest_one(&format!("{name}_status")).unwrap_or(source.cause);
+        draft.remark_once(remark(RemarkKind::Changed, setting, message));
+    }
     for (_, name, other, _) in statuses.iter().filter(|(is_dry, _, other, _)| !is_dry && *other != status) {
         route.rejected_with("rate-limited", (*other).into(), format!("requests that {name} rejected"));
     }
@@ -80,7 +90,7 @@ fn put(
         false => (used.word(1).parse().ok().and_then(limit::in_flight), "number"),
     };
     let label = format!("{} {name}", zone.name);
-    let (Some(per), Some(mut fields)) = (subject(zone.word(0)), rule) else {
+    let (Some(per), Some(mut fields)) = (subject(&key(zone)), rule) else {
         let message = format!(
             "{label}: unsupported key or {what}, so the limit is not imported: add a limit per IP address, header or route"
         );
@@ -110,13 +120,13 @@ fn report_key(draft: &mut Draft, zone: &Directive, label: &str, limit: &str, per
              add a route without the limit that matches `present: false`"
         );
         draft.remark_once(remark(RemarkKind::Changed, zone, message));
-    } else if per == "route" && zone.word(0).ends_with("uri") {
+    } else if per == "route" && key(zone).ends_with("uri") {
         let message = format!(
             "{label}: all paths of a route now share one limit instead of one each: raise the amount, or split the route"
         );
         draft.remark_once(remark(RemarkKind::Changed, zone, message));
     } else if per == "route" {
-        let old = if zone.word(0) == "$host" { OldCount::EachHost } else { OldCount::AllRequests };
+        let old = if key(zone) == "$host" { OldCount::EachHost } else { OldCount::EachServer };
         draft.counts_by_route(limit, old, remark(RemarkKind::Changed, zone, label));
     }
 }
@@ -142,6 +152,12 @@ fn rate(text: &str) -> Option<String> {
         _ => return None,
     };
     Some(format!("{}/{unit}", number.parse::<u64>().ok().filter(|number| *number > 0)?))
+}
+
+/// A zone's key, with `${name}` spelled as `$name`.
+fn key(zone: &Directive) -> String {
+    let braced = zone.word(0).strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+    braced.map_or_else(|| zone.word(0).to_owned(), |name| format!("${name}"))
 }
 
 /// Maps a zone's key variable to a limit's `per`.

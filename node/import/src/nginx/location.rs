@@ -7,7 +7,7 @@ use super::{
     flow::FlowState,
     guard,
     headers::{self, MappedValue},
-    limit, remark,
+    limit, page_headers, remark,
     search::is_pass,
     server::NginxServer,
     syntax::Directive,
@@ -65,9 +65,12 @@ pub fn action(draft: &mut Draft, source: &ActionSource<'_, '_>, answer: Option<R
         defaults::apply(draft, source.shared, scope, pass(state), &mut route);
         error_page::apply(draft, server, scope, limited, &mut route);
     }
-    headers::of_response(draft, source, &mut route);
+    match state.page.filter(|page| page_headers::differ(&page.scope, scope)) {
+        Some(page) => page_headers::of_response(draft, &page.scope, &mut route),
+        None => headers::of_response(draft, source, &mut route),
+    }
     let has_body = route.answer.as_ref().is_none_or(|one| matches!(one, ResponseDraft::Fixed { status: 200, .. }));
-    route.compress = compression(scope).filter(|_| has_body);
+    route.compress = compression(state.page.map_or(scope, |page| &page.scope)).filter(|_| has_body);
     route
 }
 

@@ -127,7 +127,8 @@ fn put(
     let config = plugin.config;
     // Without Redis, APISIX counts per node.
     let is_of_node = config.get("policy").text().is_none_or(|policy| policy == "local");
-    let name = limit::put(draft, wanted, rule, per, is_of_node);
+    let counter = plugin.counter(Some("group").filter(|_| plugin.name == "limit-count"));
+    let name = limit::put(draft, &counter, wanted, rule, per, is_of_node);
     if per == "route" && (config.get("group").is_there() || !(route.name.is_empty() || plugin.owner == route.name)) {
         let text = "a count that several routes share is not supported, so each route has its own: divide the amount";
         plugin.remark_once(draft, route, RemarkKind::Exposed, text);

@@ -98,7 +98,16 @@ fn put(
     };
     // Each Kong node counts separately unless a shared store is configured.
     let is_local = plugin.config.either(&["policy", "strategy"]).text().is_none_or(|policy| policy == "local");
-    let name = limit::put(draft, &format!("{}-{window}", plugin.owner), rule, &per, is_local);
+    let namespace = Some("namespace").filter(|_| plugin.name == "rate-limiting-advanced");
+    let counter = format!("{window} {}", plugin.counter(namespace));
+    let name = limit::put(draft, &counter, &format!("{}-{window}", plugin.owner), rule, &per, is_local);
+    let is_first = draft.is_news(&format!("count {per} {counter}"));
+    let is_another = draft.is_news(&format!("count {per} {counter} in {name}")) && !is_first;
+    if is_another && plugin.config.get("namespace").is_there() {
+        let text = "its `namespace` is used with different amounts, which now count separately: give the routes one \
+                    limit, or lower the amounts";
+        plugin.remark_once(draft, route, RemarkKind::Exposed, text);
+    }
     if !route.limits.contains(&name) {
         route.limits.push(name);
     }

@@ -51,15 +51,14 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         state: FlowState<'f, 'a>,
         rules: &mut Vec<OrderedRule>,
     ) {
-        if status == 444 {
-            let message = "`return 444` closed the connection, but the route responds 404";
+        let sent = if matches!(status, 444 | 600..) { 404 } else { status };
+        if answer::CLOSING.contains(&status) {
+            let message = format!("`return {status}` closed the connection, but the route responds {sent}");
             self.draft.remark_once(remark(RemarkKind::Changed, cause, message));
         }
-        let page = error_page::find(self.draft, self.server, &self.scope(state), status);
-        let plain = || {
-            ResponseDraft::fixed(if matches!(status, 444 | 600..) { 404 } else { status.into() }, None, String::new())
-        };
-        self.emit(cause, page.or_else(plain), requests, state, rules);
+        let (page, response) = error_page::find(self.draft, self.server, &self.scope(state), status).unzip();
+        let response = response.or_else(|| ResponseDraft::fixed(sent.into(), None, String::new()));
+        self.emit(cause, response, requests, FlowState { page, ..state }, rules);
     }
 
     pub(super) fn redirect(

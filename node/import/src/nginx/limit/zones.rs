@@ -35,7 +35,7 @@ impl ZoneUses {
         amount: &str,
         mut fields: Map<String, Value>,
     ) -> String {
-        let name = draft.shared(Section::Limits, zone, Value::Object(fields.clone()), Vec::new());
+        let name = draft.limit_for(zone, zone, fields.clone());
         let amount = fields.remove(amount).and_then(|amount| amount.as_u64()).unwrap_or_default();
         let limit = ZoneLimit { amount, counting: fields, place: remark(RemarkKind::Changed, used, &used.name) };
         self.0.borrow_mut().entry(zone.to_owned()).or_default().entry(name.clone()).or_insert(limit);

@@ -80,8 +80,9 @@ fn put(
     is_local: bool,
 ) {
     let name = local_name(&middleware.name);
+    let counter = format!("{:?} {name}", is_local.then_some(&route.name));
     let name = if is_local { format!("{}-{name}", route.name) } else { name.to_owned() };
-    let limit = limit::put(draft, &name, rule, per, is_local);
+    let limit = limit::put(draft, &counter, &name, rule, per, is_local);
     if per == "route" {
         let label = format!("middleware {}: it counted by `requestHost`", middleware.name);
         draft.counts_by_route(&limit, OldCount::EachHost, draft.remark(RemarkKind::Changed, middleware.line, label));
