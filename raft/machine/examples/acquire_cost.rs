@@ -145,7 +145,7 @@ struct Node {
 }
 
 impl Node {
-    const fn new(id: NodeId) -> Self {
+    fn new(id: NodeId) -> Self {
         Self { id, request: 0, answer: AcquireReply::default() }
     }
 

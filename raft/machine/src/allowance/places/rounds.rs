@@ -27,7 +27,7 @@ const FAIRNESS_DIVISOR: u64 = 20;
 pub(super) struct RecallRounds {
     /// The number of the latest round. Rounds are numbered like allowances, so a new bucket continues the sequence.
     latest: u64,
-    stage: Stage,
+    stage: ProofStage,
     /// See [`super::PlaceGrant::full_round`].
     full_round: u64,
     /// When a request last found no free place.
@@ -38,7 +38,7 @@ pub(super) struct RecallRounds {
 
 /// How far the proof has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-enum Stage {
+enum ProofStage {
     /// Holders may have idle places.
     #[default]
     Unproven,
@@ -134,15 +134,15 @@ impl RecallRounds {
 
     /// Discards the proof so far, because a place is free or has changed hands.
     pub(super) const fn start_over(&mut self) {
-        self.stage = Stage::Unproven;
+        self.stage = ProofStage::Unproven;
     }
 
     /// Begins a round unless one is open, and returns whether it did.
     const fn begin_round(&mut self, next_id: &mut AllowanceId) -> bool {
         self.stage = match self.stage {
-            Stage::Unproven => Stage::Clearing,
-            Stage::Cleared => Stage::Proving,
-            Stage::Clearing | Stage::Proving => return false,
+            ProofStage::Unproven => ProofStage::Clearing,
+            ProofStage::Cleared => ProofStage::Proving,
+            ProofStage::Clearing | ProofStage::Proving => return false,
         };
         *next_id = next_id.saturating_add(1);
         self.latest = *next_id;
@@ -151,9 +151,9 @@ impl RecallRounds {
 
     const fn end_round(&mut self) {
         match self.stage {
-            Stage::Unproven | Stage::Cleared => {}
-            Stage::Clearing => self.stage = Stage::Cleared,
-            Stage::Proving => (self.stage, self.full_round) = (Stage::Cleared, self.latest),
+            ProofStage::Unproven | ProofStage::Cleared => {}
+            ProofStage::Clearing => self.stage = ProofStage::Cleared,
+            ProofStage::Proving => (self.stage, self.full_round) = (ProofStage::Cleared, self.latest),
         }
     }
 }
