@@ -15,7 +15,8 @@ pub use places::NoPlace;
 pub use session::{
     lease::Lease,
     ledger::{
-        Place, PlaceCover, PlaceTicket, RefreshSettings, Reservation, Reservations, Slot, TokenResult, admit, reserve,
+        PlaceCover, PlaceTicket, RefreshSettings, Reservation, Reservations, Slot, TakenPlace, TokenResult, admit,
+        reserve,
     },
     with_drift,
 };

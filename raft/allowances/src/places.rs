@@ -1,7 +1,7 @@
 //! Waits for a place of a limit on requests in flight. A request that finds an idle one does not come here: see
 //! [`Slot::take_place`].
 
-use crate::{Allowances, Place, PlaceCover, PlaceTicket, Slot, lock};
+use crate::{Allowances, PlaceCover, PlaceTicket, Slot, TakenPlace, lock};
 use machine::Name;
 use std::{collections::BTreeMap, future::poll_fn};
 use tokio::time::{Instant, timeout_at};
@@ -43,12 +43,12 @@ impl Allowances {
         slot.wait_for_place(limit, self.clock.boot_us())
     }
 
-    /// Waits until the node has a place for a request, or knows that all are in use. Check [`Place::is_valid`] before
+    /// Waits until the node has a place for a request, or knows that all are in use. Check [`TakenPlace::is_valid`] before
     /// admitting the request.
     ///
     /// # Errors
     /// [`NoPlace`].
-    pub async fn wait_for_place(&self, slot: &Slot, limit: u64, until: Instant) -> Result<Place, NoPlace> {
+    pub async fn wait_for_place(&self, slot: &Slot, limit: u64, until: Instant) -> Result<TakenPlace, NoPlace> {
         let (ticket, began) = (self.ask_for_place(slot, limit).ok_or(NoPlace::Full)?, Instant::now());
         let permit = self.place_waits.try_acquire();
         let waited =

@@ -10,7 +10,7 @@ use machine::{
     limit::Rule,
     member::NodeId,
 };
-use session::ledger::{Place, PlaceTicket};
+use session::ledger::{PlaceTicket, TakenPlace};
 use std::{
     collections::BTreeMap,
     task::{Poll, Waker},
@@ -35,7 +35,7 @@ pub enum PlaceEvent {
 /// The requests of one process.
 #[derive(Debug, Default)]
 pub struct Relay {
-    running: BTreeMap<u64, Place>,
+    running: BTreeMap<u64, TakenPlace>,
     /// Each with its duration, and the real time at which it gives up.
     waiting: Vec<(PlaceTicket, u64, u64)>,
     numbers: u64,
@@ -114,7 +114,7 @@ impl Node {
         }
     }
 
-    fn admit(&mut self, place: Place, lasts_us: u64, context: &mut Context<'_>) {
+    fn admit(&mut self, place: TakenPlace, lasts_us: u64, context: &mut Context<'_>) {
         self.relay.numbers += 1;
         self.relay.running.insert(self.relay.numbers, place);
         context.later.push((lasts_us, Wake::EndRelay { process: self.process, number: self.relay.numbers }));

@@ -77,7 +77,7 @@ struct TrackedRequest {
     cancellation: Option<Cancellation>,
     /// Whether the request waits for tokens. That wait has its own deadline, and ends with a check of the lease.
     waits_for_tokens: bool,
-    /// The earliest [`allowances::Place::epoch`] among its places, if it has any.
+    /// The earliest [`allowances::TakenPlace::epoch`] among its places, if it has any.
     place_epoch: Option<u64>,
     waker: Option<Waker>,
     /// The task that sends the upload, if that is not the request's own.

@@ -12,7 +12,7 @@ mod cell;
 mod cover;
 
 pub(super) use cell::PlaceCell;
-pub use cell::{Place, PlaceCounts, PlaceTicket};
+pub use cell::{PlaceCounts, PlaceTicket, TakenPlace};
 pub use cover::PlaceCover;
 
 use super::{ACQUIRE_BYTES_MAX, AcquireBuilder, Ledger, SLOTS_WITH_SHARES_MAX, Slot, bytes_of};

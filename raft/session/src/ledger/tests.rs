@@ -1,6 +1,7 @@
 //! The ledger's guarantees, one scenario each.
 
 use super::*;
+use machine::bucket::Limit;
 use machine::{
     Name, Tick, Wall,
     allowance::{AcquireReply, DeniedBucket, Grant},

@@ -15,7 +15,7 @@ use crate::{
         worker::Worker,
     },
 };
-use allowances::{NoPlace, Place, PlaceTicket, Slot};
+use allowances::{NoPlace, PlaceTicket, Slot, TakenPlace};
 use resources::{
     document::Scope,
     subject::{self, SubjectInputs},
@@ -31,15 +31,15 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub(crate) struct HeldPlaces {
     /// Nearly every request has at most this one, which needs no allocation.
-    first: Option<Place>,
+    first: Option<TakenPlace>,
     others: Option<Box<SmallVec<[HeldPlace; 2]>>>,
 }
 
 enum HeldPlace {
-    Cluster(Place),
+    Cluster(TakenPlace),
     Node(#[expect(dead_code, reason = "it is held until it is dropped")] LocalPlace),
     /// A place of a shadow limit, for which no request is aborted.
-    Shadow(#[expect(dead_code, reason = "it is held until it is dropped")] Place),
+    Shadow(#[expect(dead_code, reason = "it is held until it is dropped")] TakenPlace),
     /// The request has not waited for the cluster's reply on the shadow limit with this bit.
     Asked {
         ticket: PlaceTicket,
@@ -72,7 +72,7 @@ impl HeldPlaces {
     }
 
     /// The places of enforced cluster limits.
-    fn of_cluster(&self) -> impl Iterator<Item = &Place> {
+    fn of_cluster(&self) -> impl Iterator<Item = &TakenPlace> {
         let others = self.others.iter().flat_map(|others| others.iter());
         self.first
             .iter()
@@ -206,7 +206,7 @@ impl PlaceClaim<'_> {
     #[inline]
     fn register(self, places: &HeldPlaces) {
         if let Some(guard) = self.guard {
-            guard.set_place_epoch(places.of_cluster().map(Place::epoch).min());
+            guard.set_place_epoch(places.of_cluster().map(TakenPlace::epoch).min());
         }
     }
 

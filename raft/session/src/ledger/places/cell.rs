@@ -19,7 +19,7 @@ const ASK_AGAIN_MAX_DIVISOR: u64 = 20;
 
 /// One request's place. Dropping it frees the place.
 #[derive(Debug)]
-pub struct Place {
+pub struct TakenPlace {
     cell: Arc<PlaceCell>,
     epoch: u64,
     in_use: u64,
@@ -109,7 +109,7 @@ impl Slot {
     /// Read `now_us` as for [`crate::ledger::admit`].
     #[inline]
     #[must_use]
-    pub fn take_place(&self, limit: u64, now_us: u64) -> Option<Place> {
+    pub fn take_place(&self, limit: u64, now_us: u64) -> Option<TakenPlace> {
         // Check the lease first. One that follows the end of a tenancy takes effect only after the idle places are gone.
         let cell = self.places.get().filter(|cell| cell.cover.lease.is_valid(now_us))?;
         let mut state = cell.lock();
@@ -118,7 +118,7 @@ impl Slot {
         }
         state.used += 1;
         state.peak = state.peak.max(state.used);
-        Some(Place { cell: Arc::clone(cell), epoch: cell.cover.epoch(), in_use: state.used })
+        Some(TakenPlace { cell: Arc::clone(cell), epoch: cell.cover.epoch(), in_use: state.used })
     }
 
     /// Joins the requests that wait for a place. `None` rejects the request: this node alone has `limit` others running
@@ -147,7 +147,7 @@ impl Slot {
     }
 }
 
-impl Place {
+impl TakenPlace {
     /// See [`PlaceCover::first_epoch`].
     #[must_use]
     pub const fn epoch(&self) -> u64 {
@@ -167,7 +167,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for TakenPlace {
     #[inline]
     fn drop(&mut self) {
         self.cell.change(CellState::free);
@@ -175,12 +175,16 @@ impl Drop for Place {
 }
 
 impl PlaceTicket {
-    /// The request's place, or `None` if all are in use. Check [`Place::is_valid`] before admitting it. The result is
+    /// The request's place, or `None` if all are in use. Check [`TakenPlace::is_valid`] before admitting it. The result is
     /// given only once.
-    pub fn poll(&self, waker: &Waker) -> Poll<Option<Place>> {
+    pub fn poll(&self, waker: &Waker) -> Poll<Option<TakenPlace>> {
         let mut state = self.cell.lock();
         if let Some(result) = state.results.remove(&self.number) {
-            return Poll::Ready(result.map(|epoch| Place { cell: Arc::clone(&self.cell), epoch, in_use: state.used }));
+            return Poll::Ready(result.map(|epoch| TakenPlace {
+                cell: Arc::clone(&self.cell),
+                epoch,
+                in_use: state.used,
+            }));
         }
         if let Some(waiter) = state.position(self.number).and_then(|position| state.waiters.get_mut(position)) {
             waiter.waker = Some(waker.clone());

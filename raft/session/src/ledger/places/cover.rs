@@ -31,7 +31,7 @@ impl PlaceCover {
         Self { lease, lease_us, doubt_ends_us: AtomicU64::new(u64::MAX), epoch: AtomicU64::new(0) }
     }
 
-    /// Requests whose [`super::Place::epoch`] is below this must be aborted at `now_us`.
+    /// Requests whose [`super::TakenPlace::epoch`] is below this must be aborted at `now_us`.
     #[must_use]
     pub fn first_epoch(&self, now_us: u64) -> u64 {
         // The ledger changes these in the opposite order.

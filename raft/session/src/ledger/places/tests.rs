@@ -3,7 +3,7 @@
 
 use crate::{
     lease::Lease,
-    ledger::{Ledger, Place, RefreshSettings},
+    ledger::{Ledger, RefreshSettings, TakenPlace},
 };
 use machine::{
     At, Name, State, Tick, Wall,
@@ -78,7 +78,7 @@ impl Cluster {
         self.now_us = self.now_us.max(until_us);
     }
 
-    fn request(&mut self, node: usize) -> Option<Place> {
+    fn request(&mut self, node: usize) -> Option<TakenPlace> {
         let slot = self.ledgers[node].slot(&id(), self.limit, self.now_us);
         self.ledgers[node].open_places(&slot);
         if let Some(place) = slot.take_place(self.limit, self.now_us) {
@@ -113,7 +113,7 @@ fn a_light_caller_and_a_long_stream_write_no_entries() {
 fn idle_places_go_to_the_node_that_needs_them() {
     let mut cluster = Cluster::new(32);
     for node in [0, 1, 2, 0] {
-        let places: Vec<Place> = (0..32).map(|_| cluster.request(node).unwrap()).collect();
+        let places: Vec<TakenPlace> = (0..32).map(|_| cluster.request(node).unwrap()).collect();
         assert!((0..3).all(|node| cluster.request(node).is_none()));
         drop(places);
         cluster.pass(3 * SECOND_US);
@@ -133,7 +133,7 @@ fn a_node_that_uses_every_place_rejects_without_the_cluster() {
 #[test]
 fn a_lowered_limit_admits_nothing_until_the_count_is_below_it() {
     let mut cluster = Cluster::new(6);
-    let mut places: Vec<Place> = (0..6).map(|number| cluster.request(number % 3).unwrap()).collect();
+    let mut places: Vec<TakenPlace> = (0..6).map(|number| cluster.request(number % 3).unwrap()).collect();
     cluster.set_limit(3);
     for _ in 0..3 {
         places.pop();

@@ -1,0 +1,100 @@
+//! How the ledger follows the state that its node enforces: the limits, the feature level and the node's tenancy.
+
+use super::Ledger;
+use machine::{Feature, Name, allowance::BucketId, bucket::Limit};
+use std::sync::atomic::Ordering;
+
+impl Ledger {
+    /// Handles a limit whose rule changed or that was deleted (`None`). Discards its buckets' denials, both cached ones
+    /// and any in a reply still in flight. Closes standing shares granted under the old rule.
+    ///
+    /// Call it before a lease that requires the changed state takes effect.
+    pub fn limit_changed(&mut self, limit: &Name, now: Option<&Limit>, now_us: u64) {
+        let burst = now.map(|limit| limit.rule.burst());
+        let generation = now.map_or(u64::MAX, |limit| limit.generation);
+        let is_new = self.generations.insert(limit.clone(), generation) != Some(generation);
+        let is_quota = self.note_kind(limit, now);
+        let first = BucketId { limit: limit.clone(), subject: [].as_slice().into() };
+        let numbers: Vec<u64> =
+            self.numbers.range(&first..).take_while(|(id, _)| id.limit == *limit).map(|(_, number)| *number).collect();
+        for number in numbers {
+            // The edit may have ended the period in which the node's tokens were granted.
+            if self.keeps_book && is_new && (is_quota || self.accounts.get(&number).is_some_and(|it| it.is_quota())) {
+                self.retire(number, now_us);
+            }
+            let Some(account) = self.accounts.get_mut(&number) else { continue };
+            account.slot.places.get().into_iter().for_each(|cell| cell.retire());
+            if account.is_quota() != is_quota || account.slot.has_share_that(|_, _, granted| granted < generation) {
+                account.close_share(now_us);
+                self.check_requests.attach(account, is_quota, now_us);
+                self.schedule_check(number, now_us);
+            }
+            let burst = self.accounts.get(&number).and_then(|account| self.own_burst(account.slot.id())).or(burst);
+            let Some(account) = self.accounts.get_mut(&number) else { continue };
+            account.slot.refused_until_us.store(0, Ordering::Release);
+            account.outdated_request = self.requests;
+            if now.is_none() {
+                account.slot.take_debt();
+            }
+            if let Some(burst) = burst {
+                account.slot.burst.store(burst, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Adopts the feature level of the state that the node now enforces, with that state's limits and the number of the
+    /// node's tenancy. Call it before a lease that requires that state takes effect.
+    pub fn enforce_level<'a>(
+        &mut self,
+        level: u32,
+        limits: impl IntoIterator<Item = (&'a Name, &'a Limit)>,
+        tenancy: u32,
+        now_us: u64,
+    ) {
+        if Feature::Holds.is_at(level) {
+            self.enable_holds();
+        }
+        if Feature::Tallies.is_at(level) {
+            self.enable_tallies(limits, now_us);
+        }
+        if Feature::StickyShares.is_at(level) {
+            self.enable_sticky_shares();
+        }
+        if Feature::UsageLedger.is_at(level) && !std::mem::replace(&mut self.keeps_book, true) {
+            self.accounts.values_mut().for_each(|account| account.keeps_book = true);
+        }
+        if Feature::Shares.is_at(level) {
+            self.enforce_tenancy(tenancy, now_us);
+        }
+    }
+
+    /// Records the node's tenancy in the state it now enforces, and drops shares of earlier tenancies. The cluster has
+    /// counted those as spent, because it considered their process dead or without a lease. A quota's share is only
+    /// unconfirmed, so it is closed: the cluster then books what was spent and takes back the rest.
+    ///
+    /// Call it before a lease that requires that state takes effect, and only once the cluster supports standing
+    /// shares. No share is requested before the first call.
+    pub(super) fn enforce_tenancy(&mut self, number: u32, now_us: u64) {
+        if self.tenancy.replace(number).is_none_or(|before| before == number) {
+            return;
+        }
+        self.doubt_places(number, now_us);
+        for account in self.accounts.values_mut() {
+            if account.slot.has_share_that(|_, tenancy, _| tenancy < number) {
+                account.drop_share(now_us);
+                if account.is_quota() {
+                    account.recall(now_us);
+                    self.check_requests.add(account.slot.number);
+                }
+            }
+        }
+    }
+
+    /// Call it once the cluster supports [`machine::Feature::StickyShares`]. Closes of shares then return fractions of a
+    /// token, so a dry share can be exchanged without loss.
+    pub(super) fn enable_sticky_shares(&mut self) {
+        if !std::mem::replace(&mut self.returns_fractions, true) {
+            self.accounts.values_mut().for_each(|account| account.returns_fractions = true);
+        }
+    }
+}
