@@ -189,6 +189,19 @@ fn a_caller_with_as_many_loops_as_places_is_never_rejected() {
 }
 
 #[test]
+fn routes_share_the_places_of_a_limit_that_counts_all_requests() {
+    let rig = Rig::shared();
+    let (ctl, routes) =
+        (rig.cluster.ctl(), ["whole-a", "whole-b"].map(|name| route(name, "limits: [whole]")).join(", "));
+    ctl.apply(&format!("limits: {{ whole: {{ in_flight: 2, per: all }} }}\nroutes: {{ {routes} }}"));
+    let _streams = [rig.streams("whole-a", [1]), rig.streams("whole-b", [2])];
+    rig.assert_full("whole-a");
+    rig.assert_full("whole-b");
+    ctl.json(["limits", "override", "whole", "--subject", "all", "--in-flight", "3"]);
+    rig.send(3, "whole-a", "length").ok();
+}
+
+#[test]
 fn a_request_takes_one_place_whatever_its_cost() {
     let rig = Rig::shared();
     let route = route("costly", "limits: [costly], cost: 5");

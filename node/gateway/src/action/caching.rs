@@ -123,6 +123,8 @@ pub(crate) struct CacheFillContext {
     pub(crate) request: HeaderMap,
     asked_ms: u64,
     pub(crate) revision: u64,
+    /// Whether the request holds a place of a limit on requests in flight. No fetch may then outlast it.
+    holds_place: bool,
 }
 
 /// Looks up a cached response. If another request is fetching the same one, waits for it.
@@ -150,6 +152,7 @@ pub(crate) async fn find(
     let is_part = headers.contains_key(header::RANGE);
     let mut conditions = remove_conditions(headers);
     let revision = view.registry.revision;
+    let holds_place = !routed.access.limits.places.is_empty();
     let ask = |request: &HeaderMap| CacheFillContext {
         rules: Arc::clone(rules),
         route: route.name.clone(),
@@ -159,6 +162,7 @@ pub(crate) async fn find(
         request: request.clone(),
         asked_ms: worker.shared.clock.time().wall.0,
         revision,
+        holds_place,
     };
     let restore =
         |headers: &mut HeaderMap, conditions: Option<HeaderMap>| headers.extend(conditions.unwrap_or_default());
@@ -187,8 +191,13 @@ pub(crate) async fn find(
             Some((key, stored)) => {
                 let condition = stored.condition(now_ms);
                 if condition == CacheCondition::StaleWhileRevalidate
+                    && (!holds_place || (*method == Method::GET && !wishes.only_if_cached))
                     && let FlightRole::Fetch(fetching) = cache.turn(key, revision, since)
                 {
+                    if holds_place {
+                        // This request revalidates, and the others get the stale response meanwhile.
+                        break (Some(stored), Some(fetching));
+                    }
                     let fetch = CacheFetch {
                         question: ask(headers),
                         conditions: None,
@@ -335,7 +344,7 @@ impl CacheFetch {
             }
             return replaced;
         }
-        let conditions = self.conditions.clone();
+        let (conditions, holds_place) = (self.conditions.clone(), self.question.holds_place);
         let client = context.facts.counted_client();
         match self.keep(&worker, client, answer, now_ms) {
             StoreResult::Renewed(response, is_stored) => {
@@ -346,7 +355,7 @@ impl CacheFetch {
             }
             StoreResult::Stored(response, mut answer) => {
                 let known = conditions.and_then(|conditions| response.answer_if_known(&conditions, now_ms));
-                if let Some(known) = known {
+                if let Some(known) = known.filter(|_| !holds_place) {
                     // The upstream body is read to its end without the client.
                     return self::answer(known, "quorate; fwd=miss; stored");
                 }
@@ -435,7 +444,7 @@ impl CacheFetch {
             let answer = Response::from_parts(head, ResponseContent::whole(Bytes::new()));
             return StoreResult::Stored(Box::new(response), Box::new(answer));
         }
-        let (body, source) = filling::pipe(incoming, held, bytes_max);
+        let (body, source) = filling::pipe(incoming, held, bytes_max, question.holds_place);
         let key = question.place(&response);
         tokio::spawn(store(Arc::clone(&worker.shared), source, key, question, response.clone(), fetching));
         StoreResult::Stored(Box::new(response), Box::new(Response::from_parts(head, ResponseContent::stream(body))))

@@ -185,7 +185,8 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
         ChargeResult::Busy { place, why: NoPlace::Full } => {
             limits.meter(place, |meter| &meter.refused);
             limited.statuses.get_mut(place).into_iter().for_each(|status| status.left = 0);
-            (place, Rejection::new(ProblemType::RateLimited, Reason::NoPlace).retrying_after(1))
+            let rejection = Rejection::new(ProblemType::RateLimited, Reason::NoPlace).retrying_after(1);
+            (place, rejection.telling("too many requests are in flight at once"))
         }
         ChargeResult::Busy { place, why: NoPlace::Unavailable } => {
             limits.meter(place, |meter| &meter.unavailable);

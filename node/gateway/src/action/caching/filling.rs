@@ -1,7 +1,7 @@
 //! Stores a response while streaming it to its client. Each frame goes to the client as soon as it arrives. The
 //! upstream is read at its own pace and to the end, so that a slow or departed client does not delay the requests that
 //! wait for the response. If the body turns out to be too large, nothing is stored and it continues at the client's
-//! pace.
+//! pace. Under a limit on requests in flight, the reading ends with the client's request, which holds the place.
 
 use crate::{forward::upstream_body::ContentError, io::held::HeldBytes, message::ResponseContent};
 use bytes::Bytes;
@@ -25,6 +25,7 @@ struct Pipe {
     end: Option<Result<(), ContentError>>,
     /// The client has gone.
     is_deserted: bool,
+    ends_with_client: bool,
     client: Option<Waker>,
     upstream: Option<Waker>,
 }
@@ -45,8 +46,13 @@ pub(crate) struct FillSource {
 }
 
 /// Creates a pipe that feeds a body to both a client and the store.
-pub(super) fn pipe(incoming: ResponseContent, held: HeldBytes, bytes_max: usize) -> (FillingBody, FillSource) {
-    let pipe = Arc::<Mutex<Pipe>>::default();
+pub(super) fn pipe(
+    incoming: ResponseContent,
+    held: HeldBytes,
+    bytes_max: usize,
+    ends_with_client: bool,
+) -> (FillingBody, FillSource) {
+    let pipe = Arc::new(Mutex::new(Pipe { ends_with_client, ..Pipe::default() }));
     (FillingBody(Arc::clone(&pipe)), FillSource { pipe: FillSender(pipe), incoming, held, bytes_max })
 }
 
@@ -56,7 +62,11 @@ impl FillSource {
         let mut kept = Some(Vec::new());
         let mut too_long = Some(too_long);
         loop {
-            let next = std::future::poll_fn(|cx| Pin::new(&mut self.incoming).poll_frame(cx)).await;
+            let next = std::future::poll_fn(|cx| match Pin::new(&mut self.incoming).poll_frame(cx) {
+                Poll::Pending if self.pipe.is_abandoned(cx) => Poll::Ready(Some(Err(ContentError::Upstream))),
+                polled => polled,
+            });
+            let next = next.await;
             let frame = match next {
                 Some(Ok(frame)) => frame,
                 Some(Err(error)) => {
@@ -89,6 +99,15 @@ impl FillSource {
 }
 
 impl FillSender {
+    /// Whether the reading must end because the client has gone. If not, the task is woken when it goes.
+    fn is_abandoned(&self, cx: &Context<'_>) -> bool {
+        let mut pipe = self.0.lock();
+        if pipe.ends_with_client {
+            pipe.upstream = Some(cx.waker().clone());
+        }
+        pipe.ends_with_client && pipe.is_deserted
+    }
+
     /// Passes a frame on. Returns false if neither the client nor the store needs the rest.
     async fn push(&self, frame: Frame<Bytes>, is_kept: bool) -> bool {
         {

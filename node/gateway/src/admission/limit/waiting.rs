@@ -54,7 +54,7 @@ impl Drop for UnspentTokens<'_> {
     }
 }
 
-/// Obtains a request's tokens and then its places, and checks that the node may still admit it.
+/// Obtains a request's tokens and places, and then checks that the node may still admit it.
 ///
 /// # Errors
 /// If the node has lost its lease or the caller its access. Nothing is reserved then.
@@ -78,16 +78,10 @@ pub(crate) async fn wait(
     let (began_us, until) = (shared.clock.boot_us(), deadline(shared, limits.wait));
     let waiting = async {
         loop {
-            let held = match obtain(shared, parts, until, limits.admit_locally).await {
-                Ok(held) => held,
-                none => return Ok::<_, Rejection>(none),
+            let mut unspent = match obtain_all(places, parts, record, until).await {
+                Ok(unspent) => unspent,
+                Err(none) => return Ok::<_, Rejection>(Err(none)),
             };
-            // Returns the tokens also if the client leaves or the request is cancelled.
-            let mut unspent = UnspentTokens { held, worker };
-            match places.obtain(&mut record.limited, until).await {
-                Ok(is_isolated) => record.opt_outs.serve_isolated |= is_isolated,
-                Err(none) => return Ok(Err(none)),
-            }
             let Err(obstacle) = recheck.check(record) else { return Ok(Ok(std::mem::take(&mut unspent.held))) };
             drop(unspent);
             record.limited.free_places();
@@ -107,6 +101,28 @@ pub(crate) async fn wait(
     Ok(obtained)
 }
 
+/// Obtains tokens and places. The request holds no place while it waits for tokens. It asks for no tokens before it has
+/// had its places, because tokens that are granted for a rejected request stay on this node for a while.
+async fn obtain_all<'w>(
+    places: PlaceClaim<'w>,
+    parts: &[SlotCharge],
+    record: &mut AccessRecord,
+    until: Instant,
+) -> Result<UnspentTokens<'w>, NoTokens> {
+    let (worker, shared) = (places.worker, &places.worker.shared);
+    let is_denied = |(slot, cost): &SlotCharge| slot.refused_us(*cost, shared.clock.boot_us()).is_some();
+    if !places.limits.places.is_empty() && !parts.iter().any(is_denied) {
+        record.opt_outs.serve_isolated |= places.obtain(&mut record.limited, until).await?;
+        if let Ok(reserved) = allowances::reserve(parts, shared.clock.boot_us()) {
+            return Ok(UnspentTokens { held: reserved.into_iter().map(HeldCost::Cluster).collect(), worker });
+        }
+        record.limited.free_places();
+    }
+    let unspent = UnspentTokens { held: obtain(shared, parts, until, places.limits.admit_locally).await?, worker };
+    record.opt_outs.serve_isolated |= places.obtain(&mut record.limited, until).await?;
+    Ok(unspent)
+}
+
 /// When a wait that begins now ends. `wait` is the operator's `allowance_wait`.
 pub(super) fn deadline(shared: &Shared, wait: Option<Duration>) -> Instant {
     Instant::now() + wait.unwrap_or_else(|| shared.settings.allowances.outage().patience_left(&shared.settings.lease))
@@ -120,9 +136,6 @@ pub(super) async fn obtain(
     until: Instant,
     admit_locally: bool,
 ) -> ObtainedTokens {
-    if parts.is_empty() {
-        return Ok(SmallVec::new());
-    }
     let (allowances, lease) = (&shared.settings.allowances, &shared.settings.lease);
     let outage = allowances.outage();
     let is_local = || {
