@@ -87,12 +87,18 @@ pub enum SubjectPart<'a> {
     OwnSubject(&'a str),
 }
 
+impl SubjectPart<'static> {
+    /// The only subject of a limit with `per: all`.
+    pub const ALL: Self = Self::Subject(crate::kind::limit::ALL);
+}
+
 impl<'a> SubjectInputs<'a> {
     fn part(&self, per: &'a Per) -> SubjectPart<'a> {
         match per {
             Per::Key => self.key.map_or_else(|| self.subject(), SubjectPart::Key),
             Per::Consumer => self.consumer.map_or_else(|| self.subject(), SubjectPart::Name),
             Per::Route => SubjectPart::Name(self.route),
+            Per::All => SubjectPart::ALL,
             Per::Ip => SubjectPart::Ip(self.client),
             Per::Header(name) => header(self.headers, name),
             Per::Service(name) => self.supplied.map_or(SubjectPart::Absent, |headers| header(headers, name)),
@@ -273,6 +279,7 @@ mod tests {
             (vec![Per::Route, Per::Consumer], "orders\u{1f}acme"),
             (vec![Per::Ip], "2001:db8::/64"),
             (vec![Per::Issuer], "corp"),
+            (vec![Per::All], "all"),
             (vec![tenant()], "16477688c0e00699c6cfa4497a3612d7"),
             (
                 vec![Per::Key, tenant(), Per::Ip],

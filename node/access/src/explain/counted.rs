@@ -117,6 +117,7 @@ fn part<'a>(
                 .map_or(SubjectPart::Absent, |subject| SubjectPart::Subject(subject)),
         }),
         Per::Route => Some(SubjectPart::Name(route)),
+        Per::All => Some(SubjectPart::ALL),
         Per::Claim(path) => caller.and_then(|caller| caller.token()?.token.claim(path)).map(SubjectPart::Claim),
         Per::Ip => client.map(SubjectPart::Ip),
         Per::Header(_) | Per::Service(_) => None,

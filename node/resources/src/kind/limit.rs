@@ -28,10 +28,13 @@ use tokens::ClaimPath;
 const PARTS_MAX: usize = 8;
 /// Upper bound for `max_subjects`. With more, one limit could use up the cluster's buckets.
 const SUBJECTS_MAX: i64 = 1_000_000;
-const WHAT_PER: &str = "key, consumer, route, ip, issuer, attribute:NAME, header:NAME, claim:NAME or forward_auth:NAME";
+const WHAT_PER: &str =
+    "key, consumer, route, all, ip, issuer, attribute:NAME, header:NAME, claim:NAME or forward_auth:NAME";
 /// What `split_by` and `balance` share with `per`.
 const WHAT_PART: &str = "key, consumer, route, ip, header:NAME or claim:NAME";
 const ISSUER: &str = "issuer";
+/// The value of `per` that gives all requests one bucket, and the subject of that bucket.
+pub(crate) const ALL: &str = "all";
 const ATTRIBUTE_PREFIX: &str = "attribute:";
 const SERVICE_PREFIX: &str = "forward_auth:";
 
@@ -72,11 +75,12 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
         FieldSpec::new(
             "per",
             Is::Either(&[
-                Is::Suggested(&["key", "consumer", "route", "ip", ISSUER]),
+                Is::Suggested(&["key", "consumer", "route", ALL, "ip", ISSUER]),
                 Is::List(&Is::Suggested(&["key", "consumer", "route", "ip", ISSUER])),
             ]),
             "What to count by: `key`, `consumer`, `route`, `ip`, `issuer`, `attribute:NAME`, `header:NAME` or \
-         `claim:NAME`. With a list, each combination is counted separately.",
+         `claim:NAME`. With a list, each combination is counted separately. `all` is one count for all routes with the \
+         limit.",
         )
         .required(),
         FieldSpec::new("scope", Is::Choice(&["cluster", "node"]), "One count across all nodes, or one on each node.")
@@ -188,6 +192,8 @@ pub enum Per {
     Attribute(Name),
     /// The value of a header that the route's authorization service supplies.
     Service(HeaderName),
+    /// Nothing: all requests share one bucket.
+    All,
 }
 
 /// Where a limit counts.
@@ -272,6 +278,9 @@ impl LimitDocument {
                 .get("per")
                 .is_some_and(|per| per.as_array().map_or_else(|| is_part(per), |all| all.iter().any(is_part)))
         };
+        if has_part(|text| text == ALL) {
+            return Feature::InFlight.level();
+        }
         if has_part(|text| text.starts_with(SERVICE_PREFIX)) {
             return Feature::ServiceLimits.level();
         }
@@ -324,6 +333,7 @@ impl fmt::Display for Per {
             Self::Ip => f.write_str("ip"),
             Self::Header(name) => write!(f, "header:{name}"),
             Self::Claim(path) => write!(f, "claim:{path}"),
+            Self::All => f.write_str(ALL),
             Self::Issuer => f.write_str(ISSUER),
             Self::Attribute(name) => write!(f, "{ATTRIBUTE_PREFIX}{name}"),
             Self::Service(name) => write!(f, "{SERVICE_PREFIX}{name}"),
@@ -433,6 +443,9 @@ impl DocumentReader<'_> {
         if parts.len() > PARTS_MAX {
             self.wrong(node.position, path, format!("too many items: {} (maximum {PARTS_MAX})", parts.len()));
         }
+        if parts.len() > 1 && parts.contains(&Per::All) {
+            self.wrong(node.position, path, "all is one count for every request, so it cannot be combined: remove it");
+        }
         self.reject_duplicates(node, path, &parts, ToString::to_string);
         Some(parts)
     }
@@ -472,6 +485,7 @@ fn limit_part(text: &str) -> Result<Per, String> {
         Some(Ok(name)) if is_consumer_field(&name) => Err(format!("{name} is a field of a consumer, not an attribute")),
         Some(Ok(name)) => Ok(Per::Attribute(name)),
         Some(Err(_)) => Err(format!("{text:?} does not name an attribute: write attribute:org")),
+        None if text == ALL => Ok(Per::All),
         None if text == ISSUER => Ok(Per::Issuer),
         None => request_part(text, WHAT_PER),
     }

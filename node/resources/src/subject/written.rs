@@ -123,6 +123,8 @@ impl SubjectReader<'_> {
                 self.require("key", &id.to_string(), registry.keys.contains_key(&id)).map(|()| ParsedPart::Key(id))
             }
             Per::Consumer => self.consumer(text).map(ParsedPart::Name),
+            Per::All if text == crate::kind::limit::ALL => Ok(ParsedPart::Subject(text)),
+            Per::All => Err(WrongSubject::Part("the limit has one bucket: write all".to_owned())),
             Per::Route => self.document("route", Kind::Route, text),
             // Empty text means requests without the header, claim or token. An empty header value is a different
             // subject, which clients do not send.

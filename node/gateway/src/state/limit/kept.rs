@@ -283,7 +283,7 @@ impl RouteLimits {
         let (mut places, with_tokens): (Vec<_>, Vec<_>) =
             (0..enforced.len()).partition(|index| compiled(index).is_some_and(|limit| limit.rule.is_in_flight()));
         // The narrowest limit goes first, so that a caller above its own limit takes no place that others share.
-        let is_of_all = |limit: &CompiledLimit| limit.per.iter().all(|per| *per == Per::Route);
+        let is_of_all = |limit: &CompiledLimit| limit.per.iter().all(|per| matches!(per, Per::Route | Per::All));
         places.sort_by_key(|index| compiled(index).map(|limit| (is_of_all(limit), limit.rule.burst(), &limit.name)));
         let has_cluster_places = places.iter().filter_map(compiled).any(|limit| limit.scope == Scope::Cluster);
         let (locals, shared): (Vec<_>, Vec<_>) = with_tokens
