@@ -8,7 +8,7 @@ use crate::{
     isolated::set_lease,
     passwords,
 };
-use allowances::Lease;
+use allowances::{AllowanceCaps, Lease};
 use data_encoding::BASE64;
 use gateway::GatewayOptions;
 use http::{Request, Response};
@@ -205,10 +205,12 @@ async fn outcome(wait: Wait, loss: Loss) -> (String, bool) {
     })
     .await;
     let (issuer, lease) = (Arc::new(Issuer::default()), Arc::new(Lease::until(u64::MAX)));
+    let ledger = Arc::into_inner(allowances(7, AllowanceCaps::default())).unwrap();
     let options = GatewayOptions {
         workers: 1,
         introspector: Arc::new(Asked(Arc::clone(&issuer))),
         lease: Arc::clone(&lease),
+        allowances: Arc::new(ledger.with_lease(Arc::clone(&lease))),
         ..settings()
     };
     let allowances = Arc::clone(&options.allowances);
