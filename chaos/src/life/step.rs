@@ -165,6 +165,7 @@ pub(super) fn install(life: &mut Life) -> anyhow::Result<()> {
     life.quietly(|life| {
         life.write_with("secrets set tokens", TOKEN_SECRET)?;
         resources::renew_https(life)?;
-        keys::open_accounts(life)
+        keys::open_accounts(life)?;
+        if life.site.meets(IN_FLIGHT) { places::edit(life) } else { Ok(()) }
     })
 }
