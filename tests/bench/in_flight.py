@@ -4,7 +4,8 @@
     tests/bench/in_flight.py target/release --row saturation --row dead
 
 The folder holds quorate and quoratectl. Each row starts its own cluster on loopback, and prints its figures beside their
-goals. The exit code is 1 if a figure misses its goal. The row `instructions` needs valgrind and nginx.
+goals. The exit code is 1 if a figure misses its goal. The row `instructions` needs valgrind and nginx, and
+`saturation` needs h2load.
 """
 
 import argparse
@@ -14,6 +15,7 @@ import itertools
 import random
 import signal
 import statistics
+import subprocess
 import sys
 import time
 from collections import Counter
@@ -39,6 +41,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=6, help="the length of each timed measurement")
     parser.add_argument("--requests", type=int, default=100_000, help="admitted requests in the row `endings`")
     parser.add_argument("--places", type=int, action="append", help="limits to saturate; default: 4, 32 and 256")
+    parser.add_argument("--clients-per-place", type=float, default=1.25, help="in the row `saturation`")
     parser.add_argument("--scope", default="cluster", choices=["cluster", "node"], help="`node` must miss the goals")
     options = parser.parse_args()
     options.programs = options.programs.resolve()
@@ -97,21 +100,21 @@ async def faults(cluster: Cluster, _: argparse.Namespace) -> None:
 
 
 async def saturation(cluster: Cluster, options: argparse.Namespace) -> None:
-    """Twice as many clients as places, and at least 12, send requests of 50 ms."""
-    for places, moves in itertools.product(options.places or [4, 32, 256], [True, False]):
-        name, clients = f"saturated-{places}-{int(moves)}", max(2 * places, 12)
+    """More clients than places, and at least 12, send requests of 50 ms."""
+    for places, moves in itertools.product(options.places or [4, 32, 256], [False, True]):
+        name, clients = f"saturated-{places}-{int(moves)}", max(int(options.clients_per_place * places), 12)
         await cluster.limit(name, places)
-        async with competing(cluster, name, clients, moves) as served:
+        load = competing(cluster, name, clients, moves) if moves else h2load(cluster, name, clients, options.seconds)
+        async with load as served:
             await asyncio.sleep(WARM_UP_SECONDS)
             early, entries = await cluster.seen(name), await cluster.entries()
-            served.clear()
             await asyncio.sleep(options.seconds)
             seen, entries = await cluster.seen(name), await cluster.entries() - entries
-            by_node = "/".join(str(served[node.name]) for node in cluster.nodes)
+        by_node = "/".join(str(served[node.name]) for node in cluster.nodes)
         used, peak = seen.busy_seconds / seen.seconds / places, max(early.peak, seen.peak)
         goal = 0.9 if places >= 32 else 0.7
         report(
-            f"{places} places, {clients} clients {'on random nodes' if moves else 'that stay on their nodes'}",
+            f"{places} places, {clients} clients {'on random nodes' if moves else 'of h2load'}",
             f"{used:.1%} in use, peak {peak}; {by_node} requests by node, "
             f"{1000 * seen.busy_seconds / max(seen.requests, 1):.1f} ms each; {entries / seen.seconds:.0f} entries/s",
             f"{goal:.0%}, never above {places}",
@@ -218,6 +221,21 @@ def count_instructions(programs: Path) -> None:
     )
     figure = f"{places:,}, and {rate:,} under a rate ({places / rate - 1:+.1%})"
     report("instructions for a request", figure, "at most 3 % more", places <= 1.03 * rate)
+
+
+@contextlib.asynccontextmanager
+async def h2load(cluster: Cluster, name: str, clients: int, seconds: float):
+    """Like `competing`, for clients that stay on their nodes and retry at once. They cost little CPU."""
+    served: Counter[str] = Counter()
+    options = ["--h1", f"--clients={clients // 3}", f"--duration={int(seconds) + WARM_UP_SECONDS + 1}"]
+    urls = [f"http://127.0.0.1:{node.gateway}/{name}/work" for node in cluster.nodes]
+    running = [await asyncio.create_subprocess_exec("h2load", *options, url, stdout=subprocess.PIPE) for url in urls]
+    try:
+        yield served
+    finally:
+        for node, process in zip(cluster.nodes, running, strict=True):
+            output, _ = await process.communicate()
+            served[node.name] = int(output.split(b"status codes: ")[1].split()[0])
 
 
 @contextlib.asynccontextmanager
