@@ -120,7 +120,8 @@ pub(crate) fn answer() -> AcquireReply {
             left: 70_005,
         }],
         denied: vec![DeniedBucket { bucket: bucket_id("plan"), due_us: 307_000 }],
-        ..AcquireReply::default()
+        shares: Vec::new(),
+        places: Vec::new(),
     }
 }
 
