@@ -64,9 +64,7 @@ impl RateLimitFields {
                 let _ = write!(policy, ";w={}", window.min(INTEGER_MAX));
             }
             let before_unit = policy.len();
-            if limit.rule.is_in_flight() {
-                policy.push_str(";qu=\"concurrent-requests\"");
-            } else if let Some(unit) = &limit.unit {
+            if let Some(unit) = &limit.unit {
                 let _ = write!(policy, ";qu=\"{unit}\"");
                 if !REGISTERED_UNITS.contains(&unit.as_str()) {
                     let _ = write!(policy, ";quorate-unit=\"{unit}\"");
