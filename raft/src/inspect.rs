@@ -105,6 +105,7 @@ pub fn inspect(file: &Path) -> Result<Inspected, InspectError> {
         ("apis", documents(Kind::Api)),
         ("suspensions", documents(Kind::Suspension)),
         ("certificates", documents(Kind::Certificate)),
+        ("teams", documents(Kind::Team)),
         ("routes", documents(Kind::Route)),
         ("policies", documents(Kind::Policy)),
         ("operators", registry.operators.len()),

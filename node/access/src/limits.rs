@@ -45,14 +45,19 @@ pub fn billed_consumer<'a>(
         return own_consumer(caller, registry);
     }
     let ConsumerPart::Attribute(_, attribute) = limit.shared_part()? else { return None };
-    first_sharer(own_consumer(caller, registry)?, attribute, registry)
+    first_sharer(own_consumer(caller, registry)?, (&limit.name, attribute), registry)
 }
 
 #[inline(never)]
-fn first_sharer<'a>(own: &'a Consumer, attribute: &Name, registry: &'a Registry) -> Option<&'a Consumer> {
+fn first_sharer<'a>(
+    own: &'a Consumer,
+    (limit, attribute): (&Name, &Name),
+    registry: &'a Registry,
+) -> Option<&'a Consumer> {
+    let may_share = |consumer: &Consumer| registry.may_share_in(limit, &consumer.name);
     let part = attribute_part(own, attribute);
-    let first = registry.sharers_of(attribute, &part).next();
-    first.map_or(Some(own), |first| registry.consumers.get(&first.name).map(|first| &**first))
+    let first = registry.sharers_of(attribute, &part).find(|sharer| may_share(sharer));
+    first.map_or(may_share(own).then_some(own), |first| registry.consumers.get(&first.name).map(|first| &**first))
 }
 
 #[inline]

@@ -8,7 +8,7 @@ use super::{
     resource_files::{object, place, reply, resource_change},
     write::Write,
 };
-use machine::{Feature, View, audit::AuditEntry, resource::Change};
+use machine::{Feature, Name, View, audit::AuditEntry, resource::Change};
 use pki::problem::Problem;
 use proto::admin::{
     ApplyReply, ExportReply, ExportRevisionRequest, GetRevisionRequest, ListHistoryReply, ListHistoryRequest,
@@ -44,11 +44,12 @@ impl History for Admin {
             _ => return Err(Problem::invalid(format!("limit: the maximum is {REVISIONS_MAX}")).into()),
         };
         let before = if request.before == 0 { u64::MAX } else { request.before };
-        let raft = self.raft().clone();
+        let view = self.read().await?;
+        let trail = self.audit_trail(&caller);
         let list = move |timeline: Timeline<'_>| {
             // One more than the page holds tells whether another page follows.
             let found = timeline.list(&filter, before, limit + 1, LISTED_CHANGES_MAX);
-            let mut writer = RevisionWriter { raft, is_brief: request.brief, bytes_left: COMPARED_BYTES_MAX };
+            let mut writer = RevisionWriter { trail, is_brief: request.brief, bytes_left: COMPARED_BYTES_MAX };
             let page = found.iter().take(limit).map_while(|one| (writer.bytes_left > 0).then(|| writer.info(one)));
             let revisions: Vec<RevisionInfo> = page.collect();
             let last = revisions.last().filter(|_| revisions.len() < found.len());
@@ -56,29 +57,31 @@ impl History for Admin {
             let (oldest_revision, oldest_at_ms) = timeline.begins().map_or((0, 0), |(revision, at)| (revision, at.0));
             Ok(ListHistoryReply { revisions, next_before, oldest_revision, oldest_at_ms })
         };
-        Ok(Response::new(self.with_timeline(&caller, self.read().await?, list).await?))
+        Ok(Response::new(self.with_timeline(&caller, view, list).await?))
     }
 
     async fn get(&self, request: Request<GetRevisionRequest>) -> Result<Response<RevisionInfo>, Status> {
         let caller = caller(&request)?;
         let GetRevisionRequest { revision, skip } = request.into_inner();
-        let raft = self.raft().clone();
+        let view = self.read().await?;
+        let trail = self.audit_trail(&caller);
         let get = move |timeline: Timeline<'_>| {
             let found = timeline.revision(revision, usize::try_from(skip).unwrap_or(usize::MAX), CHANGES_MAX);
-            let found = found.map_err(|why| unknown(&raft, timeline, revision, why))?;
-            Ok(RevisionWriter { raft, is_brief: false, bytes_left: COMPARED_BYTES_MAX }.info(&found))
+            let found = found.map_err(|why| unknown(&trail, timeline, revision, why))?;
+            Ok(RevisionWriter { trail, is_brief: false, bytes_left: COMPARED_BYTES_MAX }.info(&found))
         };
-        Ok(Response::new(self.with_timeline(&caller, self.read().await?, get).await?))
+        Ok(Response::new(self.with_timeline(&caller, view, get).await?))
     }
 
     async fn export(&self, request: Request<ExportRevisionRequest>) -> Result<Response<ExportReply>, Status> {
         let caller = caller(&request)?;
-        let (revision, raft) = (request.into_inner().revision, self.raft().clone());
+        let view = self.read().await?;
+        let (revision, trail) = (request.into_inner().revision, self.audit_trail(&caller));
         let export = move |timeline: Timeline<'_>| {
-            let text = timeline.export(revision).map_err(|why| unknown(&raft, timeline, revision, why))?;
+            let text = timeline.export(revision).map_err(|why| unknown(&trail, timeline, revision, why))?;
             Ok(ExportReply { text, revision })
         };
-        Ok(Response::new(self.with_timeline(&caller, self.read().await?, export).await?))
+        Ok(Response::new(self.with_timeline(&caller, view, export).await?))
     }
 
     async fn rollback(&self, request: Request<RollbackRequest>) -> Result<Response<ApplyReply>, Status> {
@@ -107,16 +110,32 @@ impl History for Admin {
     }
 }
 
+/// The audit log, as a caller may see it.
+struct AuditTrail {
+    state: machine::State,
+    team: Option<Name>,
+}
+
 impl Admin {
-    /// Runs a job on the changes that led to `view`.
+    /// Call it after reading the view, so that it has the entries of all its revisions.
+    fn audit_trail(&self, caller: &CallingOperator) -> AuditTrail {
+        AuditTrail { state: self.raft().state(), team: caller.team.clone() }
+    }
+
+    /// Runs a job on the changes that led to `view`, as far as the caller may see them.
     async fn with_timeline<T: Send + 'static>(
         &self,
         caller: &CallingOperator,
         view: Arc<View>,
         work: impl FnOnce(Timeline<'_>) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
-        let history = self.raft().history();
-        self.jobs.run(caller, move |_| work(Timeline { registry: &view.registry, history: &history })).await?
+        let (history, team) = (self.raft().history(), caller.team.clone());
+        let seen = self.seen_by(caller, Arc::clone(&view)).await?;
+        let job = move |_: &_| {
+            let own = team.map(|team| Timeline { registry: &view.registry, history: &history }.seen_by(&team));
+            work(Timeline { registry: &seen.registry, history: own.as_ref().unwrap_or(&history) })
+        };
+        self.jobs.run(caller, job).await?
     }
 
     async fn plan_rollback(
@@ -125,12 +144,13 @@ impl Admin {
         view: &Arc<View>,
         request: &RollbackRequest,
     ) -> Result<ChangePlan, Problem> {
-        let (revision, acting, raft) = (request.revision, owners::owner(&request.owner)?, self.raft().clone());
+        let (revision, acting, trail) = (request.revision, owners::owner(&request.owner)?, self.audit_trail(caller));
+        owners::check_acting(caller, acting.as_ref())?;
         let draft = move |timeline: Timeline<'_>| {
-            let undone_by = |later| undone(&*audit_entry(&raft, later)?);
+            let undone_by = |later| undone(trail.entry(later)?);
             timeline
                 .rollback(revision, acting.as_ref(), undone_by)
-                .map_err(|error| rejected(&raft, timeline, revision, error))
+                .map_err(|error| rejected(&trail, timeline, revision, error))
         };
         let RollbackDraft { file, removal, mut warnings } = self.with_timeline(caller, Arc::clone(view), draft).await?;
         self.check_targets(&file)?;
@@ -152,7 +172,7 @@ fn filter(request: &ListHistoryRequest) -> Result<HistoryFilter, Problem> {
 
 /// Describes revisions for one response.
 struct RevisionWriter {
-    raft: raft::Handle,
+    trail: AuditTrail,
     /// Whether the diffs are left out.
     is_brief: bool,
     /// What remains of [`COMPARED_BYTES_MAX`].
@@ -170,13 +190,14 @@ impl RevisionWriter {
                 changes.push(resource_change(change.listing()));
             }
         }
-        let entry = audit_entry(&self.raft, found.revision);
-        let undone = entry.as_deref().and_then(undone);
+        let entry = self.trail.entry(found.revision);
+        let undone = entry.and_then(|entry| undone(entry));
         RevisionInfo {
             revision: found.revision,
             at_ms: found.at.0,
-            actor: entry.as_ref().map(|entry| entry.actor.to_string()).unwrap_or_default(),
+            actor: entry.map(|entry| entry.actor.to_string()).unwrap_or_default(),
             action: entry.map(|entry| entry.action.clone()).unwrap_or_default(),
+            message: self.trail.message(found.revision).unwrap_or_default().to_owned(),
             rollback_of: undone.unwrap_or(0),
             changes,
             changes_count: u64::try_from(found.count).unwrap_or(u64::MAX),
@@ -189,24 +210,35 @@ fn undone(entry: &AuditEntry) -> Option<u64> {
     machine::resource::rolled_back(&entry.subject).filter(|_| entry.action == "resources.apply")
 }
 
-/// The first audit entry of a revision, if the log still has one. The log is in order of revisions.
-fn audit_entry(raft: &raft::Handle, revision: u64) -> Option<Arc<AuditEntry>> {
-    let entry = |number| raft.audit(number, 1).entries.pop().map(|(_, entry)| entry);
-    let log = raft.audit(0, 0);
-    let (mut low, mut high) = (log.oldest, log.next);
-    while low < high {
-        let middle = low.midpoint(high);
-        if entry(middle).is_some_and(|entry| entry.to_revision < revision) {
-            low = middle + 1;
-        } else {
-            high = middle;
+impl AuditTrail {
+    /// The first entry of a revision, if the log still has one. The log is in order of revisions.
+    fn entry(&self, revision: u64) -> Option<&Arc<AuditEntry>> {
+        let log = &self.state.audit;
+        let (mut low, mut high) = (log.get_min()?.0, self.state.next_audit);
+        while low < high {
+            let middle = low.midpoint(high);
+            if log.get(&middle).is_some_and(|entry| entry.to_revision < revision) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
         }
+        log.get(&low).filter(|entry| entry.to_revision == revision)
     }
-    entry(low).filter(|entry| entry.to_revision == revision)
+
+    /// Whether the caller may read the revision's entry and message. Of a change that also touched the resources of
+    /// others, a team learns only who made it.
+    fn is_readable(&self, revision: u64) -> bool {
+        self.team.is_none() || self.state.audit_notes.get(&revision).is_some_and(|note| note.team == self.team)
+    }
+
+    fn message(&self, revision: u64) -> Option<&str> {
+        self.state.audit_notes.get(&revision).filter(|_| self.is_readable(revision))?.message.as_deref()
+    }
 }
 
 /// The error for a revision that the history does not have. It says what the history has instead.
-fn unknown(raft: &raft::Handle, timeline: Timeline<'_>, revision: u64, why: UnknownRevision) -> Problem {
+fn unknown(trail: &AuditTrail, timeline: Timeline<'_>, revision: u64, why: UnknownRevision) -> Problem {
     let missing =
         |message| Problem::new(Code::NotFound, "not_found", message).hint("`quoratectl history` lists the revisions");
     match (why, timeline.begins()) {
@@ -214,7 +246,10 @@ fn unknown(raft: &raft::Handle, timeline: Timeline<'_>, revision: u64, why: Unkn
             missing(format!("there is no revision {revision}: the newest is {}", timeline.registry.revision))
         }
         (UnknownRevision::NoResources, _) => {
-            let what = audit_entry(raft, revision).map(|entry| format!(": it is a {}", entry.action));
+            let what = trail
+                .entry(revision)
+                .filter(|_| trail.is_readable(revision))
+                .map(|entry| format!(": it is a {}", entry.action));
             missing(format!("revision {revision} changed no resource{}", what.unwrap_or_default()))
         }
         (UnknownRevision::Dropped, Some((first, at))) => {
@@ -231,7 +266,7 @@ fn unknown(raft: &raft::Handle, timeline: Timeline<'_>, revision: u64, why: Unkn
 }
 
 /// The error for a revision that cannot be undone.
-fn rejected(raft: &raft::Handle, timeline: Timeline<'_>, revision: u64, error: RollbackError) -> Problem {
+fn rejected(trail: &AuditTrail, timeline: Timeline<'_>, revision: u64, error: RollbackError) -> Problem {
     let listed = |kind, places: Vec<Diagnostic>| {
         let first = places.first().map(|first| format!("{} {}", first.field, first.message)).unwrap_or_default();
         let more = if places.len() > 1 { format!(" (and {} more)", places.len() - 1) } else { String::new() };
@@ -239,7 +274,7 @@ fn rejected(raft: &raft::Handle, timeline: Timeline<'_>, revision: u64, error: R
             .places(places.into_iter().map(place).collect())
     };
     match error {
-        RollbackError::Unknown(why) => unknown(raft, timeline, revision, why),
+        RollbackError::Unknown(why) => unknown(trail, timeline, revision, why),
         RollbackError::Changed(places) => listed("conflict", places).hint(format!(
             "roll back the later revisions first, or edit and apply `quoratectl export --revision {}`",
             revision.saturating_sub(1)

@@ -13,6 +13,7 @@ mod compliance;
 mod consent;
 mod consumers;
 mod dates;
+mod explain;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod health;
@@ -40,6 +41,7 @@ mod secrets;
 mod snapshots;
 mod stale_indexes;
 mod suspensions;
+mod teams;
 mod usage;
 mod usage_records;
 mod whatif;
@@ -77,6 +79,8 @@ pub struct CallingOperator {
     pub name: Name,
     /// The operator's role.
     pub role: Role,
+    /// The team to which the operator is confined, if any.
+    pub team: Option<Name>,
     /// SHA-256 of the certificate that the operator presented.
     pub certificate_sha256: [u8; 32],
 }

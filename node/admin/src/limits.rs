@@ -144,7 +144,7 @@ impl Admin {
         let subject = subject_of(&name, &limit, asked, registry)?;
         // An organisation's adjustments must outlast each of its consumers.
         let part = limit.consumer_part().filter(|part| !part.is_shared(&subject.bytes));
-        let consumer = part.and_then(|part| registry.consumer_of(&part, &subject.bytes));
+        let consumer = part.and_then(|part| registry.consumer_of(&name, &part, &subject.bytes));
         Ok(Command::AdjustLimit(Box::new(LimitAdjustment {
             consumer: consumer.map(|consumer| consumer.name.clone()),
             bucket: BucketId { limit: name, subject: subject.bytes.into() },

@@ -1,7 +1,7 @@
 //! Completes an explanation with what the configuration cannot tell: whether a limit is used up, and whether an operator
 //! has ordered this node to serve without the cluster.
 
-use super::{Admin, limits::places, resource_files::explain_reply};
+use super::{Admin, explain::explain_reply, limits::places};
 use access::{Stage, explain::Explanation};
 use futures::future::join_all;
 use machine::allowance::BucketId;

@@ -1,12 +1,7 @@
 //! Evaluates policies without real traffic: test cases with assumed callers, against the cluster's resources or against
 //! files that are not applied yet, and the effect of a change on existing consumers.
 
-use super::{
-    Admin, CallingOperator,
-    cluster::now,
-    name,
-    resource_files::{URL_BYTES_MAX, explain_reply},
-};
+use super::{Admin, CallingOperator, cluster::now, explain::explain_reply, name, resource_files::URL_BYTES_MAX};
 use access::{
     AccessImpact,
     explain::{AssumedCaller, AssumedRequest, Explainer},

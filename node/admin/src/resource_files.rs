@@ -4,14 +4,11 @@
 
 use super::{
     Admin, CallingOperator, NodeCapabilities, caller,
-    cluster::{crossed, now},
-    name, owners,
+    cluster::crossed,
+    name, owners, teams,
     write::{CompletedWrite, Write},
 };
-use access::{
-    AccessDifference, AccessImpact, ClientCertificate, Presented,
-    explain::{AppliedLimit, Explanation, HypotheticalRequest},
-};
+use access::{AccessDifference, AccessImpact};
 use machine::{
     Command, Feature, Name, ProposalRejection, Registry, View, cap,
     outcome::ObjectKind,
@@ -20,13 +17,12 @@ use machine::{
 use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{
     AccessChange, ApplyReply, ApplyRequest, DeleteResourceRequest, DescribedResource, ExplainReply, ExplainRequest,
-    ExportReply, ExportRequest, GetResourceRequest, LimitUsageReply, LimitUsageRequest, LimitUse, ListResourcesReply,
+    ExportReply, ExportRequest, GetResourceRequest, LimitUsageReply, LimitUsageRequest, ListResourcesReply,
     ListResourcesRequest, Place, ResetLimitRequest, ResourceChange, ResourceFile, ResourceInfo, ResourceName,
     SetConsumerEnabledRequest, TestPoliciesReply, TestPoliciesRequest, ValidateReply, ValidateRequest, WriteResult,
     resources_server::Resources,
 };
 use resources::{AttachedFile, ChangePlan, DeleteError, Listing, OwnerClaim, PlanError, Removal, ResourceKind};
-use rustls_pki_types::{CertificateDer, pem::PemObject};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -58,7 +54,7 @@ impl Resources for Admin {
         };
         if request.dry_run {
             let view = self.read().await?;
-            let claim = owners::claim(&request, &view.registry)?;
+            let claim = owners::claim(&caller, &request, &view.registry)?;
             let plan = self.plan_apply(&caller, &view, &file, &removal, &claim).await?;
             let preview = self.preview(&caller, view, plan, request.compare_access).await?;
             return Ok(Response::new(ApplyReply { resources, ..preview }));
@@ -68,7 +64,7 @@ impl Resources for Admin {
             .apply_planned(&caller, write, |view| {
                 let (file, caller, removal, request) = (Arc::clone(&file), &caller, &removal, &request);
                 async move {
-                    let claim = owners::claim(request, &view.registry)?;
+                    let claim = owners::claim(caller, request, &view.registry)?;
                     let mut plan = self.plan_apply(caller, &view, &file, removal, &claim).await?;
                     self.check_consent(&view, &mut plan, request, claim.owner())?;
                     Ok((plan.changes.clone(), plan))
@@ -90,7 +86,7 @@ impl Resources for Admin {
 
     async fn export(&self, request: Request<ExportRequest>) -> Result<Response<ExportReply>, Status> {
         let caller = caller(&request)?;
-        let view = self.read().await?;
+        let view = self.read_as(&caller).await?;
         let export = move |_: &_| {
             // Use the revision of the last change, so that two exports are identical if no resource changed between them.
             let consumers = view.registry.consumers.values().map(|consumer| consumer.revision);
@@ -104,12 +100,13 @@ impl Resources for Admin {
         let caller = caller(&request)?;
         let object = object(&request.into_inner().kind)?;
         caller.check_kind(object)?;
-        let view = self.read().await?;
+        let whole = self.read().await?;
+        let view = self.seen_by(&caller, Arc::clone(&whole)).await?;
         let (admin, is_provisioner) = (self.clone(), caller.is_provisioner());
         let listing = move |_: &_| {
             let mut resources = list(&view.registry, object);
             resources.retain(|resource| !is_provisioner || resource.owner == machine::owner::API);
-            admin.add_certificate_state(&view.registry, &mut resources);
+            admin.add_certificate_state(&whole.registry, &mut resources);
             resources
         };
         let mut resources = self.jobs.run(&caller, listing).await?;
@@ -124,7 +121,13 @@ impl Resources for Admin {
         caller.check_kind(object)?;
         let view = self.read().await?;
         if let Ok(name) = Name::new(&request.name) {
-            caller.check_consumer(&view.registry, &name)?;
+            if caller.is_provisioner() {
+                caller.check_consumer(&view.registry, &name)?;
+            }
+            // A team may read its own territory.
+            if object != ResourceKind::Document(Kind::Team) || caller.team.as_ref() != Some(&name) {
+                owners::check_team(&caller, &view.registry, object, &name)?;
+            }
         }
         let mut info = info(&view.registry, object, &request.name)
             .ok_or_else(|| Problem::not_found(subject(object), &request.name))?;
@@ -151,7 +154,8 @@ impl Resources for Admin {
             .apply_planned(&caller, write, |view| {
                 let (name, caller, owner) = (name.clone(), &caller, &owner);
                 async move {
-                    if let Some(owner) = owner {
+                    owners::check_team(caller, &view.registry, object, &name)?;
+                    if let Some(owner) = owner.as_ref().filter(|_| caller.team.is_none()) {
                         owners::check_own(&view.registry, object, &name, owner.as_str())?;
                     }
                     let described = resources::document_json(&view.registry, object, name.as_str());
@@ -162,8 +166,8 @@ impl Resources for Admin {
                         return Err(ProposalRejection::Conflict { object: subject(object), expected, actual }.into());
                     }
                     // Runs as a job, because it scans every resource that could refer to this one.
-                    let scanned = Arc::clone(&view);
-                    let changes = self.jobs.run(caller, move |_| deleted(&scanned.registry, object, &name)).await??;
+                    let (whole, own) = (Arc::clone(&view), self.seen_by(caller, Arc::clone(&view)).await?);
+                    let changes = self.jobs.run(caller, move |_| deleted_within(&whole, &own, object, &name)).await??;
                     self.check_keeps_credit(&view, &changes, request.delete_credit)?;
                     let warnings = self.busy_route_warnings(caller, &view, &changes).await?;
                     Ok((changes, warnings))
@@ -191,53 +195,7 @@ impl Resources for Admin {
 
     async fn explain(&self, request: Request<ExplainRequest>) -> Result<Response<ExplainReply>, Status> {
         let caller = caller(&request)?;
-        let request = request.into_inner();
-        if request.url.len() > URL_BYTES_MAX || request.method.is_empty() {
-            return Err(Problem::invalid("explain needs a method and a URL of bounded length").into());
-        }
-        let view = self.read().await?;
-        let now = now(&view, self.raft());
-        let key_id = match request.key_id.as_str() {
-            "" => None,
-            text => {
-                Some(text.parse().map_err(|error: machine::key::InvalidKeyId| Problem::invalid(error.to_string()))?)
-            }
-        };
-        let certificate = match request.certificate.as_str() {
-            "" => None,
-            pem => {
-                let read = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| error.to_string());
-                let read = read.and_then(|der| ClientCertificate::read(&der));
-                Some(Arc::new(
-                    read.map_err(|error| Problem::invalid(format!("the certificate cannot be read: {error}")))?,
-                ))
-            }
-        };
-        let client = match request.client.as_str() {
-            "" => None,
-            text => Some(text.parse().map_err(|_| Problem::invalid(format!("{text:?} is not an IP address")))?),
-        };
-        let (sealing, latest) = (self.registrar.sealing().clone(), Arc::clone(&self.latest));
-        let explain = move |_: &_| {
-            let certificate = certificate.as_ref();
-            // A route with `all` may need two tokens, which are separated by white space.
-            let texts = [request.key.as_str()].into_iter().chain(request.token.split_whitespace().take(2));
-            let texts = texts.filter(|text| !text.is_empty()).map(Presented::Text);
-            let credentials: Vec<Presented<'_>> = key_id.map(Presented::Id).into_iter().chain(texts).collect();
-            let credential = Presented::Several(&credentials);
-            let (method, url) = (&request.method, &request.url);
-            let imagined = HypotheticalRequest { credential, certificate, method, url, client };
-            let mut compiled = latest.compiled(&view.registry);
-            compiled.load_shared_secrets(&|reference| match reference {
-                resources::document::SecretReference::Sealed(name) => {
-                    sealing.value(&view.registry, name).map_err(|error| error.to_string())
-                }
-                _ => Err("only the gateway reads it".to_owned()),
-            });
-            access::explain::explain_with(&compiled, &view.registry, now, &imagined, &request.headers)
-        };
-        let explained = self.jobs.run(&caller, explain).await?;
-        Ok(Response::new(self.with_live_state(explained).await))
+        Ok(Response::new(self.explain_request(&caller, request.into_inner()).await?))
     }
 
     async fn test_policies(
@@ -438,14 +396,22 @@ impl Admin {
         let level = view.registry.feature_level;
         let plan = {
             let (view, file, removal, claim) = (Arc::clone(view), Arc::clone(file), removal.clone(), claim.clone());
-            let latest = Arc::clone(&self.latest);
+            let (latest, team) = (Arc::clone(&self.latest), caller.team.clone());
             move |_: &_| {
-                resources::plan_indexed(Some(&latest.index(&view.registry)), &view.registry, &file, &removal, &claim)
+                let index = latest.index(&view.registry);
+                match &team {
+                    Some(team) => resources::plan_for_team(Some(&index), &view.registry, &file, &removal, team),
+                    None => resources::plan_indexed(Some(&index), &view.registry, &file, &removal, &claim),
+                }
             }
         };
         let mut plan = self.jobs.run(caller, plan).await?.map_err(|error| match error {
             PlanError::Invalid(places) => wrong(places),
             PlanError::Owned(places) => owned(places),
+            PlanError::Outside(places) if caller.team.is_some() => {
+                teams::outside(summary(&places)).places(places.into_iter().map(place).collect())
+            }
+            PlanError::Outside(places) => wrong(places),
         })?;
         // Members of an older release could not read the entry, so it must not even be proposed.
         let needed = plan.changes.iter().map(|change| match change {
@@ -498,6 +464,21 @@ fn described(file: &resources::ResourceFile) -> Vec<DescribedResource> {
     resources.collect()
 }
 
+/// Like [`deleted`], for a caller that sees only `own`. It does not learn which other resources need this one.
+fn deleted_within(
+    whole: &Arc<View>,
+    own: &Arc<View>,
+    object: ResourceKind,
+    name: &Name,
+) -> Result<Vec<Change>, Problem> {
+    let changes = deleted(&own.registry, object, name)?;
+    if !Arc::ptr_eq(whole, own) && deleted(&whole.registry, object, name).is_err() {
+        let message = format!("the {object} {:?} is needed by a resource outside the team", name.as_str());
+        return Err(Problem::refused("referenced", message).hint("ask an admin"));
+    }
+    Ok(changes)
+}
+
 /// The changes that delete a resource. Fails if another resource refers to it.
 fn deleted(registry: &Registry, object: ResourceKind, name: &Name) -> Result<Vec<Change>, Problem> {
     resources::delete(registry, object, name.as_str()).map_err(|error| match error {
@@ -534,12 +515,15 @@ fn divide(changes: Vec<Change>) -> Vec<Vec<Change>> {
 }
 
 fn wrong(places: Vec<resources::Diagnostic>) -> Problem {
-    let message = match places.as_slice() {
+    Problem::invalid_places(summary(&places), places.into_iter().map(place).collect())
+}
+
+fn summary(places: &[resources::Diagnostic]) -> String {
+    match places {
         [] => "the file is not valid".to_owned(),
         [only] => only.to_string(),
         [first, rest @ ..] => format!("{first} (and {} more)", rest.len()),
-    };
-    Problem::invalid_places(message, places.into_iter().map(place).collect())
+    }
 }
 
 /// The error for files that change the resources of other owners.
@@ -561,38 +545,6 @@ pub(super) fn warnings(warnings: Vec<resources::Diagnostic>) -> Vec<Place> {
 pub(super) fn place(place: resources::Diagnostic) -> Place {
     let resources::Diagnostic { file, line, column, field, message } = place;
     Place { file, line, column, field: redacted(&field), message: redacted(&message) }
-}
-
-pub(super) fn explain_reply(explained: Explanation) -> ExplainReply {
-    ExplainReply {
-        allowed: explained.allowed,
-        stage: explained.stage.to_owned(),
-        reason: redacted(&explained.reason),
-        route: explained.route.map(|name| name.to_string()).unwrap_or_default(),
-        consumer: explained.consumer.map(|name| name.to_string()).unwrap_or_default(),
-        subject: explained.subject.unwrap_or_default(),
-        policies: explained.policies,
-        limits: explained.limits.into_iter().map(limit_use).collect(),
-        upstream: explained.upstream.map(|name| name.to_string()).unwrap_or_default(),
-        opt_outs: explained.opt_outs,
-        skipped_routes: explained.skipped_routes,
-    }
-}
-
-fn limit_use(counted: AppliedLimit) -> LimitUse {
-    let AppliedLimit { limit, subject, per, rule, cost, mode, scope, source, plan, .. } = counted;
-    LimitUse {
-        source: super::limits::source_text(source),
-        plan: plan.map(String::from).unwrap_or_default(),
-        limit: limit.to_string(),
-        subject,
-        per,
-        rule,
-        cost,
-        mode: mode.to_owned(),
-        scope: scope.to_owned(),
-        remaining: None,
-    }
 }
 
 /// The response for a plan. There is no plan if an earlier attempt of the request was applied.

@@ -177,6 +177,13 @@ impl From<ProposalRejection> for Problem {
                 "not_permitted",
                 "an admin can give you an operator certificate with that role",
             ),
+            ProposalRejection::OutsideTeam { .. } => (
+                Code::PermissionDenied,
+                "not_permitted",
+                "`quoratectl teams list` shows the team's territory, which an admin can change",
+            ),
+            ProposalRejection::RoleInTeam { .. } => (Code::InvalidArgument, "invalid", ""),
+            ProposalRejection::LimitHasRecords { .. } => (Code::AlreadyExists, "already_exists", ""),
             ProposalRejection::LastAdmin { .. } => (Code::FailedPrecondition, "last_admin", ""),
             ProposalRejection::MemberLeaving { .. } => (Code::FailedPrecondition, "member_leaving", ""),
             ProposalRejection::MemberNotLeaving { .. } => (Code::FailedPrecondition, "member_not_leaving", ""),

@@ -17,6 +17,7 @@ pub use crate::{
             plans::{PlanBy, PlanSettings, amount_text},
         },
         suspension::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions, UnusualCallers},
+        team::{SharedItem, TeamDocument, TeamPrefix},
         upstream::{
             Balance, HealthCheck, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target, TargetLookup, Upstream,
             UpstreamProtocol, UpstreamTarget,
@@ -63,6 +64,8 @@ pub enum Resource {
     Suspension(SuspensionDocument),
     /// A certificate for the HTTPS listener.
     Certificate(CertificateDocument),
+    /// A team and its territory.
+    Team(TeamDocument),
 }
 
 impl Resource {
@@ -79,6 +82,7 @@ impl Resource {
             Self::Policy(text) => serde_json::to_string(text),
             Self::Suspension(suspension) => serde_json::to_string(suspension),
             Self::Certificate(certificate) => serde_json::to_string(certificate),
+            Self::Team(team) => serde_json::to_string(team),
         };
         // Cannot fail: documents hold only strings, numbers, lists and maps with string keys.
         json.unwrap_or_default()

@@ -17,6 +17,8 @@ use std::collections::BTreeMap;
 /// The sections of a file, in the order in which they depend on one another.
 #[derive(Default, Serialize)]
 struct Sections<'a> {
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    teams: BTreeMap<&'a Name, &'a crate::document::TeamDocument>,
     #[serde(skip_serializing_if = "Option::is_none")]
     defaults: Option<&'a Defaults>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -114,6 +116,7 @@ impl<'a> Sections<'a> {
             Resource::Policy(text) => drop(self.policies.insert(name, LitStr(text))),
             Resource::Suspension(suspension) => drop(self.suspensions.insert(name, suspension)),
             Resource::Certificate(certificate) => drop(self.certificates.insert(name, certificate)),
+            Resource::Team(team) => drop(self.teams.insert(name, team)),
         }
     }
 

@@ -6,6 +6,7 @@
 
 mod later;
 mod rollback;
+mod team;
 
 pub use rollback::{RollbackDraft, RollbackError};
 

@@ -8,6 +8,7 @@ pub(crate) mod issuer;
 pub(crate) mod limit;
 pub(crate) mod schema;
 pub(crate) mod suspension;
+pub(crate) mod team;
 pub(crate) mod upstream;
 
 use crate::{
@@ -64,6 +65,12 @@ pub(crate) const FILE: FieldTable = FieldTable::new(
             Is::Map(&Is::Table(&certificate::CERTIFICATE)),
             "Certificates for the HTTPS listener, by name.",
         ),
+        FieldSpec::new(
+            "teams",
+            Is::Map(&Is::Table(&team::TEAM)),
+            "Teams and their territories, by name. Only admins write them.",
+        )
+        .since(machine::Feature::Teams),
         FieldSpec::new(
             crate::owner::SECTION,
             Is::Map(&Is::List(&Is::Text)),
@@ -144,6 +151,7 @@ impl DocumentReader<'_> {
             ResourceKind::Document(Kind::Issuer) => self.issuer(node, path).map(Resource::Issuer),
             ResourceKind::Document(Kind::Suspension) => self.suspension(node, path).map(Resource::Suspension),
             ResourceKind::Document(Kind::Certificate) => self.certificate(node, path).map(Resource::Certificate),
+            ResourceKind::Document(Kind::Team) => self.team(node, path).map(Resource::Team),
             ResourceKind::Document(Kind::Schema) => {
                 self.description(node, path, CompileBudget::check_schema).map(Resource::Schema)
             }

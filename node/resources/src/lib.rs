@@ -30,6 +30,7 @@ mod rule;
 pub mod subject;
 pub mod suggestion;
 pub mod table;
+pub mod team;
 pub mod tree;
 pub mod webhook;
 
@@ -39,8 +40,8 @@ pub use kind::consumer::{attribute_warning, is_consumer_field};
 pub use owner::{OwnerClaim, owner_of};
 pub use parse::{AttachedFile, ResourceFile, parse, parse_all};
 pub use plan::{
-    MassDeletion, PlanError, Removal, adjustments::deleted_credit, delete, plan, plan_indexed, plan_removing,
-    secrets_in_use, sharing::sharing_warning,
+    MassDeletion, PlanError, Removal, adjustments::deleted_credit, delete, for_team::plan_for_team, plan, plan_indexed,
+    plan_removing, secrets_in_use, sharing::sharing_warning,
 };
 pub use tree::TEXT_BYTES_MAX;
 
@@ -107,6 +108,7 @@ impl ResourceKind {
             Self::Document(Kind::Api) => "apis",
             Self::Document(Kind::Suspension) => "suspensions",
             Self::Document(Kind::Certificate) => "certificates",
+            Self::Document(Kind::Team) => "teams",
         }
     }
 }
@@ -175,7 +177,7 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
 /// A kind of resource that does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "unknown resource kind {0:?}: expected one of consumer, route, upstream, policy, limit, issuer, schema, api, suspension, certificate, defaults"
+    "unknown resource kind {0:?}: expected one of consumer, route, upstream, policy, limit, issuer, schema, api, suspension, certificate, team, defaults"
 )]
 pub struct UnknownResourceKind(pub String);
 

@@ -200,6 +200,14 @@ pub enum HostPattern {
 }
 
 impl HostPattern {
+    /// Whether this matches every host that `other` matches.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        let (Self::Exact(name) | Self::Below(name)) = other;
+        let is_below = |domain: &str| name.strip_suffix(domain).is_some_and(|labels| labels.ends_with('.'));
+        self == other || matches!(self, Self::Below(domain) if is_below(domain))
+    }
+
     pub fn new(text: &str) -> Result<Self, String> {
         let lower = text.to_ascii_lowercase();
         let (domain, below) = lower.strip_prefix("*.").map_or((lower.as_str(), false), |domain| (domain, true));

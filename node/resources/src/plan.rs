@@ -3,7 +3,9 @@
 //! it was validated against.
 
 pub(crate) mod adjustments;
+pub(crate) mod boundary;
 pub(crate) mod counts;
+pub(crate) mod for_team;
 mod ownership;
 pub(crate) mod sharing;
 mod taken_requests;
@@ -18,6 +20,7 @@ use super::{
     parse::{OFFSETS_MAX, ResourceFile, path_of},
     resource_set::{self, Callers, Finding, Findings, PolicyTextChange, ResourceIndex, ResourceSet},
 };
+use boundary::PlannedTeams;
 use machine::{
     Name, Registry,
     consumer::{Consumer, ConsumerSpec},
@@ -41,8 +44,7 @@ const NAMED_MAX: usize = 3;
 /// Every error, with its position.
 pub fn plan(registry: &Registry, file: &ResourceFile, prune: bool) -> Result<ChangePlan, Vec<Diagnostic>> {
     let removal = if prune { &Removal::Unnamed } else { &Removal::Nothing };
-    plan_removing(registry, file, removal, &OwnerClaim::NONE)
-        .map_err(|(PlanError::Invalid(all) | PlanError::Owned(all))| all)
+    plan_removing(registry, file, removal, &OwnerClaim::NONE).map_err(PlanError::into_places)
 }
 
 /// Why a file cannot be applied.
@@ -52,6 +54,17 @@ pub enum PlanError {
     Invalid(Vec<Diagnostic>),
     /// The file changes or deletes these resources of other owners.
     Owned(Vec<Diagnostic>),
+    /// These fields would cross the boundary of a team.
+    Outside(Vec<Diagnostic>),
+}
+
+impl PlanError {
+    /// The errors, whatever their kind.
+    #[must_use]
+    pub fn into_places(self) -> Vec<Diagnostic> {
+        let (Self::Invalid(places) | Self::Owned(places) | Self::Outside(places)) = self;
+        places
+    }
 }
 
 /// The resources that a plan deletes. Resources in the file are never deleted.
@@ -118,11 +131,25 @@ pub fn plan_indexed(
     removal: &Removal,
     claim: &OwnerClaim,
 ) -> Result<ChangePlan, PlanError> {
+    plan_with(index, registry, file, (removal, claim), false)
+}
+
+/// With `is_partial`, the registry is the [part that a team sees](crate::team::seen_by). Its shared documents can refer
+/// to what it lacks, so only the errors of the team's own resources count.
+fn plan_with(
+    index: Option<&ResourceIndex>,
+    registry: &Registry,
+    file: &ResourceFile,
+    (removal, claim): (&Removal, &OwnerClaim),
+    is_partial: bool,
+) -> Result<ChangePlan, PlanError> {
     let owners = PlannedOwners { registry, file, claim };
+    let has_teams = PlannedTeams::are_in_use(&owners);
     let removal = &owners.narrow(removal);
     let mut budget =
         WorkBudget::for_plan(index, registry, file, removal).map_err(|error| PlanError::Invalid(vec![error]))?;
-    let mut resource_set = match index.filter(|_| *removal == Removal::Nothing && !taken_requests::may_occur(&owners)) {
+    let is_local = |_: &_| *removal == Removal::Nothing && !has_teams && !taken_requests::may_occur(&owners);
+    let mut resource_set = match index.filter(is_local) {
         Some(index) => ResourceSet::around(file, registry, index),
         None => ResourceSet::of(registry),
     };
@@ -154,7 +181,14 @@ pub fn plan_indexed(
     if !conflicts.is_empty() {
         return Err(PlanError::Owned(conflicts));
     }
-    let callers = PlannedCallers { registry, file, removal, roles: OnceCell::new() };
+    if has_teams && !is_partial {
+        let faults = PlannedTeams { owners: &owners, after: &resource_set, removal }.faults();
+        if !faults.is_empty() {
+            return Err(PlanError::Outside(faults));
+        }
+    }
+    let teams = has_teams.then_some((&owners, &resource_set));
+    let callers = PlannedCallers { registry, file, removal, teams, roles: OnceCell::new() };
     let mut findings = resource_set.check(&callers, &mut budget);
     resource_set.check_secrets(registry, &mut findings);
     resource_set.check_consumer_plans(file, &mut findings);
@@ -163,6 +197,10 @@ pub fn plan_indexed(
     resource_set::check_wildcards(file, registry.feature_level, &mut findings);
     let Findings { mut errors, warnings: suspicions } = findings;
     errors.extend(callers.shared_certificates(index));
+    if is_partial {
+        // Other teams are missing too, so `accept_teams` is left to the plan for the whole cluster.
+        errors.retain(|one| owners.after(one.resource_kind, &one.name) == claim.owner() && !is_of_accepted_team(one));
+    }
     let offsets = Cell::new(0);
     let place = |finding: Finding| {
         let Finding { resource_kind, name, field, offset, other, message } = finding;
@@ -220,6 +258,10 @@ pub fn plan_indexed(
     })
 }
 
+fn is_of_accepted_team(finding: &Finding) -> bool {
+    finding.field.starts_with("accept_teams[")
+}
+
 /// Warns about the attributes of the file's consumers that look like settings.
 fn inert_attributes(file: &ResourceFile, resource_set: &ResourceSet) -> Vec<Diagnostic> {
     let policies = || {
@@ -254,9 +296,12 @@ pub fn delete(registry: &Registry, resource_kind: ResourceKind, name: &str) -> R
         ResourceKind::Document(kind) if registry.documents.contains_key(&(kind, name.clone())) => kind,
         _ => return Err(DeleteError::NotFound),
     };
+    // Without its team, an owner's policies and callers would count on every route.
+    let owned = resources_of(registry, Some(&name)).take_while(|_| kind == Kind::Team);
     let needed_by: Vec<Diagnostic> = ResourceSet::of(registry)
         .needing(kind, &name)
         .into_iter()
+        .chain(owned.map(|(resource_kind, own)| (resource_kind, own.clone(), String::new())))
         .map(|(resource_kind, needs, field)| Diagnostic {
             file: String::new(),
             line: 0,
@@ -275,10 +320,11 @@ pub fn delete(registry: &Registry, resource_kind: ResourceKind, name: &str) -> R
 /// The sealed secrets that resources refer to, each with the field: `upstreams.orders.credentials.bearer`.
 #[must_use]
 pub fn secrets_in_use(registry: &Registry) -> Vec<(Name, String)> {
-    let documents = [Kind::Upstream, Kind::Issuer, Kind::Route, Kind::Certificate].into_iter().flat_map(|kind| {
-        let of_kind = registry.documents_of(kind);
-        of_kind.map(move |(name, document)| ((kind, name.clone()), resource_set::stored(kind, name, document)))
-    });
+    let documents =
+        [Kind::Upstream, Kind::Issuer, Kind::Route, Kind::Certificate, Kind::Team].into_iter().flat_map(|kind| {
+            let of_kind = registry.documents_of(kind);
+            of_kind.map(move |(name, document)| ((kind, name.clone()), resource_set::stored(kind, name, document)))
+        });
     let resource_set = ResourceSet { documents: documents.collect(), surroundings: None };
     let fields = resource_set.sealed_secrets();
     let path = |kind, name, field: &str| path_of(ResourceKind::Document(kind), name, field);
@@ -466,6 +512,8 @@ struct PlannedCallers<'a> {
     registry: &'a Registry,
     file: &'a ResourceFile,
     removal: &'a Removal,
+    /// The planned owners and documents, if there are teams.
+    teams: Option<(&'a PlannedOwners<'a>, &'a ResourceSet)>,
     /// The roles of all consumers, gathered when a policy first names one.
     roles: OnceCell<BTreeSet<&'a str>>,
 }
@@ -519,6 +567,11 @@ impl Callers for PlannedCallers<'_> {
 
     fn names(&self, kind: Kind, name: &Name) -> bool {
         self.file.resources.contains_key(&(ResourceKind::Document(kind), name.clone()))
+    }
+
+    fn team_of(&self, kind: Kind, name: &Name) -> Option<&Name> {
+        let (owners, after) = self.teams?;
+        owners.after(ResourceKind::Document(kind), name).filter(|owner| after.has(Kind::Team, owner))
     }
 
     fn text_change(&self, policy: &Name, text: &str) -> PolicyTextChange {

@@ -11,6 +11,7 @@ mod limit;
 mod offline;
 mod overlaps;
 mod policy_text;
+mod references;
 mod shared_claims;
 mod supplied_headers;
 mod surroundings;
@@ -21,18 +22,18 @@ mod wildcards;
 
 pub use index::{CertificateOwners, ResourceIndex};
 pub(crate) use index::{IndexChanges, IndexedRoute};
+pub(crate) use limit::named_by as limits_named_by;
 pub use limit::plan_warnings;
 pub use policy_text::PolicyTextChange;
+pub(crate) use references::secrets_of;
 pub(crate) use wildcards::check_wildcards;
 
 use super::{
     ResourceKind,
     budget::WorkBudget,
-    document::{
-        CertificateDocument, Credentials, Method, OWN_KEYS, RequestValidation, Resource, Route, SecretReference,
-        SuspensionDocument, ValidationMode,
-    },
+    document::{CertificateDocument, OWN_KEYS, RequestValidation, Resource, Route, ValidationMode},
     is_internal_secret,
+    plan::for_team::NO_PERMIT,
     read::{DocumentReader, Path},
     suggestion::policy_remedy,
     tree,
@@ -95,6 +96,10 @@ pub trait Callers {
     fn attributes(&self) -> Option<BTreeSet<&Name>>;
     /// Whether the change names this document.
     fn names(&self, kind: Kind, name: &Name) -> bool;
+    /// The team that owns a document after the change.
+    fn team_of(&self, _kind: Kind, _name: &Name) -> Option<&Name> {
+        None
+    }
     /// What the change does to the text of a policy.
     fn text_change(&self, policy: &Name, text: &str) -> PolicyTextChange;
 }
@@ -154,107 +159,6 @@ impl ResourceSet {
             Ok(Resource::Route(route)) => Some((name, &**route)),
             _ => None,
         })
-    }
-
-    /// The fields that refer to sealed secrets, each with its document and the secret.
-    pub fn sealed_secrets(&self) -> impl Iterator<Item = (Kind, &Name, String, &Name)> {
-        self.documents.iter().flat_map(|((kind, name), resource)| {
-            let named = |(secret, field): (_, &str)| (secret, field.to_owned());
-            let of_document: Vec<(&SecretReference, String)> = match resource {
-                Ok(Resource::Upstream(document)) => {
-                    let certificate = document.client_certificate.as_ref().map(|secret| (secret, "client_certificate"));
-                    document
-                        .credentials
-                        .as_ref()
-                        .map(Credentials::secret)
-                        .into_iter()
-                        .chain(certificate)
-                        .map(named)
-                        .collect()
-                }
-                Ok(Resource::Issuer(document)) => document.secrets().map(named).collect(),
-                Ok(Resource::Route(document)) => {
-                    let masks = document.mask.iter().enumerate();
-                    masks.filter_map(|(index, mask)| Some((mask.key.as_ref()?, format!("mask[{index}].key")))).collect()
-                }
-                Ok(Resource::Certificate(CertificateDocument::Uploaded { key, .. })) => vec![named((key, "key"))],
-                Ok(Resource::Certificate(CertificateDocument::Ordered(order))) => {
-                    let keys = order.external_account.iter().map(|account| &account.hmac_key);
-                    keys.map(|key| named((key, "acme.external_account.hmac_key"))).collect()
-                }
-                _ => Vec::new(),
-            };
-            of_document.into_iter().filter_map(move |(secret, field)| match secret {
-                SecretReference::Sealed(secret) => Some((*kind, name, field, secret)),
-                _ => None,
-            })
-        })
-    }
-
-    /// The references to this document, each as the referring document and its field.
-    pub fn needing(&self, kind: Kind, name: &Name) -> Vec<(ResourceKind, Name, String)> {
-        let routes = self.routes();
-        let route = |route: &Name, field: String| (ResourceKind::Document(Kind::Route), route.clone(), field);
-        match kind {
-            Kind::Upstream => routes
-                .flat_map(|(needs, one)| {
-                    one.upstreams().filter(|(part, _)| *part == name).map(move |(_, field)| route(needs, field))
-                })
-                .collect(),
-            Kind::Limit => routes
-                .flat_map(|(needs, one)| {
-                    limit::named_by(one).filter(|(_, limit)| *limit == name).map(move |(field, _)| route(needs, field))
-                })
-                .collect(),
-            Kind::Schema | Kind::Api => routes
-                .filter_map(|(needs, one)| Some((needs, &one.validate.as_ref()?.description)))
-                .filter(|(_, description)| description.document() == (kind, name))
-                .map(|(needs, description)| route(needs, description.field().to_owned()))
-                .collect(),
-            Kind::Route => {
-                let documents: Vec<(&Name, &str)> = self
-                    .of_kind(Kind::Policy)
-                    .filter_map(|(name, resource)| match resource {
-                        Ok(Resource::Policy(text)) => Some((name, &**text)),
-                        _ => None,
-                    })
-                    .collect();
-                let mention = PolicyReference::Route(name.to_string());
-                let excepting = |(needs, one): (&Name, &SuspensionDocument)| {
-                    let place = one.except.routes.iter().position(|route| route == name)?;
-                    let kind = ResourceKind::Document(Kind::Suspension);
-                    Some((kind, needs.clone(), format!("except.routes[{place}]")))
-                };
-                let read = documents.iter().zip(Policy::read_all(&documents));
-                self.suspensions()
-                    .filter_map(excepting)
-                    .chain(
-                        read.filter(|(_, policy)| {
-                            policy.as_ref().is_ok_and(|policy| policy.references().contains(&mention))
-                        })
-                        .map(|((needs, _), _)| (ResourceKind::Document(Kind::Policy), (*needs).clone(), String::new())),
-                    )
-                    .collect()
-            }
-            Kind::Issuer => {
-                let names = |method: &Method| method.each().iter().any(|one| one.issuer() == Some(name));
-                let takes = |(needs, one): (&Name, &Route)| {
-                    if let Some((_, field)) = one.destination.issuer().filter(|(issuer, _)| *issuer == name) {
-                        return Some(route(needs, field.to_owned()));
-                    }
-                    let index = one.authenticate.methods().iter().position(names)?;
-                    Some(route(needs, format!("authenticate[{index}]")))
-                };
-                let upstreams = self.of_kind(Kind::Upstream).filter_map(|(needs, resource)| match resource {
-                    Ok(Resource::Upstream(upstream)) if upstream.identity_token.as_ref() == Some(name) => {
-                        Some((ResourceKind::Document(Kind::Upstream), needs.clone(), "identity_token".to_owned()))
-                    }
-                    _ => None,
-                });
-                routes.filter_map(takes).chain(upstreams).collect()
-            }
-            Kind::Defaults | Kind::Policy | Kind::Suspension | Kind::Certificate => Vec::new(),
-        }
     }
 
     /// Checks the whole set.
@@ -332,6 +236,12 @@ impl ResourceSet {
                 if !self.has(kind, document) {
                     findings.error(Kind::Route, name, description.field(), format!("unknown {kind} {document:?}"));
                 }
+            }
+            if !route.accept_teams.is_empty() && route.authenticate.is_open() {
+                findings.error(Kind::Route, name, "accept_teams", "an open route identifies no callers".to_owned());
+            }
+            for (index, team) in route.accept_teams.iter().enumerate().filter(|(_, team)| !self.has(Kind::Team, team)) {
+                findings.error(Kind::Route, name, &format!("accept_teams[{index}]"), format!("unknown team {team:?}"));
             }
             Self::check_answers(name, route, findings);
             Self::check_masks(name, route, findings);
@@ -423,7 +333,7 @@ impl ResourceSet {
 
     fn check_policies(&self, callers: &impl Callers, findings: &mut Findings) {
         let (mut permits_all, mut permitted) = (self.has_indexed_permit(None, callers), BTreeSet::new());
-        let has_issuers = self.has_issuers();
+        let (has_issuers, mut open_teams) = (self.has_issuers(), BTreeSet::new());
         let mut forbids = forbids::ParsedForbids::default();
         let mut all_read = true;
         let mut documents: Vec<(&Name, &str)> = Vec::new();
@@ -461,7 +371,10 @@ impl ResourceSet {
             forbids.add(name, &policy.statements);
             for statement in policy.statements.into_iter().filter(|one| one.permits()) {
                 match statement.scope {
-                    RouteScope::Any => permits_all = true,
+                    RouteScope::Any => match callers.team_of(Kind::Policy, name) {
+                        Some(team) => drop(open_teams.insert(team)),
+                        None => permits_all = true,
+                    },
                     RouteScope::One(route) => drop(permitted.insert(route)),
                     RouteScope::Never => {}
                 }
@@ -474,16 +387,14 @@ impl ResourceSet {
         for (name, route) in self.routes().filter(|_| !permits_all) {
             if route.needs_permit()
                 && !permitted.contains(name.as_str())
+                && !callers.team_of(Kind::Route, name).is_some_and(|team| open_teams.contains(team))
                 && !self.has_indexed_permit(Some(name), callers)
             {
                 findings.warning(
                     Kind::Route,
                     name,
                     "",
-                    format!(
-                        "no policy permits requests to this route: every request will be rejected (403); {}",
-                        policy_remedy(name)
-                    ),
+                    format!("{NO_PERMIT}: every request will be rejected (403); {}", policy_remedy(name)),
                 );
             }
         }

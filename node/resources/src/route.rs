@@ -19,6 +19,7 @@ pub(crate) mod headers;
 pub(crate) mod mask;
 pub(crate) mod mirror;
 pub(crate) mod priority;
+mod references;
 pub(crate) mod respond;
 pub(crate) mod rewrite;
 pub(crate) mod split;
@@ -169,6 +170,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
          an open route.",
         )
         .or("`[api_key]`"),
+        references::ACCEPT_TEAMS,
         crate::kind::defaults::KEY_HEADERS,
         headers::FORWARD_KEY,
         headers::KEEP_REQUEST_ID,
@@ -285,6 +287,9 @@ pub struct Route {
     /// How callers are identified.
     #[serde(skip_serializing_if = "Authenticate::is_default")]
     pub authenticate: Authenticate,
+    /// The teams, besides the route's own, whose callers it accepts.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
+    pub accept_teams: Vec<Name>,
     /// The headers that may carry an API key. Empty inherits the defaults.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub key_headers: Vec<KeyHeader>,
@@ -394,6 +399,7 @@ impl DocumentReader<'_> {
             methods: methods.unwrap_or_default(),
             paths_may_hold: self.field(&fields, path, "allow_in_path", Self::ambiguities).unwrap_or_default(),
             authenticate: self.field(&fields, path, "authenticate", Self::authenticate).unwrap_or_default(),
+            accept_teams: self.field(&fields, path, "accept_teams", Self::accepted_teams).unwrap_or_default(),
             key_headers: self.field(&fields, path, "key_headers", Self::key_headers).unwrap_or_default(),
             forward_key: self.field(&fields, path, "forward_key", Self::switch).unwrap_or_default(),
             keep_request_id: self.field(&fields, path, "keep_request_id", Self::switch).unwrap_or_default(),

@@ -158,8 +158,9 @@ pub fn owner<'a>(part: &ConsumerPart, subject: &'a [u8], registry: &'a Registry)
     let (ConsumerPart::Name(place) | ConsumerPart::Key(place) | ConsumerPart::Attribute(place, _)) = part;
     let is_whole = subject.first() != Some(&HASHED);
     let named = subject.split(|byte| *byte == SEPARATOR).nth((*place).into()).filter(|_| is_whole)?;
-    let holder = matches!(part, ConsumerPart::Key(_)).then(|| registry.consumer_of(part, subject));
-    Some(holder.flatten().map_or(named, |consumer| consumer.name.as_str().as_bytes()))
+    let key = || registry.keys.get(&std::str::from_utf8(named).ok()?.parse().ok()?);
+    let key = matches!(part, ConsumerPart::Key(_)).then(key).flatten();
+    Some(key.map_or(named, |key| key.consumer().as_str().as_bytes()))
 }
 
 impl<'a> SubjectPart<'a> {

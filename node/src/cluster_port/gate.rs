@@ -199,6 +199,7 @@ fn decide(
             let caller = admin::CallingOperator {
                 name: name.clone(),
                 role: operator.role,
+                team: view.registry.team_of_operator(name).cloned(),
                 certificate_sha256: certificate.sha256,
             };
             let is_admitted_provisioner = operator.role == Role::Provisioner && method.is_some_and(admits_provisioners);

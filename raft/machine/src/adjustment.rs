@@ -258,6 +258,16 @@ impl Adjustment {
 }
 
 impl Adjustments {
+    /// A copy with only the adjustments of some limits.
+    #[must_use]
+    pub fn of_limits(&self, is_kept: impl Fn(&Name) -> bool) -> Self {
+        let by_limit = self.by_limit.iter().filter(|(limit, _)| is_kept(limit));
+        Self {
+            by_limit: by_limit.map(|(limit, subjects)| (limit.clone(), subjects.clone())).collect(),
+            by_end: self.by_end.iter().filter(|(_, id)| is_kept(&id.limit)).cloned().collect(),
+        }
+    }
+
     /// Whether no subject of any limit is adjusted.
     #[inline]
     #[must_use]

@@ -9,22 +9,23 @@ use crate::{
     canary,
     cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, EVICTED_PER_INSERT_MAX, SWEEP_PER_ENTRY_MAX},
     cluster,
-    command::{Command, Proposal},
+    command::{Actor, Command, Proposal},
     consumer, isolation,
     key::{
-        KeyOrigin,
+        KeyOrigin, last_use,
         lifecycle::{self as key, NewKey},
     },
-    key_set,
+    key_set, manual_suspension,
     member::{self, NodeId},
     note,
-    operator::{self, OperatorCertificate},
+    operator::{self, OperatorCertificate, Role},
     outcome::{Applied, Outcome, ProposalRejection},
     purge,
     registry::Registry,
-    resource, revocation, secret, settings, split_return, stage,
+    resource::{self, Change},
+    revocation, secret, settings, split_return, stage,
     state::State,
-    suspension,
+    suspension, team,
     time::At,
     token,
     usage_ledger::{self, Bookkeeper},
@@ -79,7 +80,8 @@ fn admit(state: &mut State, proposal: &Proposal) -> Result<(), ProposalRejection
         (Command::Initialize(_), false) | (_, true) => {}
         (_, false) => return Err(ProposalRejection::NotInitialized),
     }
-    operator::permit(&state.registry, state.at.wall, &proposal.actor, &proposal.command)
+    operator::permit(&state.registry, state.at.wall, &proposal.actor, &proposal.command)?;
+    team::permit(state, proposal)
 }
 
 /// Runs a command on a copy of the registry, which replaces the original only on success. That makes every command
@@ -90,14 +92,29 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
     }
     let mut registry = state.registry.clone();
     registry.revision = registry.revision.saturating_add(1);
-    let effect = match &proposal.command {
-        Command::ApplyStaged { validated_against, stage, parts } => {
+    let staged;
+    let changes: Vec<&Change> = match &proposal.command {
+        Command::ApplyResources { changes, .. } => changes.iter().collect(),
+        Command::ApplyStaged { stage, parts, .. } => {
             stage::check(&state.staged, *stage, *parts)?;
             // The stage is consumed whatever the outcome: a rejected client plans again.
-            let staged = std::mem::take(&mut state.staged);
-            let changes = staged.values().flat_map(|part| &part.changes);
-            resource::apply_all(&mut registry, state.at.tick, *validated_against, changes)
+            staged = std::mem::take(&mut state.staged);
+            staged.values().flat_map(|part| &part.changes).collect()
         }
+        _ => Vec::new(),
+    };
+    let team = state.registry.team_of_actor(&proposal.actor).cloned();
+    let effect = match &proposal.command {
+        Command::ApplyStaged { validated_against, .. } => {
+            resource::apply_all(&mut registry, state.at.tick, *validated_against, changes.iter().copied())
+        }
+        Command::EraseConsumer { name, precondition } => {
+            consumer::erase::delete(&mut registry, &state.history, (name, team.as_ref()), *precondition)
+        }
+        Command::Suspend(wanted) => match &proposal.actor {
+            Actor::Operator(by) => manual_suspension::begin(&mut registry, state.at.wall, by, wanted),
+            Actor::Node(_) | Actor::Bootstrap => Err(ProposalRejection::NotPermitted { needed: Role::Operator }),
+        },
         Command::ForgiveUnconfirmed { bucket, subject } => {
             allowance::forgive_unconfirmed(&mut registry, &mut state.buckets, state.at, bucket, subject)
         }
@@ -114,6 +131,7 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
     match effect? {
         Effect::Unchanged => Ok(Outcome::Done { revision: state.registry.revision }),
         Effect::Changed { subject, from_revision, admitted } => {
+            team::confine(state, &mut registry, proposal, &changes)?;
             let revision = registry.revision;
             let before = std::mem::replace(&mut state.registry, registry);
             state.keep_replaced(&before);
@@ -127,6 +145,16 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
                 }
                 _ => state.keep_ledger(|keeper| keeper.follow(&before)),
             }
+            if let Command::EraseConsumer { name, .. } = &proposal.command {
+                consumer::erase::scrub(&mut state.history, name, team.as_ref());
+            }
+            // Nothing is known of the uses before an upgrade, or of those between a backup and its restore.
+            let has_gap = matches!(proposal.command, Command::Restore(_))
+                || before.is_initialized() && !before.has(Feature::LastUse);
+            if has_gap && state.registry.has(Feature::LastUse) {
+                state.key_uses.since = Some(last_use::day_of(state.at.wall));
+            }
+            state.note_change(&before, proposal, &changes);
             state.record_change(proposal, &subject, from_revision);
             Ok(match admitted {
                 Some(id) => Outcome::Admitted { revision, id },
@@ -157,6 +185,7 @@ fn change_unaudited(state: &mut State, command: &Command) -> Option<Result<(), P
                 .take(NOTICES_PER_ENTRY_MAX)
                 .for_each(|number| drop(state.buckets.usage.notices.remove(number)));
         }),
+        Command::RecordKeyUses(uses) => last_use::report(state, uses),
         Command::ClosePeriods => {
             state.keep_ledger(|keeper| keeper.sweep(CROWDED_SWEEP_PER_ENTRY_MAX));
             state.registry.require(Feature::UsageLedger)
@@ -224,9 +253,19 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::SetStanding { id, standing } => member::set_standing(registry, *id, *standing),
         Command::RemoveMember { id, key_holders } => member::remove(registry, *id, key_holders),
         Command::ForgetMember { id } => member::forget(registry, *id),
-        Command::PutSettings { settings, precondition } => settings::put(registry, settings, None, *precondition),
+        Command::PutSettings { settings, precondition } => {
+            settings::put(registry, settings, (None, None), *precondition)
+        }
         Command::PutSettingsWithTimeout { settings, voter_timeout_ms, precondition } => {
-            settings::put(registry, settings, Some(*voter_timeout_ms), *precondition)
+            settings::put(registry, settings, (Some(*voter_timeout_ms), None), *precondition)
+        }
+        Command::PutSettingsWithProfile { settings, voter_timeout_ms, profile, precondition } => {
+            settings::put(registry, settings, (Some(*voter_timeout_ms), Some(profile)), *precondition)
+        }
+        Command::CreateTeamOperator(new) => team::add_operator(registry, now, new, false),
+        Command::LogInTeamOperator(new) => team::add_operator(registry, now, new, true),
+        Command::MoveOperator { name, role, team, precondition } => {
+            team::move_operator(registry, now, (name, *role), team.as_ref(), *precondition)
         }
         Command::MoveVote { from, to } => crate::spare::move_vote(registry, *from, *to),
         Command::RaiseFeatureLevel { level } => cluster::raise_feature_level(registry, *level),
@@ -245,6 +284,9 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         | Command::ForgetNotices(_)
         | Command::CorrectUsage(_)
         | Command::ClosePeriods
+        | Command::EraseConsumer { .. }
+        | Command::Suspend(_)
+        | Command::RecordKeyUses(_)
         | Command::IssueCanary { .. }
         | Command::RevokeCanary { .. } => Ok(Effect::Unchanged),
         Command::Restore(restore) => cluster::restore(registry, now, restore),
@@ -357,6 +399,8 @@ impl State {
         // Scanning all join tokens costs more than the rest, so it runs once per minute of cluster time.
         if before.wall.minute() != self.at.wall.minute() {
             token::forget_ended(&mut self.registry, self.at.wall, SWEEP_PER_ENTRY_MAX);
+            manual_suspension::forget_ended(&mut self.registry, self.at.wall);
+            team::sweep(self);
         }
     }
 }

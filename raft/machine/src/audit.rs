@@ -7,6 +7,10 @@
 //! produces a different one. The digest's input is fixed and described in `docs/audit.md`, so that other programs can
 //! verify it.
 
+pub(crate) mod note;
+
+pub use note::AuditNote;
+
 use crate::{
     Feature,
     cap::{AUDIT_CHAINED_AT_ONCE_MAX, AUDIT_SUBJECT_BYTES_MAX, EVICTED_PER_INSERT_MAX},
@@ -124,6 +128,7 @@ impl State {
         for _ in 0..self.audit.len().saturating_sub(kept).min(most) {
             let Some(oldest) = self.audit.get_min().map(|(number, _)| *number) else { return };
             self.audit.remove(&oldest);
+            self.trim_audit_notes();
         }
     }
 }

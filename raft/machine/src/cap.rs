@@ -63,6 +63,10 @@ pub const PURGED_PATHS_MAX: usize = 32;
 pub const SUSPENSIONS_MAX: usize = 10_000;
 /// A suspension's maximum length in milliseconds: 31 days. Use a policy to block a caller for longer.
 pub const SUSPENSION_MS_MAX: u64 = 31 * 24 * 60 * 60 * 1000;
+/// Manual suspensions at a time, for each team and for the rest of the cluster. Use a policy for longer lists.
+pub const MANUAL_SUSPENSIONS_MAX: usize = 1_000;
+/// Keys in one report of their last use: about 50 KB.
+pub const KEYS_PER_USE_REPORT_MAX: usize = 4_096;
 /// Consecutive suspensions written to the audit log per minute. An attacker with many addresses must not fill the log.
 pub const SUSPENSIONS_AUDITED_MAX: usize = 20;
 /// Notes of the cluster's internal tasks: one per task.

@@ -482,6 +482,43 @@ pub enum Command {
     ForgetNotices(Vec<u64>),
     /// Writes more records of ended periods than any other entry does. Only with [`crate::Feature::UsageLedger`].
     ClosePeriods,
+    /// Creates an operator that is confined to a team. Only with [`crate::Feature::Teams`].
+    CreateTeamOperator(crate::team::TeamOperator),
+    /// Like [`Command::LogInOperator`], for an operator of a team. Only with [`crate::Feature::Teams`].
+    LogInTeamOperator(crate::team::TeamOperator),
+    /// Changes an operator's role and team at once. Only with [`crate::Feature::Teams`].
+    MoveOperator {
+        /// The operator.
+        name: Name,
+        /// The new role.
+        role: Role,
+        /// The new team; `None` for the whole cluster.
+        team: Option<Name>,
+        /// The operator's expected revision.
+        precondition: Precondition,
+    },
+    /// Like [`Command::PutSettingsWithTimeout`], with the profile. Only with [`crate::Feature::ClusterProfile`].
+    PutSettingsWithProfile {
+        /// The complete new settings.
+        settings: Settings,
+        /// See [`crate::spare::Takeover::voter_timeout_ms`].
+        voter_timeout_ms: u64,
+        /// The cluster's name and rules.
+        profile: crate::profile::ClusterProfile,
+        /// The expected revision of the settings.
+        precondition: Precondition,
+    },
+    /// Deletes a consumer, and removes its attributes from the history. Only with [`crate::Feature::Erasure`].
+    EraseConsumer {
+        /// The consumer, which may be deleted already.
+        name: Name,
+        /// Its expected revision, if it exists.
+        precondition: Precondition,
+    },
+    /// Suspends callers by hand. Only with [`crate::Feature::ManualSuspensions`].
+    Suspend(crate::manual_suspension::NewSuspension),
+    /// Records the days on which the proposing node saw keys used. Only with [`crate::Feature::LastUse`].
+    RecordKeyUses(Vec<(KeyId, u32)>),
 }
 
 /// The initial state of a cluster.

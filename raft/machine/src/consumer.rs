@@ -1,5 +1,6 @@
 //! Consumers: the callers of an API. A consumer owns keys, and has roles and attributes that policies read.
 
+pub(crate) mod erase;
 mod labels;
 
 pub use labels::{ConsumerAttributes, ConsumerRoles};
@@ -229,6 +230,8 @@ pub(crate) fn delete(registry: &mut Registry, name: &Name) -> Result<(), Proposa
     registry.index_sharer(Some(&gone), None);
     lifecycle::delete_all(registry, name);
     registry.owners.remove(&Ownable::Consumer(name.clone()));
+    registry.team_items.remove(&crate::team::TeamItem::SignUp(name.clone()));
+    registry.manual_suspensions.remove(&crate::manual_suspension::SuspensionTarget::Consumer(name.clone()));
     Ok(())
 }
 

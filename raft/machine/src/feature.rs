@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: None, version: "0.7.0", level: 19 };
+const CURRENT: Release = Release { commit: None, version: "0.8.0", level: 20 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 13] = [
+pub const RELEASES: [Release; 14] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -35,6 +35,7 @@ pub const RELEASES: [Release; 13] = [
     Release { commit: Some("4c1232f"), version: "0.4.0", level: 16 },
     Release { commit: Some("6412cee"), version: "0.5.0", level: 17 },
     Release { commit: Some("36aaf52"), version: "0.6.0", level: 18 },
+    Release { commit: Some("c7c14c6"), version: "0.7.0", level: 19 },
     CURRENT,
 ];
 
@@ -150,6 +151,12 @@ features! {
     PlansOfNewMembers: 18, "A sign-up that changes an organisation's plan ends its [period](billing.md#records)",
         "The sign-up itself does not end the period.";
     InFlight: 19, "[Limits on requests in flight](in-flight.md)";
+    Teams: 20, "[Teams](teams.md), and the consumer of a key in the [audit log](audit.md)";
+    Messages: 20, "[`apply --message`](gitops.md)";
+    ClusterProfile: 20, "The cluster's name, and [enforced rules](compliance.md)";
+    Erasure: 20, "[`consumers erase`](leaving.md)";
+    ManualSuspensions: 20, "[`suspensions add`](suspensions.md)";
+    LastUse: 20, "The [last use of keys](leaving.md) across restarts", "Each node knows only its own since it started.";
 }
 
 impl Feature {
@@ -187,7 +194,8 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 5] = [("0.3.0", 15), ("0.4.0", 16), ("0.5.0", 17), ("0.6.0", 18), ("0.7.0", 19)];
+    const PUBLISHED: [(&str, u32); 6] =
+        [("0.3.0", 15), ("0.4.0", 16), ("0.5.0", 17), ("0.6.0", 18), ("0.7.0", 19), ("0.8.0", 20)];
 
     #[test]
     fn a_new_level_needs_a_new_version() {

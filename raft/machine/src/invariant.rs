@@ -18,6 +18,7 @@ use crate::{
     registry::{KeyIndexEntry, Registry},
     resource::Kind,
     state::State,
+    team::TeamItem,
 };
 use std::{collections::BTreeSet, fmt::Debug, sync::Arc};
 
@@ -76,6 +77,7 @@ pub(crate) fn find_broken_record(state: &State) -> Result<(), BrokenInvariant> {
     suspensions(registry)?;
     notes(registry)?;
     owners(registry)?;
+    teams(state)?;
     staged(state)?;
     buckets(state)
 }
@@ -362,6 +364,21 @@ fn takeover(registry: &Registry) -> Result<(), BrokenInvariant> {
     let crate::spare::Takeover { voter_timeout_ms, former_voters } = &registry.takeover;
     rule("the voter timeout is in range", crate::spare::Takeover::accepts(*voter_timeout_ms), voter_timeout_ms)?;
     former_voters.iter().try_for_each(|id| rule("a former voter is a member", registry.members.contains_key(id), id))
+}
+
+fn teams(state: &State) -> Result<(), BrokenInvariant> {
+    let registry = &state.registry;
+    for (item, team) in &registry.team_items {
+        let is_there = match item {
+            TeamItem::Operator(name) => registry.operators.get(name).is_some_and(|it| it.role.fits_team()),
+            TeamItem::Secret(name) => registry.secrets.contains_key(name),
+            TeamItem::SignUp(name) => registry.consumers.contains_key(name),
+            TeamItem::DeletedLimit(name) => registry.document(Kind::Limit, name).is_none(),
+        };
+        rule("what a team has exists, and fits a team", is_there, team)?;
+    }
+    rule("the rules are not newer than the cluster", registry.rules_revision <= registry.revision, &"")?;
+    cap("each audit note has an entry", state.audit_notes.len(), state.audit.len())
 }
 
 fn owners(registry: &Registry) -> Result<(), BrokenInvariant> {

@@ -1,5 +1,6 @@
 //! API keys: a secret's hash, its owner and its expiry. The secret itself is never stored.
 
+pub mod last_use;
 pub(crate) mod lifecycle;
 mod stored;
 

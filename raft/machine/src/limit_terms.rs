@@ -126,7 +126,7 @@ impl Registry {
     }
 
     /// Derives the terms of all limits of a registry that was read.
-    pub(crate) fn derive_all_terms(&mut self) {
+    pub fn derive_all_terms(&mut self) {
         for limit in self.documents_of(Kind::Limit).map(|(name, _)| name.clone()).collect::<Vec<Name>>() {
             self.derive_terms(&limit);
         }

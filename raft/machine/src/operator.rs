@@ -12,6 +12,7 @@ use crate::{
     outcome::{ObjectKind, ProposalRejection},
     provisioner,
     registry::Registry,
+    team::TeamItem,
     time::Wall,
 };
 use serde::{Deserialize, Serialize};
@@ -156,7 +157,7 @@ pub(crate) fn permit(
             let may_vote = member.standing == MemberStanding::Eligible;
             match command {
                 Command::CreateOperator { .. } | Command::PutNote { .. } | Command::LogInOperator { .. } => may_vote,
-                Command::IssueCanary { .. } | Command::RevokeCanary { .. } => may_vote,
+                Command::IssueCanary { .. } | Command::RevokeCanary { .. } | Command::LogInTeamOperator(_) => may_vote,
                 // For the cluster's token signing keys.
                 Command::SetSecret { .. } => may_vote && registry.has(Feature::Signing),
                 command => command.is_for_nodes(),
@@ -204,6 +205,7 @@ pub(crate) fn create(
     registry.operators.insert(name.clone(), Arc::new(operator));
     // A restore can replace a provisioner with an admin of the same name.
     registry.allowed_roles.remove(name);
+    registry.team_items.remove(&TeamItem::Operator(name.clone()));
     Ok(Effect::changed(name, None))
 }
 
@@ -280,6 +282,8 @@ pub(crate) fn log_in(
     };
     replaced.drain(..(replaced.len() + 1).saturating_sub(CERTIFICATES_PER_OPERATOR_MAX));
     remove(registry, name);
+    // The provider decides the team at each login too.
+    registry.team_items.remove(&TeamItem::Operator(name.clone()));
     let operator = Operator {
         name: name.clone(),
         role,
@@ -305,6 +309,7 @@ fn make_room(registry: &mut Registry, now: Wall) {
         let oldest = registry.operators.values().filter(is_gone).min_by_key(|one| (one.not_after, one.revision));
         if let Some(name) = oldest.map(|one| one.name.clone()) {
             remove(registry, &name);
+            registry.team_items.remove(&TeamItem::Operator(name));
         }
     }
 }

@@ -175,6 +175,24 @@ pub enum ProposalRejection {
     /// An override, a grant, a reset or a plan does not fit its limit.
     #[error("{0}")]
     Adjustment(crate::adjustment::AdjustmentRejection),
+    /// The operator is confined to a team that does not have what the command changes, or that is deleted.
+    #[error("this is outside the team {team}")]
+    OutsideTeam {
+        /// The operator's team.
+        team: Name,
+    },
+    /// An operator of a team would get a role that acts on the whole cluster.
+    #[error("an operator of the team {team} can only be a viewer or an operator")]
+    RoleInTeam {
+        /// The team.
+        team: Name,
+    },
+    /// A team would get a limit under whose name the ledger keeps the records of another owner.
+    #[error("the name of the limit {name} is taken by the usage records of a deleted limit: choose another one")]
+    LimitHasRecords {
+        /// The limit's name.
+        name: Name,
+    },
 }
 
 impl ProposalRejection {

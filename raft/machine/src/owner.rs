@@ -60,7 +60,9 @@ impl Registry {
         self.owners.insert(resource, owner.clone())
     }
 
-    pub(crate) fn has_resource(&self, resource: &Ownable) -> bool {
+    /// Whether the resource exists.
+    #[must_use]
+    pub fn has_resource(&self, resource: &Ownable) -> bool {
         match resource {
             Ownable::Consumer(name) => self.consumers.contains_key(name),
             Ownable::Document(kind, name) => self.document(*kind, name).is_some(),

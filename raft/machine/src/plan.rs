@@ -200,7 +200,7 @@ impl LimitSource for Registry {
             SubjectLimit { keeps_usage, outlasts_edits, has_ledger: self.has_ledger(), ..SubjectLimit::plain(limit) };
         let (mut rule, mut day) = (limit.rule, 1);
         if let Some(plans) = self.limit_plans.get(&id.limit) {
-            let consumer = plans.consumer_part.as_ref().and_then(|part| self.consumer_of(part, &id.subject));
+            let consumer = plans.consumer_part.as_ref().and_then(|part| self.consumer_of(&id.limit, part, &id.subject));
             let listed = match &plans.plan_attribute {
                 Some(attribute) => {
                     let named = consumer.and_then(|consumer| consumer.attributes.get(attribute));
@@ -312,14 +312,16 @@ impl Registry {
     }
 
     /// The consumer that a subject belongs to; `None` if it is deleted, or the subject is that of a token. Of the
-    /// consumers that share a bucket, it is the first by name.
+    /// consumers that share a bucket, it is the first by name that [may share](Self::may_share_in) in the limit.
     #[must_use]
-    pub fn consumer_of(&self, part: &ConsumerPart, subject: &[u8]) -> Option<&Arc<Consumer>> {
+    pub fn consumer_of(&self, limit: &Name, part: &ConsumerPart, subject: &[u8]) -> Option<&Arc<Consumer>> {
         let text = part.text(subject)?;
         match part {
             ConsumerPart::Name(_) => self.consumers.get(text),
             ConsumerPart::Key(_) => self.consumers.get(self.keys.get(&text.parse::<KeyId>().ok()?)?.consumer()),
-            ConsumerPart::Attribute(_, attribute) => self.sharers_of(attribute, text).next(),
+            ConsumerPart::Attribute(_, attribute) => {
+                self.sharers_of(attribute, text).find(|consumer| self.may_share_in(limit, &consumer.name))
+            }
         }
     }
 }

@@ -104,6 +104,18 @@ pub enum RecordKey {
     Places(BucketId),
     /// The [`Record::PlaceUpkeep`], if there is one.
     PlaceUpkeep,
+    /// The team of an operator, a secret or a sign-up, as a [`Record::Owner`].
+    TeamItem(crate::team::TeamItem),
+    /// A manual suspension.
+    ManualSuspension(crate::manual_suspension::SuspensionTarget),
+    /// The [`Record::Profile`], if there is one.
+    Profile,
+    /// The note of a revision in the audit log.
+    AuditNote(u64),
+    /// The [`Record::Day`] of a key's last use.
+    KeyUse(KeyId),
+    /// The [`Record::Day`] from which the uses of keys are known.
+    KeyUsesSince,
 }
 
 /// A record. Indexes are not stored; they are rebuilt from the records.
@@ -187,6 +199,14 @@ pub enum Record {
     Places(Arc<PlaceBucket>),
     /// What is needed to free the places of dead processes.
     PlaceUpkeep(PlaceUpkeep),
+    /// A manual suspension.
+    ManualSuspension(crate::manual_suspension::ManualSuspension),
+    /// The cluster's profile, and the revision of the last change of its rules.
+    Profile(crate::profile::ClusterProfile, u64),
+    /// The note of a revision in the audit log.
+    AuditNote(crate::audit::AuditNote),
+    /// A day, counted from 1970.
+    Day(u32),
 }
 
 /// The scalars of the state.
@@ -270,6 +290,11 @@ impl State {
             .chain(registry.takeover.record())
             .chain(self.buckets.places.buckets.iter().map(places))
             .chain(self.place_upkeep_record().map(|record| (RecordKey::PlaceUpkeep, record)))
+            .chain(registry.team_items.iter().map(crate::team::record))
+            .chain(registry.manual_suspensions.iter().map(crate::manual_suspension::record))
+            .chain(registry.profile_record().map(|record| (RecordKey::Profile, record)))
+            .chain(self.audit_notes.iter().map(crate::audit::note::record))
+            .chain(self.key_uses.records())
     }
 
     /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
@@ -333,6 +358,13 @@ impl State {
         if earlier.buckets.places.upkeep != self.buckets.places.upkeep {
             each(RecordKey::PlaceUpkeep, self.place_upkeep_record());
         }
+        add_differences(each, &then.team_items, &now.team_items, crate::team::record);
+        add_differences(each, &then.manual_suspensions, &now.manual_suspensions, crate::manual_suspension::record);
+        if (&then.profile, then.rules_revision) != (&now.profile, now.rules_revision) {
+            each(RecordKey::Profile, now.profile_record());
+        }
+        add_differences(each, &earlier.audit_notes, &self.audit_notes, crate::audit::note::record);
+        self.key_uses.changes_since(&earlier.key_uses, each);
     }
 
     /// Builds a state from records in any order.
@@ -441,6 +473,22 @@ impl State {
                 (RecordKey::PlaceUpkeep, Record::PlaceUpkeep(it)) if it != PlaceUpkeep::default() => {
                     std::mem::replace(&mut state.buckets.places.upkeep, it) == PlaceUpkeep::default()
                 }
+                (RecordKey::TeamItem(item), Record::Owner(team)) => {
+                    state.registry.team_items.insert(item, team).is_none()
+                }
+                (RecordKey::ManualSuspension(who), Record::ManualSuspension(it)) => {
+                    state.registry.manual_suspensions.insert(who, it).is_none()
+                }
+                (RecordKey::Profile, Record::Profile(profile, rules_revision)) => {
+                    let is_new = state.registry.profile_record().is_none();
+                    (state.registry.profile, state.registry.rules_revision) = (profile, rules_revision);
+                    state.registry.profile_record().ok_or(MISFILED).map(|_| is_new)?
+                }
+                (RecordKey::AuditNote(revision), Record::AuditNote(it)) => {
+                    state.audit_notes.insert(revision, it).is_none()
+                }
+                (RecordKey::KeyUse(id), Record::Day(day)) => state.key_uses.days.insert(id, day).is_none(),
+                (RecordKey::KeyUsesSince, Record::Day(day)) => state.key_uses.since.replace(day).is_none(),
                 _ => return Err(MISFILED),
             };
             if !is_new {

@@ -7,6 +7,7 @@ use crate::{
     consumer::Consumer,
     key::{Key, KeyId, KeyOrigin, SecretHash},
     key_set::StoredKeySet,
+    manual_suspension::{ManualSuspension, SuspensionTarget},
     member::{Member, NodeId},
     name::Name,
     note::StoredNote,
@@ -106,6 +107,14 @@ pub struct Registry {
     pub owners: OrdMap<crate::owner::Ownable, Name>,
     /// The roles that each provisioner may give to consumers.
     pub allowed_roles: OrdMap<Name, std::collections::BTreeSet<Name>>,
+    /// The team of each operator, secret and sign-up that has one.
+    pub team_items: OrdMap<crate::team::TeamItem, Name>,
+    /// The suspensions that operators imposed. May include expired ones that have not been swept yet.
+    pub manual_suspensions: OrdMap<SuspensionTarget, ManualSuspension>,
+    /// The cluster's name and enforced rules, which are two of the settings.
+    pub profile: crate::profile::ClusterProfile,
+    /// The revision of the last change of the enforced rules.
+    pub rules_revision: u64,
 }
 
 /// An index entry for a key. It holds a digest of the indexed value. Digests can collide, so a caller must verify the

@@ -6,7 +6,10 @@ use crate::{
     Feature,
     apply::Effect,
     bucket::Limit,
-    cap::{API_BYTES_MAX, APPLY_BYTES_MAX, CHANGES_PER_APPLY_MAX, DOCUMENT_BYTES_MAX, DOCUMENTS_PER_KIND_MAX},
+    cap::{
+        API_BYTES_MAX, APPLY_BYTES_MAX, CHANGES_PER_APPLY_MAX, DOCUMENT_BYTES_MAX, DOCUMENTS_PER_KIND_MAX,
+        LABEL_BYTES_MAX,
+    },
     consumer,
     limit::Rule,
     name::Name,
@@ -42,11 +45,13 @@ pub enum Kind {
     Suspension,
     /// A certificate that the gateway presents to TLS clients.
     Certificate,
+    /// A team and its territory. INVARIANT: this is the last variant, which [`Registry::has_teams`] relies on.
+    Team,
 }
 
 impl Kind {
     /// All kinds, in the order in which a file lists them.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Defaults,
         Self::Upstream,
         Self::Limit,
@@ -57,6 +62,7 @@ impl Kind {
         Self::Policy,
         Self::Suspension,
         Self::Certificate,
+        Self::Team,
     ];
 
     /// The singular name used in messages and JSON.
@@ -73,6 +79,7 @@ impl Kind {
             Self::Api => "api",
             Self::Suspension => "suspension",
             Self::Certificate => "certificate",
+            Self::Team => "team",
         }
     }
 
@@ -93,6 +100,7 @@ impl Kind {
             Self::Api => Feature::Apis.level(),
             Self::Suspension => Feature::Suspensions.level(),
             Self::Certificate => Feature::Certificates.level(),
+            Self::Team => Feature::Teams.level(),
             _ => 0,
         }
     }
@@ -193,6 +201,11 @@ pub enum Change {
         /// The revision that they undo.
         revision: u64,
     },
+    /// Changes nothing, and gives the other edits a message in the audit log. Only with [`crate::Feature::Messages`].
+    Describe {
+        /// At most [`crate::cap::LABEL_BYTES_MAX`] bytes.
+        message: Arc<str>,
+    },
 }
 
 /// How the audit subject of a rollback begins. No resource is written like this.
@@ -233,6 +246,11 @@ pub(crate) fn apply_all<'a>(
     let is_later = registry.has(Feature::Owners) && (actual..registry.revision).contains(&validated_against);
     if validated_against != actual && !is_later {
         return Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected: validated_against, actual });
+    }
+    // The changes were checked against other rules than the cluster now enforces.
+    if validated_against < registry.rules_revision {
+        let (object, actual) = (ObjectKind::Resources, registry.rules_revision);
+        return Err(ProposalRejection::Conflict { object, expected: validated_against, actual });
     }
     let mut done = Vec::new();
     for change in changes {
@@ -322,29 +340,35 @@ impl Change {
             }
             Self::SetOwner { resource, owner } => owner::set(registry, resource, owner.as_ref()),
             Self::MarkRollback { .. } => registry.require(Feature::Owners).map(|()| true),
+            Self::Describe { message } => {
+                registry.require(Feature::Messages)?;
+                ProposalRejection::check_at_most(Field::LabelBytes, message.len(), LABEL_BYTES_MAX).map(|()| false)
+            }
         }
+    }
+
+    /// The resource that the edit changes.
+    #[must_use]
+    pub fn resource(&self) -> Option<Ownable> {
+        Some(match self {
+            Self::PutDocument { kind, name, .. } | Self::DeleteDocument { kind, name } => {
+                Ownable::Document(*kind, name.clone())
+            }
+            Self::PutLimit { name, .. } | Self::PutPlannedLimit { name, .. } => {
+                Ownable::Document(Kind::Limit, name.clone())
+            }
+            Self::PutSuspension { name, .. } => Ownable::Document(Kind::Suspension, name.clone()),
+            Self::PutConsumer { name, .. } | Self::DeleteConsumer { name } => Ownable::Consumer(name.clone()),
+            Self::SetOwner { resource, .. } => resource.clone(),
+            Self::MarkRollback { .. } | Self::Describe { .. } => return None,
+        })
     }
 
     /// The revision of the edited object, if it exists.
     fn revision_in(&self, registry: &Registry) -> Option<u64> {
-        match self {
-            Self::PutDocument { kind, name, .. }
-            | Self::DeleteDocument { kind, name }
-            | Self::SetOwner { resource: Ownable::Document(kind, name), .. } => {
-                registry.document(*kind, name).map(|document| document.revision)
-            }
-            Self::PutLimit { name, .. } | Self::PutPlannedLimit { name, .. } => {
-                registry.document(Kind::Limit, name).map(|document| document.revision)
-            }
-            Self::PutSuspension { name, .. } => {
-                registry.document(Kind::Suspension, name).map(|document| document.revision)
-            }
-            Self::PutConsumer { name, .. }
-            | Self::DeleteConsumer { name }
-            | Self::SetOwner { resource: Ownable::Consumer(name), .. } => {
-                registry.consumers.get(name).map(|consumer| consumer.revision)
-            }
-            Self::MarkRollback { .. } => None,
+        match self.resource()? {
+            Ownable::Document(kind, name) => registry.document(kind, &name).map(|document| document.revision),
+            Ownable::Consumer(name) => registry.consumers.get(&name).map(|consumer| consumer.revision),
         }
     }
 
@@ -358,6 +382,7 @@ impl Change {
             Self::PutPlannedLimit { bytes, .. } => bytes.len().saturating_mul(2),
             Self::PutConsumer { spec, .. } => spec.bytes(),
             Self::DeleteDocument { .. } | Self::DeleteConsumer { .. } | Self::MarkRollback { .. } => 0,
+            Self::Describe { message } => message.len(),
             Self::SetOwner { owner, .. } => owner.as_ref().map_or(0, |owner| owner.as_str().len()),
         }
     }
@@ -375,6 +400,7 @@ impl fmt::Display for Change {
             Self::SetOwner { resource, owner: Some(owner) } => write!(f, "{resource} owned by {owner}"),
             Self::SetOwner { resource, owner: None } => write!(f, "{resource} without an owner"),
             Self::MarkRollback { revision } => write!(f, "{ROLLBACK_OF}{revision}"),
+            Self::Describe { .. } => f.write_str("message"),
         }
     }
 }
@@ -414,6 +440,7 @@ fn delete(registry: &mut Registry, kind: Kind, name: &Name) -> Result<(), Propos
         }
         // The private key must not outlive its certificate.
         Kind::Certificate => drop(secret::of_certificate(name).and_then(|secret| registry.secrets.remove(&secret))),
+        Kind::Team => crate::team::forget(registry, name),
         Kind::Defaults | Kind::Upstream | Kind::Policy | Kind::Schema | Kind::Api => {}
     }
     Ok(())

@@ -80,6 +80,7 @@ pub(crate) fn delete(
         return Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected: validated_against, actual });
     }
     registry.secrets.remove(name);
+    registry.team_items.remove(&crate::team::TeamItem::Secret(name.clone()));
     registry.resources_revision = registry.revision;
     Ok(Effect::changed(name, Some(before)))
 }

@@ -5,6 +5,7 @@ use crate::{
     cap::AUDIT_ENTRIES_MAX,
     command::Precondition,
     outcome::{Field, ObjectKind, ProposalRejection},
+    profile::{self, ClusterProfile},
     registry::Registry,
     spare,
 };
@@ -40,18 +41,19 @@ impl Settings {
     }
 }
 
-/// Replaces all settings, and the voter timeout if one is given.
+/// Replaces all settings, and the voter timeout and the profile if they are given.
 pub(crate) fn put(
     registry: &mut Registry,
     settings: &Settings,
-    voter_timeout_ms: Option<u64>,
+    (voter_timeout_ms, profile): (Option<u64>, Option<&ClusterProfile>),
     precondition: Precondition,
 ) -> Result<Effect, ProposalRejection> {
     settings.check()?;
     let from = registry.settings_revision;
     precondition.check(ObjectKind::Settings, from)?;
     let has_new_timeout = voter_timeout_ms.map_or(Ok(false), |timeout_ms| spare::set_timeout(registry, timeout_ms))?;
-    if registry.settings == *settings && !has_new_timeout {
+    let has_new_profile = profile.map_or(Ok(false), |wanted| profile::set(registry, wanted))?;
+    if registry.settings == *settings && !has_new_timeout && !has_new_profile {
         return Ok(Effect::Unchanged);
     }
     registry.settings = settings.clone();

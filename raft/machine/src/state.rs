@@ -35,6 +35,10 @@ pub struct State {
     pub swept: Option<BucketId>,
     /// Past versions of resources.
     pub history: ResourceHistory,
+    /// The notes of the revisions in the audit log that have one.
+    pub audit_notes: OrdMap<u64, crate::audit::AuditNote>,
+    /// The day on which each key was last used.
+    pub key_uses: crate::key::last_use::KeyUseDays,
 }
 
 /// The results of applying one entry.

@@ -191,6 +191,9 @@ pub(crate) fn forget_rule(registry: &mut Registry, name: &Name) {
 
 /// Lifts a suspension before it expires.
 pub(crate) fn lift(registry: &mut Registry, id: u64) -> Result<Effect, ProposalRejection> {
+    if let Some(effect) = crate::manual_suspension::lift(registry, id) {
+        return Ok(effect);
+    }
     let found = registry.suspensions.iter().find(|(_, one)| one.id == id).map(|(who, _)| who.clone());
     let who = found.ok_or_else(|| ProposalRejection::not_found(ObjectKind::Suspension, &id))?;
     registry.end_suspension(&who);

@@ -82,6 +82,21 @@ pub struct LedgerCounters {
 }
 
 impl UsageLedger {
+    /// Whether any subject of a limit with this name has an account or a record.
+    #[must_use]
+    pub fn knows_limit(&self, limit: &Name) -> bool {
+        let first = BucketId { limit: limit.clone(), subject: Arc::default() };
+        let next =
+            [self.accounts.get_next(&first).map(|it| it.0), self.records.subjects.get_next(&first).map(|it| it.0)];
+        next.into_iter().flatten().any(|id| id.limit == *limit)
+    }
+
+    /// The limit of the record with this number.
+    #[must_use]
+    pub fn limit_of_record(&self, number: u64) -> Option<Name> {
+        self.records.get(number).map(|(id, _)| id.limit)
+    }
+
     /// Whether periods have ended, or other work waits, that the next log entries will see to.
     #[must_use]
     pub fn is_due(&self, now: Wall) -> bool {

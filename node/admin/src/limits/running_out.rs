@@ -265,7 +265,7 @@ fn left(bucket: &Bucket) -> u64 {
 fn described(state: &State, at: At, limit: &LimitDocument, id: &BucketId) -> Option<LowSubject> {
     let registry = &state.registry;
     let (bucket, own) = (state.buckets.peek(registry, at, id)?, state.buckets.subject_limit(registry, at.wall, id)?);
-    let consumer = limit.consumer_part().and_then(|part| registry.consumer_of(&part, &id.subject));
+    let consumer = limit.consumer_part().and_then(|part| registry.consumer_of(&id.limit, &part, &id.subject));
     Some(LowSubject {
         subject: subject::text(&id.subject),
         consumer: consumer.map(|consumer| consumer.name.to_string()).unwrap_or_default(),

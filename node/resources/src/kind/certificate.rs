@@ -127,6 +127,35 @@ impl AcmeChallenge {
     pub const ALL: [(&str, Self); 2] = [("http-01", Self::Http), ("tls-alpn-01", Self::TlsAlpn)];
 }
 
+impl CertificateDocument {
+    /// The names and addresses that the certificate carries, as routes write hosts.
+    pub(crate) fn names(&self) -> Vec<String> {
+        match self {
+            Self::Uploaded { chain, .. } => names_in(chain).unwrap_or_default(),
+            Self::Ordered(order) => order.domains.clone(),
+        }
+    }
+}
+
+/// The alternative names of the first certificate of a chain. `None` if one cannot be read.
+fn names_in(chain: &str) -> Option<Vec<String>> {
+    use x509_parser::extensions::GeneralName;
+    let der = CertificateDer::pem_slice_iter(chain.as_bytes()).next()?.ok()?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+    let mut names = Vec::new();
+    for name in &certificate.subject_alternative_name().ok()??.value.general_names {
+        match name {
+            GeneralName::DNSName(name) => names.push((*name).to_owned()),
+            GeneralName::IPAddress([a, b, c, d]) => names.push(format!("{a}.{b}.{c}.{d}")),
+            GeneralName::IPAddress(octets) => {
+                names.push(format!("[{}]", std::net::Ipv6Addr::from(<[u8; 16]>::try_from(*octets).ok()?)));
+            }
+            _ => {}
+        }
+    }
+    Some(names)
+}
+
 impl CertificateOrder {
     /// The CA's ACME directory URL.
     #[must_use]

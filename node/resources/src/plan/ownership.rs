@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The Terraform provider's default owner. The provider sets it unasked, so a file without an owner may still change its
 /// resources, as in a cluster without owners. They keep their owner, and are not pruned.
-const TERRAFORM: &str = "terraform";
+pub(super) const TERRAFORM: &str = "terraform";
 
 /// The owners before and after a file is applied.
 pub(super) struct PlannedOwners<'a> {
@@ -23,18 +23,22 @@ pub(super) struct PlannedOwners<'a> {
 impl PlannedOwners<'_> {
     /// Whether the cluster, the file or the request names any owner.
     pub(super) fn are_in_use(&self) -> bool {
-        !self.registry.owners.is_empty() || !self.file.owners.is_empty() || self.claim.owner().is_some()
+        !self.registry.owners.is_empty()
+            || self.registry.has_teams()
+            || !self.file.owners.is_empty()
+            || self.claim.owner().is_some()
     }
 
-    /// The resources that `removal` deletes. A prune spares those of other owners, and every consumer of `api`.
+    /// The resources that `removal` deletes. A prune spares those of other owners, every sign-up, and teams.
     pub(super) fn narrow(&self, removal: &Removal) -> Removal {
         if *removal != Removal::Unnamed || !self.are_in_use() {
             return removal.clone();
         }
-        let is_sign_up = |(resource_kind, name): &(ResourceKind, &Name)| {
-            *resource_kind == ResourceKind::Consumer && self.registry.is_api_consumer(name)
+        let is_spared = |(resource_kind, name): &(ResourceKind, &Name)| match resource_kind {
+            ResourceKind::Consumer => self.registry.is_sign_up(name),
+            ResourceKind::Document(kind) => *kind == machine::resource::Kind::Team,
         };
-        let own = resources_of(self.registry, self.claim.owner()).filter(|resource| !is_sign_up(resource));
+        let own = resources_of(self.registry, self.claim.owner()).filter(|resource| !is_spared(resource));
         Removal::These(own.map(|(resource_kind, name)| (resource_kind, name.clone())).collect())
     }
 

@@ -31,7 +31,11 @@ pub fn sharing_warning(
     let shared = SharedLimit::of(name, limit)?;
     let value = shared.value(Sharer::Stored(consumer))?;
     let part = value_part(&shared.attribute, value);
-    let sharers = registry.sharers_of(&shared.attribute, &part).take(COMPARED_MAX).map(|it| Sharer::Stored(it));
+    let sharers = registry
+        .sharers_of(&shared.attribute, &part)
+        .filter(|it| registry.may_share_in(name, &it.name))
+        .take(COMPARED_MAX)
+        .map(|it| Sharer::Stored(it));
     let found = shared.disagreement(sharers.chain([Sharer::Stored(consumer)]).collect())?;
     Some(shared.message(value, &found, names_consumers))
 }

@@ -23,7 +23,7 @@ const BURST_COVERS_US: u128 = 20_000;
 const LARGE_RESERVATION: u64 = 200_000;
 
 /// The limits that a route charges or reports, each with the field that names it.
-pub(super) fn named_by(route: &Route) -> impl Iterator<Item = (String, &Name)> {
+pub(crate) fn named_by(route: &Route) -> impl Iterator<Item = (String, &Name)> {
     let lists = [
         ("limits", route.limits.as_slice()),
         ("anonymous_limits", route.anonymous_limits.as_deref().unwrap_or_default()),

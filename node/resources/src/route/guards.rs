@@ -37,6 +37,7 @@ impl CompiledRoute {
             conditions: _,
             paths_may_hold: _,
             authenticate: _,
+            accept_teams: _,
             policies: _,
             attributes: _,
             // Not guards.

@@ -1,7 +1,7 @@
 //! Who may propose each command, and its name in the audit log.
 
 use super::Command;
-use crate::{member::MemberStanding, operator::Role, revocation::Revoked};
+use crate::{member::MemberStanding, name::Name, operator::Role, registry::Registry, revocation::Revoked};
 
 impl Command {
     /// The lowest operator role that may propose this command.
@@ -25,6 +25,8 @@ impl Command {
             | Self::ForgiveUnconfirmed { .. }
             | Self::AdjustLimit(_)
             | Self::CorrectUsage(_)
+            | Self::EraseConsumer { .. }
+            | Self::Suspend(_)
             | Self::Revoke { .. } => Role::Operator,
             Self::Initialize(_)
             | Self::CreateOperator { .. }
@@ -57,6 +59,11 @@ impl Command {
             | Self::ForgetNotices(_)
             | Self::ClosePeriods
             | Self::RevokeCanary { .. }
+            | Self::CreateTeamOperator(_)
+            | Self::LogInTeamOperator(_)
+            | Self::MoveOperator { .. }
+            | Self::PutSettingsWithProfile { .. }
+            | Self::RecordKeyUses(_)
             | Self::Nothing => Role::Admin,
             // This role exists with [`crate::Feature::Logins`]. Before that, only admins qualify.
             Self::RevokeOperator { .. }
@@ -89,6 +96,8 @@ impl Command {
                 | Self::ForgetUsageNotices { .. }
                 | Self::ForgetNotices(_)
                 | Self::ClosePeriods
+                | Self::LogInTeamOperator(_)
+                | Self::RecordKeyUses(_)
                 | Self::RevokeCanary { .. }
                 | Self::Nothing
         )
@@ -111,6 +120,8 @@ impl Command {
                 | Self::ForgetUsageNotices { .. }
                 | Self::ForgetNotices(_)
                 | Self::ClosePeriods
+                | Self::LogInTeamOperator(_)
+                | Self::RecordKeyUses(_)
                 | Self::RevokeCanary { .. }
         )
     }
@@ -118,12 +129,33 @@ impl Command {
     /// Whether the command reports what its proposer has served. Learners serve too, so they may propose it.
     #[must_use]
     pub const fn is_own_report(&self) -> bool {
-        matches!(self, Self::BookLocalUse(_) | Self::RecordServeIsolated { .. })
+        matches!(self, Self::BookLocalUse(_) | Self::RecordServeIsolated { .. } | Self::RecordKeyUses(_))
     }
 
     /// Whether the command permanently revokes something, which makes it idempotent.
     pub(crate) const fn is_final(&self) -> bool {
         matches!(self, Self::RevokeKey { .. } | Self::RevokeOperator { .. } | Self::Revoke { .. })
+    }
+
+    /// The one consumer that the command concerns, in the registry that it is applied to.
+    pub(crate) fn consumer<'a>(&'a self, registry: &'a Registry) -> Option<&'a Name> {
+        match self {
+            Self::EditConsumer { name, .. }
+            | Self::EraseConsumer { name, .. }
+            | Self::SetConsumerEnabled { name, .. }
+            | Self::CreateKey { consumer: name, .. }
+            | Self::CreatePassword { consumer: name, .. } => Some(name),
+            Self::RotateKey { id, .. } | Self::RevokeKey { id, .. } => Some(registry.keys.get(id)?.consumer()),
+            Self::ImportKeys(keys) => {
+                keys.first().map(|key| &key.consumer).filter(|first| keys.iter().all(|key| key.consumer == **first))
+            }
+            Self::AdjustLimit(wanted) => wanted.consumer.as_ref(),
+            Self::Suspend(wanted) => wanted.who.consumer(),
+            Self::LiftSuspension { id } => {
+                registry.manual_suspensions.iter().find(|(_, one)| one.id == *id)?.0.consumer()
+            }
+            _ => None,
+        }
     }
 
     /// The command's name in the audit log and metrics: `object.verb`.
@@ -140,8 +172,10 @@ impl Command {
             Self::RevokeKey { .. } => "key.revoke",
             Self::ImportKeys(_) => "key.import",
             Self::EditConsumer { edit, .. } => edit.action(),
-            Self::CreateOperator { .. } | Self::CreateProvisioner { .. } => "operator.create",
-            Self::AllowRoles { .. } | Self::SetOperatorRole { .. } => "operator.update",
+            Self::CreateOperator { .. } | Self::CreateProvisioner { .. } | Self::CreateTeamOperator(_) => {
+                "operator.create"
+            }
+            Self::AllowRoles { .. } | Self::SetOperatorRole { .. } | Self::MoveOperator { .. } => "operator.update",
             Self::ReissueOperator { .. } => "operator.reissue",
             Self::RevokeOperator { .. } => "operator.revoke",
             Self::RenewOperator { .. } => "operator.renew",
@@ -154,7 +188,9 @@ impl Command {
             Self::SetStanding { standing: MemberStanding::Leaving, .. } | Self::RemoveMember { .. } => "member.remove",
             Self::ForgetMember { .. } => "member.forget",
             Self::MoveVote { .. } => "member.vote_moved",
-            Self::PutSettings { .. } | Self::PutSettingsWithTimeout { .. } => "settings.put",
+            Self::PutSettings { .. } | Self::PutSettingsWithTimeout { .. } | Self::PutSettingsWithProfile { .. } => {
+                "settings.put"
+            }
             Self::RaiseFeatureLevel { .. } => "cluster.finalize_upgrade",
             Self::AddAuthority { .. } => "authority.add",
             Self::SetAuthorityPhase { .. } => "authority.set_phase",
@@ -175,7 +211,10 @@ impl Command {
             Self::CorrectUsage(_) => "usage.correct",
             Self::ClosePeriods => "usage.close",
             Self::PutNote { .. } => "note.put",
-            Self::LogInOperator { .. } => "operator.log_in",
+            Self::LogInOperator { .. } | Self::LogInTeamOperator(_) => "operator.log_in",
+            Self::EraseConsumer { .. } => "consumer.erase",
+            Self::Suspend(_) => "suspension.add",
+            Self::RecordKeyUses(_) => "key.used",
             Self::ReturnSplit { .. } => "split.return",
             Self::IssueCanary { .. } => "canary.issue",
             Self::RevokeCanary { .. } => "canary.revoke",

@@ -71,6 +71,7 @@ pub(crate) fn set_role(
     precondition: Precondition,
 ) -> Result<Effect, ProposalRejection> {
     let operator = find(registry, name, precondition)?;
+    registry.team_of_operator(name).map_or(Ok(()), |team| crate::team::check_role(role, team))?;
     match (operator.role, role) {
         (Role::Provisioner, Role::Provisioner) => {
             return provisioner::allow_roles(registry, name, allowed_roles, precondition);

@@ -226,7 +226,8 @@ impl<'a> Bookkeeper<'a> {
         let window = if now < bucket.window_end() { bucket.rule() } else { subject.limit.rule }.window()?;
         let of_limit = self.registry.terms_of(&id.limit);
         let part = of_limit.consumer_part.as_ref().filter(|part| !part.is_shared(&id.subject));
-        let consumer = part.and_then(|part| self.registry.consumer_of(part, &id.subject)).map(|it| it.name.clone());
+        let consumer =
+            part.and_then(|part| self.registry.consumer_of(&id.limit, part, &id.subject)).map(|it| it.name.clone());
         let last_plan = || account.open().and_then(|open| open.terms.labels.plan.clone());
         let labels = PeriodLabels {
             unit: of_limit.unit.clone(),

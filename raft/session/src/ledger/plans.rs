@@ -133,7 +133,7 @@ impl Ledger {
                 _ => {
                     let is_changed = |id: &BucketId| {
                         let mut consumers =
-                            [before, registry].into_iter().filter_map(|it| it.consumer_of(part, &id.subject));
+                            [before, registry].into_iter().filter_map(|it| it.consumer_of(limit, part, &id.subject));
                         consumers.any(|consumer| changed.contains(&consumer.name))
                     };
                     numbers.extend(self.starting_at(limit, b"").filter(|(id, _)| is_changed(id)).map(|(_, it)| *it));

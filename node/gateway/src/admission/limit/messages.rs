@@ -109,7 +109,7 @@ impl MessageLimits {
                 let (rule, now) = (limit.node.compiled.rule, kept::now(worker, Some(limit.node.compiled.rule)));
                 let consumer = consumer.as_ref().filter(|_| limit.node.compiled.plans.is_some());
                 let consumer = match limit.node.compiled.shared_part() {
-                    Some(part) => registry.consumer_of(part, subject),
+                    Some(part) => registry.consumer_of(&limit.node.compiled.name, part, subject),
                     None => consumer.and_then(|name| registry.consumers.get(name)),
                 };
                 let consumer = consumer.map(|it| &**it);

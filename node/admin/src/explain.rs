@@ -1,0 +1,100 @@
+//! Explains what the gateway would do with a request. The crate `access` decides, and `live_explain.rs` adds what only
+//! the running cluster knows.
+
+use super::{Admin, CallingOperator, cluster::now, resource_files::URL_BYTES_MAX};
+use access::{
+    ClientCertificate, Presented,
+    explain::{AppliedLimit, Explanation, HypotheticalRequest},
+};
+use pki::problem::Problem;
+use proto::admin::{ExplainReply, ExplainRequest, LimitUse};
+use rustls_pki_types::{CertificateDer, pem::PemObject};
+use std::sync::Arc;
+use units::credentials::redacted;
+
+impl Admin {
+    pub(super) async fn explain_request(
+        &self,
+        caller: &CallingOperator,
+        request: ExplainRequest,
+    ) -> Result<ExplainReply, Problem> {
+        if request.url.len() > URL_BYTES_MAX || request.method.is_empty() {
+            return Err(Problem::invalid("explain needs a method and a URL of bounded length"));
+        }
+        let view = self.read().await?;
+        let now = now(&view, self.raft());
+        let key_id = match request.key_id.as_str() {
+            "" => None,
+            text => {
+                Some(text.parse().map_err(|error: machine::key::InvalidKeyId| Problem::invalid(error.to_string()))?)
+            }
+        };
+        let certificate = match request.certificate.as_str() {
+            "" => None,
+            pem => {
+                let read = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| error.to_string());
+                let read = read.and_then(|der| ClientCertificate::read(&der));
+                Some(Arc::new(
+                    read.map_err(|error| Problem::invalid(format!("the certificate cannot be read: {error}")))?,
+                ))
+            }
+        };
+        let client = match request.client.as_str() {
+            "" => None,
+            text => Some(text.parse().map_err(|_| Problem::invalid(format!("{text:?} is not an IP address")))?),
+        };
+        let (sealing, latest) = (self.registrar.sealing().clone(), Arc::clone(&self.latest));
+        let explain = move |_: &_| {
+            let certificate = certificate.as_ref();
+            // A route with `all` may need two tokens, which are separated by white space.
+            let texts = [request.key.as_str()].into_iter().chain(request.token.split_whitespace().take(2));
+            let texts = texts.filter(|text| !text.is_empty()).map(Presented::Text);
+            let credentials: Vec<Presented<'_>> = key_id.map(Presented::Id).into_iter().chain(texts).collect();
+            let credential = Presented::Several(&credentials);
+            let (method, url) = (&request.method, &request.url);
+            let imagined = HypotheticalRequest { credential, certificate, method, url, client };
+            let mut compiled = latest.compiled(&view.registry);
+            compiled.load_shared_secrets(&|reference| match reference {
+                resources::document::SecretReference::Sealed(name) => {
+                    sealing.value(&view.registry, name).map_err(|error| error.to_string())
+                }
+                _ => Err("only the gateway reads it".to_owned()),
+            });
+            access::explain::explain_with(&compiled, &view.registry, now, &imagined, &request.headers)
+        };
+        let explained = self.jobs.run(caller, explain).await?;
+        Ok(self.with_live_state(explained).await)
+    }
+}
+
+pub(super) fn explain_reply(explained: Explanation) -> ExplainReply {
+    ExplainReply {
+        allowed: explained.allowed,
+        stage: explained.stage.to_owned(),
+        reason: redacted(&explained.reason),
+        route: explained.route.map(|name| name.to_string()).unwrap_or_default(),
+        consumer: explained.consumer.map(|name| name.to_string()).unwrap_or_default(),
+        subject: explained.subject.unwrap_or_default(),
+        policies: explained.policies,
+        limits: explained.limits.into_iter().map(limit_use).collect(),
+        upstream: explained.upstream.map(|name| name.to_string()).unwrap_or_default(),
+        opt_outs: explained.opt_outs,
+        skipped_routes: explained.skipped_routes,
+    }
+}
+
+fn limit_use(counted: AppliedLimit) -> LimitUse {
+    let AppliedLimit { limit, subject, per, rule, cost, mode, scope, source, plan, .. } = counted;
+    LimitUse {
+        source: super::limits::source_text(source),
+        plan: plan.map(String::from).unwrap_or_default(),
+        limit: limit.to_string(),
+        subject,
+        per,
+        rule,
+        cost,
+        mode: mode.to_owned(),
+        scope: scope.to_owned(),
+        remaining: None,
+    }
+}
