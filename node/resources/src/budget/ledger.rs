@@ -74,6 +74,7 @@ impl DocumentCost {
             }
             // These compile to something in proportion to their length. Routes share them, and copy nothing.
             Resource::Defaults(_)
+            | Resource::Team(_)
             | Resource::Issuer(_)
             | Resource::Upstream(_)
             | Resource::Consumer(_)

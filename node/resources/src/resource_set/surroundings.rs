@@ -141,7 +141,8 @@ impl DocumentSelection<'_> {
             | Resource::Schema(_)
             | Resource::Policy(_)
             | Resource::Suspension(_)
-            | Resource::Certificate(_) => {}
+            | Resource::Certificate(_)
+            | Resource::Team(_) => {}
         }
     }
 
