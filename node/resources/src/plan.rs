@@ -181,11 +181,10 @@ fn plan_with(
     if !conflicts.is_empty() {
         return Err(PlanError::Owned(conflicts));
     }
-    if has_teams && !is_partial {
-        let faults = PlannedTeams { owners: &owners, after: &resource_set, removal }.faults();
-        if !faults.is_empty() {
-            return Err(PlanError::Outside(faults));
-        }
+    let boundary =
+        (has_teams && !is_partial).then_some(PlannedTeams { owners: &owners, after: &resource_set, removal });
+    if let Some(faults) = boundary.as_ref().map(PlannedTeams::faults).filter(|faults| !faults.is_empty()) {
+        return Err(PlanError::Outside(faults));
     }
     let teams = has_teams.then_some((&owners, &resource_set));
     let callers = PlannedCallers { registry, file, removal, teams, roles: OnceCell::new() };
@@ -244,6 +243,7 @@ fn plan_with(
     let recounted = std::mem::take(&mut draft.recounted).into_iter();
     warnings.splice(..0, recounted.map(|(name, field, message)| file.place(limit, &name, field, None, message)));
     warnings.splice(..0, adjustments::warnings(registry, file, &draft.changes));
+    warnings.splice(..0, boundary.iter().flat_map(PlannedTeams::warnings));
     warnings.extend(inert_attributes(file, &resource_set));
     if owners.are_in_use() {
         let written = PlannedOwners::written_routes(&draft.listing);

@@ -3,3 +3,4 @@
 mod authentication;
 mod field_tables;
 mod resource_files;
+mod teams;

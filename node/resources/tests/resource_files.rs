@@ -41,7 +41,7 @@ fn apply(registry: &mut Registry, changes: &[Change]) {
             }
             Change::SetOwner { resource, owner: Some(owner) } => drop(registry.owners.insert(resource, owner)),
             Change::SetOwner { resource, owner: None } => drop(registry.owners.remove(&resource)),
-            Change::MarkRollback { .. } => {}
+            Change::MarkRollback { .. } | Change::Describe { .. } => {}
             Change::PutSuspension { name, bytes, .. } => {
                 registry.documents.insert((Kind::Suspension, name), Document { bytes, revision });
             }

@@ -9,6 +9,7 @@ mod billing;
 mod owners;
 mod places;
 mod quota;
+mod teams;
 mod upkeep;
 mod usage_ledger;
 mod values;
@@ -73,17 +74,32 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("precondition", &values::preconditions());
     frozen.check_variants(
         "command",
-        &[values::commands(), billing::commands(), owners::commands(), upkeep::commands(), usage_ledger::commands()]
-            .concat(),
+        &[
+            values::commands(),
+            billing::commands(),
+            owners::commands(),
+            upkeep::commands(),
+            usage_ledger::commands(),
+            teams::commands(),
+        ]
+        .concat(),
     );
-    frozen.check_variants("change", &[values::later_changes(), vec![billing::change()], owners::changes()].concat());
+    frozen.check_variants(
+        "change",
+        &[values::later_changes(), vec![billing::change()], owners::changes(), vec![teams::change()]].concat(),
+    );
     frozen.check_variants("suspended", &values::suspended());
     frozen.check_variants("revoked", &values::revoked());
     frozen.check_variants("outcome", &values::outcomes());
-    frozen.check_variants("refusal", &[values::refusals(), vec![billing::rejections().remove(0).into()]].concat());
+    frozen.check_variants(
+        "refusal",
+        &[values::refusals(), vec![billing::rejections().remove(0).into()], teams::rejections()].concat(),
+    );
     frozen.check_variants("object", &values::nouns());
     frozen.check_variants("field", &[values::fields(), upkeep::fields()].concat());
-    frozen.check_variants("kind", &values::kinds());
+    frozen.check_variants("kind", &[values::kinds(), vec![machine::resource::Kind::Team]].concat());
+    frozen.check_variants("team_item", &teams::items());
+    frozen.check_variants("suspension_target", &teams::targets());
     frozen.check_variants("role", &[values::roles(), owners::roles()].concat());
     frozen.check_variants("standing", &values::standings());
     frozen.check_variants("phase", &values::phases());
@@ -96,12 +112,21 @@ fn encodings_match_the_frozen_files() {
             owners::record_keys(),
             upkeep::record_keys(),
             places::record_keys(),
+            teams::record_keys(),
         ]
         .concat(),
     );
     frozen.check_variants(
         "record",
-        &[values::records(), vec![billing::record()], owners::records(), upkeep::records(), places::records()].concat(),
+        &[
+            values::records(),
+            vec![billing::record()],
+            owners::records(),
+            upkeep::records(),
+            places::records(),
+            teams::records(),
+        ]
+        .concat(),
     );
     frozen.check("record-quota_bucket", &quota::plain_record());
     frozen.check_variants("rule", &[values::rules(), vec![places::RULE]].concat());

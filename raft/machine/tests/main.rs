@@ -17,5 +17,6 @@ mod restore;
 mod scripts;
 mod sharing;
 mod sticky;
+mod teams;
 mod upkeep;
 mod usage_ledger;

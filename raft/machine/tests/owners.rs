@@ -33,7 +33,7 @@ fn edit(consumer: &str, edit: ConsumerEdit) -> Command {
     Command::EditConsumer { name: name(consumer), edit }
 }
 
-fn create(consumer: &str, role: &str) -> Command {
+pub(crate) fn create(consumer: &str, role: &str) -> Command {
     let attributes = [(name("plan"), "free".to_owned()), (name("trial"), "yes".to_owned())].into();
     edit(consumer, ConsumerEdit::Create { roles: [name(role)].into(), attributes })
 }
@@ -42,23 +42,23 @@ fn update(consumer: &str, patch: ConsumerPatch) -> Command {
     edit(consumer, ConsumerEdit::Update { patch, precondition: Precondition::Any })
 }
 
-fn upgrade(consumer: &str) -> Command {
+pub(crate) fn upgrade(consumer: &str) -> Command {
     update(consumer, ConsumerPatch { set: [(name("plan"), "pro".to_owned())].into(), ..ConsumerPatch::default() })
 }
 
-fn delete(consumer: &str) -> Command {
+pub(crate) fn delete(consumer: &str) -> Command {
     edit(consumer, ConsumerEdit::Delete { precondition: Precondition::Any })
 }
 
-fn file(state: &State, changes: Vec<Change>) -> Command {
+pub(crate) fn file(state: &State, changes: Vec<Change>) -> Command {
     Command::ApplyResources { validated_against: state.registry.plan_revision(), changes }
 }
 
-fn put(consumer: &str) -> Change {
+pub(crate) fn put(consumer: &str) -> Change {
     Change::PutConsumer { name: name(consumer), spec: ConsumerSpec::default() }
 }
 
-fn key(consumer: &str, number: u8) -> Command {
+pub(crate) fn key(consumer: &str, number: u8) -> Command {
     let (id, hash) = (KeyId([number; 10]), SecretHash([number; 32]));
     Command::CreateKey { id, consumer: name(consumer), label: None, scopes: [].into(), hash, not_after: None }
 }

@@ -9,7 +9,7 @@ use crate::{
     document::{
         CertificateDocument, Destination, Issuer, Resource, Route, SecretReference, SharedItem, TeamDocument, Upstream,
     },
-    owner_of,
+    owner::{ownable, owner_of},
     pattern::HostPattern,
     resource_set::{ResourceSet, secrets_of},
     team::TeamTargets,
@@ -82,6 +82,22 @@ impl PlannedTeams<'_> {
         }
         faults.extend(self.deleted_teams());
         faults
+    }
+
+    /// A warning for each policy, issuer and consumer that leaves its team, and with it that team's bounds.
+    pub(super) fn warnings(&self) -> Vec<Diagnostic> {
+        let PlannedOwners { registry, file, .. } = self.owners;
+        let warning = |(kind, name): &(ResourceKind, Name)| {
+            let team = registry.team_of(&ownable(*kind, name)).filter(|_| self.team_of(*kind, name).is_none())?;
+            let reach = match kind {
+                ResourceKind::Document(Kind::Policy) => "applies to every route",
+                ResourceKind::Document(Kind::Issuer) | ResourceKind::Consumer => "is accepted on every route",
+                ResourceKind::Document(Kind::Route) => "rejects that team's callers, unless it has `accept_teams`",
+                ResourceKind::Document(_) => return None,
+            };
+            Some(file.place(*kind, name, "", None, format!("leaves the team {team}, and then {reach}")))
+        };
+        file.resources.keys().filter_map(warning).collect()
     }
 
     fn team_of<'s>(&'s self, kind: ResourceKind, name: &Name) -> Option<(&'s Name, &'s TeamDocument)> {

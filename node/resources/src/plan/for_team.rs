@@ -3,11 +3,16 @@
 
 use super::{PlanError, Removal, boundary, plan_indexed, plan_with};
 use crate::{
-    ChangePlan, Diagnostic, OwnerClaim, ResourceFile, ResourceKind, owner::ownable, owner_of, parse::path_of,
-    resource_set::ResourceIndex, team::seen_by,
+    ChangePlan, Diagnostic, OwnerClaim, ResourceFile, ResourceKind,
+    document::Resource,
+    owner::ownable,
+    owner_of,
+    parse::path_of,
+    resource_set::ResourceIndex,
+    team::{seen_by, territory},
 };
 use machine::{Name, Registry, resource::Kind};
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 
 /// Like [`plan_indexed`], on behalf of a team and confined to it.
 ///
@@ -20,6 +25,13 @@ pub fn plan_for_team(
     removal: &Removal,
     team: &Name,
 ) -> Result<ChangePlan, PlanError> {
+    // A team's export has its territory, which it may repeat unchanged.
+    let own = (ResourceKind::Document(Kind::Team), team.clone());
+    let mut file = Cow::Borrowed(file);
+    if matches!(file.resources.get(&own), Some(Resource::Team(written)) if *written == territory(registry, team)) {
+        file.to_mut().resources.remove(&own);
+    }
+    let file = &*file;
     let foreign = foreign_resources(registry, file, removal, team);
     if !foreign.is_empty() {
         return Err(PlanError::Outside(foreign));

@@ -294,11 +294,38 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
             Command::ReturnSplit { route, revision, evidence }
         }),
         1 => Just(Command::Nothing),
+        12 => team_commands(),
         2 => (key_ids(), hashes()).prop_map(|(id, hash)| Command::IssueCanary { id, hash: SecretHash(hash) }),
         2 => key_ids().prop_map(|id| Command::RevokeCanary { id }),
         2 => (0..4_u64, 0..4_u32).prop_map(|(node, number)| Command::EndTenancy { node, number }),
         4 => (prop_oneof![names(), Just(name("root"))], hashes(), hashes(), walls()).prop_map(
             |(name, used, certificate_sha256, not_after)| Command::RenewOperator { name, used, certificate_sha256, not_after }),
+    ]
+}
+
+fn team_commands() -> impl Strategy<Value = Command> {
+    use machine::manual_suspension::{NewSuspension, SuspensionTarget};
+    let roles = || select(Role::ALL.to_vec());
+    let operators = || {
+        (names(), roles(), names(), hashes(), walls()).prop_map(|(name, role, team, sha256, not_after)| {
+            let certificate = machine::operator::OperatorCertificate { sha256, not_after };
+            machine::team::TeamOperator { name, role, team, certificate }
+        })
+    };
+    let networks = any::<u8>().prop_map(|bits| SuspensionTarget::Network { bits, first: [7; 16] });
+    let callers = prop_oneof![names().prop_map(SuspensionTarget::Consumer), networks];
+    prop_oneof![
+        operators().prop_map(Command::CreateTeamOperator),
+        operators().prop_map(Command::LogInTeamOperator),
+        (names(), roles(), option::of(names()), preconditions())
+            .prop_map(|(name, role, team, precondition)| Command::MoveOperator { name, role, team, precondition }),
+        (names(), preconditions()).prop_map(|(name, precondition)| Command::EraseConsumer { name, precondition }),
+        (callers, durations(), labels()).prop_map(|(who, lasts_ms, reason)| Command::Suspend(NewSuspension {
+            who,
+            lasts_ms,
+            reason
+        })),
+        collection::vec((key_ids(), any::<u32>()), 0..3).prop_map(Command::RecordKeyUses),
     ]
 }
 

@@ -1,0 +1,170 @@
+//! The boundary of teams, as the planner keeps it.
+
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
+
+use machine::{FEATURE_LEVEL_MAX, Name, Registry, Tick, Wall, resource::Kind, secret::StoredSecret, team::TeamItem};
+use resources::{ChangePlan, OwnerClaim, PlanError, Removal, ResourceKind};
+use std::sync::Arc;
+
+const PLATFORM: &str = "
+teams:
+  shop: { hosts: ['*.shop.example'], prefixes: [api.example/shop], targets: [10.1.0.0/16, '*.shop.internal'], uses: [limit/flood, issuer/own] }
+  bank: { hosts: [bank.example], targets: [10.2.0.0/16] }
+limits:
+  flood: { rate: 100/s, per: ip }
+  by-org: { rate: 100/s, per: 'attribute:org' }
+issuers:
+  own: { issuer: 'https://own.example', jwks_url: cluster, audiences: [a] }
+";
+const BANK: &str = "
+upstreams:
+  vault: { targets: ['http://10.2.0.1'] }
+routes:
+  accounts: { hosts: [bank.example], paths: ['/{*rest}'], upstream: vault }
+consumers:
+  teller: { roles: [secret-role], certificates: ['dns:teller.example'] }
+policies:
+  tellers: permit(principal, action, resource);
+";
+const ROUTE: &str = "hosts: [a.shop.example], paths: [/], respond: { status: 204 }";
+
+fn name(text: &str) -> Name {
+    Name::new(text).unwrap()
+}
+
+fn as_admin(registry: &Registry, text: &str, owner: Option<&str>) -> Result<ChangePlan, PlanError> {
+    let claim = OwnerClaim::As { owner: owner.map(name), take_over: true };
+    resources::plan_removing(registry, &resources::parse("f.yaml", text).unwrap(), &Removal::Nothing, &claim)
+}
+
+fn as_shop(registry: &Registry, text: &str) -> Result<ChangePlan, PlanError> {
+    let file = resources::parse("f.yaml", text).unwrap();
+    resources::plan_for_team(None, registry, &file, &Removal::Nothing, &name("shop"))
+}
+
+fn applied(registry: &Registry, text: &str, owner: Option<&str>) -> Registry {
+    registry.preview(&as_admin(registry, text, owner).unwrap().changes, Tick(0)).unwrap()
+}
+
+fn platform() -> Registry {
+    let mut registry = applied(&Registry { feature_level: FEATURE_LEVEL_MAX, ..Registry::default() }, PLATFORM, None);
+    for (secret, team) in [("of-shop", "shop"), ("of-bank", "bank")] {
+        let stored = StoredSecret { key: [0; 16], sealed: [].into(), set_at: Wall(0), revision: 1 };
+        registry.secrets.insert(name(secret), Arc::new(stored));
+        registry.team_items.insert(TeamItem::Secret(name(secret)), name(team));
+    }
+    registry
+}
+
+fn outside(planned: Result<ChangePlan, PlanError>) -> (String, String) {
+    match planned {
+        Err(PlanError::Outside(mut places)) => {
+            places.drain(..).map(|place| (place.field, place.message)).next().unwrap()
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn whatever_crosses_the_boundary_is_reported_at_its_field() {
+    let registry = applied(&platform(), BANK, Some("bank"));
+    let route = |fields: &str| format!("routes: {{ r: {{ {fields} }} }}");
+    let at = |place: &str| route(&format!("{place}, respond: {{ status: 204 }}"));
+    let upstream = |fields: &str| format!("upstreams: {{ u: {{ targets: ['http://10.1.0.1'], {fields} }} }}");
+    let issuer = |fields: &str| format!("issuers: {{ i: {{ audiences: [a], {fields} }} }}");
+    let ordered = |fields: &str| format!("certificates: {{ c: {{ acme: {{ terms_agreed: true, {fields} }} }} }}");
+    for (text, field) in [
+        (at("paths: [/shop]"), "routes.r.hosts"),
+        (at("hosts: [shop.example], paths: [/]"), "routes.r.hosts[0]"),
+        (at("hosts: ['*.example'], paths: [/shop]"), "routes.r.hosts[0]"),
+        (at("hosts: [api.example], paths: [/shop, '/shop{*rest}']"), "routes.r.paths[1]"),
+        (at("hosts: [api.example], paths: ['/{any}/a']"), "routes.r.paths[0]"),
+        (route("hosts: [a.shop.example], paths: [/], upstream: vault"), "routes.r.upstream"),
+        (route(&format!("{ROUTE}, limits: [flood, by-org]")), "routes.r.limits[1]"),
+        (route("hosts: [a.shop.example], paths: [/], exchange: { issuer: own }"), "routes.r.exchange.issuer"),
+        ("upstreams: { u: { targets: ['http://10.2.0.1'] } }".to_owned(), "upstreams.u.targets[0]"),
+        (upstream("identity_token: own"), "upstreams.u.identity_token"),
+        (upstream("credentials: { bearer: 'secret:of-bank' }"), "upstreams.u.credentials.bearer"),
+        (upstream("credentials: { bearer: 'env:HOME' }"), "upstreams.u.credentials.bearer"),
+        (
+            upstream("client_certificate: 'file:/etc/key.pem'").replace("http:", "https:"),
+            "upstreams.u.client_certificate",
+        ),
+        (issuer("issuer: 'https://login.example'"), "issuers.i.issuer"),
+        (issuer("issuer: i, jwks_url: 'https://10.2.0.1/keys'"), "issuers.i.jwks_url"),
+        (issuer("issuer: 'https://own.example', jwks_url: cluster"), "issuers.i.issuer"),
+        (issuer("issuer: 'https://a.shop.internal', as_consumer: teller"), "issuers.i.as_consumer"),
+        (ordered("domains: [a.shop.example]"), "certificates.c.acme.directory"),
+        (ordered("domains: [api.example], directory: 'https://ca.shop.internal/d'"), "certificates.c.acme.domains"),
+        ("policies: { p: 'permit(principal, action, resource == Route::\"accounts\");' }".to_owned(), "policies.p"),
+        ("consumers: { teller: {} }".to_owned(), "consumers.teller"),
+        ("consumers: { c: { certificates: ['dns:teller.example'] } }".to_owned(), "consumers.c.certificates"),
+        ("consumers: { c: {} }\nowners: { bank: [consumer/c] }".to_owned(), "consumers.c"),
+        ("defaults: { on_revoke: finish }".to_owned(), "defaults"),
+        ("teams: { shop: { hosts: [all.example] } }".to_owned(), "teams.shop"),
+        ("suspensions: { s: { after: 1/s, of: [forbidden], per: ip, for: 1h } }".to_owned(), "suspensions.s"),
+    ] {
+        let (found, message) = outside(as_shop(&registry, &text));
+        assert_eq!(found, field, "{text}: {message}");
+        assert!(
+            text.contains("consumers: { teller") || text.contains("as_consumer") || !message.contains("teller"),
+            "{message}"
+        );
+    }
+}
+
+#[test]
+fn a_plan_inside_the_territory_does_not_depend_on_other_teams() {
+    let text = "
+upstreams:
+  u: { targets: ['http://10.1.0.1', 'http://a.shop.internal'], credentials: { bearer: 'secret:of-shop' } }
+routes:
+  a: { hosts: [api.example, '*.eu.shop.example'], paths: [/shop, '/shop/{*rest}'], upstream: u, limits: [flood] }
+  b: { hosts: [b.shop.example], paths: [/], upstream: u, authenticate: [api_key, 'token:own'], accept_teams: [bank] }
+policies:
+  p: permit(principal in Role::\"secret-role\", action, resource == Route::\"a\");
+";
+    let [alone, beside] = [platform(), applied(&platform(), BANK, Some("bank"))].map(|it| as_shop(&it, text).unwrap());
+    assert_eq!((&alone.changes, &alone.warnings), (&beside.changes, &beside.warnings));
+    assert!(alone.warnings.iter().any(|one| one.field == "routes.b" && one.message.starts_with("no policy permits")));
+}
+
+#[test]
+fn an_admin_keeps_territories_apart_and_around_their_resources() {
+    let registry = applied(&platform(), BANK, Some("bank"));
+    for (text, owner, field) in [
+        ("teams: { new: { hosts: [a.shop.example] } }", None, "teams.new.hosts[0]"),
+        ("teams: { new: { hosts: ['*.example'] } }", None, "teams.new.hosts[0]"),
+        ("teams: { new: { prefixes: [api.example/shop/a] } }", None, "teams.new.prefixes[0]"),
+        ("teams: { new: { uses: [limit/by-org] } }", None, "teams.new.uses[0]"),
+        ("teams: { new: { uses: [upstream/none] } }", None, "teams.new.uses[0]"),
+        ("teams: { api: {} }", None, "teams.api"),
+        ("teams: { bank: { targets: [10.2.0.0/16] } }", None, "routes.accounts.hosts[0]"),
+        ("teams: { bank: { hosts: [bank.example] } }", None, "upstreams.vault.targets[0]"),
+        ("upstreams: { vault: { targets: ['http://10.2.0.1'] } }", None, "routes.accounts.upstream"),
+        ("defaults: { on_revoke: finish }", Some("bank"), "defaults"),
+    ] {
+        assert_eq!(outside(as_admin(&registry, text, owner)).0, field, "{text}");
+    }
+    as_admin(&registry, "teams: { new: { prefixes: [api.example/shopping] } }", None).unwrap();
+    assert!(resources::delete(&registry, ResourceKind::Document(Kind::Team), "bank").is_err());
+    assert!(resources::delete(&registry, ResourceKind::Document(Kind::Limit), "flood").is_err());
+    assert!(resources::delete(&registry, ResourceKind::Document(Kind::Team), "shop").is_ok());
+}
+
+#[test]
+fn a_policy_that_leaves_its_team_gets_a_warning() {
+    let registry = applied(&platform(), BANK, Some("bank"));
+    let plan = as_admin(&registry, "policies: { tellers: 'permit(principal, action, resource);' }", None).unwrap();
+    assert_eq!(plan.warnings[0].message, "leaves the team bank, and then applies to every route");
+}
+
+#[test]
+fn exports_apply_without_a_change() {
+    let registry =
+        applied(&applied(&platform(), BANK, Some("bank")), &format!("routes: {{ r: {{ {ROUTE} }} }}"), Some("shop"));
+    assert_eq!(as_admin(&registry, &resources::export(&registry), None).unwrap().changes, []);
+    let own = resources::export(&resources::team::seen_by(&registry, &name("shop"), false));
+    assert!(own.contains("a.shop.example") && !own.contains("bank"), "{own}");
+    assert_eq!(as_shop(&registry, &own).unwrap().changes, []);
+}
