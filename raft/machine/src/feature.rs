@@ -156,6 +156,8 @@ features! {
     ClusterProfile: 20, "The cluster's name, and [enforced rules](compliance.md)";
     Erasure: 20, "[`consumers erase`](leaving.md)";
     ManualSuspensions: 20, "[`suspensions add`](suspensions.md)";
+    Decisions: 20, "[Decisions for another proxy](decisions.md)";
+    McpRoutes: 20, "[MCP tools as routes](mcp.md)";
     LastUse: 20, "The [last use of keys](leaving.md) across restarts", "Each node knows only its own since it started.";
 }
 

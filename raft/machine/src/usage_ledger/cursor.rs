@@ -76,6 +76,20 @@ impl State {
         limit: Option<&Name>,
         most: usize,
     ) -> Result<RecordsPage, CursorError> {
+        self.usage_records_among(|_| true, after, limit, most)
+    }
+
+    /// Like [`Self::usage_records`], for a reader that may see only some limits.
+    ///
+    /// # Errors
+    /// If continuing would leave out records of these limits, or repeat some.
+    pub fn usage_records_among(
+        &self,
+        is_seen: impl Fn(&Name) -> bool,
+        after: Option<UsageCursor>,
+        limit: Option<&Name>,
+        most: usize,
+    ) -> Result<RecordsPage, CursorError> {
         let (ledger, now) = (&self.buckets.ledger, self.at.wall);
         let from = |next: u64, catches_up_until: Wall| UsageCursor {
             cluster: short(self.registry.cluster),
@@ -96,7 +110,7 @@ impl State {
         if after.next > ledger.counters.next_record {
             return Err(CursorError::Foreign);
         }
-        let is_wanted = |name: &Name| limit.is_none_or(|limit| limit == name);
+        let is_wanted = |name: &Name| limit.is_none_or(|limit| limit == name) && is_seen(name);
         let mut gaps = ledger.marks.iter().filter(|(name, marks)| is_wanted(name) && after.next < marks.expired_below);
         if let Some((limit, _)) = gaps.next().filter(|_| after.catches_up_until <= now) {
             return Err(CursorError::Expired { limit: limit.clone(), resume: catching_up(after.next) });
