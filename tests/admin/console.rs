@@ -2,6 +2,7 @@
 
 mod incident;
 mod lists;
+mod support;
 
 use crate::shared::{Corner, ctl, dev};
 use std::{
@@ -34,6 +35,16 @@ impl Browser {
         let mut browser = Self::at(node);
         let answer = browser.sign_in(&code(ctl, node));
         assert_eq!(answer.status, 303, "{answer}");
+        browser
+    }
+
+    /// Signs in at node 1 of a cluster of the test's own.
+    fn of(dev: &Dev, ctl: &Ctl) -> Self {
+        let host = dev.node(1).console.clone().expect("dev serves a console");
+        let mut browser = Self { client: Client::new(&host), host, cookie: String::new() };
+        let printed = ctl.at(&[&dev.node(1).cluster]).json(["console"]);
+        let (_, code) = text(&printed, "address").split_once('#').expect("a code");
+        assert_eq!(browser.sign_in(code).status, 303);
         browser
     }
 
@@ -94,10 +105,14 @@ impl Chromium {
 
     /// Runs a script against the console of node 1.
     fn walk(&self, dev: &Dev, script: &str, arguments: &[&str]) {
+        self.walk_as(dev, &dev.ctl(), script, arguments);
+    }
+
+    fn walk_as(&self, dev: &Dev, operator: &Ctl, script: &str, arguments: &[&str]) {
         let mut command = Command::new(&self.node);
         command.arg(self.scripts.join(script)).args(arguments).env("SESSION", self.session.path().join("session.json"));
         command.env("CHROMIUM", &self.program).env("QUORATECTL", programs::quoratectl());
-        command.env("QUORATE_CONTEXT", &dev.ready().context).env("NODE", &dev.node(1).cluster);
+        command.env("QUORATE_CONTEXT", operator.context()).env("NODE", &dev.node(1).cluster);
         let ran = command.output().expect("Node.js starts");
         assert!(ran.status.success(), "{script} {arguments:?}: {}", String::from_utf8_lossy(&ran.stderr));
     }
@@ -108,7 +123,7 @@ fn form(page: &Answer) -> String {
     let text = page.text();
     let fields = text.split("<input type=\"hidden\" name=\"").skip(1).filter_map(|rest| {
         let (name, rest) = rest.split_once("\" value=\"")?;
-        Some(format!("{name}={}", rest.split('"').next()?))
+        Some(format!("{name}={}", rest.split('"').next()?.replace("&quot;", "%22").replace('\n', "%0A")))
     });
     fields.collect::<Vec<_>>().join("&")
 }

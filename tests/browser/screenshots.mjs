@@ -28,9 +28,9 @@ async function ctl(words, input = "") {
   return JSON.parse((await ran).stdout);
 }
 
-function apply(resources, owner) {
+function apply(resources, owner, message) {
   writeFileSync(join(folder, "resources.json"), JSON.stringify(resources));
-  return ctl(["apply", "-f", join(folder, "resources.json"), "--owner", owner]);
+  return ctl(["apply", "-f", join(folder, "resources.json"), "--owner", owner, "--message", message]);
 }
 
 /** Starts a server that responds after `ms` on average, with a 500 for the share `failing`. Returns its URL. */
@@ -72,7 +72,10 @@ async function fill() {
         catalog: { targets: [await backend(8), await backend(8), await deadBackend()], health },
         search: { targets: [await backend(120, 0.03)] },
       },
-      issuers: { staff: { issuer: "https://login.example.com", jwks_url: `${provider}/keys`, audiences: ["shop"] } },
+      issuers: {
+        staff: { issuer: "https://login.example.com", jwks_url: `${provider}/keys`, audiences: ["shop"] },
+        partners: { issuer: "https://partners.example.com", jwks_url: `${await backend(1, 1)}/keys`, audiences: ["shop"] },
+      },
       certificates: { shop: await certificate("shop", 80), partners: await certificate("partners", 9) },
       limits: {
         burst: { rate: "50/s", burst: 100, per: "consumer" },
@@ -94,10 +97,16 @@ async function fill() {
       suspensions: { guessers: { after: "600/min", of: ["unauthenticated"], per: "ip", for: "10min" } },
     },
     "shop",
+    "Open the shop",
   );
   const plans = ["enterprise", "pro", "free", "pro", "free", "free"];
   const names = Array.from({ length: CUSTOMERS }, (_, n) => `customer-${`${n}`.padStart(4, "0")}`);
-  await apply({ consumers: Object.fromEntries(names.map((name, n) => [name, { roles: ["customer"], plan: plans[n % 6] }])) }, "billing");
+  await apply({ consumers: Object.fromEntries(names.map((name, n) => [name, { roles: ["customer"], plan: plans[n % 6] }])) }, "billing", "Import the customers");
+  const travel = { hosts: ["travel.example.com"], prefixes: ["api.example.com/travel"], targets: ["*.travel.internal", "10.1.0.0/16"], uses: ["issuer/staff"] };
+  await apply({ teams: { travel } }, "platform", "Give the travel team its hosts");
+  await ctl(["operators", "create", "ada", "--role", "operator", "--team", "travel", "--out", join(folder, "ada.toml")]);
+  await ctl(["cluster", "settings", "set", "--name", "production"]);
+  await ctl(["suspensions", "add", "--consumer", names.at(-1), "--for", "1h", "--reason", "Scrapes the catalog"]);
   const keys = [];
   for (const name of names.slice(0, 4)) keys.push((await ctl(["keys", "create", "--consumer", name, "--name", "production"])).key);
   return keys;
@@ -119,10 +128,10 @@ async function drawAll(origin) {
   const links = (selector) => page.locator(selector).evaluateAll((all) => all.map((link) => link.getAttribute("href")));
   const kindOf = (href) => {
     const url = new URL(href, origin);
-    const words = [url.pathname.split("/")[1] || "overview", url.pathname.split("/")[2] && "one", ...url.searchParams.keys()];
+    const words = [url.pathname.split("/")[1] || "overview", url.pathname.split("/")[2]?.replace(/^(?!new$|plan$|top$).+/, "one"), ...url.searchParams.keys()];
     return [...words, url.searchParams.get("do")].filter(Boolean).join("-");
   };
-  const examples = ["/routes?name=orders", "/upstreams?name=orders", "/consumers?name=customer-0002", "/limits?name=monthly"];
+  const examples = ["/routes?name=orders", "/upstreams?name=orders", "/consumers?name=customer-0002", "/limits?name=monthly", "/issuers?name=partners"];
   const queue = [...(await links("nav a")), ...examples];
   const drawn = new Set();
   for (const href of queue) {
@@ -133,6 +142,12 @@ async function drawAll(origin) {
     queue.push(...(await links('main a[href^="/"]')));
     await look(kindOf(href), href === "/" ? ["light", "dark"] : ["light"]);
   }
+}
+
+async function drawMenu() {
+  await page.setViewportSize({ width: 390, height: 844 });
+  await page.getByRole("button", { name: "Menu" }).click();
+  await page.screenshot({ path: join(SCREENSHOTS, "menu-light-390.png") });
 }
 
 async function drawForDocs(name, height) {
@@ -160,12 +175,13 @@ try {
     await sleep(TRAFFIC_SECONDS * 700);
     await signIn();
     await look("before-the-incident");
-    await apply({ upstreams: { orders: { targets: [await deadBackend()] } } }, "shop");
+    await apply({ upstreams: { orders: { targets: [await deadBackend()] } } }, "shop", "Move orders to the new pool");
     await sleep(TRAFFIC_SECONDS * 300);
     await sees("Route orders fails");
     await drawForDocs("console", 1110);
     const origin = page.url();
     await drawAll(origin);
+    await drawMenu();
 
     for (const { pid } of nodes.slice(1)) process.kill(pid, "SIGKILL");
     await page.goto(origin);

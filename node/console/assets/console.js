@@ -1,4 +1,4 @@
-// Two things that pages do better with a script; all of them work without.
+// Three things that pages do better with a script; all of them work without.
 "use strict";
 
 // Signs in with the code behind the # of the address, and takes it out of the address and the history first.
@@ -8,6 +8,15 @@ if (signIn && location.hash.length > 1) {
   history.replaceState(null, "", location.pathname);
   signIn.submit();
 }
+
+// A double click sends a form once. The browser would drop the first response, and with it a new key's secret.
+const RESEND_MS = 2000;
+let sentAt = -RESEND_MS;
+document.addEventListener("submit", (event) => {
+  if (event.target.getAttribute("method") !== "post") return;
+  if (event.timeStamp - sentAt < RESEND_MS) event.preventDefault();
+  else sentAt = event.timeStamp;
+});
 
 // Keeps the parts marked data-live up to date. A part in which somebody works is left alone.
 const EVERY_MS = 3000;
@@ -21,7 +30,7 @@ const isInUse = (part) => {
 
 async function refresh() {
   if (document.hidden) return;
-  // A page that answers a form cannot be asked for again: then only the state of the cluster is kept up to date.
+  // A page that answers a form cannot be asked for again, and some cost too much: then only the state of the cluster is kept up to date.
   const answer = await fetch(document.body.dataset.refresh || location.href, { signal: AbortSignal.timeout(8000), headers: { accept: "text/html" } });
   if (answer.status === 401) return location.reload();
   const page = new DOMParser().parseFromString(await answer.text(), "text/html");

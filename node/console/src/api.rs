@@ -1,21 +1,24 @@
 //! Calls the admin services as the signed-in operator. Every call has a deadline: a page that reports missing data is
 //! better than one that never loads.
 
-use crate::{GatedService, GatedServices, OperatorProof, html::Html, html::html, parts::notice};
+use crate::{GatedService, GatedServices, OperatorProof, SignedInOperator, html::Html, html::html, parts::notice};
 use futures::future::BoxFuture;
 use http::StatusCode;
 use prost::Message as _;
 use proto::admin::{
     Place, Problem, WriteOptions, audit_client::AuditClient, cluster_client::ClusterClient,
-    history_client::HistoryClient, keys_client::KeysClient, limits_client::LimitsClient, lists_client::ListsClient,
+    consumers_client::ConsumersClient, history_client::HistoryClient, keys_client::KeysClient,
+    limits_client::LimitsClient, lists_client::ListsClient, operators_client::OperatorsClient,
     requests_client::RequestsClient, resources_client::ResourcesClient, suspensions_client::SuspensionsClient,
-    upstreams_client::UpstreamsClient,
+    traffic_client::TrafficClient, upstreams_client::UpstreamsClient,
 };
 use std::{
     convert::Infallible,
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
+use tokio::sync::Semaphore;
 use tonic::{Code, Response, Status, body::Body};
 use tower::Service;
 
@@ -27,12 +30,18 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 const FENCE_TIMEOUT_MS: u32 = 8_000;
 /// Large, because a response may list every resource.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Concurrent calls of one page for an operator of a team. Its reads run as jobs, of which a node admits 8 for each
+/// operator, so this leaves room for a second page and for `quoratectl`.
+const TEAM_CALLS_MAX: usize = 3;
 
 /// The admin services for one operator.
 #[derive(Clone, Debug)]
 pub(crate) struct Api {
     services: GatedServices,
     proof: OperatorProof,
+    /// The team and the name of an operator that gets only its team's part of each response.
+    pub confined: Option<(String, String)>,
+    turns: Option<Arc<Semaphore>>,
 }
 
 /// A service that is called as an operator.
@@ -40,6 +49,8 @@ pub(crate) struct Api {
 pub(crate) struct AsOperator {
     service: GatedService,
     proof: OperatorProof,
+    /// Bounds the concurrent calls.
+    turns: Option<Arc<Semaphore>>,
 }
 
 impl Service<http::Request<Body>> for AsOperator {
@@ -53,7 +64,14 @@ impl Service<http::Request<Body>> for AsOperator {
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         request.extensions_mut().extend(self.proof.0.clone());
-        self.service.call(request)
+        let Some(turns) = self.turns.clone() else { return self.service.call(request) };
+        // The call must go to the service that was polled.
+        let fresh = self.service.clone();
+        let mut ready = std::mem::replace(&mut self.service, fresh);
+        Box::pin(async move {
+            let _turn = turns.acquire().await;
+            ready.call(request).await
+        })
     }
 }
 
@@ -75,8 +93,10 @@ macro_rules! clients {
 }
 
 impl Api {
-    pub(crate) const fn new(services: GatedServices, proof: OperatorProof) -> Self {
-        Self { services, proof }
+    pub(crate) fn new(services: GatedServices, proof: OperatorProof, operator: &SignedInOperator) -> Self {
+        let confined = operator.team.clone().map(|team| (team, operator.name.clone()));
+        let turns = confined.is_some().then(|| Arc::new(Semaphore::new(TEAM_CALLS_MAX)));
+        Self { services, proof, confined, turns }
     }
 
     fn service(&self, at: ReadAt) -> AsOperator {
@@ -84,12 +104,12 @@ impl Api {
             ReadAt::Here => self.services.local.clone(),
             ReadAt::Cluster => self.services.cluster.clone(),
         };
-        AsOperator { service, proof: self.proof.clone() }
+        AsOperator { service, proof: self.proof.clone(), turns: self.turns.clone() }
     }
 
     clients! {
         audit: AuditClient, cluster: ClusterClient, keys: KeysClient, limits: LimitsClient, resources: ResourcesClient,
-        history: HistoryClient,
+        history: HistoryClient, consumers: ConsumersClient, operators: OperatorsClient, traffic: TrafficClient,
         lists: ListsClient, requests: RequestsClient, suspensions: SuspensionsClient, upstreams: UpstreamsClient,
     }
 }

@@ -2,22 +2,23 @@
 //! cannot see the graph.
 
 use crate::{
-    history::{INTERVAL, PERCENTILES, Sample},
+    history::{PERCENTILES, Sample},
     html::{Html, html},
-    parts::span,
     report::LATENCY_BOUNDS,
 };
 use std::{collections::VecDeque, fmt::Write as _};
 
 const WIDTH: u64 = 600;
 const HEIGHT: f32 = 96.0;
-/// A graph spans at least this many intervals, a minute. It grows with the history.
+/// A graph spans at least this many intervals. It grows with the history.
 const SPAN_MIN: u64 = 12;
 /// The last latency bound. Slower requests are drawn at it.
 const SLOWEST: f64 = {
     let [.., last] = LATENCY_BOUNDS;
     last
 };
+/// The least distance between two marks that both get a label, in units of `WIDTH`.
+const LABEL_DISTANCE: u64 = 60;
 
 /// The time axis that the graphs of a page share.
 pub(crate) struct GraphAxis {
@@ -28,18 +29,44 @@ pub(crate) struct GraphAxis {
     last: u64,
     /// The intervals between the left and the right edge.
     span: u64,
+    interval_ms: u64,
+    /// The time of the right edge.
+    end_ms: u64,
+    /// Newest first.
+    marks: Vec<RevisionMark>,
+}
+
+/// A revision on the time axis.
+struct RevisionMark {
+    x: u64,
+    revision: u64,
+    /// Its tooltip.
+    text: String,
 }
 
 impl GraphAxis {
     /// `ticks` are the sampled intervals, each with whether every node is counted in it. `None` if there are none.
-    pub(crate) fn new(ticks: &VecDeque<(u64, bool)>) -> Option<Self> {
+    /// The last one was sampled at `end_ms`.
+    pub(crate) fn new(ticks: &VecDeque<(u64, bool)>, interval_ms: u64, end_ms: u64) -> Option<Self> {
         let (first, last) = (ticks.front()?.0, ticks.back()?.0);
         Some(Self {
+            interval_ms,
+            end_ms,
+            marks: Vec::new(),
             ticks: ticks.iter().map(|(tick, _)| *tick).collect(),
             gaps: (first..=last).filter(|tick| !ticks.contains(&(*tick, true))).collect(),
             last,
             span: (last - first).max(1).next_multiple_of(SPAN_MIN),
         })
+    }
+
+    /// Marks a revision that is older than those marked so far. Returns `false` if it lies before the left edge.
+    pub(crate) fn mark(&mut self, revision: u64, at_ms: u64, text: String) -> bool {
+        let (age_ms, span_ms) = (self.end_ms.saturating_sub(at_ms), self.span * self.interval_ms);
+        if age_ms <= span_ms {
+            self.marks.push(RevisionMark { x: WIDTH - age_ms * WIDTH / span_ms, revision, text });
+        }
+        age_ms <= span_ms
     }
 
     pub(crate) const fn has_gaps(&self) -> bool {
@@ -57,26 +84,73 @@ impl GraphAxis {
         self.ticks.iter().map(|tick| (self.x(*tick), at(tick))).collect()
     }
 
-    /// The figure around the drawn `lines`. `peak` labels the scale.
-    fn figure(&self, kind: &'static str, caption: &Html, summary: &str, lines: &Html, peak: &str) -> Html {
+    /// The figure around the drawn `lines`. `scale` labels the top and the middle of the graph.
+    fn figure(&self, kind: &str, caption: &Html, summary: &str, lines: &Html, peak: &str, scale: [String; 2]) -> Html {
         let step = WIDTH.div_ceil(self.span);
         let gaps: String = self.gaps.iter().map(|tick| format!("M{} 0h-{step}V96h{step}z", self.x(*tick))).collect();
-        let since = span(self.span * INTERVAL.as_secs() * 1_000);
+        let span_s = self.span * self.interval_ms / 1_000;
+        let ([top, middle], since) = (scale, duration(span_s));
         html!(
             "<figure class=\"graph {}\"><figcaption>{} <i>peak {}</i></figcaption>\
-             <svg viewBox=\"0 0 600 96\" preserveAspectRatio=\"none\" role=\"img\" aria-label=\"{}, peak {} in the last {}\">\
-             <path class=\"gap\" d=\"{}\"/><path class=\"grid\" d=\"M0 24H600M0 48H600M0 72H600\"/>{}</svg>\
-             <div class=\"axis\" aria-hidden=\"true\"><span>{} ago</span><span>now</span></div></figure>",
+             <div class=\"scale\" aria-hidden=\"true\"><span>{}</span><span>{}</span><span>0</span></div>\
+             <svg class=\"plot\" role=\"img\" aria-label=\"{}, peak {} in the last {}\">\
+             <svg viewBox=\"0 0 600 96\" preserveAspectRatio=\"none\" width=\"100%\" height=\"100%\">\
+             <path class=\"gap\" d=\"{}\"/><path class=\"grid\" d=\"M0 1H600M0 48H600M0 95H600\"/>{}</svg>{}</svg>\
+             <div class=\"axis\" aria-hidden=\"true\"><span>{} ago</span><span>{} ago</span><span>now</span></div></figure>",
             kind,
             caption,
             peak,
+            top,
+            middle,
             summary,
             peak,
             since,
             gaps,
             lines,
-            since
+            self.drawn_marks(),
+            since,
+            duration(span_s / 2)
         )
+    }
+
+    /// The marks lie outside the stretched part of the graph, so that their labels keep their shape.
+    fn drawn_marks(&self) -> Html {
+        let mut labelled = u64::MAX;
+        let mark = |RevisionMark { x, revision, text }: &RevisionMark| {
+            let at = format!("{:.1}%", *x as f32 * 100.0 / WIDTH as f32);
+            let label = (labelled.saturating_sub(*x) >= LABEL_DISTANCE).then(|| {
+                labelled = *x;
+                html!("<text x=\"{}\" y=\"-4\">{}</text>", at, revision.to_string())
+            });
+            let line = html!("x1=\"{}\" x2=\"{}\" y2=\"100%\"", at, at);
+            html!(
+                "<g class=\"mark\"><title>{}</title><line {}/><line class=\"reach\" {}/>{}</g>",
+                text,
+                line,
+                line,
+                label
+            )
+        };
+        self.marks.iter().map(mark).collect()
+    }
+}
+
+/// The least round number that is not below `peak`. Half of it is round too.
+fn ceiling(peak: f32) -> f32 {
+    let power = 10_f32.powf(peak.log10().floor());
+    [1.0, 2.0, 3.0, 4.0, 6.0, 8.0]
+        .map(|digit| digit * power)
+        .into_iter()
+        .find(|top| *top >= peak)
+        .unwrap_or(power * 10.0)
+}
+
+/// Formats a time on the axis without rounding it: `30 s`, `7.5 min`, `12 h`.
+fn duration(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds} s"),
+        3_600.. if seconds.is_multiple_of(1_800) => format!("{} h", seconds as f64 / 3_600.0),
+        _ => format!("{} min", seconds as f64 / 60.0),
     }
 }
 
@@ -93,18 +167,20 @@ pub(crate) fn rate_graph(
     let now = rate(points.last().map_or(0.0, |(_, rate)| *rate));
     let peak = points.iter().map(|(_, rate)| *rate).fold(0.0, f32::max);
     // The minimum scale keeps a single request low.
-    let line = line(points.iter().map(|(x, rate)| (*x, Some(*rate))), peak.max(1.0));
+    let top = ceiling(peak.max(1.0));
+    let line = line(points.iter().map(|(x, rate)| (*x, Some(*rate))), top);
     let from = points.first().map_or(0, |(x, _)| *x).to_string();
     let lines = html!("<path class=\"area\" d=\"{}V96H{}z\"/><path class=\"line\" d=\"{}\"/>", line, from, line);
     let caption = html!("<span>{}</span> <b>{}<small>/s</small></b>", title, now);
-    axis.figure(kind, &caption, &format!("{title}: {now} a second now"), &lines, &format!("{}/s", rate(peak)))
+    let [peak, top, middle] = [peak, top, top / 2.0].map(|value| format!("{}/s", rate(value)));
+    axis.figure(kind, &caption, &format!("{title}: {now} a second now"), &lines, &peak, [top, middle])
 }
 
 /// A graph of the latency percentiles. Intervals without requests are left blank.
 pub(crate) fn latency_graph(axis: &GraphAxis, samples: &VecDeque<Sample>) -> Html {
     let points = axis.align(samples);
     let peak = points.iter().filter_map(|(_, sample)| *sample).flat_map(|sample| sample.latency).reduce(f32::max);
-    let scale = peak.unwrap_or(0.0).clamp(0.001, SLOWEST as f32);
+    let scale = ceiling(peak.unwrap_or(0.0).clamp(0.001, SLOWEST as f32) * 1e3) / 1e3;
     let (mut lines, mut caption, mut summary) =
         (Html::default(), html!("<span>Latency</span>"), "Latency now:".to_owned());
     for (place, (name, _)) in PERCENTILES.iter().enumerate() {
@@ -115,15 +191,16 @@ pub(crate) fn latency_graph(axis: &GraphAxis, samples: &VecDeque<Sample>) -> Htm
         caption.push(&html!(" <b class=\"key {}\"><small>{}</small> {}</b>", name, name, now));
         let _ = write!(summary, " {name} {now}");
     }
-    axis.figure("latency", &caption, &summary, &lines, &latency(peak.map(f64::from)))
+    let labels = [scale, scale / 2.0].map(|seconds| latency(Some(f64::from(seconds))));
+    axis.figure("latency", &caption, &summary, &lines, &latency(peak.map(f64::from)), labels)
 }
 
-/// An SVG path through the points, broken where a value is missing. `scale` is drawn a little below the top.
+/// An SVG path through the points, broken where a value is missing. `scale` is drawn at the top.
 fn line(points: impl Iterator<Item = (u64, Option<f32>)>, scale: f32) -> String {
     let (mut path, mut is_drawing) = (String::new(), false);
     for (x, value) in points {
         if let Some(value) = value {
-            let y = HEIGHT - 1.0 - (value / scale).min(1.0) * (HEIGHT - 10.0);
+            let y = HEIGHT - 1.0 - (value / scale).min(1.0) * (HEIGHT - 2.0);
             // A segment without length shows a single point as a dot.
             let _ = if is_drawing { write!(path, "L{x} {y:.1}") } else { write!(path, "M{x} {y:.1}h0") };
         }
@@ -192,13 +269,32 @@ mod tests {
     #[test]
     fn lines_stay_within_the_graph_and_break_where_a_value_is_missing() {
         let points = [(0, Some(0.0)), (5, Some(f32::INFINITY)), (10, None), (15, Some(1.0))];
-        assert_eq!(line(points.into_iter(), 2.0), "M0 95.0h0L5 9.0M15 52.0h0");
+        assert_eq!(line(points.into_iter(), 2.0), "M0 95.0h0L5 1.0M15 48.0h0");
         assert!(bar(&[("used", 7), ("held", 9)], 10).into_string().contains("x=\"420\" width=\"180\""));
     }
 
     #[test]
+    fn scales_end_at_a_round_number_and_times_are_not_rounded() {
+        assert_eq!([1.0, 1.1, 5.0, 81.0, 2_500.0].map(|peak| rate(ceiling(peak))), ["1", "2", "6", "100", "3000"]);
+        assert_eq!([30, 450, 7_920, 41_400].map(duration), ["30 s", "7.5 min", "132 min", "11.5 h"]);
+    }
+
+    #[test]
+    fn every_revision_in_view_is_marked_and_labels_do_not_overlap() {
+        let mut axis = GraphAxis::new(&[(0, true), (12, true)].into(), 5_000, 100_000).unwrap();
+        let marked = [(9, 101_000), (8, 99_000), (7, 70_000), (6, 39_000)];
+        assert_eq!(
+            marked.map(|(revision, at_ms)| axis.mark(revision, at_ms, String::new())),
+            [true, true, true, false]
+        );
+        let drawn = axis.drawn_marks().into_string();
+        assert_eq!((drawn.matches("<g ").count(), drawn.matches("<text ").count()), (3, 2), "{drawn}");
+        assert!(drawn.contains("<text x=\"50.0%\" y=\"-4\">7<"), "{drawn}");
+    }
+
+    #[test]
     fn intervals_that_lack_a_node_or_were_skipped_are_gaps() {
-        let axis = GraphAxis::new(&[(4, true), (5, false), (7, true)].into()).unwrap();
+        let axis = GraphAxis::new(&[(4, true), (5, false), (7, true)].into(), 5_000, 0).unwrap();
         assert_eq!((axis.gaps.as_slice(), axis.x(4), axis.x(7)), ([5, 6].as_slice(), 450, 600));
         let samples = [Sample { tick: 5, requests: 3.0, ..Sample::default() }].into();
         let drawn = rate_graph("Requests", "all", &axis, &samples, |sample| sample.requests).into_string();

@@ -1,17 +1,25 @@
 //! The cluster's requests in the last minutes. The console collects them from all nodes as long as it is served, so a
-//! graph shows the time before its page was opened. `harm` decides which routes are failing.
+//! graph shows the time before its page was opened. `harm` decides which routes are failing. `coarse` keeps the totals
+//! for a day, and `teams` the part of each team.
+
+mod coarse;
+mod teams;
+
+pub(crate) use coarse::LONG_RANGES;
 
 use crate::{
     Console, NodeReport,
     harm::{self, RouteHarm},
     report::{CountedError, ErrorClass, NodeGauges, ReportCursor, RequestCounts},
 };
-use parking_lot::{Mutex, MutexGuard};
+use coarse::CoarseSeries;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
+use teams::{TeamHistories, TeamReports};
 
 /// The time between two samples.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
@@ -57,14 +65,24 @@ pub(crate) struct TrafficSeries {
 
 /// The history, shared by the task that collects it and the pages.
 #[derive(Default)]
-pub(crate) struct History(Mutex<ClusterTraffic>);
+pub(crate) struct History(Mutex<SampledTraffic>);
 
-/// What the nodes have reported.
 #[derive(Default)]
+struct SampledTraffic {
+    cluster: ClusterTraffic,
+    teams: TeamHistories,
+    /// The cluster's time at the last sample.
+    at_ms: u64,
+}
+
+/// What the nodes have reported, about all routes or about those of one team.
+#[derive(Clone, Default)]
 pub(crate) struct ClusterTraffic {
     /// The intervals that were sampled, oldest first, each with whether every node is counted in it.
     pub ticks: VecDeque<(u64, bool)>,
     pub total: TrafficSeries,
+    /// The total in each of the `LONG_RANGES`.
+    pub long: [CoarseSeries; LONG_RANGES.len()],
     /// The empty name stands for requests without a route.
     pub routes: BTreeMap<String, TrafficSeries>,
     /// The routes that harm their clients now, worst first.
@@ -100,21 +118,35 @@ pub(crate) async fn keep(Console(console): Console) {
     loop {
         every.tick().await;
         let tick = began.elapsed().as_secs() / INTERVAL.as_secs();
-        let cursors = console.history.lock().nodes.iter().map(|(id, node)| (*id, node.cursor)).collect();
+        let cursors = console.history.of(None).nodes.iter().map(|(id, node)| (*id, node.cursor)).collect();
         let reports = console.host.traffic(cursors).await;
         let console = Arc::clone(&console);
         // Merging thousands of routes from each node would delay heartbeats on this thread.
         let merge = move || {
             let merged = MergedReports::of(&reports);
-            console.history.lock().add(tick, reports, merged);
+            let of_teams = TeamReports::of(&reports, &console.host.route_teams());
+            let at_ms = console.host.here().now_ms;
+            let mut sampled = console.history.0.lock();
+            sampled.cluster.add(tick, reports, merged);
+            sampled.teams.add(tick, of_teams);
+            sampled.at_ms = at_ms;
         };
         let _ = tokio::task::spawn_blocking(merge).await;
     }
 }
 
 impl History {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, ClusterTraffic> {
-        self.0.lock()
+    /// Locks the history of a team, or of the whole cluster.
+    pub(crate) fn of(&self, team: Option<&str>) -> MappedMutexGuard<'_, ClusterTraffic> {
+        MutexGuard::map(self.0.lock(), |sampled| match team {
+            Some(team) => sampled.teams.of(team),
+            None => &mut sampled.cluster,
+        })
+    }
+
+    /// The cluster's time at the last sample.
+    pub(crate) fn sampled_ms(&self) -> u64 {
+        self.0.lock().at_ms
     }
 }
 
@@ -125,7 +157,7 @@ struct MergedReports {
     routes: BTreeMap<String, IntervalSum>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct IntervalSum {
     rates: Sample,
     counts: RequestCounts,
@@ -162,7 +194,11 @@ impl ClusterTraffic {
         let is_counted = |node: &NodeReport| node.report.as_ref().is_ok_and(|report| report.span_ms > 0);
         // A history begins with the first sample that counts something, so that it does not begin with a gap.
         if !self.ticks.is_empty() || reports.iter().any(is_counted) {
-            self.ticks.push_back((tick, reports.iter().all(is_counted)));
+            let sampled = (tick, reports.iter().all(is_counted));
+            self.ticks.push_back(sampled);
+            for (series, range) in self.long.iter_mut().zip(&LONG_RANGES) {
+                series.add(range, sampled, &merged.total);
+            }
         }
         self.ticks.retain(|(old, _)| old + SAMPLES_MAX > tick);
         self.note_nodes(reports);

@@ -1,20 +1,26 @@
-//! The frame around every page: the operator and node, the cluster's state, and the navigation.
+//! The frame around every page: the cluster, the node and the operator, the cluster's state, and the navigation.
 
 use crate::{
     html::{Html, html},
-    pages::{PAGES, Visit, attention},
+    pages::{PAGES, PageContent, Visit, attention},
     parts::notice,
 };
 use proto::admin::HealthReply;
 
-/// A cheap page, polled in place of a form's result to refresh the cluster state in the header.
+/// A cheap page, polled in place of a form's result or a costly page to refresh the cluster state in the header.
 const REFRESHED: &str = "/policies";
 
 /// A page for a signed-in operator. `path` selects the current entry in the navigation.
-pub(crate) fn inside(visit: &Visit, path: &str, title: &str, health: Option<&HealthReply>, content: &Html) -> Html {
+pub(crate) fn inside(
+    visit: &Visit,
+    path: &str,
+    title: &str,
+    health: Option<&HealthReply>,
+    shown: &PageContent,
+) -> Html {
     let mut group = "";
     let mut pages = Html::default();
-    for page in PAGES {
+    for page in PAGES.iter().filter(|page| visit.may_open(page.path)) {
         if page.group != group {
             group = page.group;
             pages.push(&html!("<li class=\"group\">{}</li>", group));
@@ -26,23 +32,27 @@ pub(crate) fn inside(visit: &Visit, path: &str, title: &str, health: Option<&Hea
     let body = html!(
         "<a class=\"skip\" href=\"#main\">Skip to content</a>\
          <header class=\"top\"><a class=\"brand\" href=\"/\"><img src=\"/icon.svg\" alt=\"\" width=\"22\" height=\"22\">Quorate</a>\
-         <span class=\"where\">on <b>{}</b></span>\
-         <a id=\"state\" data-live class=\"state {}\" href=\"/\" aria-label=\"Cluster: {}\">{}</a>\
-         <form class=\"who\" method=\"post\" action=\"/sign-out\"><span><b>{}</b> {}</span><button>Sign out</button></form></header>\
-         <nav aria-label=\"Pages\"><ul>{}</ul></nav>\
+         <span class=\"where\"><strong>{}</strong> <span>on <b>{}</b></span></span>\
+         <a id=\"state\" data-live class=\"state {}\" href=\"/\" aria-label=\"{}: {}\">{}</a>\
+         <form class=\"who\" method=\"post\" action=\"/sign-out\"><span><b>{}</b> {}{}</span><button>Sign out</button></form>\
+         <button class=\"menu\" popovertarget=\"menu\">Menu</button></header>\
+         <nav id=\"menu\" popover aria-label=\"Pages\"><ul>{}</ul></nav>\
          <main id=\"main\" tabindex=\"-1\"><div id=\"lost\" role=\"alert\" hidden></div><h1>{}</h1>{}</main>",
+        visit.here.cluster,
         visit.here.name,
         kind,
+        if visit.team().is_some() { "Team" } else { "Cluster" },
         state,
         state,
         visit.operator.name,
         visit.operator.role,
+        visit.team().map(|team| format!(" of {team}")),
         pages,
         title,
-        content
+        shown.content
     );
-    let refresh = if visit.is_form { REFRESHED } else { "" };
-    document(&format!("{title} · {}", visit.here.name), "inside", refresh, &body)
+    let refresh = if visit.is_form || !shown.is_refreshed { REFRESHED } else { "" };
+    document(&format!("{title} · {}", visit.here.cluster), "inside", refresh, &body)
 }
 
 /// A page for a visitor who is not signed in.

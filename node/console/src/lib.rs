@@ -4,9 +4,12 @@
 //! Operators open the console during incidents, so no page waits for the cluster. Lists come from this node's applied
 //! state. Data from other nodes is shown as last known, with its age (`recent`).
 //!
+//! The services confine an operator of a team. What the console keeps across sessions, it confines itself: `recent` and
+//! `history` give such an operator nothing that was read or counted for others.
+//!
 //! - `sessions`: sign-in codes and sessions.
 //! - `serve`: the listener. `request`: parses browser requests. `respond`: builds responses and their security headers.
-//! - `api`: calls to the admin services. `recent`: their latest responses, shared by all viewers.
+//! - `api`: calls to the admin services. `recent`: their latest responses.
 //! - `report`: a node's recent requests. `history`: those of all nodes for the last minutes. `graph` draws them, and
 //!   `harm` finds the failing routes in them.
 //! - `html`, `parts`, `layout`: markup, from values to the whole page.
@@ -68,6 +71,8 @@ pub struct SignedInOperator {
     pub role: &'static str,
     /// Whether the role may change keys and resources.
     pub may_write: bool,
+    /// The team to which the operator is confined.
+    pub team: Option<String>,
 }
 
 /// The local status of the node that serves the console.
@@ -77,6 +82,8 @@ pub struct LocalNode {
     pub id: u64,
     /// The node's name.
     pub name: String,
+    /// The cluster's name or, if it has none, the beginning of its id.
+    pub cluster: String,
     /// Time since this node last heard from a leader or, on the leader, from a majority.
     pub leader_heard_ms: Option<u64>,
     /// Time left on the node's lease to admit requests.
@@ -111,6 +118,8 @@ pub struct ApplicablePolicy {
     pub forbids: bool,
     /// Whether its scope names the route. Otherwise its scope is every route.
     pub names_route: bool,
+    /// The team that owns it.
+    pub team: Option<String>,
 }
 
 /// The interface that the console needs from the node that serves it.
@@ -126,6 +135,10 @@ pub trait ConsoleHost: Send + Sync + 'static {
     fn traffic(&self, cursors: BTreeMap<u64, ReportCursor>) -> BoxFuture<'_, Vec<NodeReport>>;
     /// Whether the route exists in the state that this node has applied.
     fn has_route(&self, route: &str) -> bool;
+    /// The team of each route that has one, by the route's name. May block.
+    fn route_teams(&self) -> BTreeMap<String, String>;
+    /// Whether the consumer was created without a resource file.
+    fn is_sign_up(&self, consumer: &str) -> bool;
     /// The policies whose scope includes the route. May block.
     fn policies(&self, route: &str) -> Vec<ApplicablePolicy>;
 }

@@ -3,6 +3,7 @@
 mod adjust;
 pub(crate) mod attention;
 mod audit;
+mod backups;
 mod certificates;
 mod change;
 mod consumers;
@@ -12,19 +13,25 @@ mod history;
 mod issuers;
 mod keys;
 mod limits;
+mod operators;
 mod overview;
+mod owned;
 mod policies;
 mod requests;
 mod resource;
 mod route;
 mod routes;
+mod support;
 mod suspensions;
+mod teams;
 mod traffic;
 mod upstreams;
+mod usage;
 
 use crate::{
     ConsoleState, LocalNode, SignedInOperator,
     api::{Api, ApiFailure},
+    history::ClusterTraffic,
     html::Html,
     layout,
     request::FormFields,
@@ -32,7 +39,12 @@ use crate::{
 };
 use futures::future::BoxFuture;
 use http::StatusCode;
+use parking_lot::MappedMutexGuard;
 use std::sync::Arc;
+use support::{new_key, plan, sign_up};
+
+/// The pages about the whole cluster, which have nothing to show to an operator of a team.
+const CLUSTER_WIDE: [&str; 1] = ["/backups"];
 
 /// The context of one page request.
 pub(crate) struct Visit {
@@ -47,6 +59,20 @@ pub(crate) struct Visit {
 }
 
 impl Visit {
+    /// The team to which the operator is confined.
+    pub(crate) fn team(&self) -> Option<&str> {
+        self.operator.team.as_deref()
+    }
+
+    pub(crate) fn may_open(&self, path: &str) -> bool {
+        self.team().is_none() || !CLUSTER_WIDE.contains(&path)
+    }
+
+    /// Locks the traffic that the operator may see.
+    fn traffic(&self) -> MappedMutexGuard<'_, ClusterTraffic> {
+        self.console.history.of(self.team())
+    }
+
     /// Returns a lookup from node id to name, based on the last known cluster status.
     async fn node_names(&self) -> impl Fn(u64) -> String + Send + Sync {
         let status = self.console.recent.status(&self.admin).await;
@@ -61,18 +87,31 @@ impl Visit {
 pub(crate) struct PageContent {
     /// Overrides the title from the page table, so that a detail page is named after its object.
     title: Option<String>,
-    content: Html,
+    pub content: Html,
+    status: StatusCode,
+    /// Whether the script loads the page again every few seconds.
+    pub is_refreshed: bool,
 }
 
 impl PageContent {
     fn titled(title: impl Into<String>, content: Html) -> Self {
-        Self { title: Some(title.into()), content }
+        Self { title: Some(title.into()), ..content.into() }
+    }
+
+    /// Gives the page the status of the failure that it shows.
+    fn failed(self, failure: Option<&ApiFailure>) -> Self {
+        Self { status: failure.map_or(self.status, |failure| failure.status), ..self }
+    }
+
+    /// For a page that is too costly to load every few seconds.
+    fn not_refreshed(self) -> Self {
+        Self { is_refreshed: false, ..self }
     }
 }
 
 impl From<Html> for PageContent {
     fn from(content: Html) -> Self {
-        Self { title: None, content }
+        Self { title: None, content, status: StatusCode::OK, is_refreshed: true }
     }
 }
 
@@ -110,6 +149,9 @@ pub(crate) const PAGES: &[Page] = &[
         group: "Status",
         show: |visit| Box::pin(suspensions::show(visit)),
     },
+    Page { path: "/consumers", title: "Consumers", group: "Customers", show: |visit| Box::pin(consumers::show(visit)) },
+    Page { path: "/keys", title: "Keys", group: "Customers", show: |visit| Box::pin(keys::show(visit)) },
+    Page { path: "/usage", title: "Usage", group: "Customers", show: |visit| Box::pin(usage::report(visit)) },
     Page {
         path: "/explain",
         title: "Explain a request",
@@ -125,13 +167,6 @@ pub(crate) const PAGES: &[Page] = &[
     Page { path: "/history", title: "History", group: "Diagnostics", show: |visit| Box::pin(history::show(visit)) },
     Page { path: "/audit", title: "Audit log", group: "Diagnostics", show: |visit| Box::pin(audit::show(visit)) },
     Page { path: "/routes", title: "Routes", group: "Configuration", show: |visit| Box::pin(routes::show(visit)) },
-    Page {
-        path: "/consumers",
-        title: "Consumers",
-        group: "Configuration",
-        show: |visit| Box::pin(consumers::show(visit)),
-    },
-    Page { path: "/keys", title: "Keys", group: "Configuration", show: |visit| Box::pin(keys::show(visit)) },
     Page { path: "/limits", title: "Limits", group: "Configuration", show: |visit| Box::pin(limits::show(visit)) },
     Page {
         path: "/policies",
@@ -146,9 +181,29 @@ pub(crate) const PAGES: &[Page] = &[
         group: "Configuration",
         show: |visit| Box::pin(certificates::show(visit)),
     },
+    Page { path: "/teams", title: "Teams", group: "Administration", show: |visit| Box::pin(teams::show(visit)) },
+    Page {
+        path: "/operators",
+        title: "Operators",
+        group: "Administration",
+        show: |visit| Box::pin(operators::show(visit)),
+    },
+    Page {
+        path: "/backups",
+        title: "Backups and disks",
+        group: "Administration",
+        show: |visit| Box::pin(backups::show(visit)),
+    },
 ];
 
 const STEPS: &[SubPage] = &[
+    SubPage {
+        path: usage::TOP,
+        title: "Top consumers",
+        of: "/usage",
+        is_form: false,
+        show: |visit| Box::pin(usage::top(visit)),
+    },
     SubPage {
         path: "/explain",
         title: "Explain a request",
@@ -181,13 +236,44 @@ const STEPS: &[SubPage] = &[
     SubPage { path: "/apply", title: "Apply", of: "", is_form: true, show: |visit| Box::pin(edit::apply(visit)) },
 ];
 
+/// The forms that are shown at the path that they are posted to.
+const FORMS: &[SubPage] = &[
+    SubPage {
+        path: sign_up::PATH,
+        title: "Sign up a customer",
+        of: "/consumers",
+        is_form: true,
+        show: |visit| Box::pin(sign_up::show(visit)),
+    },
+    SubPage {
+        path: plan::PATH,
+        title: "Change the plan",
+        of: "/consumers",
+        is_form: true,
+        show: |visit| Box::pin(plan::show(visit)),
+    },
+    SubPage {
+        path: new_key::PATH,
+        title: "Create a key",
+        of: "/keys",
+        is_form: true,
+        show: |visit| Box::pin(new_key::show(visit)),
+    },
+];
+
 /// Renders the page at `path`, together with the cluster's state.
 pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
     let is_form = visit.is_form;
     let listed = PAGES.iter().find(|page| page.path == path && !is_form).map(|page| (page.title, page.path, page.show));
     let step = || STEPS.iter().find(|step| step.path == path && step.is_form == is_form);
-    let found = listed.or_else(|| step().map(|step| (step.title, step.of, step.show)));
+    let form = || FORMS.iter().find(|form| form.path == path);
+    let found = listed.or_else(|| step().or_else(form).map(|step| (step.title, step.of, step.show)));
     let (title, place, content) = match (found, path.strip_prefix("/history/").filter(|_| !is_form)) {
+        (Some((title, ..)), _) if !visit.may_open(path) => {
+            let hint = "It describes the whole cluster. Ask an operator without a team.";
+            let denied = ApiFailure::new(StatusCode::FORBIDDEN, "This page is not open to a team", hint);
+            (title, "", Box::pin(std::future::ready(Err(denied))) as PageFuture<'_>)
+        }
         (Some((title, place, show)), _) => (title, place, show(&visit)),
         (None, Some(revision)) => {
             ("Revision", "/history", Box::pin(history::revision(&visit, revision)) as PageFuture<'_>)
@@ -202,10 +288,7 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
         }
     };
     let (health, content) = futures::join!(visit.console.recent.health(&visit.admin), content);
-    let (code, shown) = match content {
-        Ok(shown) => (StatusCode::OK, shown),
-        Err(trouble) => (trouble.status, trouble.to_html().into()),
-    };
+    let shown = content.unwrap_or_else(|trouble| PageContent::from(trouble.to_html()).failed(Some(&trouble)));
     let title = shown.title.as_deref().unwrap_or(title);
-    page(code, layout::inside(&visit, place, title, health.as_deref(), &shown.content))
+    page(shown.status, layout::inside(&visit, place, title, health.as_deref(), &shown))
 }

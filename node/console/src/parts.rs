@@ -135,6 +135,26 @@ pub(crate) fn choice(label: &str, name: &'static str, chosen: &str, options: &[(
     html!("<label>{}<select name=\"{}\">{}</select></label>", label, name, options)
 }
 
+/// A search form. On a phone, the fields in `more` are folded, and `set` says how many of them have a value.
+pub(crate) fn search(path: &str, first: &Html, more: &Html, set: usize) -> Html {
+    html!(
+        "<form class=\"filter find\" role=\"search\" method=\"get\" action=\"{}\">{}\
+         <details><summary>More filters{}</summary><div class=\"filter\">{}</div></details><button>Search</button></form>",
+        path,
+        first,
+        (set > 0).then(|| html!(" <b>({} set)</b>", set)),
+        more
+    )
+}
+
+/// Links to the views of one page: the URL, the text, and whether it is the current one.
+pub(crate) fn tabs(views: &[(String, &str, bool)]) -> Html {
+    let tab = |(url, text, is_current): &(String, &str, bool)| {
+        html!("<a href=\"{}\"{}>{}</a>", url, is_current.then(|| html!(" aria-current=\"true\"")), text)
+    };
+    html!("<p class=\"tabs\">{}</p>", views.iter().map(tab).collect::<Html>())
+}
+
 /// A hidden form field.
 pub(crate) fn hidden(name: &'static str, value: &str) -> Html {
     html!("<input type=\"hidden\" name=\"{}\" value=\"{}\">", name, value)
@@ -173,6 +193,12 @@ pub(crate) fn moment(at_ms: u64) -> Html {
     let exact = exact(at_ms);
     let text = exact.replace('T', " ").replace('Z', " UTC");
     html!("<time datetime=\"{}\">{}</time>", exact, text)
+}
+
+/// The day in UTC: `2026-12-22`.
+pub(crate) fn day(at_ms: u64) -> Html {
+    let day: String = exact(at_ms).chars().take_while(|letter| *letter != 'T').collect();
+    html!("<time datetime=\"{}\">{}</time>", day, day)
 }
 
 fn exact(at_ms: u64) -> String {

@@ -1,12 +1,17 @@
 //! Caches the latest responses from other nodes. A query takes as long as the slowest node, and a dead node never
 //! responds. So only one query of each kind is in flight at a time, shared by all viewers, and pages show the latest
 //! response with its age.
+//!
+//! INVARIANT: an operator of a team neither reads nor fills a cache that others use. Watched by
+//! `no_page_shows_a_team_the_data_of_others`.
 
 use crate::api::{Api, ReadAt};
+use parking_lot::Mutex;
 use proto::admin::{
     HealthReply, HealthRequest, StatusReply, StatusRequest, UpstreamHealthReply, UpstreamHealthRequest,
 };
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -29,14 +34,20 @@ const FIRST_RESPONSE_WAIT: Duration = Duration::from_millis(2_500);
 const ASK_TIMEOUT: Duration = Duration::from_secs(15);
 /// An older verdict on health says nothing about the present.
 const HEALTH_AGE_MAX: Duration = Duration::from_secs(15);
+/// A response that was cached for one operator is dropped at this age.
+const OWN_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The latest responses about other nodes.
 #[derive(Default)]
 pub(crate) struct RecentResponses {
     status: Arc<RecentResponse<StatusReply>>,
     health: Arc<RecentResponse<HealthReply>>,
-    targets: Arc<RecentResponse<UpstreamHealthReply>>,
+    targets: RecentTargets,
+    /// By the team and the name of an operator.
+    team_targets: Mutex<BTreeMap<(String, String), RecentTargets>>,
 }
+
+type RecentTargets = Arc<RecentResponse<UpstreamHealthReply>>;
 
 /// A response and its age.
 #[derive(Clone, Debug)]
@@ -59,14 +70,20 @@ impl<T> Default for RecentResponse<T> {
 }
 
 impl RecentResponses {
-    /// The cluster's status.
+    /// The cluster's status. `None` for a team.
     pub(crate) async fn status(&self, admin: &Api) -> Option<Dated<StatusReply>> {
+        if admin.confined.is_some() {
+            return None;
+        }
         let mut client = admin.cluster(ReadAt::Here);
         self.status.get(async move { client.status(StatusRequest {}).await.ok().map(Response::into_inner) }).await
     }
 
-    /// The verdict on the cluster's health, unless it is outdated.
+    /// The verdict on the cluster's health, unless it is outdated. `None` for a team.
     pub(crate) async fn health(&self, admin: &Api) -> Option<Arc<HealthReply>> {
+        if admin.confined.is_some() {
+            return None;
+        }
         let mut client = admin.cluster(ReadAt::Here);
         let health =
             self.health.get(async move { client.health(HealthRequest {}).await.ok().map(Response::into_inner) });
@@ -76,9 +93,17 @@ impl RecentResponses {
     /// The health of upstream targets, as each node sees it.
     pub(crate) async fn targets(&self, admin: &Api) -> Option<Dated<UpstreamHealthReply>> {
         let mut client = admin.upstreams(ReadAt::Here);
-        self.targets
-            .get(async move { client.health(UpstreamHealthRequest {}).await.ok().map(Response::into_inner) })
-            .await
+        let cache = admin.confined.as_ref().map_or_else(|| Arc::clone(&self.targets), |who| self.targets_of(who));
+        cache.get(async move { client.health(UpstreamHealthRequest {}).await.ok().map(Response::into_inner) }).await
+    }
+
+    fn targets_of(&self, operator: &(String, String)) -> RecentTargets {
+        let mut all = self.team_targets.lock();
+        all.retain(|_, cache| {
+            let is_recent = cache.last.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < OWN_AGE_MAX);
+            is_recent || Arc::strong_count(cache) > 1
+        });
+        Arc::clone(all.entry(operator.clone()).or_default())
     }
 }
 

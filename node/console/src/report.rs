@@ -64,7 +64,7 @@ pub struct TrafficReport {
     pub gauges: NodeGauges,
 }
 
-/// Times that only a node knows, in milliseconds since 1970.
+/// What only a node knows. Times are in milliseconds since 1970.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct NodeGauges {
     /// When the certificates of its HTTPS listener expire, by their first names.
@@ -73,6 +73,9 @@ pub struct NodeGauges {
     /// When it last fetched each issuer's keys as the leader.
     #[prost(btree_map = "string, uint64", tag = "2")]
     pub issuers: BTreeMap<String, u64>,
+    /// Why its last fetch of an issuer's keys failed, by issuer.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub issuer_errors: BTreeMap<String, String>,
 }
 
 /// A node's counters since it started.

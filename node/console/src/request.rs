@@ -119,6 +119,11 @@ impl FormFields {
         self.0.iter().find(|(of, _)| of == name).map_or("", |(_, value)| value)
     }
 
+    /// How many of these fields have a value.
+    pub(crate) fn count(&self, names: &[&str]) -> usize {
+        names.iter().filter(|name| !self.get(name).is_empty()).count()
+    }
+
     /// A field's value, parsed as a number.
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
         self.get(name).parse().ok()

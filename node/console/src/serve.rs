@@ -188,8 +188,8 @@ async fn answer(request: Request<Incoming>, Console(console): &Console, origin: 
     let visit = Visit {
         console: Arc::clone(console),
         here: console.host.here(),
+        admin: Api::new(console.services.clone(), proof, &operator),
         operator,
-        admin: Api::new(console.services.clone(), proof),
         fields: request.fields,
         is_form: request.is_post,
     };

@@ -37,7 +37,11 @@ impl PolicyScopes {
         }
         let applicable = |(name, policy): (&Name, &ScopedPolicy)| {
             let statements = || policy.statements.iter().filter(|(scope, _)| scope.includes(route));
-            statements().next().is_some().then(|| ApplicablePolicy {
+            // A team's policy applies only to that team's routes.
+            let team = registry.team_of_document(Kind::Policy, name);
+            let is_in_reach = team.is_none() || team == registry.team_of_document(Kind::Route, route);
+            (is_in_reach && statements().next().is_some()).then(|| ApplicablePolicy {
+                team: team.map(ToString::to_string),
                 name: name.to_string(),
                 revision: policy.revision,
                 permits: statements().any(|(_, permits)| *permits),

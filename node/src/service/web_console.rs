@@ -54,9 +54,11 @@ impl ConsoleHost for Host {
     fn here(&self) -> LocalNode {
         let local = self.raft.local();
         let view = self.raft.view();
+        let unnamed = || format!("cluster {:.8}", hex::encode(view.registry.cluster));
         LocalNode {
             id: local.node,
             name: self.name.to_string(),
+            cluster: view.registry.profile.name.as_ref().map_or_else(unnamed, ToString::to_string),
             leader_heard_ms: local.leader_heard_ms,
             authority_ms: local.authority_ms,
             revision: view.registry.revision,
@@ -71,6 +73,7 @@ impl ConsoleHost for Host {
             name: caller.name.to_string(),
             role: caller.role.as_str(),
             may_write: caller.role >= Role::Operator,
+            team: caller.team.as_ref().map(ToString::to_string),
         })
     }
 
@@ -80,6 +83,20 @@ impl ConsoleHost for Host {
 
     fn has_route(&self, route: &str) -> bool {
         Name::new(route).is_ok_and(|route| self.raft.view().registry.document(Kind::Route, &route).is_some())
+    }
+
+    fn route_teams(&self) -> BTreeMap<String, String> {
+        let registry = &self.raft.view().registry;
+        if !registry.has_teams() {
+            return BTreeMap::new();
+        }
+        let with_team =
+            |route: &Name| Some((route.to_string(), registry.team_of_document(Kind::Route, route)?.to_string()));
+        registry.documents_of(Kind::Route).filter_map(|(route, _)| with_team(route)).collect()
+    }
+
+    fn is_sign_up(&self, consumer: &str) -> bool {
+        Name::new(consumer).is_ok_and(|consumer| self.raft.view().registry.is_sign_up(&consumer))
     }
 
     fn policies(&self, route: &str) -> Vec<ApplicablePolicy> {

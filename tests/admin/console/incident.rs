@@ -73,15 +73,6 @@ policies:
             if wanted(answer.status) { Ok(answer) } else { Err(answer.to_string()) }
         })
     }
-
-    fn browser(&self) -> Browser {
-        let host = self.dev.node(1).console.clone().expect("dev serves a console");
-        let mut browser = Browser { client: tests::Client::new(&host), host, cookie: String::new() };
-        let printed = self.dev.ctl_at(1).json(["console"]);
-        let (_, code) = text(&printed, "address").split_once('#').expect("a code");
-        assert_eq!(browser.sign_in(code).status, 303);
-        browser
-    }
 }
 
 /// Waits until the page has these texts in this order.
@@ -146,7 +137,7 @@ fn grant_more(incident: &Incident, chromium: &Chromium) {
 #[test]
 fn a_failing_route_leads_to_a_rollback_and_a_request_id_to_a_grant() {
     let incident = Incident::start();
-    let browser = incident.browser();
+    let browser = Browser::of(&incident.dev, &incident.dev.ctl());
     let revision = incident.point_orders_at("http://127.0.0.1:1");
     incident.order(2, &incident.key, |status| status >= 500);
     pages_explain_the_failure(&browser, &revision);

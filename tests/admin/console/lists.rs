@@ -6,7 +6,7 @@ use tests::{client::get, eventually, json::text};
 
 impl Browser {
     /// Waits until a page has all these texts, and returns it.
-    fn showing(&self, path: &str, texts: &[&str]) -> String {
+    pub(super) fn showing(&self, path: &str, texts: &[&str]) -> String {
         eventually("the page shows the texts", || {
             let page = self.get(path).text();
             if texts.iter().all(|text| page.contains(text)) { Ok(page) } else { Err(format!("{texts:?}: {page}")) }

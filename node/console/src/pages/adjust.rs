@@ -1,4 +1,4 @@
-//! Overrides and grants for one subject of a limit: their forms, their preview and their writes. `change.rs` asks for
+//! Overrides, grants and credit for one subject of a limit: their forms, their preview and their writes. `change.rs` asks for
 //! the confirmation, whose request id makes a repeated submission count once.
 
 use super::{
@@ -28,11 +28,12 @@ const DURATIONS: [(&str, &str); 5] = [
 
 /// Renders links to the forms for the subject that `usage` describes. Empty for an operator who may not use them.
 pub(super) fn links(visit: &Visit, subject: &str, usage: &LimitUsageReply) -> Html {
-    let grant = takes_grants(usage).then(|| form_link(visit, &usage.limit, subject, "grant", "Grant…"));
-    html!("{}{}", grant, form_link(visit, &usage.limit, subject, "override", "Override…"))
+    let to = |form, text| form_link(visit, &usage.limit, subject, form, text);
+    let grants = takes_grants(usage).then(|| html!("{}{}", to("grant", "Grant…"), to("credit", "Grant credit…")));
+    html!("{}{}", grants, to("override", "Override…"))
 }
 
-/// Renders a link to the form `grant` or `override`.
+/// Renders a link to the form `grant`, `credit` or `override`.
 pub(super) fn form_link(visit: &Visit, limit: &str, subject: &str, form: &str, text: &str) -> Html {
     if !visit.operator.may_write || subject.is_empty() {
         return Html::default();
@@ -79,7 +80,20 @@ pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply
             input("Order id", "id", "", "optional: one id counts once")
         );
         let about = html!("<p class=\"about\">Adds to the quota until this window ends, at {}.</p>", moment(end));
-        still("grant", "Grant more", &html!("{}{}", about, form("grant", inputs, "Grant…")))
+        let credit = html!(
+            "{}{}",
+            input("Amount of credit", "amount", "", "such as 1000"),
+            input("Order id", "id", "", "optional: one id counts once")
+        );
+        let credit = html!(
+            "<p class=\"about\">Credit is spent after the quota is used up, and does not end with the window.</p>{}",
+            form("credit", credit, "Grant credit…")
+        );
+        html!(
+            "{}{}",
+            still("grant", "Grant more", &html!("{}{}", about, form("grant", inputs, "Grant…"))),
+            still("credit", "Grant credit", &credit)
+        )
     });
     let mut replace = html!(
         "<p class=\"about\">Replaces the amount of the plan for this subject. What it has used still counts.</p>{}",
@@ -110,6 +124,14 @@ pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
                 format!("Grant {who} {amount} more of {name}"),
                 format!(" amount: {}\n left: {left}\n+granted: {amount}\n", now.rule),
                 "The grant lasts for the current window, and cannot be undone. An order id counts once for 100 days.",
+            )
+        }
+        "credit" => {
+            let (amount, credit) = (required_amount(visit)?, now.credit_left.unwrap_or(0));
+            (
+                format!("Grant {who} {amount} credit of {name}"),
+                format!(" amount: {}\n-credit: {credit}\n+credit: {}\n", now.rule, credit.saturating_add(amount)),
+                "Credit lasts until it is spent. An order id counts once for 100 days.",
             )
         }
         "override" => {
@@ -149,9 +171,10 @@ pub(super) async fn make(visit: &Visit, options: Option<WriteOptions>) -> Result
     let limit = resource::get(visit, ReadAt::Cluster, "limit", fields.get("name")).await?;
     let LimitSubject { limit: name, parts: subject, overflow, .. } = LimitSubject::of(&limit, fields.get("subject"));
     let mut client = visit.admin.limits(ReadAt::Cluster);
-    if fields.get("do") == "grant" {
+    if let what @ ("grant" | "credit") = fields.get("do") {
         let (amount, id) = (required_amount(visit)?, fields.get("id").to_owned());
-        let request = GrantLimitRequest { write: options, name, subject, overflow, amount, id, credit: false };
+        let request =
+            GrantLimitRequest { write: options, name, subject, overflow, amount, id, credit: what == "credit" };
         return write(client.grant(request)).await;
     }
     let mut request =

@@ -18,6 +18,7 @@ use proto::{
 
 /// Maximum notices of one urgency. A node that loses its network ejects every target.
 const NOTICES_MAX: usize = 5;
+const CUT_OFF: &str = "This node is cut off";
 
 /// How much a problem harms traffic, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,10 +53,14 @@ pub(crate) fn state(visit: &Visit, health: Option<&HealthReply>) -> (&'static st
     if let Some(problem) = problem.filter(|problem| problem.is_critical()) {
         return ("bad", title(problem).to_owned());
     }
+    // A team gets no verdict on the cluster, but must know if this node's pages are stale.
+    if visit.team().is_some() && visit.here.authority_ms == 0 {
+        return ("bad", CUT_OFF.to_owned());
+    }
     let harmed = harmed(visit);
     let Some(worst) = harmed.iter().map(|harm| harm.kind).min().filter(|kind| *kind != HarmKind::Rejecting) else {
         return match (health, problem) {
-            (None, _) => ("idle", "Querying the other nodes".to_owned()),
+            (None, _) if visit.team().is_none() => ("idle", "Querying the other nodes".to_owned()),
             (_, Some(problem)) => ("warn", title(problem).to_owned()),
             (_, None) => unmeasured(visit).map_or_else(|| ("good", "Healthy".to_owned()), |text| ("idle", text)),
         };
@@ -68,7 +73,7 @@ pub(crate) fn state(visit: &Visit, health: Option<&HealthReply>) -> (&'static st
 
 /// Says whose traffic is unknown. Requests may fail there, so the cluster cannot be called healthy.
 fn unmeasured(visit: &Visit) -> Option<String> {
-    let counted = visit.console.history.lock();
+    let counted = visit.traffic();
     let silent = counted.nodes.values().filter(|node| node.silence.is_some()).count();
     match silent {
         0 => counted.ticks.is_empty().then(|| "Measuring traffic".to_owned()),
@@ -78,7 +83,7 @@ fn unmeasured(visit: &Visit) -> Option<String> {
 
 /// The routes that harm their clients, worst first. Deleting a route ends its harm.
 fn harmed(visit: &Visit) -> Vec<RouteHarm> {
-    let mut harmed = visit.console.history.lock().harmed.clone();
+    let mut harmed = visit.traffic().harmed.clone();
     harmed.retain(|harm| harm.route.is_empty() || visit.console.host.has_route(&harm.route));
     harmed
 }
@@ -93,6 +98,9 @@ pub(super) async fn notices(
     let (routes, suspended) = futures::join!(route_concerns(visit), read(suspensions.list(ListSuspensionsRequest {})));
     let problems = health.iter().flat_map(|health| &health.problems);
     let mut concerns: Vec<Concern> = problems.map(|problem| cluster_concern(visit, problem)).collect();
+    if visit.team().is_some() && visit.here.authority_ms == 0 {
+        concerns.push(Concern::new(Urgency::Cluster, "bad", CUT_OFF, &cut_off(visit)));
+    }
     concerns.extend(routes);
     concerns.extend(targets.into_iter().flat_map(upstreams::concerns));
     let suspended = suspended.map_or(0, |reply| reply.suspensions.len() as u64);
@@ -104,14 +112,19 @@ pub(super) async fn notices(
     concerns.sort_by_key(|concern| concern.urgency);
     let mut shown = Html::default();
     if state(visit, health).0 == "good" && concerns.iter().all(|concern| concern.urgency == Urgency::Harmless) {
-        shown.push(&notice("good", "Nothing needs attention", &"The cluster is healthy, and no route is failing."));
+        let text = match visit.team() {
+            Some(team) => format!("No route of {team} is failing."),
+            None => "The cluster is healthy, and no route is failing.".to_owned(),
+        };
+        shown.push(&notice("good", "Nothing needs attention", &text));
     }
     for group in concerns.chunk_by(|a, b| a.urgency == b.urgency) {
         group.iter().take(NOTICES_MAX).for_each(|concern| shown.push(&concern.notice));
         if group.len() > NOTICES_MAX {
             let [a, b] = ["Traffic", "Upstreams"].map(|page| link(&format!("/{}", page.to_lowercase()), &[], page));
             let more = group.len() - NOTICES_MAX;
-            shown.push(&html!("<p class=\"quiet more\">{} more like these: see {}, {} and <code>quoratectl cluster health</code>.</p>", more, a, b));
+            let health = visit.team().is_none().then(|| html!(", or run <code>quoratectl cluster health</code>"));
+            shown.push(&html!("<p class=\"quiet more\">{} more like these: see {} and {}{}.</p>", more, a, b, health));
         }
     }
     shown
@@ -160,7 +173,7 @@ pub(super) fn harm_notice(visit: &Visit, harm: &RouteHarm, links: &Html) -> Html
         }
         HarmKind::Rejecting => (ErrorClass::Rejected, format!("{subject} rejects {share} of {whose}: {rate} a second")),
     };
-    let counted = visit.console.history.lock();
+    let counted = visit.traffic();
     let reason = counted.routes.get(&harm.route).and_then(|series| series.cause(class)).map(|error| {
         let code = format!("{} {}", error.status, error.reason);
         html!("{} (<code>{}</code>).", traffic::in_words(&error), code.trim_end())
@@ -168,7 +181,7 @@ pub(super) fn harm_notice(visit: &Visit, harm: &RouteHarm, links: &Html) -> Html
     notice(harm.kind.label().0, &title, &html!("{}<p class=\"links\">{}</p>", reason, links))
 }
 
-fn cluster_concern(visit: &Visit, problem: &HealthProblem) -> Concern {
+pub(super) fn cluster_concern(visit: &Visit, problem: &HealthProblem) -> Concern {
     let more = match problem.kind() {
         Some(HealthCode::NoLeader) => cut_off(visit),
         Some(HealthCode::RouteLost) => html!("<p class=\"links\">{}</p>", link("/history", &[], "What was changed")),

@@ -1,23 +1,26 @@
 //! The audit log page, filtered by time, operator and object.
 
+mod wording;
+
+pub(super) use wording::by;
+
 use super::{PageContent, Visit, history};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{ago, choice, code, empty, input, link, moment, section, still, table},
+    parts::{ago, choice, empty, input, link, moment, search, section, table},
 };
 use futures::{Stream, StreamExt};
 use http::StatusCode;
 use proto::admin::{AuditEntry, ReadAuditRequest};
 use std::{collections::VecDeque, time::Duration};
 use tonic::Status;
+use wording::CONTINUED;
 
 /// Maximum entries on a page.
 const ENTRIES_MAX: usize = 200;
 /// Maximum time spent searching the log.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
-/// Ends the subject of a change whose further entries are left out.
-const CONTINUED: &str = " and more";
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 /// The time ranges on offer: name, label and hours.
 const SINCE: [(&str, &str, u64); 5] = [
@@ -33,7 +36,9 @@ const SINCE: [(&str, &str, u64); 5] = [
 pub(super) struct AuditFilter {
     pub since_ms: u64,
     pub actor: String,
-    /// Lower-case words that must all occur in the entry's action or subject.
+    /// The consumer that the entry must name; empty for any.
+    pub consumer: String,
+    /// Lower-case words that must all occur in the entry.
     pub about: String,
     /// Whether to show only the first entry of a change that has several.
     pub is_brief: bool,
@@ -45,16 +50,21 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let wanted = AuditFilter {
         since_ms: visit.here.now_ms.saturating_sub(hours.saturating_mul(HOUR_MS)),
         actor: visit.fields.get("actor").to_owned(),
+        consumer: String::new(),
         about: visit.fields.get("about").to_lowercase(),
         is_brief: visit.fields.get("about").is_empty(),
     };
     let found = newest(visit, &wanted, ENTRIES_MAX).await;
     let options = SINCE.map(|(name, text, _)| (name, text));
-    let form = html!(
-        "<form class=\"filter\" method=\"get\" action=\"/audit\">{}{}{}<button>Search</button></form>",
-        choice("When", "since", name, &options),
-        input("Who", "actor", visit.fields.get("actor"), "an operator's name"),
-        input("What", "about", visit.fields.get("about"), "route, key, a name"),
+    let form = search(
+        "/audit",
+        &input("What", "about", visit.fields.get("about"), "route, key, a name"),
+        &html!(
+            "{}{}",
+            choice("When", "since", name, &options),
+            input("Who", "actor", &wanted.actor, "an operator's name")
+        ),
+        visit.fields.count(&["since", "actor"]),
     );
     let content = match found {
         Ok(found) if found.is_empty() => empty("No change found", &format!("No entry of {text} matches.")),
@@ -66,8 +76,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         Err(late) if late.status == StatusCode::GATEWAY_TIMEOUT => late.to_html(),
         Err(failure) => return Err(failure),
     };
-    Ok(html!("{}{}", still("filter", "Find changes", &form), section("entries", "Changes, newest first", &content))
-        .into())
+    Ok(html!("{}{}", form, section("entries", "Changes, newest first", &content)).into())
 }
 
 /// The newest matching entries, newest first.
@@ -75,11 +84,12 @@ pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> 
     let mut client = visit.admin.audit(ReadAt::Here);
     // Without a search, older entries cannot be among the results. A change can have several entries, of which a brief
     // list shows one.
-    let is_search = !wanted.actor.is_empty() || !wanted.about.is_empty();
+    let is_search = !wanted.actor.is_empty() || !wanted.about.is_empty() || !wanted.consumer.is_empty();
     let last = if is_search { 0 } else { ENTRIES_MAX as u64 };
     let request = ReadAuditRequest {
         since_ms: wanted.since_ms,
         actor: wanted.actor.clone(),
+        consumer: wanted.consumer.clone(),
         last,
         ..ReadAuditRequest::default()
     };
@@ -105,7 +115,7 @@ async fn newest_of(
                 }
                 continue;
             }
-            let text = format!("{} {}", entry.action, entry.subject).to_lowercase();
+            let text = wording::searched(&entry);
             if wanted.about.split_whitespace().all(|word| text.contains(word)) {
                 found.push_front(entry);
                 found.truncate(most);
@@ -127,50 +137,27 @@ fn is_same_change(one: &AuditEntry, other: &AuditEntry) -> bool {
 }
 
 pub(super) fn entries(entries: &[AuditEntry], now_ms: u64) -> Html {
-    let row = |entry: &AuditEntry| {
-        vec![
-            html!("{}<small>{}</small>", ago(entry.at_ms, now_ms), moment(entry.at_ms)),
-            html!("<b>{}</b>", entry.actor),
-            html!("{}", in_words(&entry.action)),
-            code(&entry.subject),
-            match entry.action == "resources.apply" || entry.action.starts_with("consumer.") {
-                true => link(&history::path(entry.to_revision), &[], &entry.to_revision.to_string()),
-                false => html!("{}", entry.to_revision),
-            },
-        ]
-    };
-    let rows: Vec<Vec<Html>> = entries.iter().map(row).collect();
-    table("Changes", &["Time", "Actor", "Action", "Object", "Revision"], &rows, &Html::default())
+    changes(&entries.iter().map(|entry| row(entry, now_ms)).collect::<Vec<_>>(), &Html::default())
 }
 
-/// Describes an action in words: `key.revoke` becomes `revoked a key`. Unknown actions are returned unchanged.
-fn in_words(action: &str) -> &str {
-    match action {
-        "resources.apply" => "changed resources",
-        "consumer.create" => "created a consumer",
-        "consumer.update" => "changed a consumer",
-        "consumer.delete" => "deleted a consumer",
-        "consumer.enable" => "enabled a consumer",
-        "consumer.disable" => "disabled a consumer",
-        "key.create" => "created a key",
-        "key.rotate" => "rotated a key",
-        "key.revoke" => "revoked a key",
-        "key.import" => "imported keys",
-        "operator.create" => "created an operator",
-        "operator.revoke" => "revoked an operator",
-        "operator.renew" => "renewed a certificate",
-        "member.admit" => "admitted a node",
-        "member.remove" => "removed a node",
-        "suspension.begin" => "suspended a caller",
-        "suspension.lift" => "lifted a suspension",
-        "token.revoke" => "revoked tokens",
-        "certificate.revoke" => "revoked a certificate",
-        "secret.set" => "set a secret",
-        "limit.reset" => "reset unconfirmed tokens",
-        "cache.purge" => "purged a cache",
-        "settings.put" => "changed the cluster's settings",
-        other => other,
-    }
+/// A table of rows from the audit log, from the history, or from both.
+pub(super) fn changes(rows: &[Vec<Html>], none: &Html) -> Html {
+    html!("<div class=\"changes\">{}</div>", table("Changes", &["Change", "Time", "Revision"], rows, none))
+}
+
+pub(super) fn row(entry: &AuditEntry, now_ms: u64) -> Vec<Html> {
+    let revision = match entry.action.as_str() {
+        "resources.apply" | "consumer.create" | "consumer.update" | "consumer.delete" => {
+            link(&history::path(entry.to_revision), &[], &entry.to_revision.to_string())
+        }
+        _ => html!("{}", entry.to_revision),
+    };
+    vec![wording::told(entry), when(entry.at_ms, now_ms), revision]
+}
+
+/// The cell for the time of a change.
+pub(super) fn when(at_ms: u64, now_ms: u64) -> Html {
+    html!("{}<small>{}</small>", ago(at_ms.min(now_ms), now_ms), moment(at_ms))
 }
 
 #[cfg(test)]

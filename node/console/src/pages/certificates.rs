@@ -38,6 +38,9 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         empty("No certificates", &"A certificate in a resource file is uploaded, or ordered and renewed by ACME.");
     let columns = ["Name", "State", "Expires", "Hosts", "Renewal"];
     let cluster = table_with_caption(&caption(stored.len()), &columns, &rows, &none);
+    if visit.team().is_some() {
+        return Ok(section("stored", "Stored in the cluster", &cluster).into());
+    }
 
     let files = from_files(visit, &stored);
     let row = |(state, nodes): &(CertificateState, Vec<String>)| {
@@ -89,7 +92,7 @@ async fn stored(visit: &Visit) -> Result<Vec<(String, CertificateState)>, ApiFai
 /// The served certificates other than `stored`, by expiry, each with the nodes that serve it.
 fn from_files(visit: &Visit, stored: &[(String, CertificateState)]) -> Vec<(CertificateState, Vec<String>)> {
     let mut served: BTreeMap<(u64, String), Vec<String>> = BTreeMap::new();
-    for node in visit.console.history.lock().nodes.values() {
+    for node in visit.traffic().nodes.values() {
         for (host, at_ms) in &node.gauges.certificates {
             served.entry((*at_ms, host.clone())).or_default().push(node.name.clone());
         }

@@ -85,15 +85,19 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
                 query: vec![("id", id)],
             }
         }
-        "override" | "remove-override" | "grant" => adjust::propose(visit).await?,
+        "override" | "remove-override" | "grant" | "credit" => adjust::propose(visit).await?,
         "lift" => {
             let all = read(visit.admin.suspensions(ReadAt::Cluster).list(ListSuspensionsRequest {})).await?;
             let found = all.suspensions.iter().find(|one| one.id.to_string() == id);
             let one = found.ok_or_else(|| ApiFailure::not_found("such suspension any more"))?;
+            let (by, consequence) = match one.rule.as_str() {
+                "" => (one.by.as_str(), "Every node admits the caller again once this is applied."),
+                rule => (rule, "Every node admits the caller again once this is applied. The rule keeps counting."),
+            };
             Proposed {
                 title: format!("Lift the suspension of {}", one.caller),
-                diff: format!(" {}: {}\n-suspended by: {}\n+suspension lifted\n", one.kind, one.caller, one.rule),
-                consequence: "Every node admits the caller again once this is applied. The rule keeps counting.",
+                diff: format!(" {}: {}\n-suspended by: {by}\n+suspension lifted\n", one.kind, one.caller),
+                consequence,
                 revision: None,
                 path: "/suspensions",
                 query: Vec::new(),
@@ -129,10 +133,11 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
             let made = write(visit.admin.keys(ReadAt::Cluster).revoke(request)).await;
             (format!("The key {id} is revoked"), link("/keys", &[("id", &id)], "Back to the key"), made)
         }
-        what @ ("override" | "remove-override" | "grant") => {
+        what @ ("override" | "remove-override" | "grant" | "credit") => {
             let title = match what {
                 "override" => "The override is set",
                 "grant" => "The grant is recorded",
+                "credit" => "The credit is granted",
                 _ => "The override is removed",
             };
             let back = link("/limits", &[("name", &name), ("subject", fields.get("subject"))], "Back to the limit");

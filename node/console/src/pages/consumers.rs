@@ -1,22 +1,32 @@
 //! The consumers page: each consumer's state, plan and owner, the limits that apply to it, and its keys.
 
-use super::{PageContent, Visit, keys, limits::CallerLimits, requests, resource};
+use super::{
+    PageContent, Visit, audit, history, keys,
+    limits::CallerLimits,
+    requests, resource,
+    support::{new_key, plan, sign_up},
+};
 use crate::{
     api::{ApiFailure, ReadAt},
-    html::html,
-    parts::{badge, button, facts, section},
+    html::{Html, html},
+    parts::{badge, button, facts, link, section},
 };
+use std::collections::BTreeMap;
+
+/// Rows of a consumer's recent changes.
+const CHANGES_MAX: u32 = 8;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let name = visit.fields.get("name");
     if name.is_empty() {
-        return Ok(resource::list(visit, "consumer").await?.into());
+        return Ok(html!("{}{}", actions(visit), resource::list(visit, "consumer").await?).into());
     }
     let info = resource::get(visit, ReadAt::Here, "consumer", name).await?;
-    let (limits, keys, failures) = futures::join!(
+    let (limits, keys, failures, changes) = futures::join!(
         CallerLimits::read(visit, name, ""),
         keys::of_consumer(visit, name),
-        requests::recent(visit, "", name)
+        requests::recent(visit, "", name),
+        changes(visit, name)
     );
     let (state, what, text) = match info.enabled {
         true => (badge("good", "Enabled"), "disable", "Disable…"),
@@ -31,16 +41,49 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
             ("Roles", or_none(&resource::field(&info, "roles"))),
             ("Owner", or_none(&info.owner)),
         ]),
-        visit.operator.may_write.then(|| button("/change", &[("do", what), ("name", name)], text)),
+        visit.operator.may_write.then(|| html!(
+            "{}{}{}",
+            button(plan::PATH, &[("name", name)], "Change the plan…"),
+            button(new_key::PATH, &[("consumer", name)], "Create a key…"),
+            button("/change", &[("do", what), ("name", name)], text)
+        )),
     );
     let content = html!(
-        "{}{}{}{}{}{}",
+        "{}{}{}{}{}{}{}",
         limits.alerts(visit),
         section("about", "Access", &about),
         limits.sections(visit),
         keys,
         failures,
-        resource::file(visit, &info).await?
+        section("recent-changes", "Recent changes", &changes.unwrap_or_else(|failure| failure.to_html())),
+        resource::file_alone(visit, &info)?
     );
     Ok(PageContent::titled(format!("Consumer {name}"), content))
+}
+
+/// The buttons that begin the daily tasks. `None` for a viewer.
+pub(super) fn actions(visit: &Visit) -> Option<Html> {
+    let buttons = [(sign_up::PATH, "Sign up a customer…"), (new_key::PATH, "Create a key…")];
+    let buttons: Html = buttons.into_iter().map(|(path, text)| button(path, &[], text)).collect();
+    visit.operator.may_write.then(|| html!("<p class=\"actions tasks\">{}</p>", buttons))
+}
+
+/// The history has the changes that resource files made, and the audit log those of its keys, limits and suspensions.
+async fn changes(visit: &Visit, name: &str) -> Result<Html, ApiFailure> {
+    let wanted = audit::AuditFilter { consumer: name.to_owned(), is_brief: true, ..audit::AuditFilter::default() };
+    let (revisions, entries) = futures::join!(
+        history::newest(visit, "consumer", name, CHANGES_MAX),
+        audit::newest(visit, &wanted, CHANGES_MAX as usize)
+    );
+    let now_ms = visit.here.now_ms;
+    let mut rows: BTreeMap<u64, Vec<Html>> = BTreeMap::new();
+    rows.extend(revisions?.iter().map(|info| (info.revision, history::row(info, now_ms))));
+    rows.extend(entries?.iter().map(|entry| (entry.to_revision, audit::row(entry, now_ms))));
+    let rows: Vec<Vec<Html>> = rows.into_values().rev().take(CHANGES_MAX as usize).collect();
+    Ok(html!(
+        "{}<p class=\"links\">{}{}</p>",
+        audit::changes(&rows, &html!("<p class=\"quiet\">No change of it is recorded.</p>")),
+        link("/history", &[("kind", "consumer"), ("name", name)], "All changes"),
+        link("/audit", &[("since", "all"), ("about", name)], "All events of its keys and limits")
+    ))
 }

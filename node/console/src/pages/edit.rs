@@ -4,7 +4,7 @@
 use super::{
     PageContent, Visit,
     change::{done, request_random},
-    resource,
+    owned, resource,
 };
 use crate::{
     api::{ApiFailure, ReadAt, read, sentence, write, write_options},
@@ -31,7 +31,7 @@ pub(super) async fn edit(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let text = resource::text(resource::view(kind)?, &info);
     Ok(PageContent::titled(
         format!("Edit {kind} {name}"),
-        editor(visit, &text, &info.revision.to_string(), &Html::default()),
+        editor(visit, &text, &info.revision.to_string(), &owned::warning(visit, std::slice::from_ref(&info))),
     ))
 }
 
@@ -53,46 +53,47 @@ fn editor(visit: &Visit, text: &str, seen: &str, before: &Html) -> Html {
     html!("{}{}", before, still("editor", "Text", &form))
 }
 
-fn files(visit: &Visit) -> Vec<ResourceFile> {
-    // Browsers submit CRLF line endings.
-    let text = visit.fields.raw("text").replace("\r\n", "\n");
-    vec![ResourceFile { name: FILE.to_owned(), text, attached: Vec::new() }]
+/// The submitted text. Browsers submit CRLF line endings.
+fn submitted(visit: &Visit) -> String {
+    visit.fields.raw("text").replace("\r\n", "\n")
+}
+
+fn files(text: &str) -> Vec<ResourceFile> {
+    vec![ResourceFile { name: FILE.to_owned(), text: text.to_owned(), attached: Vec::new() }]
 }
 
 pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
-    let files = files(visit);
-    let text = files.first().map(|file| file.text.clone()).unwrap_or_default();
+    let text = submitted(visit);
+    // The editor is always shown again, so that the text is not lost.
+    let editor = |before: &Html| editor(visit, &text, visit.fields.get("seen"), before);
+    Ok(match preview(visit, &text).await {
+        Ok(Some(preview)) => editor(&html!("{}{}", crossed(visit).await, preview)).into(),
+        Ok(None) => {
+            editor(&notice("idle", "This changes nothing", &"The cluster already has this configuration.")).into()
+        }
+        Err(trouble) => PageContent::titled("Not applied", editor(&trouble.to_html())),
+    })
+}
+
+/// What a resource file would change, with the button that applies it. `None` if it changes nothing.
+pub(super) async fn preview(visit: &Visit, text: &str) -> Result<Option<Html>, ApiFailure> {
+    let files = files(text);
     let request =
         ApplyRequest { files, keep_owners: true, dry_run: true, compare_access: true, ..ApplyRequest::default() };
-    let reply = match read(visit.admin.resources(ReadAt::Cluster).apply(request)).await {
-        Ok(reply) => reply,
-        // Show the editor again, so that the text is not lost.
-        Err(trouble) => {
-            return Ok(PageContent::titled(
-                "Not applied",
-                editor(visit, &text, visit.fields.get("seen"), &trouble.to_html()),
-            ));
-        }
-    };
+    let reply = read(visit.admin.resources(ReadAt::Cluster).apply(request)).await?;
     if reply.changes.is_empty() {
-        let same = notice("idle", "This changes nothing", &"The cluster already has this configuration.");
-        return Ok(editor(visit, &text, visit.fields.get("seen"), &same).into());
+        return Ok(None);
     }
     let revision = reply.result.as_ref().map_or(0, |result| result.revision);
     let form = html!(
         "<form method=\"post\" action=\"/apply\">{}{}{}{}<p class=\"actions\"><button class=\"primary\">Apply</button> <a href=\"/\">Cancel</a></p></form>",
-        hidden("text", &text),
+        hidden("text", text),
         hidden("revision", &revision.to_string()),
         hidden("request", &request_random()?),
         hidden("issued", &visit.here.now_ms.to_string()),
     );
-    Ok(html!(
-        "{}{}{}",
-        crossed(visit).await,
-        still("changes", "What changes", &html!("{}{}", changes(&reply), form)),
-        editor(visit, &text, visit.fields.get("seen"), &Html::default())
-    )
-    .into())
+    let warning = owned::warning_for(visit, &reply).await;
+    Ok(Some(html!("{}{}", warning, still("changes", "What changes", &html!("{}{}", changes(&reply), form)))))
 }
 
 /// Warns if the resource has changed since the editor was opened.
@@ -139,7 +140,7 @@ pub(super) fn changes(reply: &ApplyReply) -> Html {
     let row = |change: &AccessChange| {
         let methods = |methods: &[String]| html!("{}", methods.join(", "));
         vec![
-            html!("{}", change.consumer),
+            html!("{}", if change.anyone { "anyone, without a credential" } else { &change.consumer }),
             html!("{}", change.route),
             methods(&change.gains),
             methods(&change.loses),
@@ -163,8 +164,12 @@ pub(super) async fn apply(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let fields = &visit.fields;
     let options =
         write_options(fields.get("request"), fields.number("issued").unwrap_or_default(), fields.number("revision"));
-    let request =
-        ApplyRequest { write: Some(options), files: files(visit), keep_owners: true, ..ApplyRequest::default() };
+    let request = ApplyRequest {
+        write: Some(options),
+        files: files(&submitted(visit)),
+        keep_owners: true,
+        ..ApplyRequest::default()
+    };
     match write(visit.admin.resources(ReadAt::Cluster).apply(request)).await {
         Ok(reply) => {
             let result = reply.result.clone().unwrap_or_default();
@@ -182,8 +187,7 @@ pub(super) async fn apply(visit: &Visit) -> Result<PageContent, ApiFailure> {
                 },
                 false => trouble,
             };
-            let text = fields.raw("text").replace("\r\n", "\n");
-            Ok(PageContent::titled("Not applied", editor(visit, &text, "", &trouble.to_html())))
+            Ok(PageContent::titled("Not applied", editor(visit, &submitted(visit), "", &trouble.to_html())))
         }
     }
 }

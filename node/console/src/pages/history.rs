@@ -1,16 +1,14 @@
 //! The history of resources: the list of revisions, the diff of one, and its rollback with a preview.
 
 use super::{
-    PageContent, Visit,
+    PageContent, Visit, audit,
     change::{done, request_random},
-    edit, resource,
+    edit, owned, resource,
 };
 use crate::{
     api::{ApiFailure, ReadAt, read, write, write_options},
     html::{Html, html},
-    parts::{
-        ago, button, choice, count, diff, empty, facts, hidden, input, link, moment, notice, section, still, table,
-    },
+    parts::{ago, button, choice, count, diff, empty, facts, hidden, input, link, moment, notice, section, still},
 };
 use proto::admin::{GetRevisionRequest, ListHistoryRequest, ResourceChange, RevisionInfo, RollbackRequest};
 
@@ -21,7 +19,7 @@ const RECENT: u32 = 5;
 /// Maximum resources named in a row; the rest are only counted.
 const NAMED_MAX: usize = 5;
 /// The kinds to choose from: value and label.
-const KINDS: [(&str, &str); 12] = [
+const KINDS: [(&str, &str); 13] = [
     ("", "all kinds"),
     ("route", "routes"),
     ("upstream", "upstreams"),
@@ -34,13 +32,14 @@ const KINDS: [(&str, &str); 12] = [
     ("api", "APIs"),
     ("suspension", "suspension rules"),
     ("defaults", "defaults"),
+    ("team", "teams"),
 ];
 
 /// `/history`: the revisions that changed resources, newest first.
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let (kind, name) = (visit.fields.get("kind"), visit.fields.get("name"));
     let form = html!(
-        "<form class=\"filter\" method=\"get\" action=\"/history\">{}{}<button>Search</button></form>",
+        "<form class=\"filter find pair\" method=\"get\" action=\"/history\">{}{}<button>Search</button></form>",
         choice("Kind", "kind", kind, &KINDS),
         input("Name", "name", name, "the exact name"),
     );
@@ -65,7 +64,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         Err(failure) => return Err(failure),
     };
     let list = section("revisions", "Changes, newest first", &content);
-    Ok(html!("{}{}", still("filter", "Find changes", &form), list).into())
+    Ok(html!("{}{}", form, list).into())
 }
 
 /// The section "Recent changes" for the page of a resource. A failure is shown in the section, not in place of the page.
@@ -83,7 +82,12 @@ pub(super) async fn recent(visit: &Visit, kind: &str, name: &str) -> Html {
 
 /// The newest change of a resource, if the history has it.
 pub(super) async fn last_change(visit: &Visit, kind: &str, name: &str) -> Option<RevisionInfo> {
-    read(visit.admin.history(ReadAt::Here).list(listing(kind, name, 1))).await.ok()?.revisions.pop()
+    newest(visit, kind, name, 1).await.ok()?.pop()
+}
+
+/// The newest revisions of a resource or, if `kind` is empty, of all.
+pub(super) async fn newest(visit: &Visit, kind: &str, name: &str, most: u32) -> Result<Vec<RevisionInfo>, ApiFailure> {
+    Ok(read(visit.admin.history(ReadAt::Here).list(listing(kind, name, most))).await?.revisions)
 }
 
 fn listing(kind: &str, name: &str, limit: u32) -> ListHistoryRequest {
@@ -91,21 +95,42 @@ fn listing(kind: &str, name: &str, limit: u32) -> ListHistoryRequest {
 }
 
 fn revisions(visit: &Visit, revisions: &[RevisionInfo], none: &Html) -> Html {
-    let row = |info: &RevisionInfo| {
-        let named = info.changes.iter().take(NAMED_MAX);
-        let named: Vec<String> = named.map(|one| format!("{} {} {}", past_tense(one), one.kind, one.name)).collect();
-        let more = info.changes_count.saturating_sub(u64::try_from(named.len()).unwrap_or(u64::MAX));
-        let more = (more > 0).then(|| format!(" and {more} more"));
-        let undone = (info.rollback_of > 0).then(|| html!(" (rollback of {})", to(info.rollback_of)));
-        vec![
-            html!("{}<small>{}</small>", ago(info.at_ms, visit.here.now_ms), moment(info.at_ms)),
-            link(&path(info.revision), &[], &info.revision.to_string()),
-            html!("<b>{}</b>", actor(info)),
-            html!("{}{}{}", named.join(", "), more, undone),
-        ]
-    };
-    let rows: Vec<Vec<Html>> = revisions.iter().map(row).collect();
-    table("Revisions", &["Time", "Revision", "Actor", "Changes"], &rows, none)
+    audit::changes(&revisions.iter().map(|info| row(info, visit.here.now_ms)).collect::<Vec<_>>(), none)
+}
+
+pub(super) fn row(info: &RevisionInfo, now_ms: u64) -> Vec<Html> {
+    vec![told(info), audit::when(info.at_ms, now_ms), link(&path(info.revision), &[], &info.revision.to_string())]
+}
+
+/// The revision as a sentence, followed by its message.
+pub(super) fn told(info: &RevisionInfo) -> Html {
+    let undone = (info.rollback_of > 0).then(|| html!(" (rollback of {})", to(info.rollback_of)));
+    audit::by(actor(info), &html!("{}{}", did(info), undone), &info.message)
+}
+
+/// The revision as plain text, for a tooltip.
+pub(super) fn summary(info: &RevisionInfo) -> String {
+    let what = if info.message.is_empty() { did(info) } else { info.message.clone() };
+    format!("Revision {} by {}: {what}", info.revision, actor(info))
+}
+
+/// `created route a, route b; deleted upstream c and 2 more`
+fn did(info: &RevisionInfo) -> String {
+    let (mut text, mut last_verb) = (String::new(), "");
+    for change in info.changes.iter().take(NAMED_MAX) {
+        let verb = past_tense(change);
+        let start = match last_verb {
+            "" => verb.to_owned(),
+            same if same == verb => ",".to_owned(),
+            _ => format!("; {verb}"),
+        };
+        text.push_str(&format!("{start} {} {}", change.kind, change.name));
+        last_verb = verb;
+    }
+    match info.changes_count.saturating_sub(info.changes.len().min(NAMED_MAX) as u64) {
+        0 => text,
+        more => format!("{text} and {more} more"),
+    }
 }
 
 /// `/history/REVISION`: the diff of each resource that the revision changed.
@@ -115,6 +140,7 @@ pub(super) async fn revision(visit: &Visit, revision: &str) -> Result<PageConten
     let about = facts(&[
         ("Time", html!("{}<br>{}", ago(info.at_ms, visit.here.now_ms), moment(info.at_ms))),
         ("Actor", html!("{}", actor(&info))),
+        ("Message", html!("{}", info.message)),
         ("Changed", html!("{}", count(info.changes_count, "resource"))),
         ("Rollback of", html!("{}", (info.rollback_of > 0).then(|| to(info.rollback_of)))),
     ]);
@@ -166,7 +192,7 @@ pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
         link(&path(revision), &[], "Cancel"),
     );
     let content = still("changes", "What changes", &html!("{}{}", edit::changes(&reply), form));
-    Ok(PageContent::titled(format!("{title}?"), content))
+    Ok(PageContent::titled(format!("{title}?"), html!("{}{}", owned::warning_for(visit, &reply).await, content)))
 }
 
 /// Applies a rollback that was previewed.

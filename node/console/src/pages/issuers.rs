@@ -2,7 +2,7 @@
 
 use super::{PageContent, Visit, resource, routes};
 use crate::{
-    api::{ApiFailure, ReadAt},
+    api::{ApiFailure, ReadAt, sentence},
     html::{Html, html},
     parts::{ago, badge, code, empty, facts, link, section, table_with_caption},
 };
@@ -63,11 +63,21 @@ fn about(visit: &Visit, info: &ResourceInfo) -> [(&'static str, Html); 3] {
     [("Issuer", code(text("issuer"))), ("Audiences", audiences), ("Verified with", verifier)]
 }
 
-/// When the leader last fetched the issuer's keys.
+/// When the leader last fetched the issuer's keys, and why its last attempt failed.
 fn fetched(visit: &Visit, issuer: &str) -> Html {
-    let counted = visit.console.history.lock();
-    match counted.nodes.values().filter_map(|node| node.gauges.issuers.get(issuer)).max() {
-        Some(at_ms) => html!("Published keys, fetched {}", ago((*at_ms).min(visit.here.now_ms), visit.here.now_ms)),
-        None => html!("Published keys {}", badge("warn", "Not fetched by this leader")),
+    // The caller has read the issuer as the operator, so the operator may know this.
+    let counted = visit.console.history.of(None);
+    let gauges = || counted.nodes.values().map(|node| &node.gauges);
+    let at_ms = gauges().filter_map(|gauges| gauges.issuers.get(issuer)).max();
+    let when = at_ms.map(|at_ms| html!(", fetched {}", ago((*at_ms).min(visit.here.now_ms), visit.here.now_ms)));
+    match gauges().find_map(|gauges| gauges.issuer_errors.get(issuer)) {
+        Some(error) => html!(
+            "Published keys{} {}<p class=\"problem\">{} Keys that were fetched earlier stay in force.</p>",
+            when,
+            badge("bad", "Fetch fails"),
+            sentence(error)
+        ),
+        None if when.is_some() => html!("Published keys{}", when),
+        None => html!("Published keys {}", badge("idle", "Not fetched by this leader yet")),
     }
 }

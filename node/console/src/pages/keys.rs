@@ -1,10 +1,12 @@
 //! The API keys page: each key's consumer, state and last use, and why a request with it is rejected.
 
-use super::{PageContent, Visit, limits::CallerLimits, resource::paging::Paged};
+use super::{PageContent, Visit, limits::CallerLimits, resource::paging::Paged, support::new_key};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{ago, badge, button, choice, code, empty, facts, input, link, section, span, still, table, url},
+    parts::{
+        ago, badge, button, choice, code, day, empty, facts, input, link, search, section, span, still, table, url,
+    },
 };
 use futures::future::join_all;
 use http::StatusCode;
@@ -56,7 +58,7 @@ async fn list(visit: &Visit) -> Result<Html, ApiFailure> {
     let reply = read(visit.admin.lists(ReadAt::Here).keys(request)).await?;
     let page = reply.page.unwrap_or_default();
     if page.total == 0 {
-        return Ok(section("keys", "Keys", &none("NAME")));
+        return Ok(html!("{}{}", create(visit), section("keys", "Keys", &none())));
     }
     let row = |key: &KeyInfo| {
         let mut row = row(visit, key);
@@ -64,15 +66,16 @@ async fn list(visit: &Visit) -> Result<Html, ApiFailure> {
         row
     };
     let rows: Vec<Vec<Html>> = reply.keys.iter().map(row).collect();
-    let form = html!(
-        "<form class=\"filter find\" role=\"search\" method=\"get\" action=\"/keys\">{}{}{}{}<button>Search</button></form>",
-        input("Search", "search", &asked("search"), "the start of an id, a name or a consumer"),
+    let more = html!(
+        "{}{}{}",
         input("Consumer", "consumer", &asked("consumer"), "any"),
         choice("State", "state", &asked("state"), &STATES),
         choice("Sort by", "sort", &asked("sort"), &SORTS),
     );
+    let first = input("Search", "search", &asked("search"), "the start of an id, a name or a consumer");
+    let form = search("/keys", &first, &more, visit.fields.count(&["consumer", "state", "sort"]));
     let columns = ["Key", "Consumer", "Name", "State", "Created", "Expires"];
-    Ok(html!("{}{}", form, section("keys", "Keys", &paged.table(&page, &columns, &rows))))
+    Ok(html!("{}{}{}", create(visit), form, section("keys", "Keys", &paged.table(&page, &columns, &rows))))
 }
 
 /// Renders a consumer's keys with their last use.
@@ -83,22 +86,32 @@ pub(super) async fn of_consumer(visit: &Visit, consumer: &str) -> Html {
         Ok(reply) => reply,
         Err(trouble) => return section("keys", "Keys", &trouble.to_html()),
     };
-    let uses: Vec<_> = reply.keys.iter().map(|key| last_use(visit, &key.id)).collect();
+    let uses: Vec<_> = reply.keys.iter().map(|key| last_use(visit, key)).collect();
     let rows = reply.keys.iter().zip(join_all(uses).await).map(|(key, used)| {
         let mut row = row(visit, key);
         row.insert(3, used);
+        if visit.operator.may_write {
+            let revoke = button("/change", &[("do", "revoke"), ("id", &key.id)], "Revoke…");
+            row.push(if key.state == "revoked" { Html::default() } else { revoke });
+        }
         row
     });
     let rows: Vec<Vec<Html>> = rows.collect();
-    let keys = table("Keys", &["Key", "Name", "State", "Last used", "Created", "Expires"], &rows, &none(consumer));
+    let mut columns = vec!["Key", "Name", "State", "Last used", "Created", "Expires"];
+    columns.extend(visit.operator.may_write.then_some("Change"));
+    let keys = table("Keys", &columns, &rows, &none());
     let all = link("/keys", &[("consumer", consumer)], "Show all its keys");
     let more = reply.more.then(|| html!("<p>These are the first {}. {}</p>", rows.len(), all));
     section("keys", "Keys", &html!("{}{}", keys, more))
 }
 
-fn none(consumer: &str) -> Html {
-    let command = code(&format!("quoratectl keys create --consumer {consumer}"));
-    empty("No keys", &html!("Create one with {}: its secret is shown once, on your terminal.", command))
+fn none() -> Html {
+    empty("No keys", &"A key identifies a consumer. Its secret is shown once, when it is created.")
+}
+
+fn create(visit: &Visit) -> Option<Html> {
+    let create = button(new_key::PATH, &[("consumer", visit.fields.get("consumer"))], "Create a key…");
+    visit.operator.may_write.then(|| html!("<p class=\"actions tasks\">{}</p>", create))
 }
 
 fn row(visit: &Visit, key: &KeyInfo) -> Vec<Html> {
@@ -114,9 +127,15 @@ fn row(visit: &Visit, key: &KeyInfo) -> Vec<Html> {
     ]
 }
 
-async fn last_use(visit: &Visit, id: &str) -> Html {
-    let uses = read(visit.admin.keys(ReadAt::Here).uses(KeyUsesRequest { id: id.to_owned() })).await;
-    last_use_of(&uses.map(|reply| reply.nodes).unwrap_or_default(), visit.here.now_ms)
+async fn last_use(visit: &Visit, key: &KeyInfo) -> Html {
+    let uses = read(visit.admin.keys(ReadAt::Here).uses(KeyUsesRequest { id: key.id.clone() })).await;
+    let nodes = uses.map(|reply| reply.nodes).unwrap_or_default();
+    // The cluster keeps the day of the last use, which outlasts the nodes' memory of its time.
+    if key.last_used_day_ms > 0 && nodes.iter().all(|node| node.current_ms.max(node.previous_ms) < key.last_used_day_ms)
+    {
+        return html!("on {}", day(key.last_used_day_ms));
+    }
+    last_use_of(&nodes, visit.here.now_ms)
 }
 
 /// Nodes remember uses only since their start, so a key is never reported as not used at all.
@@ -150,7 +169,7 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
         (_, true) => "imported",
         _ => "",
     };
-    let (used, limits) = futures::join!(last_use(visit, &key.id), CallerLimits::read(visit, &key.consumer, &key.id));
+    let (used, limits) = futures::join!(last_use(visit, &key), CallerLimits::read(visit, &key.consumer, &key.id));
     let about = facts(&[
         ("State", state(&key.state)),
         ("Consumer", link("/consumers", &[("name", &key.consumer)], &key.consumer)),

@@ -132,12 +132,12 @@ fn plans(limit: &ResourceInfo) -> Html {
     section("plans", "Plans", &html!("{}{}", by, amounts))
 }
 
-fn plan_by(spec: &Value) -> &str {
+pub(super) fn plan_by(spec: &Value) -> &str {
     spec.get("plan_by").and_then(Value::as_str).unwrap_or("plan")
 }
 
 /// The amount of a limit or a plan, as its resource file has it.
-fn rule_text(rule: &Value) -> String {
+pub(super) fn rule_text(rule: &Value) -> String {
     if let Some(places) = rule.get("in_flight") {
         return format!("{places}{IN_FLIGHT}");
     }

@@ -1,6 +1,9 @@
 //! The overview page: problems that need attention, the cluster's traffic, the latest changes, and the nodes.
 
-use super::{PageContent, Visit, attention, audit, explain, traffic};
+use super::{
+    PageContent, Visit, attention, audit, consumers, explain,
+    traffic::{self, GraphOf},
+};
 use crate::{
     api::ApiFailure,
     html::{Html, html},
@@ -17,7 +20,7 @@ const LAG_USUAL: u64 = 32;
 /// The number of recent changes shown.
 const CHANGES: usize = 5;
 /// The number of objects shown for one change.
-const OBJECTS: usize = 2;
+const OBJECTS: usize = 3;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
@@ -27,11 +30,12 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         is_brief: true,
         ..audit::AuditFilter::default()
     };
-    let (health, status, targets, changes) = futures::join!(
+    let (health, status, targets, changes, revisions) = futures::join!(
         recent.health(&visit.admin),
         recent.status(&visit.admin),
         recent.targets(&visit.admin),
         audit::newest(visit, &wanted, CHANGES),
+        traffic::revisions(visit),
     );
     let attention = attention::notices(visit, health.as_deref(), targets.as_ref().map(|all| &*all.answer)).await;
     let changes = match changes {
@@ -45,15 +49,12 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         link("/history", &[], "Compare or roll back"),
         link("/audit", &[], "All changes")
     );
-    let graphs = {
-        let counted = visit.console.history.lock();
-        traffic::graphs(&counted, &counted.total)
-    };
     Ok(html!(
-        "{}{}{}{}{}",
+        "{}{}{}{}{}{}",
         section("attention", "Attention", &attention),
-        section("traffic", "Traffic", &graphs),
-        section("nodes", "Nodes", &nodes(visit, status.as_ref())),
+        consumers::actions(visit),
+        section("traffic", "Traffic", &traffic::graphs(visit, GraphOf::Total, &revisions)),
+        visit.team().is_none().then(|| section("nodes", "Nodes", &nodes(visit, status.as_ref()))),
         section("changes", "Recent changes", &changes),
         still("why", "Why is a request rejected?", &explain::form(visit)),
     )
@@ -61,7 +62,9 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 }
 
 fn shortened(mut change: AuditEntry) -> AuditEntry {
-    if let Some((end, _)) = change.subject.match_indices(", ").nth(OBJECTS - 1) {
+    if change.action == "resources.apply"
+        && let Some((end, _)) = change.subject.match_indices(", ").nth(OBJECTS - 1)
+    {
         change.subject.replace_range(end.., " and more");
     }
     change

@@ -4,7 +4,7 @@ use super::{PageContent, Visit};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{ago, badge, code, empty, facts, input, link, moment, notice, section, span, still, table, url},
+    parts::{ago, badge, code, empty, facts, input, link, moment, notice, search, section, span, table, url},
 };
 use percent_encoding::percent_decode_str;
 use proto::admin::{FailedRequest, FailuresReply, ListFailuresRequest, RejectingLimit, ShowFailureRequest};
@@ -21,11 +21,8 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     if !id.is_empty() {
         return one(visit, id).await;
     }
-    let filter = html!(
-        "<form class=\"filter\" method=\"get\" action=\"/requests\">{}{}<button>Filter</button></form>",
-        input("Route", "route", route, "any"),
-        input("Consumer", "consumer", consumer, "any")
-    );
+    let (first, more) = (input("Route", "route", route, "any"), input("Consumer", "consumer", consumer, "any"));
+    let filter = search("/requests", &first, &more, visit.fields.count(&["consumer"]));
     let found = match list(visit, route, consumer, LISTED).await {
         Ok(reply) => {
             let more = (reply.omitted > 0)
@@ -34,7 +31,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         }
         Err(trouble) => trouble.to_html(),
     };
-    let (filter, found) = (still("filter", "Filter the list", &filter), section("failures", "Recent failures", &found));
+    let found = section("failures", "Recent failures", &found);
     Ok(html!("{}{}{}", look_up(), filter, found).into())
 }
 
@@ -56,7 +53,7 @@ pub(super) async fn recent(visit: &Visit, route: &str, consumer: &str) -> Html {
 }
 
 async fn list(visit: &Visit, route: &str, consumer: &str, limit: u32) -> Result<FailuresReply, ApiFailure> {
-    let request = ListFailuresRequest { route: route.to_owned(), consumer: consumer.to_owned(), limit };
+    let request = ListFailuresRequest { route: route.to_owned(), consumer: consumer.to_owned(), limit, slow: false };
     // This service needs no majority.
     read(visit.admin.requests(ReadAt::Cluster).list(request)).await
 }
@@ -84,11 +81,10 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
 }
 
 fn look_up() -> Html {
-    let form = html!(
-        "<form class=\"filter\" method=\"get\" action=\"/requests\">{}<button class=\"primary\">Look up</button></form>",
+    html!(
+        "<form class=\"filter find\" method=\"get\" action=\"/requests\">{}<button class=\"primary\">Look up</button></form>",
         input("Request id", "id", "", "the X-Request-Id header")
-    );
-    still("look-up", "Look up a request", &form)
+    )
 }
 
 fn details(visit: &Visit, request: &FailedRequest) -> Html {
@@ -189,9 +185,9 @@ fn status(request: &FailedRequest) -> Html {
     }
 }
 
-/// A 4xx is the client's matter. Any other failure is the operator's.
-const fn severity(request: &FailedRequest) -> &'static str {
-    if matches!(request.status, 300..500) { "warn" } else { "bad" }
+/// A 4xx is the client's matter, and a slow request has succeeded. Any other failure is the operator's.
+fn severity(request: &FailedRequest) -> &'static str {
+    if matches!(request.status, 300..500) || request.reason == "slow" { "warn" } else { "bad" }
 }
 
 /// A link to a resource's page, or nothing for an empty name.

@@ -7,7 +7,7 @@ use super::Visit;
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{badge, button, choice, empty, input, link, section, still, url},
+    parts::{badge, button, choice, empty, input, link, search, section, still, url},
 };
 use paging::Paged;
 use proto::admin::{GetResourceRequest, ResourceInfo, ResourcePageRequest};
@@ -46,7 +46,7 @@ pub(super) struct ResourceView {
     none: &'static str,
 }
 
-const VIEWS: [ResourceView; 8] = [
+const VIEWS: [ResourceView; 9] = [
     ResourceView {
         kind: "route",
         plural: "routes",
@@ -126,6 +126,14 @@ const VIEWS: [ResourceView; 8] = [
         columns: &[],
         none: "The HTTPS listener presents these certificates, in addition to the node's own files.",
     },
+    ResourceView {
+        kind: "team",
+        plural: "teams",
+        path: "/teams",
+        title: "Teams",
+        columns: &[("Hosts", "hosts"), ("Prefixes", "prefixes"), ("May reach", "targets"), ("May refer to", "uses")],
+        none: "A team confines its operators to their own hosts, resources and customers.",
+    },
 ];
 
 pub(super) fn view(kind: &str) -> Result<&'static ResourceView, ApiFailure> {
@@ -171,7 +179,7 @@ pub(super) async fn list_with(
     let reply = read(visit.admin.lists(ReadAt::Here).resources(request)).await?;
     let page = reply.page.unwrap_or_default();
     if page.total == 0 {
-        let none = empty(&format!("No {} yet", view.plural), &html!("{} {}", view.none, write_more(visit)));
+        let none = empty(&format!("No {} yet", view.plural), &html!("{} {}", view.none, write_more(visit, view)));
         return Ok(section("list", view.title, &none));
     }
     let specs: Vec<Value> =
@@ -193,34 +201,31 @@ pub(super) async fn list_with(
         row
     };
     let (columns, rows) = paging::split_columns(reply.resources.iter().zip(&specs).map(row).collect());
-    let listed = html!("{}<p>{}</p>", paged.table(&page, &columns, &rows), write_more(visit));
+    let listed = html!("{}<p>{}</p>", paged.table(&page, &columns, &rows), write_more(visit, view));
     Ok(html!("{}{}", list_form(visit, view), section("list", view.title, &listed)))
 }
 
 fn list_form(visit: &Visit, view: &ResourceView) -> Html {
     let text = |label, field, hint| input(label, field, visit.fields.get(field), hint);
-    let (inputs, sorts) = if view.kind == "consumer" {
+    let (hint, inputs, sorts) = if view.kind == "consumer" {
         let state = choice("State", "state", visit.fields.get("state"), &STATES);
-        let search = text("Search", "search", "name or attribute");
-        (html!("{}{}{}{}", search, text("Plan", "plan", "any"), text("Role", "role", "any"), state), SORTS.len())
+        let inputs = html!("{}{}{}", text("Plan", "plan", "any"), text("Role", "role", "any"), state);
+        ("name or attribute", inputs, SORTS.len())
     } else {
-        (text("Search", "search", "a name, or any text in it"), COMMON_SORTS)
+        ("a name, or any text in it", Html::default(), COMMON_SORTS)
     };
-    html!(
-        "<form class=\"filter find\" role=\"search\" method=\"get\" action=\"{}\">{}{}{}<button>Search</button></form>",
-        view.path,
-        inputs,
-        text("Owner", "owner", "any"),
-        choice("Sort by", "sort", visit.fields.get("sort"), SORTS.get(..sorts).unwrap_or_default())
-    )
+    let sort = choice("Sort by", "sort", visit.fields.get("sort"), SORTS.get(..sorts).unwrap_or_default());
+    let more = html!("{}{}{}", inputs, text("Owner", "owner", "any"), sort);
+    let [_, folded @ ..] = FIELDS;
+    search(view.path, &text("Search", "search", hint), &more, visit.fields.count(&folded))
 }
 
-fn write_more(visit: &Visit) -> Html {
-    if visit.operator.may_write {
-        button("/edit", &[], "Add or change with a resource file…")
-    } else {
-        Html::default()
-    }
+fn write_more(visit: &Visit, view: &ResourceView) -> Option<Html> {
+    may_edit(visit, view).then(|| button("/edit", &[], "Add or change with a resource file…"))
+}
+
+fn may_edit(visit: &Visit, view: &ResourceView) -> bool {
+    if view.kind == "team" { visit.operator.role == "admin" } else { visit.operator.may_write }
 }
 
 fn consumer_cells(info: &ResourceInfo, plan: Option<&Value>) -> [(&'static str, Html); 3] {
@@ -270,7 +275,7 @@ pub(super) async fn file(visit: &Visit, info: &ResourceInfo) -> Result<Html, Api
 pub(super) fn file_alone(visit: &Visit, info: &ResourceInfo) -> Result<Html, ApiFailure> {
     let (kind, name) = (info.kind.as_str(), info.name.as_str());
     let view = view(kind)?;
-    let edit = if visit.operator.may_write {
+    let edit = if may_edit(visit, view) {
         button("/edit", &[("kind", kind), ("name", name)], "Edit…")
     } else {
         Html::default()

@@ -1,17 +1,21 @@
 //! One route's page, in the order of an investigation: whether it fails and why, what was changed, where its requests
 //! go, what limits and policies apply, and last its resource file.
 
-use super::{PageContent, Visit, attention, history, requests, resource, traffic, upstreams};
+use super::{
+    PageContent, Visit, attention, history, requests, resource,
+    traffic::{self, GraphOf},
+    upstreams,
+};
 use crate::{
     ApplicablePolicy,
     api::{ApiFailure, ReadAt},
     graph::latency,
-    history::{PERCENTILES, TrafficSeries},
+    history::PERCENTILES,
     html::{Html, html},
     parts::{ago, badge, code, count, facts, link, section, span, table, table_with_caption},
 };
 use futures::future::join_all;
-use proto::admin::ResourceInfo;
+use proto::admin::{ResourceInfo, RevisionInfo};
 use serde_json::Value;
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
@@ -36,13 +40,14 @@ pub(super) async fn show(visit: &Visit, name: &str) -> Result<PageContent, ApiFa
     let info = resource::get(visit, ReadAt::Here, "route", name).await?;
     let route = RouteSpec::of(&info);
     let names = route.all_upstreams();
-    let (upstreams, limits, issuers, targets, policies, failures) = futures::join!(
+    let (upstreams, limits, issuers, targets, policies, failures, revisions) = futures::join!(
         each(visit, "upstream", names.clone()),
         each(visit, "limit", [route.texts("limits"), route.texts("anonymous_limits")].concat()),
         each(visit, "issuer", route.issuers()),
         upstreams::targets(visit, Some(&names)),
         applicable_policies(visit, name, &route),
         requests::recent(visit, name, ""),
+        traffic::revisions(visit),
     );
     let changed = |kind: &'static str| {
         move |info: &ResourceInfo| LatestChange { kind, name: info.name.clone(), revision: info.revision }
@@ -59,11 +64,11 @@ pub(super) async fn show(visit: &Visit, name: &str) -> Result<PageContent, ApiFa
         "{}{}{}{}{}{}{}{}{}",
         harm(visit, name),
         section("about", "Route", &about(&info, &route)),
-        measured(visit, name),
+        measured(visit, name, &revisions),
         section("changes", "Latest changes", &changes),
         targets,
         failures,
-        section("limits", "Limits", &limit_table(&limits)),
+        section("limits", "Limits", &limit_table(&route, &limits)),
         section("policies", "Policies that can apply", &policies),
         resource::file_alone(visit, &info)?,
     );
@@ -170,7 +175,7 @@ async fn each(visit: &Visit, kind: &str, names: Vec<&str>) -> Vec<ResourceInfo> 
 }
 
 fn harm(visit: &Visit, name: &str) -> Html {
-    let harm = visit.console.history.lock().harmed.iter().find(|harm| harm.route == name).cloned();
+    let harm = visit.traffic().harmed.iter().find(|harm| harm.route == name).cloned();
     let links =
         html!("<a href=\"#changes\">What was changed</a>{}", link("/requests", &[("route", name)], "Recent errors"));
     let notice = harm.map(|harm| attention::harm_notice(visit, &harm, &links));
@@ -196,10 +201,11 @@ fn about(info: &ResourceInfo, route: &RouteSpec) -> Html {
 }
 
 /// The graphs, and the errors by reason.
-fn measured(visit: &Visit, name: &str) -> Html {
-    let (counted, idle) = (visit.console.history.lock(), TrafficSeries::default());
-    let series = counted.routes.get(name).unwrap_or(&idle);
-    let (lately, since) = (series.lately(), span(counted.lately_ms()));
+fn measured(visit: &Visit, name: &str, revisions: &[RevisionInfo]) -> Html {
+    let (lately, since) = {
+        let counted = visit.traffic();
+        (counted.routes.get(name).map(|series| series.lately()).unwrap_or_default(), span(counted.lately_ms()))
+    };
     let latencies = PERCENTILES.map(|(name, share)| format!("{name} {}", latency(lately.percentile(share))));
     let summary = match lately.requests() {
         0 => "No requests.".to_owned(),
@@ -208,7 +214,7 @@ fn measured(visit: &Visit, name: &str) -> Html {
     let errors = html!("{}<p>{}</p>", traffic::errors(&lately), summary);
     html!(
         "{}{}",
-        section("traffic", "Traffic", &traffic::graphs(&counted, series)),
+        section("traffic", "Traffic", &traffic::graphs(visit, GraphOf::Route(name), revisions)),
         section("errors", &format!("Errors by reason, last {since}"), &errors)
     )
 }
@@ -258,7 +264,7 @@ async fn actors(visit: &Visit, changes: &[LatestChange]) -> BTreeMap<u64, (u64, 
     found
 }
 
-fn limit_table(limits: &[ResourceInfo]) -> Html {
+fn limit_table(route: &RouteSpec, limits: &[ResourceInfo]) -> Html {
     let row = |info: &ResourceInfo| {
         let field = |name| resource::field(info, name);
         let mut amount = format!("{}{}", field("rate"), field("quota"));
@@ -274,7 +280,10 @@ fn limit_table(limits: &[ResourceInfo]) -> Html {
         let mode = if field("mode") == "shadow" { badge("idle", "Shadow") } else { html!("Enforced") };
         vec![link("/limits", &[("name", &info.name)], &info.name), html!("{}", amount), html!("{}", field("per")), mode]
     };
-    let rows: Vec<Vec<Html>> = limits.iter().map(row).collect();
+    let mut rows: Vec<Vec<Html>> = limits.iter().map(row).collect();
+    // A team cannot read the limits of others that its routes use.
+    let unread = route.texts("limits").into_iter().filter(|name| limits.iter().all(|limit| limit.name != *name));
+    rows.extend(unread.map(|name| [name, "set by its owner", "", ""].map(|text| html!("{}", text)).to_vec()));
     let none = html!("<p class=\"quiet\">No limit counts this route's requests.</p>");
     table("Limits", &["Limit", "Amount", "Per", "Mode"], &rows, &none)
 }
@@ -285,6 +294,7 @@ async fn applicable_policies(visit: &Visit, name: &str, route: &RouteSpec) -> Ve
     }
     let (console, name) = (Arc::clone(&visit.console), name.to_owned());
     let mut policies = tokio::task::spawn_blocking(move || console.host.policies(&name)).await.unwrap_or_default();
+    policies.retain(|policy| visit.team().is_none() || policy.team.as_deref() == visit.team());
     policies.sort_by_key(|policy| !policy.names_route);
     policies
 }
@@ -319,6 +329,9 @@ async fn policy_table(visit: &Visit, route: &RouteSpec, policies: &[ApplicablePo
         ]);
     }
     let warning = match policies.iter().any(|policy| policy.permits) {
+        _ if visit.team().is_some() => {
+            html!("<p class=\"about\">These are the team's own. Policies without a team can apply too.</p>")
+        }
         true => Html::default(),
         false => html!(
             "<p>{} No policy permits a request to this route, so every caller gets 403.</p>",

@@ -30,7 +30,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 
 /// A route's state with the marker of an open route, and its traffic in the last minutes.
 pub(super) fn cells(visit: &Visit, info: &ResourceInfo) -> [Html; 2] {
-    let counted = visit.console.history.lock();
+    let counted = visit.traffic();
     let counts = counted.routes.get(&info.name).map(|series| series.lately()).unwrap_or_default();
     let state = match traffic::harm_badge(&counted, &info.name) {
         harm if !harm.is_empty() => harm,
@@ -50,7 +50,7 @@ pub(super) async fn using(visit: &Visit, uses: impl Fn(&RouteSpec) -> bool) -> H
         Err(trouble) => return trouble.to_html(),
     };
     routes.retain(|info| uses(&RouteSpec::of(info)));
-    let harmed = visit.console.history.lock().harmed.clone();
+    let harmed = visit.traffic().harmed.clone();
     routes.sort_by_cached_key(|info| harmed.iter().position(|harm| harm.route == info.name).unwrap_or(usize::MAX));
     let row = |info: &ResourceInfo| {
         std::iter::once(link("/routes", &[("name", &info.name)], &info.name)).chain(cells(visit, info)).collect()

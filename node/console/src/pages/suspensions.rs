@@ -1,6 +1,6 @@
-//! The suspensions page: suspended callers, the rule that suspended each, and a button to lift the suspension.
+//! The suspensions page: suspended callers, the rule or the operator that suspended each, and a button to lift the suspension.
 
-use super::{PageContent, Visit, resource};
+use super::{PageContent, Visit, audit, resource};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
@@ -38,14 +38,16 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
             input("Suspended caller", "caller", caller, "a part of its name, key id or address")
         )
     });
-    let columns = ["Caller", "Kind", "Rule", "Since", "Expires", "Lift"];
+    let columns = ["Caller", "Kind", "Suspended by", "Since", "Expires", "Lift"];
     let none = match reply.suspensions.is_empty() {
-        true => empty("No caller is suspended", &"Callers that a rule below suspends appear here."),
+        true => empty("No caller is suspended", &"Callers that a rule or an operator suspends appear here."),
         false => empty("Nothing matches", &link("/suspensions", &[], "Show all")),
     };
     let callers = table("Suspended callers, newest first", &columns, &rows, &none);
     let callers = section("callers", "Callers", &html!("{}{}", callers, older));
-    Ok(html!("{}{}{}", form, callers, resource::list(visit, "suspension").await?).into())
+    // Rules reach all routes, so no team has any.
+    let rules = if visit.team().is_none() { Some(resource::list(visit, "suspension").await?) } else { None };
+    Ok(html!("{}{}{}", form, callers, rules).into())
 }
 
 fn row(visit: &Visit, one: &Suspension) -> Vec<Html> {
@@ -60,6 +62,9 @@ fn row(visit: &Visit, one: &Suspension) -> Vec<Html> {
         true => button("/change", &[("do", "lift"), ("id", &id)], "Lift…"),
         false => html!("<span class=\"quiet\">needs operator</span>"),
     };
-    let rule = link("/suspensions", &[("name", &one.rule)], &one.rule);
-    vec![caller, html!("{}", one.kind), rule, ago(one.since_ms, now), ago(one.until_ms, now), lift]
+    let by = match one.rule.as_str() {
+        "" => audit::by(&one.by, &html!("by hand"), &one.reason),
+        rule => html!("the rule {}", link("/suspensions", &[("name", rule)], rule)),
+    };
+    vec![caller, html!("{}", one.kind), by, ago(one.since_ms, now), ago(one.until_ms, now), lift]
 }

@@ -1,29 +1,52 @@
 //! The traffic page: the cluster's requests, failures and latency, as graphs and by route and reason. The overview and
 //! a route's page show the same graphs.
 
-use super::{PageContent, Visit};
+use super::{PageContent, Visit, history};
 use crate::{
     NoReport,
     api::ApiFailure,
     graph::{GraphAxis, latency, latency_graph, percent, rate_graph},
-    history::{ClusterTraffic, PERCENTILES, TrafficSeries},
+    history::{ClusterTraffic, INTERVAL, LONG_RANGES, PERCENTILES},
     html::{Html, html},
-    parts::{badge, code, count, empty, link, list, section, span, table, table_with_caption},
+    parts::{ago, badge, code, count, empty, link, list, section, span, table, table_with_caption, tabs, url},
     report::{CountedError, ErrorClass, RequestCounts},
 };
+use proto::admin::RevisionInfo;
 use reasons::Reason;
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::VecDeque};
 
 /// Maximum rows in a table. The rest is available in the metrics.
 const ROWS_MAX: usize = 50;
+/// Maximum revisions that are marked in a graph: the newest.
+const MARKS_MAX: u32 = 50;
+/// Maximum revisions that are described below the graphs.
+const DESCRIBED_MAX: usize = 3;
+
+/// What a set of graphs shows.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum GraphOf<'a> {
+    /// All routes that the operator may see, in the last minutes.
+    Total,
+    /// The same, in the range at this place of `LONG_RANGES`.
+    LongTotal(usize),
+    Route(&'a str),
+}
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
-    let traffic = visit.console.history.lock();
+    let long = LONG_RANGES.iter().position(|range| range.name == visit.fields.get("range"));
+    let mut ranges = vec![("/traffic".to_owned(), "15 minutes", long.is_none())];
+    for (place, range) in LONG_RANGES.iter().enumerate() {
+        ranges.push((url("/traffic", &[("range", range.name)]), range.label, long == Some(place)));
+    }
+    let graphs = graphs(visit, long.map_or(GraphOf::Total, GraphOf::LongTotal), &revisions(visit).await);
+    let title = visit.team().map_or_else(|| "All routes".to_owned(), |team| format!("All routes of {team}"));
+    let traffic = visit.traffic();
     let since = span(traffic.lately_ms());
     let more = html!("<p>{}</p>", link("/requests", &[], "Recent errors, with their remedies"));
     Ok(html!(
-        "{}{}{}",
-        section("graphs", "All routes", &graphs(&traffic, &traffic.total)),
+        "{}{}{}{}",
+        tabs(&ranges),
+        section("graphs", &title, &graphs),
         section("routes", &format!("By route, last {since}"), &routes(&traffic)),
         section(
             "errors",
@@ -34,19 +57,53 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     .into())
 }
 
-/// The graphs of one route or of all, and which nodes they cover.
-pub(super) fn graphs(traffic: &ClusterTraffic, series: &TrafficSeries) -> Html {
-    let Some(axis) = GraphAxis::new(&traffic.ticks) else {
+/// The newest revisions, for the marks in graphs.
+pub(super) async fn revisions(visit: &Visit) -> Vec<RevisionInfo> {
+    history::newest(visit, "", "", MARKS_MAX).await.unwrap_or_default()
+}
+
+/// The graphs, the revisions that they mark, and which nodes they cover. `revisions` are newest first.
+pub(super) fn graphs(visit: &Visit, of: GraphOf<'_>, revisions: &[RevisionInfo]) -> Html {
+    let end_ms = visit.console.history.sampled_ms();
+    let (traffic, idle) = (visit.traffic(), VecDeque::new());
+    let interval_ms = INTERVAL.as_secs() * 1_000;
+    let series = match of {
+        GraphOf::Total => Some((&traffic.ticks, &traffic.total.samples, interval_ms)),
+        GraphOf::Route(name) => {
+            Some((&traffic.ticks, traffic.routes.get(name).map_or(&idle, |series| &series.samples), interval_ms))
+        }
+        GraphOf::LongTotal(place) => (traffic.long.iter().zip(&LONG_RANGES).nth(place))
+            .map(|(series, range)| (&series.ticks, &series.samples, range.step_ms())),
+    };
+    let drawn = series.and_then(|(ticks, samples, step_ms)| Some((GraphAxis::new(ticks, step_ms, end_ms)?, samples)));
+    let Some((mut axis, samples)) = drawn else {
         return html!("<p class=\"quiet\">This node has just started. Its first sample is ready within 10 s.</p>");
     };
+    let marked: Vec<&RevisionInfo> =
+        revisions.iter().take_while(|info| axis.mark(info.revision, info.at_ms, history::summary(info))).collect();
     html!(
-        "<div class=\"graphs\">{}{}{}{}</div>{}",
-        rate_graph("Requests", "all", &axis, &series.samples, |sample| sample.requests),
-        rate_graph("Failed", "failed", &axis, &series.samples, |sample| sample.failed),
-        rate_graph("Rejected (4xx)", "refused", &axis, &series.samples, |sample| sample.rejected),
-        latency_graph(&axis, &series.samples),
-        coverage(traffic, &axis),
+        "<div class=\"graphs\">{}{}{}{}</div>{}{}",
+        rate_graph("Requests", "all", &axis, samples, |sample| sample.requests),
+        rate_graph("Failed", "failed", &axis, samples, |sample| sample.failed),
+        rate_graph("Rejected (4xx)", "refused", &axis, samples, |sample| sample.rejected),
+        latency_graph(&axis, samples),
+        legend(visit, &marked),
+        coverage(&traffic, &axis),
     )
+}
+
+/// Describes the marked revisions. Their tooltips cannot be read on a phone.
+fn legend(visit: &Visit, marked: &[&RevisionInfo]) -> Html {
+    let item = |info: &&RevisionInfo| {
+        let to = link(&history::path(info.revision), &[], &format!("Revision {}", info.revision));
+        html!("<li>{}, {}: {}</li>", to, ago(info.at_ms, visit.here.now_ms), history::told(info))
+    };
+    let mut items: Html = marked.iter().take(DESCRIBED_MAX).map(item).collect();
+    if marked.len() > DESCRIBED_MAX {
+        let bound = (marked.len() >= MARKS_MAX as usize).then(|| format!(" Only the newest {MARKS_MAX} are marked."));
+        items.push(&html!("<li>The {} has the earlier ones.{}</li>", link("/history", &[], "history"), bound));
+    }
+    if items.is_empty() { items } else { html!("<ul class=\"marks\">{}</ul>", items) }
 }
 
 fn coverage(traffic: &ClusterTraffic, axis: &GraphAxis) -> Html {

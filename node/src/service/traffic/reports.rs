@@ -91,6 +91,7 @@ pub(crate) async fn own(after: ReportCursor) -> Option<TrafficReport> {
 
 fn reading(metrics: &Metrics) -> CounterReading {
     let mut reading = counters(&metrics.render_watched());
+    reading.gauges.issuer_errors = crate::job::issuers::errors::all();
     metrics.each_histogram(metric_names::REQUEST_DURATION_SECONDS, |labels, buckets| {
         // Route names contain no quotes.
         let route = labels.strip_prefix("route=\"").and_then(|rest| rest.split('"').next());

@@ -156,6 +156,7 @@ pub(super) fn amounts(visit: &Visit, usage: &LimitUsageReply) -> Vec<(&'static s
     shown.extend((usage.mode == "shadow").then(|| ("Mode", badge("idle", "Shadow: rejects nothing"))));
     shown.extend(usage.override_until_ms.map(|end| ("Override ends", moment(end))));
     shown.extend(some("Of which granted", Some(usage.granted)));
+    shown.extend(usage.credit_left.map(|tokens| ("Credit left", html!("{}", tokens))));
     shown.extend(usage.used.map(|tokens| ("Used", html!("{}", tokens))));
     shown.extend(usage.in_use.filter(|_| usage.rule == UNLIMITED).map(|places| ("In flight", html!("{}", places))));
     shown.extend(some("Unconfirmed", usage.unconfirmed));

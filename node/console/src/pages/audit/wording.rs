@@ -1,0 +1,228 @@
+//! Audit entries as sentences: "ada revoked a key of acme".
+
+use crate::{
+    html::{Html, html},
+    parts::{code, link},
+};
+use proto::admin::AuditEntry;
+
+/// Ends the subject of a change whose further entries are left out.
+pub(super) const CONTINUED: &str = " and more";
+/// Begins the item of a subject that marks a rollback.
+const ROLLBACK_OF: &str = "rollback of ";
+
+/// How an action's subject is shown after its words.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SubjectForm {
+    /// As it is, in monospace.
+    Code,
+    /// As it is, as a part of the sentence.
+    Text,
+    /// Not at all, because the words say everything.
+    Omitted,
+    /// A consumer's name, possibly after a sign and `consumer/`.
+    Consumer,
+    /// A key's id. The entry names its consumer.
+    Key,
+    /// `limit/NAME for SUBJECT: WHAT`
+    Adjustment,
+    /// A list of resources.
+    Resources,
+}
+
+use SubjectForm::{Adjustment, Code, Consumer, Key, Omitted, Resources, Text};
+
+/// The words of each action. INVARIANT: every action of the core has a row. Watched by `every_action_has_words`.
+const WORDS: &[(&str, &str, SubjectForm)] = &[
+    ("authority.add", "added the certificate authority", Code),
+    ("authority.remove", "removed the certificate authority", Code),
+    ("authority.set_phase", "advanced the rotation of the certificate authority", Code),
+    ("cache.purge", "purged the cache of the route", Code),
+    ("canary.issue", "issued a canary key", Omitted),
+    ("canary.revoke", "revoked the canary key", Omitted),
+    ("certificate.revoke", "revoked the client certificate", Code),
+    ("cluster.finalize_upgrade", "finalized the upgrade to", Text),
+    ("cluster.initialize", "created the cluster", Omitted),
+    ("cluster.restore", "restored a backup as the cluster", Code),
+    ("consumer.create", "signed up", Consumer),
+    ("consumer.delete", "deleted the consumer", Consumer),
+    ("consumer.disable", "disabled the consumer", Consumer),
+    ("consumer.enable", "enabled the consumer", Consumer),
+    ("consumer.erase", "erased the consumer", Consumer),
+    ("consumer.update", "changed the consumer", Consumer),
+    ("issuer.keys", "stored new keys of the issuer", Code),
+    ("join_token.create", "created the join token", Code),
+    ("join_token.revoke", "revoked the join token", Code),
+    ("key.create", "created", Key),
+    ("key.import", "imported", Key),
+    ("key.revoke", "revoked", Key),
+    ("key.rotate", "rotated", Key),
+    ("key.used", "recorded the last use of keys", Omitted),
+    ("limit.book_local", "booked the use that a node counted without the cluster", Omitted),
+    ("limit.grant", "made a grant to", Adjustment),
+    ("limit.notified", "delivered usage notices", Omitted),
+    ("limit.override", "changed the override of", Adjustment),
+    ("limit.reset", "reset the use of", Adjustment),
+    ("limit.take_back", "took back a grant from", Adjustment),
+    ("member.admit", "admitted node", Text),
+    ("member.demote", "took the right to vote from node", Text),
+    ("member.forget", "finished the removal of node", Text),
+    ("member.promote", "gave the right to vote to node", Text),
+    ("member.remove", "removed node", Text),
+    ("member.serve_isolated", "served without the cluster:", Text),
+    ("member.update", "updated the details of node", Text),
+    ("member.vote_moved", "moved the vote of node", Text),
+    ("note.put", "saved the progress of the job", Code),
+    ("operator.create", "created the operator", Text),
+    ("operator.log_in", "logged in the operator", Text),
+    ("operator.reissue", "issued a new certificate to the operator", Text),
+    ("operator.renew", "renewed the certificate of the operator", Text),
+    ("operator.revoke", "revoked the operator", Text),
+    ("operator.update", "changed the operator", Text),
+    ("resources.apply", "changed", Resources),
+    ("resources.stage", "uploaded a part of a large change", Omitted),
+    ("secret.delete", "deleted the secret", Code),
+    ("secret.set", "set the secret", Code),
+    ("settings.put", "changed the cluster's settings", Omitted),
+    ("split.return", "took back the traffic split of the route", Text),
+    ("suspension.add", "suspended the", Text),
+    ("suspension.begin", "suspended the", Text),
+    ("suspension.lift", "lifted the suspension of the", Text),
+    ("tenancy.end", "ended the lease of a stopped node", Omitted),
+    ("token.revoke", "revoked tokens:", Text),
+    ("usage.close", "closed the usage periods that had ended", Omitted),
+    ("usage.correct", "corrected the usage", Text),
+];
+
+/// The entry as a sentence, followed by its message.
+pub(in crate::pages) fn told(entry: &AuditEntry) -> Html {
+    let subject = entry.subject.as_str();
+    let (words, form) = words(&entry.action);
+    let rest = match form {
+        Code => html!("{} {}", words, code(subject)),
+        Text => html!("{} {}", words, subject),
+        Omitted => html!("{}", words),
+        Consumer => html!("{} {}", words, consumer(entry, subject.rsplit('/').next().unwrap_or(subject))),
+        Key => html!("{} {}", words, key(entry)),
+        Adjustment => html!("{} {}", words, adjustment(subject)),
+        Resources => resources(subject),
+    };
+    by(&entry.actor, &rest, &entry.message)
+}
+
+/// A sentence about what an actor did, followed by the actor's own message.
+pub(in crate::pages) fn by(actor: &str, did: &Html, message: &str) -> Html {
+    let message = (!message.is_empty()).then(|| html!("<q class=\"message\">{}</q>", message));
+    html!("<b>{}</b> {}{}", actor, did, message)
+}
+
+/// The text in which a search looks, in lower case.
+pub(super) fn searched(entry: &AuditEntry) -> String {
+    let AuditEntry { action, subject, consumer, message, .. } = entry;
+    format!("{action} {} {subject} {consumer} {message}", words(action).0).to_lowercase()
+}
+
+/// An action of a later release is shown by its name.
+fn words(action: &str) -> (&str, SubjectForm) {
+    WORDS.iter().find(|(name, ..)| *name == action).map_or((action, Code), |(_, words, form)| (*words, *form))
+}
+
+fn consumer(entry: &AuditEntry, name: &str) -> Html {
+    match entry.action.as_str() {
+        "consumer.delete" | "consumer.erase" => html!("{}", name),
+        _ => link("/consumers", &[("name", name)], name),
+    }
+}
+
+/// Entries from before feature level 20, and imports for several consumers, name no consumer.
+fn key(entry: &AuditEntry) -> Html {
+    let to = |id: &str| link("/keys", &[("id", id)], id);
+    let of = (!entry.consumer.is_empty()).then(|| html!(" of {}", consumer(entry, &entry.consumer)));
+    match entry.subject.split_once(" from ") {
+        Some((keys, first)) => html!("{}{} <small>first {}</small>", keys, of, to(first)),
+        None => html!("a key{} <small>{}</small>", of, to(&entry.subject)),
+    }
+}
+
+fn adjustment(subject: &str) -> Html {
+    let parts = subject.split_once("limit/").and_then(|(before, rest)| Some((before, rest.split_once(" for ")?)));
+    let Some((before, (limit, rest))) = parts else { return code(subject) };
+    let (who, what) = rest.split_once(": ").unwrap_or((rest, before.trim_end_matches(" of ")));
+    html!("{} in the limit {}: {}", who, link("/limits", &[("name", limit)], limit), what)
+}
+
+/// `changed route/a, route/b; deleted upstream/c`
+fn resources(subject: &str) -> Html {
+    let (subject, more) = subject.strip_suffix(CONTINUED).map_or((subject, ""), |start| (start, CONTINUED));
+    let items: Vec<&str> = subject.split(", ").collect();
+    let (mut text, mut last_verb) = (Html::default(), "");
+    for item in &items {
+        let (verb, object) = match item.split_once(' ') {
+            None => item.strip_prefix('-').map_or(("changed", code(item)), |gone| ("deleted", code(gone))),
+            // A new resource has a second item for its owner.
+            Some((resource, _)) if items.contains(&resource) => continue,
+            Some((resource, "without an owner")) => ("removed the owner of", code(resource)),
+            Some((resource, rest)) => match (rest.strip_prefix("owned by "), item.strip_prefix(ROLLBACK_OF)) {
+                (Some(owner), _) => ("gave", html!("{} to {}", code(resource), owner)),
+                (_, Some(revision)) => ("rolled back", html!("revision {}", revision)),
+                _ => ("changed", code(item)),
+            },
+        };
+        text.push(&match last_verb {
+            "" => html!("{} {}", verb, object),
+            same if same == verb => html!(", {}", object),
+            _ => html!("; {} {}", verb, object),
+        });
+        last_verb = verb;
+    }
+    html!("{}{}", text, more)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{collections::BTreeSet, fs, path::Path};
+
+    /// The string literals of the form `object.verb` in the sources below a folder.
+    fn actions_in(folder: &Path, found: &mut BTreeSet<String>) {
+        let is_word = |word: &str| !word.is_empty() && word.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
+        for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+            if path.is_dir() {
+                actions_in(&path, found);
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                let text = fs::read_to_string(&path).unwrap();
+                let pieces = text.split("#[cfg(test)]\nmod tests {").next().unwrap().split('"');
+                let is_action = |it: &&str| it.split_once('.').is_some_and(|(a, b)| is_word(a) && is_word(b));
+                found.extend(pieces.filter(is_action).map(str::to_owned));
+            }
+        }
+    }
+
+    #[test]
+    fn every_action_has_words() {
+        let mut actions = BTreeSet::new();
+        actions_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../raft/machine/src"), &mut actions);
+        assert_eq!(actions, WORDS.iter().map(|(action, ..)| (*action).to_owned()).collect::<BTreeSet<_>>());
+    }
+
+    #[test]
+    fn entries_read_as_sentences() {
+        let read = |action: &str, subject: &str, consumer: &str| {
+            let [actor, action, subject, consumer] = ["ada", action, subject, consumer].map(str::to_owned);
+            let markup = told(&AuditEntry { actor, action, subject, consumer, ..AuditEntry::default() }).into_string();
+            markup.split('<').map(|piece| piece.split_once('>').map_or(piece, |(_, text)| text)).collect::<String>()
+        };
+        assert_eq!(read("key.revoke", "k1", "acme"), "ada revoked a key of acme k1");
+        assert_eq!(read("key.import", "3 keys from k1", ""), "ada imported 3 keys first k1");
+        assert_eq!(read("consumer.create", "consumer/acme", "acme"), "ada signed up acme");
+        assert_eq!(
+            read("limit.grant", "limit/monthly for acme: 5 of credit", "acme"),
+            "ada made a grant to acme in the limit monthly: 5 of credit"
+        );
+        assert_eq!(
+            read("resources.apply", "route/a, route/a owned by x, route/b, -api/c, api/d owned by x and more", ""),
+            "ada changed route/a, route/b; deleted api/c; gave api/d to x and more"
+        );
+        assert_eq!(read("later.action", "<x", ""), "ada later.action &lt;x");
+    }
+}

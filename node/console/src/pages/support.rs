@@ -1,0 +1,81 @@
+//! What the forms for support staff share. They sign up a customer, change a plan and create a key, each in one step and
+//! without a resource file. `change.rs` revokes keys, and `adjust.rs` grants credit.
+
+pub(super) mod new_key;
+pub(super) mod plan;
+pub(super) mod sign_up;
+
+use super::{Visit, change::request_random};
+use crate::{
+    api::{ApiFailure, write_options},
+    html::{Html, html},
+    parts::hidden,
+};
+use http::StatusCode;
+use proto::admin::WriteOptions;
+
+/// A form that makes one write.
+struct WriteForm {
+    /// The path that it is posted to.
+    action: &'static str,
+    inputs: Html,
+    /// The text of its button.
+    submit: &'static str,
+    /// The link that leaves it.
+    cancel: Html,
+}
+
+impl WriteForm {
+    /// Renders the form, below the failure of its last submission. Its field `seen` is the revision at which it was
+    /// opened.
+    fn render(&self, visit: &Visit, failure: Option<&ApiFailure>) -> Result<Html, ApiFailure> {
+        // If the outcome is unknown, the next submission must be a retry. After a rejection it must not be, because the
+        // cluster would repeat the rejection.
+        let identity = match failure.filter(|failure| failure.status.is_server_error()) {
+            Some(_) => ["request", "issued", "seen"].map(|field| hidden(field, visit.fields.get(field))),
+            None => [
+                hidden("request", &request_random()?),
+                hidden("issued", &visit.here.now_ms.to_string()),
+                hidden("seen", &visit.here.revision.to_string()),
+            ],
+        };
+        Ok(html!(
+            "{}<section><form class=\"fields\" method=\"post\" action=\"{}\" autocomplete=\"off\">{}{}\
+             <p class=\"actions\"><button class=\"primary\">{}</button>{}</p></form></section>",
+            failure.map(ApiFailure::to_html),
+            self.action,
+            identity.into_iter().collect::<Html>(),
+            self.inputs,
+            self.submit,
+            self.cancel
+        ))
+    }
+}
+
+/// Rejects an operator who could not submit a form. The services check the role again.
+fn check_role(visit: &Visit) -> Result<(), ApiFailure> {
+    if visit.operator.may_write {
+        return Ok(());
+    }
+    Err(ApiFailure::new(StatusCode::FORBIDDEN, "This needs the role operator", "Viewers can change nothing."))
+}
+
+/// The options of the write that a submitted form asks for.
+fn options(visit: &Visit) -> WriteOptions {
+    let fields = &visit.fields;
+    write_options(fields.get("request"), fields.number("issued").unwrap_or_default(), fields.number("revision"))
+}
+
+/// The items of a field that separates them by commas.
+fn items(visit: &Visit, field: &str) -> Vec<String> {
+    visit.fields.get(field).split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+}
+
+/// A field with a line of help below it.
+fn helped(field: &Html, help: &str) -> Html {
+    html!("<div>{}<small>{}</small></div>", field, help)
+}
+
+fn invalid(title: &str, hint: &str) -> ApiFailure {
+    ApiFailure::new(StatusCode::BAD_REQUEST, title, hint)
+}

@@ -1,0 +1,119 @@
+//! The form that creates an API key. The secret appears only in the response to the form, which no cache may store. The
+//! console keeps no copy of it.
+
+use super::{WriteForm, check_role, helped, invalid, items, options};
+use crate::{
+    api::{ApiFailure, ReadAt, read, write},
+    html::html,
+    pages::{PageContent, Visit, change::done},
+    parts::{button, choice, facts, input, link, moment, notice, still},
+};
+use aws_lc_rs::digest::{SHA256, digest};
+use proto::admin::{CreateKeyReply, CreateKeyRequest, KeyInfo, KeyPageRequest};
+
+pub(in crate::pages) const PATH: &str = "/keys/new";
+/// How long a key can be valid, in milliseconds.
+const LIVES: [(&str, &str); 5] = [
+    ("0", "never"),
+    ("604800000", "in 7 days"),
+    ("2592000000", "in 30 days"),
+    ("7776000000", "in 90 days"),
+    ("31536000000", "in 365 days"),
+];
+/// How far this node's estimate of the cluster's time may be ahead.
+const CLOCK_SLACK_MS: u64 = 5_000;
+
+pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    check_role(visit)?;
+    if !visit.is_form {
+        return form(visit, None);
+    }
+    submit(visit).await.or_else(|failure| form(visit, Some(&failure)))
+}
+
+fn form(visit: &Visit, failure: Option<&ApiFailure>) -> Result<PageContent, ApiFailure> {
+    let text = |label, field, hint| input(label, field, visit.fields.get(field), hint);
+    let inputs = html!(
+        "{}{}{}{}",
+        text("Consumer", "consumer", "its exact name"),
+        helped(&text("Name of the key", "name", "production"), "Optional. It tells the consumer's keys apart."),
+        choice("Expires", "life", visit.fields.get("life"), &LIVES),
+        helped(&text("Scopes", "scopes", "read, write"), "Optional, separated by commas. Policies can require them."),
+    );
+    let cancel = link("/keys", &[("consumer", visit.fields.get("consumer"))], "Cancel");
+    let form = WriteForm { action: PATH, inputs, submit: "Create the key", cancel };
+    Ok(PageContent::from(form.render(visit, failure)?).failed(failure))
+}
+
+async fn submit(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    let (consumer, name) = (visit.fields.get("consumer"), visit.fields.get("name"));
+    if consumer.is_empty() {
+        return Err(invalid("The consumer is missing", "Enter the name of the consumer that gets the key."));
+    }
+    let ttl_ms = visit.fields.number("life").ok_or_else(|| invalid("The expiry is missing", "Choose one."))?;
+    if let Some(key) = created_already(visit).await? {
+        return Ok(repeated(&key));
+    }
+    // A form that is sent again for another consumer or name must not be a retry, which would replace the first secret.
+    let mut options = options(visit);
+    let identity = [options.request_random.as_slice(), consumer.as_bytes(), b"/", name.as_bytes()].concat();
+    options.request_random =
+        digest(&SHA256, &identity).as_ref().iter().take(options.request_random.len()).copied().collect();
+    let request = CreateKeyRequest {
+        write: Some(options),
+        consumer: consumer.to_owned(),
+        name: name.to_owned(),
+        scopes: items(visit, "scopes"),
+        ttl_ms,
+        ..CreateKeyRequest::default()
+    };
+    let reply = write(visit.admin.keys(ReadAt::Cluster).create(request)).await?;
+    Ok(created(visit, reply).await)
+}
+
+/// The key of this consumer and name that was created since the form was opened.
+///
+/// INVARIANT: a form whose key exists is not passed on. The service would take it for the retry of a lost response, and
+/// replace a secret that the customer may have already. Watched by `a_form_that_is_sent_twice_acts_once`.
+async fn created_already(visit: &Visit) -> Result<Option<KeyInfo>, ApiFailure> {
+    let fields = &visit.fields;
+    let (seen, issued_ms) = (fields.number("seen").unwrap_or(0), fields.number("issued").unwrap_or(0));
+    let request = KeyPageRequest {
+        consumer: fields.get("consumer").to_owned(),
+        sort: "created".to_owned(),
+        descending: true,
+        page_size: 200,
+        ..KeyPageRequest::default()
+    };
+    let newest = read(visit.admin.lists(ReadAt::Cluster).keys(request)).await?.keys;
+    let is_new = |key: &KeyInfo| key.revision > seen && key.created_at_ms.saturating_add(CLOCK_SLACK_MS) >= issued_ms;
+    Ok(newest.into_iter().find(|key| key.name == fields.get("name") && is_new(key)))
+}
+
+async fn created(visit: &Visit, reply: CreateKeyReply) -> PageContent {
+    let about = facts(&[
+        ("Id", link("/keys", &[("id", &reply.id)], &reply.id)),
+        ("Consumer", link("/consumers", &[("name", &reply.consumer)], &reply.consumer)),
+        ("Expires", if reply.expires_at_ms == 0 { html!("never") } else { moment(reply.expires_at_ms) }),
+    ]);
+    let secret = html!(
+        "{}<pre class=\"secret\" tabindex=\"0\">{}</pre>{}",
+        notice("warn", "Copy the key now", &"It is shown only once. The cluster keeps only its hash."),
+        reply.key,
+        about
+    );
+    let done = done(visit, &reply.result.unwrap_or_default()).await;
+    let content = html!("{}{}", still("secret", "The new key", &secret), done);
+    PageContent::titled(format!("{} has a new key", reply.consumer), content)
+}
+
+fn repeated(key: &KeyInfo) -> PageContent {
+    let text = html!(
+        "The key {} was created after this form was opened, so nothing was done. Its secret cannot be shown again. \
+         If you do not have it, revoke the key and create another.<p class=\"actions\">{}{}</p>",
+        link("/keys", &[("id", &key.id)], &key.id),
+        button("/change", &[("do", "revoke"), ("id", &key.id)], "Revoke…"),
+        button(PATH, &[("consumer", &key.consumer)], "Create another key…")
+    );
+    PageContent::titled("The key exists already", notice("idle", &format!("{} has this key", key.consumer), &text))
+}

@@ -1,0 +1,183 @@
+//! What the subjects of a quota have used in one window: the report that `quoratectl limits report` prints, and the
+//! consumers that used the most. Both read many subjects, so they are not refreshed.
+
+use super::{PageContent, Visit, resource, resource::paging::split_columns, routes};
+use crate::{
+    api::{ApiFailure, ReadAt, read, sentence},
+    graph::{bar, percent},
+    html::{Html, html},
+    parts::{button, choice, count, empty, link, moment, notice, still, table_with_caption, tabs, url},
+};
+use proto::admin::{LimitReportReply, LimitReportRequest, SubjectUsage};
+use std::{cmp::Reverse, collections::BTreeMap};
+
+const REPORT: &str = "/usage";
+pub(super) const TOP: &str = "/usage/top";
+const WINDOWS: [(&str, &str); 2] = [("current", "current"), ("previous", "previous")];
+/// Subjects that one page of the report reads.
+const PAGE_SUBJECTS: u32 = 100;
+/// The service's largest page.
+const SCAN_SUBJECTS: u32 = 5_000;
+/// Pages of that size that one load reads at most.
+const SCANS_MAX: u32 = 20;
+/// Rows of the top consumers.
+const TOP_ROWS: usize = 25;
+
+/// The quota and the window that a page shows.
+struct UsageQuery {
+    quotas: Vec<String>,
+    quota: String,
+    window: &'static str,
+}
+
+/// The use of one consumer in all its subjects, or of one subject without a consumer.
+#[derive(Default)]
+struct CallerUse {
+    plan: String,
+    used: u64,
+}
+
+/// `/usage`
+pub(super) async fn report(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    let Some(query) = UsageQuery::read(visit).await? else { return Ok(no_quotas()) };
+    let token = visit.fields.get("page");
+    let mut reply = query.page(visit, token, PAGE_SUBJECTS).await?;
+    // A page may have no rows and still not be the last.
+    for _ in 0..SCANS_MAX {
+        if !reply.rows.is_empty() || reply.next_page_token.is_empty() {
+            break;
+        }
+        reply = query.page(visit, &reply.next_page_token, PAGE_SUBJECTS).await?;
+    }
+    let (columns, rows) = split_columns(reply.rows.iter().map(report_row).collect());
+    let caption = "Use that the nodes have confirmed. It grows until the window is final.";
+    let is_whole = token.is_empty() && reply.next_page_token.is_empty();
+    let none = if is_whole { no_use() } else { empty("No use on this page", &"Other pages may have some.") };
+    let to =
+        |token: &str, text| button(REPORT, &[("quota", &query.quota), ("window", query.window), ("page", token)], text);
+    let content = html!(
+        "{}{}<p class=\"actions\">{}{}<span class=\"quiet\">As a file: <code>quoratectl limits report {} --window {} --csv</code></span></p>",
+        warnings(&reply.warnings),
+        table_with_caption(caption, &columns, &rows, &none),
+        (!token.is_empty()).then(|| to("", "First page")),
+        (!reply.next_page_token.is_empty()).then(|| to(&reply.next_page_token, "Next page")),
+        query.quota,
+        query.window
+    );
+    Ok(query.frame(REPORT, "Usage report", &content))
+}
+
+fn report_row(usage: &SubjectUsage) -> Vec<(&'static str, Html)> {
+    let subject = match usage.consumer.as_str() {
+        "" => html!("{}", if usage.subject.is_empty() { "(no value)" } else { &usage.subject }),
+        same if same == usage.subject => link("/consumers", &[("name", same)], same),
+        other => html!("{}<small>{}</small>", link("/consumers", &[("name", other)], other), usage.subject),
+    };
+    vec![
+        ("Subject", subject),
+        ("Plan", html!("{}", if usage.plan.is_empty() { "–" } else { &usage.plan })),
+        ("Used", html!("{} {}", usage.used, usage.unit)),
+        ("Amount", usage.amount.map_or_else(|| html!("–"), |amount| html!("{}", amount))),
+        ("From credit", html!("{}", usage.credit_used)),
+        ("Overage", html!("{}", usage.overage)),
+        ("Unconfirmed", html!("{}", usage.unconfirmed)),
+        ("Window ends", html!("{}{}", moment(usage.window_end_ms), usage.r#final.then_some(" (final)"))),
+    ]
+}
+
+/// `/usage/top`
+pub(super) async fn top(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    let Some(query) = UsageQuery::read(visit).await? else { return Ok(no_quotas()) };
+    // By the name, and whether that is a consumer's.
+    let mut callers: BTreeMap<(String, bool), CallerUse> = BTreeMap::new();
+    let (mut token, mut notes) = (String::new(), Vec::new());
+    for _ in 0..SCANS_MAX {
+        let reply = query.page(visit, &token, SCAN_SUBJECTS).await?;
+        for usage in reply.rows.into_iter().filter(|usage| usage.used > 0) {
+            let name = if usage.consumer.is_empty() { (usage.subject, false) } else { (usage.consumer, true) };
+            let caller = callers.entry(name).or_default();
+            (caller.used, caller.plan) = (caller.used.saturating_add(usage.used), usage.plan);
+        }
+        (token, notes) = (reply.next_page_token, reply.warnings);
+        if token.is_empty() {
+            break;
+        }
+    }
+    if !token.is_empty() {
+        notes.push(format!("only the first {} subjects were read", SCANS_MAX * SCAN_SUBJECTS));
+    }
+    let mut callers: Vec<_> = callers.into_iter().collect();
+    callers.sort_by_key(|(_, caller)| Reverse(caller.used));
+    let total = callers.iter().map(|(_, caller)| caller.used).fold(0, u64::saturating_add);
+    let row = |((name, is_consumer), caller): &((String, bool), CallerUse)| {
+        vec![
+            if *is_consumer { link("/consumers", &[("name", name)], name) } else { html!("{}", name) },
+            html!("{}", if caller.plan.is_empty() { "–" } else { &caller.plan }),
+            html!("{}", caller.used),
+            html!("{}{}", percent(caller.used as f32 / total as f32), bar(&[("held", caller.used)], total)),
+        ]
+    };
+    let rows: Vec<Vec<Html>> = callers.iter().take(TOP_ROWS).map(row).collect();
+    let caption = format!("{} of {}, by their confirmed use", rows.len(), count(callers.len() as u64, "caller"));
+    let table = table_with_caption(&caption, &["Consumer", "Plan", "Used", "Share of all use"], &rows, &no_use());
+    Ok(query.frame(TOP, "Top consumers", &html!("{}{}", warnings(&notes), table)))
+}
+
+impl UsageQuery {
+    /// `None` if there is no quota to show.
+    async fn read(visit: &Visit) -> Result<Option<Self>, ApiFailure> {
+        let mut limits = routes::all(visit, "limit").await?;
+        limits.retain(|it| !resource::field(it, "quota").is_empty() && resource::field(it, "scope") != "node");
+        // The quota with plans is the one that is billed.
+        limits.sort_by_key(|limit| resource::field(limit, "plans").is_empty());
+        let mut quotas: Vec<String> = limits.into_iter().map(|limit| limit.name).collect();
+        let asked = visit.fields.get("quota").to_owned();
+        // A deleted quota still has a report.
+        if !asked.is_empty() && !quotas.contains(&asked) {
+            quotas.push(asked.clone());
+        }
+        let quota = Some(asked).filter(|asked| !asked.is_empty()).or_else(|| quotas.first().cloned());
+        let window = if visit.fields.get("window") == "previous" { "previous" } else { "current" };
+        Ok(quota.map(|quota| Self { quotas, quota, window }))
+    }
+
+    async fn page(&self, visit: &Visit, token: &str, page_size: u32) -> Result<LimitReportReply, ApiFailure> {
+        let request = LimitReportRequest {
+            name: self.quota.clone(),
+            window: self.window.to_owned(),
+            page_token: token.to_owned(),
+            page_size,
+            ..LimitReportRequest::default()
+        };
+        read(visit.admin.limits(ReadAt::Here).report(request)).await
+    }
+
+    /// The page at `path`: the links to both pages, their form, and its content.
+    fn frame(&self, path: &'static str, title: &str, content: &Html) -> PageContent {
+        let pages = [(REPORT, "Usage report"), (TOP, "Top consumers")]
+            .map(|(to, text)| (url(to, &[("quota", &self.quota), ("window", self.window)]), text, to == path));
+        let quotas: Vec<(&str, &str)> = self.quotas.iter().map(|name| (name.as_str(), name.as_str())).collect();
+        let form = html!(
+            "<form class=\"filter find pair\" method=\"get\" action=\"{}\">{}{}<button>Show</button></form>",
+            path,
+            choice("Quota", "quota", &self.quota, &quotas),
+            choice("Window", "window", self.window, &WINDOWS)
+        );
+        let heading = format!("{} in the {} window", self.quota, self.window);
+        PageContent::titled(title, html!("{}{}{}", tabs(&pages), form, still("usage", &heading, content)))
+            .not_refreshed()
+    }
+}
+
+fn warnings(warnings: &[String]) -> Html {
+    warnings.iter().map(|text| notice("warn", "This may be incomplete", &sentence(text))).collect()
+}
+
+fn no_use() -> Html {
+    empty("No use in this window", &"A subject appears once a node has reported its use.")
+}
+
+fn no_quotas() -> PageContent {
+    let none = empty("No quotas", &"Use is counted by limits that have a quota, such as 10000/month.");
+    still("usage", "Use of quotas", &none).into()
+}
