@@ -16,7 +16,7 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
 };
 use parking_lot::Mutex;
-use resources::{compile::CompiledTarget, document::Target};
+use resources::{compile::CompiledTarget, document::Target, team::TeamTargets};
 use std::{
     collections::HashMap,
     error::Error,
@@ -74,6 +74,8 @@ type ServerKey = (String, Option<String>);
 #[derive(Clone, Debug)]
 pub(crate) struct OutboundClient {
     link_local: bool,
+    /// The servers that it may reach, if it acts for a team.
+    team: Option<Arc<TeamTargets>>,
     servers: Arc<Mutex<HashMap<ServerKey, ServerClient>>>,
 }
 
@@ -93,7 +95,12 @@ struct ServerConnector {
 impl OutboundClient {
     /// `link_local` if this node's settings allow servers at link-local addresses.
     pub(crate) fn new(link_local: bool) -> Self {
-        Self { link_local, servers: Arc::default() }
+        Self { link_local, team: None, servers: Arc::default() }
+    }
+
+    /// The client for a resource. One for a team reaches only the team's targets, and shares no connection with `self`.
+    pub(crate) fn within(&self, team: Option<TeamTargets>) -> Self {
+        team.map_or_else(|| self.clone(), |team| Self { team: Some(Arc::new(team)), ..Self::new(self.link_local) })
     }
 
     /// Like [`ServerClient::send`], to the server in the request's URL. `ca` replaces the system's CA certificates.
@@ -117,7 +124,7 @@ impl OutboundClient {
         if let Some(server) = self.servers.lock().get(&key) {
             return Ok(server.clone());
         }
-        let target = CompiledTarget::with_ca(&target, ca).map_err(HttpError::Target)?;
+        let target = CompiledTarget::with_ca(&target, ca).map_err(HttpError::Target)?.within(self.team.as_ref());
         let mut servers = self.servers.lock();
         if servers.len() >= SERVERS_MAX {
             servers.clear();

@@ -1,6 +1,6 @@
 //! Connections to outside servers: identity providers, certificate authorities, object stores, webhooks and
 //! collectors. A connection with TLS goes through the proxy in `HTTPS_PROXY`, unless `NO_PROXY` lists the server.
-//! Upstreams and other nodes are never reached this way.
+//! Upstreams and other nodes are never reached this way. A server that a team names must be inside the team's targets.
 
 use http::Uri;
 use hyper_util::{
@@ -10,11 +10,14 @@ use hyper_util::{
     },
     rt::TokioIo,
 };
-use resources::{compile::CompiledTarget, link_local::is_link_local};
+use resources::{
+    compile::{CompiledTarget, TargetBoundary},
+    link_local::is_link_local,
+};
 use std::{
     error::Error,
     io,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::{Arc, LazyLock},
     time::Duration,
 };
@@ -28,6 +31,8 @@ use tower::ServiceExt;
 
 /// Connect timeout for each address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+const NO_ADDRESS: &str = "the host name has no address";
 
 static PROXIES: LazyLock<ProxyVariables> = LazyLock::new(|| proxies(|name| std::env::var(name).ok()));
 
@@ -50,9 +55,16 @@ impl Connection for Box<dyn OutboundStream> {
 
 /// Connects to a server. `link_local` if it may be at a link-local address. The caller bounds the total time.
 pub(crate) async fn connect(target: &CompiledTarget, link_local: bool) -> io::Result<TokioIo<Box<dyn OutboundStream>>> {
+    let boundary = target.boundary.as_deref();
     let stream = match proxy_for(&PROXIES, target) {
+        // The proxy would look the name up again, and could get another address.
+        Some((proxy, _)) if boundary.is_some() => {
+            let address = addresses(&target.host, target.port, link_local, boundary).await?.into_iter().next();
+            let server = address.and_then(|address| format!("https://{address}").parse().ok());
+            tunnel(&proxy, server.ok_or_else(|| io::Error::other(NO_ADDRESS))?).await?
+        }
         Some((proxy, server)) => tunnel(&proxy, server).await?,
-        None => dial(&target.host, target.port, link_local).await?,
+        None => dial(addresses(&target.host, target.port, link_local, boundary).await?).await?,
     };
     Ok(TokioIo::new(match &target.tls {
         None => Box::new(stream),
@@ -110,7 +122,7 @@ fn proxy_for(variables: &ProxyVariables, target: &CompiledTarget) -> Option<(Int
 async fn tunnel(proxy: &Intercept, server: Uri) -> io::Result<TcpStream> {
     let dialer = tower::service_fn(|proxy: Uri| async move {
         let host = proxy.host().unwrap_or_default().trim_matches(['[', ']']);
-        dial(host, proxy.port_u16().unwrap_or(80), true).await.map(TokioIo::new)
+        dial(addresses(host, proxy.port_u16().unwrap_or(80), true, None).await?).await.map(TokioIo::new)
     });
     let mut tunnel = Tunnel::new(proxy.uri().clone(), dialer);
     if let Some(credentials) = proxy.basic_auth() {
@@ -124,16 +136,33 @@ async fn tunnel(proxy: &Intercept, server: Uri) -> io::Result<TcpStream> {
     })
 }
 
-/// Connects to the first reachable address of a host.
-async fn dial(host: &str, port: u16, link_local: bool) -> io::Result<TcpStream> {
-    let mut failed = io::Error::other("the host name has no address");
+/// The addresses of a host that the node may connect to. If all are refused, the error says why.
+async fn addresses(
+    host: &str,
+    port: u16,
+    link_local: bool,
+    boundary: Option<&TargetBoundary>,
+) -> io::Result<Vec<SocketAddr>> {
+    boundary.map_or(Ok(()), TargetBoundary::check_host).map_err(io::Error::other)?;
+    let (mut allowed, mut refused) = (Vec::new(), NO_ADDRESS.to_owned());
     for address in lookup_host((host, port)).await? {
         if !link_local && is_link_local(address.ip()) {
-            failed = io::Error::other(format!(
+            refused = format!(
                 "{address} is link-local or a cloud's metadata service, which needs gateway.link_local_upstreams = true"
-            ));
-            continue;
+            );
+        } else if let Some(Err(outside)) = boundary.map(|boundary| boundary.check(address.ip())) {
+            refused = outside;
+        } else {
+            allowed.push(address);
         }
+    }
+    if allowed.is_empty() { Err(io::Error::other(refused)) } else { Ok(allowed) }
+}
+
+/// Connects to the first reachable one of these addresses.
+async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let mut failed = io::Error::other(NO_ADDRESS);
+    for address in addresses {
         match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| stream),
             Ok(Err(error)) => failed = error,

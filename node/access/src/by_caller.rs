@@ -65,6 +65,7 @@ pub(crate) fn find(
 fn identifies_alike(one: &CompiledRoute, other: &CompiledRoute) -> bool {
     one.authenticate == other.authenticate
         && one.key_headers == other.key_headers
+        && one.accepts_teams_like(other)
         && (one.authenticate.places().next().is_none() || one.cors_settings() == other.cors_settings())
 }
 
@@ -103,7 +104,7 @@ impl<'r> AccessRequest<'r> {
         if matches!(outcome, ConditionOutcome::Unmet(_)) || !tried.conditions().read_caller() {
             return outcome;
         }
-        let is_accepted = compiled.routes.get(tried.route).is_some_and(|route| identity.is_accepted_on(route));
+        let is_accepted = compiled.routes.get(tried.route).is_some_and(|route| identity.is_known_on(compiled, route));
         let caller = is_accepted.then(|| facts(identity));
         tried.conditions().unmet_by(caller.as_ref()).map_or(outcome, ConditionOutcome::Unmet)
     }

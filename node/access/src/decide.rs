@@ -115,6 +115,8 @@ pub struct Denied {
     pub identity: Option<Identity>,
     /// The token error, if a token was presented and rejected.
     pub token: Option<TokenError>,
+    /// The key, if its secret was right but it is no longer valid.
+    pub invalid_key: Option<machine::key::KeyId>,
     /// A credential that must be resolved before the caller can be identified. If set, the rejection is not final.
     pub pending: Option<Box<PendingCredential>>,
     /// The policy decision, if policies were evaluated.
@@ -199,6 +201,7 @@ pub fn decide<'s>(
         route: None,
         identity: None,
         token: None,
+        invalid_key: None,
         pending: None,
         policy: None,
     };
@@ -240,7 +243,7 @@ pub fn decide<'s>(
         match unidentified.map_or_else(|| identify::identify(&rules, route, &request, now), Err) {
             Ok(identified) => identified,
             Err(unidentified) => {
-                denied.token = unidentified.token;
+                (denied.token, denied.invalid_key) = (unidentified.token, unidentified.key);
                 let rejection = unidentified.rejection().challenging(&route.authenticate, &route.key_headers);
                 denied.pending = unidentified.pending;
                 return Err(denied.because(rejection));

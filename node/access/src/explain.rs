@@ -8,9 +8,11 @@ mod customized;
 mod documented;
 mod routing;
 mod suspended;
+mod team;
 
 pub use assumed::{AssumedCaller, AssumedRequest, Explainer};
 pub use counted::AppliedLimit;
+pub use team::{is_for_team, registry_of_team};
 
 use crate::{
     decide::{Access, AccessRequest, Denied, Rules, Stage, decide},
@@ -90,10 +92,11 @@ pub fn explain_with_headers(
     request: &HypotheticalRequest<'_>,
     headers: &[String],
 ) -> Explanation {
-    explain_with(&Compiled::new(registry, &Compiled::default()), registry, now, request, headers)
+    explain_with(&Compiled::new(registry, &Compiled::default()), registry, now, request, headers, None)
 }
 
 /// Like [`explain_with_headers`], with resources that the caller has compiled and given their shared secrets.
+/// With a `team`, `registry` must be [that team's](registry_of_team).
 #[must_use]
 pub fn explain_with(
     compiled: &Compiled,
@@ -101,9 +104,10 @@ pub fn explain_with(
     now: Wall,
     request: &HypotheticalRequest<'_>,
     headers: &[String],
+    team: Option<&Name>,
 ) -> Explanation {
     let view = View { registry: registry.clone(), ..View::default() };
-    explained(compiled, &view, None, now, request, headers).unwrap_or_else(Explanation::none)
+    explained(compiled, &view, None, now, request, headers, team).unwrap_or_else(Explanation::none)
 }
 
 /// The default client address.
@@ -118,6 +122,7 @@ fn explained(
     now: Wall,
     request: &HypotheticalRequest<'_>,
     headers: &[String],
+    team: Option<&Name>,
 ) -> Result<Explanation, String> {
     let uri: Uri = request.url.parse().map_err(|error| format!("{:?} is not a URL: {error}", request.url))?;
     let method: Method = request.method.parse().map_err(|_| format!("{:?} is not a method", request.method))?;
@@ -154,14 +159,18 @@ fn explained(
         certificate,
     };
     let registry = &view.registry;
-    let decided = decide(rules, asked, || now);
+    let mut decided = decide(rules, asked, || now);
+    let policy = decided.as_mut().map_or_else(|denied| denied.policy.as_mut(), |access| access.policy.as_mut());
+    if let Some((policy, team)) = policy.zip(team) {
+        team::hide_policies(policy, registry, team);
+    }
     let caller = decided.as_ref().map_or_else(|denied| denied.identity.as_ref(), |access| access.identity.as_ref());
     let skipped_routes = routing::skipped_routes(compiled, &asked.of_caller(caller));
     let explanation = match decided {
         Ok(access) => {
             let (identity, route) = (access.identity.as_ref(), Some(&access.route.name));
             let explanation = permitted(view, &access, &target, &uri, request.client);
-            ExplainedCaller { client: request.client, identity, route }.unless_suspended(
+            ExplainedCaller { client: request.client, identity, route, team }.unless_suspended(
                 registry,
                 compiled,
                 now,
@@ -172,11 +181,20 @@ fn explained(
             let identity = denied.identity.clone();
             let explanation = rejected(compiled, &target, *denied);
             let (identity, route) = (identity.as_ref(), explanation.route.clone());
-            let caller = ExplainedCaller { client: request.client, identity, route: route.as_ref() };
+            let caller = ExplainedCaller { client: request.client, identity, route: route.as_ref(), team };
             caller.unless_suspended(registry, compiled, now, explanation)
         }
     };
-    Ok(Explanation { skipped_routes, ..explanation })
+    let mut explanation = Explanation { skipped_routes, ..explanation };
+    if let Some(team) = team {
+        // Others spend from the buckets of a shared limit too.
+        let shared = explanation.limits.iter_mut().filter(|it| registry.team_of_limit(&it.limit) != Some(team));
+        shared.for_each(|limit| limit.bucket = None);
+        if explanation.route.is_none() {
+            explanation.reason.push_str(&format!("; only the routes of the team {team} were tried"));
+        }
+    }
+    Ok(explanation)
 }
 
 impl Explanation {

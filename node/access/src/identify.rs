@@ -10,6 +10,7 @@ mod introspected;
 mod outside_headers;
 mod spare;
 mod subprotocol;
+mod teams;
 mod token;
 
 pub(crate) use anonymous::presents_nothing;
@@ -88,6 +89,8 @@ pub enum CredentialRef {
 pub trait ProvenCredential: fmt::Debug + Send + Sync {
     /// The authentication method that verified the credential.
     fn method(&self) -> Method;
+    /// The consumer that the credential identifies.
+    fn consumer(&self) -> &Name;
     /// When the credential expires, as currently known.
     fn not_after(&self) -> Option<Wall>;
     /// Whether the credential is still valid for its caller in a newer view. If not, its in-flight requests are
@@ -96,10 +99,11 @@ pub trait ProvenCredential: fmt::Debug + Send + Sync {
 }
 
 /// The reasons that indicate a guessed or forged credential.
-pub(crate) const GUESSES: [Reason; 12] = [
+pub(crate) const GUESSES: [Reason; 13] = [
     Reason::MistypedKey,
     Reason::UnknownKey,
     Reason::UnknownUser,
+    Reason::OtherTeamKey,
     Reason::WrongSecret,
     TokenError::Malformed.reason(),
     TokenError::Header.reason(),
@@ -118,6 +122,8 @@ pub(crate) struct Unidentified {
     reason: Reason,
     /// The token error, if a token was presented.
     pub(crate) token: Option<TokenError>,
+    /// The key, if its secret was right but it is no longer valid.
+    pub(crate) key: Option<KeyId>,
     /// A credential that must be resolved first.
     pub(crate) pending: Option<Box<PendingCredential>>,
 }
@@ -170,7 +176,8 @@ pub(crate) fn identify<'r>(
     }
     let mut refused = Unidentified::from(Reason::NoCredential);
     if let Presented::Proven(identity) = request.presented {
-        let accepted = identity.is_accepted_on(route).then(|| (Some(identity.clone()), CredentialLocation::Nowhere));
+        let accepted =
+            identity.is_known_on(rules.compiled, route).then(|| (Some(identity.clone()), CredentialLocation::Nowhere));
         return accepted.ok_or(refused);
     }
     for method in route.authenticate.methods() {
@@ -201,19 +208,22 @@ fn identify_by<'r>(
         return identify_by(method, rules, route, &AccessRequest { presented: *first, ..*request }, now);
     }
     match method {
-        Method::ApiKey => api_key::identify(rules.view, rules.keys, request.presented, &*route.key_headers, now),
+        Method::ApiKey => {
+            let found = api_key::identify(rules.view, rules.keys, request.presented, &*route.key_headers, now);
+            teams::check_key(rules, route, found)
+        }
         Method::KeyAt(place) => outside_headers::identify(place, route, request, |request| {
             outside_headers::check_key_length(request)?;
-            Ok(api_key::identify(rules.view, rules.keys, request.presented, [], now)?.0)
+            Ok(teams::check_key(rules, route, api_key::identify(rules.view, rules.keys, request.presented, [], now))?.0)
         }),
         Method::TokenAt(issuer, place) => outside_headers::identify(place, route, request, |request| {
-            Ok(token::identify(rules, issuer.as_ref(), None, request, now)?.0)
+            Ok(token::identify(rules, route, issuer.as_ref(), None, request, now)?.0)
         }),
-        Method::Token(issuer) => token::identify(rules, issuer.as_ref(), None, request, now),
-        Method::TokenIn(issuer, name) => token::identify(rules, issuer.as_ref(), Some(name), request, now),
-        Method::Basic => basic::identify(rules, request.presented, now),
+        Method::Token(issuer) => token::identify(rules, route, issuer.as_ref(), None, request, now),
+        Method::TokenIn(issuer, name) => token::identify(rules, route, issuer.as_ref(), Some(name), request, now),
+        Method::Basic => teams::check_key(rules, route, basic::identify(rules, route, request.presented, now)),
         Method::ClientCertificate => {
-            let identity = client_certificate::identify(rules, request.certificate, now)?;
+            let identity = client_certificate::identify(rules, route, request.certificate, now)?;
             Ok((identity, CredentialLocation::Nowhere))
         }
         Method::All(methods) => all::identify(methods, rules, route, request, now),
@@ -222,17 +232,18 @@ fn identify_by<'r>(
 
 impl Unidentified {
     fn pending(pending: PendingCredential) -> Self {
-        Self { reason: Reason::PendingCredential, token: None, pending: Some(Box::new(pending)) }
+        Self { reason: Reason::PendingCredential, token: None, key: None, pending: Some(Box::new(pending)) }
     }
 
     /// Ranks errors by how informative they are. From lowest to highest: no credential, not a credential of this kind,
-    /// another issuer's token, an invalid credential of this kind, a credential that may still prove valid.
+    /// another issuer's or team's, an invalid credential of this kind, a credential that may still prove valid.
     fn weight(&self) -> u8 {
         match (self.reason, self.token) {
             (Reason::PendingCredential, _) => 4,
             (Reason::NoCredential, _) => 0,
             (Reason::UnknownKey | Reason::UnknownCertificate, _) | (_, Some(TokenError::Malformed)) => 1,
-            (_, Some(TokenError::UnknownIssuer | TokenError::SharedSecret)) => 2,
+            (Reason::OtherTeamKey | Reason::OtherTeamCertificate | Reason::OtherTeamToken, _)
+            | (_, Some(TokenError::UnknownIssuer | TokenError::SharedSecret)) => 2,
             _ => 3,
         }
     }
@@ -250,13 +261,13 @@ impl Unidentified {
 
 impl From<Reason> for Unidentified {
     fn from(reason: Reason) -> Self {
-        Self { reason, token: None, pending: None }
+        Self { reason, token: None, key: None, pending: None }
     }
 }
 
 impl From<TokenError> for Unidentified {
     fn from(error: TokenError) -> Self {
-        Self { reason: error.reason(), token: Some(error), pending: None }
+        Self { reason: error.reason(), token: Some(error), key: None, pending: None }
     }
 }
 
@@ -303,6 +314,11 @@ impl Identity {
     #[must_use]
     pub fn is_accepted_on(&self, route: &CompiledRoute) -> bool {
         route.authenticate.methods().iter().any(|method| self.credential.is_accepted_by(method))
+    }
+
+    /// Whether a route takes this kind of credential, and the callers of its team.
+    pub(crate) fn is_known_on(&self, compiled: &Compiled, route: &CompiledRoute) -> bool {
+        self.is_accepted_on(route) && self.credential.is_of_accepted_team(compiled, route)
     }
 
     /// The public part of the API key, if the credential is one or a token that was exchanged for one.
@@ -384,6 +400,18 @@ impl CredentialRef {
                     && credentials.iter().zip(methods).all(|(credential, method)| credential.is_accepted_by(method))
             }
             _ => false,
+        }
+    }
+
+    /// The consumer that suspensions count: see [`Identity::counted_consumer`].
+    #[must_use]
+    pub fn counted_consumer(&self) -> Option<&Name> {
+        match self {
+            Self::Key { key, .. } => Some(key.consumer()),
+            Self::Token { known, names_consumer: true } => known.consumer.as_ref(),
+            Self::Token { known, names_consumer: false } => known.origin.as_ref()?.consumer.as_ref(),
+            Self::Other(credential) => Some(credential.consumer()),
+            Self::All(credentials) => credentials.first()?.counted_consumer(),
         }
     }
 

@@ -19,6 +19,7 @@ use machine::{
     revocation::RevocableToken,
 };
 use reasons::Reason;
+use resources::compile::{Compiled, CompiledRoute};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -123,6 +124,15 @@ pub fn exchange_claims(
         claims.insert("cnf".to_owned(), bound.clone());
     }
     Ok(claims)
+}
+
+/// Whether a route accepts the team of every consumer and issuer behind a token.
+pub(crate) fn are_accepted(claims: &TokenClaims, compiled: &Compiled, route: &CompiledRoute) -> bool {
+    claims.get(SOURCES).and_then(Value::as_array).into_iter().flatten().all(|source| {
+        let named = |member: &str| Name::new(source.get(member)?.as_str()?).ok();
+        named("consumer").is_none_or(|consumer| compiled.accepts_consumer(route, &consumer))
+            && named("issuer").is_none_or(|issuer| compiled.accepts_issuer(route, &issuer))
+    })
 }
 
 /// Whether an `aud` claim lists an audience.

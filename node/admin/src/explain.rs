@@ -1,13 +1,16 @@
 //! Explains what the gateway would do with a request. The crate `access` decides, and `live_explain.rs` adds what only
 //! the running cluster knows.
 
-use super::{Admin, CallingOperator, cluster::now, resource_files::URL_BYTES_MAX};
+use super::{Admin, CallingOperator, cluster::now, resource_files::URL_BYTES_MAX, teams::outside};
 use access::{
     ClientCertificate, Presented,
-    explain::{AppliedLimit, Explanation, HypotheticalRequest},
+    credential::{Credential, Malformed, hash_of_text},
+    explain::{AppliedLimit, Explanation, HypotheticalRequest, explain_with, is_for_team, registry_of_team},
 };
+use machine::{Name, Registry, key::KeyId};
 use pki::problem::Problem;
 use proto::admin::{ExplainReply, ExplainRequest, LimitUse};
+use resources::compile::Compiled;
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use std::sync::Arc;
 use units::credentials::redacted;
@@ -44,6 +47,7 @@ impl Admin {
             text => Some(text.parse().map_err(|_| Problem::invalid(format!("{text:?} is not an IP address")))?),
         };
         let (sealing, latest) = (self.registrar.sealing().clone(), Arc::clone(&self.latest));
+        let team = caller.team.clone();
         let explain = move |_: &_| {
             let certificate = certificate.as_ref();
             // A route with `all` may need two tokens, which are separated by white space.
@@ -53,18 +57,42 @@ impl Admin {
             let credential = Presented::Several(&credentials);
             let (method, url) = (&request.method, &request.url);
             let imagined = HypotheticalRequest { credential, certificate, method, url, client };
-            let mut compiled = latest.compiled(&view.registry);
-            compiled.load_shared_secrets(&|reference| match reference {
-                resources::document::SecretReference::Sealed(name) => {
-                    sealing.value(&view.registry, name).map_err(|error| error.to_string())
-                }
-                _ => Err("only the gateway reads it".to_owned()),
-            });
-            access::explain::explain_with(&compiled, &view.registry, now, &imagined, &request.headers)
+            let explain = |mut compiled: Compiled, registry: &Registry, team: Option<&Name>| {
+                compiled.load_shared_secrets(&|reference| match reference {
+                    resources::document::SecretReference::Sealed(name) => {
+                        sealing.value(&view.registry, name).map_err(|error| error.to_string())
+                    }
+                    _ => Err("only the gateway reads it".to_owned()),
+                });
+                explain_with(&compiled, registry, now, &imagined, &request.headers, team)
+            };
+            let real = explain(latest.compiled(&view.registry), &view.registry, None);
+            let Some(team) = &team else { return Ok(real) };
+            let seen = registry_of_team(&view.registry, team);
+            if !has_keys(&seen, key_id, &request.key) {
+                return Err(outside(format!("the key is not among those of the team {team}")));
+            }
+            let own = explain(Compiled::new(&seen, &Compiled::default()), &seen, Some(team));
+            if is_for_team(&view.registry, team, url, &own, &real) { Ok(own) } else { Err(outside(foreign_url(team))) }
         };
-        let explained = self.jobs.run(caller, explain).await?;
+        let explained = self.jobs.run(caller, explain).await??;
         Ok(self.with_live_state(explained).await)
     }
+}
+
+/// The error for a URL that a team may not ask about. It is the same whether or not another route serves the URL.
+pub(super) fn foreign_url(team: &Name) -> String {
+    format!("the URL is outside the routes of the team {team}: give a whole URL, with one of the team's hosts")
+}
+
+/// Whether the registry has the keys that were given by id and as text. A mistyped key is explained as such.
+fn has_keys(registry: &Registry, id: Option<KeyId>, text: &str) -> bool {
+    let has_text = match Credential::parse(text) {
+        Ok(credential) => registry.keys.get(&credential.id()).is_some(),
+        Err(Malformed::Foreign) => text.is_empty() || registry.key_of_hash(&hash_of_text(text)).is_some(),
+        Err(Malformed::Mistyped) => true,
+    };
+    has_text && id.is_none_or(|id| registry.keys.get(&id).is_some())
 }
 
 pub(super) fn explain_reply(explained: Explanation) -> ExplainReply {

@@ -1,12 +1,19 @@
 //! Evaluates policies without real traffic: test cases with assumed callers, against the cluster's resources or against
 //! files that are not applied yet, and the effect of a change on existing consumers.
 
-use super::{Admin, CallingOperator, cluster::now, explain::explain_reply, name, resource_files::URL_BYTES_MAX};
+use super::{
+    Admin, CallingOperator,
+    cluster::now,
+    explain::{explain_reply, foreign_url},
+    name,
+    resource_files::URL_BYTES_MAX,
+    teams::outside,
+};
 use access::{
     AccessImpact,
-    explain::{AssumedCaller, AssumedRequest, Explainer},
+    explain::{AssumedCaller, AssumedRequest, Explainer, is_for_team},
 };
-use machine::{ProposalRejection, Registry, View, Wall, resource::Change};
+use machine::{Name, ProposalRejection, Registry, View, Wall, resource::Change};
 use pki::problem::Problem;
 use proto::admin::{ExplainReply, PolicyCase, TestPoliciesReply, TestPoliciesRequest};
 use std::sync::Arc;
@@ -30,9 +37,10 @@ impl Admin {
         let view = self.read().await?;
         let now = now(&view, self.raft());
         let (changes, remarks) = self.changes_by(caller, &view, request.files).await?;
+        let team = caller.team.clone();
         let decide = move |abandoned: &CancellationToken| {
             let registry = view.registry.preview(&changes, view.at.tick)?;
-            Ok::<_, ProposalRejection>(decide(&registry, now, &requests, abandoned))
+            decide(&registry, team.as_ref(), now, &requests, abandoned)
         };
         Ok(TestPoliciesReply { results: self.jobs.run(caller, decide).await??, warnings: remarks })
     }
@@ -49,24 +57,43 @@ impl Admin {
             return Ok(AccessImpact { notes: vec![note], ..AccessImpact::default() });
         }
         let (changes, latest) = (changes.to_vec(), Arc::clone(&self.latest));
+        let team = caller.team.clone();
         let compare = move |abandoned: &CancellationToken| {
             let after = view.registry.preview(&changes, view.at.tick)?;
             let old = latest.compiled(&view.registry);
-            Ok::<_, ProposalRejection>(access::access_impact(&old, &view.registry, &after, || abandoned.is_cancelled()))
+            Ok::<_, ProposalRejection>(AccessImpact::for_team(team.as_ref(), &old, &view.registry, &after, || {
+                abandoned.is_cancelled()
+            }))
         };
         Ok(self.jobs.run(caller, compare).await??)
     }
 }
 
+/// Decides the cases. An operator of a `team` may ask only about that team's routes and callers.
 fn decide(
     registry: &Registry,
+    team: Option<&Name>,
     now: Wall,
     requests: &[AssumedRequest],
     abandoned: &CancellationToken,
-) -> Vec<ExplainReply> {
+) -> Result<Vec<ExplainReply>, Problem> {
     let explainer = Explainer::new(registry, now);
-    let requests = requests.iter().take_while(|_| !abandoned.is_cancelled());
-    requests.map(|request| explain_reply(explainer.explain(request))).collect()
+    let of_team = team.map(|team| (team, Explainer::of_team(registry, team, now)));
+    let decide = |(request, number): (&AssumedRequest, usize)| {
+        let real = explainer.explain(request);
+        let Some((team, explainer)) = &of_team else { return Ok(explain_reply(real)) };
+        if !explainer.knows(&request.caller) {
+            return Err(outside(format!(
+                "case {number}: the consumer or issuer is not among those of the team {team}"
+            )));
+        }
+        let own = explainer.explain(request);
+        match is_for_team(registry, team, &request.url, &own, &real) {
+            true => Ok(explain_reply(own)),
+            false => Err(outside(format!("case {number}: {}", foreign_url(team)))),
+        }
+    };
+    requests.iter().zip(1..).take_while(|_| !abandoned.is_cancelled()).map(decide).collect()
 }
 
 fn read_cases(cases: &[PolicyCase]) -> Result<Vec<AssumedRequest>, Problem> {

@@ -137,6 +137,15 @@ reasons! {
             "No key has this user name.", "Create one with `keys create --basic-user`.";
         UnknownCertificate: "unknown-certificate", "401",
             "No consumer lists the client certificate.", "Add it to a consumer's `certificates`.";
+        OtherTeamKey: "other-team-key", "401",
+            "The key or user name belongs to a team that the route does not accept.",
+            "Use another credential, or list the team in the route's `accept_teams`.";
+        OtherTeamCertificate: "other-team-certificate", "401",
+            "Only a consumer of a team that the route does not accept lists the client certificate.",
+            "Use another credential, or list the team in the route's `accept_teams`.";
+        OtherTeamToken: "other-team-token", "401",
+            "The token names the issuer, or stands for a caller, of a team that the route does not accept.",
+            "Use another credential, or list the team in the route's `accept_teams`.";
         RevokedCertificate: "revoked-certificate", "401",
             "The client certificate was revoked.", "Issue a new certificate.";
         ExpiredCertificate: "expired-certificate", "401",
@@ -279,7 +288,7 @@ reasons! {
         ReservationUsedUp: "reservation-used-up", "-",
             "A streamed response was cut off at its reservation.", "Reserve more.";
         SuspendedAddress: "suspended-address", "429",
-            "The client's address is suspended after too many rejections.",
+            "The client's address is suspended, by an operator or after too many rejections.",
             "Wait for `Retry-After`, or run `quoratectl suspensions lift`.";
         SuspendedCredential: "suspended-credential", "429",
             "The credential is suspended after too many rejections.",
@@ -288,7 +297,7 @@ reasons! {
             "The key is suspended after too many rejections.",
             "Wait for `Retry-After`, or run `quoratectl suspensions lift`.";
         SuspendedConsumer: "suspended-consumer", "429",
-            "The consumer is suspended after too many rejections.",
+            "The consumer is suspended, by an operator or after too many rejections.",
             "Wait for `Retry-After`, or run `quoratectl suspensions lift`.";
         SuspendedSubject: "suspended-subject", "429",
             "The token's subject is suspended after too many rejections.",
@@ -388,6 +397,9 @@ reasons! {
             "Check the target. `log_level = \"debug\"` logs the error.";
         ConnectTimeout: "connect-timeout", "504",
             "No connection was established within `connect_timeout`.", "Check the network and packet filters.";
+        OutsideTeamTargets: "outside-team-targets", "503",
+            "The target of a team's upstream has no address inside the team's `targets`.",
+            "Correct the target or its DNS records, or have an admin extend `targets`.";
         LinkLocalTarget: "link-local-target", "503",
             "The target is a link-local or cloud metadata address.",
             "Correct the target, or set `gateway.link_local_upstreams`.";
@@ -486,6 +498,9 @@ reasons! {
         ClientLeft: "client-left", "499, -",
             "The client disconnected before the response was complete.",
             "Compare the duration with the client's timeout.";
+        Slow: "slow", "-",
+            "Only in `quoratectl requests`: the request did not fail, but took a second or more.",
+            "If the upstream took the time, search its log for the request id.";
     }
     "Connections" {
         Connections: "connections", "-",

@@ -5,8 +5,8 @@
 //! A document that this release cannot read (because a newer one wrote it) fails closed, as narrowly as possible. An
 //! unreadable route keeps matching its requests and rejects them (503 `route-unavailable`), even if only its hosts and
 //! paths can be read. An unreadable upstream or limit disables the routes that use it. An unreadable policy disables
-//! all routes that use policies, because it could be a `forbid` for any of them. Unreadable defaults disable every
-//! route. [`Compiled::unreadable`] lists such documents.
+//! all routes that use policies, because it could be a `forbid` for any of them; a team's policy disables only that
+//! team's routes. Unreadable defaults disable every route. [`Compiled::unreadable`] lists such documents.
 
 mod certificate;
 mod client_identity;
@@ -18,6 +18,7 @@ mod list;
 mod routes;
 pub(crate) mod schema;
 mod suspension;
+mod teams;
 mod upstream;
 pub use crate::route::{CompiledRoute, CorsPolicy, DeprecationHeaders};
 pub use client_identity::ClientIdentity;
@@ -29,6 +30,7 @@ pub use schema::{
     CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX, CompiledSchema, RequestRules, ResponseValidation, RouteValidation,
 };
 pub use suspension::{CompiledSuspension, Suspensions, suspended_address};
+pub use teams::TargetBoundary;
 pub use upstream::{CompiledHealthCheck, CompiledName, CompiledProbe, CompiledTarget, CompiledUpstream};
 
 use crate::{
@@ -73,7 +75,8 @@ pub struct Compiled {
     pub suspensions: Suspensions,
     /// Whether unusual caller behaviour is reported.
     pub watches_callers: bool,
-    /// The trusted token issuers with their keys, sorted by name.
+    /// The trusted token issuers with their keys, sorted by name. Those of teams come last, so that they cannot take
+    /// the tokens of another issuer.
     pub issuers: Vec<Arc<TrustedIssuer>>,
     /// The settings of those [`Compiled::issuers`] that use introspection or SAML instead of keys.
     pub introspections: Vec<Arc<CompiledIntrospection>>,
@@ -109,8 +112,9 @@ impl Compiled {
         next.defaults = defaults(registry, next.problems_of(Kind::Defaults));
         next.separates_environments = registry.has(Feature::Environments);
         next.compile_dependencies(registry, before, &changes.kinds);
+        let index = next.index.clone();
         (next.issuers, next.issuer_revisions, next.introspections) =
-            issuer::compile_all(registry, before, next.problems_of(Kind::Issuer));
+            issuer::compile_all(registry, &index, before, next.problems_of(Kind::Issuer));
         let affects_all = changes.affects_all_policies
             || next.defaults != before.defaults
             || next.separates_environments != before.separates_environments;
@@ -125,17 +129,18 @@ impl Compiled {
         next
     }
 
-    /// Whether it is certain that `registry` has the documents that this was compiled from.
+    /// Whether it is certain that `registry` has the documents that this was compiled from, each in the same team.
     #[must_use]
     pub fn has_documents_of(&self, registry: &Registry) -> bool {
-        self.index.documents.ptr_eq(&registry.documents)
+        self.index.documents.ptr_eq(&registry.documents) && self.index.teams.has_document_owners_of(registry)
     }
 
-    /// These resources with the consumers of `registry`. Its documents are ignored.
+    /// These resources with the consumers of `registry`, which must [have the same documents](Self::has_documents_of).
     #[must_use]
     pub fn with_consumers_of(&self, registry: &Registry) -> Self {
         let mut next = self.clone();
         next.index.certificates.follow(registry);
+        next.index.teams.follow(registry);
         next.follow_index(registry);
         next
     }
@@ -154,7 +159,8 @@ impl Compiled {
     /// Compiles the kinds of documents that have changed, and reuses their unchanged documents.
     fn compile_dependencies(&mut self, registry: &Registry, before: &Self, changed: &BTreeSet<Kind>) {
         if changed.contains(&Kind::Upstream) {
-            self.dependencies.upstreams = upstreams(registry, before, self.problems_of(Kind::Upstream)).into();
+            let index = self.index.clone();
+            self.dependencies.upstreams = upstreams(registry, &index, before, self.problems_of(Kind::Upstream)).into();
             self.upstreams = readable(&self.dependencies.upstreams);
         }
         if changed.contains(&Kind::Limit) {
@@ -209,6 +215,7 @@ pub(crate) type Read<T> = Result<Arc<T>, Arc<str>>;
 
 fn upstreams(
     registry: &Registry,
+    index: &ResourceIndex,
     before: &Compiled,
     unreadable: &mut Vec<String>,
 ) -> Vec<(Name, Read<CompiledUpstream>)> {
@@ -217,11 +224,15 @@ fn upstreams(
     registry
         .documents_of(Kind::Upstream)
         .map(|(name, document)| {
-            if let Some(upstream) = known.get(name).filter(|upstream| upstream.revision == document.revision) {
+            // With other targets it is a new upstream, which does not inherit the open connections.
+            let team = index.teams.targets_of(Kind::Upstream, name);
+            let is_same = team == before.index.teams.targets_of(Kind::Upstream, name);
+            if let Some(upstream) = known.get(name).filter(|upstream| is_same && upstream.revision == document.revision)
+            {
                 return (name.clone(), Ok((*upstream).clone()));
             }
             let compiled = resource_set::stored(Kind::Upstream, name, document).and_then(|resource| match resource {
-                Resource::Upstream(upstream) => CompiledUpstream::new(name, document.revision, &upstream),
+                Resource::Upstream(upstream) => CompiledUpstream::new(name, document.revision, &upstream, team),
                 _ => Err("it is not an upstream".to_owned()),
             });
             let compiled = compiled.map(Arc::new).map_err(|reason| {

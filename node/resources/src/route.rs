@@ -507,6 +507,8 @@ pub struct CompiledRoute {
     pub name: Name,
     /// Index into [`Compiled::routes`].
     pub index: usize,
+    /// The team that has the route.
+    pub team: Option<Name>,
     /// How callers are identified.
     pub authenticate: Authenticate,
     /// The headers that may carry an API key, in search order.
@@ -616,6 +618,7 @@ pub(crate) fn compile_route(
     CompiledRoute {
         name: name.clone(),
         index,
+        team: None,
         authenticate: route.authenticate.clone(),
         key_headers: if route.key_headers.is_empty() {
             Arc::clone(key_headers)

@@ -35,6 +35,7 @@ use resources::{
     },
     document::{CertificateDocument, CertificateOrder, Resource},
     resource_set,
+    team::TeamTargets,
 };
 use rustls_pki_types::CertificateDer;
 use std::{
@@ -113,10 +114,24 @@ struct DueOrder {
     /// The revision of the certificate's document.
     revision: u64,
     order: CertificateOrder,
+    team: Option<OrderingTeam>,
     /// The certificate that this order renews.
     replaces: Option<CertificateDer<'static>>,
     /// The number of early renewals in a row, including this one.
     early: u32,
+}
+
+/// The team that has a certificate, and its targets when the order fell due.
+struct OrderingTeam {
+    name: Name,
+    targets: TeamTargets,
+}
+
+impl OrderingTeam {
+    fn of(registry: &Registry, certificate: &Name) -> Option<Self> {
+        let name = registry.team_of_document(Kind::Certificate, certificate)?.clone();
+        Some(Self { name, targets: TeamTargets::of(registry, Kind::Certificate, certificate)? })
+    }
 }
 
 impl CertificateJob {
@@ -179,7 +194,7 @@ impl CertificateOrders {
     async fn attempt(&mut self, due: &DueOrder) {
         let mut order = self.unfinished.remove(&due.name).unwrap_or_else(|| UnfinishedOrder {
             revision: due.revision,
-            authority: self.authority(&due.order),
+            authority: self.authority(&due.name, &due.order, due.team.as_ref()),
             pending: None,
         });
         let done = timeout(ORDER_TIMEOUT, self.order(due, &mut order)).await;
@@ -196,8 +211,14 @@ impl CertificateOrders {
         }
     }
 
-    fn authority(&self, order: &CertificateOrder) -> AcmeDirectory {
-        AcmeDirectory::new(self.job.client.clone(), order, self.now_ms())
+    fn authority(&self, name: &Name, order: &CertificateOrder, team: Option<&OrderingTeam>) -> AcmeDirectory {
+        let (job, name, first) = (self.job.clone(), name.clone(), team.map(|team| team.targets.clone()));
+        // The order stays confined if its certificate is deleted: the team's CA still chooses the URLs.
+        let client = move || {
+            let current = TeamTargets::of(&job.registrar.raft().view().registry, Kind::Certificate, &name);
+            job.client.within(current.or_else(|| first.clone()))
+        };
+        AcmeDirectory::new(Arc::new(client), order, self.now_ms())
     }
 
     fn now_ms(&self) -> u64 {
@@ -273,7 +294,8 @@ impl CertificateOrders {
                     continue;
                 }
             };
-            return Some(DueOrder { name: name.clone(), revision: document.revision, order, replaces, early });
+            let team = OrderingTeam::of(registry, name);
+            return Some(DueOrder { name: name.clone(), revision: document.revision, order, team, replaces, early });
         }
         let pause = Duration::from_millis(next_ms.saturating_sub(now_ms)).min(CHECK_INTERVAL);
         self.checked = (!has_asked).then(|| (Arc::clone(view), Instant::now() + pause));
@@ -307,7 +329,7 @@ impl CertificateOrders {
     /// Asks the CA for its suggested renewal window (ARI).
     async fn fetch_renewal_window(&mut self, view: &Arc<View>, name: &Name, order: &CertificateOrder) {
         let Some(leaf) = self.issued(name).map(|issued| issued.leaf.clone()) else { return };
-        let suggestion = self.suggestion(view, order, &leaf).await;
+        let suggestion = self.suggestion(view, name, order, &leaf).await;
         if let Some(Ok(issued)) = self.known.get_mut(name).map(|known| known.issued.as_mut()) {
             let (least, most) = SUGGESTION_INTERVAL;
             let holds_for = suggestion.map_or(most, |(_, holds_for)| holds_for.clamp(least, most));
@@ -320,11 +342,13 @@ impl CertificateOrders {
     async fn suggestion(
         &self,
         view: &View,
+        name: &Name,
         order: &CertificateOrder,
         leaf: &CertificateDer<'_>,
     ) -> Option<(RenewalWindow, Duration)> {
-        let credentials = self.open(view, &account_secret(order)?).await?;
-        let account = self.authority(order).account(&credentials).await.ok()?;
+        let team = OrderingTeam::of(&view.registry, name);
+        let credentials = self.open(view, &account_secret(order, team.as_ref())?).await?;
+        let account = self.authority(name, order, team.as_ref()).account(&credentials).await.ok()?;
         order::suggested_window(&account, leaf).await
     }
 
@@ -335,6 +359,10 @@ impl CertificateOrders {
             None => self.place(&order.authority, due).await?,
         };
         let pending = order.pending.insert(pending);
+        if due.team.is_some() {
+            // A team's CA must not have the nodes respond for the hosts of others.
+            pending.answers.retain(|it| due.order.domains.iter().any(|domain| domain.eq_ignore_ascii_case(&it.domain)));
+        }
         if !pending.answers.is_empty() {
             let answers: Vec<_> =
                 pending.answers.iter().chain(self.open_answers()).take(ANSWERS_MAX).cloned().collect();
@@ -361,10 +389,10 @@ impl CertificateOrders {
     }
 
     async fn place(&self, authority: &AcmeDirectory, due: &DueOrder) -> Result<PendingOrder, OrderError> {
-        let account = self.account(authority, &due.order, false).await?;
+        let account = self.account(authority, due, false).await?;
         match PendingOrder::place(&account, &due.order, due.replaces.as_ref()).await {
             Err(error) if error.is_account_unknown => {
-                let account = self.account(authority, &due.order, true).await?;
+                let account = self.account(authority, due, true).await?;
                 PendingOrder::place(&account, &due.order, None).await
             }
             placed => placed,
@@ -376,11 +404,11 @@ impl CertificateOrders {
     async fn account(
         &self,
         authority: &AcmeDirectory,
-        order: &CertificateOrder,
+        DueOrder { order, team, .. }: &DueOrder,
         again: bool,
     ) -> Result<Account, OrderError> {
         let failed = |error: &str| OrderError::new(format!("ACME account: {error}"));
-        let secret = account_secret(order).ok_or_else(|| failed("its secret name is invalid"))?;
+        let secret = account_secret(order, team.as_ref()).ok_or_else(|| failed("its secret name is invalid"))?;
         let view = self.job.registrar.raft().view();
         if !again && let Some(credentials) = self.open(&view, &secret).await {
             return authority.account(&credentials).await;
@@ -537,13 +565,17 @@ fn show_failures(registry: &Registry, shown: &BTreeSet<Name>) -> BTreeSet<Name> 
     failed.into_keys().collect()
 }
 
-/// The name of the secret that stores the account. There is one for each combination of CA, contact address and
-/// external account.
-fn account_secret(order: &CertificateOrder) -> Option<Name> {
+/// The name of the secret that stores the account. There is one for each combination of CA, contact address,
+/// external account and team. With a shared account, a team could use what the CA has authorized for others.
+fn account_secret(order: &CertificateOrder, team: Option<&OrderingTeam>) -> Option<Name> {
     let mut whose = format!("{}\n{}", order.directory(), order.contact.as_deref().unwrap_or_default());
     if let Some(external) = &order.external_account {
         whose.extend(["\n", external.key_id.as_str()]);
     }
-    let digest = sha256(whose.as_bytes());
+    let mut digest = sha256(whose.as_bytes());
+    if let Some(team) = team {
+        // Hashed twice, so that no choice of the fields gives the name of another account.
+        digest = sha256(&[digest.as_slice(), team.name.as_str().as_bytes()].concat());
+    }
     Name::new(&format!("{ACCOUNT_SECRETS}{}", hex::encode(digest.get(..16)?))).ok()
 }

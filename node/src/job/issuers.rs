@@ -5,6 +5,7 @@
 //! key. A client can forge any number of such tokens, so they trigger at most one fetch per [`UNKNOWN_KEY_INTERVAL`]
 //! across all nodes.
 
+pub(crate) mod errors;
 mod fetch;
 mod introspect;
 mod own;
@@ -25,7 +26,7 @@ use proto::peer::{
     issuers_server::{Issuers, IssuersServer},
 };
 use raft::RaftRole;
-use resources::{SIGNING_SECRET, document, document::Resource, resource_set};
+use resources::{SIGNING_SECRET, document, document::Resource, resource_set, team::TeamTargets};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::{
     sync::Notify,
@@ -170,7 +171,10 @@ impl IssuerKeys {
         let fetching =
             due.iter().map(async |(name, document)| match resource_set::stored(Kind::Issuer, name, document) {
                 Ok(Resource::Issuer(issuer)) if !issuer.has_stored_keys() => Ok(()),
-                Ok(Resource::Issuer(issuer)) => self.fetch(name, &issuer).await,
+                Ok(Resource::Issuer(issuer)) => {
+                    let client = self.client.within(TeamTargets::of(registry, Kind::Issuer, name));
+                    self.fetch(&client, name, &issuer).await
+                }
                 _ => Err("this release cannot read the issuer's document".to_owned()),
             });
         for ((name, document), result) in due.iter().zip(join_all(fetching).await) {
@@ -182,8 +186,9 @@ impl IssuerKeys {
                     counter!(metric_names::ISSUER_KEY_FETCHES_TOTAL, "issuer" => name.to_string(), "result" => label);
                 fetches.increment(u64::from(is_so));
             }
-            if !failed {
-                show_fetched(name, SystemClock.utc_ms() / 1000);
+            match &result {
+                Ok(()) => show_fetched(name, SystemClock.utc_ms() / 1000),
+                Err(error) => errors::record(name, error),
             }
             match result {
                 Err(error) if failures == 0 => {
@@ -205,10 +210,10 @@ impl IssuerKeys {
     }
 
     /// Fetches an issuer's keys, and stores them if they have changed.
-    async fn fetch(&self, name: &Name, issuer: &document::Issuer) -> Result<(), String> {
+    async fn fetch(&self, client: &OutboundClient, name: &Name, issuer: &document::Issuer) -> Result<(), String> {
         let view = self.registrar.raft().view();
         let import =
-            if issuer.has_own_keys() { self.own_keys(&view).await? } else { fetch_keys(&self.client, issuer).await? };
+            if issuer.has_own_keys() { self.own_keys(&view).await? } else { fetch_keys(client, issuer).await? };
         let keys = import.keys.to_json();
         let view = self.registrar.raft().view();
         let is_known = |there: &machine::key_set::StoredKeySet| {
@@ -234,6 +239,7 @@ impl IssuerKeys {
 /// Sets the gauge for when this node last fetched an issuer's keys, in seconds since 1970. 0 if it has not fetched them
 /// as the current leader.
 fn show_fetched(issuer: &Name, at: u64) {
+    errors::clear(issuer);
     gauge!(metric_names::ISSUER_KEYS_FETCHED_TIMESTAMP_SECONDS, "issuer" => issuer.to_string()).set(at as f64);
 }
 

@@ -7,6 +7,7 @@ use crate::identify::{ClientCertificate, Presented, TokenCache};
 use machine::{
     Name, Registry, View, Wall,
     key::{Key, KeyFields, KeyId, KeyOrigin, Secret, SecretHash},
+    resource::Kind,
 };
 use parking_lot::Mutex;
 use resources::compile::Compiled;
@@ -48,6 +49,7 @@ pub struct Explainer {
     compiled: Compiled,
     view: View,
     now: Wall,
+    team: Option<Name>,
 }
 
 impl Explainer {
@@ -55,7 +57,21 @@ impl Explainer {
     #[must_use]
     pub fn new(registry: &Registry, now: Wall) -> Self {
         let compiled = Compiled::new(registry, &Compiled::default());
-        Self { compiled, view: View { registry: registry.clone(), ..View::default() }, now }
+        Self { compiled, view: View { registry: registry.clone(), ..View::default() }, now, team: None }
+    }
+
+    /// Compiles [what a team may know](super::registry_of_team) of the registry's resources.
+    #[must_use]
+    pub fn of_team(registry: &Registry, team: &Name, now: Wall) -> Self {
+        Self { team: Some(team.clone()), ..Self::new(&super::registry_of_team(registry, team), now) }
+    }
+
+    /// Whether the caller's consumer and issuer exist here.
+    #[must_use]
+    pub fn knows(&self, caller: &AssumedCaller) -> bool {
+        let registry = &self.view.registry;
+        caller.consumer.as_ref().is_none_or(|consumer| registry.consumers.contains_key(consumer))
+            && caller.token.as_ref().is_none_or(|(issuer, _)| registry.document(Kind::Issuer, issuer).is_some())
     }
 
     /// Explains how a request would be handled.
@@ -97,7 +113,7 @@ impl Explainer {
         let explain = |credentials: &[Presented<'_>]| {
             let credential = Presented::Several(credentials);
             let request = HypotheticalRequest { credential, certificate, method, url, client: *client };
-            explained(&self.compiled, &view, tokens.as_ref(), self.now, &request, headers)
+            explained(&self.compiled, &view, tokens.as_ref(), self.now, &request, headers, self.team.as_ref())
         };
         let explanation = explain(&credentials)?;
         if caller.token.is_none() && explanation.stage == Stage::Identify.name() {

@@ -1,7 +1,7 @@
 //! Checks whether the caller of a hypothetical request is suspended.
 
-use super::Explanation;
-use crate::{decide::Stage, identify::Identity, problem::ProblemType};
+use super::{Explanation, team::FOREIGN_RULE};
+use crate::{decide::Stage, identify::Identity, manual_suspension, problem::ProblemType};
 use machine::{Name, Registry, Wall, suspension::Suspended};
 use resources::compile::{Compiled, suspended_address};
 use std::net::IpAddr;
@@ -13,6 +13,17 @@ pub(super) struct ExplainedCaller<'c> {
     pub(super) identity: Option<&'c Identity>,
     /// The matched route.
     pub(super) route: Option<&'c Name>,
+    /// The team of the operator that asks.
+    pub(super) team: Option<&'c Name>,
+}
+
+/// A suspension, by a rule or by an operator.
+struct ExplainedSuspension<'r> {
+    kind: &'static str,
+    who: String,
+    by: &'r str,
+    until: Wall,
+    id: u64,
 }
 
 impl ExplainedCaller<'_> {
@@ -24,35 +35,48 @@ impl ExplainedCaller<'_> {
         now: Wall,
         explanation: Explanation,
     ) -> Explanation {
+        let found = self.by_operator(registry, now).into_iter().chain(self.by_rule(registry, compiled, now));
+        // The gateway checks the address first.
+        let found = found.min_by_key(|suspension| suspension.kind != "ip");
+        let Some(ExplainedSuspension { kind, who, by, until, id }) = found else { return explanation };
+        let problem = ProblemType::Suspended;
+        let stage = if kind == "ip" { Stage::Route } else { Stage::Authorize };
+        let seconds = until.0.saturating_sub(now.0).div_ceil(1_000);
+        let reason = format!(
+            "{} {}: the {kind} {who} is suspended by {by} for another {seconds} s: to lift it, \
+             run `quoratectl suspensions lift {id}`",
+            problem.status().as_u16(),
+            problem.name(),
+        );
+        // A suspended address is rejected before its request has a route.
+        let route = compiled.routes.iter().find(|route| kind != "ip" && Some(&route.name) == self.route);
+        let route = route.map(|route| route.index);
+        let reason = reason + &super::customized::note(compiled, route, problem);
+        Explanation { allowed: false, stage: stage.name(), reason, limits: Vec::new(), ..explanation }
+    }
+
+    fn by_operator<'r>(&self, registry: &'r Registry, now: Wall) -> Option<ExplainedSuspension<'r>> {
+        let of_address = self.client.and_then(|client| manual_suspension::of_address(registry, client, now));
+        let of_consumer = || manual_suspension::of_consumer(registry, self.identity?.counted_consumer()?, now);
+        let (who, suspension) = of_address.or_else(of_consumer)?;
+        let (until, id) = (suspension.until, suspension.id);
+        Some(ExplainedSuspension { kind: who.kind(), who: who.to_string(), by: "an operator", until, id })
+    }
+
+    fn by_rule<'r>(&self, registry: &'r Registry, compiled: &Compiled, now: Wall) -> Option<ExplainedSuspension<'r>> {
         let address = self.client.map(suspended_address);
         let key = self.identity.and_then(Identity::key_id).map(Suspended::Key);
         let consumer = self.identity.and_then(Identity::counted_consumer).cloned().map(Suspended::Consumer);
         let subject =
             self.identity.and_then(|identity| identity.token()?.counted_subject().cloned()).map(Suspended::Subject);
-        let found = [address, key, consumer, subject].into_iter().flatten().find_map(|who| {
+        [address, key, consumer, subject].into_iter().flatten().find_map(|who| {
             let suspension = registry.suspension(&who).filter(|one| one.until > now)?;
             let rule = compiled.suspensions.rules.iter().find(|rule| rule.name == suspension.rule);
             let is_left_out =
                 rule.zip(self.route).is_some_and(|(rule, route)| rule.document.except.routes.contains(route));
-            (!is_left_out).then_some((who, suspension))
-        });
-        let Some((who, suspension)) = found else { return explanation };
-        let problem = ProblemType::Suspended;
-        let stage = if who.kind() == "ip" { Stage::Route } else { Stage::Authorize };
-        let seconds = suspension.until.0.saturating_sub(now.0).div_ceil(1_000);
-        let reason = format!(
-            "{} {}: the {} {who} is suspended by {} for another {seconds} s: to lift it, \
-             run `quoratectl suspensions lift {}`",
-            problem.status().as_u16(),
-            problem.name(),
-            who.kind(),
-            suspension.rule,
-            suspension.id,
-        );
-        // A suspended address is rejected before its request has a route.
-        let route = compiled.routes.iter().find(|route| who.kind() != "ip" && Some(&route.name) == self.route);
-        let route = route.map(|route| route.index);
-        let reason = reason + &super::customized::note(compiled, route, problem);
-        Explanation { allowed: false, stage: stage.name(), reason, limits: Vec::new(), ..explanation }
+            let by = if self.team.is_some() { FOREIGN_RULE } else { suspension.rule.as_str() };
+            let (until, id) = (suspension.until, suspension.id);
+            (!is_left_out).then(|| ExplainedSuspension { kind: who.kind(), who: who.to_string(), by, until, id })
+        })
     }
 }

@@ -1,7 +1,7 @@
 //! Two methods that must both succeed. The first identifies the caller. The identity keeps both credentials, so the end
 //! of either one ends the request.
 
-use super::{CredentialLocation, CredentialRef, Identity, Presented, Unidentified, api_key, identify_by};
+use super::{CredentialLocation, CredentialRef, Identity, Presented, Unidentified, api_key, identify_by, teams};
 use crate::decide::{AccessRequest, Rules};
 use machine::Wall;
 use reasons::Reason;
@@ -32,7 +32,7 @@ pub(super) fn identify<'r>(
         (Method::ApiKey, presented) => {
             let taken = other.header();
             let places = route.key_headers.iter().filter(|place| Some(&place.name) != taken.as_ref());
-            api_key::identify(rules.view, rules.keys, presented, places, now)
+            teams::check_key(rules, route, api_key::identify(rules.view, rules.keys, presented, places, now))
         }
         _ => identify_by(method, rules, route, request, now),
     };

@@ -53,9 +53,9 @@ pub(super) fn identify<'p>(
         Presented::Text(text) => find(view, cache, text, now),
         Presented::Id(id) => {
             let key = view.registry.keys.get(&id).filter(|key| key.origin != KeyOrigin::Password);
-            key.ok_or(Reason::UnknownKey).and_then(|key| check(view, key, None, now))
+            check(view, key.ok_or(Reason::UnknownKey)?, None, now)
         }
-        Presented::Several(_) | Presented::Proven(_) | Presented::Nothing => Err(Reason::NoCredential),
+        Presented::Several(_) | Presented::Proven(_) | Presented::Nothing => Err(Reason::NoCredential.into()),
     };
     Ok((found?, CredentialLocation::Nowhere))
 }
@@ -69,14 +69,14 @@ fn find(
     cache: Option<&Mutex<KeyCache>>,
     text: &str,
     now: impl FnOnce() -> Wall,
-) -> Result<Identity, Reason> {
+) -> Result<Identity, Unidentified> {
     let registry = &view.registry;
     // Hash before the lookup, so that timing does not reveal whether the id exists.
     let (id, shown) = match Credential::parse(text) {
         Ok(credential) => (Some(credential.id()), credential.hash()),
-        Err(Malformed::Mistyped) => return Err(Reason::MistypedKey),
+        Err(Malformed::Mistyped) => return Err(Reason::MistypedKey.into()),
         // If no keys were imported, foreign tokens need not be hashed.
-        Err(Malformed::Foreign) if registry.keys_by_hash.is_empty() => return Err(Reason::UnknownKey),
+        Err(Malformed::Foreign) if registry.keys_by_hash.is_empty() => return Err(Reason::UnknownKey.into()),
         Err(Malformed::Foreign) => (None, credential::hash_of_text(text)),
     };
     let mut cache = cache.map(Mutex::lock);
@@ -93,10 +93,11 @@ fn find(
     Ok(identity)
 }
 
-/// Whether a credential can belong to this key. An issued credential contains the key's `id`, an imported one does not.
+/// Whether a credential can belong to this key. An issued credential contains the key's `id`. An imported one does so
+/// only if another cluster has issued it.
 fn is_named(key: &Key, id: Option<KeyId>) -> bool {
     match id {
-        Some(id) => key.id == id && key.origin == KeyOrigin::Issued,
+        Some(id) => key.id == id && key.origin != KeyOrigin::Password,
         None => key.origin == KeyOrigin::Imported,
     }
 }
@@ -108,14 +109,19 @@ pub(super) fn check(
     key: &Key,
     shown: Option<&SecretHash>,
     now: impl FnOnce() -> Wall,
-) -> Result<Identity, Reason> {
-    let secret = valid_secret(key, shown, now)?;
+) -> Result<Identity, Unidentified> {
+    // Anyone can name an id, so a rejection is attributed to the key only if the secret was right.
+    let rejected = |reason: Reason| Unidentified {
+        key: (reason != Reason::WrongSecret).then_some(key.id),
+        ..Unidentified::from(reason)
+    };
+    let secret = valid_secret(key, shown, now).map_err(rejected)?;
     match view.registry.consumers.get(key.consumer()) {
         Some(consumer) if consumer.enabled => {
             let credential = CredentialRef::Key { key: key.clone(), shown: secret };
             Ok(Identity { caller: Caller::Consumer(Arc::clone(consumer)), credential })
         }
-        _ => Err(Reason::DisabledConsumer),
+        _ => Err(rejected(Reason::DisabledConsumer)),
     }
 }
 
@@ -217,7 +223,7 @@ mod tests {
                 assert_eq!(caller.caller.name(), "acme");
                 "accepted"
             }
-            Err(reason) => reason.code(),
+            Err(error) => error.reason.code(),
         }
     }
 

@@ -10,8 +10,12 @@ use crate::{
 };
 use data_encoding::BASE64;
 use http::{HeaderMap, header};
-use machine::{Wall, key::KeyOrigin};
+use machine::{
+    Wall,
+    key::{Key, KeyOrigin},
+};
 use reasons::Reason;
+use resources::compile::CompiledRoute;
 use std::str;
 use zeroize::Zeroizing;
 
@@ -21,6 +25,7 @@ const SHOWN_BYTES_MAX: usize = password::USER_BYTES_MAX + 1 + password::BYTES_MA
 /// Looks up the key for the presented user name and password, and its consumer.
 pub(super) fn identify(
     rules: &Rules<'_>,
+    route: &CompiledRoute,
     presented: Presented<'_>,
     now: impl FnOnce() -> Wall,
 ) -> Result<(Identity, CredentialLocation<'static>), Unidentified> {
@@ -41,23 +46,23 @@ pub(super) fn identify(
     let (user, password) = shown.split_at(colon);
     let password = password.strip_prefix(b":").unwrap_or_default();
     // A user name that is not UTF-8 matches no user, but the password is still hashed as usual.
-    let key = str::from_utf8(user).ok().and_then(|user| registry.key_of_user(user));
+    let of_user = str::from_utf8(user).ok().and_then(|user| registry.key_of_user(user));
+    // Otherwise any route could be used to guess the passwords of a team.
+    let key = of_user.filter(|key| rules.compiled.accepts_consumer(route, key.consumer()));
     let resolved = rules.resolved.ok_or(Reason::UnknownUser)?;
     let digest = resolved.digest(&shown);
     let Some(hash) = resolved.hash_of(&digest, key) else {
         let check = PasswordCheck::new(key.cloned(), Zeroizing::new(password.to_vec()), digest);
         return Err(Unidentified::pending(PendingCredential::Password(check)));
     };
-    let key = key.ok_or(Reason::UnknownUser)?;
+    let key = key.ok_or(if of_user.is_some() { Reason::OtherTeamKey } else { Reason::UnknownUser })?;
     Ok((api_key::check(rules.view, key, Some(&hash), now)?, CredentialLocation::Authorization))
 }
 
-/// Whether the request has Basic credentials of a known user, whatever the password.
-pub(super) fn names_user(headers: &HeaderMap, registry: &machine::Registry) -> bool {
-    authorization(headers).is_ok_and(|shown| {
-        let user = shown.split(|byte| *byte == b':').next().unwrap_or_default();
-        str::from_utf8(user).is_ok_and(|user| registry.key_of_user(user).is_some())
-    })
+/// The key of the user that the request's Basic credentials name, whatever the password.
+pub(super) fn named_key<'r>(headers: &HeaderMap, registry: &'r machine::Registry) -> Option<&'r Key> {
+    let shown = authorization(headers).ok()?;
+    registry.key_of_user(str::from_utf8(shown.split(|byte| *byte == b':').next()?).ok()?)
 }
 
 /// The decoded `user:password`.

@@ -5,7 +5,10 @@ use super::{Caller, CredentialRef, Identity, ProvenCredential, Unidentified};
 use crate::decide::Rules;
 use machine::{Name, View, Wall};
 use reasons::Reason;
-use resources::document::Method;
+use resources::{
+    compile::{Compiled, CompiledRoute},
+    document::Method,
+};
 use sha2::{Digest, Sha256};
 use std::{iter, sync::Arc};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
@@ -77,15 +80,29 @@ fn is_spiffe_id(uri: &str) -> bool {
 /// Finds the consumer that lists the client's certificate.
 pub(super) fn identify(
     rules: &Rules<'_>,
+    route: &CompiledRoute,
     shown: Option<&Arc<ClientCertificate>>,
     now: impl Fn() -> Wall,
 ) -> Result<Identity, Unidentified> {
     let shown = shown.ok_or(Reason::NoCredential)?;
     let names = &rules.compiled.consumers_by_certificate;
     let consumer = shown.names.iter().find_map(|name| names.get(name.as_str())).ok_or(Reason::UnknownCertificate)?;
+    let consumer = if rules.compiled.has_teams() { accepted_consumer(rules.compiled, route, shown)? } else { consumer };
     let caller = check(rules.view, shown, consumer, now())?;
     let listed = ListedCertificate { certificate: Arc::clone(shown), consumer: consumer.clone() };
     Ok(Identity { caller, credential: CredentialRef::Other(Arc::new(listed)) })
+}
+
+/// The first consumer that lists a certificate and that the route accepts. One without a team comes before any team's,
+/// which could otherwise take its place by listing a more specific name.
+fn accepted_consumer<'c>(
+    compiled: &'c Compiled,
+    route: &CompiledRoute,
+    shown: &ClientCertificate,
+) -> Result<&'c Name, Reason> {
+    let listing = shown.names.iter().flat_map(|name| compiled.consumers_by_certificate.all(name).iter().rev());
+    let accepted = listing.filter(|consumer| compiled.accepts_consumer(route, consumer));
+    accepted.min_by_key(|consumer| compiled.team_of_consumer(consumer).is_some()).ok_or(Reason::OtherTeamCertificate)
 }
 
 /// A certificate, and the consumer that lists it.
@@ -98,6 +115,10 @@ struct ListedCertificate {
 impl ProvenCredential for ListedCertificate {
     fn method(&self) -> Method {
         Method::ClientCertificate
+    }
+
+    fn consumer(&self) -> &Name {
+        &self.consumer
     }
 
     fn not_after(&self) -> Option<Wall> {

@@ -3,7 +3,7 @@
 
 use super::{KnownToken, Unidentified};
 use crate::{
-    credential::{PREFIX, hash_of_text},
+    credential::PREFIX,
     decide::Rules,
     pending::{PendingCredential, TokenQuestion},
 };
@@ -18,13 +18,14 @@ use tokens::{TOKEN_BYTES_MAX, TokenError, TrustedIssuer, claimed_issuer};
 pub(super) fn identify<'r>(
     rules: &Rules<'_>,
     token: &str,
+    is_imported_key: &dyn Fn() -> bool,
     issuers: impl Iterator<Item = &'r Arc<TrustedIssuer>> + Clone,
     (error, is_assertion): (TokenError, bool),
     now: Wall,
 ) -> Result<Arc<KnownToken>, Unidentified> {
     let mut refused = Unidentified::from(error);
     // Never send an issuer what may be one of our API keys, or a token of another issuer.
-    let is_key = token.starts_with(PREFIX) || rules.view.registry.key_of_hash(&hash_of_text(token)).is_some();
+    let is_key = token.starts_with(PREFIX) || is_imported_key();
     if is_key || (!is_assertion && token.len() > TOKEN_BYTES_MAX) {
         return Err(refused);
     }

@@ -1,8 +1,7 @@
 //! Credentials that a request carries beside the one that identified its caller. The upstream's operator could use them,
 //! so they are not forwarded. A credential that the gateway does not know may be the upstream's own, and stays.
 
-use super::basic;
-use crate::credential::hash_of_text;
+use super::{basic, teams};
 use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION};
 use machine::Registry;
 use resources::{
@@ -33,6 +32,7 @@ fn remove_all(
     compiled: &Compiled,
     keeps_token: bool,
 ) {
+    let accepts_user = |key: &machine::key::Key| compiled.accepts_consumer(route, key.consumer());
     for method in route.authenticate.methods().iter().flat_map(Method::each) {
         match method {
             Method::ApiKey if !registry.keys_by_hash.is_empty() => {
@@ -40,7 +40,7 @@ fn remove_all(
                     remove_if(headers, &place.name, |value| {
                         place
                             .credential(value.as_bytes())
-                            .is_some_and(|key| registry.key_of_hash(&hash_of_text(&key)).is_some())
+                            .is_some_and(|key| teams::imported_key(registry, compiled, route, &key).is_some())
                     });
                 }
             }
@@ -49,15 +49,19 @@ fn remove_all(
                     let may_be_opaque = || {
                         compiled.introspections.iter().any(|one| {
                             matches!(one.source, ClaimSource::Server(_))
+                                && compiled.accepts_issuer(route, &one.issuer.settings.name)
                                 && only.as_ref().is_none_or(|only| *only == one.issuer.settings.name)
                         })
                     };
-                    tokens::names_issuer(token, compiled.issuers.iter().map(|issuer| &issuer.settings))
+                    let issuers = compiled.issuers.iter().map(|issuer| &issuer.settings);
+                    tokens::names_issuer(token, issuers.filter(|issuer| compiled.accepts_issuer(route, &issuer.name)))
                         || (may_be_opaque() && tokens::claimed_issuer(token).is_none())
                 })
             }),
             Method::TokenIn(_, name) if !keeps_token => drop(headers.remove(name)),
-            Method::Basic if basic::names_user(headers, registry) => drop(headers.remove(AUTHORIZATION)),
+            Method::Basic if basic::named_key(headers, registry).is_some_and(accepts_user) => {
+                drop(headers.remove(AUTHORIZATION))
+            }
             _ => {}
         }
     }

@@ -2,7 +2,9 @@
 //! `Authorization: DPoP` with a proof that the client holds the key that the token is bound to (RFC 9449). A cached
 //! token costs one hash and a revocation check; its signature is not verified again.
 
-use super::{Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, introspected, subprotocol};
+use super::{
+    Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, introspected, subprotocol, teams,
+};
 use crate::{
     decide::{AccessRequest, Rules},
     fingerprint::Fingerprint,
@@ -15,7 +17,7 @@ use machine::{Feature, Name, View, Wall, key::KeyId, resource::Kind, revocation:
 use parking_lot::Mutex;
 use policy::ContextUse;
 use reasons::Reason;
-use resources::compile::Compiled;
+use resources::compile::{Compiled, CompiledRoute};
 use std::{
     str,
     sync::{Arc, OnceLock},
@@ -38,11 +40,11 @@ pub struct KnownToken {
     /// `corp/alice`, if it has a subject.
     subject: Option<Arc<str>>,
     /// The consumer that the token names.
-    consumer: Option<Name>,
+    pub(super) consumer: Option<Name>,
     /// Computed lazily, when the cluster first has a revocation to compare it with.
     revocable: OnceLock<Box<RevocableToken>>,
     /// The credentials that were exchanged for this token, if the cluster issued it.
-    sources: Vec<ExchangeSource>,
+    pub(super) sources: Vec<ExchangeSource>,
     /// The first of those credentials.
     pub(crate) origin: Option<Box<ExchangeOrigin>>,
     /// The question that introspection answered. It is asked again while requests with the token are in flight.
@@ -65,6 +67,7 @@ struct CachedToken {
 /// if not in `Authorization`.
 pub(super) fn identify<'r>(
     rules: &Rules<'_>,
+    route: &CompiledRoute,
     only: Option<&Name>,
     header: Option<&'r HeaderName>,
     request: &AccessRequest<'_>,
@@ -84,9 +87,16 @@ pub(super) fn identify<'r>(
             return Err(Reason::NoCredential.into());
         }
     };
-    let issuers = rules.compiled.issuers.iter().filter(|issuer| only.is_none_or(|only| issuer.settings.name == *only));
+    let compiled = rules.compiled;
+    let is_trusted = |name: &Name| only.is_none_or(|only| name == only) && compiled.accepts_issuer(route, name);
+    let issuers = compiled.issuers.iter().filter(|issuer| is_trusted(&issuer.settings.name));
+    let is_imported_key = || teams::imported_key(&rules.view.registry, compiled, route, text).is_some();
     let now = now();
-    let known = known(rules, (text, matches!(scheme, Scheme::Saml)), issuers, now)?;
+    let known = known(rules, (text, matches!(scheme, Scheme::Saml)), issuers, &is_imported_key, now)
+        .map_err(|error| teams::explain_token(compiled, route, text, error))?;
+    if !known.has_accepted_sources(compiled, route) {
+        return Err(Reason::OtherTeamToken.into());
+    }
     let VerifiedToken { refused_from, confirmation, .. } = &known.token;
     if now >= *refused_from {
         return Err(TokenError::Expired.into());
@@ -106,7 +116,7 @@ pub(super) fn identify<'r>(
     if known.is_revoked(rules.view, now) {
         return Err(Reason::RevokedToken.into());
     }
-    let caller = caller(rules.view, &known)?;
+    let caller = caller(rules.view, &known, known.consumer_on(compiled, route))?;
     let names_consumer = caller.consumer().is_some();
     Ok((Identity { caller, credential: CredentialRef::Token { known, names_consumer } }, place))
 }
@@ -189,6 +199,7 @@ fn known<'r>(
     rules: &Rules<'_>,
     (text, is_assertion): (&str, bool),
     issuers: impl Iterator<Item = &'r Arc<TrustedIssuer>> + Clone,
+    is_imported_key: &dyn Fn() -> bool,
     now: Wall,
 ) -> Result<Arc<KnownToken>, Unidentified> {
     let fingerprint = Fingerprint::of([text]);
@@ -210,11 +221,11 @@ fn known<'r>(
         Err(
             error @ (TokenError::Malformed | TokenError::Header | TokenError::Encrypted | TokenError::UnknownIssuer),
         ) if !asked.is_empty() => {
-            return introspected::identify(rules, text, issuers, (error, is_assertion), now);
+            return introspected::identify(rules, text, is_imported_key, issuers, (error, is_assertion), now);
         }
         // Assertions have their own, larger bound, which their parser checks.
         Err(error @ TokenError::TooLong) if is_assertion => {
-            return introspected::identify(rules, text, issuers, (error, is_assertion), now);
+            return introspected::identify(rules, text, is_imported_key, issuers, (error, is_assertion), now);
         }
         // A provider may sign with a key as soon as it is published, and a 401 makes clients discard their token.
         Err(error @ TokenError::UnknownKey) if rules.resolved.is_some_and(|known| known.may_wait_for_keys(now)) => {
@@ -232,9 +243,9 @@ fn known<'r>(
     Ok(known)
 }
 
-/// The consumer that a token names if that consumer exists, otherwise the token's subject.
-fn caller(view: &View, known: &KnownToken) -> Result<Caller, Unidentified> {
-    match known.consumer.as_ref().and_then(|name| view.registry.consumers.get(name)) {
+/// The `consumer` that a token stands for if that consumer exists, otherwise the token's subject.
+fn caller(view: &View, known: &KnownToken, consumer: Option<&Name>) -> Result<Caller, Unidentified> {
+    match consumer.and_then(|name| view.registry.consumers.get(name)) {
         Some(consumer) if consumer.enabled => Ok(Caller::Consumer(Arc::clone(consumer))),
         Some(_) => Err(Reason::DisabledConsumer.into()),
         None if known.token.needs_consumer => Err(Reason::DisabledConsumer.into()),
@@ -248,10 +259,15 @@ fn caller(view: &View, known: &KnownToken) -> Result<Caller, Unidentified> {
 /// Whether an in-flight request that began with this token may continue. The issuer's keys and settings are
 /// checked by [`KnownToken::is_trusted`].
 pub(super) fn still_holds(view: &View, known: &KnownToken, names_consumer: bool, now: Wall) -> bool {
+    // A team must not end the requests of a subject by creating a disabled consumer with its name.
+    let is_of_issuer = |consumer: &&Name| {
+        view.registry.team_of_consumer(consumer) == view.registry.team_of_document(Kind::Issuer, &known.token.issuer)
+    };
+    let consumer = known.consumer.as_ref().filter(|consumer| names_consumer || is_of_issuer(consumer));
     now < known.token.refused_from
         && view.registry.document(Kind::Issuer, &known.token.issuer).is_some()
         && !known.is_revoked(view, now)
-        && caller(view, known).is_ok_and(|caller| !names_consumer || caller.consumer().is_some())
+        && caller(view, known, consumer).is_ok_and(|caller| !names_consumer || caller.consumer().is_some())
 }
 
 impl KnownToken {
@@ -404,7 +420,7 @@ mod tests {
             is_exchange: is_assertion,
             has_lease: true,
         };
-        known(&rules, (text, is_assertion), compiled.issuers.iter(), Wall(0)).unwrap_err().pending.is_some()
+        known(&rules, (text, is_assertion), compiled.issuers.iter(), &|| false, Wall(0)).unwrap_err().pending.is_some()
     }
 
     #[test]

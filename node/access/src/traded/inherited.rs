@@ -3,7 +3,10 @@
 use super::SOURCES;
 use crate::identify::Identity;
 use machine::{Name, View, Wall, key::KeyId, resource::Kind};
-use resources::{compile::Compiled, document::Per};
+use resources::{
+    compile::{Compiled, CompiledRoute},
+    document::Per,
+};
 use serde_json::Value;
 use std::sync::Arc;
 use tokens::{COUNTED_CLAIMS, Claims, IssuerSettings, VerifiedToken};
@@ -40,17 +43,20 @@ impl ExchangeOrigin {
 }
 
 /// Adds to the `claims` of a new token those of its source that policies name or limits count by. The others are left
-/// out, because they can be large, and the client has never seen those of an opaque token.
+/// out, because they can be large, and the client has never seen those of an opaque token. A team's
+/// policies and limits count only if the exchange's `route` accepts that team.
 pub fn inherit_claims(
     claims: &mut Claims,
     source: &Identity,
     issuer: &IssuerSettings,
     view: &View,
     compiled: &Compiled,
+    route: &CompiledRoute,
 ) {
     let Some(token) = source.token().map(|known| &known.token) else { return };
-    let policies =
-        view.registry.documents_of(Kind::Policy).filter_map(|(_, policy)| str::from_utf8(&policy.bytes).ok());
+    let counts = |kind: Kind, name: &Name| route.accepts_team(compiled.team_of_document(kind, name));
+    let policies = view.registry.documents_of(Kind::Policy).filter(|(name, _)| counts(Kind::Policy, name));
+    let policies = policies.filter_map(|(_, policy)| str::from_utf8(&policy.bytes).ok());
     let policies: Vec<&str> = policies.filter(|text| text.contains("claims")).collect();
     let mapped = [issuer.consumer.as_ref(), Some(&issuer.roles), issuer.scopes.as_ref()];
     for (name, value) in token.claims.members() {
@@ -61,12 +67,13 @@ pub fn inherit_claims(
             claims.entry(name).or_insert_with(|| value.clone());
         }
     }
-    let counted = compiled.limits.iter().flat_map(|limit| &limit.per).filter_map(|per| match per {
+    let limits = || compiled.limits.iter().filter(|limit| counts(Kind::Limit, &limit.name));
+    let counted = limits().flat_map(|limit| &limit.per).filter_map(|per| match per {
         // A limit by `jti` is meant for each single token.
         Per::Claim(path) if path.as_str() != "jti" => Some((path.to_string(), token.claim(path)?.clone())),
         _ => None,
     });
-    let plans = compiled.limits.iter().filter_map(|limit| limit.plans.as_ref()?.claim.as_ref());
+    let plans = limits().filter_map(|limit| limit.plans.as_ref()?.claim.as_ref());
     let plans = plans.filter_map(|path| Some((path.to_string(), token.claim(path)?.clone())));
     let counted: Claims = counted.chain(plans).collect();
     if !counted.is_empty() {

@@ -498,13 +498,14 @@ impl CacheFillContext {
 ///
 /// `answered` is `None` if the upstream did not respond. The write may have happened even then.
 pub(crate) fn written(
-    shared: &Shared,
+    context: &RequestContext,
+    route: &CompiledRoute,
     method: &Method,
     target: &CacheTarget,
     uri: &Uri,
     answered: Option<&Response<ResponseContent>>,
 ) {
-    let cache = &shared.cache;
+    let (cache, compiled) = (&context.connection.worker.shared.cache, &context.record.snapshot.plan.compiled);
     let asked = uri.path_and_query().map_or("/", |asked| asked.as_str());
     let (status, headers) = answered.map_or((StatusCode::OK, None), |answer| (answer.status(), Some(answer.headers())));
     let empty = HeaderMap::new();
@@ -517,7 +518,9 @@ pub(crate) fn written(
     let own = url(&target.path, uri.query());
     let named = named.iter().filter_map(|changed| {
         let canonical = path::canonical(&changed.path).ok()?;
-        Some(url(&canonical.path, changed.query.as_deref()))
+        compiled
+            .may_affect(route, &target.host, &canonical.path)
+            .then(|| url(&canonical.path, changed.query.as_deref()))
     });
     for url in std::iter::once(own).chain(named) {
         cache.outdate_url(&url);

@@ -108,7 +108,7 @@ pub(crate) fn answer(
     };
     match route.destination() {
         Destination::Exchange(exchange) => {
-            Some(issuer(&exchange.issuer).and_then(|issuer| give(context, exchange, issuer, identity)))
+            Some(issuer(&exchange.issuer).and_then(|issuer| give(context, route, exchange, issuer, identity)))
         }
         Destination::KeySet(name) => Some(issuer(name).map(|issuer| {
             let mut response = Response::new(ResponseBody::text(Bytes::from(issuer.keys.to_json())));
@@ -124,6 +124,7 @@ pub(crate) fn answer(
 /// Signs a token for the caller.
 fn give(
     context: &RequestContext,
+    route: &CompiledRoute,
     exchange: &TokenExchange,
     issuer: &TrustedIssuer,
     identity: Option<&Identity>,
@@ -139,7 +140,7 @@ fn give(
     let lifetime = exchange.lifetime.map_or(LIFETIME, units::Span::duration);
     let snapshot = &context.record.snapshot;
     let mut claims = exchange_claims(identity, &issuer.settings, wish, lifetime, id, &snapshot.view, now)?;
-    inherit_claims(&mut claims, identity, &issuer.settings, &snapshot.view, &snapshot.plan.compiled);
+    inherit_claims(&mut claims, identity, &issuer.settings, &snapshot.view, &snapshot.plan.compiled, route);
     let token = keys.sign("at+jwt", &claims, now.0);
     let token = token.map_err(|error| match error {
         SigningError::TooLong => Rejection::new(ProblemType::BadRequest, Reason::ExchangeTooLong)

@@ -88,10 +88,10 @@ pub(crate) fn authorize<'s>(
     let guard = is_guarded.then(|| {
         let credential = identity.as_ref().map(|identity| identity.credential.clone());
         let certificate = facts.certificate.as_ref().map(|shown| shown.sha256);
-        worker.in_flight.guard(route.name.clone(), credential, certificate, facts.connection_id)
+        worker.in_flight.guard(route.name.clone(), credential, certificate, (facts.client, facts.connection_id))
     });
     // A node that is cut off must abort every request that holds a place of the cluster, whatever its credential.
-    let of_places = || worker.in_flight.guard(route.name.clone(), None, None, facts.connection_id);
+    let of_places = || worker.in_flight.guard(route.name.clone(), None, None, (facts.client, facts.connection_id));
     let guard = guard.or_else(|| limits.has_cluster_places.then(of_places));
     Ok(AuthorizedRequest {
         route,

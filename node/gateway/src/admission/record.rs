@@ -44,6 +44,8 @@ pub(crate) struct AccessRecord {
     /// The issuer and subject of the caller's token: `corp/alice`.
     pub(crate) subject: Option<Arc<str>>,
     pub(crate) key: Option<KeyId>,
+    /// A key that was rejected although its secret was right. Only for the record of failures.
+    pub(crate) invalid_key: Option<KeyId>,
     /// When the key's secret expires, if that is within the notice period.
     pub(crate) key_end: Option<Wall>,
     pub(crate) upstream: Option<Arc<str>>,
@@ -108,6 +110,7 @@ impl AccessRecord {
             consumer: None,
             subject: None,
             key: None,
+            invalid_key: None,
             key_end: None,
             upstream: None,
             was_sent: false,
@@ -148,6 +151,7 @@ impl AccessRecord {
         }
         self.stage = denied.stage;
         self.route = denied.route;
+        self.invalid_key = denied.invalid_key;
         if let Some(identity) = &denied.identity {
             self.identified(worker, identity);
         }

@@ -13,7 +13,7 @@ use super::{
     suspension,
 };
 use crate::{
-    client::in_flight::{Cancellation, unless_cancelled},
+    client::in_flight::{CREDENTIAL_ENDED, unless_cancelled},
     state::{
         filters::ActiveMasks,
         worker::{CurrentView, Worker},
@@ -33,7 +33,6 @@ use tokio::time::Instant;
 
 /// The interval of [`check_running`].
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const CREDENTIAL_ENDED: Rejection = Cancellation::CredentialEnded.rejection();
 /// The request might be permitted, but not in the way that it was prepared. Its client can send it again.
 const OUTDATED: Rejection = Rejection::new(ProblemType::RouteUnavailable, Reason::ChangedWhileWaiting);
 

@@ -4,6 +4,8 @@
 //! once the caller is identified). A rejection is counted if a rule covers its kind ([`count`]): first by this node
 //! alone (`state/rejections.rs`), then by the cluster, as tokens of a limit. The core suspends a caller when its bucket is empty:
 //! see [`machine::suspension`].
+//!
+//! An operator's suspensions are in a second map. They exempt no route, and hold without a lease, like a revocation.
 
 use crate::{
     admission::{facts::AdmissionFacts, record::AccessRecord},
@@ -11,16 +13,18 @@ use crate::{
 };
 use access::{
     Stage,
+    manual_suspension::{self, FoundSuspension},
     problem::{ProblemType, Rejection},
     target::{self, RequestTarget},
 };
 use allowances::TokenResult;
 use http::HeaderMap;
 use machine::{
-    Registry, Wall,
+    Name, Registry, Wall,
     allowance::BucketId,
     cap::SUBJECT_BYTES_MAX,
     member::NodeId,
+    resource::Kind,
     suspension::{Suspended, Suspension},
 };
 use metrics::{counter, gauge};
@@ -52,6 +56,11 @@ pub(crate) fn check_client(
     headers: &HeaderMap,
 ) -> Result<(), Rejection> {
     let registry = &record.snapshot.view.registry;
+    if !registry.manual_suspensions.is_empty() {
+        check_manual(worker, Reason::SuspendedAddress, &|now| {
+            manual_suspension::of_address(registry, facts.client, now)
+        })?;
+    }
     // Without a lease the node does not know whether a suspension still applies.
     if registry.suspensions.is_empty() || !record.has_lease {
         return Ok(());
@@ -84,6 +93,13 @@ pub(crate) fn check_client(
 /// If the caller is suspended and the rule does not exempt the route.
 pub(crate) fn check_caller(worker: &Worker, record: &AccessRecord) -> Result<(), Rejection> {
     let registry = &record.snapshot.view.registry;
+    if !registry.manual_suspensions.is_empty()
+        && let Some(consumer) = &record.consumer
+    {
+        check_manual(worker, Reason::SuspendedConsumer, &|now| {
+            manual_suspension::of_consumer(registry, consumer, now)
+        })?;
+    }
     if registry.suspensions.is_empty() || !record.has_lease {
         return Ok(());
     }
@@ -101,13 +117,26 @@ pub(crate) fn check_caller(worker: &Worker, record: &AccessRecord) -> Result<(),
     Ok(())
 }
 
+/// Rejects the request if `find` has a suspension for the current time.
+#[cold]
+fn check_manual<'r>(
+    worker: &Worker,
+    reason: Reason,
+    find: &dyn Fn(Wall) -> Option<FoundSuspension<'r>>,
+) -> Result<(), Rejection> {
+    let now = worker.shared.clock.presumed();
+    let Some((_, suspension)) = find(now) else { return Ok(()) };
+    let left_ms = suspension.until.0.saturating_sub(now.0);
+    Err(Rejection::new(ProblemType::Suspended, reason).retrying_after(left_ms.div_ceil(1_000)))
+}
+
 /// Rejects the request, unless the suspension has expired or the route is exempt.
 #[cold]
 fn refuse<'r>(
     worker: &Worker,
     record: &'r AccessRecord,
     suspension: &Suspension,
-    route: impl Fn() -> Option<&'r machine::Name>,
+    route: impl Fn() -> Option<&'r Name>,
     reason: Reason,
 ) -> Result<(), Rejection> {
     let now = worker.shared.clock.time().wall;
@@ -188,7 +217,7 @@ pub(crate) fn count(
                 .map(Suspended::Consumer)
                 .or_else(|| record.subject.clone().map(Suspended::Subject)),
         };
-        let Some(who) = who else { continue };
+        let Some(who) = who.filter(|who| may_count(record, who, rejection)) else { continue };
         // One bad key that is sent repeatedly must not get other clients at the same address suspended.
         // That holds only if the credential is the cause: an attacker can add a constant header to any request.
         let is_identified = record.consumer.is_some() || record.subject.is_some();
@@ -196,6 +225,25 @@ pub(crate) fn count(
         let once_per = credential.filter(|_| is_cause && rule.document.per == SuspendedBy::Ip);
         tell(worker, rule, RejectedRequest { who, once_per });
     }
+}
+
+/// Whether a rejection counts against `who`. A suspension applies on every route, and a team decides what its routes
+/// reject. So they count only against the team's own callers, except for a wrong secret, which only the client causes.
+fn may_count(record: &AccessRecord, who: &Suspended, rejection: &Rejection) -> bool {
+    let Some(team) = record.route().and_then(|route| route.team.as_ref()) else { return true };
+    let registry = &record.snapshot.view.registry;
+    let of_caller = match who {
+        Suspended::Key(id) => registry.team_of_key(*id),
+        Suspended::Consumer(consumer) => registry.team_of_consumer(consumer),
+        Suspended::Subject(subject) => {
+            let issuer = subject.split_once('/').and_then(|(issuer, _)| Name::new(issuer).ok());
+            issuer.and_then(|issuer| registry.team_of_document(Kind::Issuer, &issuer))
+        }
+        Suspended::Ipv4(_) | Suspended::Ipv6Network(_) | Suspended::Credential(_) => {
+            return rejection.reason == Reason::WrongSecret;
+        }
+    };
+    of_caller == Some(team)
 }
 
 /// Counts a rejection on this node, and reports to the cluster once a full batch has accumulated.

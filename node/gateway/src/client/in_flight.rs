@@ -2,7 +2,8 @@
 //! invalid: its key, token or client certificate is revoked or expires, the overlap of a rotation ends, or its consumer
 //! is disabled or deleted. A token also ends when its issuer withdraws it or its signing key. A request is also
 //! cancelled when its node is cut off, and so cannot learn of a revocation, or when the cluster may no longer count
-//! its place under a limit on requests in flight.
+//! its place under a limit on requests in flight. So is one whose route stops accepting its team, or whose consumer or
+//! address an operator suspends.
 //!
 //! A worker checks its list when a view with changed keys or consumers is published, before that view counts as
 //! enforced. It checks for expiry and for the lease once a second. Both checks run on the worker's own thread, and a request reads its
@@ -14,7 +15,7 @@
 
 use crate::client::key_use::KeyUses;
 use access::{
-    CredentialRef, KnownToken, ResolvedCredentials,
+    CredentialRef, KnownToken, ResolvedCredentials, manual_suspension,
     problem::{ProblemType, Rejection},
 };
 use machine::{Name, View, Wall};
@@ -23,6 +24,7 @@ use parking_lot::Mutex;
 use reasons::Reason;
 use resources::compile::Compiled;
 use std::{
+    net::IpAddr,
     pin::Pin,
     sync::{
         Arc,
@@ -36,6 +38,9 @@ use tokio::{sync::Notify, time::Instant};
 /// The periodic check is overdue after this long. Less than the shortest fault that cuts a node off.
 const CHECK_OVERDUE: Duration = Duration::from_secs(3);
 
+/// The response to a request whose credential became invalid after it had arrived.
+pub(crate) const CREDENTIAL_ENDED: Rejection = Rejection::new(ProblemType::Unauthenticated, Reason::CredentialEnded);
+
 /// Why a request was cancelled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cancellation {
@@ -43,6 +48,8 @@ pub(crate) enum Cancellation {
     CredentialEnded,
     /// The node is cut off from the cluster.
     LeaseEnded,
+    /// An operator has suspended its consumer or its address, for this long.
+    Suspended { reason: Reason, seconds: u32 },
 }
 
 /// The requests of one worker that a revocation cancels.
@@ -71,6 +78,7 @@ struct TrackedRequest {
     credential: Option<CredentialRef>,
     /// SHA-256 of the client's certificate.
     certificate: Option<[u8; 32]>,
+    client: IpAddr,
     connection: u64,
     /// The number of guards: the request's, and that of its upload, which may outlive the response.
     holders: usize,
@@ -92,9 +100,12 @@ pub(crate) struct RevocationGuard {
 
 impl Cancellation {
     /// The response to a request that has none yet. Its reason is also the one that the access log gives.
-    pub(crate) const fn rejection(self) -> Rejection {
+    pub(crate) fn rejection(self) -> Rejection {
         match self {
-            Self::CredentialEnded => Rejection::new(ProblemType::Unauthenticated, Reason::CredentialEnded),
+            Self::CredentialEnded => CREDENTIAL_ENDED,
+            Self::Suspended { reason, seconds } => {
+                Rejection::new(ProblemType::Suspended, reason).retrying_after(seconds.into())
+            }
             Self::LeaseEnded => Rejection::new(ProblemType::Isolated, Reason::LeaseEnded),
         }
     }
@@ -107,12 +118,13 @@ impl RequestsInFlight {
         route: Name,
         credential: Option<CredentialRef>,
         certificate: Option<[u8; 32]>,
-        connection: u64,
+        (client, connection): (IpAddr, u64),
     ) -> RevocationGuard {
         let place = TrackedRequest {
             route,
             credential,
             certificate,
+            client,
             connection,
             holders: 1,
             cancellation: None,
@@ -146,6 +158,33 @@ impl RequestsInFlight {
             let Some(renewed) = credential.confirmed(view, changed, resolved, now) else { return true };
             *credential = renewed;
             false
+        });
+    }
+
+    /// Cancels the requests whose routes no longer accept the team of their caller.
+    pub(crate) fn check_teams(&self, compiled: &Compiled) {
+        if compiled.has_teams() {
+            self.cancel(Cancellation::CredentialEnded, |place| {
+                let known = place.credential.as_ref().zip(compiled.route_named(&place.route));
+                known.is_some_and(|(credential, route)| !credential.is_of_accepted_team(compiled, route))
+            });
+        }
+    }
+
+    /// Cancels the requests whose address or consumer an operator has suspended.
+    pub(crate) fn check_suspensions(&self, view: &View, now: Wall) {
+        let registry = &view.registry;
+        if registry.manual_suspensions.is_empty() {
+            return;
+        }
+        self.cancel_each(|place| {
+            let consumer = place.credential.as_ref().and_then(CredentialRef::counted_consumer);
+            let (reason, (_, suspension)) = match manual_suspension::of_address(registry, place.client, now) {
+                Some(found) => (Reason::SuspendedAddress, found),
+                None => (Reason::SuspendedConsumer, manual_suspension::of_consumer(registry, consumer?, now)?),
+            };
+            let seconds = u32::try_from(suspension.until.0.saturating_sub(now.0).div_ceil(1_000)).unwrap_or(u32::MAX);
+            Some(Cancellation::Suspended { reason, seconds })
         });
     }
 
@@ -192,12 +231,18 @@ impl RequestsInFlight {
     }
 
     fn cancel(&self, why: Cancellation, mut must_end: impl FnMut(&mut TrackedRequest) -> bool) {
+        self.cancel_each(|place| must_end(place).then_some(why));
+    }
+
+    fn cancel_each(&self, mut cause: impl FnMut(&mut TrackedRequest) -> Option<Cancellation>) {
         let mut list = self.list.lock();
         let mut wakers = Vec::new();
         let before = list.cancelled;
         let mut cancelled = before;
         for place in list.places.iter_mut().flatten() {
-            if place.cancellation.is_none() && must_end(place) {
+            if place.cancellation.is_none()
+                && let Some(why) = cause(place)
+            {
                 place.cancellation = Some(why);
                 cancelled += 1;
                 wakers.extend(place.waker.take());

@@ -144,6 +144,14 @@ pub(super) async fn reach(
         Reason::ConnectRefused
     };
     let mut found = addresses.look_up(&target.host, target.port).await.map_err(refused)?;
+    if let Some(boundary) = &target.boundary {
+        let mut outside = None;
+        found.retain(|address| boundary.check(address.ip()).map_err(|error| outside = Some(error)).is_ok());
+        if let Some(error) = outside.filter(|_| found.is_empty()) {
+            tracing::warn!(target = %target.text, %error, "the target of a team's upstream is refused");
+            return Err(Reason::OutsideTeamTargets);
+        }
+    }
     // Checked here, not only when a file is applied: the owner of a name can point it elsewhere at any time.
     if !may_be_link_local && found.iter().any(|address| is_link_local(address.ip())) {
         found.retain(|address| !is_link_local(address.ip()));

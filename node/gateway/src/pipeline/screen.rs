@@ -47,7 +47,7 @@ pub(crate) fn screen<'r>(
     }
     facts.vary = record.snapshot.plan.compiled.vary(&target.host, &target.path);
     if target.path.starts_with(challenges::PATH)
-        && let Some(answer) = shared.challenges.load().answer(&target.path)
+        && let Some(answer) = shared.challenges.load().answer(&target.host, &target.path)
     {
         return Ok(Screened::Answered(Box::new(answer.map(ResponseBody::text))));
     }

@@ -1,4 +1,4 @@
-//! Decides which requests count as failed, and describes them for the worker's record (`state/failures.rs`).
+//! Decides which requests count as failed or slow, and describes them for the worker's record (`state/failures.rs`).
 
 use super::{context::RequestContext, log_line::scrubbed_path};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
     state::{failures::RequestFailure, worker::RouteState},
 };
 use access::{Stage, credential, problem::ProblemType};
-use machine::Name;
+use machine::{Name, key::Key, resource::Kind};
 use reasons::Reason;
 use resources::document::Destination;
 use std::sync::Arc;
@@ -17,29 +17,55 @@ const TEXT_BYTES_MAX: usize = 256;
 /// A longer method is invalid, but reaches the record over HTTP/2.
 const METHOD_BYTES_MAX: usize = 32;
 
-/// Whether a request that has ended may be a failure. This is all that a successful request pays for the record.
+/// A request that takes this long is recorded even if it succeeds.
+const SLOW_US: u64 = 1_000_000;
+
+/// Whether a request that has ended may be failed or slow. This is all that any other request pays for the record.
 #[inline]
-pub(super) const fn is_suspect(record: &AccessRecord) -> bool {
+pub(super) const fn is_suspect(record: &AccessRecord, now_us: u64) -> bool {
+    may_have_failed(record) || is_slow(record, now_us)
+}
+
+#[inline]
+const fn may_have_failed(record: &AccessRecord) -> bool {
     record.status >= 400 || !record.finished || record.reason.is_some() || record.grpc_status != 0
 }
 
-/// Adds a request to the worker's record if it failed.
+/// A WebSocket is meant to last.
+#[inline]
+const fn is_slow(record: &AccessRecord, now_us: u64) -> bool {
+    now_us.saturating_sub(record.began_us) >= SLOW_US && record.status != 101
+}
+
+/// Adds a request to the worker's record if it failed or was slow.
 #[cold]
 pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
-    let Some(reason) = reason(context) else { return };
+    let failed = may_have_failed(&context.record).then(|| reason(context)).flatten();
+    let Some(reason) = failed.or_else(|| is_slow(&context.record, now_us).then_some(Reason::Slow)) else { return };
     let limit = context.record.limited.rejection.take();
     let RequestContext { facts, record, connection, .. } = &*context;
+    let registry = &record.snapshot.view.registry;
+    let invalid_key = record.invalid_key.and_then(|id| registry.keys.get(&id));
+    // The team of the route reads this record, and must not learn of callers that the route would never accept.
+    let (compiled, route) = (&record.snapshot.plan.compiled, record.route());
+    let invalid_key = invalid_key.filter(|key| route.is_some_and(|it| compiled.accepts_consumer(it, key.consumer())));
+    let consumer = record.consumer.as_ref().or_else(|| invalid_key.map(Key::consumer));
     connection.worker.failures.add(RequestFailure {
         request_id: facts.request_id().into(),
         began_us: record.began_us,
+        answered_us: record.answered_us,
+        decided_us: record.decided_us,
         ended_us: now_us,
+        revision: registry.revision,
         method: cut(&credential::without_secrets(facts.method.as_str()), METHOD_BYTES_MAX),
         scheme: facts.scheme,
         path: cut(&scrubbed_path(context), TEXT_BYTES_MAX),
         route: record.route().map(|route| route.name.clone()),
+        team: route.and_then(|route| registry.team_of_document(Kind::Route, &route.name)).cloned(),
         client: facts.client,
-        consumer: record.consumer.clone(),
-        key: record.key,
+        consumer: consumer.cloned(),
+        consumer_team: consumer.and_then(|name| registry.team_of_consumer(name)).cloned(),
+        key: record.key.or_else(|| invalid_key.map(|key| key.id)),
         subject: record.subject.as_deref().map(|subject| cut(subject, TEXT_BYTES_MAX)),
         status: record.status,
         grpc_status: record.grpc_status,

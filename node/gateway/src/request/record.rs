@@ -41,7 +41,7 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
     if let Some(mut lines) = worker.log.lines() {
         log_line::write(&mut lines, context, now_us);
     }
-    if failure::is_suspect(&context.record) {
+    if failure::is_suspect(&context.record, now_us) {
         failure::keep(context, now_us);
     }
     traces::finish(context, now_us);

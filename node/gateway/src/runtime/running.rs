@@ -269,14 +269,18 @@ impl GatewayHandle {
                 && registry.feature_level == of_before.feature_level
                 && registry.key_sets.ptr_eq(&of_before.key_sets)
                 && (registry.secrets.ptr_eq(&of_before.secrets) || !before.compiled.has_shared_secrets());
+            let has_moved = registry.has_teams() && !registry.owners.ptr_eq(&of_before.owners);
             let may_end = !registry.keys.ptr_eq(&of_before.keys)
                 || !registry.consumers.ptr_eq(&of_before.consumers)
                 || !registry.revocations.ptr_eq(&of_before.revocations)
+                || !registry.manual_suspensions.ptr_eq(&of_before.manual_suspensions)
+                // A route may no longer accept a caller's team.
+                || has_moved || (!has_same_rules && registry.has_teams())
                 // An issuer may no longer be trusted.
                 || (!has_same_rules && !before.compiled.issuers.is_empty());
             let compiled = if !has_same_rules {
                 compile(&running.shared, Arc::clone(&view), Arc::clone(&before.compiled)).await
-            } else if registry.consumers.ptr_eq(&of_before.consumers) {
+            } else if registry.consumers.ptr_eq(&of_before.consumers) && !has_moved {
                 Arc::clone(&before.compiled)
             } else {
                 follow_consumers(Arc::clone(&view), Arc::clone(&before.compiled)).await
@@ -285,7 +289,7 @@ impl GatewayHandle {
             if !has_same_rules || !registry.secrets.ptr_eq(&of_before.secrets) {
                 running.find_credentials(&view, &compiled, &targets).await;
             }
-            if !registry.notes.ptr_eq(&of_before.notes) {
+            if !registry.notes.ptr_eq(&of_before.notes) || registry.has_teams() != of_before.has_teams() {
                 running.shared.challenges.store(Arc::new(AcmeChallenges::of(registry)));
             }
             if !registry.split_returns.ptr_eq(&of_before.split_returns) {
@@ -478,6 +482,11 @@ impl GatewayHandle {
         let RunningGateway { shared, workers, .. } = &**self.running();
         let now = (shared.clock.boot_us(), shared.clock.time().wall);
         FailureReport::search(workers.iter().map(|worker| &worker.failures), filter, now)
+    }
+
+    /// Drops the failed requests of the consumers that this state shows to be erased.
+    pub fn forget_erased(&self, state: &machine::State) {
+        self.running().workers.iter().for_each(|worker| worker.failures.forget_erased(state));
     }
 
     /// The load of each throttled upstream.

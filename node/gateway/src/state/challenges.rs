@@ -28,20 +28,24 @@ pub(crate) const PROTOCOL: &[u8] = b"acme-tls/1";
 /// The responses to the pending challenges.
 #[derive(Default)]
 pub(crate) struct AcmeChallenges {
-    /// HTTP-01 responses, by the token that follows [`PATH`].
-    texts: HashMap<String, Bytes>,
+    /// HTTP-01 responses, by their domain and the token that follows [`PATH`].
+    texts: HashMap<(String, String), Bytes>,
+    /// Whether a response is served only on its domain. A team chooses its CA, and so the tokens. Otherwise the domains
+    /// in `texts` are empty.
+    binds_hosts: bool,
     /// `None` if no TLS-ALPN-01 challenge is pending.
     tls: Option<Arc<ServerConfig>>,
 }
 
 impl AcmeChallenges {
     pub(crate) fn of(registry: &Registry) -> Self {
-        let mut challenges = Self::default();
+        let mut challenges = Self { binds_hosts: registry.has_teams(), ..Self::default() };
         let mut proofs = HashMap::new();
         for answer in acme::challenge_answers(registry) {
             match answer.challenge {
                 AcmeChallenge::Http => {
-                    challenges.texts.insert(answer.token, answer.key_authorization.into());
+                    let key = challenges.key(&answer.domain, &answer.token);
+                    challenges.texts.insert(key, answer.key_authorization.into());
                 }
                 AcmeChallenge::TlsAlpn => match proof(&answer) {
                     Ok(proof) => drop(proofs.insert(answer.domain, Arc::new(proof))),
@@ -62,11 +66,15 @@ impl AcmeChallenges {
     }
 
     /// The response to a request for `path`, or `None` if the path is not a pending challenge.
-    pub(crate) fn answer(&self, path: &str) -> Option<Response<Bytes>> {
-        let text = self.texts.get(path.strip_prefix(PATH)?)?;
+    pub(crate) fn answer(&self, host: &str, path: &str) -> Option<Response<Bytes>> {
+        let text = self.texts.get(&self.key(host, path.strip_prefix(PATH)?))?;
         let mut response = Response::new(text.clone());
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         Some(response)
+    }
+
+    fn key(&self, host: &str, token: &str) -> (String, String) {
+        (if self.binds_hosts { host.to_ascii_lowercase() } else { String::new() }, token.to_owned())
     }
 
     /// The TLS configuration for a client that offers [`PROTOCOL`].

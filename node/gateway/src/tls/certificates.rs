@@ -8,7 +8,7 @@ use crate::{
 };
 use arc_swap::ArcSwap;
 use aws_lc_rs::digest::{self, SHA256};
-use machine::{Name, Registry, Wall, secret};
+use machine::{Name, Registry, Wall, resource::Kind, secret};
 use metrics::gauge;
 use parking_lot::Mutex;
 use resources::{
@@ -40,6 +40,8 @@ struct LastGoodCertificate {
     /// The logged reason why the version last read is not presented, kept so that it is logged once and not at each
     /// check.
     problem: Option<String>,
+    /// Whether a team has it. It is then never the default.
+    is_of_team: bool,
 }
 
 impl ListenerCertificates {
@@ -81,6 +83,10 @@ impl ListenerCertificates {
         for (name, document) in documents {
             let mut kept = before.remove(name).unwrap_or_default();
             kept.check(name, document, registry, source, now);
+            kept.is_of_team = registry.team_of_document(Kind::Certificate, name).is_some();
+            if kept.is_of_team {
+                kept.confine(document);
+            }
             sources.kept.insert(name.clone(), kept);
         }
         let unusable = sources.kept.values().filter(|kept| kept.problem.is_some()).count();
@@ -112,18 +118,31 @@ impl ListenerCertificates {
 
 impl Sources {
     /// Orders the certificates: the cluster's come before the node's own, unless they have expired. The default for
-    /// unmatched names is the first of the node's own.
+    /// unmatched names is the first of the node's own, or else the first that no team has.
     fn chosen(&self, now: Wall) -> CertificatesByName {
         let kept = self.kept.values().filter_map(|kept| kept.certificate.clone());
         let (mut entries, ended): (Vec<_>, Vec<_>) = kept.partition(|certificate| certificate.is_valid_at(now.0));
-        let otherwise = if self.files.shown.is_empty() { 0 } else { entries.len() };
+        let first_file = (!self.files.shown.is_empty()).then_some(entries.len());
         entries.extend(self.files.shown.iter().cloned());
         entries.extend(ended);
+        let of_teams = || self.kept.values().filter(|kept| kept.is_of_team).flat_map(|kept| &kept.certificate);
+        let first_general = || entries.iter().position(|entry| !of_teams().any(|other| Arc::ptr_eq(entry, other)));
+        let otherwise = first_file.or_else(first_general).unwrap_or(entries.len());
         CertificatesByName::new(entries, otherwise)
     }
 }
 
 impl LastGoodCertificate {
+    /// Presents the certificate only for the names of its document, which the planner has checked. A team's CA may have
+    /// added others, and so may an earlier version.
+    fn confine(&mut self, document: &CertificateDocument) {
+        let Some(certificate) = &mut self.certificate else { return };
+        let names = document.own_names(&certificate.names);
+        if names != certificate.names {
+            *certificate = Arc::new(ServerCertificate { names, key: Arc::clone(&certificate.key), ..**certificate });
+        }
+    }
+
     fn check(
         &mut self,
         name: &Name,

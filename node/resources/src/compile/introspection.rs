@@ -1,7 +1,10 @@
 //! Issuers whose tokens are not verified with a key set: they introspect each token, or they sign SAML assertions.
 
 use super::{Compiled, CompiledTarget};
-use crate::document::{self, Target};
+use crate::{
+    document::{self, Target},
+    team::TeamTargets,
+};
 use http::Uri;
 use machine::Name;
 use std::{sync::Arc, time::Duration};
@@ -52,10 +55,11 @@ impl CompiledIntrospection {
         issuer: &Arc<TrustedIssuer>,
         introspection: document::Introspection,
         ca: Option<&str>,
+        team: Option<&Arc<TeamTargets>>,
     ) -> Result<Self, String> {
         let url: Uri = introspection.url.parse().map_err(|_| "introspection.url is not a valid URL")?;
         let server = IntrospectionServer {
-            server: CompiledTarget::with_ca(&Target::of(&url)?, ca)?,
+            server: CompiledTarget::with_ca(&Target::of(&url)?, ca)?.within(team),
             url,
             client_id: introspection.client_id,
             client_secret: introspection.client_secret,

@@ -3,10 +3,10 @@
 use super::{Compiled, CompiledIntrospection};
 use crate::{
     document::{self, Resource, SecretReference, SharedSecret},
-    resource_set,
+    resource_set::{self, ResourceIndex},
 };
 use machine::{Name, Registry, resource::Kind};
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokens::{ClaimPath, IssuerSettings, KeySet, SharedKey, TrustedIssuer};
 use units::Span;
 use zeroize::Zeroizing;
@@ -66,17 +66,20 @@ fn load(secret: &SharedSecret, read: ReadSecret<'_>) -> (Vec<SharedKey>, Vec<Str
 /// Compiles all readable issuers. Tokens of unreadable issuers are rejected.
 pub(super) fn compile_all(
     registry: &Registry,
+    index: &ResourceIndex,
     before: &Compiled,
     unreadable: &mut Vec<String>,
 ) -> (Vec<Arc<TrustedIssuer>>, Vec<Revisions>, Vec<Arc<CompiledIntrospection>>) {
-    let known = |name: &Name| {
-        let index = before.issuers.binary_search_by(|there| there.settings.name.cmp(name)).ok()?;
-        before.issuers.get(index).zip(before.issuer_revisions.get(index))
-    };
+    let known = before.issuers.iter().zip(&before.issuer_revisions);
+    let known: HashMap<&Name, _> = known.map(|known| (&known.0.settings.name, known)).collect();
     let (mut compiled, mut introspections) = (Vec::new(), Vec::new());
-    for (name, document) in registry.documents_of(Kind::Issuer) {
+    let mut documents = Vec::from_iter(registry.documents_of(Kind::Issuer));
+    documents.sort_by_key(|(name, _)| index.teams.of_document(Kind::Issuer, name).is_some());
+    for (name, document) in documents {
         let revisions = (document.revision, registry.key_sets.get(name).map(|key_set| key_set.revision));
-        if let Some((there, of)) = known(name).filter(|(_, (of, _))| *of == revisions) {
+        let team = index.teams.targets_of(Kind::Issuer, name);
+        let is_same = team == before.index.teams.targets_of(Kind::Issuer, name);
+        if let Some((there, of)) = known.get(name).copied().filter(|(_, (of, _))| is_same && *of == revisions) {
             introspections.extend(before.introspection_of(name).cloned());
             compiled.push((Arc::clone(there), of.clone()));
             continue;
@@ -87,7 +90,7 @@ pub(super) fn compile_all(
                 let revisions = (revisions, issuer.shared_secret.take());
                 let (introspection, ca, saml) = (issuer.introspection.take(), issuer.ca.take(), issuer.saml.take());
                 let trusted = Arc::new(TrustedIssuer { settings: settings(name, issuer), keys });
-                let asked = introspection.map(|one| CompiledIntrospection::new(&trusted, one, ca.as_deref()));
+                let asked = introspection.map(|one| CompiledIntrospection::new(&trusted, one, ca.as_deref(), team));
                 let asked = asked.or_else(|| saml.map(|saml| Ok(CompiledIntrospection::saml(&trusted, saml))));
                 match asked.transpose() {
                     Ok(asked) => {

@@ -79,7 +79,8 @@ impl Compiled {
         let schemas = description.and_then(|(kind, name)| find(&all.schemas, &(kind, name.clone())));
         let schemas = schemas.into_iter().map(|((kind, name), schema)| ((*kind, name), schema)).collect();
 
-        let has_policies = self.index.policies.unreadable.is_empty();
+        let team = self.index.teams.of_document(Kind::Route, name);
+        let has_policies = self.index.policies.are_readable_for(team);
         let parts = match (refusal, &self.defaults) {
             (Some(reason), _) => Err(reason.clone()),
             (None, None) => Err("the defaults cannot be read".into()),
@@ -107,13 +108,12 @@ impl Compiled {
         }
         let unset = Defaults::default();
         let inherited = (self.defaults.as_ref().unwrap_or(&unset), &self.default_key_headers);
-        let own = self.index.policies.group(Some(name));
         // An unreadable policy could be a `forbid`, so the others must not lift a mask either.
-        let groups = [&*self.index.policies.general_group, &own];
-        let statements = if has_policies { groups.as_slice() } else { &[] };
+        let groups = if has_policies { self.index.policies.groups(name, team) } else { Vec::new() };
+        let statements = Vec::from_iter(groups.iter().map(Arc::as_ref));
         let environment = self.separates_environments.then(|| route.attributes.get(policy::ENVIRONMENT)).flatten();
-        let compiled = compile_route(number, name, source, inherited, upstream, (statements, environment));
-        CompiledRoute { split, mirror, limits, anonymous_limits, validation, ..compiled }
+        let compiled = compile_route(number, name, source, inherited, upstream, (&statements, environment));
+        CompiledRoute { team: team.cloned(), split, mirror, limits, anonymous_limits, validation, ..compiled }
     }
 }
 
@@ -141,12 +141,12 @@ impl RouteFeatures {
         self.masked.values()
     }
 
-    /// The headers in which any route accepts a key or a token.
+    /// The headers in which any route without a team accepts a key or a token.
     pub(super) fn credential_headers(&self) -> Vec<HeaderName> {
         self.credential_headers.keys().filter_map(|name| HeaderName::try_from(name).ok()).collect()
     }
 
-    /// The query parameters and cookies in which any route accepts a key or a token.
+    /// The query parameters and cookies in which any route without a team accepts a key or a token.
     pub(super) fn credential_places(&self) -> Vec<CredentialPlace> {
         self.credential_places.keys().cloned().collect()
     }
@@ -169,6 +169,10 @@ impl RouteFeatures {
         self.caches = step(self.caches, usize::from(route.cache.is_some()));
         self.cors = step(self.cors, usize::from(route.cors.is_some()));
         self.exchanges = step(self.exchanges, usize::from(matches!(route.destination(), Destination::Exchange(_))));
+        // A team must not change how the credentials of other routes are told apart.
+        if route.team.is_some() {
+            return;
+        }
         for place in route.authenticate.places() {
             match step(self.credential_places.get(place).copied().unwrap_or(0), 1) {
                 0 => self.credential_places.remove(place),

@@ -5,6 +5,7 @@ use super::*;
 use crate::{OwnerClaim, Removal, plan_indexed, route::conditions::ConditionInputs};
 use machine::{
     Tick,
+    owner::Ownable,
     resource::{Change, Document},
 };
 use proptest::{prelude::*, sample::select};
@@ -47,6 +48,7 @@ const OPTIONS: &[&str] = &[
     "mask: [{find: [iban]}]",
     "validate: {body: s0}",
     "key_headers: [X-Key], attributes: {team: a}",
+    "accept_teams: [t0]",
 ];
 const POLICIES: &[&str] = &[
     "permit(principal, action, resource);",
@@ -74,6 +76,8 @@ const OTHERS: &[&str] = &[
     "consumers: {c#: {certificates: ['dns:one']}}",
     "consumers: {c#: {certificates: ['dns:one', 'dns:two']}}",
 ];
+/// Only the compiler gets these: the planner would reject most of what the sequences give to a team.
+const TEAMS: &[&str] = &["teams: {t#: {targets: [a]}}", "teams: {t#: {targets: [b, 10.0.0.0/8]}}"];
 
 #[derive(Clone, Debug)]
 enum SequenceStep {
@@ -82,6 +86,8 @@ enum SequenceStep {
     DeleteConsumer(String),
     /// Writes a document as a newer release might.
     Unreadable(Kind, String),
+    /// Gives a resource to an owner, or to none.
+    Own(Ownable, Option<String>),
 }
 
 /// One section of a file.
@@ -109,6 +115,23 @@ fn step() -> impl Strategy<Value = SequenceStep> {
         4 => named().prop_map(|(kind, name)| SequenceStep::Delete(kind, name)),
         1 => (0..3).prop_map(|number| SequenceStep::DeleteConsumer(format!("c{number}"))),
         1 => named().prop_map(|(kind, name)| SequenceStep::Unreadable(kind, name)),
+    ]
+}
+
+fn step_with_teams() -> impl Strategy<Value = SequenceStep> {
+    let kinds =
+        [(Kind::Route, 'r'), (Kind::Route, 'r'), (Kind::Upstream, 'u'), (Kind::Policy, 'p'), (Kind::Issuer, 'i')];
+    let name = |letter: char, number: u8| Name::new(&format!("{letter}{number}")).unwrap();
+    let resource = prop_oneof![
+        5 => (select(kinds.to_vec()), 0..3_u8).prop_map(move |((kind, letter), number)| Ownable::Document(kind, name(letter, number))),
+        1 => (0..3_u8).prop_map(move |number| Ownable::Consumer(name('c', number))),
+    ];
+    let owner = prop::option::weighted(0.8, (0..2).prop_map(|number| format!("t{number}")));
+    prop_oneof![
+        10 => step(),
+        6 => (resource, owner).prop_map(|(resource, owner)| SequenceStep::Own(resource, owner)),
+        3 => (0..2_u8, select(TEAMS)).prop_map(|(number, text)| SequenceStep::Apply(text.replace('#', &number.to_string()))),
+        1 => (0..2).prop_map(|number| SequenceStep::Delete(Kind::Team, format!("t{number}"))),
     ]
 }
 
@@ -142,19 +165,25 @@ fn force(registry: &mut Registry, step: &SequenceStep) {
         SequenceStep::Unreadable(kind, name) => put(*kind, name, r#"{"paths":["/a"],"newer":1}"#.to_owned()),
         SequenceStep::Delete(kind, name) => drop(registry.documents.remove(&(*kind, Name::new(name).unwrap()))),
         SequenceStep::DeleteConsumer(name) => drop(registry.consumers.remove(name.as_str())),
+        SequenceStep::Own(resource, Some(owner)) => {
+            drop(registry.owners.insert(resource.clone(), Name::new(owner).unwrap()))
+        }
+        SequenceStep::Own(resource, None) => drop(registry.owners.remove(resource)),
     }
 }
 
 /// Everything that requests can observe, without the indexes of routes.
 fn observed(compiled: &Compiled) -> Vec<String> {
-    let upstream = |upstream: &Arc<CompiledUpstream>| (upstream.name.clone(), upstream.revision);
+    let upstream = |upstream: &Arc<CompiledUpstream>| {
+        (upstream.name.clone(), upstream.revision, upstream.targets.first().map(|target| target.boundary.clone()))
+    };
     let route = |route: &Arc<CompiledRoute>| {
         assert!(Arc::ptr_eq(route, &compiled.routes[route.index]));
         let parts: Vec<_> = route.split.iter().chain(&route.mirror).map(|(one, _)| upstream(one)).collect();
         let first = route.upstream.as_ref().map(|first| first.as_ref().map(upstream));
         let schema = route.validation.as_ref().map(|validation| validation.schema.revision);
         let CompiledRoute { name, policies, mask_policies, limits, key_headers, serves_isolated, .. } = &**route;
-        let own = (route.revision(), policies, mask_policies, limits, key_headers, serves_isolated);
+        let own = (route.revision(), &route.team, policies, mask_policies, limits, key_headers, serves_isolated);
         format!("{name} {own:?} {first:?} {parts:?} {schema:?}")
     };
     let mut lines: Vec<String> = compiled.routes.iter().map(route).collect();
@@ -177,6 +206,9 @@ fn observed(compiled: &Compiled) -> Vec<String> {
     let flags = (features.has_cache(), features.has_cors(), features.credential_headers(), compiled.routes.len());
     let upstreams: Vec<_> = compiled.upstreams.iter().map(upstream).collect();
     lines.push(format!("{:?}", (flags, masked, unrouted_masks, unreadable, suspensions, limits, owners, upstreams)));
+    let teams = ["c0", "c1", "c2"].map(|name| compiled.team_of_consumer(&Name::new(name).unwrap()));
+    let issuers = compiled.issuers.iter().map(|issuer| compiled.team_of_document(Kind::Issuer, &issuer.settings.name));
+    lines.push(format!("{teams:?} {:?}", Vec::from_iter(issuers)));
     lines
 }
 
@@ -185,7 +217,7 @@ proptest! {
 
     #[test]
     fn any_sequence_of_changes_compiles_like_a_fresh_start(
-        rounds in prop::collection::vec(prop::collection::vec(step(), 1..4), 1..12),
+        rounds in prop::collection::vec(prop::collection::vec(step_with_teams(), 1..6), 1..16),
     ) {
         let (mut registry, mut compiled) = (base(), Compiled::default());
         for steps in &rounds {
@@ -215,7 +247,7 @@ proptest! {
                 }
                 SequenceStep::Delete(kind, name) => crate::delete(&registry, crate::ResourceKind::Document(*kind), name).ok(),
                 SequenceStep::DeleteConsumer(name) => crate::delete(&registry, crate::ResourceKind::Consumer, name).ok(),
-                SequenceStep::Unreadable(..) => None,
+                SequenceStep::Unreadable(..) | SequenceStep::Own(..) => None,
             };
             registry = registry.preview(&changes.unwrap_or_default(), Tick(0)).unwrap();
         }

@@ -1,10 +1,11 @@
 //! Compiled upstreams, ready for connecting. The connections themselves belong to the workers.
 
-use super::ClientIdentity;
+use super::{ClientIdentity, TargetBoundary};
 use crate::document::{
     Balance, Credentials, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target, TargetLookup, Upstream,
     UpstreamProtocol, UpstreamTarget,
 };
+use crate::team::TeamTargets;
 use http::{HeaderName, HeaderValue, Uri};
 use machine::Name;
 use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs, version};
@@ -123,6 +124,7 @@ pub struct CompiledName {
     fixed_host: Option<HeaderValue>,
     /// The TLS configurations, if the servers use TLS.
     tls: Option<[Arc<ClientConfig>; 2]>,
+    boundary: Option<Arc<TargetBoundary>>,
 }
 
 /// One server of an upstream.
@@ -143,6 +145,8 @@ pub struct CompiledTarget {
     pub tier: usize,
     /// The TLS settings, or `None` for plain text.
     pub tls: Option<TargetTls>,
+    /// The addresses that it may have, if a team's resource names it. Whatever connects to it must check them.
+    pub boundary: Option<Arc<TargetBoundary>>,
 }
 
 /// The TLS settings for a target.
@@ -156,11 +160,16 @@ pub struct TargetTls {
 }
 
 impl CompiledUpstream {
-    /// Compiles the document of an upstream.
+    /// Compiles the document of an upstream. `team` has the targets of its team, if it has one.
     ///
     /// # Errors
     /// Which setting is unusable, and why.
-    pub fn new(name: &Name, revision: u64, upstream: &Upstream) -> Result<Self, String> {
+    pub fn new(
+        name: &Name,
+        revision: u64,
+        upstream: &Upstream,
+        team: Option<&Arc<TeamTargets>>,
+    ) -> Result<Self, String> {
         let client_identity =
             upstream.client_certificate.clone().map(|reference| Arc::new(ClientIdentity::new(reference)));
         let configs = if upstream.targets.iter().any(|one| one.target.tls) {
@@ -175,11 +184,12 @@ impl CompiledUpstream {
         };
         let (mut targets, mut names) = (Vec::new(), Vec::new());
         for UpstreamTarget { target, lookup, weight } in &upstream.targets {
+            let boundary = team.map(|targets| Arc::new(TargetBoundary::new(targets, &target.host)));
             match lookup {
                 None => {
                     let target = CompiledTarget::new(target, *weight, server_name, configs.as_ref())?;
-                    targets
-                        .push(CompiledTarget { authority: fixed_host.clone().unwrap_or(target.authority), ..target });
+                    let authority = fixed_host.clone().unwrap_or(target.authority);
+                    targets.push(CompiledTarget { authority, boundary, ..target });
                 }
                 Some(lookup) => names.push(CompiledName {
                     name: target.host.clone(),
@@ -189,6 +199,7 @@ impl CompiledUpstream {
                     server_name: server_name.map(str::to_owned),
                     fixed_host: fixed_host.clone(),
                     tls: configs.clone().filter(|_| target.tls),
+                    boundary,
                 }),
             }
         }
@@ -258,6 +269,7 @@ impl CompiledName {
         let mut target = CompiledTarget::new(&at, weight, Some(named), self.tls.as_ref())?;
         let own = HeaderValue::from_str(&of(host.to_owned()).authority()).map_err(|error| error.to_string())?;
         target.authority = self.fixed_host.clone().unwrap_or(own);
+        target.boundary.clone_from(&self.boundary);
         Ok(target)
     }
 }
@@ -270,6 +282,12 @@ impl CompiledTarget {
     pub fn with_ca(target: &Target, ca: Option<&str>) -> Result<Self, String> {
         let configs = target.tls.then(|| client_configs(ca, UpstreamProtocol::Http1, None)).transpose()?;
         Self::new(target, 1, None, configs.as_ref())
+    }
+
+    /// Confines the target to the targets of a team, if there is one.
+    #[must_use]
+    pub fn within(self, team: Option<&Arc<TeamTargets>>) -> Self {
+        Self { boundary: team.map(|targets| Arc::new(TargetBoundary::new(targets, &self.host))), ..self }
     }
 
     fn new(
@@ -288,7 +306,16 @@ impl CompiledTarget {
             None => None,
         };
         let authority = HeaderValue::from_str(&target.authority()).map_err(|error| error.to_string())?;
-        Ok(Self { text: target.to_string().into(), host, port: target.port, authority, weight, tier: 0, tls })
+        Ok(Self {
+            text: target.to_string().into(),
+            host,
+            port: target.port,
+            authority,
+            weight,
+            tier: 0,
+            tls,
+            boundary: None,
+        })
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod certificates;
 mod policies;
+mod teams;
 
 pub use certificates::CertificateOwners;
 
@@ -27,6 +28,7 @@ use machine::{
 };
 use policies::PolicyIndex;
 use std::{collections::BTreeSet, fmt, sync::Arc};
+use teams::TeamIndex;
 
 /// The routes and policies of one registry. A clone shares all data.
 #[derive(Clone, Default)]
@@ -35,6 +37,7 @@ pub struct ResourceIndex {
     pub(crate) documents: OrdMap<(Kind, Name), Document>,
     pub(crate) certificates: CertificateOwners,
     pub(crate) policies: PolicyIndex,
+    pub(crate) teams: TeamIndex,
     pub(crate) costs: CostLedger,
     /// By number. A route keeps its number until it is deleted.
     pub(crate) routes: SharedList<IndexedRoute>,
@@ -59,7 +62,7 @@ pub(crate) struct IndexedRoute {
     pub(crate) refusal: Option<Arc<str>>,
 }
 
-/// What differs between two registries.
+/// What differs between two registries. A document also counts as changed if its team has.
 #[derive(Default)]
 pub(crate) struct IndexChanges {
     /// The kinds of the documents that were added, changed or deleted.
@@ -83,6 +86,7 @@ impl ResourceIndex {
 
     pub(crate) fn follow(&mut self, registry: &Registry) -> IndexChanges {
         self.certificates.follow(registry);
+        let mut moved = self.teams.follow(registry);
         let before = std::mem::replace(&mut self.documents, registry.documents.clone());
         let (mut changes, mut policies) = (IndexChanges::default(), Vec::new());
         for difference in before.diff(&registry.documents) {
@@ -91,6 +95,7 @@ impl ResourceIndex {
                 DiffItem::Remove(key, _) => (key, None),
             };
             changes.kinds.insert(*kind);
+            moved.remove(key);
             if matches!(kind, Kind::Schema | Kind::Api) {
                 self.costs.set(key, document.map(DocumentCost::of_description));
             }
@@ -100,11 +105,24 @@ impl ResourceIndex {
                 _ => changes.users.extend(self.users.get(key)),
             }
         }
-        match self.policies.update(&policies) {
-            Some(routes) => changes.routes.extend(routes.iter().filter_map(|route| self.numbers.get(route))),
-            None => changes.affects_all_policies = true,
+        for key @ (kind, name) in &moved {
+            changes.kinds.insert(*kind);
+            match kind {
+                Kind::Route => changes.routes.extend(self.numbers.get(name)),
+                Kind::Policy => policies.push((name, registry.documents.get(key))),
+                _ => changes.users.extend(self.users.get(key)),
+            }
         }
+        let affected = self.policies.update(&policies, &self.teams);
+        let routes = affected.routes.iter().chain(self.teams.documents_of(Kind::Route, &affected.teams));
+        changes.routes.extend(routes.filter_map(|route| self.numbers.get(route)));
+        changes.affects_all_policies = affected.is_everything;
         changes
+    }
+
+    /// The number of a route.
+    pub(crate) fn number_of(&self, route: &Name) -> Option<usize> {
+        self.numbers.get(route).copied()
     }
 
     /// The numbers of all routes.

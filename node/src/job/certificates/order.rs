@@ -62,10 +62,13 @@ pub(super) struct OrderError {
     pub(super) pause: Duration,
 }
 
+/// Gives the client for the next request. An order can take a day, during which a team's targets may shrink.
+pub(super) type ClientSource = Arc<dyn Fn() -> OutboundClient + Send + Sync>;
+
 /// A client for the CA that an order names.
 #[derive(Clone)]
 pub(super) struct AcmeDirectory {
-    client: OutboundClient,
+    client: ClientSource,
     ca: Option<Arc<str>>,
     /// The CA's last `Retry-After`, in seconds. 0 if it sent none.
     pause_s: Arc<AtomicU64>,
@@ -74,7 +77,7 @@ pub(super) struct AcmeDirectory {
 }
 
 impl AcmeDirectory {
-    pub(super) fn new(client: OutboundClient, order: &CertificateOrder, now_ms: u64) -> Self {
+    pub(super) fn new(client: ClientSource, order: &CertificateOrder, now_ms: u64) -> Self {
         let ca = order.ca.as_deref().map(Into::into);
         Self { client, ca, pause_s: Arc::default(), created: (Instant::now(), now_ms) }
     }
@@ -117,7 +120,7 @@ impl AcmeDirectory {
         let (parts, body) = request.into_parts();
         let body = body.collect().await.map_or_else(|never| match never {}, |body| body.to_bytes());
         let request = Request::from_parts(parts, Full::from(body));
-        let mut answer = self.client.send(request, self.ca.as_deref(), ANSWER_BYTES_MAX).await?;
+        let mut answer = (self.client)().send(request, self.ca.as_deref(), ANSWER_BYTES_MAX).await?;
         // instant-acme gets the bounded value: it adds the header to the current time, which panics on overflow.
         let seconds = answer.headers_mut().remove(header::RETRY_AFTER).and_then(|value| self.retry_after_s(&value));
         if let Some(seconds) = seconds {
@@ -407,7 +410,7 @@ mod tests {
     /// A client whose clock shows 2027-01-03T00:00:00Z.
     fn client() -> AcmeDirectory {
         let created = (Instant::now(), 1_798_934_400_000);
-        AcmeDirectory { client: OutboundClient::new(false), ca: None, pause_s: Arc::default(), created }
+        AcmeDirectory { client: Arc::new(|| OutboundClient::new(false)), ca: None, pause_s: Arc::default(), created }
     }
 
     /// An account at a CA that sends these responses in order: status, `Retry-After` and body. `@` is its address.

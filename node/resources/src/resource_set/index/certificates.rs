@@ -21,7 +21,7 @@ impl CertificateOwners {
     }
 
     /// All consumers that list a certificate, by name.
-    pub(crate) fn all(&self, certificate: &str) -> &[Name] {
+    pub fn all(&self, certificate: &str) -> &[Name] {
         self.owners.get(certificate).map_or(&[], Vec::as_slice)
     }
 

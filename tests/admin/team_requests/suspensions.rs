@@ -1,0 +1,54 @@
+//! Manual suspensions on the request path, and the rejections that a team's routes may count.
+
+use super::{Company, shop};
+use tests::{
+    client::get,
+    eventually,
+    json::{list, number},
+    streams::{Backend, Talker},
+};
+
+fn suspend(company: &Company, option: &str, who: &str) {
+    company.ctl.json(["suspensions", "add", option, who, "--for", "1h", "--reason", "ticket 7"]);
+}
+
+#[test]
+fn a_manual_suspension_rejects_on_every_route_and_ends_streams() {
+    let (company, backend) = (Company::start(), Backend::start());
+    company.ctl.apply(&format!("upstreams: {{ main: {{ targets: ['{}'] }} }}", backend.url()));
+    company.route("talk", "policies: off, accept_teams: [shop]");
+    company.shop_route("cart", "authenticate: [api_key, anonymous], policies: off");
+    let keys = ["acme", "buyer"].map(|name| company.key(name));
+    let [mut acme, mut buyer] = keys.each_ref().map(|key| Talker::new(&company.cluster.node(1).gateway, "/talk", key));
+    assert_eq!((acme.talk(), buyer.talk()), (Ok(()), Ok(())));
+
+    suspend(&company, "--consumer", "acme");
+    suspend(&company, "--ip", "127.9.0.0/16");
+    suspend(&company, "--ip", "127.0.0.2");
+    let answer = company.cluster.node(1).client().send(shop("/cart").key(&keys[0]));
+    answer.problem(429, "suspended");
+    assert!((3_500..=3_600).contains(&answer.header("retry-after").unwrap().parse().unwrap()));
+    assert!(acme.talk().is_err());
+    buyer.talk().unwrap();
+    let explained = company.ctl.run(["explain", "--key", &keys[0], "GET", "/talk"]);
+    assert!(explained.stdout.contains("is suspended by an operator"), "{explained}");
+
+    suspend(&company, "--ip", "127.0.0.0/24");
+    assert_eq!([shop("/cart"), get("/unknown")].map(|call| company.status(call)), [429, 429]);
+    assert!(buyer.talk().is_err());
+    for suspension in list(&company.ctl.json(["suspensions", "list"]), "") {
+        company.ctl.json(["suspensions", "lift", &number(suspension, "id").to_string()]);
+    }
+    assert_eq!(company.status(shop("/cart").key(&keys[0])), 200);
+}
+
+#[test]
+fn the_routes_of_a_team_get_only_its_own_callers_suspended() {
+    let company = Company::start();
+    company.ctl.apply("suspensions: { rude: { after: 2/min, of: [forbidden], per: consumer, for: 10min } }");
+    company.shop_route("cart", "");
+    let keys = ["acme", "buyer"].map(|name| company.key(name));
+    let statuses = || keys.each_ref().map(|key| company.status(shop("/cart").key(key)));
+    eventually("the team's consumer is suspended", || (statuses()[1] == 429).then_some(()).ok_or("not yet"));
+    assert_eq!(statuses(), [403, 429]);
+}
