@@ -3,6 +3,7 @@
 use crate::command_line::{ClusterVerb, SettingsSet, SettingsVerb};
 use crate::duration;
 use crate::exit::Failure;
+use crate::file;
 use crate::health;
 use crate::join_tokens;
 use crate::members;
@@ -15,8 +16,11 @@ use proto::admin::{
     ClockRequest, FinalizeUpgradeRequest, GetSettingsRequest, HealthProblem, NodeStatus, PutSettingsRequest,
     StatusRequest, TransferLeaderRequest,
 };
-use proto::{UPKEEP_LEVEL, admin::cluster_client::ClusterClient};
+use proto::{TEAMS_LEVEL, UPKEEP_LEVEL, admin::cluster_client::ClusterClient};
 use serde::Serialize;
+
+/// Larger than the cluster's limit, so that users see the cluster's error message.
+const RULES_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Runs a `cluster` subcommand.
 pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, Failure> {
@@ -77,6 +81,8 @@ struct StatusData {
     term: u64,
     revision: u64,
     cluster: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    name: String,
     feature_level: u32,
     feature_level_max: u32,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -152,6 +158,9 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
     if !reply.cluster.is_empty() {
         pairs.insert(0, ("cluster", reply.cluster.clone()));
     }
+    if !reply.name.is_empty() {
+        pairs.insert(0, ("name", reply.name.clone()));
+    }
     let spares: Vec<&str> = reply.nodes.iter().filter(|node| node.spare).map(|node| node.name.as_str()).collect();
     pairs.extend((!spares.is_empty()).then(|| ("spares", spares.join(", "))));
     let mut blocks = vec![Block::Pairs(pairs), Block::Table(columns, rows, "no nodes")];
@@ -161,6 +170,7 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         term: reply.term,
         revision: reply.revision,
         cluster: reply.cluster,
+        name: reply.name,
         feature_level: reply.feature_level,
         feature_level_max: reply.feature_level_max,
         pending_features: reply.pending_features,
@@ -223,11 +233,15 @@ async fn settings(session: &Session) -> Result<CommandOutput, Failure> {
         learner_expiry_ms: u64,
         voter_timeout_ms: u64,
         audit_entries_max: u64,
+        #[serde(skip_serializing_if = "String::is_empty")]
+        name: String,
+        #[serde(skip_serializing_if = "String::is_empty")]
+        enforced_rules: String,
         revision: u64,
     }
     let call = async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await;
     let reply = session.client.read(call).await?;
-    let pairs = vec![
+    let mut pairs = vec![
         ("voters", reply.voters.to_string()),
         ("learner expiry", duration::text(reply.learner_expiry_ms)),
         (
@@ -237,7 +251,12 @@ async fn settings(session: &Session) -> Result<CommandOutput, Failure> {
         ("audit entries", reply.audit_entries_max.to_string()),
         ("revision", reply.revision.to_string()),
     ];
+    pairs.extend((!reply.name.is_empty()).then(|| ("name", reply.name.clone())));
+    let rules = format!("{} lines: -o json prints them", reply.enforced_rules.lines().count());
+    pairs.extend((!reply.enforced_rules.is_empty()).then_some(("enforced rules", rules)));
     let data = Data {
+        name: reply.name,
+        enforced_rules: reply.enforced_rules,
         voters: reply.voters,
         learner_expiry_ms: reply.learner_expiry_ms,
         voter_timeout_ms: reply.voter_timeout_ms,
@@ -248,7 +267,14 @@ async fn settings(session: &Session) -> Result<CommandOutput, Failure> {
 }
 
 async fn put_settings(session: &Session, set: SettingsSet) -> Result<CommandOutput, Failure> {
-    if set.voter_timeout.is_some_and(|timeout| !timeout.is_zero()) {
+    let enforced_rules = match &set.enforce_rules {
+        Some(path) => Some(rules(path)?),
+        None => set.no_enforce_rules.then(String::new),
+    };
+    session.client.restart();
+    if set.name.is_some() || enforced_rules.is_some() {
+        check_level(session, TEAMS_LEVEL).await?;
+    } else if set.voter_timeout.is_some_and(|timeout| !timeout.is_zero()) {
         check_level(session, UPKEEP_LEVEL).await?;
     }
     let result = session
@@ -260,11 +286,22 @@ async fn put_settings(session: &Session, set: SettingsSet) -> Result<CommandOutp
                 learner_expiry_ms: set.learner_expiry.map(duration::millis),
                 audit_entries_max: set.audit_entries,
                 voter_timeout_ms: set.voter_timeout.map(duration::millis),
+                name: set.name.clone(),
+                enforced_rules: enforced_rules.clone(),
             };
             ClusterClient::new(channel).put_settings(request).await
         })
         .await?;
     Ok(Written::from(result).answer("The settings are changed."))
+}
+
+/// Reads the rules to enforce. An empty file may be a failed checkout, and the cluster would take it for "no rules".
+fn rules(path: &std::path::Path) -> Result<String, Failure> {
+    let (text, name) = file::read_text(path, RULES_BYTES_MAX)?;
+    if text.trim().is_empty() {
+        return Err(Failure::usage(format!("{name} is empty"), "to stop enforcing rules, use --no-enforce-rules"));
+    }
+    Ok(text)
 }
 
 async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {

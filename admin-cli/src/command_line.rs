@@ -1,6 +1,7 @@
 //! The clap definition of the command line: names, arguments and help. Each command is implemented in its noun's file.
 
 mod consumers;
+mod files;
 mod history;
 mod keys;
 mod limits;
@@ -8,9 +9,11 @@ mod nodes;
 mod operators;
 mod requests;
 mod routes;
+mod suspensions;
 mod usage;
 
 pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
+pub use files::{Apply, Diff, OwnerArgs, ResourceFiles, Validate};
 pub use history::{HistoryQuery, Rollback};
 pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
 pub use limits::{InFlightAmount, LimitGrant, LimitOverride, LimitReport, LimitTakeBack, LimitUsage, LimitsVerb};
@@ -20,6 +23,7 @@ pub use nodes::{
 pub use operators::{NewCertificate, OperatorsVerb};
 pub use requests::RequestsVerb;
 pub use routes::RoutesVerb;
+pub use suspensions::AddSuspension;
 pub use usage::{CorrectRecord, RecordsQuery, UsageVerb};
 
 use crate::render::Format;
@@ -93,6 +97,9 @@ pub enum AdminCommand {
     /// Manage cluster members.
     #[command(subcommand)]
     Members(MembersVerb),
+    /// List contexts, and choose the one that commands use.
+    #[command(subcommand)]
+    Contexts(ContextsVerb),
     /// Log in through an identity provider and save the certificate in the context.
     Login,
     /// Manage operators, who administer the cluster.
@@ -155,6 +162,9 @@ pub enum AdminCommand {
     /// Manage callers that are suspended after too many rejected requests.
     #[command(subcommand)]
     Suspensions(SuspensionsVerb),
+    /// Manage the territories of teams.
+    #[command(subcommand)]
+    Teams(ResourceVerb),
     /// Apply resource files atomically, in one revision.
     Apply(Apply),
     /// Show what applying resource files would change.
@@ -191,6 +201,18 @@ pub enum AdminCommand {
     Man {
         /// Folder for the pages. It is created if necessary.
         folder: std::path::PathBuf,
+    },
+}
+
+/// `contexts`.
+#[derive(Debug, Subcommand)]
+pub enum ContextsVerb {
+    /// List the contexts in $QUORATE_HOME/contexts. Needs no cluster.
+    List,
+    /// Use this context for commands without --context and $QUORATE_CONTEXT.
+    Use {
+        /// Name of the context.
+        name: String,
     },
 }
 
@@ -301,7 +323,7 @@ pub enum CertsVerb {
     },
 }
 
-/// `routes`, `upstreams`, `issuers`, `schemas`, `apis`, `certificates`.
+/// `routes`, `upstreams`, `issuers`, `schemas`, `apis`, `certificates`, `teams`.
 #[derive(Debug, Subcommand)]
 pub enum ResourceVerb {
     /// List all resources of this kind.
@@ -396,6 +418,8 @@ pub struct PoliciesTest {
 pub enum SuspensionsVerb {
     /// List suspended callers, with the start, reason and end of each suspension.
     List,
+    /// Suspend a consumer or a network. Every node rejects it when the command returns.
+    Add(AddSuspension),
     /// Lift a suspension. It has ended on every node when the command returns.
     Lift {
         /// ID of the suspension, as shown by `list`.
@@ -404,67 +428,6 @@ pub enum SuspensionsVerb {
     /// Manage suspension rules.
     #[command(subcommand)]
     Rules(ResourceVerb),
-}
-
-/// The resource files that a command reads.
-#[derive(Args, Debug)]
-pub struct ResourceFiles {
-    /// Resource file (YAML or JSON), a folder of resource files, or `-` for standard input. Multiple files are read as
-    /// one.
-    #[arg(short, long = "file", value_name = "FILE|FOLDER", required = true)]
-    pub files: Vec<PathBuf>,
-}
-
-/// On whose behalf resource files are applied.
-#[derive(Args, Debug)]
-pub struct OwnerArgs {
-    /// Apply the files as this team, which then owns their resources. Changing a resource of another owner fails.
-    #[arg(long, value_name = "TEAM", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    pub owner: Option<String>,
-    /// Take over the resources in the files that have another owner. Without --owner, they then have none.
-    #[arg(long)]
-    pub take_over: bool,
-}
-
-/// `apply`.
-#[derive(Args, Debug)]
-pub struct Apply {
-    /// The resource files.
-    #[command(flatten)]
-    pub files: ResourceFiles,
-    /// The owner.
-    #[command(flatten)]
-    pub owner: OwnerArgs,
-    /// Delete the owner's resources that are not in the files; without --owner, those that have no owner. Deleting more
-    /// than half of them, of their routes or of their keys requires --yes or confirmation on a terminal. With --owner, so does
-    /// deleting any valid key.
-    #[arg(long)]
-    pub prune: bool,
-    /// Show the changes without applying them, like `diff`.
-    #[arg(long)]
-    pub dry_run: bool,
-}
-
-/// `diff`.
-#[derive(Args, Debug)]
-pub struct Diff {
-    /// The resource files.
-    #[command(flatten)]
-    pub files: ResourceFiles,
-    /// The owner.
-    #[command(flatten)]
-    pub owner: OwnerArgs,
-    /// Include the deletions that `apply --prune` would make.
-    #[arg(long)]
-    pub prune: bool,
-}
-
-/// `validate`.
-#[derive(Args, Debug)]
-pub struct Validate {
-    /// The resource files.
-    #[command(flatten)]
-    pub files: ResourceFiles,
 }
 
 /// `explain`.
@@ -507,7 +470,7 @@ pub struct Audit {
     /// Show only changes made by this operator.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub actor: String,
-    /// Show only entries whose subject contains this text, such as `policy/readers` or a key's id.
+    /// Show only entries whose subject or consumer contains this text, such as `policy/readers` or a key's id.
     #[arg(long, value_name = "TEXT")]
     pub subject: Option<String>,
     /// Stream new entries as they are written, one per line.

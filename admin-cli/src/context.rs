@@ -1,6 +1,7 @@
 //! Contexts: a cluster, its addresses and an operator's credentials. Finds, reads and writes context files. Connecting
 //! is in `client.rs`.
 
+pub mod choice;
 mod voters;
 
 pub use voters::keep_voters;
@@ -105,7 +106,8 @@ pub enum TrustChange {
 }
 
 impl Context {
-    /// Finds and reads a context. `chosen` is a path or a name; `None` selects the only or the default context.
+    /// Finds and reads a context. `chosen` is a path or a name; `None` selects that of `contexts use`, or else the only
+    /// or the default context.
     pub fn load(chosen: Option<&str>) -> Result<Self, Failure> {
         Self::read(&find(chosen, contexts_dir().as_deref())?)
     }
@@ -306,6 +308,10 @@ fn find(chosen: Option<&str>, dir: Option<&Path>) -> Result<PathBuf, Failure> {
     }
     let hint = "name one with --context FILE or QUORATE_CONTEXT; `quorate init` and `quorate dev` write one";
     let Some(dir) = dir else { return Err(Failure::usage("no context is given", hint)) };
+    if let Some(used) = choice::used(dir)? {
+        let gone = |failure: Failure| failure.with_hint("choose another with `quoratectl contexts use NAME`");
+        return find(Some(&used), Some(dir)).map_err(gone);
+    }
     match names(dir).as_slice() {
         [] => Err(Failure::usage(format!("no context is given and none is in {}", dir.display()), hint)),
         [only] => Ok(dir.join(format!("{only}.toml"))),

@@ -31,6 +31,8 @@ struct RevisionData {
     actor: Option<String>,
     action: Option<String>,
     rollback_of: Option<u64>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    message: String,
     changes: Vec<ResourceChange>,
     changes_count: u64,
 }
@@ -61,8 +63,11 @@ pub async fn show(session: &Session, query: HistoryQuery) -> Result<CommandOutpu
         ([], Some((revision, at))) => vec![Block::Text(format!("no changes since revision {revision} ({at})"))],
         ([], None) => vec![Block::Text("no history yet: run `quoratectl cluster finalize-upgrade`".to_owned())],
         (revisions, _) if brief => {
-            let rows = revisions.iter().map(RevisionData::row).collect();
-            vec![Block::Table(vec!["REVISION", "AT", "ACTOR", "CHANGES"], rows, "")]
+            let has_messages = revisions.iter().any(|one| !one.message.is_empty());
+            let rows = revisions.iter().map(|one| one.row(has_messages)).collect();
+            let mut columns = vec!["REVISION", "AT", "ACTOR", "CHANGES"];
+            columns.extend(has_messages.then_some("MESSAGE"));
+            vec![Block::Table(columns, rows, "")]
         }
         (revisions, _) => revisions.iter().flat_map(RevisionData::blocks).collect(),
     };
@@ -128,7 +133,10 @@ impl RevisionData {
         let at = self.at.as_deref().unwrap_or("-");
         let actor = self.actor.as_ref().map(|actor| format!(" by {actor}")).unwrap_or_default();
         let undone = self.rollback_of.map(|undone| format!(", rollback of revision {undone}")).unwrap_or_default();
-        let mut blocks = vec![Block::Text(format!("Revision {} at {at}{actor}{undone}", self.revision))];
+        let mut heading = format!("Revision {} at {at}{actor}{undone}", self.revision);
+        // Indented, so that no line of it can pass for a heading or a change.
+        heading.extend(self.message.lines().flat_map(|line| ["\n    ", line]));
+        let mut blocks = vec![Block::Text(heading)];
         blocks.extend(self.changes.iter().map(resource_file::change_block));
         let more = self.changes_count.saturating_sub(count(self.changes.len()));
         let rest = format!("and {more} more: `quoratectl history --revision {}` shows all", self.revision);
@@ -136,28 +144,30 @@ impl RevisionData {
         blocks
     }
 
-    fn row(&self) -> Vec<String> {
+    fn row(&self, has_messages: bool) -> Vec<String> {
         let named = self.changes.iter().take(NAMED_MAX);
         let named: Vec<String> = named.map(|one| format!("{} {}/{}", one.action, one.kind, one.name)).collect();
         let more = present(self.changes_count.saturating_sub(count(named.len())));
         let more = more.map(|more| format!(" and {more} more")).unwrap_or_default();
         let undone = self.rollback_of.map(|undone| format!(" (rollback of revision {undone})")).unwrap_or_default();
         let cell = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
-        vec![
+        let mut row = vec![
             self.revision.to_string(),
             cell(&self.at),
             cell(&self.actor),
             format!("{}{more}{undone}", named.join(", ")),
-        ]
+        ];
+        row.extend(has_messages.then(|| self.message.lines().next().unwrap_or("-").to_owned()));
+        row
     }
 }
 
 impl From<RevisionInfo> for RevisionData {
     fn from(info: RevisionInfo) -> Self {
-        let RevisionInfo { revision, at_ms, actor, action, rollback_of, changes, changes_count } = info;
+        let RevisionInfo { revision, at_ms, actor, action, rollback_of, changes, changes_count, message } = info;
         let [actor, action] = [actor, action].map(|text| Some(text).filter(|text| !text.is_empty()));
         let (at, rollback_of) = (moment::text(at_ms), present(rollback_of));
-        Self { revision, at, actor, action, rollback_of, changes, changes_count }
+        Self { revision, at, actor, action, rollback_of, message, changes, changes_count }
     }
 }
 

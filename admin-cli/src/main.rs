@@ -69,11 +69,15 @@ fn main() -> ExitCode {
         Err(error) => return misused(error),
     };
     let printer = Printer::new(line.global.output);
+    let keeps_one_for_differences = matches!(&line.command, AdminCommand::Diff(diff) if diff.exit_code);
     match run(line, printer) {
         Ok(()) => ExitCode::SUCCESS,
+        // The differences are printed, and are no error.
+        Err(failure) if failure.kind == resource_file::DIFFERS => ExitCode::from(failure.exit as u8),
         Err(failure) => {
             printer.failure(&failure);
-            ExitCode::from(failure.exit as u8)
+            let is_ambiguous = keeps_one_for_differences && failure.exit == Exit::Refused;
+            ExitCode::from(if is_ambiguous { Exit::Usage } else { failure.exit } as u8)
         }
     }
 }
@@ -91,6 +95,9 @@ fn run(line: CommandLine, printer: Printer) -> Result<(), Failure> {
         return written.map_err(|error| {
             Failure::usage(format!("cannot write man pages into {}: {error}", folder.display()), "name another folder")
         });
+    }
+    if let AdminCommand::Contexts(verb) = command {
+        return printer.answer(&context::choice::run(verb, global.context)?);
     }
     if let AdminCommand::Snapshot(SnapshotVerb::Inspect { file }) = command {
         return snapshot::inspect(&file, printer);
@@ -144,8 +151,9 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
         AdminCommand::Schemas(verb) => resources::run(session, KindArg::Schema, verb).await?,
         AdminCommand::Apis(verb) => resources::run(session, KindArg::Api, verb).await?,
         AdminCommand::Certificates(verb) => resources::run(session, KindArg::Certificate, verb).await?,
+        AdminCommand::Teams(verb) => resources::run(session, KindArg::Team, verb).await?,
         AdminCommand::Apply(apply) => resource_file::apply(session, apply).await?,
-        AdminCommand::Diff(diff) => resource_file::diff(session, diff).await?,
+        AdminCommand::Diff(diff) => return resource_file::diff(session, diff).await,
         AdminCommand::Export { revision } => return resource_file::export(session, revision).await,
         AdminCommand::History(query) => history::show(session, query).await?,
         AdminCommand::Rollback(rollback) => history::rollback(session, rollback).await?,
@@ -168,6 +176,7 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
         // Handled in `run`, because these need no cluster or no certificate.
         AdminCommand::Completions { .. }
         | AdminCommand::Man { .. }
+        | AdminCommand::Contexts(_)
         | AdminCommand::Login
         | AdminCommand::Snapshot(SnapshotVerb::Inspect { .. }) => return Ok(()),
     };
@@ -232,6 +241,7 @@ fn tip(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> Option
         "apis",
         "suspensions",
         "certificates",
+        "teams",
     ];
     match error.kind() {
         ErrorKind::InvalidSubcommand

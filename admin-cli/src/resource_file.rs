@@ -3,6 +3,8 @@
 
 mod attached;
 mod folder;
+mod markdown;
+mod watch;
 
 use crate::command_line::{Apply, Diff, OwnerArgs, ResourceFiles, Validate};
 use crate::exit::{Exit, Failure};
@@ -13,12 +15,16 @@ use crate::resources::resources;
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::{
-    self, AccessChange, ApplyReply, ApplyRequest, ExportRequest, ExportRevisionRequest, Place, ResourceChange,
-    ValidateRequest,
+    self, AccessChange, ApplyReply, ApplyRequest, ExportRequest, ExportRevisionRequest, FileVariable, Place,
+    ResourceChange, ValidateRequest,
 };
 use serde::Serialize;
 use std::path::PathBuf;
+use units::variables::FileVariables;
+use watch::{TrafficWatch, WatchData};
 
+/// The type of the failure with which `diff --exit-code` ends if there are differences.
+pub const DIFFERS: &str = "differs";
 /// Larger than the cluster's limit, so that users see the cluster's error message.
 const FILES_BYTES_MAX: u64 = 65 * 1024 * 1024;
 /// Maximum resources named in a confirmation prompt; the rest are only counted.
@@ -32,6 +38,8 @@ struct ApplyData {
     warnings: Vec<Place>,
     #[serde(flatten)]
     written: Written,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    watch: Option<WatchData>,
 }
 
 #[derive(Serialize)]
@@ -41,13 +49,21 @@ struct DiffData {
     warnings: Vec<Place>,
     access: Vec<AccessChange>,
     access_notes: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    violations: Vec<Place>,
 }
 
 /// Applies files.
 pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Failure> {
     let request = request(session, &apply.files, &apply.owner, apply.prune).await?;
+    let request = ApplyRequest { message: apply.message.unwrap_or_default(), ..request };
+    if !request.message.is_empty() || apply.watch.is_some() {
+        crate::cluster::check_level(session, proto::TEAMS_LEVEL).await?;
+    }
     if apply.dry_run {
-        return shown(compare(session, request).await?);
+        let mut reply = compare(session, request).await?;
+        let refusal = refusal(&mut reply);
+        return ended(session, shown(reply)?, refusal);
     }
     let mut deletions_agreed = if session.yes { u64::MAX } else { 0 };
     // The user agrees to the deletions at this revision. At a later one, the same files can delete other resources.
@@ -65,6 +81,10 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
     let owner = apply.owner.owner.map(|owner| format!(" --owner {owner}")).unwrap_or_default();
     let check = format!("quoratectl diff{}{owner} (no changes: it was applied)", arguments(&apply.files));
     let request = ApplyRequest { deletions_agreed, delete_credit: session.yes, ..request };
+    let watch = match apply.watch {
+        Some(time) => Some(TrafficWatch::begin(session, time).await?),
+        None => None,
+    };
     let reply = session
         .client
         .write(&check, async |channel, mut write| {
@@ -73,11 +93,34 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
             resources(channel).apply(request).await
         })
         .await?;
-    applied(reply)
+    let Some(watch) = watch else { return applied(reply) };
+    let interruption = watch::interruption();
+    // People see the changes at once. Programs get one document at the end.
+    if session.printer.format() == Format::Table {
+        session.printer.answer(&applied(reply.clone())?)?;
+    }
+    let (data, notices, failure) = watch.follow(session, &reply, interruption).await;
+    let output = match session.printer.format() {
+        Format::Table => CommandOutput::new((), data.blocks()).with_notices(notices),
+        _ => applied_and_watched(reply, Some(data))?,
+    };
+    ended(session, output, failure)
+}
+
+/// Returns an output, or prints it before a failure.
+fn ended(session: &Session, output: CommandOutput, failure: Option<Failure>) -> Result<CommandOutput, Failure> {
+    match failure {
+        Some(failure) => session.printer.answer(&output).and(Err(failure)),
+        None => Ok(output),
+    }
 }
 
 /// The output for changes that were applied.
 pub fn applied(reply: ApplyReply) -> Result<CommandOutput, Failure> {
+    applied_and_watched(reply, None)
+}
+
+fn applied_and_watched(reply: ApplyReply, watch: Option<WatchData>) -> Result<CommandOutput, Failure> {
     let written = Written::from_answer(reply.result)?;
     let rows: Vec<Vec<String>> = reply
         .changes
@@ -88,7 +131,7 @@ pub fn applied(reply: ApplyReply) -> Result<CommandOutput, Failure> {
     people.push(Block::Text(written.sentence()));
     let mut notices = warnings(&reply.warnings);
     notices.extend(written.notices());
-    let data = ApplyData { changes: reply.changes, warnings: reply.warnings, written };
+    let data = ApplyData { changes: reply.changes, warnings: reply.warnings, written, watch };
     Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
@@ -109,8 +152,33 @@ fn question(gone: &[ResourceChange]) -> String {
 }
 
 /// Shows what applying files would change.
-pub async fn diff(session: &Session, diff: Diff) -> Result<CommandOutput, Failure> {
-    shown(compare(session, request(session, &diff.files, &diff.owner, diff.prune).await?).await?)
+pub async fn diff(session: &Session, diff: Diff) -> Result<(), Failure> {
+    if diff.markdown && session.printer.format() != Format::Table {
+        return Err(Failure::usage("--markdown and --output exclude each other", ""));
+    }
+    let planned = async { compare(session, request(session, &diff.files, &diff.owner, diff.prune).await?).await };
+    let mut reply = match planned.await {
+        // The comment must not stay empty, or keep the text of an earlier commit.
+        Err(failure) if diff.markdown => return session.printer.raw(&markdown::failure(&failure)).and(Err(failure)),
+        planned => planned?,
+    };
+    let differs = (diff.exit_code && !reply.changes.is_empty()).then(|| Failure::new(Exit::Refused, DIFFERS, "", ""));
+    let failure = refusal(&mut reply).or(differs);
+    if diff.markdown {
+        session.printer.raw(&markdown::comment(&reply))?;
+    } else {
+        session.printer.answer(&shown(reply)?)?;
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+/// The failure for a dry run whose change violates the cluster's rules. It takes their lines from the warnings.
+fn refusal(reply: &mut ApplyReply) -> Option<Failure> {
+    reply.warnings.retain(|warning| !reply.violations.contains(warning));
+    let message = "the cluster would reject this change, because it violates enforced rules";
+    let hint = "correct the files, or ask an admin to change the rules";
+    let failure = Failure::new(Exit::Refused, "violates_rules", message, hint);
+    (!reply.violations.is_empty()).then(|| Failure { places: reply.violations.clone(), ..failure })
 }
 
 /// Reads the files of an `apply` or a `diff`.
@@ -120,14 +188,30 @@ async fn request(
     owner: &OwnerArgs,
     prune: bool,
 ) -> Result<ApplyRequest, Failure> {
-    let files = read(&files.files)?;
-    session.client.restart();
+    let (files, variables) = read_with_variables(session, files).await?;
     if owner.owner.is_some() {
         // A node of an older release would ignore the owner, and prune the resources of all teams.
         crate::cluster::check_level(session, proto::OWNERS_LEVEL).await?;
     }
     let (owner, take_over) = (owner.owner.clone().unwrap_or_default(), owner.take_over);
-    Ok(ApplyRequest { files, prune, owner, take_over, ..ApplyRequest::default() })
+    let (fill_variables, variables) = (variables.is_some(), variables.unwrap_or_default());
+    Ok(ApplyRequest { files, prune, owner, take_over, variables, fill_variables, ..ApplyRequest::default() })
+}
+
+/// Reads files, and their variables if any option names some. The cluster fills them in.
+async fn read_with_variables(
+    session: &Session,
+    files: &ResourceFiles,
+) -> Result<(Vec<admin::ResourceFile>, Option<Vec<FileVariable>>), Failure> {
+    let variables = FileVariables::from_options(&files.variable_files, &files.variables)
+        .map_err(|message| Failure::usage(message, ""))?;
+    let files = read_filling(&files.files, variables.as_ref())?;
+    session.client.restart();
+    let Some(variables) = variables else { return Ok((files, None)) };
+    // A node of an older release would store `${NAME}` as text.
+    crate::cluster::check_level(session, proto::TEAMS_LEVEL).await?;
+    let pairs = variables.pairs().map(|(name, value)| FileVariable { name: name.clone(), value: value.clone() });
+    Ok((files, Some(pairs.collect())))
 }
 
 /// Prints all resources. Table and YAML output print the cluster's text with its revision; JSON output converts that
@@ -178,13 +262,13 @@ pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOu
         resources: u32,
         warnings: Vec<Place>,
     }
-    let files = read(&validate.files.files)?;
-    session.client.restart();
+    let (files, variables) = read_with_variables(session, &validate.files).await?;
     let checked = match files.as_slice() {
         [only] => only.name.clone(),
         several => format!("{} files", several.len()),
     };
-    let request = ValidateRequest { files };
+    let request =
+        ValidateRequest { files, fill_variables: variables.is_some(), variables: variables.unwrap_or_default() };
     let reply = session.client.read(async |channel| resources(channel).validate(request.clone()).await).await?;
     let noun = if reply.resources == 1 { "resource" } else { "resources" };
     let text = format!("{checked}: {} {noun}, no errors.", reply.resources);
@@ -194,20 +278,28 @@ pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOu
 
 /// Reads the given files and the resource files in the given folders.
 pub fn read(files: &[PathBuf]) -> Result<Vec<admin::ResourceFile>, Failure> {
+    read_filling(files, None)
+}
+
+/// `variables` fill the paths of attached files.
+fn read_filling(files: &[PathBuf], variables: Option<&FileVariables>) -> Result<Vec<admin::ResourceFile>, Failure> {
     let mut left = FILES_BYTES_MAX;
     let mut read = Vec::new();
     for path in folder::files(files)? {
         let (text, name) = file::read_text(&path, left)?;
         left = left.saturating_sub(text.len() as u64);
-        let attached = attached::read(&path, &text, &mut left)?;
+        let attached = attached::read(&path, &text, variables, &mut left)?;
         read.push(admin::ResourceFile { name, text, attached });
     }
     Ok(read)
 }
 
-/// Formats the files as `-f` arguments.
+/// Formats the files and their variables as arguments, without the values.
 fn arguments(files: &ResourceFiles) -> String {
-    files.files.iter().map(|path| format!(" -f {}", path.display())).collect()
+    let paths = files.files.iter().map(|path| format!(" -f {}", path.display()));
+    let variable_files = files.variable_files.iter().map(|path| format!(" --var-file {}", path.display()));
+    let names = files.variables.iter().filter_map(|pair| Some(format!(" --var {}=…", pair.split_once('=')?.0)));
+    paths.chain(variable_files).chain(names).collect()
 }
 
 /// Plans a request without applying it, and reports which consumers gain or lose access.
@@ -237,6 +329,7 @@ pub fn shown(reply: ApplyReply) -> Result<CommandOutput, Failure> {
         changes: reply.changes,
         access: reply.access,
         access_notes: reply.access_notes,
+        violations: reply.violations,
     };
     Ok(CommandOutput::new(data, people).with_notices(notices))
 }
@@ -250,7 +343,8 @@ pub fn change_block(change: &ResourceChange) -> Block {
 fn access_text(access: &[AccessChange]) -> String {
     let mut lines = Vec::new();
     for change in access {
-        let AccessChange { consumer, route, gains, loses, depends, policies } = change;
+        let AccessChange { consumer, route, gains, loses, depends, policies, anyone } = change;
+        let consumer = if *anyone { "anyone, without a credential," } else { consumer.as_str() };
         let by = match policies.as_slice() {
             [] => String::new(),
             [only] => format!(" (policy {only})"),
@@ -290,6 +384,7 @@ mod tests {
             loses: methods(&["POST", "PUT"]),
             depends: Vec::new(),
             policies: methods(&["readers"]),
+            anyone: false,
         };
         let open = AccessChange { gains: Vec::new(), loses: Vec::new(), depends: methods(&["GET"]), ..change.clone() };
         assert_eq!(

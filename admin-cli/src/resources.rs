@@ -43,6 +43,8 @@ pub enum KindArg {
     Suspension,
     /// A TLS certificate presented to clients.
     Certificate,
+    /// A team's territory.
+    Team,
 }
 
 impl KindArg {
@@ -59,6 +61,7 @@ impl KindArg {
             Self::Api => "api",
             Self::Suspension => "suspension",
             Self::Certificate => "certificate",
+            Self::Team => "team",
         }
     }
 
@@ -75,6 +78,7 @@ impl KindArg {
             Self::Api => "apis",
             Self::Suspension => "suspensions",
             Self::Certificate => "certificates",
+            Self::Team => "teams",
         }
     }
 
@@ -103,6 +107,12 @@ impl KindArg {
             Self::Api => &[("OPENAPI", "openapi", "-")],
             Self::Suspension => &[("AFTER", "after", "-"), ("OF", "of", "-"), ("PER", "per", "-"), ("FOR", "for", "-")],
             Self::Issuer => &[("ISSUER", "issuer", "-")],
+            Self::Team => &[
+                ("HOSTS", "hosts", "-"),
+                ("PREFIXES", "prefixes", "-"),
+                ("TARGETS", "targets", "-"),
+                ("USES", "uses", "-"),
+            ],
             // See [`CertificateData`].
             Self::Certificate => &[],
         }
@@ -264,6 +274,7 @@ pub fn listed(kind: KindArg, resources: Vec<ResourceInfo>, wide: bool) -> Result
         KindArg::Issuer => "no issuers",
         KindArg::Schema => "no schemas",
         KindArg::Api => "no APIs",
+        KindArg::Team => "no teams",
         KindArg::Suspension => "no suspension rules",
         KindArg::Certificate => "no certificates other than the nodes' certificate files",
     };

@@ -6,6 +6,11 @@ use crate::confirm;
 use crate::context::Context;
 use crate::exit::Failure;
 use crate::render::Printer;
+use proto::admin::{StatusRequest, cluster_client::ClusterClient};
+use std::time::Duration;
+
+/// How long a question waits for the cluster's name.
+const NAME_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One invocation, ready to call the cluster.
 pub struct Session {
@@ -34,10 +39,26 @@ impl Session {
         confirm::asks(self.yes)
     }
 
-    /// Prompts the user, if there is one. Time spent at the prompt does not count against the timeout.
+    /// Prompts the user, if there is one, and names the cluster. Time spent at the prompt does not count against the
+    /// timeout.
     pub fn confirm(&self, question: &str) -> Result<(), Failure> {
-        confirm::confirm(self.yes, &self.printer, question)?;
+        let name = self.asks().then(|| self.cluster_name()).flatten();
+        let cluster = name.map(|name| format!("Cluster {name}: ")).unwrap_or_default();
+        confirm::confirm(self.yes, &self.printer, &format!("{cluster}{question}"))?;
         self.client.restart();
         Ok(())
+    }
+
+    /// `None` if the cluster has no name, or does not tell it in time. A prompt blocks this thread's runtime, so the
+    /// call has a thread of its own.
+    fn cluster_name(&self) -> Option<String> {
+        let client = AdminClient::new(&self.context, self.client.endpoints(), NAME_TIMEOUT, WriteSettings::default());
+        let client = client.ok()?;
+        let ask = move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+            let call = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
+            Some(runtime.block_on(client.read(call)).ok()?.name).filter(|name| !name.is_empty())
+        };
+        std::thread::Builder::new().spawn(ask).ok()?.join().ok()?
     }
 }

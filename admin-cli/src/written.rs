@@ -10,6 +10,8 @@ use serde::Serialize;
 pub struct Written {
     /// The cluster revision that includes the write.
     pub revision: u64,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    cluster_name: String,
     fence: Vec<FenceNode>,
     elapsed_ms: u64,
     /// Follow-up advice from the cluster.
@@ -33,20 +35,22 @@ impl Written {
     /// Summarizes the result in one sentence.
     pub fn sentence(&self) -> String {
         let took = format!("({} ms)", self.elapsed_ms);
+        let of = if self.cluster_name.is_empty() { "" } else { " of " };
+        let revision = format!("Revision {}{of}{}", self.revision, self.cluster_name);
         if self.fence.is_empty() {
-            return format!("Revision {}, committed; did not wait for the nodes {took}.", self.revision);
+            return format!("{revision}, committed; did not wait for the nodes {took}.");
         }
         let applied = self.fence.iter().filter(|node| node.state == "applied").count();
         if applied == self.fence.len() {
             let nodes = if applied == 1 { "the only node".into() } else { format!("all {applied} nodes") };
-            return format!("Revision {}, enforced by {nodes} {took}.", self.revision);
+            return format!("{revision}, enforced by {nodes} {took}.");
         }
         let without = match self.fence.iter().filter(|node| node.state == "expired").count() {
             0 => String::new(),
             1 => "; one without a lease admits nothing until it has caught up".to_owned(),
             more => format!("; {more} without a lease admit nothing until they have caught up"),
         };
-        format!("Revision {}, enforced by {applied} of {} nodes{without} {took}.", self.revision, self.fence.len())
+        format!("{revision}, enforced by {applied} of {} nodes{without} {took}.", self.fence.len())
     }
 
     /// Warnings about nodes that may not enforce the write yet, followed by the cluster's notices.
@@ -87,7 +91,8 @@ impl Written {
 
 impl From<WriteResult> for Written {
     fn from(result: WriteResult) -> Self {
-        Self { revision: result.revision, fence: result.fence, elapsed_ms: result.elapsed_ms, notices: result.notices }
+        let WriteResult { revision, cluster_name, fence, elapsed_ms, notices } = result;
+        Self { revision, cluster_name, fence, elapsed_ms, notices }
     }
 }
 
@@ -99,7 +104,7 @@ mod tests {
     fn written(states: &[&str]) -> Written {
         let fence =
             (1..).zip(states).map(|(node, state)| admin::FenceNode { node, state: (*state).to_owned() }).collect();
-        WriteResult { revision: 7, fence, elapsed_ms: 3, notices: Vec::new() }.into()
+        WriteResult { revision: 7, fence, elapsed_ms: 3, ..WriteResult::default() }.into()
     }
 
     #[test]

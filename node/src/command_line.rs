@@ -29,7 +29,7 @@ pub enum NodeCommand {
     Join(Box<JoinArgs>),
     /// Run a node.
     Run(Box<RunArgs>),
-    /// Validate a node settings file or a resource file.
+    /// Validate a node settings file, or resource files.
     Check(CheckArgs),
     /// Print the JSON Schema of resource files, for editors.
     Schema,
@@ -269,8 +269,15 @@ pub struct RunArgs {
 /// `quorate check`.
 #[derive(Clone, Debug, Args)]
 pub struct CheckArgs {
-    /// Node settings file (TOML) or resource file (YAML or JSON).
-    pub file: PathBuf,
+    /// Node settings file (TOML), or resource files (YAML or JSON) and folders of them, which are read as one.
+    #[arg(required = true, value_name = "FILE|FOLDER")]
+    pub files: Vec<PathBuf>,
+    /// Fill ${NAME} in the values of resource files. Repeat it for several variables.
+    #[arg(long = "var", value_name = "NAME=VALUE")]
+    pub variables: Vec<String>,
+    /// Read variables from a file with NAME=VALUE on each line. --var and later files override it.
+    #[arg(long = "var-file", value_name = "FILE")]
+    pub variable_files: Vec<PathBuf>,
 }
 
 /// `quorate certificate`.

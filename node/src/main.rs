@@ -86,15 +86,16 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
             runtime.shutdown_background();
             ran?;
         }
-        NodeCommand::Check(options) => match check::check(&options.file, clock) {
-            Ok(checked) => {
-                print(&format!("{}: {checked}\n", options.file.display()))?;
-                if let check::Checked::Resources { warnings, .. } = checked {
-                    warnings.iter().try_for_each(|warning| writeln!(std::io::stderr(), "warning: {warning}"))?;
-                }
+        NodeCommand::Check(options) => {
+            let variables = units::variables::FileVariables::from_options(&options.variable_files, &options.variables)
+                .map_err(anyhow::Error::msg)?;
+            let checked = check::check_all(&options.files, variables.as_ref(), clock).map_err(anyhow::Error::msg)?;
+            let names: Vec<String> = options.files.iter().map(|file| file.display().to_string()).collect();
+            print(&format!("{}: {checked}\n", names.join(", ")))?;
+            if let check::Checked::Resources { warnings, .. } = checked {
+                warnings.iter().try_for_each(|warning| writeln!(std::io::stderr(), "warning: {warning}"))?;
             }
-            Err(wrong) => anyhow::bail!("{wrong}"),
-        },
+        }
         NodeCommand::Schema => print(&resources::json_schema())?,
         NodeCommand::Import(options) => import::command::perform(&options)?,
         NodeCommand::Certificate(CertificateVerb::Request { csr_out, config, settings }) => {

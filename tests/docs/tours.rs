@@ -8,7 +8,7 @@
 use crate::dated::{DatedCluster, faults};
 use regex::Regex;
 use std::{fmt::Write, fs, path::Path, process::Command, sync::LazyLock};
-use tests::{Dev, Upstream, programs};
+use tests::{Cluster, Dev, Upstream, programs};
 
 /// The page and heading of each tour, ordered so that no tour is affected by state from an earlier one.
 const TOURS: [(&str, &str); 6] = [
@@ -129,6 +129,32 @@ fn the_guide_to_failed_requests_works_as_described() {
 #[test]
 fn the_guide_to_rollbacks_works_as_described() {
     type_tours(&Dev::start(), &[("history.md", "## Example")]);
+}
+
+#[test]
+fn the_guide_to_teams_works_as_described() {
+    type_tours(&Dev::start(), &[("teams.md", "## Example")]);
+}
+
+#[test]
+fn the_guide_to_leaving_works_as_described() {
+    type_tours(&Dev::start(), &[("leaving.md", "## Example")]);
+}
+
+#[test]
+fn the_guide_to_changes_through_git_works_as_described() {
+    let (production, staging, echo) = (Cluster::first(""), Cluster::first_beside(""), Upstream::echo());
+    let home = tempfile::tempdir().unwrap();
+    fs::create_dir(home.path().join("contexts")).unwrap();
+    for (name, cluster) in [("staging", &staging), ("production", &production)] {
+        let context = home.path().join(format!("contexts/{name}.toml"));
+        cluster.ctl().json(["operators", "create", "ann", "--role", "admin", "--out", context.to_str().unwrap()]);
+    }
+    let gateway = &production.nodes[0].gateway;
+    // The tour has one gateway, which stands for the page's first port.
+    let addresses = vec![gateway.clone(), "18084".to_owned(), "18088".to_owned(), echo.url()];
+    let environment = vec![("QUORATE_HOME", home.path().display().to_string()), ("QUORATE_CONTEXT", String::new())];
+    type_tours(Stage { addresses, environment, prelude: "" }, &[("gitops.md", "## From pull request to production")]);
 }
 
 /// Runs the tours of the features. Requires a fresh three-node cluster with the Core Rule Set.

@@ -2,6 +2,7 @@
 
 use crate::duration;
 use clap::{Args, Subcommand};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// `cluster`.
@@ -102,6 +103,15 @@ pub struct SettingsSet {
     /// Number of audit log entries to keep.
     #[arg(long, value_name = "N")]
     pub audit_entries: Option<u64>,
+    /// Name of the cluster, which confirmations and the console show. An empty name removes it.
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<String>,
+    /// Reject writes that add a violation of the compliance rules in this file, or `-` for standard input.
+    #[arg(long, value_name = "FILE")]
+    pub enforce_rules: Option<PathBuf>,
+    /// Stop enforcing compliance rules.
+    #[arg(long, conflicts_with = "enforce_rules")]
+    pub no_enforce_rules: bool,
 }
 
 fn voters(text: &str) -> Result<u32, String> {

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use units::variables::{FileVariables, VARIABLES_BYTES_MAX};
 
 /// The sections of a resource file that can reference other files.
 #[derive(Deserialize)]
@@ -22,10 +23,20 @@ struct FileReferences {
 }
 
 /// Reads all files that a resource file references, up to `left` bytes in total.
-pub fn read(resource_file: &Path, text: &str, left: &mut u64) -> Result<Vec<AttachedFile>, Failure> {
+pub fn read(
+    resource_file: &Path,
+    text: &str,
+    variables: Option<&FileVariables>,
+    left: &mut u64,
+) -> Result<Vec<AttachedFile>, Failure> {
     let folder = resource_file.parent().unwrap_or(Path::new(""));
     let mut files = Vec::new();
+    let mut filled_left = VARIABLES_BYTES_MAX;
     for path in named(text) {
+        // The cluster reports an unknown variable, with its position.
+        let Ok(path) = variables.map_or_else(|| Ok(path.clone()), |it| it.fill(&path, &mut filled_left)) else {
+            continue;
+        };
         let (text, name) = file::read_text(&folder.join(&path), *left)?;
         *left = left.saturating_sub(text.len() as u64);
         files.push(AttachedFile { path, name, text });
@@ -61,11 +72,11 @@ mod tests {
         std::fs::write(dir.path().join("order.json"), "{}").unwrap();
         let text = "routes: {a: {paths: [/a], policies: off}}\nschemas: {b: {type: object, file: no}}\napis: {a: {file: order.json}}";
         let mut left = 100;
-        let files = read(&dir.path().join("shop.yaml"), text, &mut left).unwrap();
+        let files = read(&dir.path().join("shop.yaml"), text, None, &mut left).unwrap();
         assert_eq!((files.len(), &*files[0].path, &*files[0].text, left), (1, "order.json", "{}", 98));
         let chain = "certificates: {a: {chain: {file: order.json}, key: secret:a}, b: {chain: text}}";
-        assert_eq!(read(&dir.path().join("shop.yaml"), chain, &mut left).unwrap().len(), 1);
-        assert!(read(Path::new("shop.yaml"), &text.replace("order.json", "none.json"), &mut left).is_err());
-        assert!(read(Path::new("shop.yaml"), "schemas: [file", &mut left).unwrap().is_empty());
+        assert_eq!(read(&dir.path().join("shop.yaml"), chain, None, &mut left).unwrap().len(), 1);
+        assert!(read(Path::new("shop.yaml"), &text.replace("order.json", "none.json"), None, &mut left).is_err());
+        assert!(read(Path::new("shop.yaml"), "schemas: [file", None, &mut left).unwrap().is_empty());
     }
 }

@@ -36,6 +36,7 @@ impl Cluster for Node {
             nodes: vec![node(1, "leader"), node(2, "voter"), node(3, "learner")],
             admins_end_ms: 0,
             pending_features: vec!["Standing shares".into()],
+            name: String::new(),
         }))
     }
 
@@ -134,6 +135,7 @@ impl Cluster for Node {
             audit_entries_max: 1000,
             revision: 2,
             voter_timeout_ms: 300_000,
+            ..Settings::default()
         }))
     }
 

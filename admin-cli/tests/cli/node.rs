@@ -174,7 +174,7 @@ impl Node {
         self.gate(method, Some(write), request).await?;
         let states: &[&str] = if write.no_wait { &[] } else { &["applied", "expired", "pending"] };
         let fence = (1..).zip(states).map(|(node, state)| FenceNode { node, state: (*state).into() }).collect();
-        Ok(WriteResult { revision: 12, fence, elapsed_ms: 4, notices: Vec::new() })
+        Ok(WriteResult { revision: 12, fence, elapsed_ms: 4, ..WriteResult::default() })
     }
 }
 
@@ -280,13 +280,13 @@ impl Keys for Node {
             let ending = |id: &str, imported: bool| KeyInfo { expires_at_ms: 1, imported, ..key(id, "active") };
             return Ok(Response::new(ListKeysReply {
                 keys: vec![ending("i1", true), ending("k1", false)],
-                more: false,
+                ..ListKeysReply::default()
             }));
         }
         // Two pages.
         Ok(Response::new(match request.after.as_str() {
-            "" => ListKeysReply { keys: vec![key("k1", "active")], more: true },
-            _ => ListKeysReply { keys: vec![key("k2", "revoked")], more: false },
+            "" => ListKeysReply { keys: vec![key("k1", "active")], more: true, ..ListKeysReply::default() },
+            _ => ListKeysReply { keys: vec![key("k2", "revoked")], ..ListKeysReply::default() },
         }))
     }
 
@@ -324,6 +324,10 @@ impl Keys for Node {
         let request = request.into_inner();
         let result = Some(self.write("keys.finish_rotation", &request.write, &request).await?);
         Ok(Response::new(FinishRotationReply { result, unused_since_ms: 1_700_000_120_000 }))
+    }
+
+    async fn export(&self, _: Request<proto::admin::ExportKeysRequest>) -> Answer<proto::admin::ExportKeysReply> {
+        Err(Status::unimplemented("keys.export"))
     }
 
     async fn import(&self, request: Request<ImportKeysRequest>) -> Answer<ImportKeysReply> {
@@ -387,7 +391,7 @@ impl Operators for Node {
             authorities_pem: self.inner.authority.pem.clone(),
             addresses: vec![self.address.clone()],
             expires_at_ms: NOW_MS + request.ttl_ms,
-            role: String::new(),
+            ..CreateOperatorReply::default()
         }))
     }
 
@@ -405,10 +409,13 @@ impl Operators for Node {
             expires_at_ms: NOW_MS + 90 * DAY_MS,
             certificate_sha256: "ab".repeat(32),
             revision: 1,
-            allowed_roles: Vec::new(),
-            earlier_expires_at_ms: 0,
+            ..OperatorInfo::default()
         };
         Ok(Response::new(ListOperatorsReply { operators: vec![operator] }))
+    }
+
+    async fn leftovers(&self, _: Request<OperatorLeftoversRequest>) -> Answer<OperatorLeftoversReply> {
+        Ok(Response::new(OperatorLeftoversReply::default()))
     }
 
     async fn update(&self, request: Request<proto::admin::UpdateOperatorRequest>) -> Answer<WriteResult> {
@@ -516,6 +523,10 @@ impl Resources for Node {
             self.write("resources.apply", &request.write, &request).await?
         };
         Ok(Response::new(ApplyReply { result: Some(result), changes, warnings, ..ApplyReply::default() }))
+    }
+
+    async fn watch(&self, _: Request<proto::admin::WatchRequest>) -> Answer<proto::admin::WatchReply> {
+        Err(Status::unimplemented("watch"))
     }
 
     async fn validate(&self, request: Request<ValidateRequest>) -> Answer<ValidateReply> {

@@ -6,7 +6,7 @@ mod weakened;
 
 use crate::authorize;
 use imbl::ordmap::DiffItem;
-use machine::{Name, Registry, consumer::Consumer, resource::Kind};
+use machine::{Name, Registry, consumer::Consumer, owner::Ownable, resource::Kind};
 use policy::{Outlook, PolicyOutlook, Principal, document_of};
 use resources::{
     compile::{Compiled, CompiledRoute},
@@ -46,8 +46,10 @@ pub struct AccessImpact {
 /// The effect of a change on one consumer and one route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessDifference {
-    /// The consumer.
+    /// The consumer, or `anonymous`.
     pub consumer: Name,
+    /// Whether this concerns requests without a credential.
+    pub is_anyone: bool,
     /// The route.
     pub route: Name,
     /// Methods that the consumer may use only after the change.
@@ -65,20 +67,85 @@ pub(crate) struct RouteVersion {
     route: Arc<CompiledRoute>,
     document: Route,
     outlook: Option<PolicyOutlook>,
+    /// Tells the teams of consumers. `None` in a cluster without teams.
+    teams: Option<Registry>,
 }
 
 /// Compares consumers' access in two states. `old` is compiled from `before`. `stop` is polled periodically and cancels
 /// the comparison if it returns true.
 #[must_use]
 pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: impl Fn() -> bool) -> AccessImpact {
+    AccessImpact::for_team(None, old, before, after, stop)
+}
+
+impl AccessImpact {
+    /// Like [`access_impact`]. With a team, the whole cluster decides, but only the team's routes and consumers are
+    /// compared, counted and named.
+    #[must_use]
+    pub fn for_team(
+        team: Option<&Name>,
+        old: &Compiled,
+        before: &Registry,
+        after: &Registry,
+        stop: impl Fn() -> bool,
+    ) -> Self {
+        let scope = ComparedScope { team, before, after };
+        let mut impact = compare_routes(scope, old, stop);
+        for difference in &mut impact.differences {
+            difference
+                .policies
+                .retain(|id| Name::new(document_of(id)).is_ok_and(|name| scope.has(Kind::Policy, &name)));
+        }
+        impact
+    }
+}
+
+/// The two states, and the team whose resources are compared.
+#[derive(Clone, Copy)]
+struct ComparedScope<'r> {
+    team: Option<&'r Name>,
+    before: &'r Registry,
+    after: &'r Registry,
+}
+
+impl ComparedScope<'_> {
+    fn has(self, kind: Kind, name: &Name) -> bool {
+        self.team.is_none() || self.owns(&Ownable::Document(kind, name.clone()))
+    }
+
+    fn has_consumer(self, name: &Name) -> bool {
+        self.team.is_none() || self.owns(&Ownable::Consumer(name.clone()))
+    }
+
+    fn owns(self, resource: &Ownable) -> bool {
+        [self.before, self.after].iter().any(|registry| registry.owners.get(resource) == self.team)
+    }
+
+    /// Whether a resource enters or leaves a team, which can change any decision without changing a document.
+    fn moves_boundary(self) -> bool {
+        let Self { before, after, .. } = self;
+        let teams = |registry: &Registry| Vec::from_iter(registry.documents_of(Kind::Team).map(|it| it.0.clone()));
+        let has_moved = |difference: DiffItem<'_, '_, Ownable, Name>| {
+            let (DiffItem::Add(one, _) | DiffItem::Remove(one, _) | DiffItem::Update { old: (one, _), .. }) =
+                difference;
+            before.has_resource(one) && after.has_resource(one)
+        };
+        (before.has_teams() || after.has_teams())
+            && (teams(before) != teams(after) || before.owners.diff(&after.owners).any(has_moved))
+    }
+}
+
+fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> bool) -> AccessImpact {
+    let ComparedScope { before, after, .. } = scope;
     let new = Compiled::new(after, old);
     let mut impact = AccessImpact::default();
-    let policies = changed_policies(before, after);
-    let (changed, step) = changed_consumers(before, after, &mut impact.notes);
-    let sample = LazyCell::new(|| sample(before, after, step, &changed));
+    let (policies, has_moved) = (changed_policies(before, after), scope.moves_boundary());
+    let (changed, step) = changed_consumers(scope, &mut impact.notes);
+    let sample = LazyCell::new(|| sample(scope, step, &changed));
     let (mut pairs, mut evaluations) = (0, 0);
     impact.notes.extend(weakened::issuers(before, after).take(NOTES_MAX));
-    for (name, (old_route, new_route)) in routes(old, &new, !changed.is_empty()) {
+    let routes = routes(old, &new, has_moved || !changed.is_empty());
+    for (name, (old_route, new_route)) in routes.into_iter().filter(|(name, _)| scope.has(Kind::Route, name)) {
         if stop() {
             return impact;
         }
@@ -86,11 +153,11 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
         let is_edited = |route: &&Arc<CompiledRoute>| new_route.is_none_or(|new| new.revision() != route.revision());
         if let Some(route) = old_route.filter(|route| is_edited(route) && impact.notes.len() < NOTES_MAX) {
             impact.notes.extend(new_route.and_then(|new| weakened::credentials(route, new)));
-            impact.notes.extend(weakened::requests(before, route, old, &new));
+            impact.notes.extend(weakened::requests(scope, route, old, &new));
         }
-        let differs = differ(before, after, &policies, name, old_route, new_route);
+        let differs = has_moved || differ(before, after, &policies, name, old_route, new_route);
         let compared = if differs { &*sample } else { &changed };
-        let has_anonymous = old_route.into_iter().chain(new_route).any(|route| route.authenticate.admits_anonymous());
+        let has_anonymous = old_route.into_iter().chain(new_route).any(|route| route.authenticate.may_lack_caller());
         let anonymous = Name::new(ANONYMOUS).ok().filter(|_| differs && has_anonymous);
         if let (Some(old), Some(new)) = (old_route, new_route)
             && old.conditions() != new.conditions()
@@ -117,7 +184,11 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
             if stop() {
                 return impact;
             }
-            let difference = compare(name, consumer, (old_side.as_ref(), was), (new_side.as_ref(), is), &policies);
+            let mut difference = compare(name, consumer, (old_side.as_ref(), was), (new_side.as_ref(), is), &policies);
+            // On an open route, a consumer gains only what anyone gains. Listing each would hide that line.
+            if !difference.is_anyone && new_route.is_some_and(|route| route.authenticate.is_open()) {
+                difference.gains.clear();
+            }
             if difference.is_empty() {
                 continue;
             }
@@ -137,8 +208,10 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
 type Pairs<'c> = BTreeMap<&'c Name, (Option<&'c Consumer>, Option<&'c Consumer>)>;
 
 /// The consumers that are created, changed or deleted, and the step by which the others are sampled.
-fn changed_consumers<'r>(before: &'r Registry, after: &'r Registry, notes: &mut Vec<String>) -> (Pairs<'r>, usize) {
-    let (mut changed, mut count) = (Pairs::new(), before.consumers.len());
+fn changed_consumers<'r>(scope: ComparedScope<'r>, notes: &mut Vec<String>) -> (Pairs<'r>, usize) {
+    let ComparedScope { team, before, after } = scope;
+    let own = || before.consumers.keys().filter(|name| scope.has_consumer(name)).count();
+    let (mut changed, mut count) = (Pairs::new(), if team.is_some() { own() } else { before.consumers.len() });
     for difference in before.consumers.diff(&after.consumers) {
         match difference {
             DiffItem::Update { old: (name, was), new: (_, is) } => {
@@ -147,7 +220,7 @@ fn changed_consumers<'r>(before: &'r Registry, after: &'r Registry, notes: &mut 
                 }
             }
             DiffItem::Remove(name, was) => {
-                count -= 1;
+                count = count.saturating_sub(1);
                 changed.insert(name, (Some(&**was), None));
             }
             DiffItem::Add(name, is) => {
@@ -165,8 +238,9 @@ fn changed_consumers<'r>(before: &'r Registry, after: &'r Registry, notes: &mut 
 }
 
 /// Every `step`-th consumer, and those that changed.
-fn sample<'r>(before: &'r Registry, after: &'r Registry, step: usize, changed: &Pairs<'r>) -> Pairs<'r> {
-    let sampled = before.consumers.iter().step_by(step);
+fn sample<'r>(scope: ComparedScope<'r>, step: usize, changed: &Pairs<'r>) -> Pairs<'r> {
+    let ComparedScope { before, after, .. } = scope;
+    let sampled = before.consumers.iter().filter(|(name, _)| scope.has_consumer(name)).step_by(step);
     let sampled = sampled.map(|(name, was)| (name, (Some(&**was), after.consumers.get(name).map(|is| &**is))));
     sampled.chain(changed.iter().map(|(name, pair)| (*name, *pair))).collect()
 }
@@ -227,6 +301,7 @@ fn compare(
 ) -> AccessDifference {
     let mut difference = AccessDifference {
         consumer: consumer.clone(),
+        is_anyone: was.is_none() && is.is_none(),
         route: route.clone(),
         gains: Vec::new(),
         loses: Vec::new(),
@@ -234,7 +309,7 @@ fn compare(
         policies: Vec::new(),
     };
     let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(RouteVersion::methods).collect();
-    let is_anonymous = was.is_none() && is.is_none();
+    let is_anonymous = difference.is_anyone;
     // A condition that reads the request can also read these.
     let has_same_inputs = was.map(|was| (&was.roles, &was.attributes)) == is.map(|is| (&is.roles, &is.attributes))
         && forward_auth::service(old) == forward_auth::service(new)
@@ -285,7 +360,8 @@ impl RouteVersion {
             Some(policies) => Some(PolicyOutlook::new(policies).ok()?),
             None => None,
         };
-        Some(Self { route: Arc::clone(route), document: *document, outlook })
+        let teams = registry.has_teams().then(|| registry.clone());
+        Some(Self { route: Arc::clone(route), document: *document, outlook, teams })
     }
 
     pub(crate) fn authenticate(&self) -> &Authenticate {
@@ -312,11 +388,22 @@ impl RouteVersion {
             _ if takes && (!authenticate.identifies() || (is_anonymous && authenticate.admits_anonymous())) => {
                 self.judge(&Principal::ANONYMOUS, method)
             }
-            Some(consumer) if takes && self.identifies(consumer) && self.may_choose(consumer) => {
+            Some(consumer)
+                if takes && self.identifies(consumer) && self.accepts(consumer) && self.may_choose(consumer) =>
+            {
                 self.judge(&authorize::principal_of(consumer), method)
             }
             _ => (Outlook::Denied, Vec::new()),
         }
+    }
+
+    /// Whether the route accepts the callers of the consumer's team, if it has one.
+    fn accepts(&self, consumer: &Consumer) -> bool {
+        let Some(registry) = &self.teams else { return true };
+        registry.team_of_consumer(&consumer.name).is_none_or(|team| {
+            registry.team_of_document(Kind::Route, &self.route.name) == Some(team)
+                || self.document.accept_teams.contains(team)
+        })
     }
 
     /// Whether a consumer meets the route's conditions on roles and attributes.
@@ -373,7 +460,7 @@ policies:
         let before = changed(&Registry::default(), BEFORE);
         let impact = access_impact(&before, &changed(&before, change), || false);
         let told = impact.differences.iter().map(|one| {
-            let AccessDifference { consumer, route, gains, loses, depends, policies } = one;
+            let AccessDifference { consumer, route, gains, loses, depends, policies, .. } = one;
             format!("{consumer} {route} +{gains:?} -{loses:?} ?{depends:?} {policies:?}").replace('"', "")
         });
         told.chain(impact.notes.iter().cloned()).collect()
@@ -412,6 +499,10 @@ policies:
                 vec!["beta new +[GET] -[] ?[] [readers]"],
             ),
             ("routes: { billing: { paths: [/billing], upstream: u, authenticate: [api_key, anonymous] } }", vec![]),
+            (
+                "routes: { orders: { paths: [/orders], upstream: u, methods: [GET, POST], authenticate: [none] } }",
+                vec!["anonymous orders +[GET, POST] -[] ?[] []"],
+            ),
             (
                 r#"routes: { billing: { paths: [/billing], upstream: u, authenticate: [api_key, anonymous] } }
 policies: { guests: 'permit(principal is Anonymous, action == Action::"GET", resource);' }"#,

@@ -1,5 +1,8 @@
 //! Warns of changes that leave requests of a busy route without any route. Nodes count requests by route, not by path,
-//! so the warning also appears if only an idle path of a busy route is removed.
+//! so the warning also appears if only an idle path of a busy route is removed. `lost_access` warns of requests that
+//! keep their route.
+
+mod lost_access;
 
 use super::{Admin, CallingOperator, health::DETAIL_TIMEOUT};
 use machine::{
@@ -64,22 +67,28 @@ impl Admin {
 
     /// The routes that are not idle, each with its requests on all nodes that respond.
     async fn busiest_first(&self, routes: Vec<(Name, Route)>) -> Vec<(u64, (Name, Route))> {
+        let sums = self.current_requests(routes.iter().map(|(name, _)| name.to_string()).collect()).await;
+        let mut busy: Vec<_> = sums.into_iter().zip(routes).filter(|(sum, _)| *sum >= REQUESTS_MIN).collect();
+        busy.sort_by_key(|(sum, _)| std::cmp::Reverse(*sum));
+        busy
+    }
+
+    /// The requests of each route in the last five minutes, on all nodes that respond.
+    async fn current_requests(&self, routes: Vec<String>) -> Vec<u64> {
         if routes.is_empty() {
             return Vec::new();
         }
-        let names = &routes.iter().map(|(name, _)| name.to_string()).collect::<Vec<_>>();
+        let names = &routes;
         let reports = ask_members(&self.registrar, DETAIL_TIMEOUT * 2, |channel| async move {
             let Some(channel) = channel else { return Ok(self.health.own_route_use(names.clone()).await) };
-            let report = NodeHealthClient::new(channel).route_use(RouteUseRequest { routes: names.clone() }).await?;
-            Ok(report.into_inner().requests)
+            let request = RouteUseRequest { routes: names.clone(), ..RouteUseRequest::default() };
+            Ok(NodeHealthClient::new(channel).route_use(request).await?.into_inner().requests)
         });
         let mut sums = vec![0_u64; routes.len()];
         for report in reports.await.into_iter().filter_map(|(_, report)| report) {
             sums.iter_mut().zip(report).for_each(|(sum, requests)| *sum = sum.saturating_add(requests));
         }
-        let mut busy: Vec<_> = sums.into_iter().zip(routes).filter(|(sum, _)| *sum >= REQUESTS_MIN).collect();
-        busy.sort_by_key(|(sum, _)| std::cmp::Reverse(*sum));
-        busy
+        sums
     }
 }
 

@@ -6,6 +6,7 @@ use machine::{
     command::Precondition,
     member::{Member, MemberStanding, NodeId},
     outcome::ObjectKind,
+    profile::ClusterProfile,
     settings::Settings as ClusterSettings,
     spare::Takeover,
     token::token_id,
@@ -38,7 +39,8 @@ const ATTEMPTS_MAX: usize = 8;
 
 #[tonic::async_trait]
 impl Cluster for Admin {
-    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusReply>, Status> {
+    async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusReply>, Status> {
+        let is_of_team = caller(&request).is_ok_and(|caller| caller.team.is_some());
         // A partitioned leader still responds to its own queries for a while, so check the lease.
         let is_cut_off = self.reads == ReadFrom::ThisNode && self.raft().local().authority_ms == 0;
         let observation = if is_cut_off { None } else { self.led(self.raft().observe()).await.ok() };
@@ -57,6 +59,7 @@ impl Cluster for Admin {
             term: observation.as_ref().map_or(local.term, |observation| observation.term),
             revision: registry.revision,
             cluster: hex::encode(registry.cluster),
+            name: cluster_name(registry),
             feature_level: registry.feature_level,
             feature_level_max: level_max,
             pending_features: features(registry.feature_level, level_max),
@@ -71,7 +74,7 @@ impl Cluster for Admin {
                     None => leaderless_status(member, &local, !silent.contains(&member.id)),
                 })
                 .collect(),
-            admins_end_ms: admins_end(registry).map_or(0, |end| end.0),
+            admins_end_ms: admins_end(registry).filter(|_| !is_of_team).map_or(0, |end| end.0),
         }))
     }
 
@@ -170,7 +173,15 @@ impl Cluster for Admin {
         let ClusterSettings { voters, learner_expiry_ms, audit_entries_max } = view.registry.settings;
         let revision = view.registry.settings_revision;
         let (voters, voter_timeout_ms) = (u32::from(voters), view.registry.takeover.voter_timeout_ms);
-        Ok(Response::new(Settings { voters, learner_expiry_ms, audit_entries_max, revision, voter_timeout_ms }))
+        Ok(Response::new(Settings {
+            voters,
+            learner_expiry_ms,
+            audit_entries_max,
+            revision,
+            voter_timeout_ms,
+            name: cluster_name(&view.registry),
+            enforced_rules: view.registry.profile.rules.as_deref().unwrap_or_default().to_owned(),
+        }))
     }
 
     async fn put_settings(&self, request: Request<PutSettingsRequest>) -> Result<Response<WriteResult>, Status> {
@@ -180,6 +191,12 @@ impl Cluster for Admin {
         let leaves_one_voter = request.voters == Some(1) && self.raft().voters().len() > 1;
         if !request.voter_timeout_ms.is_none_or(Takeover::accepts) {
             return Err(Problem::invalid("voter_timeout: write a duration from 30s to 1y, or 0s for never").into());
+        }
+        let name = request.name.as_deref().map(|text| (!text.is_empty()).then(|| super::name(text)).transpose());
+        let name = name.transpose().map_err(|problem| problem.prefix("name"))?;
+        let rules = request.enforced_rules.as_deref().map(|text| (!text.is_empty()).then(|| Arc::<str>::from(text)));
+        if let Some(Some(text)) = &rules {
+            self.check_rules_text(&caller, text).await?;
         }
         if request.voters.is_some() {
             self.hear_members().await?;
@@ -199,7 +216,17 @@ impl Cluster for Admin {
             // undo a concurrent change by another operator.
             let expected = write.if_revision.unwrap_or(view.registry.settings_revision);
             let precondition = Precondition::Revision(expected);
-            let command = match request.voter_timeout_ms.filter(|ms| *ms != view.registry.takeover.voter_timeout_ms) {
+            let (profile, timeout_ms) = (&view.registry.profile, view.registry.takeover.voter_timeout_ms);
+            let profile = ClusterProfile {
+                name: name.clone().unwrap_or_else(|| profile.name.clone()),
+                rules: rules.clone().unwrap_or_else(|| profile.rules.clone()),
+            };
+            let command = match request.voter_timeout_ms.filter(|ms| *ms != timeout_ms) {
+                changed if profile != view.registry.profile => {
+                    view.registry.require(Feature::ClusterProfile).map_err(Problem::from)?;
+                    let voter_timeout_ms = changed.unwrap_or(timeout_ms);
+                    Command::PutSettingsWithProfile { settings, voter_timeout_ms, profile, precondition }
+                }
                 None => Command::PutSettings { settings, precondition },
                 Some(voter_timeout_ms) => {
                     // Members of an older release could not read the entry.
@@ -242,6 +269,10 @@ impl Cluster for Admin {
         let enabled_features = features(before, level);
         Ok(Response::new(FinalizeUpgradeReply { result: Some(done.result()), feature_level: level, enabled_features }))
     }
+}
+
+fn cluster_name(registry: &Registry) -> String {
+    registry.profile.name.as_ref().map(ToString::to_string).unwrap_or_default()
 }
 
 /// What raising the feature level from `from` to `to` enables, in plain text.

@@ -2,8 +2,10 @@
 //! check runs here and not in `quoratectl`, because the rules are Cedar and read cluster state: keys, consumers, and
 //! resources that the files do not change.
 
+mod enforced;
+
 use super::{Admin, CallingOperator, cluster::now};
-use machine::{ProposalRejection, View, Wall, resource::Change};
+use machine::{Name, ProposalRejection, View, Wall, resource::Change};
 use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{AuditPolicyReply, AuditPolicyRequest, BrokenRule, Place};
 use resources::compliance::{self, ComplianceRules, PolicyTextError};
@@ -32,7 +34,9 @@ impl Admin {
             "" => ("the shipped rules".to_owned(), compliance::SHIPPED_RULES.to_owned()),
             text => (request.rules_name, text.to_owned()),
         };
-        let judge = move |abandoned: &CancellationToken| judge(&view, &changes, now, (&name, &text), abandoned);
+        let team = caller.team.clone();
+        let judge =
+            move |abandoned: &CancellationToken| judge(&view, &changes, team.as_ref(), now, (&name, &text), abandoned);
         let reply = self.jobs.run(caller, judge).await??;
         Ok(AuditPolicyReply { warnings: remarks, ..reply })
     }
@@ -41,6 +45,7 @@ impl Admin {
 fn judge(
     view: &Arc<View>,
     changes: &[Change],
+    team: Option<&Name>,
     now: Wall,
     (name, text): (&str, &str),
     abandoned: &CancellationToken,
@@ -48,6 +53,10 @@ fn judge(
     let rules = ComplianceRules::read(text).map_err(|errors| wrong(name, text, &errors))?;
     let registry =
         view.registry.preview(changes, view.at.tick).map_err(|refusal: ProposalRejection| Problem::from(refusal))?;
+    let registry = match team {
+        Some(team) => resources::team::seen_by(&registry, team, false),
+        None => registry,
+    };
     let (resources, unreadable) = compliance::audited(&registry, now);
     let verdicts = rules.judge(&resources, || abandoned.is_cancelled());
     let mut findings = Vec::new();

@@ -2,7 +2,7 @@
 //! request gives its consent as the number of deletions that the operator has seen. Credit has a field of its own,
 //! because programs that fill in that number know nothing of it.
 
-use super::{Admin, cluster::now};
+use super::{Admin, CallingOperator, cluster::now};
 use machine::{Name, View, allowance::BucketId, key::KeyState, resource::Change};
 use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{ApplyRequest, Place};
@@ -15,12 +15,13 @@ impl Admin {
     /// Rejects the plan of an `apply` for `owner` if it needs more consent than the request gives.
     pub(super) fn check_consent(
         &self,
+        caller: &CallingOperator,
         view: &View,
         plan: &mut ChangePlan,
         request: &ApplyRequest,
         owner: Option<&Name>,
     ) -> Result<(), Problem> {
-        self.check_keeps_credit(view, &plan.changes, request.delete_credit)?;
+        self.check_credit(caller, view, &plan.changes, request.delete_credit)?;
         if plan.deletions() <= request.deletions_agreed {
             return Ok(());
         }
@@ -48,32 +49,27 @@ impl Admin {
     }
 
     /// Rejects changes that delete unspent credit, unless the request has `delete_credit`.
-    pub(super) fn check_keeps_credit(
+    pub(super) fn check_credit(
         &self,
+        caller: &CallingOperator,
         view: &View,
         changes: &[Change],
         delete_credit: bool,
     ) -> Result<(), Problem> {
-        let balances = if delete_credit { Vec::new() } else { self.deleted_balances(view, changes) };
-        let Some(deletion) = credit_deletion(&balances) else { return Ok(()) };
-        let place = |(id, left): &(BucketId, u64)| Place {
-            field: format!("limit {}", id.limit),
-            message: format!("{} has {left} of credit left", subject::text(&id.subject)),
-            ..Place::default()
-        };
-        Err(Problem::refused("deletes_credit", format!("nothing was changed: {deletion}"))
-            .places(balances.iter().take(PLACES_MAX).map(place).collect())
-            .hint("note the balances, then repeat it with `quoratectl --yes` (in the admin API, `delete_credit`)"))
+        if delete_credit { Ok(()) } else { self.deleted_balances(caller.team.as_ref(), view, changes).check() }
     }
 
     /// The warning for changes that delete unspent credit.
-    pub(super) fn credit_warning(&self, view: &View, changes: &[Change]) -> Option<String> {
-        credit_deletion(&self.deleted_balances(view, changes))
+    pub(super) fn credit_warning(&self, caller: &CallingOperator, view: &View, changes: &[Change]) -> Option<String> {
+        self.deleted_balances(caller.team.as_ref(), view, changes).sentence()
     }
 
-    fn deleted_balances(&self, view: &View, changes: &[Change]) -> Vec<(BucketId, u64)> {
+    fn deleted_balances(&self, team: Option<&Name>, view: &View, changes: &[Change]) -> DeletedBalances {
         let (state, deleted) = (self.raft().state(), resources::deleted_credit(&view.registry, changes));
-        deleted.into_iter().map(|id| (id.clone(), state.credit_left(&id))).filter(|(_, left)| *left > 0).collect()
+        let all = deleted.into_iter().map(|id| (id.clone(), state.credit_left(&id))).filter(|(_, left)| *left > 0);
+        let (seen, hidden): (Vec<_>, Vec<_>) =
+            all.partition(|(id, _)| team.is_none() || view.registry.team_of_limit(&id.limit) == team);
+        DeletedBalances { seen, has_hidden: !hidden.is_empty() }
     }
 
     /// Rejects a plan that deletes a consumer with a key that is neither revoked nor expired.
@@ -96,15 +92,35 @@ impl Admin {
     }
 }
 
-/// Names the first of these balances. `None` if there is none.
-fn credit_deletion(balances: &[(BucketId, u64)]) -> Option<String> {
-    let named = |(id, left): &(BucketId, u64)| format!("{left} of {} for {}", id.limit, subject::text(&id.subject));
-    let named: Vec<String> = balances.iter().take(BALANCES_NAMED_MAX).map(named).collect();
-    let more = match balances.len() - named.len() {
-        0 => String::new(),
-        more => format!("; and {more} more"),
-    };
-    (!named.is_empty()).then(|| format!("this deletes credit, which no rollback restores: {}{more}", named.join("; ")))
+/// The credit that a change deletes.
+struct DeletedBalances {
+    seen: Vec<(BucketId, u64)>,
+    /// Whether the caller's consumers also have credit in limits outside its team.
+    has_hidden: bool,
+}
+
+impl DeletedBalances {
+    fn check(&self) -> Result<(), Problem> {
+        let Some(deletion) = self.sentence() else { return Ok(()) };
+        let place = |(id, left): &(BucketId, u64)| Place {
+            field: format!("limit {}", id.limit),
+            message: format!("{} has {left} of credit left", subject::text(&id.subject)),
+            ..Place::default()
+        };
+        Err(Problem::refused("deletes_credit", format!("nothing was changed: {deletion}"))
+            .places(self.seen.iter().take(PLACES_MAX).map(place).collect())
+            .hint("note the balances, then repeat it with `quoratectl --yes` (in the admin API, `delete_credit`)"))
+    }
+
+    /// Names the first balances. `None` if there is none.
+    fn sentence(&self) -> Option<String> {
+        let named = |(id, left): &(BucketId, u64)| format!("{left} of {} for {}", id.limit, subject::text(&id.subject));
+        let mut named: Vec<String> = self.seen.iter().take(BALANCES_NAMED_MAX).map(named).collect();
+        let more = self.seen.len() - named.len();
+        named.extend((more > 0).then(|| format!("and {more} more")));
+        named.extend(self.has_hidden.then(|| "credit in a limit outside the team".to_owned()));
+        (!named.is_empty()).then(|| format!("this deletes credit, which no rollback restores: {}", named.join("; ")))
+    }
 }
 
 /// The error for a prune that deletes most of the resources, routes or keys, and more resources than the client agreed

@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, join_all};
 use machine::member::{Member, NodeId};
 use pki::{ask::ask_members, enrol::Registrar, question::ask};
 use proto::{
-    admin::{HealthReply, ResourceInfo},
+    admin::{HealthReply, NodeOutcomes, ResourceInfo},
     peer::{MetricsRequest, NodeHealthReport, NodeHealthRequest, node_health_client::NodeHealthClient},
 };
 use raft::Observation;
@@ -33,6 +33,8 @@ pub trait HealthSource: Send + Sync + 'static {
     fn own_health(&self) -> BoxFuture<'static, NodeHealthReport>;
     /// The requests that each of these routes has had on this node in the last five minutes.
     fn own_route_use(&self, routes: Vec<String>) -> BoxFuture<'static, Vec<u64>>;
+    /// How the requests of these routes have ended on this node. Without a watched revision (0), no routes means all.
+    fn own_outcomes(&self, routes: Vec<String>, watched_revision: u64) -> BoxFuture<'static, NodeOutcomes>;
 }
 
 /// The verdict, and the newest revision that took a route away from current traffic.

@@ -5,7 +5,7 @@ use super::{
     Admin, CallingOperator,
     audit::time_text,
     caller, name, owners,
-    resource_files::{object, place, reply, resource_change},
+    resource_files::{description, object, place, reply, resource_change},
     write::Write,
 };
 use machine::{Feature, Name, View, audit::AuditEntry, resource::Change};
@@ -96,14 +96,15 @@ impl History for Admin {
         let (caller, request) = (&caller, &request);
         let plan = |view: Arc<View>| async move {
             let plan = self.plan_rollback(caller, &view, request).await?;
-            self.check_keeps_credit(&view, &plan.changes, request.delete_credit)?;
+            self.check_credit(caller, &view, &plan.changes, request.delete_credit)?;
             if plan.deletions() > request.deletions_agreed {
                 self.check_keeps_keys(&view, &plan)?;
             }
             // Members of an older release could not read the mark.
             let is_marked = !plan.changes.is_empty() && view.registry.require(Feature::Owners).is_ok();
             let mark = is_marked.then_some(Change::MarkRollback { revision: request.revision });
-            Ok((mark.into_iter().chain(plan.changes.iter().cloned()).collect(), plan))
+            let message = description(&view.registry, &request.message, &plan.changes)?;
+            Ok((mark.into_iter().chain(plan.changes.iter().cloned()).chain(message).collect(), plan))
         };
         let (done, plan) = self.apply_planned(caller, write, plan).await?;
         Ok(Response::new(reply(plan, done.result())))
@@ -146,10 +147,12 @@ impl Admin {
     ) -> Result<ChangePlan, Problem> {
         let (revision, acting, trail) = (request.revision, owners::owner(&request.owner)?, self.audit_trail(caller));
         owners::check_acting(caller, acting.as_ref())?;
+        let keeps_revocations = request.keep_revocations;
         let draft = move |timeline: Timeline<'_>| {
             let undone_by = |later| undone(trail.entry(later)?);
             timeline
                 .rollback(revision, acting.as_ref(), undone_by)
+                .map(|draft| if keeps_revocations { draft.keeping_revocations(timeline.registry) } else { draft })
                 .map_err(|error| rejected(&trail, timeline, revision, error))
         };
         let RollbackDraft { file, removal, mut warnings } = self.with_timeline(caller, Arc::clone(view), draft).await?;

@@ -2,31 +2,34 @@
 //! and applied as one command, which names the revision that it was planned against. If another write changed the
 //! resources first, the file is planned again.
 
+mod preview;
+mod watch;
+
 use super::{
     Admin, CallingOperator, NodeCapabilities, caller,
     cluster::crossed,
     name, owners, teams,
     write::{CompletedWrite, Write},
 };
-use access::{AccessDifference, AccessImpact};
 use machine::{
     Command, Feature, Name, ProposalRejection, Registry, View, cap,
+    operator::Role,
     outcome::ObjectKind,
     resource::{Change, Kind},
 };
 use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{
-    AccessChange, ApplyReply, ApplyRequest, DeleteResourceRequest, DescribedResource, ExplainReply, ExplainRequest,
-    ExportReply, ExportRequest, GetResourceRequest, LimitUsageReply, LimitUsageRequest, ListResourcesReply,
+    ApplyReply, ApplyRequest, DeleteResourceRequest, DescribedResource, ExplainReply, ExplainRequest, ExportReply,
+    ExportRequest, FileVariable, GetResourceRequest, LimitUsageReply, LimitUsageRequest, ListResourcesReply,
     ListResourcesRequest, Place, ResetLimitRequest, ResourceChange, ResourceFile, ResourceInfo, ResourceName,
-    SetConsumerEnabledRequest, TestPoliciesReply, TestPoliciesRequest, ValidateReply, ValidateRequest, WriteResult,
-    resources_server::Resources,
+    SetConsumerEnabledRequest, TestPoliciesReply, TestPoliciesRequest, ValidateReply, ValidateRequest, WatchReply,
+    WatchRequest, WriteResult, resources_server::Resources,
 };
 use resources::{AttachedFile, ChangePlan, DeleteError, Listing, OwnerClaim, PlanError, Removal, ResourceKind};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
-use units::credentials::redacted;
+use units::{credentials::redacted, variables::FileVariables};
 
 /// Attempts for a resource change that conflicts with concurrent ones. One change wins each round, so this many
 /// concurrent changes all succeed.
@@ -44,8 +47,13 @@ impl Resources for Admin {
     async fn apply(&self, request: Request<ApplyRequest>) -> Result<Response<ApplyReply>, Status> {
         let caller = caller(&request)?;
         let mut request = request.into_inner();
+        // The cluster port admits viewers, for the dry run.
+        if !request.dry_run {
+            caller.check(&self.raft().view().registry, self.raft().time().wall, Role::Operator)?;
+        }
         let removal = removal(request.prune, &request.delete)?;
-        let file = self.parse(&caller, std::mem::take(&mut request.files)).await?;
+        let variables = variables(std::mem::take(&mut request.variables), request.fill_variables)?;
+        let file = self.parse(&caller, std::mem::take(&mut request.files), variables).await?;
         let resources = if request.describe {
             let file = Arc::clone(&file);
             self.jobs.run(&caller, move |_| described(&file)).await?
@@ -56,6 +64,7 @@ impl Resources for Admin {
             let view = self.read().await?;
             let claim = owners::claim(&caller, &request, &view.registry)?;
             let plan = self.plan_apply(&caller, &view, &file, &removal, &claim).await?;
+            description(&view.registry, &request.message, &plan.changes)?;
             let preview = self.preview(&caller, view, plan, request.compare_access).await?;
             return Ok(Response::new(ApplyReply { resources, ..preview }));
         }
@@ -66,17 +75,24 @@ impl Resources for Admin {
                 async move {
                     let claim = owners::claim(caller, request, &view.registry)?;
                     let mut plan = self.plan_apply(caller, &view, &file, removal, &claim).await?;
-                    self.check_consent(&view, &mut plan, request, claim.owner())?;
-                    Ok((plan.changes.clone(), plan))
+                    self.check_consent(caller, &view, &mut plan, request, claim.owner())?;
+                    let message = description(&view.registry, &request.message, &plan.changes)?;
+                    Ok((plan.changes.iter().cloned().chain(message).collect(), plan))
                 }
             })
             .await?;
         Ok(Response::new(ApplyReply { resources, ..reply(plan, done.result()) }))
     }
 
+    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchReply>, Status> {
+        let caller = caller(&request)?;
+        Ok(Response::new(self.watch_revision(&caller, request.into_inner()).await?))
+    }
+
     async fn validate(&self, request: Request<ValidateRequest>) -> Result<Response<ValidateReply>, Status> {
         let caller = caller(&request)?;
-        let file = self.parse(&caller, request.into_inner().files).await?;
+        let request = request.into_inner();
+        let file = self.parse(&caller, request.files, variables(request.variables, request.fill_variables)?).await?;
         let plan = self.plan(&caller, &self.read().await?, &file, &Removal::Nothing, &OwnerClaim::Keep).await?;
         Ok(Response::new(ValidateReply {
             resources: u32::try_from(file.len()).unwrap_or(u32::MAX),
@@ -168,7 +184,7 @@ impl Resources for Admin {
                     // Runs as a job, because it scans every resource that could refer to this one.
                     let (whole, own) = (Arc::clone(&view), self.seen_by(caller, Arc::clone(&view)).await?);
                     let changes = self.jobs.run(caller, move |_| deleted_within(&whole, &own, object, &name)).await??;
-                    self.check_keeps_credit(&view, &changes, request.delete_credit)?;
+                    self.check_credit(caller, &view, &changes, request.delete_credit)?;
                     let warnings = self.busy_route_warnings(caller, &view, &changes).await?;
                     Ok((changes, warnings))
                 }
@@ -235,28 +251,6 @@ impl Admin {
         if refused.is_empty() { Ok(()) } else { Err(wrong(refused)) }
     }
 
-    /// The response to a dry run.
-    pub(super) async fn preview(
-        &self,
-        caller: &CallingOperator,
-        view: Arc<View>,
-        plan: ChangePlan,
-        compare_access: bool,
-    ) -> Result<ApplyReply, Problem> {
-        let result = WriteResult { revision: view.registry.revision, ..WriteResult::default() };
-        // Only a warning, because the key is often stored between the preview and the change.
-        let mismatches = self.key_problems(&view.registry, &plan.changes).into_iter();
-        let mismatches: Vec<_> = mismatches.map(|message| Place { message, ..Place::default() }).collect();
-        let impact = match compare_access {
-            true => self.access_impact(caller, view, &plan.changes).await?,
-            false => AccessImpact::default(),
-        };
-        let access = impact.differences.into_iter().map(access_change).collect();
-        let mut preview = ApplyReply { access, access_notes: impact.notes, ..reply(Some(plan), result) };
-        preview.warnings.splice(..0, mismatches);
-        Ok(preview)
-    }
-
     /// Plans changes against the current state and applies them. Plans again if the resources changed in between.
     /// Returns no plan if an earlier attempt of the request was applied.
     pub(super) async fn apply_planned<T, F>(
@@ -284,6 +278,7 @@ impl Admin {
                 let against = view.registry.plan_revision().min(write.if_revision.unwrap_or(u64::MAX));
                 let (changes, planned) = plan(Arc::clone(&view)).await?;
                 self.check_keys(&view.registry, &changes)?;
+                self.check_change_rules(caller, &view, &changes).await?;
                 (self.apply_changes(caller, &write, against, changes).await, Some(planned))
             };
             match outcome {
@@ -323,10 +318,11 @@ impl Admin {
         self.write(caller, write, Command::ApplyStaged { validated_against, stage, parts: count }).await
     }
 
-    pub(super) async fn parse(
+    async fn parse(
         &self,
         caller: &CallingOperator,
         files: Vec<ResourceFile>,
+        variables: Option<FileVariables>,
     ) -> Result<Arc<resources::ResourceFile>, Problem> {
         if files.is_empty() || files.len() > FILES_MAX {
             return Err(Problem::invalid(format!("{} files: there must be 1 to {FILES_MAX}", files.len())));
@@ -346,7 +342,8 @@ impl Admin {
                 })
             };
             let whole = files.iter().take_while(|_| !abandoned.is_cancelled());
-            resources::parse_all(whole.map(|file| (file.name.as_str(), file.text.as_str())), attached)
+            let texts = whole.map(|file| (file.name.as_str(), file.text.as_str()));
+            resources::ResourceFile::parse_with(texts, attached, variables.as_ref())
         };
         let file = self.jobs.run(caller, parse).await?.map_err(wrong)?;
         self.check_targets(&file)?;
@@ -363,7 +360,7 @@ impl Admin {
         if files.is_empty() {
             return Ok((Vec::new(), Vec::new()));
         }
-        let file = self.parse(caller, files).await?;
+        let file = self.parse(caller, files, None).await?;
         let plan = self.plan(caller, view, &file, &Removal::Nothing, &OwnerClaim::Keep).await?;
         Ok((plan.changes, warnings(plan.warnings)))
     }
@@ -430,15 +427,44 @@ impl Admin {
         if !self.settings.webhook {
             plan.warnings.extend(resources::webhook::needing_limits(file));
         }
+        let violations = self.violations_by(caller, view, &plan.changes).await?.into_iter();
+        plan.warnings
+            .splice(..0, violations.filter(|one| !one.is_error).map(|one| preview::violation(Some(file), one)));
+        let lost = self.admission_warnings(caller, view, file, &plan.changes).await?;
+        plan.warnings.splice(..0, lost);
         let busy = self.busy_route_warnings(caller, view, &plan.changes).await?.into_iter();
         let route = ResourceKind::Document(Kind::Route);
         plan.warnings.splice(..0, busy.map(|(name, message)| file.place(route, &name, "", None, message)));
-        if let Some(message) = self.credit_warning(view, &plan.changes) {
+        if let Some(message) = self.credit_warning(caller, view, &plan.changes) {
             let (file, field) = (file.name(), String::new());
             plan.warnings.insert(0, resources::Diagnostic { file, line: 0, column: 0, field, message });
         }
         Ok(plan)
     }
+}
+
+/// The change that gives `changes` a message. `None` without a message, or if nothing changes.
+pub(super) fn description(registry: &Registry, message: &str, changes: &[Change]) -> Result<Option<Change>, Problem> {
+    let message = redacted(&message.trim().replace("\r\n", "\n"));
+    if message.is_empty() {
+        return Ok(None);
+    }
+    // Members of an older release could not read the entry.
+    registry.require(Feature::Messages)?;
+    if message.len() > cap::LABEL_BYTES_MAX {
+        let (bytes, most) = (message.len(), cap::LABEL_BYTES_MAX);
+        return Err(Problem::invalid(format!("message: {bytes} bytes: the maximum is {most}"))
+            .hint("give the commit's id and subject, without its body"));
+    }
+    let message = units::text::escaped(&message);
+    Ok((!changes.is_empty()).then(|| Change::Describe { message: Arc::from(&*message) }))
+}
+
+/// `None` if `$` is text.
+fn variables(variables: Vec<FileVariable>, fills: bool) -> Result<Option<FileVariables>, Problem> {
+    let fills = fills || !variables.is_empty();
+    let pairs = variables.into_iter().map(|one| (one.name, one.value));
+    fills.then(|| FileVariables::new(pairs)).transpose().map_err(Problem::invalid)
 }
 
 /// The resources that a request deletes, in addition to the changes in its files.
@@ -552,7 +578,7 @@ pub(super) fn reply(plan: Option<ChangePlan>, mut result: WriteResult) -> ApplyR
     let Some(plan) = plan else {
         let notice = "an earlier attempt of this request was applied, so its changes are not listed here";
         result.notices.push(notice.to_owned());
-        return ApplyReply { result: Some(result), ..ApplyReply::default() };
+        return ApplyReply { result: Some(result), is_repeated: true, ..ApplyReply::default() };
     };
     ApplyReply {
         result: Some(result),
@@ -566,11 +592,6 @@ pub(super) fn resource_change(listing: Listing) -> ResourceChange {
     let Listing { resource_kind, name, action, diff, keys } = listing;
     let (kind, action) = (resource_kind.as_str().to_owned(), action.as_str().to_owned());
     ResourceChange { kind, name: name.to_string(), action, diff, keys }
-}
-
-fn access_change(difference: AccessDifference) -> AccessChange {
-    let AccessDifference { consumer, route, gains, loses, depends, policies } = difference;
-    AccessChange { consumer: consumer.to_string(), route: route.to_string(), gains, loses, depends, policies }
 }
 
 pub(super) fn object(text: &str) -> Result<ResourceKind, Problem> {

@@ -1,12 +1,15 @@
 //! The configuration as compliance rules see it: each resource with the attributes that a reviewer of its file would
 //! look for. Every attribute is always present, so rules need `has` only for user-defined attributes.
 
+pub mod enforced;
+
 use crate::{
     document::{CredentialPlace, PolicyMode, Resource, Route, Target, Upstream},
     resource_set::ResourceSet,
 };
 use machine::{
     Name, Registry, Wall,
+    consumer::ConsumerSpec,
     key::{Key, KeyState},
 };
 pub use policy::{AuditedResource, ComplianceRules, PolicyTextError};
@@ -22,39 +25,48 @@ pub const SHIPPED_RULES: &str = include_str!("compliance/rules.cedar");
 /// read.
 #[must_use]
 pub fn audited(registry: &Registry, now: Wall) -> (Vec<AuditedResource>, Vec<String>) {
-    let mut unreadable = Vec::new();
-    let mut all = Vec::new();
-    let mut add = |kind, name: &str, attributes: Value| {
-        let attributes = if let Value::Object(attributes) = attributes { attributes } else { Map::new() };
-        all.push(AuditedResource { kind, name: name.to_owned(), attributes });
-    };
-    let resource_set = ResourceSet::of(registry);
-    for ((kind, name), resource) in &resource_set.documents {
+    let (mut all, mut unreadable) = (Vec::new(), Vec::new());
+    for ((kind, name), resource) in &ResourceSet::of(registry).documents {
         match resource {
-            Ok(Resource::Route(one)) => add("Route", name.as_str(), route(one)),
-            Ok(Resource::Upstream(one)) => add("Upstream", name.as_str(), upstream(one)),
-            Ok(Resource::Issuer(one)) => {
-                add("Issuer", name.as_str(), json!({ "plain": one.has_plain_key_source() }));
-            }
-            Ok(_) => {}
+            Ok(resource) => all.extend(document(name, resource)),
             Err(reason) => unreadable.push(format!("{kind} {name}: {reason}")),
         }
     }
-    for (name, consumer) in &registry.consumers {
-        let keys = registry.keys_of(name).filter(|key| is_in_use(key, now)).count();
-        let attributes = json!({
-            "roles": texts(&consumer.roles),
-            "enabled": consumer.enabled,
-            "keys": keys,
-            "certificates": consumer.certificates.len(),
-            "attributes": labels(&consumer.attributes),
-        });
-        add("Consumer", name.as_str(), attributes);
+    for (name, one) in &registry.consumers {
+        all.push(consumer(name, &one.spec(), one.enabled, keys_in_use(registry, name, now)));
     }
-    for key in registry.keys.iter().filter(|key| is_in_use(key, now)) {
-        add("Key", &key.id.to_string(), of_key(key, now));
-    }
+    all.extend(registry.keys.iter().filter(|one| is_in_use(one, now)).map(|one| AuditedKey::of(one).at(now)));
     (all, unreadable)
+}
+
+fn audited_as(kind: &'static str, name: &str, attributes: Value) -> AuditedResource {
+    let attributes = if let Value::Object(attributes) = attributes { attributes } else { Map::new() };
+    AuditedResource { kind, name: name.to_owned(), attributes }
+}
+
+/// `None` for a kind that rules do not see.
+fn document(name: &Name, resource: &Resource) -> Option<AuditedResource> {
+    Some(match resource {
+        Resource::Route(one) => audited_as("Route", name.as_str(), route(one)),
+        Resource::Upstream(one) => audited_as("Upstream", name.as_str(), upstream(one)),
+        Resource::Issuer(one) => audited_as("Issuer", name.as_str(), json!({ "plain": one.has_plain_key_source() })),
+        _ => return None,
+    })
+}
+
+fn consumer(name: &Name, spec: &ConsumerSpec, enabled: bool, keys: usize) -> AuditedResource {
+    let attributes = json!({
+        "roles": texts(&spec.roles),
+        "enabled": enabled,
+        "keys": keys,
+        "certificates": spec.certificates.len(),
+        "attributes": labels(&spec.attributes),
+    });
+    audited_as("Consumer", name.as_str(), attributes)
+}
+
+fn keys_in_use(registry: &Registry, consumer: &Name, now: Wall) -> usize {
+    registry.keys_of(consumer).filter(|key| is_in_use(key, now)).count()
 }
 
 fn is_in_use(key: &Key, now: Wall) -> bool {
@@ -95,17 +107,42 @@ fn is_plain(target: &Target) -> bool {
     !target.tls && !is_here
 }
 
-fn of_key(key: &Key, now: Wall) -> Value {
-    let end = key.current().not_after;
-    let days = |ms: u64| ms / DAY_MS;
-    json!({
-        "consumer": key.consumer().as_str(),
-        "label": key.label().unwrap_or_default(),
-        "scopes": texts(key.scopes().into_iter().flat_map(|scopes| scopes.iter())),
-        "ends": end.is_some(),
-        "days_left": end.map_or(-1, |end| i64::try_from(days(end.0.saturating_sub(now.0))).unwrap_or(i64::MAX)),
-        "age_days": days(now.0.saturating_sub(key.created_at().0)),
-    })
+/// What rules read of a key, which may not exist yet.
+#[derive(Clone)]
+struct AuditedKey<'k> {
+    id: String,
+    consumer: &'k Name,
+    label: Option<&'k str>,
+    scopes: Vec<String>,
+    end: Option<Wall>,
+    created_at: Wall,
+}
+
+impl<'k> AuditedKey<'k> {
+    fn of(key: &'k Key) -> Self {
+        Self {
+            id: key.id.to_string(),
+            consumer: key.consumer(),
+            label: key.label(),
+            scopes: texts(key.scopes().into_iter().flat_map(|scopes| scopes.iter())),
+            end: key.current().not_after,
+            created_at: key.created_at(),
+        }
+    }
+
+    fn at(&self, now: Wall) -> AuditedResource {
+        let days = |ms: u64| ms / DAY_MS;
+        let days_left = |end: Wall| i64::try_from(days(end.0.saturating_sub(now.0))).unwrap_or(i64::MAX);
+        let attributes = json!({
+            "consumer": self.consumer.as_str(),
+            "label": self.label.unwrap_or_default(),
+            "scopes": self.scopes,
+            "ends": self.end.is_some(),
+            "days_left": self.end.map_or(-1, days_left),
+            "age_days": days(now.0.saturating_sub(self.created_at.0)),
+        });
+        audited_as("Key", &self.id, attributes)
+    }
 }
 
 fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {

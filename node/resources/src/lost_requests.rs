@@ -1,5 +1,12 @@
 //! Finds the requests that an earlier version of a route matched, and that no route matches now. It makes up a request
 //! for each host, path and method of that version, and looks it up in the current table.
+//!
+//! The submodules find what else a change does to traffic: `admission` before it is applied, `touched` and
+//! `revocations` for `apply --watch`.
+
+pub mod admission;
+pub mod revocations;
+pub mod touched;
 
 use crate::{
     common_path::{CATCH_ALL, PARAMETER},
@@ -14,6 +21,7 @@ use machine::{
     Name,
     resource::{Document, Kind},
 };
+use std::collections::BTreeSet;
 
 /// The methods that are tried for a route that accepts any.
 const METHODS: [Method; 7] =
@@ -78,15 +86,31 @@ pub fn stored_route(name: &Name, document: &Document) -> Option<Route> {
     }
 }
 
-/// No literal equals `*.domain` or `{p}`, so a made-up request matches only its own pattern and less specific ones.
+/// The indexes of the routes of `table` that take requests of `route`.
+fn takers(table: &RouteTable, route: &Route) -> BTreeSet<usize> {
+    let hosts = route.hosts.iter().map(ToString::to_string).chain(route.hosts.is_empty().then(String::new));
+    let (any, mut found) = (METHODS, BTreeSet::new());
+    let methods = if route.methods.is_empty() { any.as_slice() } else { &route.methods };
+    for host in hosts {
+        let requests = route.paths.iter().flat_map(|path| methods.iter().map(move |method| (path, method)));
+        found.extend(requests.flat_map(|(path, method)| look_up(table, route, &host, path, method)).flatten());
+    }
+    found
+}
+
 fn is_routed(table: &RouteTable, route: &Route, host: &str, path: &PathPattern, method: &Method) -> bool {
+    look_up(table, route, host, path, method).iter().all(Option::is_some)
+}
+
+/// No literal equals `*.domain` or `{p}`, so a made-up request matches only its own pattern and less specific ones.
+fn look_up(table: &RouteTable, route: &Route, host: &str, path: &PathPattern, method: &Method) -> [Option<usize>; 2] {
     // Only a catch-all matches both one segment and two.
-    [PARAMETER.to_owned(), format!("{PARAMETER}/{PARAMETER}")].iter().all(|rest| {
-        let found = table.find_by(host, &path.shape().replace(CATCH_ALL, rest), method, |other| {
+    [PARAMETER.to_owned(), format!("{PARAMETER}/{PARAMETER}")].map(|rest| {
+        let found = table.find_by(host, &path.shape().replace(CATCH_ALL, &rest), method, |other| {
             let is_met = route.conditions.as_ref().is_some_and(|own| own.imply(&other.conditions));
             if is_met { ConditionOutcome::Met } else { other.assume_unmet() }
         });
-        matches!(found, RouteMatch::Route(_))
+        if let RouteMatch::Route(index) = found { Some(index) } else { None }
     })
 }
 

@@ -1,5 +1,7 @@
 //! Parses resource files into typed resources and records the position of each field.
 
+mod variables;
+
 use super::{
     Diagnostic, Removal, ResourceKind,
     budget::WorkBudget,
@@ -16,6 +18,8 @@ use std::{
     fmt,
     sync::Arc,
 };
+use units::variables::FileVariables;
+use variables::VariableFiller;
 
 /// Maximum diagnostics of one call that point into the text of a policy, because each reads the file up to there.
 /// Later ones point at the policy.
@@ -72,6 +76,15 @@ pub fn parse_all<'a>(
     files: impl IntoIterator<Item = (&'a str, &'a str)>,
     attached: impl Fn(&str, &str) -> Result<AttachedFile, String>,
 ) -> Result<ResourceFile, Vec<Diagnostic>> {
+    parse_filled(files, attached, None)
+}
+
+fn parse_filled<'a>(
+    files: impl IntoIterator<Item = (&'a str, &'a str)>,
+    attached: impl Fn(&str, &str) -> Result<AttachedFile, String>,
+    variables: Option<&FileVariables>,
+) -> Result<ResourceFile, Vec<Diagnostic>> {
+    let mut filler = variables.map(VariableFiller::new);
     let (resources, owners, source_of) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     let mut resource_set = ResourceFile { resources, owners, sources: Vec::new(), source_of };
     let mut wrong = Vec::new();
@@ -82,7 +95,7 @@ pub fn parse_all<'a>(
         let mut root = match tree::read_strictly(name, text) {
             Ok(root) => root,
             Err(place) => {
-                wrong.push(place);
+                wrong.push(variables::explain_syntax(place, text));
                 continue;
             }
         };
@@ -103,8 +116,20 @@ pub fn parse_all<'a>(
             attached_bytes.set(attached_bytes.get() + file.text.len());
             Ok(AttachedFile { name: shown_name(&file.name).to_owned(), text: file.text })
         };
+        let retyped = match filler.as_mut().map(|filler| filler.fill(name, text, &mut root, &attached)) {
+            Some(Err(mut places)) => {
+                wrong.append(&mut places);
+                if wrong.len() >= PLACES_MAX {
+                    break;
+                }
+                continue;
+            }
+            Some(Ok(retyped)) => retyped,
+            None => Vec::new(),
+        };
         let mut reader = DocumentReader::with_attached(name, &attached, budget);
         let resources = reader.file(&root);
+        variables::restore_messages(&mut reader.places, &retyped);
         if !reader.budget.is_spent() {
             resource_set.owners.extend(reader.owners(&root, &resources));
             let charged = reader.budget.spend_on_policies(resources.iter().map(|(.., one)| one), text.len());
@@ -148,6 +173,18 @@ fn shown_name(name: &str) -> &str {
 }
 
 impl ResourceFile {
+    /// Like [`parse_all`]. With `variables`, it fills `${NAME}` in the values of the files, but not in attached files.
+    ///
+    /// # Errors
+    /// Every error found before parsing had to stop.
+    pub fn parse_with<'a>(
+        files: impl IntoIterator<Item = (&'a str, &'a str)>,
+        attached: impl Fn(&str, &str) -> Result<AttachedFile, String>,
+        variables: Option<&FileVariables>,
+    ) -> Result<Self, Vec<Diagnostic>> {
+        parse_filled(files, attached, variables)
+    }
+
     /// A file without a text, for resources that were stored before. Its diagnostics have no lines.
     pub(crate) fn of(
         name: String,

@@ -1,10 +1,14 @@
-//! `quorate check FILE`: validates a file without a cluster. The kind of file is detected from its name or content.
+//! `quorate check`: validates a file, or several resource files as one, without a cluster. The kind of file is detected from its name or content.
 //! Checks that need a running cluster, such as whether a referenced name exists there, are skipped.
 
 use super::{ConfigError, parse, position, read, settle};
 use crate::{attached, certificate_files::CertificateStore};
 use clock::SystemClock;
-use std::{fmt, path::Path};
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+};
+use units::variables::FileVariables;
 
 /// The kind of a file that passed the check.
 #[derive(Debug, PartialEq, Eq)]
@@ -13,11 +17,13 @@ pub enum Checked {
     NodeSettings,
     /// Node settings with firewall rules, and a summary of which rules are evaluated.
     WithFirewallRules(String),
-    /// A resource file.
+    /// Resource files.
     Resources {
-        /// The number of its resources.
+        /// The number of files.
+        files: usize,
+        /// The number of their resources.
         count: usize,
-        /// Its likely mistakes: one line each, with its location.
+        /// Their likely mistakes: one line each, with its location.
         warnings: Vec<String>,
     },
 }
@@ -31,7 +37,8 @@ impl fmt::Display for Checked {
         match self {
             Self::NodeSettings => f.write_str("valid node settings"),
             Self::WithFirewallRules(rules) => write!(f, "valid node settings\n{rules}"),
-            Self::Resources { count, .. } => write!(f, "a valid resource file with {count} resources"),
+            Self::Resources { files: 1, count, .. } => write!(f, "a valid resource file with {count} resources"),
+            Self::Resources { files, count, .. } => write!(f, "{files} valid resource files with {count} resources"),
         }
     }
 }
@@ -48,7 +55,33 @@ impl fmt::Display for FileErrors {
 /// All errors found, with their locations.
 pub fn check(file: &Path, clock: SystemClock) -> Result<Checked, FileErrors> {
     let text = read(file, resources::TEXT_BYTES_MAX as u64).map_err(one)?;
-    if is_toml(file, &text) { check_settings(file, &text, clock) } else { check_resources(file, &text) }
+    if is_toml(file, &text) { check_settings(file, &text, clock) } else { check_resources(&[(file, text)], None) }
+}
+
+/// Checks files and folders. Resource files are read as one, as `quoratectl apply` reads them.
+///
+/// # Errors
+/// All errors found, with their locations.
+pub fn check_all(
+    paths: &[PathBuf],
+    variables: Option<&FileVariables>,
+    clock: SystemClock,
+) -> Result<Checked, FileErrors> {
+    let paths = units::folder::files(paths).map_err(|message| FileErrors(vec![message]))?;
+    if let ([file], None) = (paths.as_slice(), variables) {
+        return check(file, clock);
+    }
+    let (mut files, mut bytes_left) = (Vec::new(), resources::TEXT_BYTES_MAX);
+    for path in &paths {
+        let text = read(path, bytes_left as u64).map_err(one)?;
+        if !text.trim().is_empty() && is_toml(path, &text) {
+            let message = "node settings are checked alone, and without --var and --var-file";
+            return Err(FileErrors(vec![format!("{}: {message}", path.display())]));
+        }
+        bytes_left = bytes_left.saturating_sub(text.len());
+        files.push((path.as_path(), text));
+    }
+    check_resources(&files, variables)
 }
 
 /// Decides by the file extension if it is known, otherwise by whether the text parses as TOML. A resource file never
@@ -91,19 +124,24 @@ fn firewall_summary(folder: &Path, rules: &firewall::FirewallRules) -> String {
     text
 }
 
-fn check_resources(file: &Path, text: &str) -> Result<Checked, FileErrors> {
-    let name = file.display().to_string();
+fn check_resources(files: &[(&Path, String)], variables: Option<&FileVariables>) -> Result<Checked, FileErrors> {
+    let names: Vec<String> = files.iter().map(|(path, _)| path.display().to_string()).collect();
+    let texts = names.iter().zip(files).map(|(name, (_, text))| (name.as_str(), text.as_str()));
+    let attached = |name: &str, path: &str| {
+        let file = names.iter().zip(files).find(|(known, _)| *known == name);
+        attached::read(file.map_or(Path::new(name), |(_, (file, _))| *file), path)
+    };
     // Errors quote the file, and go to a terminal.
     let line = |place: &resources::Diagnostic| units::text::escaped(&place.to_string()).replace('\n', " ");
     let errors = |places: Vec<_>| FileErrors(places.iter().map(line).collect());
-    let resources =
-        resources::parse_all([(name.as_str(), text)], |_, path| attached::read(file, path)).map_err(errors)?;
+    let resources = resources::ResourceFile::parse_with(texts, attached, variables).map_err(errors)?;
     let mut places = resources.policy_errors();
     places.extend(resources.budget_error());
     if !places.is_empty() {
         return Err(errors(places));
     }
     Ok(Checked::Resources {
+        files: files.len(),
         count: resources.len(),
         warnings: resources.unpermitted_routes().iter().chain(&resources.guard_warnings()).map(line).collect(),
     })

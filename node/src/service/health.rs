@@ -1,6 +1,7 @@
 //! This node's report on its own health. It states facts: the crate `admin` judges them. `routes` finds the traffic of
-//! routes, and `job/health.rs` exports the verdict as metrics.
+//! routes, `outcomes` how it ends, and `job/health.rs` exports the verdict as metrics.
 
+mod outcomes;
 mod routes;
 
 use crate::{
@@ -14,7 +15,10 @@ use crate::{
 use admin::HealthSource;
 use futures::future::BoxFuture;
 use gateway::GatewayHandle;
+use outcomes::OutcomeWatch;
 use parking_lot::Mutex;
+use prost::Message;
+use proto::admin::NodeOutcomes;
 use proto::peer::{
     ComparedSetting, JobsReport, NodeHealthReport, NodeHealthRequest, RouteUseReport, RouteUseRequest,
     ServedCertificate, UnservedCertificate, node_health_server::NodeHealth,
@@ -39,6 +43,7 @@ pub(crate) struct LocalHealth {
     settings: OnceLock<Vec<ComparedSetting>>,
     /// Locked only on blocking threads.
     routes: Mutex<RouteWatch>,
+    outcomes: Mutex<OutcomeWatch>,
 }
 
 /// The findings, shared by the jobs and the reports.
@@ -101,6 +106,7 @@ impl LocalGateway {
     pub(crate) fn sample_routes(&self) {
         if let Some(gateway) = self.running() {
             self.health.routes.lock().sample(gateway);
+            self.health.outcomes.lock().sample();
         }
     }
 
@@ -180,6 +186,15 @@ impl HealthSource for LocalGateway {
         };
         Box::pin(async move { spawn_blocking(count).await.unwrap_or_default() })
     }
+
+    fn own_outcomes(&self, routes: Vec<String>, watched_revision: u64) -> BoxFuture<'static, NodeOutcomes> {
+        let this = self.clone();
+        let count = move || {
+            let (gateway, history) = (this.running()?, this.registrar.raft().history());
+            Some(this.health.outcomes.lock().report(gateway, &history, &routes, watched_revision))
+        };
+        Box::pin(async move { spawn_blocking(count).await.ok().flatten().unwrap_or_default() })
+    }
 }
 
 #[tonic::async_trait]
@@ -189,6 +204,12 @@ impl NodeHealth for LocalGateway {
     }
 
     async fn route_use(&self, request: Request<RouteUseRequest>) -> Result<Response<RouteUseReport>, Status> {
-        Ok(Response::new(RouteUseReport { requests: self.own_route_use(request.into_inner().routes).await }))
+        let RouteUseRequest { routes, outcomes, watched_revision } = request.into_inner();
+        if outcomes {
+            let outcomes = self.own_outcomes(routes, watched_revision).await.encode_to_vec().into();
+            return Ok(Response::new(RouteUseReport { outcomes, ..RouteUseReport::default() }));
+        }
+        let requests = self.own_route_use(routes).await;
+        Ok(Response::new(RouteUseReport { requests, ..RouteUseReport::default() }))
     }
 }

@@ -5,9 +5,11 @@
 //! year of exactly 365 days as in Prometheus, and errors that say what to write.
 
 pub mod credentials;
+pub mod folder;
 pub mod markdown;
 pub mod text;
 pub mod text_file;
+pub mod variables;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::{fmt, str::FromStr, time::Duration};

@@ -1,6 +1,7 @@
 //! Notes on protection that a change removes without changing any consumer's decision: a second credential, a path that
 //! falls to an open route, and an issuer whose tokens become a consumer.
 
+use super::ComparedScope;
 use machine::{Name, Registry, resource::Kind};
 use resources::{
     compile::{Compiled, CompiledRoute},
@@ -18,8 +19,13 @@ pub(super) fn credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<St
 }
 
 /// Tells of a request that a protected route took, and an open route takes now. `route` is the route before the change.
-pub(super) fn requests(before: &Registry, route: &CompiledRoute, old: &Compiled, new: &Compiled) -> Option<String> {
-    let stored = before.document(Kind::Route, &route.name).filter(|_| !route.authenticate.is_open())?;
+pub(super) fn requests(
+    scope: ComparedScope<'_>,
+    route: &CompiledRoute,
+    old: &Compiled,
+    new: &Compiled,
+) -> Option<String> {
+    let stored = scope.before.document(Kind::Route, &route.name).filter(|_| !route.authenticate.is_open())?;
     let Ok(Resource::Route(document)) = resource_set::stored(Kind::Route, &route.name, stored) else { return None };
     let hosts = document.hosts.iter().map(|host| host.to_string().replace('*', "x"));
     let hosts: Vec<String> = hosts.chain(document.hosts.is_empty().then(String::new)).collect();
@@ -31,12 +37,12 @@ pub(super) fn requests(before: &Registry, route: &CompiledRoute, old: &Compiled,
             route_of(old, host, &path, method).filter(|taken| taken.name == route.name)?;
             let open = route_of(new, host, &path, method).filter(|taken| taken.name != route.name)?;
             let kind = if open.authenticate.is_open() { "open" } else { "anonymous" };
-            open.authenticate.may_lack_caller().then(|| {
-                format!(
-                    "requests such as {method} {host}{path} move from {} to the {kind} route {}",
-                    route.name, open.name
-                )
-            })
+            let heir = match scope.has(Kind::Route, &open.name) {
+                true => format!("the {kind} route {}", open.name),
+                false => format!("an {kind} route outside the team"),
+            };
+            let note = format!("requests such as {method} {host}{path} move from {} to {heir}", route.name);
+            open.authenticate.may_lack_caller().then_some(note)
         })
     })
 }

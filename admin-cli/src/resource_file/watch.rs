@@ -1,0 +1,354 @@
+//! `apply --watch`: counts the requests that a change touches, before and after it, and rolls the change back if
+//! `judgement` finds that it broke them. All state is here, so any node can serve each call, and the watch ends with
+//! this process.
+
+mod judgement;
+
+use crate::duration;
+use crate::exit::{Exit, Failure};
+use crate::history::history;
+use crate::render::Block;
+use crate::resources::resources;
+use crate::session::Session;
+use crate::written::Written;
+use judgement::{OutcomeCounts, Regression, TrafficVerdict, WatchedRoute, judge};
+use proto::admin::{
+    ApplyReply, CauseCount, Place, ResourceChange, RollbackRequest, TouchedRoute, WatchReply, WatchRequest,
+    WriteOptions,
+};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep};
+
+/// How long traffic is counted directly before the change. An outage that has just begun shows only there.
+const LEAD_IN_MAX: Duration = Duration::from_secs(2);
+/// The bounds of the time between two counts, which is a twentieth of the watch.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Maximum routes that a message names.
+const NAMED_MAX: usize = 3;
+
+/// Counts by route.
+type CountsByRoute = BTreeMap<String, OutcomeCounts>;
+
+/// A watch whose change is about to be applied.
+pub struct TrafficWatch {
+    time: Duration,
+    /// The cluster's revision before the change.
+    revision: u64,
+    /// The last five minutes, the last minute and the lead-in.
+    before: [CountsByRoute; 3],
+    ledger: OutcomeLedger,
+}
+
+/// How a watch ended.
+#[derive(Default, Serialize)]
+pub struct WatchData {
+    /// `passed`, `too_little_traffic`, `nothing_to_watch`, `superseded`, `rolled_back`, `not_rolled_back` or `unfinished`.
+    verdict: &'static str,
+    message: String,
+    /// The requests that were judged.
+    requests: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    regressions: Vec<Regression>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rollback: Option<WatchRollback>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
+    /// Printed as an error instead.
+    #[serde(skip)]
+    is_failure: bool,
+}
+
+#[derive(Serialize)]
+struct WatchRollback {
+    changes: Vec<ResourceChange>,
+    warnings: Vec<Place>,
+    #[serde(flatten)]
+    written: Written,
+}
+
+/// Why the counting ended.
+enum WatchEnd {
+    Judged(TrafficVerdict),
+    NothingTouched,
+    Superseded(u64),
+    /// Interrupted, or the cluster does not respond.
+    Unfinished(Failure),
+}
+
+impl TrafficWatch {
+    /// Counts the traffic before the change.
+    pub async fn begin(session: &Session, time: Duration) -> Result<Self, Failure> {
+        let mut ledger = OutcomeLedger::default();
+        ledger.add(&ask(session, WatchRequest::default()).await?);
+        sleep(LEAD_IN_MAX.min(time / 2)).await;
+        let reply = ask(session, WatchRequest::default()).await?;
+        ledger.add(&reply);
+        let (mut recent, mut latest) = (CountsByRoute::new(), CountsByRoute::new());
+        for route in reply.nodes.iter().flat_map(|node| &node.routes) {
+            recent.entry(route.route.clone()).or_default().add(&counts(&route.recent));
+            latest.entry(route.route.clone()).or_default().add(&counts(&route.latest));
+        }
+        let before = [recent, latest, ledger.sums()];
+        ledger.restart();
+        session.client.restart();
+        Ok(Self { time, revision: reply.revision, before, ledger })
+    }
+
+    /// Watches an applied change, and rolls it back if it has to. Returns the result, notices, and how the command fails.
+    pub async fn follow(
+        mut self,
+        session: &Session,
+        applied: &ApplyReply,
+        interruption: impl Future<Output = Failure>,
+    ) -> (WatchData, Vec<String>, Option<Failure>) {
+        let revision = applied.result.as_ref().map_or(0, |result| result.revision);
+        let mut notes = BTreeSet::new();
+        // Without a change, the revision is that of another write.
+        let end = if applied.changes.is_empty() && !(applied.is_repeated && revision > self.revision) {
+            WatchEnd::NothingTouched
+        } else {
+            tokio::select! {
+                biased;
+                failure = interruption => WatchEnd::Unfinished(failure),
+                end = self.count(session, revision, &mut notes) => end,
+            }
+        };
+        let (data, failure) = conclude(session, revision, self.time, end).await;
+        let data = WatchData { notes: notes.into_iter().collect(), is_failure: failure.is_some(), ..data };
+        let mut notices: Vec<String> = data.notes.iter().map(|note| format!("note: {note}")).collect();
+        if let Some(rollback) = &data.rollback {
+            notices.extend(super::warnings(&rollback.warnings).into_iter().chain(rollback.written.notices()));
+        }
+        (data, notices, failure)
+    }
+
+    async fn count(&mut self, session: &Session, revision: u64, notes: &mut BTreeSet<String>) -> WatchEnd {
+        let (end, pause) = (Instant::now() + self.time, (self.time / 20).clamp(PAUSE_MIN, PAUSE_MAX));
+        let mut request = WatchRequest { revision, ..WatchRequest::default() };
+        let (mut touched, mut was_broken) = (Vec::<TouchedRoute>::new(), false);
+        loop {
+            let is_last = Instant::now() >= end;
+            match ask(session, request.clone()).await {
+                Ok(reply) if reply.superseded_by > 0 => return WatchEnd::Superseded(reply.superseded_by),
+                Ok(mut reply) => {
+                    if request.checked_revision == 0 {
+                        touched = std::mem::take(&mut reply.touched);
+                        if touched.is_empty() {
+                            return WatchEnd::NothingTouched;
+                        }
+                        let named = touched.iter().flat_map(|one| one.controls.iter().chain([&one.route]));
+                        request.routes = named.cloned().collect::<BTreeSet<_>>().into_iter().collect();
+                    }
+                    request.checked_revision = reply.revision;
+                    notes.extend(leave_out_later(&mut touched, &reply));
+                    if touched.is_empty() {
+                        return WatchEnd::Superseded(reply.revision);
+                    }
+                    let silent = reply.nodes.iter().filter(|node| node.process == 0);
+                    notes
+                        .extend(silent.map(|node| format!("the node {} did not always report its traffic", node.node)));
+                    self.ledger.add(&reply);
+                    let verdict = judge(&self.watched(&touched));
+                    // A second count lets an outage show on the routes that it is compared with.
+                    let is_broken = matches!(verdict, TrafficVerdict::Broken(_));
+                    if (is_broken && was_broken) || (!is_broken && is_last) {
+                        return WatchEnd::Judged(verdict);
+                    }
+                    was_broken = is_broken;
+                }
+                // The nodes keep counting during an election.
+                Err(failure) if failure.exit == Exit::Unreachable && !is_last => {}
+                Err(failure) => return WatchEnd::Unfinished(failure),
+            }
+            sleep(pause.min(end.saturating_duration_since(Instant::now())).max(PAUSE_MIN)).await;
+        }
+    }
+
+    fn watched(&self, touched: &[TouchedRoute]) -> Vec<WatchedRoute> {
+        let after = self.ledger.sums();
+        let watched = touched.iter().map(|TouchedRoute { route, causes, predecessors, controls }| WatchedRoute {
+            name: route.clone(),
+            causes: causes.clone(),
+            before: self.before.iter().map(|all| pooled(all, predecessors.iter().chain([route]))).collect(),
+            after: pooled(&after, [route]),
+            controls: pooled(&after, controls),
+        });
+        watched.collect()
+    }
+}
+
+impl WatchData {
+    /// The result for people.
+    pub fn blocks(&self) -> Vec<Block> {
+        let mut blocks: Vec<Block> =
+            (!self.is_failure).then(|| Block::Text(self.message.clone())).into_iter().collect();
+        if let Some(WatchRollback { changes, written, .. }) = self.rollback.as_ref().filter(|it| !it.changes.is_empty())
+        {
+            let rows = changes.iter().map(|it| vec![it.action.clone(), it.kind.clone(), it.name.clone()]).collect();
+            blocks.extend([Block::Table(vec!["ROLLBACK", "KIND", "NAME"], rows, ""), Block::Text(written.sentence())]);
+        }
+        blocks
+    }
+}
+
+/// Stops watching the routes that a later change touches too: their failures could be its own.
+fn leave_out_later(touched: &mut Vec<TouchedRoute>, reply: &WatchReply) -> Option<String> {
+    let later: BTreeSet<&String> = reply.touched_later.iter().collect();
+    let left_out: Vec<String> = touched.extract_if(.., |one| later.contains(&one.route)).map(|one| one.route).collect();
+    (!left_out.is_empty())
+        .then(|| format!("not watched after a later change touched them: {}", some_of(left_out, ", ")))
+}
+
+async fn conclude(session: &Session, revision: u64, time: Duration, end: WatchEnd) -> (WatchData, Option<Failure>) {
+    let time = duration::text(duration::millis(time));
+    let (verdict, requests, message) = match end {
+        WatchEnd::Judged(TrafficVerdict::Broken(regressions)) => {
+            return roll_back(session, revision, regressions).await;
+        }
+        WatchEnd::Judged(TrafficVerdict::Unharmed { requests }) => (
+            "passed",
+            requests,
+            format!("Watched {requests} requests for {time}: the change did not make more of them fail."),
+        ),
+        WatchEnd::Judged(TrafficVerdict::TooLittle { requests, failed }) => {
+            let counts = format!("{requests} requests in {time}, of which {failed} failed");
+            let message = format!(
+                "There was too little traffic to judge, before or after the change: {counts}. The change stays."
+            );
+            ("too_little_traffic", requests, message)
+        }
+        WatchEnd::NothingTouched => {
+            ("nothing_to_watch", 0, "The change touches no traffic that could be judged.".to_owned())
+        }
+        WatchEnd::Superseded(later) => (
+            "superseded",
+            0,
+            format!("Stopped watching, because revision {later} changed the same resources or routes."),
+        ),
+        WatchEnd::Unfinished(failure) => {
+            let message = format!("revision {revision} stays applied, but was not judged: {}", failure.message);
+            let hint = format!("`quoratectl rollback {revision}` undoes it");
+            let failure = Failure::new(Exit::Unreachable, "watch_unfinished", message.clone(), hint);
+            return (WatchData { verdict: "unfinished", message, ..WatchData::default() }, Some(failure));
+        }
+    };
+    (WatchData { verdict, message, requests, ..WatchData::default() }, None)
+}
+
+async fn roll_back(session: &Session, revision: u64, regressions: Vec<Regression>) -> (WatchData, Option<Failure>) {
+    let why = some_of(regressions.iter().map(Regression::sentence).collect(), "; ");
+    let message = format!("apply --watch: {why}");
+    let request = RollbackRequest { revision, keep_revocations: true, message, ..RollbackRequest::default() };
+    session.client.restart();
+    let call = async |channel, write: WriteOptions| {
+        // `--if-revision` was meant for the change itself.
+        let write = Some(WriteOptions { if_revision: None, no_wait: false, ..write });
+        history(channel).rollback(RollbackRequest { write, ..request.clone() }).await
+    };
+    let done = session.client.write("quoratectl history --brief", call).await.and_then(|reply| {
+        let ApplyReply { result, changes, warnings, is_repeated, .. } = reply;
+        let has_effect = is_repeated || !changes.is_empty();
+        Ok((has_effect, WatchRollback { changes, warnings, written: Written::from_answer(result)? }))
+    });
+    let stays = |cause: &str| format!("revision {revision} broke traffic, and is NOT rolled back ({cause}): {why}");
+    let (verdict, message, hint) = match &done {
+        Ok((true, _)) => {
+            let hint = "correct or revert the files; if the change is meant, apply it without --watch";
+            ("rolled_back", format!("revision {revision} broke traffic, and was rolled back: {why}"), hint.to_owned())
+        }
+        Ok((false, _)) => {
+            let hint = format!("`quoratectl rollback {revision} --dry-run` shows who would regain access");
+            ("not_rolled_back", stays("all that is left of it withdraws access"), hint)
+        }
+        Err(failure) => ("not_rolled_back", stays(&failure.message), failure.hint.clone()),
+    };
+    let failure = Failure::new(Exit::Refused, verdict, message.clone(), hint);
+    let (requests, rollback) = (regressions.iter().map(|one| one.requests).sum(), done.ok().map(|(_, it)| it));
+    (WatchData { verdict, message, requests, regressions, rollback, ..WatchData::default() }, Some(failure))
+}
+
+async fn ask(session: &Session, request: WatchRequest) -> Result<WatchReply, Failure> {
+    session.client.restart();
+    session.client.read(async |channel| resources(channel).watch(request.clone()).await).await
+}
+
+/// Waits for Ctrl-C, or for the signal with which a pipeline cancels a job. From this call on, neither ends the process.
+pub fn interruption() -> impl Future<Output = Failure> {
+    let signals = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
+    async move {
+        let (Ok(mut interrupt), Ok(mut terminate)) = signals else { return std::future::pending().await };
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+        Failure::local("the watch was interrupted")
+    }
+}
+
+fn some_of(mut texts: Vec<String>, separator: &str) -> String {
+    let more = texts.len().saturating_sub(NAMED_MAX);
+    texts.truncate(NAMED_MAX);
+    texts.extend((more > 0).then(|| format!("and {more} more")));
+    texts.join(separator)
+}
+
+fn pooled<'r>(all: &CountsByRoute, routes: impl IntoIterator<Item = &'r String>) -> OutcomeCounts {
+    let mut sum = OutcomeCounts::default();
+    routes.into_iter().filter_map(|route| all.get(route)).for_each(|counts| sum.add(counts));
+    sum
+}
+
+fn counts(listed: &[CauseCount]) -> OutcomeCounts {
+    OutcomeCounts(listed.iter().map(|one| (one.cause.clone(), one.requests)).collect())
+}
+
+/// Turns the nodes' totals into the requests since a moment. A process that reports for the first time starts at its
+/// totals, so neither a restart nor a node that was silent brings in earlier requests.
+#[derive(Default)]
+struct OutcomeLedger {
+    processes: BTreeMap<u64, BTreeMap<String, LedgerEntry>>,
+}
+
+#[derive(Default)]
+struct LedgerEntry {
+    start: OutcomeCounts,
+    total: OutcomeCounts,
+    /// Replaces the difference of the other two, for its causes.
+    since_revision: OutcomeCounts,
+}
+
+impl OutcomeLedger {
+    fn add(&mut self, reply: &WatchReply) {
+        for node in reply.nodes.iter().filter(|node| node.process != 0) {
+            let is_new = !self.processes.contains_key(&node.process);
+            let routes = self.processes.entry(node.process).or_default();
+            for route in &node.routes {
+                let entry = routes.entry(route.route.clone()).or_default();
+                entry.total = counts(&route.total);
+                // The record of failed requests forgets, so a cause that it has reported once is kept.
+                entry.since_revision.0.extend(counts(&route.since_revision).0);
+                if is_new {
+                    entry.start = entry.total.clone();
+                }
+            }
+        }
+    }
+
+    /// Counts from the last totals on.
+    fn restart(&mut self) {
+        self.processes.values_mut().flatten().for_each(|(_, entry)| entry.start = entry.total.clone());
+    }
+
+    fn sums(&self) -> CountsByRoute {
+        let mut sums = CountsByRoute::new();
+        for (route, LedgerEntry { start, total, since_revision }) in self.processes.values().flatten() {
+            let since = total.0.iter().map(|(cause, total)| (cause.clone(), total.saturating_sub(start.of(cause))));
+            sums.entry(route.clone()).or_default().add(&OutcomeCounts(since.chain(since_revision.0.clone()).collect()));
+        }
+        sums
+    }
+}

@@ -1,0 +1,154 @@
+//! The node's side of `apply --watch`: the routes that a revision can affect, and their requests on every node. It keeps
+//! no state, so any node can continue a watch. `quoratectl` judges the counts.
+
+use crate::{Admin, CallingOperator, health::DETAIL_TIMEOUT};
+use machine::{
+    Feature, Name, Registry,
+    history::{ReplacedResources, ResourceHistory},
+    owner::Ownable,
+    resource::Kind,
+};
+use pki::{ask::ask_members, problem::Problem};
+use prost::Message;
+use proto::{
+    admin::{NodeOutcomes, TouchedRoute, WatchReply, WatchRequest},
+    peer::{RouteUseRequest, node_health_client::NodeHealthClient},
+};
+use resources::{
+    compile::Compiled,
+    lost_requests::touched::{RouteExposure, documents_at, exposed_routes, routes_by_upstream},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// Maximum routes that one touched route is compared with.
+const CONTROLS_MAX: usize = 50;
+/// Enough for a report in which each of the most routes that a cluster can have is busy.
+const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+impl Admin {
+    pub(super) async fn watch_revision(
+        &self,
+        caller: &CallingOperator,
+        WatchRequest { revision, checked_revision, routes }: WatchRequest,
+    ) -> Result<WatchReply, Problem> {
+        let view = self.read().await?;
+        // The nodes of an older release would report nothing.
+        view.registry.require(Feature::Messages)?;
+        let history = self.raft().history();
+        let change = history.changes.get(&revision).filter(|_| revision <= view.registry.revision).cloned();
+        if revision > 0 && change.is_none() {
+            let message = format!("the history has no change of resources for revision {revision}");
+            return Err(Problem::refused("unknown_past", message));
+        }
+        let scope = WatchScope { team: caller.team.clone(), registry: view.registry.clone(), change };
+        let mut reply = WatchReply { revision: view.registry.revision, ..WatchReply::default() };
+        if revision > 0 && checked_revision < view.registry.resources_revision.max(1) {
+            let (scope, latest) = (scope.clone(), Arc::clone(&self.latest));
+            let compare =
+                move |_: &_| scope.compare(&history, &latest.compiled(&scope.registry), revision, checked_revision);
+            reply = self.jobs.run(caller, compare).await?;
+        }
+        let named = reply.touched.iter().flat_map(|one| one.controls.iter().chain([&one.route]));
+        let routes: BTreeSet<String> = named.cloned().chain(routes).filter(|route| scope.has_route(route)).collect();
+        if revision == 0 || !routes.is_empty() {
+            reply.nodes = self.outcomes(routes.into_iter().collect(), revision).await;
+        }
+        reply.nodes.iter_mut().for_each(|node| node.routes.retain(|one| scope.has_route(&one.route)));
+        Ok(reply)
+    }
+
+    async fn outcomes(&self, routes: Vec<String>, watched_revision: u64) -> Vec<NodeOutcomes> {
+        let routes = &routes;
+        let reports = ask_members(&self.registrar, DETAIL_TIMEOUT * 2, |channel| async move {
+            let Some(channel) = channel else {
+                return Ok(self.health.own_outcomes(routes.clone(), watched_revision).await);
+            };
+            let mut client = NodeHealthClient::new(channel).max_decoding_message_size(REPORT_BYTES_MAX);
+            let request = RouteUseRequest { routes: routes.clone(), outcomes: true, watched_revision };
+            Ok(NodeOutcomes::decode(client.route_use(request).await?.into_inner().outcomes).unwrap_or_default())
+        });
+        let reports = reports.await.into_iter();
+        reports
+            .map(|(member, report)| NodeOutcomes { node: member.name.to_string(), ..report.unwrap_or_default() })
+            .collect()
+    }
+}
+
+/// What a caller may see of a watched change.
+#[derive(Clone)]
+struct WatchScope {
+    team: Option<Name>,
+    registry: Registry,
+    change: Option<Arc<ReplacedResources>>,
+}
+
+impl WatchScope {
+    fn has_route(&self, name: &str) -> bool {
+        Name::new(name).is_ok_and(|name| self.has(Kind::Route, &name))
+    }
+
+    /// Whether the document is the caller's, or was until the watched change deleted it.
+    fn has(&self, kind: Kind, name: &Name) -> bool {
+        let Some(team) = &self.team else { return true };
+        let resource = Ownable::Document(kind, name.clone());
+        if self.registry.has_resource(&resource) {
+            return self.registry.owners.get(&resource) == Some(team);
+        }
+        let former = self.change.as_ref().map(|change| change.owners.as_slice()).unwrap_or_default();
+        let found = former.binary_search_by(|(one, _)| one.cmp(&resource)).ok().and_then(|at| former.get(at));
+        found.is_some_and(|(_, owner)| owner.as_ref() == Some(team))
+    }
+
+    /// The reply without its counts. `compiled` is of the current registry.
+    fn compare(&self, history: &ResourceHistory, compiled: &Compiled, revision: u64, checked: u64) -> WatchReply {
+        let now = &self.registry;
+        let known = documents_at(now, history, checked.max(revision));
+        let known_compiled = Compiled::new(&known, compiled);
+        let later = exposed_routes((&known, &known_compiled), (now, compiled)).into_keys();
+        let mut reply = WatchReply {
+            revision: now.revision,
+            touched_later: later.filter(|name| self.has(Kind::Route, name)).map(|name| name.to_string()).collect(),
+            superseded_by: self.superseded_by(history, revision).unwrap_or(0),
+            ..WatchReply::default()
+        };
+        if checked == 0 {
+            let before = documents_at(now, history, revision.saturating_sub(1));
+            let exposed =
+                exposed_routes((&before, &Compiled::new(&before, &known_compiled)), (&known, &known_compiled));
+            reply.touched = self.touched(&exposed, &known_compiled);
+        }
+        reply
+    }
+
+    fn touched(&self, exposed: &BTreeMap<Name, RouteExposure>, compiled: &Compiled) -> Vec<TouchedRoute> {
+        let mut controls = routes_by_upstream(compiled);
+        for routes in controls.values_mut() {
+            routes.retain(|route| !exposed.contains_key(*route) && self.has(Kind::Route, route));
+        }
+        let own = exposed.iter().filter(|(name, _)| self.has(Kind::Route, name));
+        let touched = own.map(|(name, RouteExposure { causes, predecessors, steady_upstreams })| {
+            let controls = steady_upstreams.iter().filter_map(|upstream| controls.get(upstream)).flatten();
+            let predecessors = predecessors.iter().filter(|route| self.has(Kind::Route, route));
+            TouchedRoute {
+                route: name.to_string(),
+                causes: causes.iter().map(|cause| cause.as_str().to_owned()).collect(),
+                predecessors: predecessors.map(ToString::to_string).collect(),
+                controls: controls.take(CONTROLS_MAX).map(ToString::to_string).collect(),
+            }
+        });
+        touched.collect()
+    }
+
+    /// The first later revision that changed one of the watched documents.
+    fn superseded_by(&self, history: &ResourceHistory, revision: u64) -> Option<u64> {
+        let documents = self.change.as_ref()?.documents.iter().map(|(kind, name, _)| (*kind, name));
+        let watched: BTreeSet<(Kind, &Name)> = documents.filter(|(kind, name)| self.has(*kind, name)).collect();
+        let later = history.changes.range(revision..=self.registry.revision).filter(|(later, _)| **later > revision);
+        let mut overlapping =
+            later.filter(|(_, one)| one.documents.iter().any(|(kind, name, _)| watched.contains(&(*kind, name))));
+        overlapping.next().map(|(later, _)| *later)
+    }
+}

@@ -1,0 +1,169 @@
+//! Fills `${NAME}` in the values of a parsed file. A value stays one scalar at its position, so a variable cannot add
+//! structure, and errors point at the line that uses it.
+//!
+//! Quotes cannot tell a number from text here, because YAML needs them around `${NAME}` inside `{ }` and `[ ]`. So a
+//! filled value is text, unless its field rejects text and it spells a number or a boolean.
+
+use crate::{
+    Diagnostic,
+    budget::WorkBudget,
+    read::{Attached, DocumentReader, PLACES_MAX, Path},
+    tree::{TEXT_BYTES_MAX, Value, YamlNode},
+};
+use std::collections::{HashMap, HashSet};
+use units::variables::FileVariables;
+
+/// Maximum bytes that variables add to the files of one call.
+const ADDED_BYTES_MAX: usize = TEXT_BYTES_MAX / 4;
+/// Maximum trial readings of a file. A field can hide the errors of the fields below it, so one is not always enough.
+const TRIALS_MAX: usize = 3;
+
+/// The lines and columns of filled values that spell a number or a boolean.
+type Spelled = HashSet<(u32, u32)>;
+
+/// Fills the files of one call.
+pub(super) struct VariableFiller<'v> {
+    variables: &'v FileVariables,
+    bytes_left: usize,
+    /// What the trial readings may still take.
+    budget: WorkBudget,
+}
+
+/// What a pass over one file finds.
+struct FilledFile<'f> {
+    text: &'f str,
+    /// Collects the errors.
+    reader: DocumentReader<'f>,
+    spelled: Spelled,
+}
+
+impl<'v> VariableFiller<'v> {
+    pub(super) fn new(variables: &'v FileVariables) -> Self {
+        Self { variables, bytes_left: ADDED_BYTES_MAX, budget: WorkBudget::default() }
+    }
+
+    /// Fills the tree of a file. Returns the errors that turned values into numbers or booleans, for
+    /// [`restore_messages`].
+    pub(super) fn fill(
+        &mut self,
+        name: &str,
+        text: &str,
+        root: &mut YamlNode,
+        attached: Attached<'_>,
+    ) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
+        let mut file = FilledFile { text, reader: DocumentReader::new(name), spelled: Spelled::new() };
+        if let Value::Map(sections) = &mut root.value {
+            for section in sections {
+                self.fill_node(&mut file, &section.key, &mut section.value, &Path::Key(&Path::Root, &section.key));
+            }
+        }
+        if !file.reader.places.is_empty() {
+            return Err(file.reader.places);
+        }
+        let mut retyped = Vec::new();
+        for _ in 0..TRIALS_MAX {
+            if file.spelled.is_empty() {
+                break;
+            }
+            let mut trial = DocumentReader::with_attached(name, attached, std::mem::take(&mut self.budget));
+            trial.file(root);
+            self.budget = trial.budget;
+            let mut rejected = Spelled::new();
+            for place in trial.places {
+                if let Some(at) = file.spelled.take(&(place.line, place.column)) {
+                    rejected.insert(at);
+                    retyped.push(place);
+                }
+            }
+            if rejected.is_empty() {
+                break;
+            }
+            retype(root, &rejected);
+        }
+        Ok(retyped)
+    }
+
+    fn fill_node(&mut self, file: &mut FilledFile<'_>, section: &str, node: &mut YamlNode, path: &Path<'_>) {
+        match &mut node.value {
+            Value::Map(entries) => {
+                for entry in entries {
+                    self.fill_node(file, section, &mut entry.value, &Path::Key(path, &entry.key));
+                }
+            }
+            Value::List(items) => {
+                for (index, item) in items.iter_mut().enumerate() {
+                    self.fill_node(file, section, item, &Path::Item(path, index));
+                }
+            }
+            Value::Text(written) if written.contains("${") && file.reader.places.len() < PLACES_MAX => {
+                let filled = match self.variables.fill(written, &mut self.bytes_left) {
+                    Ok(filled) if section == "policies" && adds_syntax(written, &filled) => {
+                        let message = "a variable in a policy must not contain \", \\, ; or a line break";
+                        return file.reader.wrong(node.position, path, message);
+                    }
+                    Ok(filled) => filled,
+                    Err(message) => return file.reader.wrong(node.position, path, message),
+                };
+                let start = node.position.offset.and_then(|offset| file.text.get(offset..));
+                let is_plain = start.is_some_and(|start| start.starts_with('$'));
+                node.value = match scalar(&filled) {
+                    // A schema accepts any type in `const` or `enum`, so only quotes can tell.
+                    Some(value) if is_plain && matches!(section, "schemas" | "apis") => value,
+                    value => {
+                        file.spelled.extend(value.map(|_| (node.position.line, node.position.column)));
+                        Value::Text(filled)
+                    }
+                };
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A field that wants text rejects a retyped value for its type. The trial's error says what is really wrong.
+pub(super) fn restore_messages(places: &mut [Diagnostic], retyped: &[Diagnostic]) {
+    let first: HashMap<_, _> = retyped.iter().map(|place| ((place.line, place.column), &place.message)).collect();
+    for place in places.iter_mut().filter(|place| place.message.starts_with("must be text")) {
+        if let Some(message) = first.get(&(place.line, place.column)) {
+            place.message.clone_from(message);
+        }
+    }
+}
+
+/// Adds the remedy to a syntax error on a line with a variable that has no quotes.
+pub(super) fn explain_syntax(mut place: Diagnostic, text: &str) -> Diagnostic {
+    let line = usize::try_from(place.line).ok().and_then(|line| text.lines().nth(line.checked_sub(1)?));
+    let is_bare = |before: &str| before.contains(['[', '{']) && before.matches(['"', '\'']).count().is_multiple_of(2);
+    if line.is_some_and(|line| line.split_once("${").is_some_and(|(before, _)| is_bare(before))) {
+        place.message.push_str(": inside [ ] and { }, put a value with ${NAME} in quotes");
+    }
+    place
+}
+
+/// Whether the values could end a string or a statement of Cedar.
+fn adds_syntax(written: &str, filled: &str) -> bool {
+    let count = |text: &str| text.matches(['"', '\\', ';', '\n', '\r']).count();
+    count(filled) > count(written)
+}
+
+/// The number or boolean that a text spells exactly.
+fn scalar(text: &str) -> Option<Value> {
+    if let Ok(truth) = text.parse() {
+        return Some(Value::Bool(truth));
+    }
+    let number: serde_json::Number = text.parse().ok()?;
+    Some(number.as_i64().map_or_else(|| Value::Number(text.to_owned()), Value::Integer))
+}
+
+fn retype(node: &mut YamlNode, values: &Spelled) {
+    match &mut node.value {
+        Value::Map(entries) => entries.iter_mut().for_each(|entry| retype(&mut entry.value, values)),
+        Value::List(items) => items.iter_mut().for_each(|item| retype(item, values)),
+        Value::Text(text) if values.contains(&(node.position.line, node.position.column)) => {
+            if let Some(value) = scalar(text) {
+                node.value = value;
+            }
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,154 @@
+//! `apply --watch`: what it rolls back, and what it must not mistake for a broken change.
+
+use super::{assert_says, key, operator, routes, typed};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU16, Ordering::Relaxed},
+    },
+    thread,
+    time::Duration,
+};
+use tests::{
+    Cluster, Ctl, Ran, Upstream,
+    client::{Call, get},
+    cluster::Node,
+    eventually,
+    json::number,
+    load::Load,
+    upstream::Reply,
+};
+
+/// Repeats these requests, about 100 times a second.
+fn traffic(node: &Node, calls: &[Call]) -> Load {
+    let load = Load::start(1, |_| {
+        let (client, calls) = (node.client(), calls.to_vec());
+        move || {
+            thread::sleep(Duration::from_millis(10));
+            calls.iter().try_for_each(|call| client.try_send(call.clone()).map(drop))
+        }
+    });
+    load.wait_for_more(20);
+    load
+}
+
+/// Runs `apply` with these options, and `meanwhile` as soon as the change is applied.
+fn apply_while(ctl: &Ctl, options: &str, file: &str, meanwhile: impl FnOnce()) -> Ran {
+    let revision = || number(&ctl.json(["cluster", "status"]), "revision");
+    let before = revision();
+    thread::scope(|scope| {
+        let applying = scope.spawn(|| typed(ctl, &format!("apply {options}"), file));
+        eventually(
+            "the change",
+            || if revision() > before || applying.is_finished() { Ok(()) } else { Err("not yet") },
+        );
+        meanwhile();
+        applying.join().unwrap()
+    })
+}
+
+#[test]
+fn a_team_rolls_back_what_breaks_on_any_node_and_revives_no_credential() {
+    let (cluster, echo) = (Cluster::start(2), Upstream::echo());
+    cluster.ctl().apply("teams: { shop: { hosts: [shop.test], targets: [127.0.0.0/8] } }");
+    let ctl = operator(&cluster, "deploy", "--role operator --team shop").at(&[&cluster.node(1).cluster]);
+    let file = routes(&echo.url(), &["orders"]).replace("policies: off", "hosts: [shop.test]")
+        + "policies: { all: 'permit(principal, action, resource);' }\nconsumers: { acme: {} }";
+    ctl.apply(&file.replace("acme: {}", "acme: {}, gone: { certificates: ['dns:gone.shop.test'] }"));
+    let call = get("/orders").host("shop.test").key(&key(&ctl, "acme"));
+    let _load = traffic(cluster.node(2), std::slice::from_ref(&call));
+
+    for (from, to, why) in [
+        ("/orders", "/ordres", "requests to orders found no route"),
+        (echo.url().as_str(), "http://127.0.0.1:9", "failed to reach the upstream"),
+        ("permit", "forbid", "were rejected as forbidden"),
+    ] {
+        let ran = typed(&ctl, "apply --prune --watch 5s", &file.replace(from, to));
+        assert_says(&ran, 1, "and was rolled back");
+        assert_says(&ran, 1, why);
+        assert_eq!(typed(&ctl, "diff --prune --exit-code", &file).code, 0, "the consumer stays deleted");
+    }
+    eventually("the route", || {
+        Some(()).filter(|()| cluster.node(2).client().send(call.clone()).status == 200).ok_or("fails")
+    });
+}
+
+#[test]
+fn an_outage_or_a_revocation_is_not_blamed_on_the_change() {
+    let (cluster, status) = (Cluster::start(1), Arc::new(AtomicU16::new(200)));
+    let reply = Arc::clone(&status);
+    let upstream = Upstream::with(move |_| Reply { status: reply.load(Relaxed), ..Reply::default() });
+    let (ctl, file) = (cluster.ctl(), routes(&upstream.url(), &["orders", "other"]).replace(", policies: off", ""));
+    let permit = "policies: { all: 'permit(principal in Role::\"user\", action, resource);' }\n";
+    ctl.apply(&format!("{file}{permit}"));
+    let names = ["acme", "revoked", "demoted", "excluded"];
+    let keys = names.map(|name| {
+        ctl.apply(&format!("consumers: {{ {name}: {{ roles: [user] }} }}"));
+        key(&ctl, name)
+    });
+    let mut calls = Vec::from_iter(keys.iter().map(|key| get("/orders").key(key)));
+    calls.push(get("/other").key(&keys[0]));
+    let _load = traffic(cluster.node(1), &calls);
+    let edited = |more: &str| file.replace("[/orders]", &format!("[/orders], {more}"));
+
+    let withdrawn = format!(
+        "{}consumers: {{ demoted: {{}} }}\npolicies: {{ no: 'forbid(principal == Consumer::\"excluded\", action, resource);' }}",
+        edited("authenticate: [api_key, basic]")
+    );
+    let ran = apply_while(&ctl, "--watch 2s", &withdrawn, || drop(ctl.json(["keys", "revoke", &keys[1]])));
+    assert_says(&ran, 0, "the change did not make more of them fail");
+
+    let ran = apply_while(&ctl, "--watch 2s", &edited("response_timeout: 9s"), || status.store(500, Relaxed));
+    assert_says(&ran, 0, "the change did not make more of them fail");
+
+    // The upstream was failing before, and no route is untouched.
+    let both = file.replace("upstream: up", "upstream: up, response_timeout: 8s");
+    assert_says(&typed(&ctl, "apply --watch 2s", &both), 0, "the change did not make more of them fail");
+}
+
+#[test]
+fn a_watch_without_a_verdict_says_why_and_leaves_the_change() {
+    let cluster = Cluster::start(1);
+    let (ctl, file) = (cluster.ctl(), |path: &str| routes("http://127.0.0.1:9", &["orders"]).replace("/orders", path));
+    assert_says(&typed(&ctl, "apply --watch 100ms", &file("/a")), 0, "too little traffic to judge");
+    assert_eq!(
+        ctl.run_file("apply", &file("/a"), &["--watch", "100ms"]).done()["watch"]["verdict"],
+        "nothing_to_watch"
+    );
+
+    let ran = apply_while(&ctl, "--watch 1min", &file("/b"), || drop(ctl.apply(&file("/c"))));
+    assert_says(&ran, 0, "Stopped watching, because revision");
+
+    let pid = cluster.node(1).config().with_file_name("watch.pid");
+    let script = format!("echo $$ > {}; exec \"$@\" > {0}.out", pid.display());
+    let ran = thread::scope(|scope| {
+        let watching =
+            scope.spawn(|| typed(&ctl.clone().under(&["sh", "-c", &script, "sh"]), "apply --watch 1min", &file("/d")));
+        eventually("the watch", || {
+            let printed = std::fs::read_to_string(pid.with_extension("pid.out")).unwrap_or_default();
+            if printed.contains("Revision") { Ok(()) } else { Err(printed) }
+        });
+        let pid = std::fs::read_to_string(&pid).unwrap().trim().parse().unwrap();
+        tests::process::signal(pid, rustix::process::Signal::TERM);
+        watching.join().unwrap()
+    });
+    assert_says(&ran, 3, "stays applied, but was not judged: the watch was interrupted");
+    assert_eq!(typed(&ctl, "diff --exit-code", &file("/d")).code, 0);
+}
+
+#[test]
+fn a_watch_continues_after_its_leader_dies() {
+    let (mut cluster, echo) = (Cluster::start(3), Upstream::echo());
+    let (leader, file) =
+        (cluster.leader(), routes(&echo.url(), &["orders"]).replace("policies: off", "authenticate: [none]"));
+    let ctl = cluster.ctl();
+    ctl.apply(&file);
+    let survivor = leader % 3 + 1;
+    drop(traffic(cluster.node(survivor), &[get("/orders")]));
+    let mut load = None;
+    let ran = apply_while(&ctl, "--watch 1min", &file.replace("/orders", "/ordres"), || {
+        cluster.node_mut(leader).kill();
+        load = Some(traffic(cluster.node(survivor), &[get("/orders")]));
+    });
+    assert_says(&ran, 1, "and was rolled back");
+}
