@@ -4,16 +4,17 @@ use crate::client;
 use crate::command_line::{ConsumerPage, ConsumerUpdate, ConsumersVerb, LimitUsage, NewConsumer, ResourceVerb};
 use crate::exit::Failure;
 use crate::keys;
-use crate::render::CommandOutput;
+use crate::render::{Block, CommandOutput};
 use crate::resources::{self, KindArg, resources};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::consumers_client::ConsumersClient;
 use proto::admin::{
-    ConsumerInfo, CreateConsumerRequest, LimitUsageRequest, ListConsumersRequest, ResourceInfo,
-    SetConsumerEnabledRequest, UpdateConsumerRequest,
+    ConsumerInfo, CreateConsumerRequest, EraseConsumerRequest, ErasureRemainder, LimitUsageRequest,
+    ListConsumersRequest, ResourceInfo, SetConsumerEnabledRequest, UpdateConsumerRequest,
 };
-use serde_json::{Map, Value};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use tonic::transport::Channel;
 
@@ -32,6 +33,10 @@ pub async fn run(session: &Session, verb: ConsumersVerb) -> Result<CommandOutput
         ConsumersVerb::Get { name } => resources::run(session, KindArg::Consumer, ResourceVerb::Get { name }).await,
         ConsumersVerb::Delete { name } => {
             resources::run(session, KindArg::Consumer, ResourceVerb::Delete { name }).await
+        }
+        ConsumersVerb::Erase { name } => {
+            session.confirm(&format!("Erase consumer {name}, with its keys and attributes? This cannot be undone."))?;
+            erase(session, name).await
         }
         ConsumersVerb::Disable { name } => {
             session.confirm(&format!("Disable consumer {name} and reject all its keys?"))?;
@@ -63,6 +68,31 @@ async fn update(session: &Session, changes: ConsumerUpdate) -> Result<CommandOut
     };
     let reply = session.client.write(&format!("quoratectl consumers get {name}"), call).await?;
     Ok(Written::from_answer(reply.result)?.answer(format!("Consumer {name} is updated.")))
+}
+
+async fn erase(session: &Session, name: String) -> Result<CommandOutput, Failure> {
+    #[derive(Serialize)]
+    struct Data {
+        name: String,
+        remains: Vec<Value>,
+        #[serde(flatten)]
+        written: Written,
+    }
+    let call = async |channel, write| {
+        let request = EraseConsumerRequest { write: Some(write), name: name.clone(), delete_credit: session.yes };
+        consumers(channel).erase(request).await
+    };
+    let reply = session.client.write("repeat the command: erasing again is safe", call).await?;
+    let written = Written::from_answer(reply.result)?;
+    let remains = reply.remains.iter().map(|one| json!({ "place": one.place, "what": one.what, "until": one.until }));
+    let remains = remains.collect();
+    let rows = reply.remains.into_iter().map(|ErasureRemainder { place, what, until }| vec![place, what, until]);
+    let people = vec![
+        Block::Text(format!("Consumer {name} is erased.\n{}", written.sentence())),
+        Block::Table(vec!["REMAINS IN", "WHAT", "UNTIL"], rows.collect(), ""),
+    ];
+    let notices = written.notices();
+    Ok(CommandOutput::new(Data { name, remains, written }, people).with_notices(notices))
 }
 
 fn attributes(set: Vec<(String, String)>) -> Result<BTreeMap<String, String>, Failure> {

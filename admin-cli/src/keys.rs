@@ -1,13 +1,14 @@
 //! `quoratectl keys`: API keys. A secret is printed once, by the command that created it.
 
 mod csv;
+mod export;
 mod import;
 mod renew;
 mod users;
 mod uses;
 
-use crate::command_line::{KeyStateArg, KeysVerb, RotateKey};
-use crate::exit::Failure;
+use crate::command_line::{KeysVerb, RotateKey};
+use crate::exit::{Exit, Failure};
 use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
 use crate::written::Written;
@@ -16,7 +17,8 @@ use aws_lc_rs::digest::{SHA256, digest};
 use clap::ValueEnum;
 use proto::admin::keys_client::KeysClient;
 use proto::admin::{
-    CreateKeyReply, CreateKeyRequest, KeyInfo, ListKeysRequest, RevokeKeyRequest, RotateKeyRequest, ShowKeyRequest,
+    CreateKeyReply, CreateKeyRequest, KeyInfo, ListKeysReply, ListKeysRequest, RevokeKeyRequest, RotateKeyRequest,
+    ShowKeyRequest,
 };
 use serde::Serialize;
 use std::path::Path;
@@ -55,7 +57,13 @@ pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Fai
             };
             secret(create(session, request).await?, "Key", quiet)
         }
-        KeysVerb::List { consumer, state, limit } => list(session, consumer, state, limit.unwrap_or(usize::MAX)).await,
+        KeysVerb::List { consumer, state, unused_for, limit } => {
+            let state = state.and_then(|state| state.to_possible_value()).map(|value| value.get_name().to_owned());
+            let (state, unused_ms) =
+                (state.unwrap_or_default(), unused_for.map_or(0, |time| duration::millis(time).max(1)));
+            let request = ListKeysRequest { consumer, state, unused_ms, ..ListKeysRequest::default() };
+            list(session, request, limit.unwrap_or(usize::MAX)).await
+        }
         KeysVerb::Show { id } => show(session, resolve(session, &id).await?).await,
         KeysVerb::Rotate(RotateKey { id, finish: true, unused_for, .. }) => {
             uses::finish_rotation(session, &resolve(session, &id).await?, unused_for).await
@@ -81,6 +89,7 @@ pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Fai
             revoke(session, id).await
         }
         KeysVerb::Import { file } => import::run(session, &file).await,
+        KeysVerb::Export { consumer } => export::run(session, consumer).await,
     }
 }
 
@@ -108,9 +117,8 @@ pub async fn resolve(session: &Session, written: &str) -> Result<String, Failure
     Ok(find(session, &format!("sha256:{hash}")).await?.id)
 }
 
-async fn find(session: &Session, id: &str) -> Result<KeyData, Failure> {
-    let call = async |channel| keys(channel).show(ShowKeyRequest { id: id.to_owned() }).await;
-    Ok(KeyData::from(session.client.read(call).await?))
+async fn find(session: &Session, id: &str) -> Result<KeyInfo, Failure> {
+    session.client.read(async |channel| keys(channel).show(ShowKeyRequest { id: id.to_owned() }).await).await
 }
 
 fn keys(channel: Channel) -> KeysClient<Channel> {
@@ -220,6 +228,8 @@ struct KeyData {
     imported: bool,
     basic: bool,
     revision: u64,
+    /// The day (UTC) of the last use that a node has reported.
+    last_used_on: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -244,19 +254,21 @@ impl From<KeyInfo> for KeyData {
             imported: key.imported,
             basic: key.basic,
             revision: key.revision,
+            last_used_on: uses::day(key.last_used_day_ms),
         }
     }
 }
 
 /// Fetches the keys that match a request, page by page, up to `limit`.
-async fn all(session: &Session, mut request: ListKeysRequest, limit: usize) -> Result<Vec<KeyInfo>, Failure> {
-    let mut found: Vec<KeyInfo> = Vec::new();
-    while found.len() < limit {
-        let wanted = u32::try_from(limit.saturating_sub(found.len())).unwrap_or(u32::MAX);
+async fn all(session: &Session, mut request: ListKeysRequest, limit: usize) -> Result<ListKeysReply, Failure> {
+    let mut found = ListKeysReply::default();
+    while found.keys.len() < limit {
+        let wanted = u32::try_from(limit.saturating_sub(found.keys.len())).unwrap_or(u32::MAX);
         request.limit = wanted.min(PAGE_KEYS);
         let page = session.client.read(async |channel| keys(channel).list(request.clone()).await).await?;
-        found.extend(page.keys);
-        match found.last() {
+        found.keys.extend(page.keys);
+        found.notices = page.notices;
+        match found.keys.last() {
             // After a page without new keys the next request would be the same: stop there.
             Some(last) if page.more && last.id != request.after => request.after.clone_from(&last.id),
             _ => break,
@@ -266,15 +278,19 @@ async fn all(session: &Session, mut request: ListKeysRequest, limit: usize) -> R
     Ok(found)
 }
 
-async fn list(
-    session: &Session,
-    consumer: String,
-    state: Option<KeyStateArg>,
-    limit: usize,
-) -> Result<CommandOutput, Failure> {
-    let state = state.and_then(|state| state.to_possible_value()).map(|value| value.get_name().to_owned());
-    let request = ListKeysRequest { consumer, state: state.unwrap_or_default(), ..ListKeysRequest::default() };
-    let found: Vec<KeyData> = all(session, request, limit).await?.into_iter().map(KeyData::from).collect();
+/// The failure for an option that the node would ignore.
+pub fn too_old(what: &str) -> Failure {
+    let message = format!("{what} needs a node of release 0.8.0 or later");
+    Failure::new(Exit::Refused, "unsupported", message, "upgrade the cluster first")
+}
+
+async fn list(session: &Session, request: ListKeysRequest, limit: usize) -> Result<CommandOutput, Failure> {
+    let is_by_use = request.unused_ms > 0;
+    let ListKeysReply { keys, notices, .. } = all(session, request, limit).await?;
+    if is_by_use && keys.iter().any(|key| key.unused_since_ms == 0) {
+        return Err(too_old("--unused-for"));
+    }
+    let found: Vec<KeyData> = keys.into_iter().map(KeyData::from).collect();
     let rows = found
         .iter()
         .map(|key| {
@@ -286,15 +302,18 @@ async fn list(
                 key.scopes.join(","),
                 key.created_at.clone().unwrap_or_else(|| "-".into()),
                 key.expires_at.clone().unwrap_or_else(|| "never".into()),
+                key.last_used_on.clone().unwrap_or_else(|| "-".into()),
             ]
         })
         .collect();
-    let columns = vec!["ID", "CONSUMER", "STATE", "NAME", "SCOPES", "CREATED", "EXPIRES"];
-    Ok(CommandOutput::new(found, vec![Block::Table(columns, rows, "no keys")]))
+    let columns = vec!["ID", "CONSUMER", "STATE", "NAME", "SCOPES", "CREATED", "EXPIRES", "LAST USED"];
+    Ok(CommandOutput::new(found, vec![Block::Table(columns, rows, "no keys")]).with_notices(notices))
 }
 
 async fn show(session: &Session, id: String) -> Result<CommandOutput, Failure> {
     let key = find(session, &id).await?;
+    let uses = uses::ask(session, &key).await?;
+    let key = KeyData::from(key);
     let mut pairs = vec![
         ("id", key.id.clone()),
         ("consumer", key.consumer.clone()),
@@ -307,7 +326,6 @@ async fn show(session: &Session, id: String) -> Result<CommandOutput, Failure> {
     pairs.extend(key.revoked_at.clone().map(|at| ("revoked", at)));
     pairs.extend(key.previous_expires_at.clone().map(|at| ("previous secret valid until", at)));
     pairs.push(("revision", key.revision.to_string()));
-    let uses = uses::ask(session, &id).await?;
     pairs.extend(uses.pairs());
     Ok(CommandOutput::new(ShownData { key, uses }, vec![Block::Pairs(pairs)]))
 }

@@ -3,6 +3,7 @@
 use crate::client::ANSWER_BYTES_MAX;
 use crate::command_line::RequestsVerb;
 use crate::exit::{Exit, Failure};
+use crate::keys::too_old;
 use crate::moment;
 use crate::render::{Block, CommandOutput};
 use crate::session::Session;
@@ -28,12 +29,20 @@ pub async fn run(session: &Session, verb: RequestsVerb) -> Result<CommandOutput,
             });
             Ok(output(&reply, blocks, "select with --consumer").with_notices(shared).with_notices(notice))
         }
-        RequestsVerb::List { route, consumer, limit } => {
+        RequestsVerb::List { route, consumer, slow, limit } => {
             let (route, consumer) = (route.unwrap_or_default(), consumer.unwrap_or_default());
-            let request = ListFailuresRequest { route, consumer, limit };
+            let request = ListFailuresRequest { route, consumer, limit, slow };
             let (reply, notice) = search(session, async |channel| client(channel).list(request.clone()).await).await?;
-            let columns = vec!["TIME", "REQUEST ID", "NODE", "ROUTE", "CALLER", "STATUS", "REASON"];
-            let table = Block::Table(columns, reply.requests.iter().map(row).collect(), "no recent request has failed");
+            if slow && !reply.has_slow {
+                return Err(too_old("--slow"));
+            }
+            let (last, none) = if slow {
+                ("DURATION", "no recent request was slow")
+            } else {
+                ("REASON", "no recent request has failed")
+            };
+            let columns = vec!["TIME", "REQUEST ID", "NODE", "ROUTE", "CALLER", "STATUS", last];
+            let table = Block::Table(columns, reply.requests.iter().map(|one| row(one, slow)).collect(), none);
             Ok(output(&reply, vec![table], "select with --route or --consumer, or raise --limit").with_notices(notice))
         }
     }
@@ -78,9 +87,10 @@ async fn ask_upgraded(
 }
 
 fn not_found(nodes: &[NodeFailureRecord]) -> Failure {
-    let mut hint = "the request may have succeeded, got a 4xx from the upstream itself, or not have ended yet. It may \
-                    also be older than its node's record:"
-        .to_owned();
+    let mut hint =
+        "the request may have succeeded, or got a 4xx from the upstream itself, within a second. It may not \
+                    have ended yet, or be older than its node's record:"
+            .to_owned();
     nodes.iter().for_each(|node| hint.push_str(&format!("\n  {} {}", node.name, node.summary)));
     let message = match nodes.iter().filter(|node| !node.problem.is_empty()).count() {
         0 => "no node has a failed request with this id".to_owned(),
@@ -183,7 +193,7 @@ fn details(request: &FailedRequest) -> Block {
     Block::Pairs(pairs.into_iter().filter(|(_, value)| !value.is_empty()).collect())
 }
 
-fn row(request: &FailedRequest) -> Vec<String> {
+fn row(request: &FailedRequest, is_slow: bool) -> Vec<String> {
     let caller = known(&request.consumer).or_else(|| known(&request.subject)).unwrap_or(&request.client);
     vec![
         moment::text_or(request.time_ms / 1000 * 1000, "-"),
@@ -192,7 +202,7 @@ fn row(request: &FailedRequest) -> Vec<String> {
         known(&request.route).unwrap_or("-").to_owned(),
         caller.to_owned(),
         status(request),
-        request.reason.clone(),
+        if is_slow { format!("{} ms", request.duration_ms) } else { request.reason.clone() },
     ]
 }
 

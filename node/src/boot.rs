@@ -24,8 +24,11 @@ use crate::{
     ops::telemetry::Telemetry,
     secrets,
     service::{
-        cache_invalidation::CacheInvalidation, key_uses::KeyUseReader, local_gateway::LocalGateway,
-        logins::OperatorLogins, web_console,
+        cache_invalidation::CacheInvalidation,
+        key_uses::{self, KeyUseReader},
+        local_gateway::LocalGateway,
+        logins::OperatorLogins,
+        web_console,
     },
 };
 use clock::SystemClock;
@@ -241,7 +244,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     systemd::stopping();
     let was_away = ended == ShutdownReason::Removed && (gateway.is_none() || raft.lease().expiry_us() == 0);
     let ended = tokio::select! {
-        ended = end(&settings, ended, gateway, &raft, port, &isolation) => ended,
+        ended = end(&settings, ended, gateway, &local, port, &isolation) => ended,
         () = signals.again() => {
             tracing::info!("received a second stop signal: not waiting any longer");
             return Ok(());
@@ -472,7 +475,7 @@ pub(crate) fn routes(
     logins: OperatorLogins,
     allows: admin::NodeCapabilities,
 ) -> Routes {
-    let services = raft.services();
+    let (services, uses) = (raft.services(), KeyUseReader::new(local.clone()));
     let routes = Routes::new(services.raft)
         .add_service(services.leader)
         .add_service(EnrolService::server(registrar.clone()))
@@ -484,9 +487,9 @@ pub(crate) fn routes(
         .add_service(RequestsServer::new(local.clone()))
         .add_service(FirewallServer::new(local.clone()))
         .add_service(UpstreamsServer::new(local.clone()))
-        .add_service(KeyUsesServer::new(KeyUseReader::new(local.clone())))
+        .add_service(KeyUsesServer::new(uses.clone()))
         .add_service(LoginsServer::new(logins));
-    admin::add_services(routes, registrar, allows, Arc::new(KeyUseReader::new(local.clone())), Arc::new(local.clone()))
+    admin::add_services(routes, registrar, allows, Arc::new(uses), Arc::new(local.clone()))
 }
 
 /// Joins consensus, waits until this node has every acknowledged write or is alone, then starts the gateway.
@@ -530,10 +533,11 @@ async fn end(
     settings: &NodeConfig,
     ended: ShutdownReason,
     gateway: Option<gateway::GatewayHandle>,
-    raft: &raft::Handle,
+    local: &LocalGateway,
     port: ClusterPort,
     isolation: &Arc<IsolationKeeper>,
 ) -> Result<FinalMembership, BootError> {
+    let raft = local.registrar.raft();
     let (delay, timeout, is_hurried) = match &ended {
         ShutdownReason::Told { in_a_hurry: false } => (settings.drain_delay, settings.drain_timeout, false),
         ShutdownReason::Told { in_a_hurry: true } | ShutdownReason::Removed => (Duration::ZERO, HURRY, true),
@@ -559,6 +563,9 @@ async fn end(
         gateway.drain(timeout).await;
     }
     isolation.finish().await;
+    if ended != ShutdownReason::Removed {
+        key_uses::days::finish(local).await;
+    }
     let membership = departure::stop(raft, &ended).await;
     port.stop(PORT_TIMEOUT).await;
     tracing::info!("the node has stopped");

@@ -13,7 +13,11 @@ pub mod split_rollback;
 mod usage_notices;
 mod webhook;
 
-use crate::{config::NodeConfig, http_client::OutboundClient, service::local_gateway::LocalGateway};
+use crate::{
+    config::NodeConfig,
+    http_client::OutboundClient,
+    service::{key_uses, local_gateway::LocalGateway},
+};
 use machine::{Actor, Command, Outcome, RequestId, Wall};
 use pki::{enrol::Registrar, identity::NodeIdentity};
 use raft::{CommittedWrite, Fence};
@@ -32,6 +36,8 @@ pub(crate) fn start(
     local.health.configure(settings);
     jobs.add_task(health::export(local.clone()));
     jobs.add_task(health::sample_routes(local.clone()));
+    jobs.add_task(key_uses::days::keep(local.clone()));
+    jobs.add_task(local.clone().forget_erased());
     jobs.add(backup::ScheduledBackups::new(raft.clone(), identity, settings, findings.clone()));
     if let Some(webhook) = webhook::Webhook::new(registrar.clone(), &settings.key_notices, client.clone()) {
         jobs.add_task(webhook.clone().check_secret());
@@ -48,7 +54,7 @@ pub(crate) fn start(
 
 /// Proposes a command with this node as the actor. A rejection is an error. Cancelling the job does not withdraw the
 /// proposal.
-async fn propose(registrar: &Registrar, command: Command, fence: Fence) -> anyhow::Result<CommittedWrite> {
+pub(crate) async fn propose(registrar: &Registrar, command: Command, fence: Fence) -> anyhow::Result<CommittedWrite> {
     let request = RequestId { issued: Wall(registrar.now_ms()), random: u128::from_be_bytes(pki::random()?) };
     let (raft, actor) = (registrar.raft().clone(), Actor::Node(registrar.node));
     let written = runner::uncancelled(async move { raft.propose(request, actor, command, fence).await }).await?;

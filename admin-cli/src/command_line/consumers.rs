@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 /// `consumers`.
 #[derive(Debug, Subcommand)]
 pub enum ConsumersVerb {
-    /// Create a consumer, unless the name is taken. Its owner is `api`, so `apply --prune` never deletes it.
+    /// Create a consumer, unless the name is taken. Its owner is `api` or your team, and no prune deletes it.
     Create(NewConsumer),
     /// Change some roles and attributes of a consumer, and keep the others.
     Update(ConsumerUpdate),
@@ -19,6 +19,11 @@ pub enum ConsumersVerb {
     /// Delete a consumer and all its keys.
     Delete {
         /// Name of the consumer.
+        name: String,
+    },
+    /// Delete a consumer, its attributes in the history and its failed requests, and print what remains.
+    Erase {
+        /// Name of the consumer, which may be deleted already.
         name: String,
     },
     /// Disable a consumer: its keys are kept, but rejected.

@@ -53,6 +53,9 @@ pub enum KeysVerb {
         /// List only keys in this state.
         #[arg(long, value_enum)]
         state: Option<KeyStateArg>,
+        /// List only keys that have existed for this long without a use, such as 90d. Every node must respond.
+        #[arg(long, value_parser = duration::parse_positive, value_name = "DURATION")]
+        unused_for: Option<Duration>,
         /// Maximum number of keys to list.
         #[arg(long, value_name = "N")]
         limit: Option<usize>,
@@ -75,8 +78,14 @@ pub enum KeysVerb {
     Import {
         /// CSV file with the header sha256,consumer,name,scopes,expires (scopes separated by spaces), or JSON lines.
         /// Use `-` for standard input. With the header basic_user,consumer, each user gets a new password, which is
-        /// shown only once.
+        /// shown only once. The output of `keys export` is accepted too.
         file: PathBuf,
+    },
+    /// Print the hashes of the valid keys as JSON lines, for `keys import` in another cluster. Passwords are left out.
+    Export {
+        /// Export only this consumer's keys.
+        #[arg(long, default_value = "", hide_default_value = true)]
+        consumer: String,
     },
 }
 

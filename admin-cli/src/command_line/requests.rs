@@ -5,7 +5,7 @@ use clap::{Subcommand, builder::NonEmptyStringValueParser, value_parser};
 /// `requests`.
 #[derive(Debug, Subcommand)]
 pub enum RequestsVerb {
-    /// Show why a recent request failed, and the remedy. Asks every node, and needs no majority.
+    /// Show why a recent request failed or was slow, and the remedy. Asks every node, and needs no majority.
     Show {
         /// The response's `X-Request-Id`.
         request_id: String,
@@ -21,6 +21,9 @@ pub enum RequestsVerb {
         /// List only this consumer's requests.
         #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
         consumer: Option<String>,
+        /// List the requests that succeeded but took a second or more, in place of those that failed.
+        #[arg(long)]
+        slow: bool,
         /// Maximum number of requests, up to 500.
         #[arg(long, value_name = "N", default_value_t = 50, value_parser = value_parser!(u32).range(1..=500))]
         limit: u32,

@@ -2,7 +2,7 @@
 //! locally and by the cluster, before any key is imported. An interrupted import can be repeated: existing keys are
 //! left unchanged.
 
-use super::{csv::CsvColumns, keys, users};
+use super::{csv::CsvColumns, keys, too_old, users};
 use crate::exit::{Exit, Failure};
 use crate::file;
 use crate::moment;
@@ -49,13 +49,16 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
         return users::run(session, &text, &name).await;
     }
     let rows = parse(&text, &name)?;
-    if rows.len() > BATCH_KEYS {
-        // The import takes several writes, so validate all batches before writing the first.
+    let has_ids = rows.iter().any(|row| !row.key.id.is_empty());
+    if rows.len() > BATCH_KEYS || has_ids {
+        // The import may take several writes, so validate all batches before writing the first.
         for batch in rows.chunks(BATCH_KEYS) {
             session.client.restart();
             let request = ImportKeysRequest { dry_run: true, ..request(batch) };
             let checked = session.client.read(async |channel| keys(channel).import(request.clone()).await).await;
-            checked.map_err(|failure| placed(failure, &name, batch))?;
+            if !checked.map_err(|failure| placed(failure, &name, batch))?.reads_ids && has_ids {
+                return Err(too_old("the import of exported keys"));
+            }
         }
     }
     let mut ids: Vec<String> = Vec::with_capacity(rows.len());
@@ -165,6 +168,9 @@ struct KeyRecord {
     scopes: Vec<String>,
     #[serde(default)]
     expires: Option<String>,
+    /// Only in the lines of `keys export`.
+    #[serde(default)]
+    id: String,
 }
 
 fn parse_json_lines(text: &str, places: &mut Vec<Place>) -> Vec<Row> {
@@ -205,6 +211,7 @@ fn parse_csv(text: &str, places: &mut Vec<Place>) -> Vec<Row> {
             name: field("name"),
             scopes: scopes.filter(|scope| !scope.is_empty()).map(str::to_owned).collect(),
             expires: Some(field("expires")),
+            id: String::new(),
         };
         let columns = row.cells.iter().map(|(name, cell)| (*name, cell.column)).collect();
         found.extend(checked(record, row.line, columns, places));
@@ -244,7 +251,8 @@ fn checked(line: KeyRecord, number: u32, columns: Vec<(&'static str, u32)>, plac
             0
         }
     };
-    let key = ImportKey { consumer: line.consumer, name: line.name, scopes: line.scopes, sha256, expires_at_ms };
+    let KeyRecord { consumer, name, scopes, id, .. } = line;
+    let key = ImportKey { consumer, name, scopes, sha256, expires_at_ms, id };
     good.then_some(Row { key, line: number, columns })
 }
 
@@ -295,6 +303,7 @@ mod tests {
                 scopes: vec!["read".into(), "write".into()],
                 sha256: SHA.into(),
                 expires_at_ms: 1_893_456_000_000,
+                id: String::new(),
             }
         );
         assert_eq!((found[1].key.sha256.as_str(), found[1].key.expires_at_ms), (OTHER, 0));

@@ -25,7 +25,7 @@ struct RenewedData {
 pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOutput, Failure> {
     let RenewKeys { ending_within, expires, consumer } = which;
     let until = moment::now_ms().saturating_add(duration::millis(ending_within));
-    let found = all(session, ListKeysRequest { consumer, ..ListKeysRequest::default() }, usize::MAX).await?;
+    let found = all(session, ListKeysRequest { consumer, ..ListKeysRequest::default() }, usize::MAX).await?.keys;
     let is_good = |state: &str| matches!(state, "active" | "rotating");
     let ending = found.into_iter().filter(|key| is_good(&key.state) && (1..=until).contains(&key.expires_at_ms));
     let mut renewed = 0;

@@ -27,7 +27,7 @@ pub(super) fn is_list(text: &str) -> bool {
 /// Prints each new password immediately, so that none is lost if the command is interrupted. Safe to repeat.
 pub(super) async fn run(session: &Session, text: &str, file: &str) -> Result<CommandOutput, Failure> {
     let users = parse(text, file)?;
-    let there = all(session, ListKeysRequest::default(), usize::MAX).await?;
+    let there = all(session, ListKeysRequest::default(), usize::MAX).await?.keys;
     let there: HashSet<&str> =
         there.iter().filter(|key| key.basic && key.state != "revoked").map(|key| key.name.as_str()).collect();
     let (mut made, mut existing) = (0, 0);

@@ -6,14 +6,14 @@ use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use crate::{duration, moment};
-use proto::admin::{FinishRotationRequest, KeyUsesRequest, NodeKeyUses};
+use proto::admin::{FinishRotationRequest, KeyInfo, KeyUsesRequest, NodeKeyUses};
 use serde::Serialize;
 use std::time::Duration;
 
 /// A key's usage, aggregated over all nodes.
 #[derive(Serialize)]
 pub(super) struct ClusterKeyUses {
-    /// When the current secret was last presented to any node; `None` if no node has recorded a use.
+    /// When the current secret was last presented to any node since that node's start; `None` if it was not.
     last_used_at: Option<String>,
     /// The same for the previous secret, during a rotation's overlap.
     previous_last_used_at: Option<String>,
@@ -21,21 +21,36 @@ pub(super) struct ClusterKeyUses {
     known_since: Option<String>,
     /// Names of unreachable nodes.
     silent: Vec<String>,
+    /// The day of the key's last use, if the cluster has recorded a later one than the nodes know of.
+    #[serde(skip)]
+    recorded_day: Option<String>,
+    /// The time since which the cluster has recorded no use, if that is further back than the nodes know.
+    #[serde(skip)]
+    unused_since: Option<String>,
+}
+
+/// The date of an instant, in UTC. `None` for 0.
+pub(super) fn day(ms: u64) -> Option<String> {
+    moment::text(ms)?.split('T').next().map(str::to_owned)
 }
 
 /// Fetches the key's usage from the nodes.
-pub(super) async fn ask(session: &Session, id: &str) -> Result<ClusterKeyUses, Failure> {
-    let request = KeyUsesRequest { id: id.to_owned() };
+pub(super) async fn ask(session: &Session, key: &KeyInfo) -> Result<ClusterKeyUses, Failure> {
+    let request = KeyUsesRequest { id: key.id.clone() };
     let reply = session.client.read(async |channel| keys(channel).uses(request.clone()).await).await?;
-    Ok(ClusterKeyUses::of(&reply.nodes))
+    Ok(ClusterKeyUses::of(key, &reply.nodes))
 }
 
 impl ClusterKeyUses {
-    fn of(nodes: &[NodeKeyUses]) -> Self {
+    fn of(key: &KeyInfo, nodes: &[NodeKeyUses]) -> Self {
         let last = |of: fn(&NodeKeyUses) -> u64| moment::text(nodes.iter().map(of).max().unwrap_or(0));
         let silent: Vec<String> = nodes.iter().filter(|node| node.unreachable).map(|node| node.name.clone()).collect();
         let known = nodes.iter().map(|node| node.known_since_ms).max().filter(|_| silent.is_empty());
+        let latest_ms = nodes.iter().map(|node| node.current_ms.max(node.previous_ms)).max().unwrap_or(0);
+        let is_further = known.is_some_and(|known| key.unused_since_ms < known) && latest_ms == 0;
         Self {
+            recorded_day: day(key.last_used_day_ms).filter(|_| latest_ms < key.last_used_day_ms),
+            unused_since: moment::text(key.unused_since_ms).filter(|_| is_further),
             last_used_at: last(|node| node.current_ms),
             previous_last_used_at: last(|node| node.previous_ms),
             known_since: known.and_then(moment::text),
@@ -45,11 +60,12 @@ impl ClusterKeyUses {
 
     /// Label and value pairs for human-readable output.
     pub(super) fn pairs(&self) -> Vec<(&'static str, String)> {
-        let unused = match (&self.known_since, self.silent.as_slice()) {
+        let unused = match (self.unused_since.as_ref().or(self.known_since.as_ref()), self.silent.as_slice()) {
             (Some(since), _) => format!("not since {since}"),
             (None, silent) => format!("unknown: no response from {}", silent.join(", ")),
         };
-        let mut pairs = vec![("last used", self.last_used_at.clone().unwrap_or(unused))];
+        let mut pairs =
+            vec![("last used", self.recorded_day.clone().or_else(|| self.last_used_at.clone()).unwrap_or(unused))];
         pairs.extend(self.previous_last_used_at.clone().map(|at| ("previous secret last used", at)));
         pairs
     }

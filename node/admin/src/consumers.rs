@@ -1,6 +1,8 @@
 //! Consumers, one at a time. Each write is one command with a precondition on that consumer alone. Nothing here plans
 //! against the other resources or waits for a job, so its cost does not grow with their number.
 
+mod erase;
+
 use super::{Admin, CallingOperator, caller, name, owners, usage, write::Write};
 use machine::{
     Command, Feature, Name, Registry, cap,
@@ -12,8 +14,9 @@ use machine::{
 };
 use pki::problem::Problem;
 use proto::admin::{
-    ConsumerInfo, ConsumerReply, CreateConsumerRequest, DeleteConsumerRequest, GetConsumerRequest, ListConsumersReply,
-    ListConsumersRequest, UpdateConsumerRequest, WriteResult, consumers_server::Consumers,
+    ConsumerInfo, ConsumerReply, CreateConsumerRequest, DeleteConsumerRequest, EraseConsumerReply,
+    EraseConsumerRequest, GetConsumerRequest, ListConsumersReply, ListConsumersRequest, UpdateConsumerRequest,
+    WriteResult, consumers_server::Consumers,
 };
 use resources::{ResourceKind, resource_set};
 use std::{
@@ -84,10 +87,16 @@ impl Consumers for Admin {
             _ if caller.is_provisioner() => return Err(caller.not_managed("the consumers of other owners").into()),
             text => owners::owner(text)?,
         };
+        owners::check_acting(&caller, owner.as_ref())?;
+        let owner = caller.team.clone().or(owner);
         let after = (!request.after.is_empty()).then(|| name(&request.after)).transpose();
         let after = after.map_err(|problem| problem.prefix("after"))?;
         let limit = usize::try_from(request.limit).ok().filter(|limit| (1..=PAGE_MAX).contains(limit));
         let view = self.read().await?;
+        // A deleted team has nothing, whatever an owner of its name has.
+        if caller.team.as_ref().is_some_and(|team| !view.registry.is_team(team)) {
+            return Ok(Response::new(ListConsumersReply::default()));
+        }
         let is_quick = owner.is_none() || view.registry.owners.len() <= EXAMINED_MAX;
         let page = move || page(&view.registry, owner.as_ref(), after, limit.unwrap_or(PAGE_MAX));
         Ok(Response::new(if is_quick { page() } else { self.jobs.run(&caller, move |_| page()).await? }))
@@ -99,10 +108,15 @@ impl Consumers for Admin {
         let (write, name) = (Write::new(request.write)?, name(&request.name)?);
         Ok(Response::new(self.delete_consumer(&caller, &write, name, request.delete_credit).await?))
     }
+
+    async fn erase(&self, request: Request<EraseConsumerRequest>) -> Result<Response<EraseConsumerReply>, Status> {
+        let caller = caller(&request)?;
+        Ok(Response::new(self.erase_consumer(&caller, request.into_inner()).await?))
+    }
 }
 
 impl Admin {
-    /// Deletes a consumer of `api`, or one without an owner.
+    /// Deletes a consumer of the caller's team, or else one of `api` or without an owner.
     pub(super) async fn delete_consumer(
         &self,
         caller: &CallingOperator,
@@ -130,10 +144,10 @@ impl Admin {
         if !self.is_retry(write) {
             check(caller, &view.registry, &name, &edit)?;
             if matches!(edit, ConsumerEdit::Delete { .. }) {
-                self.check_keeps_credit(&view, &[Change::DeleteConsumer { name: name.clone() }], delete_credit)?;
+                self.check_credit(caller, &view, &[Change::DeleteConsumer { name: name.clone() }], delete_credit)?;
             }
         }
-        let mut notices = warnings(&view.registry, &edit);
+        let mut notices = warnings(caller, &view.registry, &edit);
         let done = self.write(caller, write, Command::EditConsumer { name: name.clone(), edit }).await?;
         let registry = &self.applied(done.index).await?.registry;
         // Before a retry, the consumer may have passed to another owner.
@@ -164,28 +178,29 @@ fn check(caller: &CallingOperator, registry: &Registry, name: &Name, edit: &Cons
         ConsumerEdit::Delete { .. } => {}
     }
     caller.check_consumer(registry, name)?;
-    owners::check_own(registry, ResourceKind::Consumer, name, API)
+    owners::check_own(registry, ResourceKind::Consumer, name, caller.team.as_ref().map_or(API, Name::as_str))
 }
 
 /// How many consumers a sign-up with an unlisted plan is compared with. The search runs for each such sign-up.
 const COMPARED_CONSUMERS_MAX: usize = 10_000;
 
 /// A warning for each attribute of the edit that looks like a setting, or names a plan or a day that no limit can use.
-fn warnings(registry: &Registry, edit: &ConsumerEdit) -> Vec<String> {
+fn warnings(caller: &CallingOperator, registry: &Registry, edit: &ConsumerEdit) -> Vec<String> {
     let (ConsumerEdit::Create { attributes, .. }
     | ConsumerEdit::Update { patch: ConsumerPatch { set: attributes, .. }, .. }) = edit
     else {
         return Vec::new();
     };
-    let policies = || registry.documents_of(Kind::Policy).map(|(_, policy)| String::from_utf8_lossy(&policy.bytes));
+    let documents = |kind| registry.documents_of(kind).filter(move |(name, _)| may_read(caller, registry, kind, name));
+    let policies = || documents(Kind::Policy).map(|(_, policy)| String::from_utf8_lossy(&policy.bytes));
     let warning = |name| Some(format!("`{name}` {}", resources::attribute_warning(name, policies())?));
-    let limits = registry.documents_of(Kind::Limit).filter(|(name, _)| registry.limit_plans.contains_key(*name));
+    let limits = documents(Kind::Limit).filter(|(name, _)| registry.limit_plans.contains_key(*name));
     let limits: Vec<_> = limits.filter_map(|(name, _)| usage::find(registry, name).ok()).collect();
     let spec = ConsumerSpec { attributes: attributes.clone(), ..ConsumerSpec::default() };
     let unusable = resource_set::plan_warnings(&Vec::from_iter(&limits), &spec).into_iter();
     // A plan that other customers have is no typo: it is the name of the default amounts, such as `free`.
     let is_in_use = |attribute: &Name| {
-        let mut some = registry.consumers.values().take(COMPARED_CONSUMERS_MAX);
+        let mut some = consumers_of(registry, caller.team.as_ref(), None).take(COMPARED_CONSUMERS_MAX);
         some.any(|other| other.attributes.get(attribute) == attributes.get(attribute))
     };
     let selects_plan =
@@ -198,15 +213,21 @@ fn warnings(registry: &Registry, edit: &ConsumerEdit) -> Vec<String> {
 fn sharing_warnings(caller: &CallingOperator, registry: &Registry, consumer: &Consumer) -> Vec<String> {
     let is_shared = |plans: &LimitPlans| matches!(plans.consumer_part, Some(ConsumerPart::Attribute(..)));
     let warning = |(name, _)| {
-        // A provisioner must not learn the names of other owners' consumers.
+        // Neither a provisioner nor a team may learn the names of other owners' consumers.
         resources::sharing_warning(
             registry,
             (name, &usage::find(registry, name).ok()?),
             consumer,
-            !caller.is_provisioner(),
+            !caller.is_provisioner() && caller.team.is_none(),
         )
     };
-    registry.limit_plans.iter().filter(|(_, plans)| is_shared(plans)).filter_map(warning).collect()
+    let shared = registry.limit_plans.iter().filter(|(_, plans)| is_shared(plans));
+    shared.filter(|(name, _)| may_read(caller, registry, Kind::Limit, name)).filter_map(warning).collect()
+}
+
+/// Whether a message to this operator may depend on a document.
+fn may_read(caller: &CallingOperator, registry: &Registry, kind: Kind, name: &Name) -> bool {
+    caller.team.is_none() || registry.team_of_document(kind, name) == caller.team.as_ref()
 }
 
 /// Parses the list of names in a field of a request.
@@ -242,20 +263,27 @@ fn check_count(field: &str, count: usize) -> Result<(), Problem> {
 /// INVARIANT: neither a page nor its `next` depends on the consumers of other owners, which a provisioner must not see.
 /// All pages together pass over the owners at most twice. Watched by `pages_show_nothing_of_other_owners`.
 fn page(registry: &Registry, owner: Option<&Name>, after: Option<Name>, limit: usize) -> ListConsumersReply {
-    let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-    let mut rest: Box<dyn Iterator<Item = &Arc<Consumer>>> = match owner {
-        None => Box::new(registry.consumers.range::<_, Name>((from, Bound::Unbounded)).map(|(_, consumer)| consumer)),
-        Some(owner) => {
-            let owners = registry.owners.range::<_, Ownable>((from.map(Ownable::Consumer), Bound::Unbounded));
-            Box::new(owners.filter(move |(_, of)| *of == owner).map_while(|(resource, _)| match resource {
-                Ownable::Consumer(name) => registry.consumers.get(name),
-                Ownable::Document(..) => None,
-            }))
-        }
-    };
+    let mut rest = consumers_of(registry, owner, after);
     let consumers: Vec<_> = rest.by_ref().take(limit).map(|consumer| info(registry, consumer)).collect();
     let last = consumers.last().filter(|_| consumers.len() == limit && rest.next().is_some());
     ListConsumersReply { next: last.map(|last| last.name.clone()).unwrap_or_default(), consumers }
+}
+
+/// The consumers of an owner, or all of them, in the order of their names.
+fn consumers_of<'r>(
+    registry: &'r Registry,
+    owner: Option<&'r Name>,
+    after: Option<Name>,
+) -> Box<dyn Iterator<Item = &'r Arc<Consumer>> + 'r> {
+    let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+    let Some(owner) = owner else {
+        return Box::new(registry.consumers.range::<_, Name>((from, Bound::Unbounded)).map(|(_, consumer)| consumer));
+    };
+    let owners = registry.owners.range::<_, Ownable>((from.map(Ownable::Consumer), Bound::Unbounded));
+    Box::new(owners.filter(move |(_, of)| *of == owner).map_while(|(resource, _)| match resource {
+        Ownable::Consumer(name) => registry.consumers.get(name),
+        Ownable::Document(..) => None,
+    }))
 }
 
 fn info(registry: &Registry, consumer: &Consumer) -> ConsumerInfo {

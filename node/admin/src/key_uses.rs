@@ -3,21 +3,70 @@
 use super::{Admin, caller, cluster::now, keys::key_id, write::Write};
 use futures::future::BoxFuture;
 use machine::{
-    Command, Name, Wall,
+    Command, Feature, Name, Wall,
     command::Precondition,
-    key::{Key, Secret, SecretHash},
+    key::{
+        Key, Secret, SecretHash,
+        last_use::{KeyUseDays, day_of},
+    },
     member::NodeId,
     outcome::ObjectKind,
 };
 use pki::problem::Problem;
-use proto::admin::{FinishRotationReply, FinishRotationRequest, KeyUsesReply, KeyUsesRequest, NodeKeyUses};
+use proto::admin::{FinishRotationReply, FinishRotationRequest, KeyInfo, KeyUsesReply, KeyUsesRequest, NodeKeyUses};
 use std::{fmt::Debug, time::Duration};
 use tonic::{Request, Response, Status};
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Reports when key secrets were last presented to the gateways of all nodes.
 pub trait KeyUseSource: Debug + Send + Sync + 'static {
     /// Asks each member about these secrets.
     fn ask(&self, secrets: Vec<SecretHash>) -> BoxFuture<'static, Vec<NodeKeyUse>>;
+
+    /// Asks each member to record its uses so far in the replicated state. Returns those that did not confirm it.
+    fn record(&self) -> BoxFuture<'static, Vec<Name>>;
+}
+
+/// The days of last use that the nodes have recorded. `None` below [`Feature::LastUse`].
+pub(super) struct RecordedUses(Option<KeyUseDays>);
+
+impl RecordedUses {
+    /// The time after which the key has no recorded use: its creation, the end of the day of its last use, or the end of
+    /// the day on which the record began.
+    fn unused_since(&self, key: &Key) -> Option<Wall> {
+        let uses = self.0.as_ref()?;
+        let unrecorded = uses.since.filter(|since| *since >= day_of(key.created_at()));
+        let day = uses.days.get(&key.id).copied().max(unrecorded);
+        Some(key.created_at().max(day.map(end_of).unwrap_or_default()))
+    }
+
+    /// Whether the key has existed since `cutoff`, and has no recorded use after it.
+    pub(super) fn is_unused(&self, key: &Key, cutoff: Wall) -> bool {
+        self.unused_since(key).is_some_and(|since| since <= cutoff)
+    }
+
+    /// A notice, if the record begins too late to show that an older key is unused since `cutoff`.
+    pub(super) fn too_short(&self, cutoff: Wall) -> Option<String> {
+        let since = self.0.as_ref()?.since.filter(|since| end_of(*since) > cutoff)?;
+        let day = jiff::Timestamp::from_second(i64::from(since) * 24 * 60 * 60).ok()?;
+        let day = day.strftime("%Y-%m-%d");
+        Some(format!("older keys do not count as unused yet: uses are recorded since an upgrade or a restore on {day}"))
+    }
+
+    /// Adds the last use to the description of a key.
+    pub(super) fn describe(&self, key: &Key, info: KeyInfo) -> KeyInfo {
+        let day = self.0.as_ref().and_then(|uses| uses.days.get(&key.id));
+        KeyInfo {
+            last_used_day_ms: day.map_or(0, |day| u64::from(*day) * DAY_MS),
+            unused_since_ms: self.unused_since(key).map_or(0, |since| since.0),
+            ..info
+        }
+    }
+}
+
+fn end_of(day: u32) -> Wall {
+    Wall((u64::from(day) + 1) * DAY_MS)
 }
 
 /// One node's report on some secrets.
@@ -40,6 +89,25 @@ impl NodeKeyUse {
 }
 
 impl Admin {
+    /// The recorded uses. Call it after reading the keys, so that it is no older.
+    pub(super) fn recorded_uses(&self) -> RecordedUses {
+        let state = self.raft().state();
+        RecordedUses(state.registry.require(Feature::LastUse).is_ok().then_some(state.key_uses))
+    }
+
+    /// Waits until every node has recorded its uses so far.
+    pub(super) async fn record_uses(&self) -> Result<(), Problem> {
+        self.read().await?.registry.require(Feature::LastUse)?;
+        let silent = self.uses.record().await;
+        if silent.is_empty() {
+            return Ok(());
+        }
+        let names: Vec<&str> = silent.iter().map(Name::as_str).collect();
+        let message = format!("these nodes may have seen uses that they have not reported: {}", names.join(", "));
+        Err(Problem::refused("unknown_use", message)
+            .hint("try again when they respond, or remove them; `quoratectl keys list` shows the reported uses"))
+    }
+
     pub(super) async fn key_uses(&self, request: KeyUsesRequest) -> Result<KeyUsesReply, Problem> {
         let id = key_id(&request.id)?;
         let view = self.read().await?;
@@ -137,6 +205,37 @@ fn check_unused(nodes: &[NodeKeyUse], wanted: Duration) -> Result<(), Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_is_unused_only_after_its_creation_its_last_day_and_the_start_of_the_record() {
+        use machine::key::{KeyFields, KeyId, KeyOrigin};
+        let key = Key::from(KeyFields {
+            id: KeyId([1; 10]),
+            consumer: Name::new("acme").unwrap(),
+            label: None,
+            scopes: None,
+            origin: KeyOrigin::Issued,
+            current: Secret { hash: SecretHash([1; 32]), not_after: None },
+            previous: None,
+            created_at: Wall(10 * DAY_MS + 5),
+            revoked_at: None,
+            revision: 1,
+        });
+        for (since, used, expected) in [
+            (None, None, 10 * DAY_MS + 5),
+            (Some(9), None, 10 * DAY_MS + 5),
+            (Some(10), None, 11 * DAY_MS),
+            (Some(20), Some(12), 21 * DAY_MS),
+            (Some(20), Some(30), 31 * DAY_MS),
+        ] {
+            let uses = RecordedUses(Some(KeyUseDays {
+                since,
+                days: used.map(|day: u32| (key.id, day)).into_iter().collect(),
+            }));
+            assert!(uses.is_unused(&key, Wall(expected)) && !uses.is_unused(&key, Wall(expected - 1)), "{expected}");
+        }
+        assert!(!RecordedUses(None).is_unused(&key, Wall(u64::MAX)));
+    }
 
     #[test]
     fn every_node_must_confirm_that_a_secret_is_unused() {

@@ -1,6 +1,11 @@
 //! API keys. Secrets are generated here and shown once. Only their hashes are replicated. A key's id is public and is
 //! derived from the request id, so a retry after a lost response finds the key that the first attempt created.
 
+mod transfer;
+
+#[cfg(feature = "fuzzing")]
+pub(super) use transfer::imported;
+
 use super::{
     Admin, CallingOperator, caller,
     cluster::now,
@@ -11,16 +16,16 @@ use super::{
 use access::credential::{Credential, same};
 use allowances::inject_bug;
 use machine::{
-    Command, Name, View, Wall, cap,
+    Command, Name, View, Wall,
     command::Precondition,
-    key::{ImportedKey, Key, KeyId, KeyOrigin, KeyState, SecretHash},
+    key::{Key, KeyId, KeyOrigin, KeyState, SecretHash},
     outcome::ObjectKind,
 };
 use pki::problem::Problem;
 use proto::admin::{
-    CreateKeyReply, CreateKeyRequest, FinishRotationReply, FinishRotationRequest, ImportKey, ImportKeysReply,
-    ImportKeysRequest, KeyInfo, KeyUsesReply, KeyUsesRequest, ListKeysReply, ListKeysRequest, RevokeKeyRequest,
-    RotateKeyRequest, ShowKeyRequest, WriteOptions, WriteResult, keys_server::Keys,
+    CreateKeyReply, CreateKeyRequest, ExportKeysReply, ExportKeysRequest, FinishRotationReply, FinishRotationRequest,
+    ImportKeysReply, ImportKeysRequest, KeyInfo, KeyUsesReply, KeyUsesRequest, ListKeysReply, ListKeysRequest,
+    RevokeKeyRequest, RotateKeyRequest, ShowKeyRequest, WriteResult, keys_server::Keys,
 };
 use std::collections::BTreeSet;
 use tonic::{Request, Response, Status};
@@ -28,8 +33,6 @@ use zeroize::Zeroizing;
 
 /// Maximum keys per response.
 const PAGE_MAX: usize = 1_000;
-/// Maximum keys named in a notice. The rest are only counted.
-const NAMED_MAX: usize = 10;
 /// Maximum overlap between a key's old and new secrets.
 const OVERLAP_MAX_MS: u64 = 366 * 24 * 60 * 60 * 1000;
 /// Maximum retries of one creation that each replace the secret.
@@ -94,25 +97,33 @@ impl Keys for Admin {
             Ok(limit @ 1..=PAGE_MAX) => limit,
             _ => PAGE_MAX,
         };
-        let view = self.read().await?;
+        let mut view = self.read().await?;
         match &consumer {
-            Some(consumer) => caller.check_consumer(&view.registry, consumer)?,
+            Some(consumer) => check_exists(&caller, &view, consumer)?,
             None if caller.is_provisioner() => return Err(caller.not_managed("all keys: name a consumer").into()),
             None => {}
         }
-        if let Some(consumer) = &consumer
-            && !view.registry.consumers.contains_key(consumer)
-        {
-            return Err(Problem::not_found(ObjectKind::Consumer, consumer.as_str()).into());
-        }
         let now = now(&view, self.raft());
-        if consumer.as_ref().is_some_and(|consumer| view.registry.keys_of(consumer).nth(PAGE_MAX).is_none()) {
-            return Ok(Response::new(page(&view, now, consumer.as_ref(), wanted, after, limit)));
+        let cutoff = (request.unused_ms > 0).then(|| Wall(now.0.saturating_sub(request.unused_ms)));
+        if cutoff.is_some() && after.is_none() {
+            self.record_uses().await?;
+            view = self.read().await?;
         }
-        // Runs as a job, because filtering by a rare state scans all keys.
-        let page = move |_: &_| page(&view, now, consumer.as_ref(), wanted, after, limit);
-        let reply = self.jobs.run(&caller, page).await?;
-        Ok(Response::new(reply))
+        let is_quick = consumer.as_ref().is_some_and(|name| view.registry.keys_of(name).nth(PAGE_MAX).is_none());
+        let (uses, team) = (self.recorded_uses(), caller.team.clone());
+        let list = move || {
+            let is_wanted = |key: &&Key| {
+                wanted.is_none_or(|wanted| key.state(now) == wanted)
+                    && (team.is_none() || view.registry.team_of_consumer(key.consumer()) == team.as_ref())
+                    && cutoff.is_none_or(|cutoff| uses.is_unused(key, cutoff))
+            };
+            let mut found = keys_after(&view, consumer.as_ref(), after).filter(is_wanted);
+            let keys = found.by_ref().take(limit).map(|key| uses.describe(key, info(key, now))).collect();
+            let notices = cutoff.and_then(|cutoff| uses.too_short(cutoff)).into_iter().collect();
+            ListKeysReply { keys, more: found.next().is_some(), notices }
+        };
+        // Runs as a job, because a filter that few keys pass scans all of them.
+        Ok(Response::new(if is_quick { list() } else { self.jobs.run(&caller, move |_| list()).await? }))
     }
 
     async fn show(&self, request: Request<ShowKeyRequest>) -> Result<Response<KeyInfo>, Status> {
@@ -124,7 +135,7 @@ impl Keys for Admin {
             .map_or_else(|| key_id(&written), |hash| imported_id(&caller, &view, hash))?;
         caller.check_key(&view.registry, id)?;
         let key = view.registry.keys.get(&id).ok_or_else(|| Problem::not_found(ObjectKind::Key, &id.to_string()))?;
-        Ok(Response::new(info(key, now(&view, self.raft()))))
+        Ok(Response::new(self.recorded_uses().describe(key, info(key, now(&view, self.raft())))))
     }
 
     async fn rotate(&self, request: Request<RotateKeyRequest>) -> Result<Response<CreateKeyReply>, Status> {
@@ -179,51 +190,12 @@ impl Keys for Admin {
 
     async fn import(&self, request: Request<ImportKeysRequest>) -> Result<Response<ImportKeysReply>, Status> {
         let caller = caller(&request)?;
-        let request = request.into_inner();
-        // A dry run creates no keys, so the ids derived from this request id are never used.
-        let nothing = || WriteOptions { request_random: vec![0; 16], ..WriteOptions::default() };
-        let write = Write::new(request.write.or_else(|| request.dry_run.then(nothing)))?;
-        if request.keys.len() > cap::KEYS_PER_IMPORT_MAX {
-            return Err(Problem::invalid(format!(
-                "too many keys in one import (maximum {})",
-                cap::KEYS_PER_IMPORT_MAX
-            ))
-            .into());
-        }
-        let view = self.read().await?;
-        let (mut keys, mut ids, mut places, mut revoked) = (Vec::new(), Vec::new(), Vec::new(), 0);
-        let mut other_expiry = Vec::new();
-        for (place, key) in request.keys.into_iter().enumerate() {
-            match imported(&write, place, key).and_then(|key| Ok((existing_import(&view, &key)?, key))) {
-                Ok((Some(there), key)) => {
-                    if there.revoked_at().is_none() && there.current().not_after != key.not_after {
-                        other_expiry.push(there.id);
-                    }
-                    revoked += u32::from(there.revoked_at().is_some());
-                    ids.push(there.id.to_string());
-                }
-                Ok((None, key)) => {
-                    ids.push(key.id.to_string());
-                    keys.push(key);
-                }
-                Err((field, problem)) => {
-                    places.push(problem.into_place(u32::try_from(place + 1).unwrap_or(u32::MAX), field));
-                }
-            }
-        }
-        if let Some(first) = places.first() {
-            let message = format!("{} keys cannot be imported; key {}: {}", places.len(), first.line, first.message);
-            return Err(Problem::invalid_places(message, places).into());
-        }
-        let existing = u32::try_from(ids.len() - keys.len()).unwrap_or(u32::MAX);
-        let result = if request.dry_run {
-            WriteResult { revision: view.registry.revision, ..WriteResult::default() }
-        } else {
-            // Write even if no key is new: the fence confirms that every node accepts the keys.
-            self.write(&caller, &write, Command::ImportKeys(keys)).await?.result()
-        };
-        let result = WriteResult { notices: expiry_notice(&other_expiry).into_iter().collect(), ..result };
-        Ok(Response::new(ImportKeysReply { result: Some(result), ids, existing, revoked }))
+        Ok(Response::new(self.import_keys(&caller, request.into_inner()).await?))
+    }
+
+    async fn export(&self, request: Request<ExportKeysRequest>) -> Result<Response<ExportKeysReply>, Status> {
+        let caller = caller(&request)?;
+        Ok(Response::new(self.export_keys(&caller, request.into_inner()).await?))
     }
 
     async fn uses(&self, request: Request<KeyUsesRequest>) -> Result<Response<KeyUsesReply>, Status> {
@@ -264,62 +236,6 @@ fn created(done: &CompletedWrite, credential: &NewSecret, view: &View) -> Create
         expires_at_ms: key.and_then(|key| key.current().not_after).map_or(0, |end| end.0),
         basic_user: key.and_then(Key::user).unwrap_or_default().to_owned(),
     }
-}
-
-/// The name of a key's invalid field, and the problem with it.
-type WrongField = (&'static str, Problem);
-
-pub(super) fn imported(write: &Write, place: usize, key: ImportKey) -> Result<ImportedKey, WrongField> {
-    let mut hash = [0; 32];
-    hex::decode_to_slice(&key.sha256, &mut hash)
-        .map_err(|_| ("sha256", Problem::invalid("must be 64 hexadecimal digits")))?;
-    if key.name.len() > cap::LABEL_BYTES_MAX {
-        return Err(("name", Problem::invalid(format!("has more than {} bytes", cap::LABEL_BYTES_MAX))));
-    }
-    if key.scopes.len() > cap::LABELS_MAX {
-        return Err(("scopes", Problem::invalid(format!("has more than {}", cap::LABELS_MAX))));
-    }
-    Ok(ImportedKey {
-        id: KeyId(write.derive(&format!("imported key {place}"))),
-        consumer: name(&key.consumer).map_err(|problem| ("consumer", problem))?,
-        label: label(key.name),
-        scopes: scopes(&key.scopes).map_err(|problem| ("scopes", problem))?,
-        hash: SecretHash(hash),
-        not_after: (key.expires_at_ms != 0).then_some(Wall(key.expires_at_ms)),
-    })
-}
-
-/// The existing key, if this key was already imported.
-fn existing_import<'v>(view: &'v View, key: &ImportedKey) -> Result<Option<&'v Key>, WrongField> {
-    let registry = &view.registry;
-    if !registry.consumers.contains_key(&key.consumer) {
-        return Err(("consumer", Problem::not_found(ObjectKind::Consumer, key.consumer.as_str())));
-    }
-    let Some(there) = registry.key_of_hash(&key.hash) else { return Ok(None) };
-    let scopes = there.scopes().into_iter().flat_map(|scopes| scopes.iter());
-    if there.consumer() != &key.consumer {
-        let message = format!("this key already belongs to the consumer {:?}", there.consumer().as_str());
-        return Err(("consumer", Problem::invalid(message)));
-    }
-    if !scopes.eq(&key.scopes) {
-        let message = format!("this key already exists as {}, with different scopes", there.id);
-        return Err(("scopes", Problem::invalid(message)));
-    }
-    Ok(Some(there))
-}
-
-/// The notice about existing keys for which an import gives another expiry. This is not an error: an expiry such as
-/// `90d` differs on every run, and an interrupted import must be repeatable.
-fn expiry_notice(ids: &[KeyId]) -> Option<String> {
-    if ids.is_empty() {
-        return None;
-    }
-    let named: Vec<String> = ids.iter().take(NAMED_MAX).map(ToString::to_string).collect();
-    let more = match ids.len().saturating_sub(NAMED_MAX) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    Some(format!("these keys already exist with a different expiry, which is kept: {}{more}", named.join(", ")))
 }
 
 pub(super) fn label(text: String) -> Option<String> {
@@ -365,24 +281,26 @@ const fn state(state: KeyState) -> &'static str {
     }
 }
 
-pub(super) fn page(
-    view: &View,
-    now: Wall,
-    consumer: Option<&Name>,
-    wanted: Option<KeyState>,
+/// Checks that a consumer exists, and that the caller may see it.
+fn check_exists(caller: &CallingOperator, view: &View, consumer: &Name) -> Result<(), Problem> {
+    caller.check_consumer(&view.registry, consumer)?;
+    if !view.registry.consumers.contains_key(consumer) {
+        return Err(Problem::not_found(ObjectKind::Consumer, consumer.as_str()));
+    }
+    Ok(())
+}
+
+/// The keys of a consumer, or all keys, in the order of their ids.
+pub(super) fn keys_after<'v>(
+    view: &'v View,
+    consumer: Option<&'v Name>,
     after: Option<KeyId>,
-    limit: usize,
-) -> ListKeysReply {
-    let all: Box<dyn Iterator<Item = &Key>> = match consumer {
-        Some(consumer) => Box::new(view.registry.keys_of(consumer).skip_while(move |key| Some(key.id) <= after)),
-        None => match after {
-            Some(after) => Box::new(view.registry.keys.from(&after).skip_while(move |key| key.id == after)),
-            None => Box::new(view.registry.keys.iter()),
-        },
-    };
-    let mut found = all.filter(|key| wanted.is_none_or(|wanted| key.state(now) == wanted));
-    let keys = found.by_ref().take(limit).map(|key| info(key, now)).collect();
-    ListKeysReply { keys, more: found.next().is_some() }
+) -> Box<dyn Iterator<Item = &'v Key> + 'v> {
+    match (consumer, after) {
+        (Some(consumer), _) => Box::new(view.registry.keys_of(consumer).skip_while(move |key| Some(key.id) <= after)),
+        (None, Some(after)) => Box::new(view.registry.keys.from(&after).skip_while(move |key| key.id == after)),
+        (None, None) => Box::new(view.registry.keys.iter()),
+    }
 }
 
 pub(super) fn info(key: &Key, now: Wall) -> KeyInfo {
@@ -402,5 +320,6 @@ pub(super) fn info(key: &Key, now: Wall) -> KeyInfo {
         revision: key.revision,
         imported: key.origin == KeyOrigin::Imported,
         basic: key.origin == KeyOrigin::Password,
+        ..KeyInfo::default()
     }
 }

@@ -4,11 +4,12 @@
 //!
 //! - `choice`: which backup of a folder is restored.
 //! - `survivor`: data directories of the old cluster, and how their history relates to the backup's.
-//! - `revocations`, `quotas` and `ledger`: what is taken over from them.
+//! - `revocations`, `erasures`, `quotas` and `ledger`: what is taken over from them.
 //! - `losses`: what they show to be lost.
 //! - `report`: what the operator is told.
 
 mod choice;
+mod erasures;
 mod ledger;
 mod losses;
 mod operators;
@@ -27,7 +28,7 @@ use crate::{
 };
 use clock::SystemClock;
 use machine::{
-    Actor, Command, Outcome, Registry, RequestId, Wall,
+    Actor, Command, Outcome, ProposalRejection, Registry, RequestId, Wall,
     command::{Initialize, Restore},
     secret::SealingKeyId,
 };
@@ -124,7 +125,7 @@ pub fn restore(
         let operator = Actor::Operator(first.operator.clone());
         let restore = Restore { first, quotas_are_spent: wish.quotas == QuotaRestore::Exhaust };
         apply(&mut restored, clock, Actor::Bootstrap, Command::Restore(Box::new(restore)))?;
-        for revocation in revocations {
+        for revocation in revocations.into_iter().chain(erasures::commands(&backup.registry, survivors)) {
             let revocation = rebased(revocation, &restored.state.registry);
             apply(&mut restored, clock, operator.clone(), revocation)?;
         }
@@ -136,8 +137,9 @@ pub fn restore(
 
 fn apply(restored: &mut Recovered, clock: SystemClock, actor: Actor, command: Command) -> Result<(), InitError> {
     let request = RequestId { issued: Wall(clock.utc_ms()), random: u128::from_be_bytes(random()?) };
-    let action = command.action();
+    let (action, is_erasure) = (command.action(), matches!(command, Command::EraseConsumer { .. }));
     match restored.apply(request, actor, command) {
+        Outcome::Refused(ProposalRejection::NotFound { .. }) if is_erasure => Ok(()),
         Outcome::Refused(refusal) => Err(InitError::Request(format!("{action}: {refusal}"))),
         Outcome::Done { .. } | Outcome::Admitted { .. } => Ok(()),
     }

@@ -1,11 +1,12 @@
-//! `quoratectl requests`: searches every node's record of rejected and failed requests. The node that receives the query
-//! asks the others, so no majority is needed. Each node puts its own entries into words, because only its release is
-//! sure to know their reasons.
+//! `quoratectl requests`: searches every node's record of rejected, failed and slow requests. The node that receives the
+//! query asks the others, so no majority is needed. Each node puts its own entries into words, because only its
+//! release is sure to know their reasons.
 
 mod advice;
 
 use crate::service::local_gateway::LocalGateway;
 use access::credential::without_secrets;
+use admin::CallingOperator;
 use gateway::{FailureFilter, FailureReport, LimitRejection, RequestFailure};
 use machine::{Name, Registry, outcome::ObjectKind, resource::Kind};
 use pki::{ask::ask_members, problem::Problem, question::ask};
@@ -17,9 +18,10 @@ use proto::{
     },
     peer::FailureSearch,
 };
+use reasons::Reason;
 use resources::{document::Resource, resource_set};
 use std::{cmp::Reverse, time::Duration};
-use tonic::{Request, Response, Status, transport::Channel};
+use tonic::{Code, Request, Response, Status, transport::Channel};
 
 /// Timeout for each node. A slower node is reported as not responding.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -29,15 +31,18 @@ const LISTED_DEFAULT: u32 = 50;
 const LISTED_MAX: u32 = 500;
 /// Maximum requests with one id that a node returns. Only the clients of a trusted proxy can repeat an id.
 const SAME_ID_MAX: u32 = 20;
+/// How often a node looks for erased consumers, besides before each search.
+const ERASURE_INTERVAL: Duration = Duration::from_secs(1);
 /// The gateway replaces a longer id.
 const ID_BYTES_MAX: usize = 128;
 
 #[tonic::async_trait]
 impl Requests for LocalGateway {
     async fn show(&self, request: Request<ShowFailureRequest>) -> Result<Response<FailuresReply>, Status> {
+        let team = team_of(&request)?;
         let ShowFailureRequest { request_id, consumer } = request.into_inner();
         let (request_id, consumer) = (checked_id(&request_id)?, checked_name("consumer", consumer)?);
-        let search = FailureSearch { request_id, route: String::new(), consumer, count_max: SAME_ID_MAX };
+        let search = FailureSearch { request_id, consumer, team, count_max: SAME_ID_MAX, ..FailureSearch::default() };
         let reply = self.search_all(&search).await;
         if reply.requests.is_empty() {
             check_exist(&self.registrar.raft().view().registry, &search)?;
@@ -46,14 +51,15 @@ impl Requests for LocalGateway {
     }
 
     async fn list(&self, request: Request<ListFailuresRequest>) -> Result<Response<FailuresReply>, Status> {
-        let ListFailuresRequest { route, consumer, limit } = request.into_inner();
+        let team = team_of(&request)?;
+        let ListFailuresRequest { route, consumer, limit, slow } = request.into_inner();
         let count_max = match limit {
             0 => LISTED_DEFAULT,
             1..=LISTED_MAX => limit,
             _ => return Err(Problem::invalid(format!("limit: must be at most {LISTED_MAX}")).into()),
         };
         let (route, consumer) = (checked_name("route", route)?, checked_name("consumer", consumer)?);
-        let search = FailureSearch { request_id: String::new(), route, consumer, count_max };
+        let search = FailureSearch { route, consumer, count_max, team, slow, ..FailureSearch::default() };
         let mut reply = self.search_all(&search).await;
         let found = reply.requests.len();
         if found == 0 {
@@ -63,6 +69,13 @@ impl Requests for LocalGateway {
         reply.omitted += (found - reply.requests.len()) as u64;
         Ok(Response::new(reply))
     }
+}
+
+/// The caller's team, or an empty text if it has none.
+fn team_of<T>(request: &Request<T>) -> Result<String, Problem> {
+    let caller = request.extensions().get::<CallingOperator>();
+    let unknown = || Problem::new(Code::Unauthenticated, "unauthenticated", "this needs an operator certificate");
+    Ok(caller.ok_or_else(unknown)?.team.as_ref().map(Name::to_string).unwrap_or_default())
 }
 
 /// The id as the records have it. The error does not repeat the text, which may be a pasted secret.
@@ -90,21 +103,45 @@ fn check_exist(registry: &Registry, search: &FailureSearch) -> Result<(), Proble
         Err(Problem::not_found(object, name.as_str())
             .hint("check the name: no failure of a deleted one matches either"))
     };
+    let team = Name::new(&search.team).ok();
+    let outside = |what: &str, name: &Name| {
+        let message = format!("the {what} {name:?} is outside the team {}", search.team);
+        Err(Problem::new(Code::PermissionDenied, "not_permitted", message))
+    };
     match (Name::new(&search.route), Name::new(&search.consumer)) {
         (Ok(route), _) if registry.document(Kind::Route, &route).is_none() => {
             missing(ObjectKind::Document(Kind::Route), &route)
         }
         (_, Ok(consumer)) if !registry.consumers.contains_key(&consumer) => missing(ObjectKind::Consumer, &consumer),
+        _ if team.is_none() => Ok(()),
+        (Ok(route), _) if registry.team_of_document(Kind::Route, &route) != team.as_ref() => outside("route", &route),
+        (_, Ok(consumer)) if registry.team_of_consumer(&consumer) != team.as_ref() => outside("consumer", &consumer),
         _ => Ok(()),
     }
 }
 
 impl LocalGateway {
+    /// Drops the requests of erased consumers from this node's record, for as long as the node runs.
+    pub(crate) async fn forget_erased(self) {
+        loop {
+            tokio::time::sleep(ERASURE_INTERVAL).await;
+            if let Some(gateway) = self.running() {
+                gateway.forget_erased(&self.registrar.raft().state());
+            }
+        }
+    }
+
     async fn search_all(&self, search: &FailureSearch) -> FailuresReply {
-        let mut all = FailuresReply::default();
+        let mut all = FailuresReply { has_slow: true, ..FailuresReply::default() };
         for (member, reply) in ask_members(&self.registrar, PATIENCE, |channel| self.search_one(channel, search)).await
         {
-            let reply = reply.unwrap_or_else(|| not_searched("no-response", "did not respond"));
+            let reply = match reply {
+                None => not_searched("no-response", "did not respond"),
+                Some(reply) if search.slow && !reply.has_slow => {
+                    not_searched("earlier-release", "runs an earlier release, which keeps no slow requests")
+                }
+                Some(reply) => reply,
+            };
             let (node, name) = (member.id, member.name.to_string());
             let requests = reply.requests.into_iter();
             all.requests.extend(requests.map(|request| FailedRequest { node, node_name: name.clone(), ..request }));
@@ -126,22 +163,26 @@ impl LocalGateway {
     /// This node's part of a reply, without its id and name.
     pub(super) fn own_failures(&self, search: &FailureSearch) -> FailuresReply {
         let Some(gateway) = self.running() else {
-            return not_searched("starting", "is starting, and has lost its earlier record");
+            let starting = not_searched("starting", "is starting, and has lost its earlier record");
+            return FailuresReply { has_slow: true, ..starting };
         };
-        let FailureSearch { request_id, route, consumer, count_max } = search;
+        let FailureSearch { request_id, route, consumer, count_max, team, slow } = search;
         let count_max = LISTED_MAX.min(*count_max) as usize;
-        let report = gateway.failures(FailureFilter { request_id, route, consumer, count_max });
+        let state = self.registrar.raft().state();
+        gateway.forget_erased(&state);
+        let report = gateway.failures(FailureFilter { request_id, route, consumer, team, slow: *slow, count_max });
         let complete_since_ms = report.wall_ms(report.complete_since_us);
         let oldest_ms = report.oldest_us.map_or(0, |oldest_us| report.wall_ms(oldest_us));
-        let mut summary = format!("has every failure since {}", advice::utc(complete_since_ms));
+        let kind = if *slow { "slow request" } else { "failure" };
+        let mut summary = format!("has every {kind} since {}", advice::utc(complete_since_ms));
         if oldest_ms != 0 && oldest_ms < complete_since_ms {
             summary.push_str(&format!(", and some since {}", advice::utc(oldest_ms)));
         }
-        let view = self.registrar.raft().view();
         FailuresReply {
-            requests: report.failures.iter().map(|failure| described(failure, &report, &view.registry)).collect(),
+            requests: report.failures.iter().map(|failure| described(failure, &report, &state.registry)).collect(),
             omitted: report.omitted as u64,
             nodes: vec![NodeFailureRecord { summary, complete_since_ms, oldest_ms, ..NodeFailureRecord::default() }],
+            has_slow: true,
         }
     }
 }
@@ -176,13 +217,17 @@ fn described(failure: &RequestFailure, report: &FailureReport, registry: &Regist
         ..FailedRequest::default()
     };
     advice::add(&mut request, failure.limit.as_ref().map(|limit| limit.rule), || origin(failure, registry));
+    if failure.reason == Reason::Slow {
+        request.cause = advice::slow(failure);
+    }
     request
 }
 
 /// The start of the request's URL, by the hosts that its route has now. Empty where a path alone means the same.
 fn origin(failure: &RequestFailure, registry: &Registry) -> String {
     let stored = |name| resource_set::stored(Kind::Route, name, registry.document(Kind::Route, name)?).ok();
-    let hosts: Vec<String> = match failure.route.as_ref().and_then(stored) {
+    let is_same = |name: &&Name| registry.team_of_document(Kind::Route, name) == failure.team.as_ref();
+    let hosts: Vec<String> = match failure.route.as_ref().filter(is_same).and_then(stored) {
         Some(Resource::Route(route)) => route.hosts.iter().map(ToString::to_string).collect(),
         _ => Vec::new(),
     };

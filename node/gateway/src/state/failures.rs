@@ -1,20 +1,26 @@
-//! The record of recent rejections and failures, for `quoratectl requests`. `request/failure.rs` decides what goes in.
+//! The record of recent rejections, failures and slow requests, for `quoratectl requests`. `request/failure.rs` decides
+//! what goes in.
 //!
 //! Each worker has its own record, so a flood of rejections shares no lock between workers. Entries carry the boot clock
 //! for the same reason: reading the cluster's time takes a lock. Identified callers and anonymous clients have separate
 //! lists, each of which is [`fair`]. Request ids are never keys, because a trusted proxy's clients can choose them.
+//! Slow requests have their own lists, and so have the routes of each team, so that none displaces another's entries.
 
+mod erased;
 mod fair;
+
+pub use erased::erased_consumer;
 
 use access::Stage;
 use connections::client_network::client_network;
+use erased::SeenErasures;
 use fair::FairList;
-use machine::{Name, Wall, key::KeyId, limit::Rule};
+use machine::{Name, State, Wall, key::KeyId, limit::Rule};
 use parking_lot::Mutex;
 use reasons::Reason;
 use std::{
     cmp::Reverse,
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     hash::{BuildHasher, RandomState},
     net::IpAddr,
     sync::Arc,
@@ -24,20 +30,28 @@ use std::{
 const NODE_SLOTS_MAX: usize = 4096;
 /// A worker's minimum part of them, so that a node with many cores still has room for many callers on each.
 const WORKER_SLOTS_MIN: usize = 512;
+/// The lists of a team, and those of slow requests, are this many times smaller.
+const SMALL_LIST_DIVISOR: usize = 4;
 /// An entry takes one slot, and another for each this many bytes of text.
 const SLOT_TEXT_BYTES: usize = 512;
 /// Older entries are dropped, so that callers that have left do not keep their share.
 const AGE_MAX_US: u64 = 24 * 3600 * 1_000_000;
 
-/// A request that was rejected or failed. It holds nothing that the access log would redact.
+/// A request that was rejected, failed or was slow. It holds nothing that the access log would redact.
 #[derive(Debug)]
 pub struct RequestFailure {
     /// Not unique if a trusted proxy supplied it.
     pub request_id: Box<str>,
     /// When the request began, by the boot clock.
     pub began_us: u64,
+    /// When the gateway admitted it, by the boot clock, or 0.
+    pub decided_us: u64,
+    /// When the upstream began to respond, by the boot clock, or 0.
+    pub answered_us: u64,
     /// When it ended, by the boot clock.
     pub ended_us: u64,
+    /// The cluster revision by which it was decided.
+    pub revision: u64,
     /// The request's method.
     pub method: Box<str>,
     /// `http` or `https`.
@@ -46,10 +60,14 @@ pub struct RequestFailure {
     pub path: Box<str>,
     /// The route, if one matched.
     pub route: Option<Name>,
+    /// The team that had the route at the time.
+    pub team: Option<Name>,
     /// The client's address.
     pub client: IpAddr,
-    /// The consumer, if the caller was identified as one.
+    /// The consumer, if the caller was identified as one, or had the right secret of its invalid key.
     pub consumer: Option<Name>,
+    /// The team that had the consumer at the time.
+    pub consumer_team: Option<Name>,
     /// The id of the caller's key.
     pub key: Option<KeyId>,
     /// The issuer and subject of the caller's token.
@@ -100,6 +118,10 @@ pub struct FailureFilter<'q> {
     pub route: &'q str,
     /// The name of the consumer.
     pub consumer: &'q str,
+    /// The name of the team that had the route.
+    pub team: &'q str,
+    /// Whether to search the slow requests in place of the failed ones. A search by id covers both.
+    pub slow: bool,
     /// Maximum requests to return.
     pub count_max: usize,
 }
@@ -111,7 +133,7 @@ pub struct FailureReport {
     pub failures: Vec<Arc<RequestFailure>>,
     /// The number of matches beyond `count_max`.
     pub omitted: usize,
-    /// No request that ended after this time was dropped.
+    /// No request of the searched kind that ended after this time was dropped. A search by id counts as one for failures.
     pub complete_since_us: u64,
     /// When the oldest request in the record began.
     pub oldest_us: Option<u64>,
@@ -122,7 +144,23 @@ pub struct FailureReport {
 pub(crate) struct WorkerFailures {
     /// The key for the names of groups. It is the same on all workers, so that a search can compare them.
     names: RandomState,
-    lists: Mutex<FailureLists>,
+    /// The slots of each list for the failures on routes of no team.
+    slots: usize,
+    started_us: u64,
+    shelves: Mutex<FailureShelves>,
+}
+
+#[derive(Default)]
+struct FailureShelves {
+    lists: BTreeMap<FailureShelf, FailureLists>,
+    erasures: SeenErasures,
+}
+
+/// The requests that share lists.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct FailureShelf {
+    team: Option<Name>,
+    is_slow: bool,
 }
 
 struct FailureLists {
@@ -139,16 +177,36 @@ type FoundFailure = (Option<u64>, Option<u64>, Arc<RequestFailure>);
 impl WorkerFailures {
     pub(crate) fn new(workers: usize, names: RandomState, now_us: u64) -> Self {
         let slots = (NODE_SLOTS_MAX / workers.max(1)).max(WORKER_SLOTS_MIN);
-        let (identified, anonymous) = (FairList::new(slots), FairList::new(slots));
-        Self { names, lists: Mutex::new(FailureLists { identified, anonymous, complete_since_us: now_us }) }
+        Self { names, slots, started_us: now_us, shelves: Mutex::default() }
+    }
+
+    /// Drops the requests of the consumers that were erased since the last call.
+    pub(crate) fn forget_erased(&self, state: &State) {
+        let unread = self.shelves.lock().erasures.unread;
+        // The audit log may be long, so it is read without the lock that the worker takes.
+        let found = erased::read(state, unread);
+        let has_gap = unread < state.audit.get_min().map_or(state.next_audit, |(first, _)| *first);
+        let has_news = has_gap || !found.is_empty();
+        let FailureShelves { lists, erasures } = &mut *self.shelves.lock();
+        erasures.extend(state, found);
+        let is_erased = |one: &Arc<RequestFailure>| erasures.covers(one) || has_gap && erased::is_possible(state, one);
+        for lists in lists.values_mut().filter(|_| has_news) {
+            lists.identified.remove_all(is_erased);
+        }
     }
 
     pub(crate) fn add(&self, failure: RequestFailure) {
         let (failure, names) = (Arc::new(failure), &self.names);
         let slots = 1 + failure.text_bytes() / SLOT_TEXT_BYTES;
-        let mut lists = self.lists.lock();
+        let mut shelves = self.shelves.lock();
+        if shelves.erasures.covers(&failure) {
+            return;
+        }
+        let shelf = FailureShelf { team: failure.team.clone(), is_slow: failure.reason == Reason::Slow };
+        let room = if shelf.team.is_some() || shelf.is_slow { self.slots / SMALL_LIST_DIVISOR } else { self.slots };
+        let lists = shelves.lists.entry(shelf).or_insert_with(|| FailureLists::new(room));
         lists.expire(failure.ended_us);
-        let FailureLists { identified, anonymous, complete_since_us } = &mut *lists;
+        let FailureLists { identified, anonymous, complete_since_us } = lists;
         let dropped = |old: Arc<RequestFailure>| *complete_since_us = old.ended_us.max(*complete_since_us);
         if failure.is_identified() {
             let subject = failure.subject.as_deref();
@@ -170,11 +228,18 @@ fn networks(client: IpAddr) -> [(u8, u128); 3] {
 }
 
 impl FailureLists {
+    fn new(slots: usize) -> Self {
+        Self { identified: FairList::new(slots), anonymous: FairList::new(slots), complete_since_us: 0 }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&[u64], &Arc<RequestFailure>)> {
+        self.identified.iter().chain(self.anonymous.iter())
+    }
+
     fn expire(&mut self, now_us: u64) {
         let cutoff_us = now_us.saturating_sub(AGE_MAX_US);
         self.identified.expire(|failure| failure.ended_us < cutoff_us);
         self.anonymous.expire(|failure| failure.ended_us < cutoff_us);
-        self.complete_since_us = self.complete_since_us.max(cutoff_us);
     }
 }
 
@@ -192,6 +257,11 @@ impl RequestFailure {
 }
 
 impl FailureFilter<'_> {
+    fn searches(&self, FailureShelf { team, is_slow }: &FailureShelf) -> bool {
+        (self.team.is_empty() || team.as_ref().map(Name::as_str) == Some(self.team))
+            && (!self.request_id.is_empty() || *is_slow == self.slow)
+    }
+
     fn matches(&self, failure: &RequestFailure) -> bool {
         let is =
             |wanted: &str, name: &Option<Name>| wanted.is_empty() || name.as_ref().map(Name::as_str) == Some(wanted);
@@ -211,15 +281,23 @@ impl FailureReport {
         let mut report = Self { failures: Vec::new(), omitted: 0, complete_since_us: 0, oldest_us: None, now };
         let mut found: Vec<FoundFailure> = Vec::new();
         for record in records {
-            let mut lists = record.lists.lock();
-            lists.expire(now.0);
-            report.complete_since_us = report.complete_since_us.max(lists.complete_since_us);
-            for (groups, failure) in lists.identified.iter().chain(lists.anonymous.iter()) {
-                report.oldest_us = Some(report.oldest_us.unwrap_or(u64::MAX).min(failure.began_us));
-                if filter.matches(failure) {
-                    found.push((groups.first().copied(), groups.last().copied(), Arc::clone(failure)));
+            let mut shelves = record.shelves.lock();
+            let since_us = record.started_us.max(now.0.saturating_sub(AGE_MAX_US));
+            report.complete_since_us = report.complete_since_us.max(since_us);
+            shelves.lists.values_mut().for_each(|lists| lists.expire(now.0));
+            for (shelf, lists) in shelves.lists.iter().filter(|(shelf, _)| filter.searches(shelf)) {
+                if shelf.is_slow == filter.slow {
+                    report.complete_since_us = report.complete_since_us.max(lists.complete_since_us);
+                }
+                for (groups, failure) in lists.iter() {
+                    report.oldest_us = Some(report.oldest_us.unwrap_or(u64::MAX).min(failure.began_us));
+                    if filter.matches(failure) {
+                        found.push((groups.first().copied(), groups.last().copied(), Arc::clone(failure)));
+                    }
                 }
             }
+            // A team may have been deleted.
+            shelves.lists.retain(|_, lists| lists.complete_since_us > since_us || lists.iter().next().is_some());
         }
         report.omitted = found.len().saturating_sub(filter.count_max);
         if filter.request_id.is_empty() {
@@ -264,11 +342,16 @@ mod tests {
         RequestFailure {
             request_id: id.into(),
             began_us: at_us,
+            decided_us: 0,
+            answered_us: 0,
             ended_us: at_us,
+            revision: 1,
             method: "GET".into(),
             scheme: "http",
             path: "/".into(),
             route: None,
+            team: None,
+            consumer_team: None,
             client,
             consumer: consumer.map(|name| Name::new(name).unwrap()),
             key: None,
@@ -332,6 +415,22 @@ mod tests {
         (0..WORKER_SLOTS_MIN).for_each(|_| record.add(failure("kept", Some("acme"), ip("192.0.2.1"), 1)));
         (0..2000).for_each(|n| record.add(failure("flood", None, Ipv4Addr::from_bits(n << 16).into(), 2)));
         assert_eq!(search(&record, "kept", 3).omitted + 5, WORKER_SLOTS_MIN);
+    }
+
+    #[test]
+    fn neither_slow_requests_nor_other_routes_displace_the_failures_of_a_team() {
+        let (record, one) = (record(), |id| failure(id, Some("acme"), ip("192.0.2.1"), 1));
+        let of = |team, id| RequestFailure { team: Name::new(team).ok(), ..one(id) };
+        record.add(of("shop", "kept"));
+        for _ in 0..1000 {
+            [one("flood"), of("bank", "flood"), RequestFailure { reason: Reason::Slow, ..of("shop", "slow") }]
+                .into_iter()
+                .for_each(|failure| record.add(failure));
+        }
+        let filter = FailureFilter { team: "shop", count_max: 5, ..FailureFilter::default() };
+        let found = FailureReport::search([&record].into_iter(), filter, (2, Wall(0)));
+        assert_eq!((found.failures.len(), found.omitted, found.complete_since_us), (1, 0, 0));
+        assert_eq!(search(&record, "slow", 2).omitted + 5, WORKER_SLOTS_MIN / SMALL_LIST_DIVISOR);
     }
 
     #[test]

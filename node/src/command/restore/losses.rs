@@ -1,9 +1,9 @@
 //! What surviving directories show to be lost by a restore. It is only named: taking it over would also repeat the
 //! change that the restore may be meant to undo.
 
-use super::{revocations, survivor::Survivor};
+use super::{erasures, revocations, survivor::Survivor};
 use machine::{
-    Name, Registry, State, Wall,
+    Feature, Name, Registry, State, Wall,
     adjustment::Adjustment,
     consumer::Consumer,
     key::Key,
@@ -54,6 +54,16 @@ pub(super) fn lost_changes(backup: &Registry, survivors: &[Survivor], first_oper
     for survivor in survivors {
         lost.extend(Comparison { backup, later: &survivor.state.registry, survivor, now }.all(first_operator));
     }
+    for name in erasures::erased(backup, survivors) {
+        if !backup.has(Feature::Erasure) {
+            lost.insert(format!("erasure/{name} (its attributes are back: erase it again after the upgrade)"));
+        } else if survivors
+            .iter()
+            .all(|survivor| !survivor.state.registry.consumers.contains_key(&name) || survivor.is_stale)
+        {
+            lost.remove(&format!("consumer/{name}"));
+        }
+    }
     let names = revocations::blocked_names(backup, survivors, first_operator).left_out.into_iter();
     lost.extend(names.map(|one| format!("operator/{} (revoked, but can log in again)", one.name)));
     let keys = revocations::blocked_imports(backup, survivors).left_out.into_iter();
@@ -86,6 +96,8 @@ impl Comparison<'_> {
             requests: _,
             staged: _,
             history: _,
+            audit_notes: _,
+            key_uses: _,
         } = &self.survivor.state;
         let Registry {
             // Named here. `revocations` also keeps some changes of consumers, operators and owners.
@@ -98,6 +110,9 @@ impl Comparison<'_> {
             secrets: _,
             key_sets: _,
             suspensions: _,
+            manual_suspensions: _,
+            team_items: _,
+            profile: _,
             split_returns: _,
             settings: _,
             takeover: _,
@@ -125,6 +140,7 @@ impl Comparison<'_> {
             revision,
             resources_revision: _,
             settings_revision: _,
+            rules_revision: _,
             keys_by_consumer: _,
             keys_by_hash: _,
             keys_by_user: _,
@@ -209,8 +225,18 @@ impl Comparison<'_> {
             let allowed = self.later.allowed_roles.get(name);
             let is_withdrawn = |one: OperatorCertificate| self.now < one.not_after && new.end_of(&one.sha256).is_none();
             let is_kept = super::operators::is_amendable(self.backup, old);
+            let team = self.later.team_of_operator(name);
             let remark = if revoked_at.is_some() || !self.survivor.is_news(*revision) {
                 return None;
+            } else if team != self.backup.team_of_operator(name) {
+                match team {
+                    Some(team) if is_kept && self.backup.is_team(team) && *role <= old.role => return None,
+                    Some(team) if is_kept && !self.backup.is_team(team) => {
+                        format!("revoked, because its team {team} is lost")
+                    }
+                    Some(team) => format!("last was {} of the team {team}", role.as_str()),
+                    None => "last had no team".to_owned(),
+                }
             } else if *role > old.role || (*role < old.role && !is_kept) {
                 format!("last had the role {}", role.as_str())
             } else if *role == old.role && allowed != self.backup.allowed_roles.get(name) {
@@ -272,10 +298,16 @@ impl Comparison<'_> {
     fn suspensions(&self) -> impl Iterator<Item = String> {
         let begun =
             self.later.suspensions.iter().filter(|(_, one)| self.survivor.is_news(one.id) && self.now < one.until);
-        begun.map(|(who, one)| {
+        let by_rule = begun.map(|(who, one)| {
             let who = format!("{} {}", who.kind(), units::text::escaped(&who.to_string()));
             format!("suspended/{who} (by {} until {})", one.rule, time(one.until.0))
-        })
+        });
+        let added = self.later.manual_suspensions.iter();
+        let by_hand =
+            added.filter(|(_, one)| self.survivor.is_news(one.id) && self.now < one.until).map(|(who, one)| {
+                format!("suspended/{} {who} (by the operator {} until {})", who.kind(), one.by, time(one.until.0))
+            });
+        by_rule.chain(by_hand)
     }
 
     fn split_returns(&self) -> impl Iterator<Item = String> {
@@ -284,7 +316,7 @@ impl Comparison<'_> {
     }
 
     fn settings(&self) -> Option<String> {
-        let [old, new] = [self.backup, self.later].map(|of| (&of.settings, of.takeover.voter_timeout_ms));
+        let [old, new] = [self.backup, self.later].map(|of| (&of.settings, of.takeover.voter_timeout_ms, &of.profile));
         let is_changed = self.survivor.is_news(self.later.settings_revision) && old != new;
         is_changed.then(|| "settings/cluster".to_owned())
     }

@@ -1,7 +1,12 @@
-//! The commands that keep what an operator has lost since the backup: a role, or certificates.
+//! The commands that keep what an operator has lost since the backup: a role, the access outside a team, or
+//! certificates.
 
 use super::survivor::Survivor;
-use machine::{Command, Feature, Name, Registry, command::Precondition, operator::Operator};
+use machine::{
+    Command, Feature, Name, Registry,
+    command::Precondition,
+    operator::{Operator, Role},
+};
 
 /// Whether a restore can give this operator of the backup another role and other certificates.
 pub(super) fn is_amendable(backup: &Registry, operator: &Operator) -> bool {
@@ -18,7 +23,17 @@ pub(super) fn narrowed(backup: &Registry, survivors: &[Survivor], first_operator
             later.operators.get(&old.name).filter(|new| survivor.is_news(new.revision)).map(|new| (new, later))
         });
         let Some((new, later)) = news.max_by_key(|(new, _)| new.revision) else { continue };
-        if new.role < old.role {
+        let joined = later.team_of_operator(&old.name).filter(|team| Some(*team) != backup.team_of_operator(&old.name));
+        if let Some(team) = joined {
+            let name = old.name.clone();
+            if !backup.is_team(team) {
+                // Without its team, the operator would get back the access that it had before.
+                commands.push(Command::RevokeOperator { name });
+                continue;
+            }
+            let role = if new.role <= old.role { new.role } else { Role::Viewer };
+            commands.push(Command::MoveOperator { name, role, team: Some(team.clone()), precondition });
+        } else if new.role < old.role {
             let allowed_roles = later.allowed_roles.get(&old.name).cloned().unwrap_or_default();
             commands.push(Command::SetOperatorRole {
                 name: old.name.clone(),

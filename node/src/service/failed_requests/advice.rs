@@ -1,5 +1,6 @@
 //! Puts a failed request into words: the general ones of its [`Reason`], or exact ones where the record has more.
 
+use gateway::RequestFailure;
 use machine::{limit::Rule, plan::AmountSource};
 use proto::admin::{FailedRequest, RejectingLimit};
 use reasons::Reason;
@@ -61,6 +62,20 @@ pub(super) fn add(request: &mut FailedRequest, rule: Option<Rule>, origin: impl 
         }
         _ => {}
     }
+}
+
+/// Says where the time of a slow request went.
+pub(super) fn slow(request: &RequestFailure) -> String {
+    let RequestFailure { began_us, decided_us, answered_us, ended_us, .. } = *request;
+    let decided_us = decided_us.max(began_us);
+    let answered_us = answered_us.max(decided_us);
+    let [whole, checks, upstream, body] =
+        [(began_us, ended_us), (began_us, decided_us), (decided_us, answered_us), (answered_us, ended_us)]
+            .map(|(from_us, to_us)| to_us.saturating_sub(from_us) / 1000);
+    format!(
+        "It took {whole} ms: {checks} ms to admit it, {upstream} ms until the upstream responded, and {body} ms to send \
+         the response."
+    )
 }
 
 /// The command that repeats the decision about a request. Words in capitals stand for what the record lacks.

@@ -77,6 +77,14 @@ impl<T, const LEVELS: usize> FairList<T, LEVELS> {
         }
     }
 
+    /// Drops the entries that are `unwanted`.
+    pub(super) fn remove_all(&mut self, unwanted: impl Fn(&T) -> bool) {
+        let found = self.entries.iter().filter(|(_, entry)| unwanted(&entry.value));
+        for number in found.map(|(number, _)| *number).collect::<Vec<u64>>() {
+            self.remove(number);
+        }
+    }
+
     /// The entries with their groups, oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u64], &T)> {
         self.entries.values().map(|entry| (entry.groups.as_slice(), &entry.value))
