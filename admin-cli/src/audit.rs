@@ -26,6 +26,13 @@ pub struct EntryData {
     previous: Option<String>,
     #[serde(default)]
     digest: Option<String>,
+    /// The digests do not cover the next three fields.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    consumer: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    team: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    message: String,
 }
 
 impl From<AuditEntry> for EntryData {
@@ -40,6 +47,9 @@ impl From<AuditEntry> for EntryData {
             to_revision: entry.to_revision,
             previous: Some(entry.previous).filter(|digest| !digest.is_empty()),
             digest: Some(entry.digest).filter(|digest| !digest.is_empty()),
+            consumer: entry.consumer,
+            team: entry.team,
+            message: entry.message,
         }
     }
 }
@@ -60,6 +70,9 @@ impl TryFrom<EntryData> for AuditEntry {
             to_revision: data.to_revision,
             previous: data.previous.unwrap_or_default(),
             digest: data.digest.unwrap_or_default(),
+            consumer: data.consumer,
+            team: data.team,
+            message: data.message,
         })
     }
 }
@@ -93,7 +106,18 @@ pub async fn read(session: &Session, audit: Audit) -> Result<CommandOutput, Fail
             "warning: the search may miss changes from before feature level 11; entries with a truncated subject: {truncated}"
         ));
     }
-    let columns = vec!["NUMBER", "AT", "ACTOR", "ACTION", "SUBJECT", "REVISION"];
+    let mut columns = vec!["NUMBER", "AT", "ACTOR", "ACTION", "SUBJECT", "REVISION"];
+    let mut add_if_used = |column, cell: fn(&EntryData) -> &String| {
+        if data.iter().any(|entry| !cell(entry).is_empty()) {
+            columns.push(column);
+            for (row, text) in rows.iter_mut().zip(data.iter().map(cell)) {
+                row.push(if text.is_empty() { "-".to_owned() } else { text.clone() });
+            }
+        }
+    };
+    add_if_used("CONSUMER", |entry| &entry.consumer);
+    add_if_used("TEAM", |entry| &entry.team);
+    add_if_used("MESSAGE", |entry| &entry.message);
     Ok(CommandOutput::new(data, vec![Block::Ragged(columns, rows, "no entries")]))
 }
 
@@ -111,12 +135,13 @@ pub async fn follow(session: &Session, audit: Audit) -> Result<(), Failure> {
                         continue;
                     }
                     let line = format!(
-                        "{}  {:<16}  {:<20}  {}  {}",
+                        "{}  {:<16}  {:<20}  {}  {}{}",
                         moment::text_or(entry.at_ms, "-"),
                         entry.actor,
                         entry.action,
                         entry.subject,
-                        revisions(&entry)
+                        revisions(&entry),
+                        notes(&entry)
                     );
                     session.printer.item(&CommandOutput::new(EntryData::from(entry), vec![Block::Text(line)]))?;
                 }
@@ -140,13 +165,20 @@ async fn open(session: &Session, audit: &Audit, after: u64) -> Result<Streaming<
         actor: audit.actor.clone(),
         follow: audit.follow,
         after,
-        last: 0,
+        ..ReadAuditRequest::default()
     };
     session.client.read(async |channel| AuditClient::new(channel).read(request.clone()).await).await
 }
 
 fn is_wanted(audit: &Audit, entry: &AuditEntry) -> bool {
-    audit.subject.as_ref().is_none_or(|text| entry.subject.contains(text))
+    audit.subject.as_ref().is_none_or(|text| entry.subject.contains(text) || entry.consumer.contains(text))
+}
+
+/// What an entry says besides its subject, for the end of its line.
+fn notes(entry: &AuditEntry) -> String {
+    let notes = [("consumer", &entry.consumer), ("team", &entry.team), ("message", &entry.message)];
+    let notes = notes.into_iter().filter(|(_, text)| !text.is_empty());
+    notes.map(|(name, text)| format!("  {name}: {}", text.replace('\n', " "))).collect()
 }
 
 fn revisions(entry: &AuditEntry) -> String {

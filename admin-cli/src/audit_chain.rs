@@ -56,8 +56,15 @@ struct Verified {
 pub async fn verify_cluster(session: &Session, since: Option<String>) -> Result<CommandOutput, Failure> {
     let mut chain = VerifiedChain::new(since);
     let request = ReadAuditRequest::default();
-    let mut entries =
-        session.client.read(async |channel| AuditClient::new(channel).read(request.clone()).await).await?;
+    let open = async |channel| {
+        let response = AuditClient::new(channel).read(request.clone()).await?;
+        let is_partial = response.metadata().contains_key(proto::PARTIAL_AUDIT);
+        Ok::<_, tonic::Status>(response.map(|entries| (entries, is_partial)))
+    };
+    let (mut entries, is_partial) = session.client.read(open).await?;
+    if is_partial {
+        return Err(partial());
+    }
     while let Some(entry) = tokio::time::timeout(session.client.timeout(), entries.message())
         .await
         .map_err(|_| Failure::new(Exit::Unreachable, "timed_out", "the audit stream stalled", "try again"))?
@@ -115,6 +122,9 @@ impl VerifiedChain {
     /// Adds the next entry, or reports how it breaks the chain.
     fn add(&mut self, entry: AuditEntry) -> Result<(), Failure> {
         let number = entry.number;
+        if self.last.is_none() && entry.digest.is_empty() && !entry.team.is_empty() {
+            return Err(partial());
+        }
         if let Some(last) = &self.last {
             match number.checked_sub(last.number) {
                 Some(1) => {}
@@ -212,11 +222,16 @@ impl Verified {
 
 /// Computes an entry's expected digest, which covers the previous entry's digest.
 fn digest_of(entry: &AuditEntry) -> String {
-    let AuditEntry { number, at_ms, actor, action, subject, from_revision, to_revision, previous, digest: _ } = entry;
+    let AuditEntry { number, at_ms, actor, action, subject, from_revision, to_revision, previous, .. } = entry;
     let from = from_revision.map(|from| from.to_string()).unwrap_or_default();
     let text =
         format!("quorate-audit-1\n{previous}\n{number}\n{at_ms}\n{actor}\n{action}\n{from}\n{to_revision}\n{subject}");
     sha256(text.as_bytes())
+}
+
+fn partial() -> Failure {
+    let message = "a team reads only its own audit entries, and the hash chain covers all of them";
+    Failure::new(Exit::NotPermitted, "not_permitted", message, "ask an operator without a team to verify the log")
 }
 
 fn broken(what: String) -> Failure {
@@ -241,7 +256,7 @@ mod tests {
                 from_revision: (number > 4).then_some(3),
                 to_revision: number + 10,
                 previous: previous.clone(),
-                digest: String::new(),
+                ..AuditEntry::default()
             };
             entry.digest = digest_of(&entry);
             previous.clone_from(&entry.digest);
@@ -269,7 +284,7 @@ mod tests {
             from_revision: Some(5),
             to_revision: 9,
             previous: "11".repeat(32),
-            digest: String::new(),
+            ..AuditEntry::default()
         };
         assert_eq!(digest_of(&entry), "e4259d10c6042de5083566949fabdeb0515e9b0a8ecc26e7370563341d1ec433");
     }

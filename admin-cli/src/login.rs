@@ -6,7 +6,7 @@ use crate::command_line::Global;
 use crate::context::LoginContext;
 use crate::exit::{Exit, Failure};
 use crate::moment;
-use crate::operators::key_pair;
+use crate::operators::{key_pair, role_text};
 use crate::render::{Block, CommandOutput, Printer};
 use proto::admin::logins_client::LoginsClient;
 use proto::admin::{BeginLoginRequest, FinishLoginReply, FinishLoginRequest};
@@ -32,6 +32,8 @@ const CODE_LIFE_MAX: Duration = Duration::from_secs(30 * 60);
 struct LoginData {
     operator: String,
     role: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    team: String,
     context: String,
     expires_at: Option<String>,
 }
@@ -85,11 +87,12 @@ pub async fn run(global: &Global, printer: Printer) -> Result<(), Failure> {
         }
     };
     nodes.context.keep(&done.name, done.certificate_pem, key.to_string())?;
-    let told =
-        format!("Logged in as {} ({}) until {}.", done.name, done.role, moment::text_or(done.expires_at_ms, "-"));
+    let role = role_text(&done.role, &done.team);
+    let told = format!("Logged in as {} ({role}) until {}.", done.name, moment::text_or(done.expires_at_ms, "-"));
     let data = LoginData {
         operator: done.name,
         role: done.role,
+        team: done.team,
         context: nodes.context.path.display().to_string(),
         expires_at: moment::text(done.expires_at_ms),
     };

@@ -3,6 +3,7 @@
 //! its private key.
 
 mod pem_files;
+mod revoke;
 
 use crate::command_line::{NewCertificate, OperatorsVerb, RoleArg};
 use crate::context::ContextFile;
@@ -16,8 +17,7 @@ use clap::ValueEnum;
 use pem_files::PemFiles;
 use proto::admin::operators_client::OperatorsClient;
 use proto::admin::{
-    CreateOperatorReply, CreateOperatorRequest, ListOperatorsRequest, ReissueOperatorRequest, RevokeOperatorRequest,
-    UpdateOperatorRequest,
+    CreateOperatorReply, CreateOperatorRequest, ListOperatorsRequest, ReissueOperatorRequest, UpdateOperatorRequest,
 };
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde::Serialize;
@@ -34,9 +34,12 @@ const CERTIFICATE_BYTES_MAX: u64 = 16 * 1024;
 /// Runs an `operators` subcommand.
 pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<CommandOutput, Failure> {
     match verb {
-        OperatorsVerb::Create { name, role, new, allowed_roles } => {
-            let role = role_name(role);
-            let request = CreateOperatorRequest { name, role, allowed_roles, ..CreateOperatorRequest::default() };
+        OperatorsVerb::Create { name, role, team, new, allowed_roles } => {
+            if team.is_some() {
+                crate::cluster::check_level(session, proto::TEAMS_LEVEL).await?;
+            }
+            let (role, team) = (role_name(role), team.unwrap_or_default());
+            let request = CreateOperatorRequest { name, role, team, allowed_roles, ..CreateOperatorRequest::default() };
             issue(session, Issuance::First, request, new).await
         }
         OperatorsVerb::Reissue { name, new, revoke_earlier } => {
@@ -47,18 +50,19 @@ pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<CommandOutput
             let request = CreateOperatorRequest { name, ..CreateOperatorRequest::default() };
             issue(session, Issuance::Further { revoke_earlier }, request, new).await
         }
-        OperatorsVerb::Update { name, role, allowed_roles, no_roles } => {
+        OperatorsVerb::Update { name, role, allowed_roles, no_roles, team, no_team } => {
             let role = role.map(role_name).unwrap_or_default();
             if role == "provisioner" && allowed_roles.is_empty() && !no_roles {
                 let hint = "add --allow-role for each of them, or --no-roles";
                 return Err(Failure::usage("a provisioner needs the list of roles that it may give", hint));
             }
-            update(session, UpdateOperatorRequest { write: None, name, allowed_roles, role }).await
+            let team = team.unwrap_or_default();
+            update(session, UpdateOperatorRequest { write: None, name, allowed_roles, role, team, no_team }).await
         }
         OperatorsVerb::List => list(session).await,
         OperatorsVerb::Revoke { name } => {
             session.confirm(&format!("Revoke operator {name}?"))?;
-            revoke(session, name).await
+            revoke::run(session, &name).await
         }
     }
 }
@@ -93,6 +97,8 @@ async fn issue(
 struct CreatedOperatorData {
     name: String,
     role: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    team: String,
     context: String,
     endpoints: Vec<String>,
     expires_at: Option<String>,
@@ -218,7 +224,8 @@ fn answer(
     let role = if reply.role.is_empty() { role } else { reply.role };
     let people = vec![
         Block::Text(format!(
-            "Operator {name} ({role}) until {}.\n{told}",
+            "Operator {name} ({}) until {}.\n{told}",
+            role_text(&role, &reply.team),
             moment::text_or(reply.expires_at_ms, "revoked"),
         )),
         Block::Text(written.sentence()),
@@ -227,12 +234,18 @@ fn answer(
     let data = CreatedOperatorData {
         name,
         role,
+        team: reply.team,
         context: path.display().to_string(),
         endpoints,
         expires_at: moment::text(reply.expires_at_ms),
         written,
     };
     Ok(CommandOutput::new(data, people).with_notices(notices))
+}
+
+/// A role, with the team to which it is confined, if any.
+pub fn role_text(role: &str, team: &str) -> String {
+    if team.is_empty() { role.to_owned() } else { format!("{role} of the team {team}") }
 }
 
 /// The destination of the new context.
@@ -287,6 +300,8 @@ pub fn key_pair(name: &str) -> Result<(Zeroizing<String>, String), Failure> {
 struct OperatorData {
     name: String,
     role: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    team: String,
     state: String,
     created_at: Option<String>,
     expires_at: Option<String>,
@@ -303,6 +318,7 @@ async fn list(session: &Session) -> Result<CommandOutput, Failure> {
     let reply = session.client.read(call).await?;
     let has_roles = reply.operators.iter().any(|operator| !operator.allowed_roles.is_empty());
     let has_earlier = reply.operators.iter().any(|operator| operator.earlier_expires_at_ms != 0);
+    let has_teams = reply.operators.iter().any(|operator| !operator.team.is_empty());
     let rows = reply
         .operators
         .iter()
@@ -314,6 +330,9 @@ async fn list(session: &Session) -> Result<CommandOutput, Failure> {
                 moment::text_or(operator.created_at_ms, "-"),
                 moment::text_or(operator.expires_at_ms, "never"),
             ];
+            row.extend(
+                has_teams.then(|| if operator.team.is_empty() { "-".to_owned() } else { operator.team.clone() }),
+            );
             row.extend(has_earlier.then(|| moment::text_or(operator.earlier_expires_at_ms, "-")));
             row.extend(has_roles.then(|| operator.allowed_roles.join(",")));
             row
@@ -325,6 +344,7 @@ async fn list(session: &Session) -> Result<CommandOutput, Failure> {
         .map(|operator| OperatorData {
             name: operator.name,
             role: operator.role,
+            team: operator.team,
             state: operator.state,
             created_at: moment::text(operator.created_at_ms),
             expires_at: moment::text(operator.expires_at_ms),
@@ -335,20 +355,27 @@ async fn list(session: &Session) -> Result<CommandOutput, Failure> {
         })
         .collect();
     let mut columns = vec!["NAME", "ROLE", "STATE", "CREATED", "EXPIRES"];
+    columns.extend(has_teams.then_some("TEAM"));
     columns.extend(has_earlier.then_some("EARLIER CERTIFICATE EXPIRES"));
     columns.extend(has_roles.then_some("ALLOWED ROLES"));
     Ok(CommandOutput::new(data, vec![Block::Table(columns, rows, "no operators")]))
 }
 
 async fn update(session: &Session, request: UpdateOperatorRequest) -> Result<CommandOutput, Failure> {
-    let UpdateOperatorRequest { name, role, allowed_roles, .. } = &request;
+    let UpdateOperatorRequest { name, role, allowed_roles, team, no_team, .. } = &request;
     let roles = if allowed_roles.is_empty() { "none".to_owned() } else { allowed_roles.join(", ") };
     let told = match role.as_str() {
+        "" if *no_team => format!("Operator {name} has no team: its role applies to the whole cluster."),
+        _ if *no_team => format!("Operator {name} has the role {role} in the whole cluster."),
+        "" if !team.is_empty() => format!("Operator {name} is confined to the team {team}."),
+        _ if !team.is_empty() => format!("Operator {name} has the role {role}, and is confined to the team {team}."),
         "" => format!("The roles that {name} may give: {roles}."),
         "provisioner" => format!("Operator {name} has the role {role}. The roles that it may give: {roles}."),
         _ => format!("Operator {name} has the role {role}."),
     };
-    if !role.is_empty() {
+    if *no_team || !team.is_empty() {
+        crate::cluster::check_level(session, proto::TEAMS_LEVEL).await?;
+    } else if !role.is_empty() {
         crate::cluster::check_level(session, proto::UPKEEP_LEVEL).await?;
     }
     let call = async |channel, write| {
@@ -356,15 +383,4 @@ async fn update(session: &Session, request: UpdateOperatorRequest) -> Result<Com
     };
     let result = session.client.write("quoratectl operators list", call).await?;
     Ok(Written::from(result).answer(told))
-}
-
-async fn revoke(session: &Session, name: String) -> Result<CommandOutput, Failure> {
-    let result = session
-        .client
-        .write("quoratectl operators list", async |channel, write| {
-            let request = RevokeOperatorRequest { write: Some(write), name: name.clone() };
-            OperatorsClient::new(channel).revoke(request).await
-        })
-        .await?;
-    Ok(Written::from(result).answer(format!("Operator {name} is revoked.")))
 }

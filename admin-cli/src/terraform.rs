@@ -216,13 +216,13 @@ impl Provider {
             ResourceType::Key => Ok(plan(key::ATTRIBUTES, prior, proposed, private)),
             ResourceType::LimitOverride => limit_override::plan(prior, proposed),
             ResourceType::Operator => {
-                // A new role is no reason for a replacement.
-                let same_role = if prior.is_nil() {
+                let adopt = |state, name: &&'static str| with(state, name, get(&proposed, name).clone());
+                let updated = if prior.is_nil() {
                     Value::Nil
                 } else {
-                    with(prior.clone(), "role", get(&proposed, "role").clone())
+                    operator::UPDATED_IN_PLACE.iter().fold(prior.clone(), adopt)
                 };
-                Ok(plan(operator::ATTRIBUTES, &same_role, proposed, private))
+                Ok(plan(operator::ATTRIBUTES, &updated, proposed, private))
             }
             ResourceType::Secret => {
                 if prior.is_nil() {
@@ -239,8 +239,8 @@ impl Provider {
         match ResourceType::of(kind)? {
             ResourceType::Document(kind) => document::apply(session, kind, planned).await,
             ResourceType::Set => set::apply(session, prior, planned).await,
-            ResourceType::Operator if !prior.is_nil() && !is_same(get(prior, "role"), get(&planned, "role")) => {
-                operator::set_role(session, planned).await
+            ResourceType::Operator if !prior.is_nil() && operator::is_updated(prior, &planned) => {
+                operator::update(session, prior, planned).await
             }
             // Any other update in place only records another spelling, or configured attributes of an imported resource that
             // the cluster does not report.

@@ -4,13 +4,15 @@
 
 mod backup;
 pub mod check;
+mod login;
 mod position;
 mod telemetry;
 pub mod value;
 pub mod written;
 
 pub use backup::{BackupSettings, BackupTarget, BucketSettings};
-use machine::{Name, member::MemberSpec, operator::Role};
+pub use login::{LoginSettings, TeamGroup};
+use machine::{Name, member::MemberSpec};
 use std::{
     net::{IpAddr, SocketAddr},
     num::NonZeroU16,
@@ -64,25 +66,6 @@ pub struct NodeConfig {
     pub key_notices: KeyNoticeSettings,
     /// Operator login through an identity provider.
     pub operator_login: Option<LoginSettings>,
-}
-
-/// Settings for operator login through an identity provider.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LoginSettings {
-    /// The provider, as its tokens name it in `iss`.
-    pub issuer: String,
-    /// The client id of `quoratectl` at the provider. It is a public client.
-    pub client_id: String,
-    /// The OAuth scope to request.
-    pub scope: String,
-    /// The claim with the name of an operator.
-    pub name: String,
-    /// The claim that lists groups.
-    pub groups: String,
-    /// The groups that grant each role.
-    pub roles: Vec<(Role, Vec<String>)>,
-    /// How long a login lasts.
-    pub expires: Duration,
 }
 
 /// Settings for notices about expiring keys.
@@ -385,7 +368,7 @@ pub fn settle(written: WrittenSettings) -> Result<NodeConfig, ConfigError> {
         backup: backup::settle_backup(written.backup)?,
         telemetry: telemetry::settle_telemetry(written.telemetry)?,
         key_notices: settle_key_notices(written.key_notices)?,
-        operator_login: settle_login(written.operator_login)?,
+        operator_login: login::settle(written.operator_login)?,
     };
     refuse_shared_addresses(&settings)?;
     Ok(settings)
@@ -409,47 +392,6 @@ fn settle_console(
         )),
         _ => Ok(console),
     }
-}
-
-fn settle_login(written: written::WrittenOperatorLogin) -> Result<Option<LoginSettings>, ConfigError> {
-    let roles = [
-        (Role::Viewer, written.viewers),
-        (Role::Operator, written.operators),
-        (Role::Security, written.security),
-        (Role::Admin, written.admins),
-    ];
-    let roles: Vec<(Role, Vec<String>)> =
-        roles.into_iter().filter_map(|(role, groups)| Some((role, groups?))).collect();
-    let Some(issuer) = written.issuer else {
-        let needed =
-            || setting("operator_login.issuer", "is required: the identity provider, as its tokens name it".to_owned());
-        return if roles.is_empty() && written.client_id.is_none() { Ok(None) } else { Err(needed()) };
-    };
-    if !issuer.starts_with("https://") && !issuer.starts_with("http://127.0.0.1:") {
-        let message = "must begin with https://: an attacker on the network could become an admin".to_owned();
-        return Err(setting("operator_login.issuer", message));
-    }
-    let client_id = written.client_id.ok_or_else(|| {
-        setting("operator_login.client_id", "is required: the client id of quoratectl at the provider".to_owned())
-    })?;
-    if roles.iter().all(|(_, groups)| groups.is_empty()) {
-        let message = "or another role needs a group: otherwise no operator can log in".to_owned();
-        return Err(setting("operator_login.admins", message));
-    }
-    let expires = written.expires.map_or(Duration::from_secs(8 * 60 * 60), Span::duration);
-    if !(Duration::from_secs(60)..=Duration::from_secs(7 * 24 * 60 * 60)).contains(&expires) {
-        return Err(setting("operator_login.expires", "must be between 1min and 7d".to_owned()));
-    }
-    let or = |text: Option<String>, otherwise: &str| text.unwrap_or_else(|| otherwise.to_owned());
-    Ok(Some(LoginSettings {
-        issuer,
-        client_id,
-        scope: or(written.scope, "openid email groups"),
-        name: or(written.name, "email"),
-        groups: or(written.groups, "groups"),
-        roles,
-        expires,
-    }))
 }
 
 fn settle_key_notices(written: written::WrittenKeyNotices) -> Result<KeyNoticeSettings, ConfigError> {

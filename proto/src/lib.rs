@@ -19,6 +19,9 @@ pub mod health;
 /// certificates.
 pub const MEMBERSHIP_LABEL: &[u8] = b"quorate membership statement 1\0";
 
+/// Response metadata of `Audit.Read`: the stream has only the entries of the caller's team, without digests.
+pub const PARTIAL_AUDIT: &str = "quorate-partial-audit";
+
 /// The feature level of owners and provisioners. `quoratectl` checks it, because older nodes would ignore their fields.
 pub const OWNERS_LEVEL: u32 = 14;
 
@@ -27,6 +30,9 @@ pub const UPKEEP_LEVEL: u32 = 16;
 
 /// The feature level of the usage ledger. Older nodes would take credit for a grant that ends with its window.
 pub const LEDGER_LEVEL: u32 = 17;
+
+/// The feature level of teams. Older nodes would create an operator that is not confined to its team.
+pub const TEAMS_LEVEL: u32 = 20;
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 

@@ -103,9 +103,14 @@ resource "quorate_key" "acme" {
   scopes   = ["orders"]
   lasts    = "90d"
 }
+resource "quorate_team" "shop" {
+  name = "shop"
+  spec = { hosts = ["shop.invalid"] }
+}
 resource "quorate_operator" "ann" {
   name                    = "ann"
   role                    = "viewer"
+  team                    = quorate_team.shop.name
   certificate_request_pem = var.request
 }
 resource "quorate_settings" "cluster" {
@@ -250,7 +255,7 @@ fn terraform_creates_updates_and_destroys_cluster_resources() {
     ctl.run_with_input(["secrets", "set", "orders"], "another\n");
     let keys = ctl.json(["keys", "list"]);
     ctl.json(["keys", "revoke", text(&list(&keys, "")[0], "id")]);
-    ctl.json(["operators", "update", "ann", "--role", "operator"]);
+    ctl.json(["operators", "update", "ann", "--role", "operator", "--no-team"]);
     let drift = [
         ("quorate_key.acme", "create"),
         ("quorate_limit.burst", "update"),
@@ -261,6 +266,7 @@ fn terraform_creates_updates_and_destroys_cluster_resources() {
     assert_eq!(terraform.changes(), changed(&drift));
     terraform.apply();
     assert_eq!(terraform.changes(), []);
+    assert_eq!(find(list(&ctl.json(["operators", "list"]), ""), "name", "ann").unwrap()["team"], "shop");
     client.send(get("/billing")).ok();
     client.send(get("/orders/1").key(&key)).problem(401, "unauthenticated");
     let key = terraform.run(&["output", "-raw", "key"]);

@@ -2,7 +2,7 @@
 
 use super::RoleArg;
 use crate::duration;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use std::{path::PathBuf, time::Duration};
 
 /// `operators`.
@@ -15,6 +15,9 @@ pub enum OperatorsVerb {
         /// Role of the operator.
         #[arg(long, value_enum)]
         role: RoleArg,
+        /// Confine a viewer or an operator to this team.
+        #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+        team: Option<String>,
         #[command(flatten)]
         new: NewCertificate,
         /// Allow a provisioner to give consumers this role. Repeat it for several roles.
@@ -31,7 +34,7 @@ pub enum OperatorsVerb {
         #[arg(long)]
         revoke_earlier: bool,
     },
-    /// Change an operator's role, or replace the roles that a provisioner may give to consumers.
+    /// Change an operator's role or team, or replace the roles that a provisioner may give to consumers.
     #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
     Update {
         /// Name of the operator.
@@ -45,10 +48,17 @@ pub enum OperatorsVerb {
         /// Allow no roles.
         #[arg(long, conflicts_with = "allowed_roles", group = "change")]
         no_roles: bool,
+        /// Confine the operator to this team.
+        #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), group = "change")]
+        #[arg(conflicts_with_all = ["allowed_roles", "no_roles"])]
+        team: Option<String>,
+        /// Take the operator out of its team. Its role then applies to the whole cluster.
+        #[arg(long, conflicts_with_all = ["team", "allowed_roles"], group = "change")]
+        no_team: bool,
     },
     /// List operators.
     List,
-    /// Revoke an operator's access.
+    /// Revoke an operator's access, and list the keys, operators and join tokens that it leaves behind.
     Revoke {
         /// Name of the operator.
         name: String,

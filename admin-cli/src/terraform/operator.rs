@@ -1,7 +1,7 @@
 //! `quorate_operator`: an identity that may administer the cluster. The provider never generates the private key: the
 //! configuration supplies a certificate signing request.
 
-use super::{IMPORTED, told};
+use super::{IMPORTED, is_same, told};
 use crate::exit::Failure;
 use crate::session::Session;
 use crate::{duration, moment};
@@ -9,12 +9,15 @@ use proto::admin::operators_client::OperatorsClient;
 use proto::admin::{
     CreateOperatorRequest, ListOperatorsRequest, OperatorInfo, RevokeOperatorRequest, UpdateOperatorRequest,
 };
-use terraform::value::{object, text, with};
+use terraform::value::{get, object, text, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
 /// The description in the provider's schema.
 pub const DESCRIPTION: &str =
     "An operator. The names of former operators stay reserved, so a replacement needs a new name.";
+
+/// The attributes whose change is no reason for a replacement.
+pub const UPDATED_IN_PLACE: [&str; 2] = ["role", "team"];
 
 const fn text_attribute(name: &'static str, value_source: AttributeSource, description: &'static str) -> Attribute {
     Attribute { name, kind: "\"string\"", description, value_source, is_sensitive: false }
@@ -24,6 +27,11 @@ const fn text_attribute(name: &'static str, value_source: AttributeSource, descr
 pub const ATTRIBUTES: &[Attribute] = &[
     text_attribute("name", AttributeSource::Configuration, "The operator's name, as shown in the audit log."),
     text_attribute("role", AttributeSource::Configuration, "provisioner, viewer, operator, security or admin."),
+    text_attribute(
+        "team",
+        AttributeSource::OptionalInConfiguration,
+        "The team to which a viewer or an operator is confined.",
+    ),
     text_attribute(
         "certificate_request_pem",
         AttributeSource::Configuration,
@@ -48,7 +56,13 @@ async fn find(session: &Session, name: &str) -> Result<Option<OperatorInfo>, Fai
 
 fn with_info(state: Value, operator: OperatorInfo) -> Value {
     let state = told(state, "role", operator.role.into());
+    let state = told(state, "team", if operator.team.is_empty() { Value::Nil } else { operator.team.into() });
     with(state, "expires_at", moment::text(operator.expires_at_ms).map_or(Value::Nil, Value::from))
+}
+
+/// Whether an attribute that changes in place differs.
+pub fn is_updated(prior: &Value, planned: &Value) -> bool {
+    UPDATED_IN_PLACE.iter().any(|name| !is_same(get(prior, name), get(planned, name)))
 }
 
 /// Refreshes the state from the cluster.
@@ -67,9 +81,13 @@ pub async fn create(session: &Session, planned: Value) -> Result<ProviderRespons
             duration::parse_positive(lasts).map_err(|error| Failure::usage(format!("lasts: {error}"), ""))?,
         ),
     };
+    if !text(&planned, "team").is_empty() {
+        crate::cluster::check_level(session, proto::TEAMS_LEVEL).await?;
+    }
     let request = CreateOperatorRequest {
         name: text(&planned, "name").to_owned(),
         role: text(&planned, "role").to_owned(),
+        team: text(&planned, "team").to_owned(),
         certificate_request_pem: text(&planned, "certificate_request_pem").to_owned(),
         ttl_ms: lasts,
         has_fixed_end: lasts != 0,
@@ -88,11 +106,14 @@ pub async fn create(session: &Session, planned: Value) -> Result<ProviderRespons
     )))
 }
 
-/// Changes the operator's role.
-pub async fn set_role(session: &Session, planned: Value) -> Result<ProviderResponse, Failure> {
-    crate::cluster::check_level(session, proto::UPKEEP_LEVEL).await?;
+/// Changes the operator's role and team.
+pub async fn update(session: &Session, prior: &Value, planned: Value) -> Result<ProviderResponse, Failure> {
+    let team = text(&planned, "team").to_owned();
+    let no_team = team.is_empty() && !text(prior, "team").is_empty();
+    let level = if no_team || !team.is_empty() { proto::TEAMS_LEVEL } else { proto::UPKEEP_LEVEL };
+    crate::cluster::check_level(session, level).await?;
     let (name, role) = (text(&planned, "name").to_owned(), text(&planned, "role").to_owned());
-    let request = UpdateOperatorRequest { name, role, ..UpdateOperatorRequest::default() };
+    let request = UpdateOperatorRequest { name, role, team, no_team, ..UpdateOperatorRequest::default() };
     let call = async |channel, write| {
         OperatorsClient::new(channel).update(UpdateOperatorRequest { write: Some(write), ..request.clone() }).await
     };
@@ -116,6 +137,7 @@ pub async fn import(session: &Session, id: &str) -> Result<ProviderResponse, Fai
     let state = object([
         ("name", id.into()),
         ("role", nothing()),
+        ("team", nothing()),
         ("certificate_request_pem", nothing()),
         ("lasts", nothing()),
         ("certificate_pem", nothing()),

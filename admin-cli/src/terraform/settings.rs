@@ -83,17 +83,17 @@ pub fn plan(proposed: Value) -> ProviderResponse {
 /// Updates the settings.
 pub async fn put(session: &Session, planned: Value) -> Result<ProviderResponse, Failure> {
     let request = PutSettingsRequest {
-        write: None,
         voters: get(&planned, "voters").as_u64().and_then(|voters| voters.try_into().ok()),
         learner_expiry_ms: duration_ms(&planned, "learner_expiry")?,
         voter_timeout_ms: duration_ms(&planned, "voter_timeout")?,
         audit_entries_max: get(&planned, "audit_entries_max").as_u64(),
+        ..PutSettingsRequest::default()
     };
     if request.voter_timeout_ms.is_some_and(|ms| ms != 0) {
         crate::cluster::check_level(session, proto::UPKEEP_LEVEL).await?;
     }
     let call = async |channel, write| {
-        ClusterClient::new(channel).put_settings(PutSettingsRequest { write: Some(write), ..request }).await
+        ClusterClient::new(channel).put_settings(PutSettingsRequest { write: Some(write), ..request.clone() }).await
     };
     session.client.write("quoratectl cluster settings", call).await?;
     with_settings(session, planned).await

@@ -18,8 +18,7 @@ impl Audit for Node {
             subject: format!("key k{number}"),
             from_revision: (number > 1).then_some(number + 4),
             to_revision: number + 5,
-            previous: String::new(),
-            digest: String::new(),
+            ..AuditEntry::default()
         };
         // Two entries per call, so `--follow` must call again to see more.
         let entries = [request.after + 1, request.after + 2].map(|number| Ok(entry(number)));

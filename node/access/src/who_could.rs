@@ -74,8 +74,8 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
     registry.document(Kind::Route, route)?;
     let compiled = Compiled::new(registry, &Compiled::default());
     let mut access = RouteAccess::default();
-    let side = compiled.routes.iter().find(|compiled| compiled.name == *route);
-    let Some(side) = side.and_then(|compiled| RouteVersion::new(registry, compiled)) else {
+    let found = compiled.routes.iter().find(|compiled| compiled.name == *route);
+    let Some((found, side)) = found.and_then(|found| Some((found, RouteVersion::new(registry, found)?))) else {
         access.notes.push(format!(
             "the route {route} could not serve then: an upstream, or something else it needs, was missing"
         ));
@@ -104,7 +104,8 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
         let is_deleted = past.deleted.contains(&consumer.name);
         let keys: Vec<&Key> = registry.keys_of(&consumer.name).filter(|key| was_good(key, at)).collect();
         let by = ways(authenticate, consumer, &keys, is_deleted);
-        if !consumer.enabled || by.is_empty() || !side.may_choose(consumer) {
+        let is_accepted = consumer.enabled && compiled.accepts_consumer(found, &consumer.name);
+        if !is_accepted || by.is_empty() || !side.may_choose(consumer) {
             continue;
         }
         let methods = methods(&side, &authorize::principal_of(consumer));
@@ -119,7 +120,8 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
         access.callers.push(RouteCaller { consumer: consumer.name.clone(), methods, by, keys, is_deleted });
     }
     if authenticate.takes_tokens() {
-        access.tokens = tokens(&side, past, &mut access.notes, stop);
+        let accepts = |issuer: &Name| authenticate.takes_tokens_of(issuer) && compiled.accepts_issuer(found, issuer);
+        access.tokens = tokens(&side, past, subjects(past, accepts), &mut access.notes, stop);
     }
     Some(access)
 }
@@ -147,10 +149,10 @@ fn ways(authenticate: &Authenticate, consumer: &Consumer, keys: &[&Key], is_dele
 fn tokens(
     side: &RouteVersion,
     past: &PastRegistry,
+    mut subjects: Vec<String>,
     notes: &mut Vec<String>,
     stop: impl Fn() -> bool,
 ) -> Vec<(Option<Name>, MethodsAllowed)> {
-    let mut subjects = subjects(side.authenticate(), past);
     if subjects.len() > SUBJECTS_MAX {
         notes.push(format!("only {SUBJECTS_MAX} of the issuers and of the subjects that policies name were evaluated"));
         subjects.truncate(SUBJECTS_MAX);
@@ -171,8 +173,8 @@ fn tokens(
 
 /// The subjects to evaluate: an unnamed one for each issuer that the route accepts (`corp/`), then the subjects of these
 /// issuers that policies name.
-fn subjects(authenticate: &Authenticate, past: &PastRegistry) -> Vec<String> {
-    let issuers = past.registry.documents_of(Kind::Issuer).filter(|(name, _)| authenticate.takes_tokens_of(name));
+fn subjects(past: &PastRegistry, accepts: impl Fn(&Name) -> bool) -> Vec<String> {
+    let issuers = past.registry.documents_of(Kind::Issuer).filter(|(name, _)| accepts(name));
     let unnamed: Vec<String> = issuers.map(|(name, _)| format!("{name}/")).collect();
     let mut subjects = named(past, "Subject");
     subjects.retain(|subject| unnamed.iter().any(|issuer| subject.starts_with(issuer.as_str())));

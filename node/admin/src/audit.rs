@@ -5,17 +5,16 @@ use super::{Admin, caller, cluster::now, name};
 use access::{MethodsAllowed, RouteAccess};
 use futures::{StreamExt, stream::BoxStream};
 use jiff::Timestamp;
-use machine::{Name, Wall, audit::AuditEntry as Entry, outcome::ObjectKind, resource::Kind};
+use machine::{Name, State, Wall, audit::AuditEntry as Entry, key::KeyId, outcome::ObjectKind, resource::Kind};
 use pki::problem::Problem;
 use proto::admin::{
     AuditEntry, AuditPolicyReply, AuditPolicyRequest, ReadAuditRequest, RouteCaller, TokenRole, WhoCouldReply,
     WhoCouldRequest, audit_server::Audit,
 };
-use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, metadata::MetadataValue};
 
 /// Audit entries read per page.
 const PAGE: usize = 500;
@@ -29,12 +28,18 @@ impl Audit for Admin {
     type ReadStream = BoxStream<'static, Result<AuditEntry, Status>>;
 
     async fn read(&self, request: Request<ReadAuditRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        let team = caller(&request)?.team;
         let wanted = request.into_inner();
         self.read().await?;
         let (sender, receiver) = mpsc::channel(QUEUE);
         // The task stops when the client disconnects or, unless it follows the log, at the end of the log.
-        tokio::spawn(send(self.raft().clone(), wanted, sender));
-        Ok(Response::new(ReceiverStream::new(receiver).boxed()))
+        let is_partial = team.is_some();
+        tokio::spawn(send(self.raft().clone(), team, wanted, sender));
+        let mut response = Response::new(ReceiverStream::new(receiver).boxed());
+        if is_partial {
+            response.metadata_mut().insert(proto::PARTIAL_AUDIT, MetadataValue::from_static("true"));
+        }
+        Ok(response)
     }
 
     async fn policy(&self, request: Request<AuditPolicyRequest>) -> Result<Response<AuditPolicyReply>, Status> {
@@ -104,23 +109,30 @@ fn who_could_reply(found: RouteAccess) -> WhoCouldReply {
     }
 }
 
-async fn send(raft: raft::Handle, wanted: ReadAuditRequest, sender: mpsc::Sender<Result<AuditEntry, Status>>) {
-    let mut views = raft.watch();
+async fn send(
+    raft: raft::Handle,
+    team: Option<Name>,
+    wanted: ReadAuditRequest,
+    sender: mpsc::Sender<Result<AuditEntry, Status>>,
+) {
+    let (mut views, team) = (raft.watch(), team.as_ref());
     let mut next = wanted.after.saturating_add(1);
     if wanted.last > 0 {
-        next = next.max(raft.audit(next, 0).next.saturating_sub(wanted.last));
+        next = next.max(first_of_last(&raft.state(), team, wanted.last));
     }
     loop {
         views.mark_unchanged();
         loop {
-            let page = raft.audit(next, PAGE);
-            let Some((last, _)) = page.entries.last() else { break };
+            // The state is not kept while a slow client reads.
+            let Some((last, entries)) = page(&raft.state(), team, &wanted, next) else { break };
             next = last.saturating_add(1);
-            for (number, entry) in page.entries.iter().filter(|(_, entry)| is_wanted(entry, &wanted)) {
-                if sender.send(Ok(to_message(*number, entry))).await.is_err() {
+            for entry in entries {
+                if sender.send(Ok(entry)).await.is_err() {
                     return;
                 }
             }
+            // A page without a match has not waited for anything.
+            tokio::task::yield_now().await;
         }
         if !wanted.follow {
             return;
@@ -132,11 +144,46 @@ async fn send(raft: raft::Handle, wanted: ReadAuditRequest, sender: mpsc::Sender
     }
 }
 
-fn is_wanted(entry: &Arc<Entry>, wanted: &ReadAuditRequest) -> bool {
+/// The number from which the log has `last` entries that the team may read.
+fn first_of_last(state: &State, team: Option<&Name>, last: u64) -> u64 {
+    if team.is_none() {
+        return state.next_audit.saturating_sub(last);
+    }
+    let readable = state.audit.iter().rev().filter(|(_, entry)| may_read(state, team, entry));
+    readable.take(usize::try_from(last).unwrap_or(usize::MAX)).last().map_or(state.next_audit, |(number, _)| *number)
+}
+
+/// The number of the last entry in the page that starts at `from`, and the entries to send. `None` at the end of the log.
+fn page(state: &State, team: Option<&Name>, wanted: &ReadAuditRequest, from: u64) -> Option<(u64, Vec<AuditEntry>)> {
+    let (mut last, mut entries) = (None, Vec::new());
+    for (number, entry) in state.audit.range(from..).take(PAGE) {
+        last = Some(*number);
+        if is_wanted(entry, wanted) && may_read(state, team, entry) {
+            // The digests cover the entries of others.
+            let entry = to_message(state, *number, entry, team.is_none());
+            entries.extend((wanted.consumer.is_empty() || entry.consumer == wanted.consumer).then_some(entry));
+        }
+    }
+    Some((last?, entries))
+}
+
+fn is_wanted(entry: &Entry, wanted: &ReadAuditRequest) -> bool {
     entry.at.0 >= wanted.since_ms && (wanted.actor.is_empty() || entry.actor.to_string() == wanted.actor)
 }
 
-fn to_message(number: u64, entry: &Entry) -> AuditEntry {
+fn may_read(state: &State, team: Option<&Name>, entry: &Entry) -> bool {
+    team.is_none() || state.audit_notes.get(&entry.to_revision).is_some_and(|note| note.team.as_ref() == team)
+}
+
+fn to_message(state: &State, number: u64, entry: &Entry, with_digests: bool) -> AuditEntry {
+    let note = state.audit_notes.get(&entry.to_revision);
+    // An entry from before the cluster kept notes has a consumer as long as its key exists.
+    let of_key = || {
+        let id = entry.subject.parse::<KeyId>().ok().filter(|_| entry.action.starts_with("key."))?;
+        Some(state.registry.keys.get(&id)?.consumer())
+    };
+    let text = |name: Option<&Name>| name.map(Name::to_string).unwrap_or_default();
+    let digest = |digest: Option<[u8; 32]>| digest.filter(|_| with_digests).map(hex::encode).unwrap_or_default();
     AuditEntry {
         number,
         at_ms: entry.at.0,
@@ -145,7 +192,10 @@ fn to_message(number: u64, entry: &Entry) -> AuditEntry {
         subject: entry.subject.clone(),
         from_revision: entry.from_revision,
         to_revision: entry.to_revision,
-        previous: entry.previous.map(hex::encode).unwrap_or_default(),
-        digest: entry.digest(number).map(hex::encode).unwrap_or_default(),
+        previous: digest(entry.previous),
+        digest: digest(entry.digest(number)),
+        consumer: text(note.and_then(|note| note.consumer.as_ref()).or_else(of_key)),
+        message: note.and_then(|note| note.message.as_deref()).unwrap_or_default().to_owned(),
+        team: text(note.and_then(|note| note.team.as_ref())),
     }
 }

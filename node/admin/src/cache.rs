@@ -21,7 +21,12 @@ impl Cache for Admin {
             "" => None,
             asked => Some(canonical(asked)?),
         };
-        let notice = notice(&self.read().await?.registry, &route);
+        let view = self.read().await?;
+        if view.registry.document(Kind::Route, &route).is_some() {
+            caller
+                .check_team(view.registry.team_of_document(Kind::Route, &route), || format!("the route {route:?}"))?;
+        }
+        let notice = notice(&view.registry, &route);
         let done = self.write(&caller, &write, Command::PurgeCache { route, path }).await?;
         let mut result = done.result();
         result.notices.extend(notice);

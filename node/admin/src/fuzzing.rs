@@ -178,7 +178,9 @@ fn read(verb: u8, message: &[u8], view: &View) -> Result<(), Problem> {
             let consumer = (!request.consumer.is_empty()).then(|| name(&request.consumer)).transpose()?;
             let after = (!request.after.is_empty()).then(|| keys::key_id(&request.after)).transpose()?;
             let wanted = (!request.state.is_empty()).then(|| keys::parse_state(&request.state)).transpose()?;
-            drop(keys::page(view, view.at.wall, consumer.as_ref(), wanted, after, 3));
+            let is_wanted = |key: &&machine::key::Key| wanted.is_none_or(|wanted| key.state(view.at.wall) == wanted);
+            let page = keys::keys_after(view, consumer.as_ref(), after).filter(is_wanted).take(3);
+            page.for_each(|key| drop(keys::info(key, view.at.wall)));
         }
         11 => {
             let request: GetResourceRequest = decode(message)?;

@@ -89,7 +89,7 @@ impl CallingOperator {
     /// Checks that the operator is still valid and has at least the role `needed`.
     ///
     /// # Errors
-    /// The operator is unknown, revoked or expired, or its role is insufficient.
+    /// The operator is unknown, revoked or expired, its role is insufficient, or its team has changed.
     pub fn check(&self, registry: &Registry, now: Wall, needed: Role) -> Result<(), Problem> {
         let unknown = |message: String| {
             Problem::new(Code::Unauthenticated, "unauthenticated", message)
@@ -114,6 +114,13 @@ impl CallingOperator {
                 "not_permitted",
                 format!("this needs the role {}, and {name} is {}", needed.as_str(), operator.role.as_str()),
             )),
+            // A stream must not outlast the team for which it was filtered.
+            Some(_) if registry.team_of_operator(name) != self.team.as_ref() => Err(Problem::new(
+                Code::PermissionDenied,
+                "not_permitted",
+                format!("the team of operator {name} has changed"),
+            )
+            .hint("run the command again")),
             Some(_) => Ok(()),
         }
     }
@@ -248,7 +255,10 @@ fn add(
 }
 
 /// The calling operator.
-fn caller<T>(request: &Request<T>) -> Result<CallingOperator, Problem> {
+///
+/// # Errors
+/// The request has not passed the gate as an operator's.
+pub fn caller<T>(request: &Request<T>) -> Result<CallingOperator, Problem> {
     request
         .extensions()
         .get()

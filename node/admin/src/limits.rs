@@ -1,6 +1,7 @@
 //! Overrides, grants and credit for one subject of a limit, and the reports on its subjects.
 
 mod of_consumer;
+mod of_team;
 pub(super) mod places;
 mod running_out;
 
@@ -80,9 +81,10 @@ impl Limits for Admin {
     }
 
     async fn report(&self, request: Request<LimitReportRequest>) -> Result<Response<LimitReportReply>, Status> {
-        caller(&request)?;
+        let caller = caller(&request)?;
         let view = self.read().await?;
         let state = self.raft().state();
+        caller.check_limit(&state.registry, &name(&request.get_ref().name)?)?;
         let at = At { wall: now(&view, self.raft()), ..self.raft().time() };
         let reading = tokio::task::spawn_blocking(move || report(&state, at, &request.into_inner()));
         Ok(Response::new(reading.await.map_err(|error| Status::internal(error.to_string()))??))
@@ -92,12 +94,18 @@ impl Limits for Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         self.read().await?;
-        let (raft, low) = (self.raft().clone(), Arc::clone(&self.low));
+        let (raft, low, reader) = (self.raft().clone(), Arc::clone(&self.low), caller.clone());
         let page = move |_: &_| {
             // Read the state under the lock, so that the indexes never go back in time.
             let mut low = low.lock();
             let state = raft.state();
-            low.page(&state, state.at.max(raft.time()), &request, running_out::READS_MAX)
+            reader.check_limit(&state.registry, &name(&request.name)?)?;
+            let page = low.page(&state, state.at.max(raft.time()), &request, running_out::READS_MAX)?;
+            // The work depends on what others have asked for.
+            Ok::<_, Problem>(RunningOutReply {
+                examined: if reader.team.is_some() { 0 } else { page.examined },
+                ..page
+            })
         };
         Ok(Response::new(self.jobs.run(&caller, page).await??))
     }
@@ -111,7 +119,8 @@ impl Limits for Admin {
         self.read().await?;
         let (state, latest) = (self.raft().state(), Arc::clone(&self.latest));
         let at = state.at.max(self.raft().time());
-        let limits = move |_: &_| of_consumer::limits(&state, &latest.compiled(&state.registry), at, &request);
+        let reader = caller.clone();
+        let limits = move |_: &_| of_consumer::limits(&reader, &state, &latest.compiled(&state.registry), at, &request);
         Ok(Response::new(self.jobs.run(&caller, limits).await??))
     }
 }

@@ -8,7 +8,7 @@ mod rows;
 pub(super) use index::ListIndexes;
 
 use super::{Admin, CallingOperator, caller, cluster::now, keys, name, resource_files::object};
-use machine::{Name, Registry, View, Wall};
+use machine::{Name, Registry, View, Wall, resource::Kind};
 use page::{ListQuery, PageCursor, SelectedRows};
 use pki::problem::Problem;
 use proto::admin::{KeyPage, KeyPageRequest, ResourceInfo, ResourcePage, ResourcePageRequest, lists_server::Lists};
@@ -30,7 +30,7 @@ impl Lists for Admin {
         let request = request.into_inner();
         let kind = object(&request.kind)?;
         let view = self.read().await?;
-        let plan = plan_attribute(&view.registry)?;
+        let plan = plan_attribute(&caller, &view.registry)?;
         let query = resource_query(kind, &plan, &request)?;
         let SelectedRows { rows, info } = self.select(&caller, &view, query).await?;
         let mut resources: Vec<_> = rows.iter().filter_map(|row| resource_info(&view.registry, kind, row)).collect();
@@ -43,7 +43,8 @@ impl Lists for Admin {
         let view = self.read().await?;
         let now = now(&view, self.raft());
         let SelectedRows { rows, info } = self.select(&caller, &view, key_query(request.get_ref(), now)?).await?;
-        let keys = rows.iter().filter_map(|row| row.key(&view.registry)).map(|key| keys::info(key, now)).collect();
+        let (uses, keys) = (self.recorded_uses(), rows.iter().filter_map(|row| row.key(&view.registry)));
+        let keys = keys.map(|key| uses.describe(key, keys::info(key, now))).collect();
         Ok(Response::new(KeyPage { keys, page: Some(info) }))
     }
 }
@@ -57,14 +58,24 @@ impl Admin {
         query: ListQuery,
     ) -> Result<SelectedRows, Problem> {
         let (view, indexes) = (Arc::clone(view), Arc::clone(&self.lists));
-        self.jobs.run(caller, move |_| query.select(&mut indexes.lock(), &view.registry)).await
+        let team = caller.team.clone();
+        let select = move |_: &_| match team {
+            None => query.select(&mut indexes.lock(), &view.registry),
+            // The shared indexes would show the rows of others in counts, cuts and page tokens.
+            Some(team) => {
+                query.select(&mut ListIndexes::default(), &resources::team::seen_by(&view.registry, &team, false))
+            }
+        };
+        self.jobs.run(caller, select).await
     }
 }
 
-/// The attribute that names a consumer's plan in most limits.
-pub(super) fn plan_attribute(registry: &Registry) -> Result<Name, Problem> {
+/// The attribute that names a consumer's plan in most of the limits that the caller may see.
+pub(super) fn plan_attribute(caller: &CallingOperator, registry: &Registry) -> Result<Name, Problem> {
     let mut counts: BTreeMap<&Name, usize> = BTreeMap::new();
-    let with_plans = registry.limit_plans.values().filter(|plans| !plans.rules.is_empty());
+    let seen =
+        registry.limit_plans.iter().filter(|(limit, _)| caller.sees(registry.team_of_document(Kind::Limit, limit)));
+    let with_plans = seen.map(|(_, plans)| plans).filter(|plans| !plans.rules.is_empty());
     for attribute in with_plans.filter_map(|plans| plans.plan_attribute.as_ref()) {
         *counts.entry(attribute).or_default() += 1;
     }

@@ -1,12 +1,17 @@
 //! Operator accounts. The client generates the key pair. This service signs the certificate, or validates it if it was
 //! signed externally, and registers it.
 
+mod leftovers;
+
 use super::{Admin, CallingOperator, caller, cluster::now, consumers::names, name, write::Write};
 use machine::{
     Command, Feature, Name, ProposalRejection, Registry, Wall,
     cap::CERTIFICATES_PER_OPERATOR_MAX,
+    command::Precondition,
     operator::{Operator, OperatorCertificate, Role},
     outcome::ObjectKind,
+    resource::Kind,
+    team::TeamOperator,
 };
 use pki::{
     OPERATOR_LIFE, OPERATOR_LIFE_MAX, OperatorLife, PEM_BYTES_MAX,
@@ -17,8 +22,8 @@ use pki::{
 };
 use proto::admin::{
     CreateOperatorReply, CreateOperatorRequest, ListOperatorsReply, ListOperatorsRequest, OperatorInfo,
-    ReissueOperatorRequest, RenewOperatorReply, RenewOperatorRequest, RevokeOperatorRequest, UpdateOperatorRequest,
-    WriteResult, operators_server::Operators,
+    OperatorLeftoversReply, OperatorLeftoversRequest, ReissueOperatorRequest, RenewOperatorReply, RenewOperatorRequest,
+    RevokeOperatorRequest, UpdateOperatorRequest, WriteResult, operators_server::Operators,
 };
 use std::time::Duration;
 use tonic::{Request, Response, Status};
@@ -47,6 +52,10 @@ impl Operators for Admin {
         } else if !roles.is_empty() {
             return Err(only_provisioners(&name, role).into());
         }
+        let team = match request.team.as_str() {
+            "" => None,
+            team => Some(team_for(&self.read().await?.registry, team, role)?),
+        };
         let wanted = WantedCertificate {
             request_pem: &request.certificate_request_pem,
             ttl_ms: request.ttl_ms,
@@ -55,7 +64,10 @@ impl Operators for Admin {
         };
         let signed = self.certificate_for(&name, &wanted).await?;
         let (sha256, not_after) = (signed.sha256, Wall(signed.not_after_ms));
-        let command = if role == Role::Provisioner {
+        let command = if let Some(team) = team {
+            let certificate = OperatorCertificate { sha256, not_after };
+            Command::CreateTeamOperator(TeamOperator { name: name.clone(), role, team, certificate })
+        } else if role == Role::Provisioner {
             Command::CreateProvisioner {
                 name: name.clone(),
                 certificate: OperatorCertificate { sha256, not_after },
@@ -92,7 +104,8 @@ impl Operators for Admin {
         Ok(Response::new(self.register(&caller, &write, command, &name, signed).await?))
     }
 
-    async fn list(&self, _: Request<ListOperatorsRequest>) -> Result<Response<ListOperatorsReply>, Status> {
+    async fn list(&self, request: Request<ListOperatorsRequest>) -> Result<Response<ListOperatorsReply>, Status> {
+        let caller = caller(&request)?;
         let view = self.read().await?;
         let now = now(&view, self.raft());
         let allowed = |name: &Name| view.registry.allowed_roles.get(name).into_iter().flatten();
@@ -100,6 +113,7 @@ impl Operators for Admin {
             .registry
             .operators
             .values()
+            .filter(|operator| caller.sees(view.registry.team_of_operator(&operator.name)))
             .map(|operator| OperatorInfo {
                 name: operator.name.to_string(),
                 role: operator.role.as_str().to_owned(),
@@ -110,6 +124,7 @@ impl Operators for Admin {
                 revision: operator.revision,
                 allowed_roles: allowed(&operator.name).map(ToString::to_string).collect(),
                 earlier_expires_at_ms: earlier_end(operator, now).map_or(0, |end| end.0),
+                team: team_text(&view.registry, &operator.name),
             })
             .collect();
         Ok(Response::new(ListOperatorsReply { operators }))
@@ -134,13 +149,29 @@ impl Operators for Admin {
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }
 
+    async fn leftovers(
+        &self,
+        request: Request<OperatorLeftoversRequest>,
+    ) -> Result<Response<OperatorLeftoversReply>, Status> {
+        let caller = caller(&request)?;
+        let name = name(&request.get_ref().name)?;
+        let tokens = self.join_tokens().await?.tokens;
+        let (state, wall) = (self.raft().state(), self.raft().time().wall);
+        let search = move |_: &_| leftovers::of(&state, &tokens, &name, state.at.wall.max(wall));
+        Ok(Response::new(self.jobs.run(&caller, search).await??))
+    }
+
     async fn update(&self, request: Request<UpdateOperatorRequest>) -> Result<Response<WriteResult>, Status> {
         let caller = caller(&request)?;
-        let request = request.into_inner();
-        let write = Write::new(request.write)?;
+        let mut request = request.into_inner();
+        let write = Write::new(request.write.take())?;
         let name = name(&request.name)?;
         let roles = names("allowed_roles", &request.allowed_roles)?;
         let view = self.read().await?;
+        if request.no_team || !request.team.is_empty() {
+            let command = self.move_command(&view.registry, name, &request, write.precondition())?;
+            return Ok(Response::new(self.write(&caller, &write, command).await?.result()));
+        }
         if !request.role.is_empty() {
             let role = role(&request.role)?;
             if role != Role::Provisioner && !roles.is_empty() {
@@ -230,6 +261,26 @@ fn role(text: &str) -> Result<Role, Problem> {
     })
 }
 
+/// Parses the field `team`, and checks that an operator with this role can join it.
+fn team_for(registry: &Registry, text: &str, role: Role) -> Result<Name, Problem> {
+    // Members of an older release could not read the entry.
+    registry.require(Feature::Teams)?;
+    let team = name(text).map_err(|problem| problem.prefix("team"))?;
+    if !role.fits_team() {
+        let message = format!("role: an operator of the team {team} is a viewer or an operator, not {}", role.as_str());
+        return Err(Problem::invalid(message).hint("the other roles act on the whole cluster"));
+    }
+    if !registry.is_team(&team) {
+        let missing = Problem::not_found(ObjectKind::Document(Kind::Team), team.as_str());
+        return Err(missing.hint("an admin defines it under `teams` in a resource file"));
+    }
+    Ok(team)
+}
+
+fn team_text(registry: &Registry, operator: &Name) -> String {
+    registry.team_of_operator(operator).map(Name::to_string).unwrap_or_default()
+}
+
 /// Whether the certificate `used`, with the lifetime `life`, may have been renewed before. Fails if it has been so
 /// often, as by a pipeline that discards each renewal, that another one would displace a certificate that is needed.
 fn check_renewal(operator: &Operator, used: &[u8; 32], life: Duration, now: Wall) -> Result<bool, Problem> {
@@ -291,6 +342,37 @@ struct WantedCertificate<'r> {
 }
 
 impl Admin {
+    /// Checks a request to move an operator into a team or out of it, and builds its command.
+    fn move_command(
+        &self,
+        registry: &Registry,
+        name: Name,
+        request: &UpdateOperatorRequest,
+        precondition: Precondition,
+    ) -> Result<Command, Problem> {
+        if request.no_team && !request.team.is_empty() {
+            return Err(Problem::invalid("give either team or no_team"));
+        }
+        if !request.allowed_roles.is_empty() {
+            return Err(Problem::invalid("allowed_roles: cannot be combined with team or no_team"));
+        }
+        registry.require(Feature::Teams)?;
+        check_amendable(registry, &name)?;
+        let operator = registry.operators.get(&name);
+        let operator = operator.ok_or_else(|| Problem::not_found(ObjectKind::Operator, name.as_str()))?;
+        let (role, precondition) = match (request.role.as_str(), precondition) {
+            // The command repeats the present role, which must not undo a concurrent change of it.
+            ("", Precondition::Any) => (operator.role, Precondition::Revision(operator.revision)),
+            ("", _) => (operator.role, precondition),
+            (text, _) => (role(text)?, precondition),
+        };
+        let team = (!request.no_team).then(|| team_for(registry, &request.team, role)).transpose()?;
+        if role != Role::Admin {
+            self.check_other_admin_after_step(&name)?;
+        }
+        Ok(Command::MoveOperator { name, role, team, precondition })
+    }
+
     /// Rejects taking access from the only admin that is valid by a pending step of the date. The replicated state
     /// checks this by the old date, at which an admin that is rejected now may still count.
     fn check_other_admin_after_step(&self, name: &Name) -> Result<(), Problem> {
@@ -334,6 +416,7 @@ impl Admin {
             addresses,
             expires_at_ms: signed.not_after_ms,
             role: operator.role.as_str().to_owned(),
+            team: team_text(&view.registry, name),
         })
     }
 

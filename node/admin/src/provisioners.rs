@@ -1,6 +1,7 @@
 //! What a provisioner may see and change: the consumers of the owner `api`, their keys and their usage. The cluster
-//! port admits a provisioner to a few methods only, and each of them calls a check from here. Every check passes for
-//! the other roles. The replicated state checks writes again.
+//! port admits a provisioner to a few methods only, and each of them calls a check from here. The checks of a
+//! consumer, a key or a subject also confine an operator of a team, and pass for all others. The replicated state checks
+//! writes again.
 
 use super::{Admin, CallingOperator, name, usage};
 use machine::{
@@ -24,6 +25,11 @@ impl CallingOperator {
         self.role == Role::Provisioner
     }
 
+    /// Whether the operator may see only some consumers.
+    pub(super) fn is_confined(&self) -> bool {
+        self.is_provisioner() || self.team.is_some()
+    }
+
     /// Checks that the operator may act on resources of this kind.
     pub(super) fn check_kind(&self, kind: ResourceKind) -> Result<(), Problem> {
         if self.is_provisioner() && kind != ResourceKind::Consumer {
@@ -34,16 +40,25 @@ impl CallingOperator {
 
     /// Checks that the operator may act on this consumer. Passes if there is none, which the caller then reports.
     pub(super) fn check_consumer(&self, registry: &Registry, name: &Name) -> Result<(), Problem> {
-        if self.is_provisioner() && registry.consumers.contains_key(name) && !registry.is_api_consumer(name) {
-            return Err(self.not_managed(&format!("the consumer {name:?}")));
+        if !registry.consumers.contains_key(name) {
+            return Ok(());
         }
-        Ok(())
+        self.check_holder(registry, name, || format!("the consumer {name:?}"))
     }
 
-    /// Like [`Self::check_consumer`], for a key.
+    /// Like [`Self::check_consumer`], for a key. The error does not name its consumer.
     pub(super) fn check_key(&self, registry: &Registry, id: KeyId) -> Result<(), Problem> {
-        let checked = registry.keys.get(&id).map_or(Ok(()), |key| self.check_consumer(registry, key.consumer()));
-        checked.map_err(|_| self.not_managed(&format!("the key {id}")))
+        registry
+            .keys
+            .get(&id)
+            .map_or(Ok(()), |key| self.check_holder(registry, key.consumer(), || format!("the key {id}")))
+    }
+
+    fn check_holder(&self, registry: &Registry, consumer: &Name, what: impl FnOnce() -> String) -> Result<(), Problem> {
+        if self.is_provisioner() && !registry.is_api_consumer(consumer) {
+            return Err(self.not_managed(&what()));
+        }
+        self.check_team(registry.team_of_consumer(consumer), what)
     }
 
     /// Checks that an outcome names no key that the operator may not see. The replicated state names the holder of a
@@ -54,8 +69,8 @@ impl CallingOperator {
         };
         // This node may not have applied the other write yet, so an unknown key is hidden too.
         let key = name.parse::<KeyId>().ok().and_then(|id| registry.keys.get(&id));
-        let is_managed = key.is_some_and(|key| registry.is_api_consumer(key.consumer()));
-        if self.is_provisioner() && !is_managed { Err(user_is_taken()) } else { Ok(()) }
+        let is_managed = key.is_some_and(|key| self.check_key(registry, key.id).is_ok());
+        if self.is_confined() && !is_managed { Err(user_is_taken()) } else { Ok(()) }
     }
 
     /// Checks that the operator may give a consumer these roles.
@@ -99,7 +114,8 @@ impl CallingOperator {
 }
 
 impl Admin {
-    /// Checks [`CallingOperator::may_act_on_subject`] for the fields of a request.
+    /// Checks [`CallingOperator::may_act_on_subject`] for the fields of a request, or that they are those of the caller's
+    /// team.
     pub(super) async fn check_limit_subject(
         &self,
         caller: &CallingOperator,
@@ -107,6 +123,10 @@ impl Admin {
         subject: &[String],
         overflow: bool,
     ) -> Result<(), Problem> {
+        if caller.team.is_some() {
+            self.read().await?;
+            return caller.check_team_subject(&self.raft().state(), &name(limit)?, subject, overflow);
+        }
         if !caller.is_provisioner() {
             return Ok(());
         }
@@ -119,12 +139,12 @@ impl Admin {
 
     /// Checks [`CallingOperator::check_consumer`] against the current state.
     pub(super) async fn check_consumer(&self, caller: &CallingOperator, consumer: &Name) -> Result<(), Problem> {
-        if caller.is_provisioner() { caller.check_consumer(&self.read().await?.registry, consumer) } else { Ok(()) }
+        if caller.is_confined() { caller.check_consumer(&self.read().await?.registry, consumer) } else { Ok(()) }
     }
 
     /// Checks [`CallingOperator::check_key`] against the current state.
     pub(super) async fn check_key(&self, caller: &CallingOperator, id: KeyId) -> Result<(), Problem> {
-        if caller.is_provisioner() { caller.check_key(&self.read().await?.registry, id) } else { Ok(()) }
+        if caller.is_confined() { caller.check_key(&self.read().await?.registry, id) } else { Ok(()) }
     }
 }
 

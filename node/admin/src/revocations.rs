@@ -1,6 +1,6 @@
 //! Revokes externally issued tokens and client certificates before they expire.
 
-use super::{Admin, caller, write::Write};
+use super::{Admin, CallingOperator, caller, teams::outside, write::Write};
 use machine::{Command, Name, Registry, Wall, resource::Kind, revocation::Revoked};
 use pki::problem::Problem;
 use proto::admin::{
@@ -22,7 +22,7 @@ impl Revocations for Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let write = Write::new(request.write)?;
-        let (issuer, trusted) = issuer(&self.read().await?.registry, &request.issuer)?;
+        let (issuer, trusted) = issuer(&caller, &self.read().await?.registry, &request.issuer)?;
         let of = || Arc::clone(&issuer);
         let what = match (request.id.as_str(), request.subject.as_str()) {
             ("", "") => Revoked::Issuer { issuer: of() },
@@ -74,7 +74,8 @@ impl Revocations for Admin {
 }
 
 /// Resolves an issuer, given by resource name or by `iss`, to its `iss` and the resources that have that `iss`.
-fn issuer(registry: &Registry, written: &str) -> Result<(Arc<str>, Vec<Issuer>), Problem> {
+/// A revocation applies to all of them, so for an operator of a team they must all be the team's.
+fn issuer(caller: &CallingOperator, registry: &Registry, written: &str) -> Result<(Arc<str>, Vec<Issuer>), Problem> {
     let trusted = registry.documents_of(Kind::Issuer).filter_map(|(name, document)| {
         match resource_set::stored(Kind::Issuer, name, document) {
             Ok(Resource::Issuer(issuer)) => Some((name, Issuer::clone(&issuer))),
@@ -83,12 +84,23 @@ fn issuer(registry: &Registry, written: &str) -> Result<(Arc<str>, Vec<Issuer>),
     });
     let trusted: Vec<(&Name, Issuer)> = trusted.collect();
     let by_name = trusted.iter().find(|(name, _)| name.as_str() == written);
-    match by_name.or_else(|| trusted.iter().find(|(_, one)| one.issuer == written)) {
+    let team_of = |name: &Name| registry.team_of_document(Kind::Issuer, name);
+    if let Some((name, _)) = by_name {
+        caller.check_team(team_of(name), || format!("the issuer {name:?}"))?;
+    }
+    match by_name.or_else(|| trusted.iter().find(|(name, one)| one.issuer == written && caller.sees(team_of(name)))) {
         Some((_, found)) => {
-            let same = trusted.iter().map(|(_, one)| one).filter(|one| one.issuer == found.issuer);
-            Ok((found.issuer.as_str().into(), same.cloned().collect()))
+            let same = || trusted.iter().filter(|(_, one)| one.issuer == found.issuer);
+            if !same().all(|(name, _)| caller.sees(team_of(name))) {
+                let message = format!("issuer: the tokens of {} are also trusted outside the team", found.issuer);
+                return Err(outside(message).hint("ask an operator without a team to revoke them"));
+            }
+            Ok((found.issuer.as_str().into(), same().map(|(_, one)| one.clone()).collect()))
         }
-        None if written.contains("://") => Ok((written.into(), Vec::new())),
+        None if written.contains("://") => {
+            caller.check_team(None, || format!("issuer: the iss {written:?}"))?;
+            Ok((written.into(), Vec::new()))
+        }
         None => {
             let not_found = Problem::not_found(machine::outcome::ObjectKind::Document(Kind::Issuer), written);
             Err(not_found

@@ -2,7 +2,7 @@
 
 use super::{Admin, CallingOperator, caller, cluster::crossed, name, resource_files::ATTEMPTS_MAX, write::Write};
 use machine::{
-    Command, Feature, Name, View, cap::SECRET_BYTES_MAX, command::Precondition, outcome::ObjectKind,
+    Command, Feature, Name, Registry, View, cap::SECRET_BYTES_MAX, command::Precondition, outcome::ObjectKind,
     secret::SEALING_KEY_MARKER,
 };
 use pki::{enrol::sealing::SealingKeyError, problem::Problem, sealing::secrets_with_values};
@@ -27,10 +27,15 @@ impl Secrets for Admin {
         }
         let view = self.read().await?;
         view.registry.require(Feature::Secrets).map_err(Problem::from)?;
+        // Before the present value is read, because it may be copied below.
+        check_team(&caller, &view.registry, &name)?;
+        let seen = self.seen_by(&caller, Arc::clone(&view)).await?;
         let key = self.registrar.key_to_seal_with(&view).await.map_err(no_key)?;
         let sealed = key.seal(&name, &value).map_err(|error| no_key(error.into()))?;
         if let Ok(present) = self.registrar.sealing().value(&view.registry, &name) {
-            for place in Self::places_for_replaced_key(&view.registry, &name, &present, &value) {
+            let mut places = Self::places_for_replaced_key(&seen.registry, &name, &present, &value);
+            places.retain(|place| check_team(&caller, &view.registry, place).is_ok());
+            for place in places {
                 let sealed = key.seal(&place, &present).map_err(|error| no_key(error.into()))?;
                 let write = write.step(place.as_str()).without_fence();
                 let command =
@@ -38,14 +43,14 @@ impl Secrets for Admin {
                 self.write(&caller, &write, command).await?;
             }
         }
-        let notices = Self::key_notices(&view.registry, &name, &value);
+        let notices = Self::key_notices(&seen.registry, &name, &value);
         let command = Command::SetSecret { name, key: key.id(), sealed, precondition: write.precondition() };
         Ok(Response::new(WriteResult { notices, ..self.write(&caller, &write, command).await?.result() }))
     }
 
     async fn list(&self, request: Request<ListSecretsRequest>) -> Result<Response<ListSecretsReply>, Status> {
         let caller = caller(&request)?;
-        let view = self.read().await?;
+        let view = self.read_as(&caller).await?;
         let mut used_by: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (secret, field) in self.secrets_in_use(&caller, &view).await? {
             used_by.entry(secret.to_string()).or_default().push(field);
@@ -71,12 +76,8 @@ impl Secrets for Admin {
             if !resources::is_of_deleted_certificate(&view.registry, &name) {
                 own(name.clone())?;
             }
-            let used_by = self.secrets_in_use(&caller, &view).await?.into_iter().filter(|(secret, _)| *secret == name);
-            let fields: Vec<String> = used_by.map(|(_, field)| field).take(SHOWN_MAX).collect();
-            if !fields.is_empty() {
-                let message = format!("the secret {:?} is needed by {}", name.as_str(), fields.join(", "));
-                return Err(Problem::refused("referenced", message).hint("change these first").into());
-            }
+            check_team(&caller, &view.registry, &name)?;
+            self.check_unreferenced(&caller, &view, &name).await?;
             let command = Command::DeleteSecret {
                 name: name.clone(),
                 validated_against: view.registry.resources_revision,
@@ -126,11 +127,37 @@ impl Secrets for Admin {
 }
 
 impl Admin {
+    /// Rejects deleting a secret that a resource refers to. A team is told only of its own resources.
+    async fn check_unreferenced(&self, caller: &CallingOperator, view: &Arc<View>, name: &Name) -> Result<(), Problem> {
+        let fields = |in_use: Vec<(Name, String)>| -> Vec<String> {
+            in_use.into_iter().filter(|(secret, _)| secret == name).map(|(_, field)| field).take(SHOWN_MAX).collect()
+        };
+        let seen = self.seen_by(caller, Arc::clone(view)).await?;
+        let own = fields(self.secrets_in_use(caller, &seen).await?);
+        if !own.is_empty() {
+            let message = format!("the secret {:?} is needed by {}", name.as_str(), own.join(", "));
+            return Err(Problem::refused("referenced", message).hint("change these first"));
+        }
+        if caller.team.is_some() && !fields(self.secrets_in_use(caller, view).await?).is_empty() {
+            let message = format!("the secret {:?} is needed outside the team", name.as_str());
+            return Err(Problem::refused("referenced", message).hint("an admin can see where"));
+        }
+        Ok(())
+    }
+
     /// Scans all upstreams for references to secrets.
     async fn secrets_in_use(&self, caller: &CallingOperator, view: &Arc<View>) -> Result<Vec<(Name, String)>, Problem> {
         let view = Arc::clone(view);
         self.jobs.run(caller, move |_| resources::secrets_in_use(&view.registry)).await
     }
+}
+
+/// Checks that a secret belongs to the caller's team, if the caller has one and the secret exists.
+fn check_team(caller: &CallingOperator, registry: &Registry, name: &Name) -> Result<(), Problem> {
+    if !registry.secrets.contains_key(name) {
+        return Ok(());
+    }
+    caller.check_team(registry.team_of_secret(name), || format!("the secret {name:?}"))
 }
 
 /// Returns the name, unless it is reserved for one of the cluster's own secrets.

@@ -2,10 +2,12 @@
 //! which most do by reading from [`Admin::read_as`]. The replicated state checks writes again.
 
 use super::{Admin, CallingOperator};
-use machine::{Name, View};
+use machine::{Feature, Name, Registry, View, resource::Kind};
 use pki::problem::Problem;
 use std::sync::Arc;
 use tonic::Code;
+
+const _: () = assert!(proto::TEAMS_LEVEL == Feature::Teams.level());
 
 impl Admin {
     /// Like [`Admin::read`], with only what the caller may see.
@@ -25,6 +27,28 @@ impl Admin {
 }
 
 impl CallingOperator {
+    /// Whether the caller may see something that belongs to the team `of`, or to none.
+    #[must_use]
+    pub fn sees(&self, of: Option<&Name>) -> bool {
+        self.team.is_none() || self.team.as_ref() == of
+    }
+
+    /// Whether the caller may see what is recorded under the name of a document.
+    #[must_use]
+    pub fn sees_document(&self, registry: &Registry, kind: Kind, name: &str) -> bool {
+        self.team.is_none() || Name::new(name).is_ok_and(|name| self.sees(registry.team_of_document(kind, &name)))
+    }
+
+    /// Checks that the caller may act on a limit and its usage. A team is not told that a deleted limit of others has
+    /// left records.
+    pub(super) fn check_limit(&self, registry: &Registry, name: &Name) -> Result<(), Problem> {
+        let of = registry.team_of_limit(name);
+        if !self.sees(of) && registry.document(Kind::Limit, name).is_none() {
+            return Err(super::usage::missing(name));
+        }
+        self.check_team(of, || format!("the limit {name:?}"))
+    }
+
     /// Checks that something that exists belongs to the caller's team, if the caller has one. `of` is the team that has
     /// it, and `what` names it: `the route "orders"`.
     pub(super) fn check_team(&self, of: Option<&Name>, what: impl FnOnce() -> String) -> Result<(), Problem> {

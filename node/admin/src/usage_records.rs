@@ -2,7 +2,7 @@
 //! sums them by window is in `limits.rs`.
 
 use super::{
-    Admin, caller,
+    Admin, CallingOperator, caller,
     limits::{bound, check_id, check_no_revision, reported_quota},
     name,
 };
@@ -27,10 +27,10 @@ const _: () = assert!(proto::LEDGER_LEVEL == Feature::UsageLedger.level());
 #[tonic::async_trait]
 impl Usage for Admin {
     async fn records(&self, request: Request<UsageRecordsRequest>) -> Result<Response<UsageRecordsReply>, Status> {
-        caller(&request)?;
+        let caller = caller(&request)?;
         self.read().await?;
         let state = self.raft().state();
-        let reading = tokio::task::spawn_blocking(move || page(&state, &request.into_inner()));
+        let reading = tokio::task::spawn_blocking(move || page(&caller, &state, &request.into_inner()));
         Ok(Response::new(reading.await.map_err(|error| Status::internal(error.to_string()))??))
     }
 
@@ -40,20 +40,22 @@ impl Usage for Admin {
         let write = bound(request.write.take(), "correct", &request)?;
         check_no_revision(&write)?;
         self.read().await?;
-        let command = correct_command(&self.raft().state(), request)?;
+        let command = correct_command(&caller, &self.raft().state(), request)?;
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }
 }
 
-fn page(state: &State, request: &UsageRecordsRequest) -> Result<UsageRecordsReply, Problem> {
+fn page(caller: &CallingOperator, state: &State, request: &UsageRecordsRequest) -> Result<UsageRecordsReply, Problem> {
     state.registry.require(Feature::UsageLedger)?;
     if request.page_size > PAGE_RECORDS_MAX {
         return Err(Problem::invalid(format!("page_size: must be at most {PAGE_RECORDS_MAX}")));
     }
     let most = if request.page_size == 0 { PAGE_RECORDS } else { request.page_size };
     let after = (!request.after.is_empty()).then(|| read_cursor(&request.after)).transpose()?;
-    let limit = (!request.limit.is_empty()).then(|| read_limit(state, &request.limit)).transpose()?;
-    let page = state.usage_records(after, limit.as_ref(), most as usize).map_err(|error| cursor_problem(&error))?;
+    let limit = (!request.limit.is_empty()).then(|| read_limit(caller, state, &request.limit)).transpose()?;
+    let is_seen = |limit: &Name| caller.team.is_none() || caller.sees(state.registry.team_of_limit(limit));
+    let page = state.usage_records_among(is_seen, after, limit.as_ref(), most as usize);
+    let page = page.map_err(|error| cursor_problem(&error))?;
     Ok(UsageRecordsReply {
         records: page.records.iter().map(|(bucket, record)| info(state, bucket, record)).collect(),
         cursor: page.cursor.to_string(),
@@ -69,8 +71,9 @@ fn read_cursor(text: &str) -> Result<UsageCursor, Problem> {
 }
 
 /// A mistyped name is an error, because an empty result would look like a month without use.
-fn read_limit(state: &State, text: &str) -> Result<Name, Problem> {
+fn read_limit(caller: &CallingOperator, state: &State, text: &str) -> Result<Name, Problem> {
     let limit = name(text).map_err(|problem| problem.prefix("limit"))?;
+    caller.check_limit(&state.registry, &limit)?;
     if !state.buckets.ledger.has_expired_records(&limit) {
         reported_quota(state, &limit)?;
     }
@@ -132,7 +135,7 @@ fn info(state: &State, bucket: &BucketId, record: &UsageRecord) -> UsageRecordIn
     }
 }
 
-fn correct_command(state: &State, request: CorrectUsageRequest) -> Result<Command, Problem> {
+fn correct_command(caller: &CallingOperator, state: &State, request: CorrectUsageRequest) -> Result<Command, Problem> {
     state.registry.require(Feature::UsageLedger)?;
     let CorrectUsageRequest { record, by, id, reason, .. } = request;
     if by == 0 {
@@ -147,7 +150,12 @@ fn correct_command(state: &State, request: CorrectUsageRequest) -> Result<Comman
             "reason: must have from 1 to {REASON_BYTES_MAX} bytes, and no control characters"
         )));
     }
-    let record = state.record_number(&record).ok_or_else(|| {
+    // A team is not told which ids the records of others have.
+    let is_seen = |number: &u64| {
+        let limit = state.buckets.ledger.limit_of_record(*number);
+        caller.sees(limit.and_then(|limit| state.registry.team_of_limit(&limit)))
+    };
+    let record = state.record_number(&record).filter(is_seen).ok_or_else(|| {
         Problem::new(Code::NotFound, "not_found", "record: there is no usage record with this id, or it has expired")
             .hint("`quoratectl usage records` lists the ids; a period has none until it ends")
     })?;

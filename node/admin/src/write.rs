@@ -86,6 +86,8 @@ pub(super) struct CompletedWrite {
     /// The index of the write's log entry.
     pub index: u64,
     written: CommittedWrite,
+    /// Empty if the cluster has no name.
+    cluster_name: String,
     /// The step of the date that was pending.
     pub step: Option<raft::DateStep>,
 }
@@ -103,6 +105,7 @@ impl CompletedWrite {
                 .collect(),
             elapsed_ms: self.written.elapsed_ms,
             notices: self.step.map(super::dates::notice).into_iter().collect(),
+            cluster_name: self.cluster_name.clone(),
         }
     }
 }
@@ -123,6 +126,7 @@ impl Admin {
         }
         let before = self.raft().view();
         pasted::check(&before.registry, &command)?;
+        self.check_command_rules(caller, write, &before.registry, &command).await?;
         let mut written = tokio::select! {
             biased;
             written = self.raft().propose(write.request, actor, command, write.fence) => written?,
@@ -139,7 +143,9 @@ impl Admin {
         }
         caller.check_outcome(&self.raft().view().registry, &written.outcome)?;
         let revision = done(written.outcome.clone(), self.raft().time().wall)?;
-        Ok(CompletedWrite { revision, index: written.index, written, step: self.raft().pending_date() })
+        let cluster_name =
+            self.raft().view().registry.profile.name.as_ref().map(ToString::to_string).unwrap_or_default();
+        Ok(CompletedWrite { revision, index: written.index, written, cluster_name, step: self.raft().pending_date() })
     }
 
     /// Whether an earlier attempt of this write has an outcome. Call this after reading the state and before checking

@@ -1,5 +1,10 @@
 //! The access table of the cluster port, which the gate enforces: one row for each method of both protocols.
 //! `docs/security.md` describes how far each kind of caller is trusted. A method without a row does not compile.
+//! `access/teams.rs` gives each method a second row, for the operators of a team.
+
+mod teams;
+
+pub use teams::{TeamScope, team_scope};
 
 use machine::operator::Role;
 use proto::Method;
@@ -78,6 +83,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::MembersList
         | Method::DatesGetDate
         | Method::OperatorsList
+        | Method::OperatorsLeftovers
         | Method::CaStatus
         | Method::ConsumersGet
         | Method::ConsumersList
@@ -91,6 +97,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::ResourcesExplain
         | Method::ResourcesTestPolicies
         | Method::ResourcesLimitUsage
+        | Method::ResourcesWatch
         | Method::HistoryList
         | Method::HistoryGet
         | Method::HistoryExport
@@ -113,12 +120,14 @@ pub const fn access(method: Method) -> MethodAccess {
         // The browser gets no more rights than the requesting operator.
         | Method::ConsoleSignIn => MethodAccess::Read(Viewer),
         // A snapshot holds the hashes of secrets.
-        Method::SnapshotsSave => MethodAccess::Read(Admin),
+        Method::SnapshotsSave | Method::KeysExport => MethodAccess::Read(Admin),
 
         // `quoratectl` only trusts voters, so a learner redirects to them.
         Method::ClusterProveMembership => MethodAccess::Write(Viewer),
         // An operator can only renew its own certificate.
         Method::OperatorsRenew => MethodAccess::Write(Viewer),
+        // A viewer may preview a change. The method requires the role `Operator` for anything but a dry run.
+        Method::ResourcesApply => MethodAccess::Write(Viewer),
         Method::ConsumersCreate
         | Method::ConsumersUpdate
         | Method::ConsumersDelete
@@ -136,9 +145,10 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::LimitsGrant
         | Method::LimitsTakeBack
         | Method::UsageCorrect
+        | Method::SuspensionsAdd
         | Method::SuspensionsLift
+        | Method::ConsumersErase
         | Method::ResourcesResetLimit
-        | Method::ResourcesApply
         | Method::HistoryRollback
         | Method::ResourcesDelete
         | Method::ResourcesSetConsumerEnabled => MethodAccess::Write(Operator),
@@ -205,6 +215,16 @@ mod tests {
         let methods = proto::describe::SERVICES.iter().flat_map(|service| service.methods);
         for method in methods.filter(|method| method.is_safe) {
             assert!(matches!(access(method.method), MethodAccess::Read(_)), "{:?}", method.method);
+        }
+    }
+
+    #[test]
+    fn teams_are_admitted_only_to_methods_of_their_roles() {
+        let methods = proto::describe::SERVICES.iter().flat_map(|service| service.methods).map(|method| method.method);
+        for method in methods.filter(|method| team_scope(*method) != TeamScope::Denied) {
+            let fits =
+                matches!(access(method), MethodAccess::Read(role) | MethodAccess::Write(role) if role.fits_team());
+            assert!(fits, "{method:?}");
         }
     }
 }

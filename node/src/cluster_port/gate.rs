@@ -6,7 +6,7 @@ mod revocable;
 use super::{
     ConnectedPeer, PeerCertificate,
     accept::AnonymousRequest,
-    access::{MethodAccess, access, admits_provisioners},
+    access::{MethodAccess, TeamScope, access, admits_provisioners, team_scope},
 };
 use admin;
 use console::GatedService;
@@ -205,12 +205,25 @@ fn decide(
             let is_admitted_provisioner = operator.role == Role::Provisioner && method.is_some_and(admits_provisioners);
             let role = if is_admitted_provisioner { Role::Provisioner } else { role };
             caller.check(&view.registry, now, role)?;
+            check_team_scope(&caller, method)?;
             if matches!(access, Some(MethodAccess::Write(_))) {
                 refuse_at_learner(view, this.node)?;
             }
             Ok(Admitted::Operator(caller, role))
         }
         _ => Err(unknown("the client certificate is neither a node's nor an operator's of this cluster")),
+    }
+}
+
+/// Rejects an operator of a team, unless the method confines it.
+fn check_team_scope(caller: &admin::CallingOperator, method: Option<Method>) -> Result<(), Problem> {
+    match (&caller.team, method.map_or(TeamScope::Denied, team_scope)) {
+        (Some(team), TeamScope::Denied) => {
+            let message =
+                format!("this concerns the whole cluster, and {} is confined to the team {team}", caller.name);
+            Err(not_permitted(message).hint("ask an operator without a team"))
+        }
+        (None, _) | (_, TeamScope::Confined | TeamScope::Neutral) => Ok(()),
     }
 }
 

@@ -4,6 +4,7 @@
 //! The comments on the fields are what `--help` prints and what the documentation lists.
 
 use super::backup::WrittenBackup;
+use super::login::WrittenOperatorLogin;
 use super::value::{
     AccessLog, Address, Bind, CertificateFiles, ClientCertificates, LogFormat, OtlpProtocol, SampleRule,
     TelemetrySignal, TimingProfile,
@@ -507,96 +508,6 @@ pub struct WrittenKeyNotices {
     pub secret_file: Option<PathBuf>,
 }
 
-/// `[operator_login]`: operators who log in through an identity provider.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-pub struct WrittenOperatorLogin {
-    /// Identity provider for operator login, as it appears in the `iss` claim of its tokens. [default: none]
-    #[arg(
-        id = "operator_login.issuer",
-        long = "operator-login-issuer",
-        env = "QUORATE_OPERATOR_LOGIN_ISSUER",
-        value_name = "URL"
-    )]
-    pub issuer: Option<String>,
-    /// Client ID of `quoratectl` at the identity provider: a public client with device authorization. [default: none]
-    #[arg(
-        id = "operator_login.client_id",
-        long = "operator-login-client-id",
-        env = "QUORATE_OPERATOR_LOGIN_CLIENT_ID",
-        value_name = "TEXT"
-    )]
-    pub client_id: Option<String>,
-    /// Scopes to request at login. [default: openid email groups]
-    #[arg(
-        id = "operator_login.scope",
-        long = "operator-login-scope",
-        env = "QUORATE_OPERATOR_LOGIN_SCOPE",
-        value_name = "TEXT"
-    )]
-    pub scope: Option<String>,
-    /// Claim that contains the operator's name. [default: email]
-    #[arg(
-        id = "operator_login.name",
-        long = "operator-login-name",
-        env = "QUORATE_OPERATOR_LOGIN_NAME",
-        value_name = "CLAIM"
-    )]
-    pub name: Option<String>,
-    /// Claim that lists the operator's groups. [default: groups]
-    #[arg(
-        id = "operator_login.groups",
-        long = "operator-login-groups",
-        env = "QUORATE_OPERATOR_LOGIN_GROUPS",
-        value_name = "CLAIM"
-    )]
-    pub groups: Option<String>,
-    /// Groups whose members get the viewer role. [default: none]
-    #[arg(
-        id = "operator_login.viewers",
-        long = "operator-login-viewers",
-        env = "QUORATE_OPERATOR_LOGIN_VIEWERS",
-        value_name = "GROUP,…",
-        value_delimiter = ','
-    )]
-    pub viewers: Option<Vec<String>>,
-    /// Groups whose members get the operator role. [default: none]
-    #[arg(
-        id = "operator_login.operators",
-        long = "operator-login-operators",
-        env = "QUORATE_OPERATOR_LOGIN_OPERATORS",
-        value_name = "GROUP,…",
-        value_delimiter = ','
-    )]
-    pub operators: Option<Vec<String>>,
-    /// Groups whose members get the security role. [default: none]
-    #[arg(
-        id = "operator_login.security",
-        long = "operator-login-security",
-        env = "QUORATE_OPERATOR_LOGIN_SECURITY",
-        value_name = "GROUP,…",
-        value_delimiter = ','
-    )]
-    pub security: Option<Vec<String>>,
-    /// Groups whose members get the admin role. [default: none]
-    #[arg(
-        id = "operator_login.admins",
-        long = "operator-login-admins",
-        env = "QUORATE_OPERATOR_LOGIN_ADMINS",
-        value_name = "GROUP,…",
-        value_delimiter = ','
-    )]
-    pub admins: Option<Vec<String>>,
-    /// Lifetime of a login. [default: 8h]
-    #[arg(
-        id = "operator_login.expires",
-        long = "operator-login-expires",
-        env = "QUORATE_OPERATOR_LOGIN_EXPIRES",
-        value_name = "TIME"
-    )]
-    pub expires: Option<Span>,
-}
-
 /// Takes each field from `$over` if it is set there, otherwise from `$under`.
 macro_rules! first_of {
     ($over:ident, $under:ident; $($field:ident),* $(,)?) => {
@@ -674,7 +585,7 @@ impl WrittenKeyNotices {
 
 impl WrittenOperatorLogin {
     fn or(self, under: Self) -> Self {
-        first_of!(self, under; issuer, client_id, scope, name, groups, viewers, operators, security, admins, expires)
+        first_of!(self, under; issuer, client_id, scope, name, groups, viewers, operators, security, admins, team_viewers, team_operators, expires)
     }
 }
 

@@ -15,7 +15,11 @@ use crate::{
 use bytes::Bytes;
 use http::{Method, Request as HttpRequest, StatusCode, header};
 use http_body_util::Full;
-use machine::{Actor, Command, Name, Outcome, RequestId, Wall, operator::Role};
+use machine::{
+    Actor, Command, Feature, Name, Outcome, RequestId, Wall,
+    operator::{OperatorCertificate, Role},
+    team::TeamOperator,
+};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pki::{
     OperatorLife, PEM_BYTES_MAX,
@@ -200,16 +204,22 @@ impl OperatorLogins {
         let token = tokens
             .id_token
             .ok_or_else(|| silent("the provider returned no ID token: the scope must include openid"))?;
-        let (name, role) = self.person(settings, &token).await?;
+        let (name, role, team) = self.person(settings, &token).await?;
+        if team.is_some() {
+            // Members of an older release could not read the entry.
+            self.registrar.raft().view().registry.require(Feature::Teams)?;
+        }
         let life = OperatorLife::Fixed(settings.expires);
         let signed = self.registrar.sign_operator(&certificate_request_pem, &name, life).await?;
         let random = pki::random().map_err(|error| Problem::internal(error.to_string()))?;
         let request = RequestId { issued: Wall(self.registrar.now_ms()), random: u128::from_be_bytes(random) };
-        let command = Command::LogInOperator {
-            name: name.clone(),
-            role,
-            certificate_sha256: signed.sha256,
-            not_after: Wall(signed.not_after_ms),
+        let (sha256, not_after) = (signed.sha256, Wall(signed.not_after_ms));
+        let command = match team.clone() {
+            None => Command::LogInOperator { name: name.clone(), role, certificate_sha256: sha256, not_after },
+            Some(team) => {
+                let certificate = OperatorCertificate { sha256, not_after };
+                Command::LogInTeamOperator(TeamOperator { name: name.clone(), role, team, certificate })
+            }
         };
         let raft = self.registrar.raft();
         let written =
@@ -219,8 +229,13 @@ impl OperatorLogins {
                 "the access of operator {name} was revoked, or an admin created an operator with that name"
             )));
         }
+        if let (Some(team), Outcome::Refused(machine::ProposalRejection::NotFound { .. })) = (&team, &written.outcome) {
+            return Err(refused(format!("the groups of {name} map to the team {team}, which does not exist"))
+                .hint("an admin can define it under `teams` in a resource file"));
+        }
         done(written.outcome, raft.time().wall)?;
-        tracing::info!(operator = %name, role = role.as_str(), "an operator has logged in");
+        let team = team.map(String::from).unwrap_or_default();
+        tracing::info!(operator = %name, role = role.as_str(), team = team.as_str(), "an operator has logged in");
         Ok(Response::new(FinishLoginReply {
             pending: false,
             name: name.to_string(),
@@ -229,11 +244,12 @@ impl OperatorLogins {
             authorities_pem: Registrar::anchors_pem(&raft.view())
                 .map_err(|error| Problem::internal(error.to_string()))?,
             expires_at_ms: signed.not_after_ms,
+            team,
         }))
     }
 
-    /// Verifies the ID token, and returns the person's name and the role that their groups map to.
-    async fn person(&self, settings: &LoginSettings, token: &str) -> Result<(Name, Role), Problem> {
+    /// Verifies the ID token, and returns the person's name, and the role and team that their groups map to.
+    async fn person(&self, settings: &LoginSettings, token: &str) -> Result<(Name, Role, Option<Name>), Problem> {
         let keys = fetch_keys(&self.client, &described(&settings.issuer)).await.map_err(|error| silent(&error))?.keys;
         let name = Name::new("login").map_err(|error| Problem::internal(error.to_string()))?;
         let issuer = TrustedIssuer {
@@ -263,8 +279,8 @@ fn pending(told: &OauthError) -> Result<Response<FinishLoginReply>, Problem> {
     Ok(response)
 }
 
-/// The name and role of a token's subject.
-fn identified(settings: &LoginSettings, token: &VerifiedToken) -> Result<(Name, Role), String> {
+/// The name, role and team of a token's subject.
+fn identified(settings: &LoginSettings, token: &VerifiedToken) -> Result<(Name, Role, Option<Name>), String> {
     let said = token.claims.get(&settings.name).and_then(|name| name.as_str());
     let said = said.ok_or_else(|| format!("the provider's token has no claim {:?} with a name", settings.name))?;
     if token.is_unverified(&settings.name, said) {
@@ -272,9 +288,9 @@ fn identified(settings: &LoginSettings, token: &VerifiedToken) -> Result<(Name, 
     }
     let name =
         Name::new(&escaped(said)).map_err(|error| format!("{said:?} cannot be the name of an operator: {error}"))?;
-    let is_in = |groups: &[String]| groups.iter().any(|group| token.roles.iter().any(|role| **role == **group));
-    let role = settings.roles.iter().filter(|(_, groups)| is_in(groups)).map(|(role, _)| *role).max();
-    role.map(|role| (name, role)).ok_or_else(|| format!("{said} is in no group that may administer this cluster"))
+    let grant = settings.grant(|group| token.roles.iter().any(|role| **role == *group));
+    let (role, team) = grant.ok_or_else(|| format!("{said} is in no group that may administer this cluster"))?;
+    Ok((name, role, team))
 }
 
 /// Replaces each byte that a name cannot contain by `..` and its hexadecimal value. An e-mail address has no two dots
@@ -353,6 +369,7 @@ mod tests {
                 (Role::Admin, vec!["platform".to_owned()]),
                 (Role::Security, vec!["security".to_owned()]),
             ],
+            teams: Vec::new(),
             expires: Duration::from_secs(3600),
         };
         let told = |claims: Value| {
@@ -365,7 +382,7 @@ mod tests {
                 keys: tokens::KeySet::default(),
             };
             let token = tokens::assume(claims, &issuer, Wall(1_800_000_000_000)).unwrap();
-            identified(&settings, &token).map(|(name, role)| format!("{name} {}", role.as_str()))
+            identified(&settings, &token).map(|(name, role, _)| format!("{name} {}", role.as_str()))
         };
         let ada = |groups: Value| json!({ "sub": "1", "email": "ada@example.com", "groups": groups });
         assert_eq!(told(ada(json!(["staff", "security"]))), Ok("ada@example.com security".to_owned()));

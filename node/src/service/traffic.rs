@@ -10,7 +10,8 @@ use crate::{
     },
     service::local_gateway::LocalGateway,
 };
-use machine::allowance::BucketId;
+use admin::CallingOperator;
+use machine::{Registry, allowance::BucketId, resource::Kind};
 use pki::{ask::ask_members, question::ask};
 use proto::{
     admin::{MetricValue, NodeTraffic, TrafficReply, TrafficRequest, UsedBucket, traffic_server::Traffic},
@@ -18,6 +19,7 @@ use proto::{
 };
 use std::{
     collections::{BTreeMap, HashMap},
+    sync::Arc,
     time::Duration,
 };
 use tonic::{Request, Response, Status, transport::Channel};
@@ -26,6 +28,11 @@ use tonic::{Request, Response, Status, transport::Channel};
 const PATIENCE: Duration = Duration::from_secs(1);
 /// Maximum buckets in one response.
 const BUCKETS_MAX: usize = 100;
+/// Buckets of a team that one call reads, as many as for the whole cluster.
+const TEAM_BUCKETS_SCANNED_MAX: usize = 100_000;
+/// The labels that name a resource. The first one that a value has decides whose it is.
+const RESOURCE_LABELS: [(&str, Kind); 4] =
+    [("route", Kind::Route), ("upstream", Kind::Upstream), ("limit", Kind::Limit), ("issuer", Kind::Issuer)];
 
 /// This node's values for these metrics, summed over all workers.
 pub(crate) async fn own(metrics: Vec<String>) -> Vec<CountedValue> {
@@ -59,6 +66,37 @@ async fn values_of(channel: Option<Channel>, metrics: &[String]) -> Result<Vec<M
     Ok(values.into_iter().map(same).collect())
 }
 
+/// Whether the caller may see a value. A value without a resource counts the traffic of all teams.
+fn is_seen(caller: &CallingOperator, registry: &Registry, value: &MetricValue) -> bool {
+    let resource = RESOURCE_LABELS.iter().find_map(|(label, kind)| Some((*kind, value.labels.get(*label)?)));
+    resource.map_or_else(|| caller.sees(None), |(kind, name)| caller.sees_document(registry, kind, name))
+}
+
+/// [`raft::Handle::nearly_used`] for the limits that the caller may see.
+fn nearly_used(caller: &CallingOperator, raft: &raft::Handle, most: usize) -> Vec<(BucketId, raft::Usage)> {
+    if caller.team.is_none() {
+        return raft.nearly_used(most);
+    }
+    let state = raft.state();
+    let (registry, buckets) = (&state.registry, &state.buckets.buckets);
+    let limits = registry.limits.keys().filter(|limit| caller.sees(registry.team_of_document(Kind::Limit, limit)));
+    let ids = limits.flat_map(|limit| {
+        let first = BucketId { limit: limit.clone(), subject: Arc::default() };
+        buckets.range(first..).map(|(id, _)| id).take_while(move |id| id.limit == *limit)
+    });
+    let permille = |usage: &raft::Usage| left(usage).saturating_mul(1000) / usage.limit_value.max(1);
+    let used = ids.take(TEAM_BUCKETS_SCANNED_MAX).map(|id| (id.clone(), raft.usage_here(id)));
+    let mut found: Vec<_> = used.filter(|(_, usage)| usage.limit_value > 0 && permille(usage) <= 200).collect();
+    found.sort_by_key(|(_, usage)| permille(usage));
+    found.truncate(most);
+    found
+}
+
+/// Tokens that nodes hold count as left.
+fn left(usage: &raft::Usage) -> u64 {
+    usage.outstanding.iter().fold(usage.available, |left, (_, held)| left.saturating_add(*held))
+}
+
 /// Formats a subject for display. Its parts are stored with unprintable separators.
 fn subject(id: &BucketId) -> String {
     let text = |part: &[u8]| match part {
@@ -73,23 +111,25 @@ fn subject(id: &BucketId) -> String {
 #[tonic::async_trait]
 impl Traffic for LocalGateway {
     async fn count(&self, request: Request<TrafficRequest>) -> Result<Response<TrafficReply>, Status> {
+        let caller = admin::caller(&request)?;
         let TrafficRequest { metrics, buckets } = request.into_inner();
-        let raft = self.registrar.raft().clone();
+        let (raft, reader) = (self.registrar.raft().clone(), caller.clone());
         let most = usize::try_from(buckets).unwrap_or(BUCKETS_MAX).min(BUCKETS_MAX);
-        let used = tokio::task::spawn_blocking(move || raft.nearly_used(most));
+        let used = tokio::task::spawn_blocking(move || nearly_used(&reader, &raft, most));
         let replies = ask_members(&self.registrar, PATIENCE, |channel| values_of(channel, &metrics)).await;
+        let view = self.registrar.raft().view();
         let nodes = replies.into_iter().map(|(member, values)| NodeTraffic {
             node: member.id,
             name: member.name.to_string(),
             unreachable: values.is_none(),
-            values: values.unwrap_or_default(),
+            values: values.into_iter().flatten().filter(|value| is_seen(&caller, &view.registry, value)).collect(),
         });
         let nodes = nodes.collect();
         let told = |(id, usage): (BucketId, raft::Usage)| UsedBucket {
             limit: id.limit.to_string(),
             subject: subject(&id),
             limit_value: usage.limit_value,
-            left: usage.outstanding.iter().fold(usage.available, |left, (_, held)| left.saturating_add(*held)),
+            left: left(&usage),
         };
         let buckets = used.await.unwrap_or_default().into_iter().map(told).collect();
         Ok(Response::new(TrafficReply { nodes, buckets }))

@@ -2,6 +2,7 @@
 //! firewall rules that it uses. The node that receives the query asks the others.
 
 use crate::service::local_gateway::LocalGateway;
+use machine::resource::Kind;
 use proto::{
     admin::{
         FirewallRulesReply, FirewallRulesRequest, NodeFirewallRules, NodeTargets, TargetHealth, UpstreamHealthReply,
@@ -13,7 +14,8 @@ use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
 impl Upstreams for LocalGateway {
-    async fn health(&self, _: Request<UpstreamHealthRequest>) -> Result<Response<UpstreamHealthReply>, Status> {
+    async fn health(&self, request: Request<UpstreamHealthRequest>) -> Result<Response<UpstreamHealthReply>, Status> {
+        let caller = admin::caller(&request)?;
         let target = |peer::TargetHealth { upstream, target, reason, away_ms }| TargetHealth {
             upstream,
             target,
@@ -26,10 +28,13 @@ impl Upstreams for LocalGateway {
             in_flight,
             refused,
         };
-        let nodes = self.ask_all(TargetsRequest {}, Self::own_targets).await.into_iter().map(|(member, reply)| {
+        let replies = self.ask_all(TargetsRequest {}, Self::own_targets).await;
+        let view = self.registrar.raft().view();
+        let is_seen = |upstream: &str| caller.sees_document(&view.registry, Kind::Upstream, upstream);
+        let nodes = replies.into_iter().map(|(member, reply)| {
             let (unreachable, reply) = (reply.is_none(), reply.unwrap_or_default());
-            let targets = reply.targets.into_iter().map(target).collect();
-            let loads = reply.loads.into_iter().map(load).collect();
+            let targets = reply.targets.into_iter().filter(|one| is_seen(&one.upstream)).map(target).collect();
+            let loads = reply.loads.into_iter().filter(|one| is_seen(&one.upstream)).map(load).collect();
             NodeTargets { node: member.id, name: member.name.to_string(), unreachable, targets, loads }
         });
         Ok(Response::new(UpstreamHealthReply { nodes: nodes.collect() }))

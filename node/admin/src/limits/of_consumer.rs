@@ -2,8 +2,11 @@
 //! never that of consumers or buckets.
 
 use super::running_out::rank;
-use crate::{keys::key_id, lists::plan_attribute, name, usage::find};
-use machine::{At, Name, State, allowance::BucketId, consumer::Consumer, outcome::ObjectKind, plan::SUBJECT_SEPARATOR};
+use crate::{CallingOperator, keys::key_id, lists::plan_attribute, name, usage::find};
+use machine::{
+    At, Name, State, allowance::BucketId, consumer::Consumer, outcome::ObjectKind, plan::SUBJECT_SEPARATOR,
+    resource::Kind,
+};
 use pki::problem::Problem;
 use policy::{Outlook, PolicyOutlook, Principal, PrincipalId};
 use proto::admin::{ConsumerLimit, ConsumerLimitsReply, ConsumerLimitsRequest};
@@ -26,13 +29,16 @@ const SUBJECTS_MAX: usize = 5;
 /// The methods for which policies are evaluated.
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
+/// A team gets only its own limits, as its own routes use them.
 pub(super) fn limits(
+    caller: &CallingOperator,
     state: &State,
     compiled: &Compiled,
     at: At,
     request: &ConsumerLimitsRequest,
 ) -> Result<ConsumerLimitsReply, Problem> {
     let (registry, name) = (&state.registry, name(&request.consumer)?);
+    caller.check_consumer(registry, &name)?;
     let consumer =
         registry.consumers.get(&name).ok_or_else(|| Problem::not_found(ObjectKind::Consumer, name.as_str()))?;
     let keys: Vec<String> = match request.key.as_str() {
@@ -42,10 +48,17 @@ pub(super) fn limits(
             vec![key.ok_or_else(|| Problem::not_found(ObjectKind::Key, text))?.id.to_string()]
         }
     };
-    let routes = routes_by_limit(compiled, consumer);
-    let mut reply =
-        ConsumerLimitsReply { plan_attribute: plan_attribute(registry)?.to_string(), ..ConsumerLimitsReply::default() };
-    let (quotas, rates): (Vec<_>, Vec<_>) = compiled.limits.iter().partition(|limit| limit.rule.window().is_some());
+    let is_seen = |kind, name: &Name| caller.sees(registry.team_of_document(kind, name));
+    let routes = routes_by_limit(compiled, consumer, |route| is_seen(Kind::Route, route));
+    let mut reply = ConsumerLimitsReply {
+        plan_attribute: plan_attribute(caller, registry)?.to_string(),
+        ..ConsumerLimitsReply::default()
+    };
+    let (quotas, rates): (Vec<_>, Vec<_>) = compiled
+        .limits
+        .iter()
+        .filter(|limit| is_seen(Kind::Limit, &limit.name))
+        .partition(|limit| limit.rule.window().is_some());
     for limit in quotas.into_iter().chain(rates) {
         let callable = routes.get(&limit.name);
         let on_routes = callable.is_some_and(|routes| !routes.is_empty());
@@ -80,9 +93,13 @@ pub(super) fn limits(
 
 /// For each limit that a route uses, routes with it that the consumer may call. One is enough, unless the limit counts
 /// by route.
-fn routes_by_limit<'c>(compiled: &'c Compiled, consumer: &Consumer) -> BTreeMap<&'c Name, Vec<&'c Name>> {
+fn routes_by_limit<'c>(
+    compiled: &'c Compiled,
+    consumer: &Consumer,
+    is_seen: impl Fn(&Name) -> bool,
+) -> BTreeMap<&'c Name, Vec<&'c Name>> {
     let (mut by_limit, mut evaluated) = (BTreeMap::<&Name, Vec<&Name>>::new(), 0);
-    for route in compiled.routes.iter() {
+    for route in compiled.routes.iter().filter(|route| is_seen(&route.name)) {
         let mut is_callable = None;
         for limit in &route.limits {
             let routes = by_limit.entry(&limit.name).or_default();
