@@ -46,7 +46,7 @@ fn a_key_is_unused_only_when_whole_days_have_passed_without_a_use() {
 
 #[test]
 fn a_learner_reports_uses_and_no_key_is_unused_while_it_is_silent() {
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::first("");
     cluster.add(&["--learner"]);
     let ctl = cluster.ctl_at(1);
     ctl.apply(ROUTES);
@@ -65,7 +65,7 @@ fn a_learner_reports_uses_and_no_key_is_unused_while_it_is_silent() {
 
 #[test]
 fn exported_keys_work_in_a_second_cluster() {
-    let [first, second] = [(); 2].map(|()| Cluster::start(1));
+    let (first, second) = (Cluster::first(""), Cluster::first_beside(""));
     let (one, two) = (first.ctl(), second.ctl());
     for ctl in [&one, &two] {
         ctl.apply(&format!("{ROUTES}consumers: {{ acme: {{}} }}"));
