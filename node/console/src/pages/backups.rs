@@ -35,7 +35,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let problems = problems.filter(|problem| problem.kind().is_some_and(|kind| PROBLEMS.contains(&kind)));
     let problems: Html = problems.map(|problem| attention::cluster_concern(visit, problem).notice).collect();
     let rows: Vec<Vec<Html>> = nodes.iter().map(row).collect();
-    let columns = ["Node", "Disk", "Free space", "Backups", "Failed backups since its start"];
+    let columns = ["Node", "Disk", "Free space", "Backups"];
     let content = html!(
         "{}{}{}",
         problems,
@@ -49,12 +49,15 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 fn newest(visit: &Visit, nodes: &[NodeTraffic]) -> Html {
     let known = nodes.iter().filter_map(|node| Some((value(node, BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS)?, node)));
     match known.max_by_key(|(seconds, _)| *seconds) {
+        None | Some((0, _)) if nodes.iter().any(|node| node.unreachable) => {
+            notice("warn", "The newest backup is unknown", &"Only an unreachable node may know of one.")
+        }
         None => {
             let text = html!(
                 "Add <code>[backup]</code> to the settings of every node that may vote, or take one with \
                  <code>quoratectl snapshot save</code>. This page does not know of backups taken that way."
             );
-            notice("warn", "No node that responded schedules backups", &text)
+            notice("warn", "No backups are scheduled", &text)
         }
         Some((0, _)) => notice("warn", "There is no backup yet", &"The leader takes the first one when it is due."),
         Some((seconds, node)) => {
@@ -76,12 +79,13 @@ fn row(node: &NodeTraffic) -> Vec<Html> {
         None => badge("idle", "Not measured yet"),
     };
     let scheduled = value(node, BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS).map_or("Not scheduled", |_| "Scheduled");
+    let failures = value(node, BACKUP_FAILURES_TOTAL).filter(|failures| *failures > 0);
+    let failures = failures.map(|failures| html!(", {} failed since the node started", failures));
     vec![
         html!("{}", node.name),
         state,
         html!("{}", value(node, DISK_FREE_BYTES).map(bytes)),
-        html!("{}", (!node.unreachable).then_some(scheduled)),
-        html!("{}", value(node, BACKUP_FAILURES_TOTAL)),
+        html!("{}{}", (!node.unreachable).then_some(scheduled), failures),
     ]
 }
 

@@ -2,7 +2,7 @@
 
 use super::{PageContent, Visit, resource, routes};
 use crate::{
-    api::{ApiFailure, ReadAt, sentence},
+    api::{ApiFailure, ReadAt},
     html::{Html, html},
     parts::{ago, badge, code, empty, facts, link, section, table_with_caption},
 };
@@ -72,10 +72,10 @@ fn fetched(visit: &Visit, issuer: &str) -> Html {
     let when = at_ms.map(|at_ms| html!(", fetched {}", ago((*at_ms).min(visit.here.now_ms), visit.here.now_ms)));
     match gauges().find_map(|gauges| gauges.issuer_errors.get(issuer)) {
         Some(error) => html!(
-            "Published keys{} {}<p class=\"problem\">{} Keys that were fetched earlier stay in force.</p>",
+            "Published keys{} {}<p class=\"problem\">{}. Keys that were fetched earlier stay in force.</p>",
             when,
             badge("bad", "Fetch fails"),
-            sentence(error)
+            error
         ),
         None if when.is_some() => html!("Published keys{}", when),
         None => html!("Published keys {}", badge("idle", "Not fetched by this leader yet")),

@@ -187,7 +187,7 @@ fn status(request: &FailedRequest) -> Html {
 
 /// A 4xx is the client's matter, and a slow request has succeeded. Any other failure is the operator's.
 fn severity(request: &FailedRequest) -> &'static str {
-    if matches!(request.status, 300..500) || request.reason == "slow" { "warn" } else { "bad" }
+    if matches!(request.status, 300..500) || request.reason == Reason::Slow.code() { "warn" } else { "bad" }
 }
 
 /// A link to a resource's page, or nothing for an empty name.

@@ -36,9 +36,12 @@ fn form(visit: &Visit, failure: Option<&ApiFailure>) -> Result<PageContent, ApiF
     let inputs = html!(
         "{}{}{}{}",
         text("Consumer", "consumer", "its exact name"),
-        helped(&text("Name of the key", "name", "production"), "Optional. It tells the consumer's keys apart."),
+        helped(&text("Name of the key", "name", "such as production"), "Optional. It tells the consumer's keys apart."),
         choice("Expires", "life", visit.fields.get("life"), &LIVES),
-        helped(&text("Scopes", "scopes", "read, write"), "Optional, separated by commas. Policies can require them."),
+        helped(
+            &text("Scopes", "scopes", "such as read, write"),
+            "Optional, separated by commas. Policies can require them."
+        ),
     );
     let cancel = link("/keys", &[("consumer", visit.fields.get("consumer"))], "Cancel");
     let form = WriteForm { action: PATH, inputs, submit: "Create the key", cancel };

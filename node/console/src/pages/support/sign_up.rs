@@ -37,12 +37,15 @@ fn form(visit: &Visit, plans: &OfferedPlans, failure: Option<&ApiFailure>) -> Re
     let inputs = html!(
         "{}{}{}{}",
         helped(
-            &text("Name", "name", "customer-1042"),
+            &text("Name", "name", "such as customer-1042"),
             "It stays in the audit log and in usage records, so prefer a number to a person's name."
         ),
         plans.choice(visit.fields.get("plan"), ""),
-        helped(&text("Roles", "roles", "customer"), "Optional, separated by commas. Policies permit requests by role."),
-        helped(&text("Attributes", "attributes", "company=Acme, country=NL"), "Optional, separated by commas."),
+        helped(
+            &text("Roles", "roles", "such as customer"),
+            "Optional, separated by commas. Policies permit requests by role."
+        ),
+        helped(&text("Attributes", "attributes", "such as company=Acme, country=NL"), "Optional, separated by commas."),
     );
     let form = WriteForm { action: PATH, inputs, submit: "Sign up", cancel: link("/consumers", &[], "Cancel") };
     Ok(PageContent::from(html!("{}{}", form.render(visit, failure)?, plans.table())).failed(failure))
