@@ -237,6 +237,14 @@ fn roots(authorities: &Path) -> RootCertStore {
 }
 
 impl Connection {
+    /// Whether the connection has ended.
+    pub fn is_closed(&self) -> bool {
+        match &self.sender {
+            Sender::One(sender) => sender.is_closed(),
+            Sender::Two(sender) => sender.is_closed(),
+        }
+    }
+
     /// Sends a request; panics if there is no response.
     pub fn send(&mut self, call: Call) -> Answer {
         let text = format!("{} {}", call.method, call.target);

@@ -21,6 +21,7 @@ pub mod flood;
 pub mod free_port;
 pub mod identity_provider;
 pub mod json;
+pub mod json_api;
 pub mod load;
 pub mod object_store;
 pub mod occupancy;

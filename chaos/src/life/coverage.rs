@@ -21,6 +21,7 @@ pub const fn method(method: Method) -> Option<Row> {
         Method::ConsumersCreate => Row::Step("sign-up"),
         Method::ConsumersUpdate => Row::Step("change-plan"),
         Method::ConsumersDelete => Row::Step("delete-customer"),
+        Method::ConsumersErase => Row::Step("erase-customer"),
         Method::ResourcesSetConsumerEnabled => Row::Step("disable-customer"),
         Method::KeysCreate => Row::Step("create-key"),
         Method::KeysImport => Row::Step("import-key"),
@@ -36,6 +37,7 @@ pub const fn method(method: Method) -> Option<Row> {
         Method::LimitsGrant => Row::Step("sell-credit"),
         Method::LimitsTakeBack => Row::Step("take-back"),
         Method::UsageCorrect => Row::Step("correct-usage"),
+        Method::SuspensionsAdd => Row::Step("suspend-customer"),
         Method::SuspensionsLift => Row::Step("lift-suspension"),
         Method::SecretsSet | Method::SecretsDelete => Row::Step("renew-https"),
         Method::SecretsReseal => Row::Step("reseal"),
@@ -71,13 +73,16 @@ pub const fn method(method: Method) -> Option<Row> {
         | Method::ClusterGetSettings
         | Method::MembersList
         | Method::OperatorsList
+        | Method::OperatorsLeftovers
         | Method::CaStatus
         | Method::ConsumersGet
         | Method::ConsumersList
         | Method::KeysList
         | Method::KeysShow
         | Method::KeysUses
+        | Method::KeysExport
         | Method::ResourcesValidate
+        | Method::ResourcesWatch
         | Method::ResourcesExport
         | Method::ResourcesList
         | Method::ResourcesGet
@@ -257,5 +262,7 @@ pub const OTHER_SETTINGS: &[(&str, Row)] = &[
     ("QUORATE_OPERATOR_LOGIN_OPERATORS", Row::Omitted(NO_PROVIDER)),
     ("QUORATE_OPERATOR_LOGIN_SECURITY", Row::Omitted(NO_PROVIDER)),
     ("QUORATE_OPERATOR_LOGIN_ADMINS", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_TEAM_VIEWERS", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_TEAM_OPERATORS", Row::Omitted(NO_PROVIDER)),
     ("QUORATE_OPERATOR_LOGIN_EXPIRES", Row::Omitted(NO_PROVIDER)),
 ];

@@ -8,7 +8,7 @@ use super::{
     journal::Journal,
     probe::{Promise, Sizes},
     site::{COMMAND_LIMIT, Fault, Site},
-    step::{Colleague, Key, PlaceLimit},
+    step::{Colleague, Key, PlaceLimit, Team},
     traffic::{Backend, Bill},
 };
 use anyhow::Context as _;
@@ -54,6 +54,7 @@ pub struct Life {
     /// The secrets that were revoked last.
     pub revoked: Vec<String>,
     pub colleagues: Vec<Colleague>,
+    pub team: Team,
     /// The changes of settings that every node is meant to have.
     pub changes: BTreeSet<usize>,
     /// If set, the next write is killed after this time, and repeated.
@@ -91,6 +92,7 @@ impl Life {
             doomed: Key::default(),
             revoked: Vec::new(),
             colleagues: Vec::new(),
+            team: Team::default(),
             changes: BTreeSet::new(),
             interruption: None,
             is_unsure: false,

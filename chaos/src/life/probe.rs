@@ -7,7 +7,7 @@ use super::{
     operator::{Life, list},
     programs::Need,
     site::COMMAND_LIMIT,
-    step::{access, disaster, faults, keys, members, places, rolling},
+    step::{access, disaster, faults, keys, members, places, rolling, teams},
     traffic::{self, Credential},
 };
 use serde_json::Value;
@@ -15,7 +15,8 @@ use std::{fmt, fs, os::unix::fs::MetadataExt as _, path::Path};
 
 pub(super) const HEALTH: Need = Need::Help("cluster", "health");
 /// What the probes leave out if the programs lack it.
-pub(super) const NEEDS: [(&str, Need); 4] = [
+pub(super) const NEEDS: [(&str, Need); 5] = [
+    ("the invariant Boundary", teams::TEAMS),
     ("comparing the usage records with the upstream", LEDGER),
     ("the invariant Truthful health", HEALTH),
     ("confirming each new date", ACCEPT_DATE),
@@ -40,6 +41,9 @@ pub enum Promise {
     Bill,
     /// The upstream never has more requests than an `in_flight` limit allows, and at rest all places are free.
     Places,
+    /// A team's operator, callers and policies have no effect outside the team, and an erased customer leaves no
+    /// attribute in the history.
+    Boundary,
     /// With a majority of healthy voters, an admin can revoke a key, an empty node can join and serve, any node can
     /// restart and complete handshakes, and a backup restores.
     NoDeadEnd,
@@ -90,6 +94,7 @@ pub(super) fn all(life: &mut Life, is_last: bool) -> anyhow::Result<()> {
         keys_agree(life)?;
         traffic::check_bill(life)?;
         places::check(life)?;
+        teams::check(life)?;
         nothing_grows(life)
     })?;
 
@@ -227,6 +232,7 @@ impl fmt::Display for Violation {
             Promise::Fence => "Fence",
             Promise::Bill => "Bill",
             Promise::Places => "Places",
+            Promise::Boundary => "Boundary",
             Promise::NoDeadEnd => "No dead end",
             Promise::NoSurprise => "No surprise",
             Promise::TruthfulHealth => "Truthful health",

@@ -10,10 +10,12 @@ pub(super) mod members;
 pub(super) mod places;
 mod resources;
 pub(super) mod rolling;
+pub(super) mod teams;
 
 pub(super) use access::Colleague;
 pub(super) use keys::Key;
 pub(super) use places::PlaceLimit;
+pub(super) use teams::Team;
 
 use super::{
     billing::LEDGER,
@@ -25,6 +27,7 @@ use super::{
 };
 use places::IN_FLIGHT;
 use std::time::Duration;
+use teams::TEAMS;
 
 /// One kind of step.
 #[derive(Debug)]
@@ -70,6 +73,10 @@ pub const ALL: &[Step] = &[
     lasting("delete-places", 2, places::delete).needs(IN_FLIGHT),
     lasting("lose-place-holder", 2, places::lose_holder).needs(IN_FLIGHT),
     routine("lift-suspension", resources::lift_suspension),
+    lasting("team-apply", 3, teams::apply).needs(TEAMS),
+    lasting("team-sign-up", 3, teams::sign_up).needs(TEAMS),
+    lasting("suspend-customer", 3, teams::suspend).needs(TEAMS),
+    lasting("erase-customer", 3, teams::erase).needs(TEAMS),
     routine("renew-https", resources::renew_https),
     routine("reseal", resources::reseal),
     routine("check-files", resources::check_files),

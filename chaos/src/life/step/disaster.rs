@@ -1,6 +1,6 @@
 //! Steps in which the majority is lost, and the way back that `docs/recover.md` and `docs/outages.md` describe.
 
-use super::{faults, invoices, keys, members, places};
+use super::{faults, invoices, keys, members, places, teams};
 use crate::life::{
     billing::{self, LEDGER},
     operator::{Life, output, string},
@@ -115,6 +115,7 @@ fn resume(life: &mut Life) -> anyhow::Result<()> {
     })?;
     members::tend(life)?;
     places::check(life)?;
+    life.quietly(teams::check)?;
     traffic::check_bill(life)
 }
 
