@@ -292,7 +292,13 @@ fn admin_messages() {
         token: token_of.public_key().to_vec().into(),
         statement: statement.into(),
     };
-    let list = admin::ListKeysRequest { consumer: acme(), after: id.clone(), state: "active".to_owned(), limit: 2 };
+    let list = admin::ListKeysRequest {
+        consumer: acme(),
+        after: id.clone(),
+        state: "active".to_owned(),
+        limit: 2,
+        unused_ms: 0,
+    };
     let get = admin::GetResourceRequest { kind: "route".to_owned(), name: "orders".to_owned() };
     let explain = admin::ExplainRequest {
         method: "GET".to_owned(),
