@@ -178,7 +178,7 @@ try {
     await apply({ upstreams: { orders: { targets: [await deadBackend()] } } }, "shop", "Move orders to the new pool");
     await sleep(TRAFFIC_SECONDS * 300);
     await sees("Route orders fails");
-    await drawForDocs("console", 1110);
+    await drawForDocs("console", 1080);
     const origin = page.url();
     await drawAll(origin);
     await drawMenu();
@@ -188,7 +188,7 @@ try {
     await sees(/Not counted: .* and /);
     await sleep(25_000);
     await look("half-down");
-    await drawForDocs("console-half-down", 1450);
+    await drawForDocs("console-half-down", 1228);
   });
 } finally {
   calling = false;
