@@ -1,6 +1,7 @@
 //! The name `localhost` is among the team's targets here, and its address is only sometimes. All servers are the test's.
 
 use super::{Company, shop};
+use std::{fs, net::TcpListener};
 use tests::{Upstream, eventually, json::json, upstream::Reply};
 
 /// Has the name, but not the address of the test's servers.
@@ -55,4 +56,22 @@ fn a_discovered_key_set_outside_the_targets_is_not_fetched() {
     assert!(keys.seen().is_empty());
     company.set_targets("localhost, 127.0.0.1");
     eventually("the keys are fetched", || keys.seen().pop().ok_or("not yet"));
+}
+
+#[test]
+fn a_certificate_authority_outside_the_targets_is_not_contacted() {
+    let (company, authority) = (Company::start(), TcpListener::bind("127.0.0.1:0").unwrap());
+    authority.set_nonblocking(true).unwrap();
+    company.set_targets("localhost, 127.0.0.1");
+    company.as_shop(&format!("upstreams: {{ till: {{ targets: ['{}'] }} }}", by_name(&company.upstream)));
+    company.set_targets(NAME_ONLY);
+    let directory = format!("https://localhost:{}/directory", authority.local_addr().unwrap().port());
+    company.as_shop(&format!(
+        "certificates: {{ shop: {{ acme: {{ domains: [shop.test], directory: '{directory}', terms_agreed: true }} }} }}"
+    ));
+    eventually("the order fails", || {
+        let log = fs::read_to_string(company.cluster.node(1).directory.join("run.err")).unwrap();
+        if log.contains("outside the targets of the team shop") { Ok(()) } else { Err(log) }
+    });
+    assert!(authority.accept().is_err());
 }
