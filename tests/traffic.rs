@@ -11,6 +11,7 @@ mod in_flight;
 mod limit_usage;
 mod limits;
 mod masks;
+mod mcp;
 mod notices;
 mod ops;
 mod plans;

@@ -488,6 +488,9 @@ pub struct Explain {
     /// Request header, for routes with `match`. Repeat it for several headers.
     #[arg(long = "header", short = 'H', value_name = "NAME: VALUE")]
     pub headers: Vec<String>,
+    /// Tool that the request calls, for routes with `mcp`.
+    #[arg(long, value_name = "NAME")]
+    pub tool: Option<String>,
     /// HTTP method of the request.
     pub method: String,
     /// URL or path of the request.

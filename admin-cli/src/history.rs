@@ -154,7 +154,7 @@ impl RevisionData {
 
 impl From<RevisionInfo> for RevisionData {
     fn from(info: RevisionInfo) -> Self {
-        let RevisionInfo { revision, at_ms, actor, action, rollback_of, changes, changes_count } = info;
+        let RevisionInfo { revision, at_ms, actor, action, rollback_of, changes, changes_count, .. } = info;
         let [actor, action] = [actor, action].map(|text| Some(text).filter(|text| !text.is_empty()));
         let (at, rollback_of) = (moment::text(at_ms), present(rollback_of));
         Self { revision, at, actor, action, rollback_of, changes, changes_count }

@@ -40,6 +40,9 @@ struct Case {
     ip: String,
     #[serde(default)]
     headers: std::collections::BTreeMap<String, String>,
+    /// The MCP tool that the request calls.
+    #[serde(default)]
+    tool: String,
     expect: ExpectedDecision,
     /// A policy that must be among the deciding policies.
     policy: Option<String>,
@@ -130,6 +133,7 @@ impl Case {
             method: self.method.clone(),
             url: self.url.clone(),
             client: self.ip.clone(),
+            tool: self.tool.clone(),
             headers: self.headers.iter().map(|(name, value)| format!("{name}: {value}")).collect(),
         }
     }

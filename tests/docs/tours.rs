@@ -127,6 +127,24 @@ fn the_guide_to_failed_requests_works_as_described() {
 }
 
 #[test]
+fn the_guide_to_mcp_works_as_described() {
+    type_tours(&Dev::start(), &[("mcp.md", "## Example")]);
+}
+
+#[test]
+fn the_guide_to_decisions_works_as_described() {
+    let address = format!("127.0.0.1:{}", tests::free_port::free_port());
+    let settings = [("QUORATE_DECISIONS_BIND", address.as_str()), ("QUORATE_DECISIONS_CLIENTS", "127.0.0.1/32")];
+    let cluster = tests::Cluster::start_with(1, &settings);
+    let environment = vec![
+        ("QUORATE_CONTEXT", cluster.ctl().context().display().to_string()),
+        ("GATEWAY", cluster.node(0).gateway.clone()),
+        ("DECISIONS", address),
+    ];
+    type_tours(Stage { addresses: Vec::new(), environment, prelude: "" }, &[("decisions.md", "## Example")]);
+}
+
+#[test]
 fn the_guide_to_rollbacks_works_as_described() {
     type_tours(&Dev::start(), &[("history.md", "## Example")]);
 }

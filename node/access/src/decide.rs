@@ -3,7 +3,8 @@
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
     by_caller,
-    identify::{self, ClientCertificate, CredentialLocation, Identity, KeyCache, Presented, TokenCache},
+    identify::{self, ClientCertificate, CredentialLocation, Identity, KeyCache, Presented, TokenCache, Unidentified},
+    mcp::{self, McpMessage},
     pending::{PendingCredential, ResolvedCredentials},
     problem::{ProblemType, Rejection},
     readings,
@@ -87,6 +88,8 @@ pub struct AccessRequest<'r> {
     pub client: IpAddr,
     /// The certificate that the client presented in the TLS handshake.
     pub certificate: Option<&'r Arc<ClientCertificate>>,
+    /// The message to an MCP server, once the body has been read.
+    pub mcp: Option<&'r McpMessage>,
 }
 
 /// A permitted request.
@@ -193,29 +196,37 @@ pub fn decide<'s>(
     now: impl Fn() -> Wall,
 ) -> Result<Access<'s>, Box<Denied>> {
     let compiled = rules.compiled;
-    let mut denied = Denied {
-        stage: Stage::Route,
-        rejection: ISOLATED,
-        route: None,
-        identity: None,
-        token: None,
-        pending: None,
-        policy: None,
-    };
     let found = match compiled.table.reads_callers() {
         true => by_caller::find(&rules, &request, &now),
         false => target::find(compiled, &request).map(|index| (index, None)),
     };
     let (index, unidentified) = match found {
         // Without a lease the snapshot may be stale, so the route might exist after all.
-        Err(_) if !rules.has_lease && !compiled.serves_isolated => return Err(denied.into()),
-        Err(rejection) => return Err(denied.because(rejection)),
+        Err(_) if !rules.has_lease && !compiled.serves_isolated => return Err(Denied::at(None).into()),
+        Err(rejection) => return Err(Denied::at(None).because(rejection)),
         Ok(found) => found,
     };
-    denied.route = Some(index);
     let Some(route) = compiled.routes.get(index) else {
-        return Err(denied.because(Rejection::new(ProblemType::NoRoute, Reason::UnknownRoute)));
+        return Err(Denied::at(Some(index)).because(Rejection::new(ProblemType::NoRoute, Reason::UnknownRoute)));
     };
+    if route.mcp().is_some() {
+        return mcp::decide(&rules, &request, &now, route, unidentified);
+    }
+    decide_on(&rules, &request, now, (route, index), unidentified)
+}
+
+/// Authenticates and authorizes a request on `route`. `found` is the index that the lookup has returned: that of `route`,
+/// or of its base route if `route` is a group of tools.
+#[inline(always)]
+pub(crate) fn decide_on<'s>(
+    rules: &Rules<'_>,
+    request: &AccessRequest<'_>,
+    now: impl Fn() -> Wall,
+    (route, found): (&'s CompiledRoute, usize),
+    unidentified: Option<Unidentified>,
+) -> Result<Access<'s>, Box<Denied>> {
+    let (compiled, index) = (rules.compiled, route.index);
+    let mut denied = Denied::at(Some(index));
     if !rules.has_lease && !route.serves_isolated {
         return Err(denied.into());
     }
@@ -224,7 +235,7 @@ pub fn decide<'s>(
         let rejection = Rejection::new(ProblemType::BadRequest, Reason::AmbiguousMatch);
         return Err(denied.because(rejection.telling("the credential in the form selects another route")));
     }
-    let mut readings = match readings::find(compiled, &request, index) {
+    let mut readings = match readings::find(compiled, request, index) {
         Ok(readings) => readings,
         Err(error) => return Err(denied.because(target::rejected_path(error))),
     };
@@ -236,16 +247,16 @@ pub fn decide<'s>(
     if request.certificate.is_some_and(|shown| rules.view.registry.is_certificate_revoked(&shown.sha256)) {
         return Err(denied.because(Rejection::new(ProblemType::Unauthenticated, Reason::RevokedCertificate)));
     }
-    let (identity, credential) =
-        match unidentified.map_or_else(|| identify::identify(&rules, route, &request, now), Err) {
-            Ok(identified) => identified,
-            Err(unidentified) => {
-                denied.token = unidentified.token;
-                let rejection = unidentified.rejection().challenging(&route.authenticate, &route.key_headers);
-                denied.pending = unidentified.pending;
-                return Err(denied.because(rejection));
-            }
-        };
+    let (identity, credential) = match unidentified.map_or_else(|| identify::identify(rules, route, request, now), Err)
+    {
+        Ok(identified) => identified,
+        Err(unidentified) => {
+            denied.token = unidentified.token;
+            let rejection = unidentified.rejection().challenging(&route.authenticate, &route.key_headers);
+            denied.pending = unidentified.pending;
+            return Err(denied.because(rejection));
+        }
+    };
 
     if compiled.table.reads_callers() {
         // Another reading of the path may have a route for this caller.
@@ -266,7 +277,7 @@ pub fn decide<'s>(
     let (is_permitted, policy) = authorize::is_permitted(rules.view, rules.cache, route, identity.as_ref(), &facts);
     denied.policy = policy;
     let permitted = if is_permitted {
-        readings::authorize(rules.view, compiled, rules.cache, route, readings, identity.as_ref(), &facts)
+        readings::authorize(rules.view, compiled, rules.cache, (route, found), readings, identity.as_ref(), &facts)
     } else {
         Err(Rejection::new(ProblemType::Forbidden, Reason::NotPermitted))
     };
@@ -288,6 +299,20 @@ pub fn decide<'s>(
 const ISOLATED: Rejection = Rejection::new(ProblemType::Isolated, Reason::NoLease);
 
 impl Denied {
+    /// A request of which only the route is known, rejected because the node has no lease.
+    #[inline]
+    const fn at(route: Option<usize>) -> Self {
+        Self {
+            stage: Stage::Route,
+            rejection: ISOLATED,
+            route,
+            identity: None,
+            token: None,
+            pending: None,
+            policy: None,
+        }
+    }
+
     fn because(mut self, rejection: Rejection) -> Box<Self> {
         self.rejection = rejection;
         Box::new(self)

@@ -15,6 +15,7 @@ pub use counted::AppliedLimit;
 use crate::{
     decide::{Access, AccessRequest, Denied, Rules, Stage, decide},
     identify::{ClientCertificate, Identity, Presented, TokenCache},
+    mcp::McpMessage,
     problem::ProblemType,
     target::{self, RequestTarget},
 };
@@ -22,6 +23,7 @@ use http::{HeaderValue, Method, Uri};
 use machine::{Name, Registry, View, Wall};
 use parking_lot::Mutex;
 use policy::PolicyDecision;
+use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
     document::{CredentialPlace, Destination},
@@ -90,10 +92,11 @@ pub fn explain_with_headers(
     request: &HypotheticalRequest<'_>,
     headers: &[String],
 ) -> Explanation {
-    explain_with(&Compiled::new(registry, &Compiled::default()), registry, now, request, headers)
+    explain_with(&Compiled::new(registry, &Compiled::default()), registry, now, request, headers, None)
 }
 
 /// Like [`explain_with_headers`], with resources that the caller has compiled and given their shared secrets.
+/// `tool` makes the request a call of that MCP tool.
 #[must_use]
 pub fn explain_with(
     compiled: &Compiled,
@@ -101,9 +104,10 @@ pub fn explain_with(
     now: Wall,
     request: &HypotheticalRequest<'_>,
     headers: &[String],
+    tool: Option<&str>,
 ) -> Explanation {
     let view = View { registry: registry.clone(), ..View::default() };
-    explained(compiled, &view, None, now, request, headers).unwrap_or_else(Explanation::none)
+    explained(compiled, &view, None, now, request, headers, tool).unwrap_or_else(Explanation::none)
 }
 
 /// The default client address.
@@ -118,9 +122,14 @@ fn explained(
     now: Wall,
     request: &HypotheticalRequest<'_>,
     headers: &[String],
+    tool: Option<&str>,
 ) -> Result<Explanation, String> {
     let uri: Uri = request.url.parse().map_err(|error| format!("{:?} is not a URL: {error}", request.url))?;
     let method: Method = request.method.parse().map_err(|_| format!("{:?} is not a method", request.method))?;
+    if tool.is_some() && method != Method::POST {
+        return Err("a tool is called with POST".to_owned());
+    }
+    let message = tool.map(McpMessage::calling);
     let host = match uri.authority() {
         Some(authority) => target::host_of(authority.as_str()).ok_or("the URL has no host")?.into_owned(),
         None => String::new(),
@@ -152,15 +161,25 @@ fn explained(
         is_trusted: false,
         client,
         certificate,
+        mcp: message.as_ref(),
     };
     let registry = &view.registry;
+    let route = || target::find(compiled, &asked).ok().and_then(|index| compiled.routes.get(index));
+    if target.path != uri.path() && route().is_some_and(|route| route.decides_only()) {
+        return Err(format!("400 bad-request: a decide_only route needs the normalized path {:?}", target.path));
+    }
     let decided = decide(rules, asked, || now);
     let caller = decided.as_ref().map_or_else(|denied| denied.identity.as_ref(), |access| access.identity.as_ref());
     let skipped_routes = routing::skipped_routes(compiled, &asked.of_caller(caller));
     let explanation = match decided {
         Ok(access) => {
             let (identity, route) = (access.identity.as_ref(), Some(&access.route.name));
-            let explanation = permitted(view, &access, &target, &uri, request.client);
+            let mut explanation = permitted(view, &access, &target, &uri, request.client);
+            explanation.reason.push_str(match (access.route.mcp(), tool) {
+                (None, Some(_)) => "; the route has no `mcp`, so it does not check the tool",
+                (Some(_), None) => "; a tool call is decided by the route of its tool",
+                _ => "",
+            });
             ExplainedCaller { client: request.client, identity, route }.unless_suspended(
                 registry,
                 compiled,
@@ -229,6 +248,9 @@ fn own_answer(route: &CompiledRoute, target: &RequestTarget<'_>, uri: &Uri) -> O
         Destination::Exchange(exchange) => Some(format!("a token of {}", exchange.issuer)),
         Destination::KeySet(issuer) => Some(format!("the keys of {issuer}")),
         Destination::Usage(_) => Some("the caller's usage".to_owned()),
+        Destination::DecideOnly => {
+            Some("200 on the decisions listener; its other listeners respond with 404".to_owned())
+        }
         Destination::Respond(answer) => Some(answer.status.as_u16().to_string()),
         Destination::Redirect(redirect) => {
             let places = Vec::from_iter(route.authenticate.places());
@@ -257,6 +279,9 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
         (ProblemType::NoRoute, ..) => format!(": no route matches {:?} on the host {:?}", target.path, target.host),
         (ProblemType::MethodNotAllowed, ..) => format!(": the path allows only {}", rejection.allowed_methods()),
         (ProblemType::RouteUnavailable, _, Some(Err(reason))) => format!(": {reason}"),
+        _ if rejection.reason == Reason::McpOrigin => ": the route's `cors` does not list the Origin".to_owned(),
+        _ if rejection.reason == Reason::McpToolNotListed => ": no route serves this tool".to_owned(),
+        _ if rejection.reason == Reason::McpMaskedResult => ": the base route lacks the masks of a tool".to_owned(),
         (ProblemType::Forbidden, Some(policy), _) if policy.is_of_other_environment => {
             ": the caller's environment (`env`) differs from the route's, \
              and no policy with @from_environments permits it"

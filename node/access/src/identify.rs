@@ -159,7 +159,7 @@ pub enum CredentialLocation<'p> {
 /// # Errors
 /// If all methods fail: the error of the method that recognised the credential.
 pub(crate) fn identify<'r>(
-    rules: &Rules<'r>,
+    rules: &Rules<'_>,
     route: &'r CompiledRoute,
     request: &AccessRequest<'_>,
     now: impl Fn() -> Wall,

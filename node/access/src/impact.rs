@@ -2,6 +2,7 @@
 //! and after. A decision that reads the request is not guessed: it is reported as depending on the request.
 
 mod forward_auth;
+mod mcp;
 mod weakened;
 
 use crate::authorize;
@@ -83,6 +84,9 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
             return impact;
         }
         impact.notes.extend(forward_auth::note(old_route, new_route));
+        if impact.notes.len() < NOTES_MAX {
+            impact.notes.extend(mcp::note(old_route, new_route));
+        }
         let is_edited = |route: &&Arc<CompiledRoute>| new_route.is_none_or(|new| new.revision() != route.revision());
         if let Some(route) = old_route.filter(|route| is_edited(route) && impact.notes.len() < NOTES_MAX) {
             impact.notes.extend(new_route.and_then(|new| weakened::credentials(route, new)));
@@ -239,8 +243,9 @@ fn compare(
     let has_same_inputs = was.map(|was| (&was.roles, &was.attributes)) == is.map(|is| (&is.roles, &is.attributes))
         && forward_auth::service(old) == forward_auth::service(new)
         && old.map(|side| &side.document.attributes) == new.map(|side| &side.document.attributes);
-    let has_other_conditions =
-        old.zip(new).is_some_and(|(old, new)| old.document.conditions != new.document.conditions);
+    let has_other_conditions = old.zip(new).is_some_and(|(old, new)| {
+        old.document.conditions != new.document.conditions || old.document.tools() != new.document.tools()
+    });
     for method in methods {
         let decide = |side: Option<&RouteVersion>, consumer: Option<&Consumer>| {
             side.map_or((Outlook::Denied, Vec::new()), |side| side.decide(consumer, is_anonymous, method))
@@ -294,6 +299,7 @@ impl RouteVersion {
 
     pub(crate) fn methods(&self) -> Vec<&str> {
         match self.document.methods.as_slice() {
+            _ if !self.document.tools().is_empty() => vec!["POST"],
             [] => METHODS.to_vec(),
             listed => listed.iter().map(http::Method::as_str).collect(),
         }

@@ -17,6 +17,7 @@ mod identify;
 mod impact;
 mod kept_until;
 mod limits;
+pub mod mcp;
 pub mod password;
 mod pending;
 pub mod problem;

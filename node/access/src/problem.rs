@@ -110,7 +110,12 @@ enum Challenge {
     Basic,
     /// Both.
     Either,
+    /// A token with more scopes, for 403.
+    Scope,
 }
+
+/// The challenge for a token that lacks a scope (RFC 6750, section 3.1).
+pub const INSUFFICIENT_SCOPE: HeaderValue = HeaderValue::from_static("Bearer error=\"insufficient_scope\"");
 
 /// RFC 7617, section 2: user names and passwords are UTF-8. There is one realm, because a password is valid for all
 /// routes.
@@ -254,6 +259,13 @@ impl Rejection {
         self
     }
 
+    /// Marks a 403 as one that a token with more scopes may avoid.
+    #[must_use]
+    pub const fn lacking_scope(mut self) -> Self {
+        self.challenge = Challenge::Scope;
+        self
+    }
+
     /// Sets the retry delay, to at least one second.
     #[must_use]
     pub fn retrying_after(mut self, seconds: u64) -> Self {
@@ -339,6 +351,9 @@ impl Rejection {
                 if self.challenge != Challenge::Bearer {
                     headers.append(header::WWW_AUTHENTICATE, BASIC);
                 }
+            }
+            ProblemType::Forbidden if self.challenge == Challenge::Scope => {
+                headers.insert(header::WWW_AUTHENTICATE, INSUFFICIENT_SCOPE);
             }
             ProblemType::MethodNotAllowed => {
                 headers.insert(header::ALLOW, self.allow.take().unwrap_or(HeaderValue::from_static("")));

@@ -122,18 +122,18 @@ fn route_of(compiled: &Compiled, request: &AccessRequest<'_>, path: &str, own: u
 }
 
 /// Rejects a request if the caller is not permitted one of the interpretations of its path, or if one of them has
-/// a guard that the request's `own` route lacks.
+/// a guard that the request's `own` route lacks. `own` also serves the interpretations that lead to `found`.
 pub(crate) fn authorize(
     view: &View,
     compiled: &Compiled,
     cache: Option<&Mutex<DecisionCache>>,
-    own: &CompiledRoute,
+    (own, found): (&CompiledRoute, usize),
     readings: Vec<PathReading>,
     identity: Option<&Identity>,
     facts: &RequestFacts<'_>,
 ) -> Result<(), Rejection> {
     for PathReading { path, route } in readings {
-        let Some(route) = compiled.routes.get(route) else { continue };
+        let Some(route) = compiled.routes.get(if route == found { own.index } else { route }) else { continue };
         let is_permitted = is_caller_of(route, identity)
             && authorize::is_permitted(view, cache, route, identity, &RequestFacts { path: &path, ..*facts }).0;
         if !is_permitted {

@@ -18,7 +18,7 @@ impl Admin {
         caller: &CallingOperator,
         request: ExplainRequest,
     ) -> Result<ExplainReply, Problem> {
-        if request.url.len() > URL_BYTES_MAX || request.method.is_empty() {
+        if request.url.len() + request.tool.len() > URL_BYTES_MAX || request.method.is_empty() {
             return Err(Problem::invalid("explain needs a method and a URL of bounded length"));
         }
         let view = self.read().await?;
@@ -60,7 +60,8 @@ impl Admin {
                 }
                 _ => Err("only the gateway reads it".to_owned()),
             });
-            access::explain::explain_with(&compiled, &view.registry, now, &imagined, &request.headers)
+            let tool = Some(request.tool.as_str()).filter(|tool| !tool.is_empty());
+            access::explain::explain_with(&compiled, &view.registry, now, &imagined, &request.headers, tool)
         };
         let explained = self.jobs.run(caller, explain).await?;
         Ok(self.with_live_state(explained).await)

@@ -4,7 +4,9 @@ mod arrival;
 mod assess;
 mod forward_auth;
 mod loops;
+mod mcp;
 mod outgoing;
+mod question;
 pub(crate) mod response;
 pub(crate) mod screen;
 mod unread;
@@ -12,7 +14,7 @@ mod unread;
 use crate::{
     action::{
         caching::{self, CacheDecision},
-        header_rules, proxy, respond,
+        decision, header_rules, proxy, respond,
         routed::RoutedRequest,
         token_exchange, usage,
     },
@@ -40,12 +42,17 @@ pub(crate) async fn handle(
     parts: &mut Parts,
     body: ClientBody,
 ) -> Response<ResponseBody> {
+    let mut incoming = Some(body);
+    if context.connection.is_for_decisions
+        && let Err(rejection) = question::read(&mut context, parts, &mut incoming).await
+    {
+        return question::refuse(context, parts, incoming, rejection);
+    }
     if !context.record.has_lease {
         let RequestContext { connection, facts, record, .. } = &mut *context;
         // Boxed so that the future stays small.
         Box::pin(isolation::wait_for_lease(&connection.worker, facts, record, &parts.headers)).await;
     }
-    let mut incoming = Some(body);
     let mut response = match pass(&mut context, parts, &mut incoming).await {
         Ok(response) => {
             context.record.settle_quotas(&context.connection.worker, None);
@@ -53,9 +60,12 @@ pub(crate) async fn handle(
         }
         Err(rejection) => {
             context.record.settle_quotas(&context.connection.worker, Some(rejection.problem));
-            response::of_rejection(&mut context, parts, rejection)
+            mcp::of_rejection(&mut context, parts, rejection)
         }
     };
+    if matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+        mcp::challenge(&context, &mut response);
+    }
     if let Some(rest) = incoming.filter(|_| context.stream.is_none()) {
         context.leaves_unread = !unread::discard(rest, &parts.headers, &context.connection.worker.deadlines).await;
     }
@@ -72,19 +82,29 @@ async fn pass(
     let connection = Arc::clone(&context.connection);
     let worker = &*connection.worker;
 
-    // Screen and authorize. After a wait for the credential, both run again with the view that is current by then.
+    // Screen and authorize. After a wait for the credential or for an MCP message, both run again with the view that is
+    // current by then.
     let mut checks = 0;
     let mut snapshot;
     let arrived_uri;
     let (target, mut routed) = loop {
         snapshot = Arc::clone(&context.record.snapshot);
-        let is_first = checks == 0 && context.facts.exchange.is_none();
+        let is_first = checks == 0 && context.facts.exchange.is_none() && context.facts.mcp.is_none();
         let target = match screen::screen(context, parts, is_first)? {
             Screened::Answered(response) => return Ok(*response),
             Screened::Target(target) => target,
         };
+        if snapshot.plan.compiled.table.has_mcp()
+            && let Some(response) = mcp::metadata(context, &target)
+        {
+            return Ok(response);
+        }
         let pending = match authorize(worker, &context.facts, &mut context.record, &snapshot, &target, &parts.headers) {
             Ok(access) if arrival::has_work(&access, &snapshot.plan.compiled, &target) => {
+                if access.route.mcp().is_some() && context.facts.mcp.is_none() {
+                    Box::pin(mcp::read(context, access, parts, incoming)).await?;
+                    continue;
+                }
                 arrived_uri = Box::new(parts.uri.clone());
                 let target = target.detached(&arrived_uri);
                 let routed = arrival::route(context, access, &snapshot.plan.compiled, &target, parts)?;
@@ -134,6 +154,7 @@ async fn pass(
     let Some(pool) = routed.pool else {
         let exchanged = token_exchange::answer(context, routed.access.route, routed.access.identity.as_ref());
         return exchanged
+            .or_else(|| decision::answer(context, &routed, &parts.headers))
             .or_else(|| usage::answer(context, &routed.access, &parts.headers))
             .unwrap_or_else(|| respond::answer(routed.access.route, &target, &parts.uri))
             .map(response::of_route);
@@ -215,7 +236,8 @@ async fn fetch(
     // These are now the headers sent to the upstream, and may contain its credential.
     parts.headers.clear();
     if let Ok(answer) = &mut answered {
-        if !wants_websocket && response::may_pass(context, routed, answer) {
+        // The challenge of an MCP server is replaced, so its headers must be read.
+        if !wants_websocket && context.facts.mcp.is_none() && response::may_pass(context, routed, answer) {
             return Ok(response::passed(context, routed, answer));
         }
         answer.read_fields();

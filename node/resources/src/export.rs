@@ -308,6 +308,7 @@ mod tests {
                 ],
                 methods: if bits[0] { vec!["GET".parse().unwrap(), "M-SEARCH".parse().unwrap()] } else { Vec::new() },
                 conditions: None,
+                mcp: None,
                 paths_may_hold: if bits[1] {
                     Ambiguities::ENCODED_SLASH | Ambiguities::EMPTY_SEGMENT
                 } else {

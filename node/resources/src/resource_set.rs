@@ -8,6 +8,7 @@ mod idle_guards;
 mod in_flight;
 mod index;
 mod limit;
+mod mcp;
 mod offline;
 mod overlaps;
 mod policy_text;

@@ -17,6 +17,7 @@ pub(crate) mod forward_auth;
 mod guards;
 pub(crate) mod headers;
 pub(crate) mod mask;
+pub mod mcp;
 pub(crate) mod mirror;
 pub(crate) mod priority;
 mod references;
@@ -93,6 +94,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
         .or("any"),
         FieldSpec::new("match", Is::Table(&conditions::MATCH), "Further conditions that a request must meet.")
             .since(Feature::Conditions),
+        mcp::FIELD,
         FieldSpec::new(
             "allow_in_path",
             Is::List(&Is::Choice(&["encoded-slash", "semicolon", "empty-segment"])),
@@ -104,7 +106,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             "upstream",
             Is::Name,
             "The upstream to forward requests to. A route has exactly one of `upstream`, `split`, `respond`, \
-         `redirect`, `exchange`, `key_set` and `usage`.",
+         `redirect`, `exchange`, `key_set`, `usage` and `decide_only`.",
         ),
         FieldSpec::new(
             "split",
@@ -131,6 +133,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
         FieldSpec::new("key_set", Is::Name, "Publishes the cluster's public keys for this issuer."),
         FieldSpec::new("usage", Is::List(&Is::Name), "Responds with the caller's own use of these limits, as JSON.")
             .since(Feature::Plans),
+        destination::decide_only::FIELD,
         FieldSpec::new("mirror", Is::Table(&mirror::MIRROR), "A second upstream that gets copies of requests.")
             .upstream_only(),
         FieldSpec::new(
@@ -239,6 +242,9 @@ pub struct Route {
     /// The further conditions that a request must meet.
     #[serde(rename = "match", skip_serializing_if = "Option::is_none")]
     pub conditions: Option<conditions::RouteConditions>,
+    /// The part of an MCP server that the route serves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mcp: Option<Box<mcp::McpRoute>>,
     /// The path ambiguities that are permitted, although upstreams interpret them in different ways.
     #[serde(skip_serializing_if = "Ambiguities::is_empty")]
     pub paths_may_hold: Ambiguities,
@@ -394,6 +400,7 @@ impl DocumentReader<'_> {
         let route = Route {
             conditions: self
                 .field(&fields, path, "match", |reader, node, path| reader.conditions(node, path, places.1)),
+            mcp: self.field(&fields, path, "mcp", Self::mcp),
             hosts: hosts.unwrap_or_default(),
             paths: paths.unwrap_or_default(),
             methods: methods.unwrap_or_default(),
@@ -436,6 +443,8 @@ impl DocumentReader<'_> {
             destination: destination?,
         };
         self.check_callers(&route, &fields, node, path);
+        self.check_decide_only(&route, &fields, node, path);
+        self.check_mcp(&route, &fields, node, path);
         self.check_header_parameters(&route, node, path);
         self.check_cost(&route, fields.get("cost").unwrap_or(node), path);
         if route.limit_messages && (route.charged_limits().next().is_none() || !route.cost.told().is_empty()) {
@@ -448,7 +457,7 @@ impl DocumentReader<'_> {
         }
         let is_checked = |validate: &RequestValidation| matches!(validate.description, RequestDescription::Body(_));
         if let Some(most) = route.body_bytes_max.filter(|most| *most > CHECKED_BYTES_MAX)
-            && (route.firewall.is_some() || route.validate.as_ref().is_some_and(is_checked))
+            && (route.firewall.is_some() || route.mcp.is_some() || route.validate.as_ref().is_some_and(is_checked))
         {
             let message =
                 format!("a checked body is buffered in full: {most} bytes exceed the maximum of {CHECKED_BYTES_MAX}");

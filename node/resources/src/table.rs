@@ -12,6 +12,7 @@
 //! The table is persistent: a clone shares all of it, and adding or removing a route copies only the way to its paths.
 
 mod conflicts;
+mod mcp;
 mod text_map;
 mod tree;
 
@@ -29,6 +30,8 @@ use std::{
 };
 use text_map::TextMap;
 use tree::PatternTree;
+
+pub(crate) use mcp::PathRoutes;
 
 /// Maximum routes with conditions on one host and path. A request may be tested against each of them.
 pub(crate) const CONDITIONAL_ROUTES_MAX: usize = 256;
@@ -51,6 +54,8 @@ pub struct RouteTable {
     header_readers: usize,
     /// The number of routes that have a condition on the caller.
     caller_readers: usize,
+    /// The number of routes that have `mcp`.
+    mcp_routes: usize,
 }
 
 type HostTable = PatternTree<Arc<MethodTable>>;
@@ -60,6 +65,8 @@ type HostTable = PatternTree<Arc<MethodTable>>;
 struct MethodTable {
     /// In the order in which they are tried.
     choices: Vec<RouteCandidate>,
+    /// The groups of MCP tools, in the same order: see `table/mcp.rs`.
+    groups: Vec<RouteCandidate>,
 }
 
 #[derive(Clone, Debug)]
@@ -129,6 +136,7 @@ impl RouteTable {
     pub(crate) fn insert(&mut self, index: usize, order: Option<(bool, &Name)>, route: &Route) {
         self.header_readers += usize::from(reads_headers(route));
         self.caller_readers += usize::from(reads_caller(route));
+        self.mcp_routes += usize::from(route.mcp.is_some());
         let methods: Arc<[Method]> = route.methods.as_slice().into();
         for (place, path) in route.paths.iter().enumerate() {
             let conditional =
@@ -141,7 +149,7 @@ impl RouteTable {
                 conditional: route.conditions.clone().map(conditional),
             };
             self.edit(&route.hosts, path.shape(), &mut |slot| {
-                Arc::make_mut(slot.get_or_insert_default()).insert(choice.clone());
+                Arc::make_mut(slot.get_or_insert_default()).insert(choice.clone(), !route.tools().is_empty());
             });
         }
     }
@@ -150,10 +158,14 @@ impl RouteTable {
     pub(crate) fn remove(&mut self, index: usize, route: &Route) {
         self.header_readers = self.header_readers.saturating_sub(usize::from(reads_headers(route)));
         self.caller_readers = self.caller_readers.saturating_sub(usize::from(reads_caller(route)));
+        self.mcp_routes = self.mcp_routes.saturating_sub(usize::from(route.mcp.is_some()));
         for path in &route.paths {
             self.edit(&route.hosts, path.shape(), &mut |slot| {
-                slot.iter_mut().for_each(|slot| Arc::make_mut(slot).choices.retain(|choice| choice.route != index));
-                slot.take_if(|slot| slot.choices.is_empty());
+                if let Some(MethodTable { choices, groups }) = slot.as_mut().map(Arc::make_mut) {
+                    choices.retain(|choice| choice.route != index);
+                    groups.retain(|group| group.route != index);
+                }
+                slot.take_if(|slot| slot.choices.is_empty() && slot.groups.is_empty());
             });
         }
     }
@@ -180,7 +192,7 @@ impl RouteTable {
                 // No literal equals `*.domain` or `{p}`, so patterns match only themselves and less specific ones.
                 self.search(&host, path.shape(), |slot| {
                     if seen.0.insert(std::ptr::from_ref(slot).addr()) {
-                        found.extend(slot.choices.iter().map(|choice| choice.route));
+                        found.extend(slot.choices.iter().chain(&slot.groups).map(|choice| choice.route));
                     }
                     None::<()>
                 });
@@ -237,7 +249,11 @@ impl RouteTable {
     /// Visits the routes with conditions that a lookup of a host and path can try.
     pub(crate) fn each_conditional<'t>(&'t self, host: &str, path: &str, visit: &mut dyn FnMut(&'t ConditionalPath)) {
         self.search(host, path, |slot| {
-            slot.choices.iter().filter_map(|choice| choice.conditional.as_deref()).for_each(&mut *visit);
+            slot.choices
+                .iter()
+                .chain(&slot.groups)
+                .filter_map(|choice| choice.conditional.as_deref())
+                .for_each(&mut *visit);
             // A route without conditions ends every lookup.
             slot.choices.last().filter(|last| last.conditional.is_none())
         });
@@ -309,11 +325,12 @@ impl MethodTable {
     }
 
     /// A route that loses an overlap is kept too: it serves its requests again once the winner is removed.
-    fn insert(&mut self, choice: RouteCandidate) {
-        let place = self.choices.partition_point(|there| there.precedence() <= choice.precedence());
+    fn insert(&mut self, choice: RouteCandidate, is_group: bool) {
+        let list = if is_group { &mut self.groups } else { &mut self.choices };
+        let place = list.partition_point(|there| there.precedence() <= choice.precedence());
         // Most paths have one route.
-        self.choices.reserve_exact(usize::from(self.choices.is_empty()));
-        self.choices.insert(place, choice);
+        list.reserve_exact(usize::from(list.is_empty()));
+        list.insert(place, choice);
     }
 }
 
@@ -348,6 +365,7 @@ mod tests {
             paths_may_hold: Default::default(),
             methods: methods.iter().map(|method| method.parse().unwrap()).collect(),
             conditions: None,
+            mcp: None,
             destination: Destination::Upstream(Name::new("u").unwrap()),
             split_by: None,
             mirror: None,

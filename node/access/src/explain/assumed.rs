@@ -41,6 +41,8 @@ pub struct AssumedRequest {
     pub client: Option<IpAddr>,
     /// Headers for the conditions of routes, each as `Name: value`.
     pub headers: Vec<String>,
+    /// The MCP tool that the request calls.
+    pub tool: Option<String>,
 }
 
 /// Explains many requests against the same state, which is compiled once.
@@ -65,7 +67,7 @@ impl Explainer {
     }
 
     fn explained(&self, request: &AssumedRequest) -> Result<Explanation, String> {
-        let AssumedRequest { caller, method, url, client, headers } = request;
+        let AssumedRequest { caller, method, url, client, headers, tool } = request;
         let mut view = self.view.clone();
         let mut certificate = None;
         let mut credentials = Vec::new();
@@ -97,7 +99,7 @@ impl Explainer {
         let explain = |credentials: &[Presented<'_>]| {
             let credential = Presented::Several(credentials);
             let request = HypotheticalRequest { credential, certificate, method, url, client: *client };
-            explained(&self.compiled, &view, tokens.as_ref(), self.now, &request, headers)
+            explained(&self.compiled, &view, tokens.as_ref(), self.now, &request, headers, tool.as_deref())
         };
         let explanation = explain(&credentials)?;
         if caller.token.is_none() && explanation.stage == Stage::Identify.name() {
@@ -201,8 +203,14 @@ policies:
             (none(), "GET", "/open", "127.0.0.1", true, "the route is open"),
         ] {
             let client = Some(client.parse().unwrap());
-            let request =
-                AssumedRequest { caller, method: method.to_owned(), url: url.to_owned(), client, headers: Vec::new() };
+            let request = AssumedRequest {
+                caller,
+                method: method.to_owned(),
+                url: url.to_owned(),
+                client,
+                headers: Vec::new(),
+                tool: None,
+            };
             let explained = explainer.explain(&request);
             assert_eq!(explained.allowed, allowed, "{request:?}: {explained:?}");
             assert!(explained.reason.starts_with(reason), "{request:?}: {explained:?}");

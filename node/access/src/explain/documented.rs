@@ -33,6 +33,7 @@ fn request(case: &Value) -> AssumedRequest {
         method: text("method").unwrap_or_else(|| "GET".to_owned()),
         url: text("url").unwrap(),
         headers: Vec::new(),
+        tool: text("tool"),
         client: text("ip").map(|address| address.parse().unwrap()),
     }
 }

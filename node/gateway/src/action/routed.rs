@@ -118,7 +118,7 @@ impl<'s> RoutedRequest<'s> {
                 Some(by) => {
                     hash(by.per(), &routed.access.traits(&context.facts, &context.record, &parts.headers), worker)
                 }
-                None => worker.random.next(),
+                None => context.facts.mcp_session().unwrap_or_else(|| worker.random.next()),
             };
             let pool = state.pool(&snapshot.view.registry, choice).ok_or(UNREADABLE)?;
             routed.pool = Some(pool);
@@ -183,9 +183,14 @@ impl<'s> RoutedRequest<'s> {
         }
     }
 
-    /// The hash that sends related requests to the same target, or 0 if the upstream does not balance by hash.
+    /// The hash that sends related requests to the same target, or 0 if any target will do.
     pub(crate) fn affinity(&self, context: &RequestContext, pool: &UpstreamPool, headers: &HeaderMap) -> u64 {
-        let Balance::Hash(per) = &pool.upstream().balance else { return 0 };
+        let session = context.facts.mcp_session();
+        let Balance::Hash(per) = &pool.upstream().balance else { return session.unwrap_or(0) };
+        // The request that begins a session does not have its id yet.
+        if let Some(session) = session.filter(|_| matches!(per, Per::Header(name) if name == "mcp-session-id")) {
+            return session;
+        }
         hash(
             std::slice::from_ref(per),
             &self.access.traits(&context.facts, &context.record, headers),

@@ -1,9 +1,12 @@
 //! What admission knows about a request. Nothing here refers to the connection on which the request arrived.
 
 use crate::forward::headers::Trace;
-use access::{AccessRequest, ClientCertificate, ExchangeOptions, FieldsSeen, Presented, target::RequestTarget};
+use access::{
+    AccessRequest, ClientCertificate, ExchangeOptions, FieldsSeen, Presented, mcp::McpMessage, target::RequestTarget,
+};
 use connections::client_network::client_network;
 use http::{HeaderMap, HeaderValue, Method, Uri};
+use resources::route::mcp::McpRoute;
 use smallvec::SmallVec;
 use std::{net::IpAddr, sync::Arc};
 
@@ -27,6 +30,10 @@ pub(crate) struct AdmissionFacts {
     pub(crate) canonical: Option<Box<str>>,
     /// The options that the client requested in a token exchange.
     pub(crate) exchange: Option<Box<ExchangeOptions>>,
+    /// The message to an MCP server, once it has been read.
+    pub(crate) mcp: Option<Box<McpFacts>>,
+    /// How a proxy or an application asked about this request. `None` unless it came to the decisions listener.
+    pub(crate) asked: Option<super::asked::DecisionQuestion>,
     /// `http` or `https`.
     pub(crate) scheme: &'static str,
     /// The client's certificate, if it presented one.
@@ -41,7 +48,24 @@ pub(crate) struct AdmissionFacts {
     pub(crate) connection_id: u64,
 }
 
+/// What the body of a request to an MCP server has told.
+pub(crate) struct McpFacts {
+    pub(crate) message: McpMessage,
+    /// The message's id, for an error response.
+    pub(crate) id: serde_json::Value,
+    /// If the message begins or continues a session, the hash that keeps it on one target. Never 0.
+    pub(crate) session: Option<u64>,
+    /// The settings of the server's base route.
+    pub(crate) base: McpRoute,
+}
+
 impl AdmissionFacts {
+    /// See [`McpFacts::session`].
+    #[inline]
+    pub(crate) fn mcp_session(&self) -> Option<u64> {
+        self.mcp.as_ref()?.session
+    }
+
     /// The path for the log. The query is omitted because it may contain anything.
     pub(crate) fn path(&self) -> &str {
         self.canonical.as_deref().unwrap_or_else(|| self.uri.path())
@@ -73,6 +97,7 @@ impl AdmissionFacts {
             is_trusted: self.is_trusted,
             client: self.client,
             certificate: self.certificate.as_ref(),
+            mcp: self.mcp.as_ref().map(|facts| &facts.message),
         }
     }
 }

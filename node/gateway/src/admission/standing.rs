@@ -149,7 +149,8 @@ impl<'r> Recheck<'r> {
         }
         suspension::check_client(worker, facts, &again, &target, waiting.headers)?;
         let request = facts.access_request(&target, waiting.headers).of_caller(identity.as_ref());
-        let route = target::find(compiled, &request).ok().and_then(|index| compiled.routes.get(index));
+        let index = target::find(compiled, &request).and_then(|found| request.serving_route(compiled, found));
+        let route = index.ok().and_then(|index| compiled.routes.get(index));
         if route.is_some_and(|route| !can_stand_for(route, waiting.access.route, identity.as_ref())) {
             return Err(OUTDATED.into());
         }
@@ -207,6 +208,7 @@ fn can_stand_for(current: &CompiledRoute, first: &CompiledRoute, identity: Optio
         let still_forwards = !matches!(current.upstream, Ok(None));
         (has_same_destination || (is_as_strict && still_forwards))
             && current.cuts_on_revoke <= first.cuts_on_revoke
+            && current.mcp().is_some() <= first.mcp().is_some()
             && current.forward_auth().is_none_or(|service| first.forward_auth() == Some(service))
     } else {
         has_same_destination && first.has_guards_of(current)

@@ -261,11 +261,11 @@ impl UpstreamPool {
     fn next(&self, state: &PoolState, affinity: u64, passed: TargetSet) -> Option<usize> {
         let upstream = self.upstream();
         let rank = |index: usize, target: &PooledTarget| match &upstream.balance {
-            Balance::Hash(_) => {
+            Balance::LeastBusy | Balance::RoundRobin if affinity == 0 => target.turn,
+            _ => {
                 let of = upstream.targets.get(index);
                 u64::MAX - of.map_or(0, |of| balance::suits(affinity, &of.text, of.weight))
             }
-            Balance::LeastBusy | Balance::RoundRobin => target.turn,
         };
         let left = state.targets.iter().enumerate().filter(|(index, _)| !passed.holds(*index));
         left.min_by_key(|(index, target)| (self.class(*index), rank(*index, target))).map(|(index, _)| index)

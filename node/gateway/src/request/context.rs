@@ -90,6 +90,8 @@ impl RequestContext {
                 uri,
                 canonical: None,
                 exchange: None,
+                mcp: None,
+                asked: None,
                 scheme: connection.scheme(),
                 certificate: connection.tls.as_ref().and_then(|tls| tls.client.clone()),
                 is_trusted: connection.is_trusted,

@@ -4,7 +4,7 @@ use crate::{
     request::context::RequestContext,
     state::{log::Lines, meter::decision},
 };
-use access::{Stage, credential};
+use access::{Stage, credential, mcp::McpMessage};
 use percent_encoding::percent_decode_str;
 use std::{borrow::Cow, io::Write};
 
@@ -41,6 +41,9 @@ pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     } else {
         let _ = write!(line, r#","client":"{}""#, context.facts.client);
     }
+    if connection.is_for_decisions {
+        word(line, r#","asked_by":"#, connection.peer_header.to_str().ok());
+    }
     if let Some(client) = context.connection.tls.as_ref().and_then(|tls| tls.client.as_deref()) {
         text(line, r#","client_certificate":"#, &client.subject);
         word(line, r#","client_certificate_sha256":"#, Some(&hex::encode(client.sha256)));
@@ -59,6 +62,9 @@ pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     let path = scrubbed_path(context);
     let cut = (0..=PATH_BYTES_MAX.min(path.len())).rev().find(|end| path.is_char_boundary(*end)).unwrap_or(0);
     text(line, r#","path":"#, path.get(..cut).unwrap_or_default());
+    if let Some(facts) = &context.facts.mcp {
+        mcp_message(line, context, &facts.message);
+    }
     count(line, r#","status":"#, u64::from(context.record.status));
     word(line, r#","decision":"#, Some(decision(context.record.is_admitted())));
     word(line, r#","stage":"#, Some(context.record.stage.name()));
@@ -141,6 +147,16 @@ fn redacted<'p>(context: &RequestContext, whole: &'p str) -> Cow<'p, str> {
     let decoded = path.contains('%').then(|| percent_decode_str(&path).decode_utf8_lossy().into_owned());
     let masked = decoded.and_then(|decoded| masks.logged(&decoded)).or_else(|| masks.logged(&path));
     masked.map_or(path, Cow::Owned)
+}
+
+/// Appends the method and the tool of an MCP message. The client chooses both, so they are scrubbed like the path.
+#[inline(never)]
+fn mcp_message(line: &mut Vec<u8>, context: &RequestContext, message: &McpMessage) {
+    for (before, name) in [(r#","mcp_method":"#, &message.method), (r#","mcp_tool":"#, &message.tool)] {
+        if let Some(name) = name {
+            text(line, before, &redacted(context, name));
+        }
+    }
 }
 
 /// Appends the limit that rejected the request or came closest, and the shadow limits that would have rejected it.

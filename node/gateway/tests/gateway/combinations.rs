@@ -2,6 +2,7 @@
 //! picks the sets, and for each request the HTTP version and how the upstream frames and compresses its response.
 //! `QUORATE_SEED` selects another seed.
 
+mod decisions;
 mod options;
 
 use crate::{
@@ -21,7 +22,8 @@ use tokio::net::TcpStream;
 const LARGER_SETS: usize = 60;
 const DESTINATIONS: [&str; 7] = ["upstream", "split", "respond", "redirect", "exchange", "key_set", "usage"];
 /// The only reasons for which `apply` may refuse a combination.
-const CONFLICTS: [&str; 5] = [
+const CONFLICTS: [&str; 6] = [
+    "an MCP message is JSON in one request",
     "an exchange needs a credential in its form",
     "a metered cost needs an upstream",
     "this route has no upstream",
@@ -37,8 +39,9 @@ fn every_field_of_a_route_takes_part() {
     let listed = errors[0].to_string();
     let known: Vec<&str> = listed.split_once("expected one of: ").unwrap().1.split(", ").collect();
     assert!(known.len() > 30, "{listed}");
-    // The options use the older names of `allow_in_path` and `rollback`.
-    for field in known.into_iter().filter(|field| !["paths", "allow_in_path", "rollback"].contains(field)) {
+    // The options use the older names of `allow_in_path` and `rollback`. `decisions.rs` crosses them with `decide_only`.
+    let exempt = ["paths", "allow_in_path", "rollback", "decide_only"];
+    for field in known.into_iter().filter(|field| !exempt.contains(field)) {
         assert!(OPTIONS.iter().any(|option| option.fields[0].0 == field), "add `{field}` to combinations/options.rs");
     }
 }

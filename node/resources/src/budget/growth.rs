@@ -59,6 +59,8 @@ const DIMENSIONS: &[(&str, usize, &str)] = &[
     ("claims: match.claims", 16, "{routes: {j@: {paths: [/j@], upstream: u, authenticate: [token], match: {claims: {<<t#: a,>>}}}}}"),
     ("role: match.role", 200, "{routes: {o@: {paths: [/o@], upstream: u, match: {role: [<<t#,>>]}}}}"),
     ("plan: match.plan", 200, "{routes: {n@: {paths: [/n@], upstream: u, match: {plan: [<<t#,>>]}}}}"),
+    ("tools: mcp.tools", 200, "{routes: {b@: {paths: [/b@], upstream: u, mcp: {}}, bt@: {paths: [/b@], upstream: u, mcp: {tools: [<<t#,>>]}}}}"),
+    ("scopes: mcp.scopes", 200, "{routes: {bs@: {paths: [/bs@], upstream: u, mcp: {resource: 'https://a.test/bs@', scopes: [<<s#,>>]}}}}"),
     ("route.hosts", 200, "hosts: [<<h#.test,>>]"),
     ("route.paths", 200, "paths: [<<'/r@/p#/{id}',>>]"),
     ("route.methods", 200, "methods: [<<M$,>>]"),

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     ResourceFile, ResourceKind,
     document::{Resource, Route, Upstream},
+    lost_requests::stored_route,
     table::SeenPaths,
 };
 use machine::{Name, Registry, resource::Kind};
@@ -31,13 +32,22 @@ impl ResourceSet {
         if may_fall_back(file, index) {
             return Self::of(registry);
         }
-        let mut selection =
-            DocumentSelection { index, keys: BTreeSet::new(), upstreams: BTreeMap::new(), seen: SeenPaths::default() };
+        let mut selection = DocumentSelection {
+            index,
+            keys: BTreeSet::new(),
+            upstreams: BTreeMap::new(),
+            seen: SeenPaths::default(),
+            has_mcp: false,
+        };
         for (kind, name, resource) in written {
             selection.add_written(kind, name, resource);
             if matches!(resource, Resource::Defaults(defaults) if in_flight::can_warn(defaults)) {
                 selection.add_routes_with_places(registry);
             }
+        }
+        // The routes of an MCP server need each other on all their hosts and paths.
+        if selection.has_mcp {
+            return Self::of(registry);
         }
         let mut keys = selection.keys;
         if !keys.is_empty() {
@@ -112,6 +122,8 @@ struct DocumentSelection<'i> {
     upstreams: BTreeMap<Name, Option<Resource>>,
     /// The hosts and paths whose routes are selected.
     seen: SeenPaths,
+    /// Whether the file can affect a route with `mcp`.
+    has_mcp: bool,
 }
 
 impl DocumentSelection<'_> {
@@ -120,11 +132,16 @@ impl DocumentSelection<'_> {
         self.keys.insert((kind, name.clone()));
         match resource {
             Resource::Route(route) => {
+                let replaced = || index.documents.get(&(kind, name.clone())).and_then(|it| stored_route(name, it));
+                self.has_mcp |= index.table.has_mcp() && replaced().is_some_and(|replaced| replaced.mcp.is_some());
                 self.add_references(route);
                 self.add_covering(route);
                 self.add_upstreams(route);
             }
             Resource::Upstream(upstream) => {
+                let mut relaying =
+                    index.users_of(kind, name).take_while(|_| upstream.forward_token && index.table.has_mcp());
+                self.has_mcp |= relaying.any(|route| route.source.1.mcp.is_some());
                 let is_read = supplied_headers::is_read(upstream) || idle_guards::changes_headers(upstream);
                 let users = index.users_of(kind, name).take_while(|_| is_read);
                 users.filter(|route| can_warn(upstream, &route.source.1)).for_each(|route| self.add_route(route));
@@ -183,6 +200,7 @@ impl DocumentSelection<'_> {
 
     /// Adds the documents whose contents the checks of a route read.
     fn add_references(&mut self, route: &Route) {
+        self.has_mcp |= route.mcp.is_some();
         let validates_responses = route.validate.as_ref().is_some_and(|validate| validate.responses.is_some());
         let is_read = |kind: Kind| kind == Kind::Limit || (kind == Kind::Api && validates_responses);
         self.keys.extend(references(route).filter(|(kind, _)| is_read(*kind)));

@@ -7,7 +7,8 @@ impl CompiledRoute {
     /// Whether this route applies every guard of `other`, apart from authentication and policies.
     #[must_use]
     pub fn has_guards_of(&self, other: &Self) -> bool {
-        let forwards = |route: &Self| !matches!(route.upstream, Ok(None));
+        let forwards =
+            |route: &Self| !matches!(route.upstream, Ok(None)) || (route.decides_only() && self.decides_only());
         if (self.index == other.index && self.source.1 == other.source.1) || !forwards(self) {
             return true;
         }
@@ -23,6 +24,7 @@ impl CompiledRoute {
             cost,
             limit_messages,
             cache,
+            mcp,
             // Compared below in their compiled form, which includes the defaults.
             destination: _,
             when_isolated: _,
@@ -62,6 +64,8 @@ impl CompiledRoute {
         let may_lack_caller = self.authenticate.may_lack_caller() && other.authenticate.may_lack_caller();
         // A fixed response is a usual way to block a path.
         forwards(other)
+            // The message, which this route may not even read, selects among the routes of an MCP server.
+            && mcp.is_none()
             && changes(&own.headers.request, &headers.request)
             && changes(&own.headers.response, &headers.response)
             && changes(&own.headers.always, &headers.always)

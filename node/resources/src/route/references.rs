@@ -42,6 +42,7 @@ impl Route {
             paths: _,
             methods: _,
             conditions: _,
+            mcp: _,
             paths_may_hold: _,
             split_by: _,
             rewrite: _,

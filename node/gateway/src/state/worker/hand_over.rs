@@ -95,7 +95,9 @@ impl RoutingPlan {
                 .as_ref()
                 .and_then(|(upstream, percent)| Some(Arc::new(Mirror::new(route, pool(&upstream.name)?, *percent)))),
             auth_service: AuthService::of(route, service.into_iter()),
-            changes_on_arrival: route.keeps_request_id() || route.authenticate.places().next().is_some(),
+            changes_on_arrival: route.keeps_request_id()
+                || route.mcp().is_some()
+                || route.authenticate.places().next().is_some(),
             caller_headers: CallerHeaders::of(route),
             meter: RouteMeter::new(route.name.as_str(), worker),
             cache_meter: route.cache.as_ref().map(|_| CacheMeter::new(route.name.as_str())),

@@ -57,6 +57,11 @@ pub const OPTIONS: &[RouteOption] = &[
         GuardProbe { header: ("x-skip", "1"), holds: |r| r.status == 404, ..GET },
         GuardProbe { holds: |r| r.headers.get_all("vary").iter().any(|names| names == "x-skip"), ..GET },
     ]),
+    option(&[("mcp", "{}")], &[
+        GuardProbe { body: r#"{"id":"1","Method":"tools/call"}"#, holds: |r| r.status == 400, ..POST },
+        GuardProbe { body: r#"{"id":"1","method":"tools/call","params":{"name":"a"}}"#, holds: |r| r.status == 403, ..POST },
+        GuardProbe { header: ("origin", "https://b.test"), holds: |r| r.status == 403, ..GET },
+    ]),
     option(&[("paths_may_hold", "[semicolon]")], &[GuardProbe { target: "x;v=1", holds: |r| r.status != 400, ..GET }]),
     option(&[UPSTREAM], &[]),
     option(&[SPLIT], &[]),

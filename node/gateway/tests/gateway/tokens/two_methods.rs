@@ -117,6 +117,7 @@ async fn policies_and_their_tests_see_the_consumer_and_the_claims() {
             url: "/r".into(),
             client: None,
             headers: Vec::new(),
+            tool: None,
         });
         assert_eq!(explained.allowed, status == 200, "{explained:?}");
     }

@@ -1,0 +1,163 @@
+//! Decides a request to an MCP server. The base route decides every request, and a tool call must then also be permitted
+//! on the route of its tool. The gateway reads the body, between a decision without the message and one with it.
+
+use crate::{
+    decide::{Access, AccessRequest, Denied, Rules, Stage, decide_on},
+    identify::{Identity, Presented, Unidentified, is_caller_of},
+    problem::{ProblemType, Rejection},
+    target,
+};
+use http::header;
+use machine::Wall;
+use parking_lot::Mutex;
+use reasons::Reason;
+use resources::{
+    compile::{Compiled, CompiledRoute},
+    route::{conditions::ConditionOutcome, mcp::OTHER_TOOLS},
+    table::RouteMatch,
+};
+
+/// The method that calls a tool.
+pub const TOOL_CALL: &str = "tools/call";
+/// The methods that return the result of an earlier tool call.
+const TASK_RESULTS: [&str; 2] = ["tasks/get", "tasks/result"];
+
+/// The parts of a JSON-RPC message that select its route.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct McpMessage {
+    /// `None` for a response, and for a request without a body.
+    pub method: Option<String>,
+    /// Set exactly if the method is [`TOOL_CALL`].
+    pub tool: Option<String>,
+}
+
+impl McpMessage {
+    /// The call of a tool.
+    #[must_use]
+    pub fn calling(tool: &str) -> Self {
+        Self { method: Some(TOOL_CALL.to_owned()), tool: Some(tool.to_owned()) }
+    }
+}
+
+/// Whether a lenient server could take one name for the other. Go's JSON readers ignore letter case by Unicode's rules,
+/// and some also `_` and `-`. C ends a string at NUL.
+#[must_use]
+pub fn is_read_alike(one: &str, other: &str) -> bool {
+    fn folded(name: &str) -> impl Iterator<Item = char> {
+        let is_kept = |letter: &char| !letter.is_whitespace() && !matches!(letter, '_' | '-' | '\u{feff}');
+        let letters = name.chars().take_while(|letter| *letter != '\0').filter(is_kept);
+        // Only the first character of a mapping counts: the dot that `İ` leaves behind must not tell it from `i`.
+        letters.filter_map(|letter| letter.to_uppercase().next()?.to_lowercase().next())
+    }
+    folded(one).eq(folded(other))
+}
+
+impl AccessRequest<'_> {
+    /// The route that serves this request, if the lookup has found the route `found`. They differ for a tool call.
+    ///
+    /// # Errors
+    /// If no route serves the tool.
+    pub fn serving_route(&self, compiled: &Compiled, found: usize) -> Result<usize, Rejection> {
+        let mcp_of = |index: usize| compiled.routes.get(index).and_then(|route| route.mcp());
+        let Some(tool) = self.mcp.and_then(|message| message.tool.as_deref()).filter(|_| mcp_of(found).is_some())
+        else {
+            return Ok(found);
+        };
+        let groups = || compiled.table.tool_groups(&self.target.host, &self.target.path, found);
+        let lists = |index: usize, tool: &str| mcp_of(index).is_some_and(|mcp| mcp.lists(tool));
+        // Neither a failed condition nor another spelling may move a listed tool to the group of all others.
+        let mut listed = groups().filter_map(|(index, _)| mcp_of(index)).flat_map(|mcp| &mcp.tools);
+        let wanted = if listed.any(|listed| is_read_alike(listed, tool)) { tool } else { OTHER_TOOLS };
+        let inputs = self.inputs();
+        for (index, conditional) in groups().filter(|(index, _)| lists(*index, wanted)) {
+            match conditional.map(|tried| self.check(compiled, tried, &self.target.path, &inputs)) {
+                None | Some(ConditionOutcome::Met) => return Ok(index),
+                Some(ConditionOutcome::Unmet(_)) => {}
+                Some(ConditionOutcome::Ambiguous(condition)) => {
+                    return target::route_of(RouteMatch::Ambiguous(condition), self.target, Some(&inputs));
+                }
+            }
+        }
+        Err(Rejection::new(ProblemType::Forbidden, Reason::McpToolNotListed).telling("no route serves this tool"))
+    }
+}
+
+/// Decides a request whose lookup has found the base route `base`.
+#[inline(never)]
+pub(crate) fn decide<'s>(
+    rules: &Rules<'s>,
+    request: &AccessRequest<'_>,
+    now: &dyn Fn() -> Wall,
+    base: &'s CompiledRoute,
+    unidentified: Option<Unidentified>,
+) -> Result<Access<'s>, Box<Denied>> {
+    let compiled = rules.compiled;
+    if !allows_origin(base, request) {
+        return Err(denied(base, None, FOREIGN_ORIGIN));
+    }
+    let is_call = request.mcp.is_some_and(|message| message.tool.is_some());
+    // A proof of possession is valid once, so only the last decision about a request uses it up.
+    let unused = Mutex::default();
+    let on_trial = Rules { proofs: rules.proofs.map(|_| &unused), ..*rules };
+    let of_base = if request.mcp.is_none() || is_call { on_trial } else { *rules };
+    let caller = match request.presented {
+        // A call that is decided again has only the caller of its own route, which may authenticate in another way.
+        Presented::Proven(caller) if is_call && !is_caller_of(base, Some(caller)) => Some(caller.clone()),
+        Presented::Nothing if is_call && !is_caller_of(base, None) => None,
+        _ => {
+            let decided = decide_on(&of_base, request, now, (base, base.index), unidentified);
+            let access = decided.map_err(|denied| naming_scopes(base, denied))?;
+            if !is_call {
+                if escapes_masks(compiled, request, base) {
+                    return Err(denied(base, access.identity, MASKED_RESULT));
+                }
+                return Ok(access);
+            }
+            access.identity
+        }
+    };
+    let group = match request.of_caller(caller.as_ref()).serving_route(compiled, base.index) {
+        Ok(index) => compiled.routes.get(index).map_or(base, |group| &**group),
+        Err(rejection) => return Err(denied(base, caller, rejection)),
+    };
+    if group.cors.is_some() && !allows_origin(group, request) {
+        return Err(denied(group, caller, FOREIGN_ORIGIN));
+    }
+    decide_on(rules, request, now, (group, base.index), None).map_err(|denied| naming_scopes(base, denied))
+}
+
+const FOREIGN_ORIGIN: Rejection = Rejection::new(ProblemType::Forbidden, Reason::McpOrigin);
+const MASKED_RESULT: Rejection = Rejection::new(ProblemType::Forbidden, Reason::McpMaskedResult);
+
+/// The gateway's own origin is no exception: after DNS rebinding, a foreign page has it.
+fn allows_origin(route: &CompiledRoute, request: &AccessRequest<'_>) -> bool {
+    let mut origins = request.headers.get_all(header::ORIGIN).iter();
+    origins.all(|origin| route.cors.as_ref().is_some_and(|cors| cors.allows(origin)))
+}
+
+/// Whether the request could fetch a tool's result through the base route, which lacks one of that tool's masks.
+fn escapes_masks(compiled: &Compiled, request: &AccessRequest<'_>, base: &CompiledRoute) -> bool {
+    let method = request.mcp.and_then(|message| message.method.as_deref()).unwrap_or_default();
+    let fetches_result = TASK_RESULTS.iter().any(|known| is_read_alike(known, method))
+        || request.headers.keys().any(|name| is_read_alike("last-event-id", name.as_str()));
+    let groups = compiled.table.tool_groups(&request.target.host, &request.target.path, base.index);
+    let mut masks = groups.filter_map(|(index, _)| compiled.routes.get(index)).flat_map(|group| group.mask_settings());
+    fetches_result && masks.any(|mask| !base.mask_settings().contains(mask))
+}
+
+/// Tells a client whose token lacks one of the published scopes that another login may help.
+fn naming_scopes(base: &CompiledRoute, mut denied: Box<Denied>) -> Box<Denied> {
+    let lacks_scope = |caller: &Identity| {
+        let (has, mut published) = (caller.scopes(), base.mcp().into_iter().flat_map(|mcp| &mcp.scopes));
+        caller.token().is_some() && published.any(|scope| !has.contains(&scope.as_str()))
+    };
+    if denied.rejection.reason == Reason::NotPermitted && denied.identity.as_ref().is_some_and(lacks_scope) {
+        denied.rejection = denied.rejection.lacking_scope();
+    }
+    denied
+}
+
+fn denied(route: &CompiledRoute, identity: Option<Identity>, rejection: Rejection) -> Box<Denied> {
+    let (stage, route) = (Stage::Authorize, Some(route.index));
+    Box::new(Denied { stage, rejection, route, identity, token: None, pending: None, policy: None })
+}

@@ -1,0 +1,174 @@
+//! Reads the JSON-RPC message of an MCP request, and compares the headers that mirror it. The server reads the same
+//! bytes with another parser, so whatever two parsers could read differently is refused. Arguments are checked for
+//! their syntax, and never kept.
+
+#[cfg(test)]
+mod tests;
+
+use access::mcp::{McpMessage, TOOL_CALL, is_read_alike};
+use base64::{Engine, prelude::BASE64_STANDARD};
+use http::{HeaderMap, HeaderValue};
+use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::Value;
+use std::fmt;
+
+/// Maximum bytes of a method or of a tool's name, which is compared with every listed one.
+const NAME_BYTES_MAX: usize = 512;
+
+/// The members that must be spelled exactly, and appear at most once.
+const OF_MESSAGE: [&str; 4] = ["id", "method", "params", "jsonrpc"];
+const OF_PARAMS: [&str; 4] = ["name", "uri", "taskId", "arguments"];
+
+/// A message that every server reads in the same way.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct JsonRpcMessage {
+    pub(crate) message: McpMessage,
+    /// For an error response. Null unless it is a string or an integer.
+    pub(crate) id: Value,
+    /// The values that `Mcp-Name` may have.
+    names: Vec<String>,
+}
+
+impl JsonRpcMessage {
+    /// Reads the body of a POST.
+    ///
+    /// # Errors
+    /// The reason, for the client. It repeats nothing of the body.
+    pub(crate) fn read(body: &[u8]) -> Result<Self, &'static str> {
+        const NOT_AN_OBJECT: &str = "the body must be one JSON object in UTF-8, and no batch";
+        let mut reader = serde_json::Deserializer::from_str(str::from_utf8(body).map_err(|_| NOT_AN_OBJECT)?);
+        let read = MemberReader(Some(&OF_MESSAGE)).deserialize(&mut reader).and_then(|it| reader.end().map(|()| it));
+        let Ok(JsonMember::Object(members)) = read else {
+            return Err(match read {
+                Err(error) if error.is_data() => "a member is repeated, or spelled in another way than the protocol's",
+                _ => NOT_AN_OBJECT,
+            });
+        };
+        let [id, method, params, _] = *members;
+        let method = method.map(|it| it.into_name().ok_or("`method` must be a short string")).transpose()?;
+        let [name, uri, task, _] = match params {
+            Some(JsonMember::Object(members)) => *members,
+            _ => Default::default(),
+        };
+        let (mut tool, mut names) = (None, Vec::new());
+        match method.as_deref() {
+            Some(TOOL_CALL) => {
+                tool = Some(name.and_then(JsonMember::into_name).ok_or("`params.name` must be the name of a tool")?);
+                names.extend(tool.clone());
+            }
+            Some(other) if is_read_alike(other, TOOL_CALL) => return Err("the method must be spelled tools/call"),
+            Some("prompts/get") => names.extend(name.and_then(JsonMember::into_text)),
+            Some("resources/read") => names.extend(uri.and_then(JsonMember::into_text)),
+            _ => names.extend([name, uri, task].into_iter().flatten().filter_map(JsonMember::into_text)),
+        }
+        let id = match id {
+            Some(JsonMember::Text(text)) if text.len() <= NAME_BYTES_MAX => text.into(),
+            Some(JsonMember::Integer(number)) => number,
+            _ => Value::Null,
+        };
+        Ok(Self { message: McpMessage { method, tool }, id, names })
+    }
+
+    /// The header that is repeated or disagrees with the message, if there is one. Older clients send neither.
+    pub(crate) fn contradicting_header(&self, headers: &HeaderMap) -> Option<&'static str> {
+        let mirrored = [("Mcp-Method", self.message.method.as_slice()), ("Mcp-Name", self.names.as_slice())];
+        mirrored.into_iter().find_map(|(header, allowed)| {
+            let mut values = headers.get_all(header).iter();
+            let agrees = decoded(values.next()?).is_some_and(|value| allowed.contains(&value));
+            (!agrees || values.next().is_some()).then_some(header)
+        })
+    }
+}
+
+/// A value outside printable ASCII is sent as `=?base64?…?=`.
+fn decoded(value: &HeaderValue) -> Option<String> {
+    let text = value.to_str().ok()?;
+    match text.strip_prefix("=?base64?").and_then(|rest| rest.strip_suffix("?=")) {
+        Some(encoded) => String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok(),
+        None => Some(text.to_owned()),
+    }
+}
+
+/// As much of a JSON value as the message needs.
+enum JsonMember {
+    Text(String),
+    Integer(Value),
+    /// The members that its reader names, in that order.
+    Object(Box<[Option<JsonMember>; 4]>),
+    Other,
+}
+
+impl JsonMember {
+    fn into_text(self) -> Option<String> {
+        if let Self::Text(text) = self { Some(text) } else { None }
+    }
+
+    fn into_name(self) -> Option<String> {
+        self.into_text().filter(|text| (1..=NAME_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control))
+    }
+}
+
+/// Reads any value. Of an object it keeps these members, or skips all.
+struct MemberReader(Option<&'static [&'static str; 4]>);
+
+impl<'de> DeserializeSeed<'de> for MemberReader {
+    type Value = JsonMember;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<JsonMember, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for MemberReader {
+    type Value = JsonMember;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonMember, A::Error> {
+        let Some(names) = self.0 else { return IgnoredAny.visit_map(map).map(|_| JsonMember::Other) };
+        let mut members: [Option<JsonMember>; 4] = Default::default();
+        while let Some(key) = map.next_key::<String>()? {
+            // `taskId` is only compared with a header, and other methods may have a `task_id`.
+            let is_meant = |name: &str| if name == "taskId" { name == key } else { is_read_alike(name, &key) };
+            match names.iter().zip(&mut members).find(|(name, _)| is_meant(name)) {
+                Some((name, member @ None)) if *name == key => {
+                    *member = Some(map.next_value_seed(Self((key == "params").then_some(&OF_PARAMS)))?);
+                }
+                // A JavaScript server that copies the object would inherit the members of `__proto__`.
+                None if key != "__proto__" => map.next_value::<IgnoredAny>().map(drop)?,
+                _ => return Err(de::Error::custom("ambiguous member")),
+            }
+        }
+        Ok(JsonMember::Object(Box::new(members)))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<JsonMember, A::Error> {
+        IgnoredAny.visit_seq(items).map(|_| JsonMember::Other)
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<JsonMember, E> {
+        Ok(JsonMember::Text(text.to_owned()))
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<JsonMember, E> {
+        Ok(JsonMember::Integer(number.into()))
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<JsonMember, E> {
+        Ok(JsonMember::Integer(number.into()))
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<JsonMember, E> {
+        Ok(JsonMember::Other)
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<JsonMember, E> {
+        Ok(JsonMember::Other)
+    }
+
+    fn visit_unit<E>(self) -> Result<JsonMember, E> {
+        Ok(JsonMember::Other)
+    }
+}

@@ -1,0 +1,249 @@
+//! The stages of a request to an MCP server: reading its message, the server's OAuth metadata (RFC 9728), and the
+//! responses that its clients expect. `access::mcp` decides the request.
+
+use crate::{
+    admission::{authorize::AuthorizedRequest, facts::McpFacts},
+    client::client_body::ClientBody,
+    forward::affinity,
+    io::held::HeldBytes,
+    message::{mcp::JsonRpcMessage, media},
+    request::{
+        context::RequestContext,
+        response_body::ResponseBody,
+        tunnel,
+        upload::{read_whole, upload},
+    },
+};
+use access::{
+    Stage,
+    problem::{INSUFFICIENT_SCOPE, ProblemType, Rejection},
+    target::RequestTarget,
+};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
+use reasons::Reason;
+use resources::{
+    compile::{CHECKED_BYTES_MAX, CompiledRoute},
+    route::mcp::{METADATA_PATH, McpRoute},
+};
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+
+/// Maximum bytes of a message, unless the base route has `body_bytes_max`. The official servers accept as much.
+const MESSAGE_BYTES_DEFAULT: u64 = 4 * 1024 * 1024;
+/// The JSON-RPC error for headers that disagree with the body.
+const HEADER_MISMATCH: i32 = -32020;
+
+/// A body with its share of the node's budget, which is returned once the body has been sent.
+struct HeldMessage {
+    bytes: Bytes,
+    _held: HeldBytes,
+}
+
+impl AsRef<[u8]> for HeldMessage {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Reads the message of a request that its `base` route permits, and puts the body back. The request must then be
+/// decided again.
+///
+/// # Errors
+/// If the body cannot be buffered, or a server could read the request differently.
+pub(super) async fn read(
+    context: &mut RequestContext,
+    base: AuthorizedRequest<'_>,
+    parts: &mut Parts,
+    incoming: &mut Option<ClientBody>,
+) -> Result<(), Rejection> {
+    // The media type decides nothing, and a rejection in gRPC's format would have the status 200.
+    context.facts.is_grpc = false;
+    context.record.selected_limits = None;
+    context.record.stage = Stage::Validate;
+    check_head(parts)?;
+    let bytes = buffer(context, &base, &parts.headers, incoming).await?;
+    let read = match parts.method {
+        Method::POST => JsonRpcMessage::read(&bytes).map_err(malformed)?,
+        _ if bytes.is_empty() => JsonRpcMessage::default(),
+        _ => return Err(malformed("only a POST may have a body")),
+    };
+    let contradicting = read.contradicting_header(&parts.headers);
+    let has_session =
+        read.message.method.as_deref() == Some("initialize") || parts.headers.contains_key("mcp-session-id");
+    // Every message of a session passes the base route with the same caller, whichever route then serves it.
+    let caller =
+        || context.record.subject.as_ref().map_or_else(|| context.queued_caller(), |it| affinity(it.as_bytes()));
+    let session = has_session.then(|| caller().max(1));
+    let base = base.route.mcp().cloned().unwrap_or_default();
+    context.facts.mcp = Some(Box::new(McpFacts { message: read.message, id: read.id, session, base }));
+    if let Some(header) = contradicting {
+        return Err(Rejection::new(ProblemType::BadRequest, Reason::McpHeaderMismatch)
+            .telling(format!("the header {header} must be sent once, with the value in the body")));
+    }
+    if parts.method == Method::POST {
+        describe_body(&mut parts.headers, bytes.len());
+    }
+    *incoming = Some(ClientBody::Whole(bytes));
+    context.record.renew(&context.connection.worker);
+    Ok(())
+}
+
+fn check_head(parts: &Parts) -> Result<(), Rejection> {
+    let is_utf_8 = |label: &[u8]| label.eq_ignore_ascii_case(b"utf-8") || label.eq_ignore_ascii_case(b"utf8");
+    if tunnel::is_wanted(parts) {
+        Err(malformed("each message must be a request of its own, not part of a WebSocket"))
+    } else if media::is_coded(&parts.headers) {
+        Err(malformed("the body must not be compressed"))
+    } else if !media::charsets(&parts.headers).all(is_utf_8) {
+        Err(malformed("the charset of the body must be UTF-8"))
+    } else {
+        Ok(())
+    }
+}
+
+async fn buffer(
+    context: &mut RequestContext,
+    base: &AuthorizedRequest<'_>,
+    headers: &HeaderMap,
+    incoming: &mut Option<ClientBody>,
+) -> Result<Bytes, Rejection> {
+    let of_node = context.connection.worker.shared.settings.caps.body_bytes_max;
+    let most = base.route.body_bytes_max.unwrap_or(MESSAGE_BYTES_DEFAULT.min(of_node)).min(CHECKED_BYTES_MAX);
+    let declared = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    if declared.is_some_and(|length| length > most) {
+        let detail = format!("the maximum is {most} bytes");
+        return Err(Rejection::new(ProblemType::RequestTooLarge, Reason::DeclaredLengthOverLimit).telling(detail));
+    }
+    let mut body = upload(context, incoming.take(), most, base.guard.as_ref());
+    let bytes = read_whole(context, &mut body, most, base.guard.as_ref()).await??;
+    drop(body);
+    let mut held = HeldBytes::new(&context.connection.worker.shared.held_bodies, context.counted_client());
+    if !held.grow(bytes.len()) {
+        return Err(Rejection::new(ProblemType::Overloaded, Reason::BodiesHeld));
+    }
+    Ok(Bytes::from_owner(HeldMessage { bytes, _held: held }))
+}
+
+/// Makes the server read the body as the gateway has. As a form, the text of an argument could name another tool.
+fn describe_body(headers: &mut HeaderMap, length: usize) {
+    if media::media_type(headers).0 != media::JSON || media::has_ambiguous_type(headers) {
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media::JSON));
+    }
+    headers.remove(header::TRANSFER_ENCODING);
+    headers.remove(header::TRAILER);
+    headers.remove(header::EXPECT);
+    headers.insert(header::CONTENT_LENGTH, length.into());
+}
+
+fn malformed(detail: &'static str) -> Rejection {
+    Rejection::new(ProblemType::BadRequest, Reason::McpMessage).telling(detail)
+}
+
+/// Responds with a server's metadata, if the request asks for it. A base route has one such path, which follows from a
+/// path that it serves on the same host. A route that names a path below `/.well-known/` keeps it.
+#[inline(never)]
+pub(super) fn metadata(context: &mut RequestContext, target: &RequestTarget<'_>) -> Option<Response<ResponseBody>> {
+    // A proxy would take the response for an admission.
+    if context.facts.asked.is_some() {
+        return None;
+    }
+    let path = match target.path.strip_prefix(METADATA_PATH)? {
+        "" => "/",
+        path => path,
+    };
+    let plan = Arc::clone(&context.record.snapshot.plan);
+    let find = |path: &str, is_wanted: &dyn Fn(&CompiledRoute) -> bool| {
+        let route = |index: usize| plan.compiled.routes.get(index);
+        route(plan.compiled.table.find_any(&target.host, path, |index| route(index).is_some_and(|it| is_wanted(it)))?)
+    };
+    let base = find(path, &|route| route.mcp().and_then(|it| it.resource.as_ref()).is_some_and(|it| it.path == path))?;
+    let is_taken = find(&target.path, &|route| route.matches_by(&target.path, "/.well-known")).is_some();
+    if is_taken || !(context.record.has_lease || base.serves_isolated) {
+        return None;
+    }
+    let mut response = match context.facts.method {
+        Method::GET | Method::HEAD => {
+            let McpRoute { resource, scopes, .. } = base.mcp()?;
+            let issuers = plan.compiled.issuers.iter().map(|issuer| &issuer.settings);
+            let issuers = issuers.filter(|issuer| base.authenticate.takes_tokens_of(&issuer.name));
+            let urls =
+                issuers.map(|it| &*it.issuer).filter(|it| it.starts_with("https://") || it.starts_with("http://"));
+            let mut document = Map::from_iter([("resource".to_owned(), resource.as_ref()?.url.as_str().into())]);
+            // RFC 9728, section 3.2: a parameter without values is omitted.
+            let lists: [(&str, Vec<&str>); 3] = [
+                ("authorization_servers", urls.collect()),
+                ("scopes_supported", scopes.iter().map(String::as_str).collect()),
+                ("bearer_methods_supported", vec!["header"]),
+            ];
+            let lists = lists.into_iter().filter(|(_, values)| !values.is_empty());
+            document.extend(lists.map(|(name, values)| (name.to_owned(), values.into())));
+            let mut response = Response::new(ResponseBody::text(Value::Object(document).to_string().into()));
+            response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media::JSON));
+            response
+        }
+        // A browser asks first, because clients send `MCP-Protocol-Version`.
+        Method::OPTIONS => {
+            let mut response = crate::action::respond::nothing();
+            response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("*"));
+            response
+        }
+        _ => return None,
+    };
+    response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+    context.record.route = Some(base.index);
+    context.record.admit(&context.connection.worker);
+    Some(response)
+}
+
+/// Names the metadata in the challenge of an error response, whether it is the gateway's, the upstream's or an
+/// authorization service's.
+#[cold]
+pub(super) fn challenge(context: &RequestContext, response: &mut Response<ResponseBody>) {
+    let base = context.facts.mcp.as_ref().map(|facts| &facts.base).or_else(|| context.record.route()?.mcp());
+    let Some(McpRoute { resource: Some(resource), scopes, .. }) = base else { return };
+    let is_bearer =
+        |value: &HeaderValue| value.as_bytes().get(..6).is_some_and(|it| it.eq_ignore_ascii_case(b"bearer"));
+    let (bearers, others): (Vec<_>, Vec<_>) =
+        response.headers().get_all(header::WWW_AUTHENTICATE).iter().cloned().partition(is_bearer);
+    let error = match response.status() {
+        StatusCode::UNAUTHORIZED
+            if bearers.iter().any(|it| it.to_str().is_ok_and(|it| it.contains("invalid_token"))) =>
+        {
+            r#", error="invalid_token""#.to_owned()
+        }
+        StatusCode::UNAUTHORIZED => String::new(),
+        _ if context.record.problem.is_some() && bearers.contains(&INSUFFICIENT_SCOPE) => {
+            format!(r#", error="insufficient_scope", scope="{}""#, scopes.join(" "))
+        }
+        _ => return,
+    };
+    let Ok(ours) = HeaderValue::try_from(format!(r#"Bearer resource_metadata="{}"{error}"#, resource.metadata_url))
+    else {
+        return;
+    };
+    // Clients read the first challenge.
+    response.headers_mut().insert(header::WWW_AUTHENTICATE, ours);
+    for other in others {
+        response.headers_mut().append(header::WWW_AUTHENTICATE, other);
+    }
+}
+
+/// Builds the response to a rejected request. The protocol prescribes the one for headers that disagree with the body.
+#[cold]
+pub(super) fn of_rejection(
+    context: &mut RequestContext,
+    parts: &Parts,
+    rejection: Rejection,
+) -> Response<ResponseBody> {
+    let error = context.facts.mcp.as_ref().filter(|_| rejection.reason == Reason::McpHeaderMismatch).map(|facts| {
+        json!({ "jsonrpc": "2.0", "id": facts.id, "error": { "code": HEADER_MISMATCH, "message": rejection.detail() } })
+    });
+    let mut response = super::response::of_rejection(context, parts, rejection);
+    if let Some(error) = error {
+        *response.status_mut() = StatusCode::BAD_REQUEST;
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media::JSON));
+        *response.body_mut() = ResponseBody::text(error.to_string().into());
+    }
+    response
+}
