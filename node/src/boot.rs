@@ -208,9 +208,9 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
         Ok(Ok(gateway)) => {
             condition.has_gateway(gateway.clone());
             local.set_running(gateway.clone());
-            let [http, https] =
-                [gateway.addresses().plain, gateway.addresses().tls].map(|one| one.map(tracing::field::display));
-            tracing::info!(http, https, "the gateway is accepting requests");
+            let gateway::listen::ListenerAddresses { plain, tls, decisions } = gateway.addresses();
+            let [http, https, decisions] = [plain, tls, decisions].map(|one| one.map(tracing::field::display));
+            tracing::info!(http, https, decisions, "the gateway is accepting requests");
             let key_arrived = Arc::new(Notify::new());
             tasks.add(tokio::spawn(secrets::refresh(gateway.clone(), Arc::clone(&key_arrived))));
             tasks.add(tokio::spawn(answers.tell(gateway.clone(), registrar.clone())));
@@ -344,12 +344,13 @@ struct Bound {
 /// bound once the node has caught up.
 async fn listen(settings: &NodeConfig) -> Result<Bound, BootError> {
     let cluster = bind(settings.cluster.bind, "cluster.bind").await?;
-    for (listener, setting) in [
-        (settings.gateway.plain.as_ref(), "gateway.bind"),
-        (settings.gateway.tls.as_ref().map(|tls| &tls.listener), "gateway_tls.bind"),
+    for (address, setting) in [
+        (settings.gateway.plain.as_ref().map(|listener| listener.bind), "gateway.bind"),
+        (settings.gateway.tls.as_ref().and_then(|tls| Some(tls.listener.as_ref()?.bind)), "gateway_tls.bind"),
+        (settings.gateway.decisions.as_ref().map(|decisions| decisions.bind), "decisions.bind"),
     ] {
-        if let Some(listener) = listener {
-            drop(bind(listener.bind, setting).await?);
+        if let Some(address) = address {
+            drop(bind(address, setting).await?);
         }
     }
     let ops = match &settings.ops {

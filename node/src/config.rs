@@ -4,12 +4,14 @@
 
 mod backup;
 pub mod check;
+mod decisions;
 mod position;
 mod telemetry;
 pub mod value;
 pub mod written;
 
 pub use backup::{BackupSettings, BackupTarget, BucketSettings};
+pub use decisions::DecisionSettings;
 use machine::{Name, member::MemberSpec, operator::Role};
 use std::{
     net::{IpAddr, SocketAddr},
@@ -117,8 +119,10 @@ pub struct ListenerSettings {
 pub struct GatewaySettings {
     /// Plain HTTP.
     pub plain: Option<ListenerSettings>,
-    /// HTTPS.
+    /// HTTPS, and TLS for decisions.
     pub tls: Option<TlsListener>,
+    /// Decisions for other proxies and applications.
+    pub decisions: Option<DecisionSettings>,
     /// The number of worker threads. Never 0.
     pub workers: usize,
     /// Maximum concurrent client connections.
@@ -168,8 +172,8 @@ pub struct GatewaySettings {
 /// The HTTPS listener.
 #[derive(Clone, Debug)]
 pub struct TlsListener {
-    /// The listener's addresses.
-    pub listener: ListenerSettings,
+    /// The listener's addresses. `None` if only the decisions listener uses TLS.
+    pub listener: Option<ListenerSettings>,
     /// The node's own certificates. It also serves those that the cluster stores.
     pub certificates: Vec<CertificateFiles>,
     /// The files for verifying client certificates.
@@ -202,7 +206,7 @@ impl NodeConfig {
             name: self.name.clone(),
             address: self.cluster.advertise.clone(),
             gateway_address: advertised(self.gateway.plain.as_ref()),
-            gateway_tls_address: advertised(self.gateway.tls.as_ref().map(|tls| &tls.listener)),
+            gateway_tls_address: advertised(self.gateway.tls.as_ref().and_then(|tls| tls.listener.as_ref())),
             ops_address: advertised(self.ops.as_ref()),
             zone: self.zone.clone(),
             version: env!("QUORATE_BUILD_VERSION").to_owned(),
@@ -359,7 +363,7 @@ pub fn settle(written: WrittenSettings) -> Result<NodeConfig, ConfigError> {
         return Err(setting("cluster.bind", "needs a fixed port: the other nodes store this address".to_owned()));
     }
 
-    let gateway = settle_gateway(written.gateway, written.gateway_tls, &cluster)?;
+    let gateway = settle_gateway(written.gateway, written.gateway_tls, written.decisions.settle()?, &cluster)?;
     let ops = listener(written.ops.bind.unwrap_or(OPS_DEFAULT), written.ops.advertise, &cluster);
 
     let console = settle_console(written.console, &gateway, &cluster)?;
@@ -476,6 +480,7 @@ fn settle_key_notices(written: written::WrittenKeyNotices) -> Result<KeyNoticeSe
 fn settle_gateway(
     written: written::WrittenGateway,
     tls: written::WrittenGatewayTls,
+    decisions: Option<DecisionSettings>,
     cluster: &ListenerSettings,
 ) -> Result<GatewaySettings, ConfigError> {
     let certificates = tls.certificates.unwrap_or_default();
@@ -506,6 +511,11 @@ fn settle_gateway(
              \"off\", or the address on which to serve plain HTTP anyway"
                 .to_owned(),
         ));
+    }
+    let decides_over_tls = decisions.as_ref().is_some_and(|decisions| decisions.uses_tls);
+    if decides_over_tls && tls.bind.is_none() && certificates.is_empty() {
+        let message = "needs certificates: set gateway_tls.certificates, or gateway_tls.bind for those of the cluster";
+        return Err(setting("decisions.tls", message.to_owned()));
     }
     let header_bytes_max = written.header_bytes_max.map_or(64 * 1024, |bytes| bytes.0);
     if !(8 * 1024..=1024 * 1024).contains(&header_bytes_max) {
@@ -563,8 +573,9 @@ fn settle_gateway(
     }
     Ok(GatewaySettings {
         plain: listener(written.bind.unwrap_or(every_address(8080)), written.advertise, cluster),
-        tls: listener(tls_bind, tls.advertise, cluster).map(|listener| TlsListener {
-            listener,
+        decisions,
+        tls: (tls_bind != Bind::Off || decides_over_tls).then(|| TlsListener {
+            listener: listener(tls_bind, tls.advertise, cluster),
             certificates,
             clients,
             handshakes_max: usize::try_from(handshakes_max).unwrap_or(usize::MAX),
@@ -609,7 +620,8 @@ const WORKERS_MAX: usize = 512;
 fn refuse_shared_addresses(settings: &NodeConfig) -> Result<(), ConfigError> {
     let binds = [
         ("gateway.bind", settings.gateway.plain.as_ref().map(|listener| listener.bind)),
-        ("gateway_tls.bind", settings.gateway.tls.as_ref().map(|tls| tls.listener.bind)),
+        ("gateway_tls.bind", settings.gateway.tls.as_ref().and_then(|tls| Some(tls.listener.as_ref()?.bind))),
+        ("decisions.bind", settings.gateway.decisions.as_ref().map(|decisions| decisions.bind)),
         ("cluster.bind", Some(settings.cluster.bind)),
         ("ops.bind", settings.ops.as_ref().map(|listener| listener.bind)),
         ("console.bind", settings.console.as_ref().map(|listener| listener.bind)),

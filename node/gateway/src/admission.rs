@@ -4,6 +4,7 @@
 //! admitted by [`authorize::authorize`] and then [`charge`]. If it waits after the first, [`standing`] decides whether
 //! it may go on.
 
+pub(crate) mod asked;
 pub(crate) mod authorize;
 pub(crate) mod cost;
 pub(crate) mod credential;

@@ -26,7 +26,7 @@ pub use client::key_use::KeyUseReport;
 pub use forward::{UpstreamLoad, health::TargetStatus};
 pub use io::secret::SecretSource;
 pub use options::{
-    AccessLogTarget, ClientCaps, GatewayClock, GatewayOptions, GatewayStartError, TokenIntrospector,
+    AccessLogTarget, ClientCaps, DecisionOptions, GatewayClock, GatewayOptions, GatewayStartError, TokenIntrospector,
     traces::{RequestSpan, RequestTrace, SpanSide, SpanValue, TraceOptions},
 };
 pub use runtime::running::{FirewallStatus, GatewayHandle, Status, start};

@@ -68,6 +68,8 @@ pub struct ListenerAddresses {
     pub plain: Option<SocketAddr>,
     /// With TLS.
     pub tls: Option<SocketAddr>,
+    /// For decisions.
+    pub decisions: Option<SocketAddr>,
 }
 
 /// A listener of one worker.
@@ -75,6 +77,7 @@ pub(crate) struct Listener {
     pub(crate) socket: std::net::TcpListener,
     /// The current TLS configuration, if this is a TLS listener.
     pub(crate) tls: Option<Arc<ArcSwap<WorkerTls>>>,
+    pub(crate) is_for_decisions: bool,
 }
 
 /// Opens one listener per worker on the same address. With port 0, all use the port that the first one gets.
@@ -118,7 +121,7 @@ fn socket(address: SocketAddr, shares: bool) -> io::Result<std::net::TcpListener
 /// Accepts connections until the node shuts down, and then drains the accept queue.
 pub(crate) async fn accept(worker: Arc<Worker>, listener: Listener) {
     let _accepting = ActiveListener(Arc::clone(&worker));
-    let Listener { socket, tls } = listener;
+    let Listener { socket, tls, is_for_decisions } = listener;
     let listener = match ClientListener::new(socket) {
         Ok(listener) => listener,
         Err(error) => {
@@ -126,7 +129,7 @@ pub(crate) async fn accept(worker: Arc<Worker>, listener: Listener) {
             return;
         }
     };
-    let admission = Arc::new(ConnectionAdmission::new(Arc::clone(&worker), tls));
+    let admission = Arc::new(ConnectionAdmission::new(Arc::clone(&worker), tls, is_for_decisions));
     tokio::select! {
         () = admission.admit_all(&listener) => {}
         () = worker.shared.draining.closing() => close(&admission, listener).await,

@@ -13,7 +13,14 @@ use futures::future::BoxFuture;
 use ipnet::IpNet;
 use machine::At;
 use resources::compile::IntrospectionServer;
-use std::{fmt::Debug, net::SocketAddr, num::NonZeroU16, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    fmt::Debug,
+    net::{IpAddr, SocketAddr},
+    num::NonZeroU16,
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::Notify;
 use traces::TraceOptions;
 use zeroize::Zeroizing;
@@ -54,6 +61,8 @@ pub struct GatewayOptions {
     pub plain: Option<SocketAddr>,
     /// The listen address for requests with TLS, and the certificates to present.
     pub tls: Option<(SocketAddr, Certificates)>,
+    /// The listener on which other proxies and applications ask for decisions.
+    pub decisions: Option<DecisionOptions>,
     /// Worker threads, each with its own runtime, listeners and upstream connections.
     pub workers: usize,
     /// How long the listeners will stay open after a drain begins.
@@ -92,6 +101,23 @@ pub struct GatewayOptions {
     pub secrets: Arc<dyn SecretSource>,
     /// How long a caller is observed before its unusual behaviour is reported.
     pub habits_after: Duration,
+}
+
+/// The options of the decisions listener.
+#[derive(Clone, Debug)]
+pub struct DecisionOptions {
+    /// The listen address.
+    pub address: SocketAddr,
+    /// The peers that may connect.
+    pub clients: Vec<IpNet>,
+    /// The certificates, if the listener uses TLS. A node has one set, so those of [`GatewayOptions::tls`] win.
+    pub tls: Option<Certificates>,
+}
+
+impl DecisionOptions {
+    pub(crate) fn admits(&self, peer: IpAddr) -> bool {
+        self.clients.iter().any(|network| network.contains(&peer.to_canonical()))
+    }
 }
 
 /// Where the access log goes.

@@ -89,7 +89,7 @@ metrics! {
         CONNECTIONS: "quorate_connections", ["listener"],
             "Open client connections.";
         CONNECTIONS_REFUSED_TOTAL: "quorate_connections_refused_total", ["listener", "reason"],
-            "New connections closed immediately, because every existing one had a request in progress ([connections](connections.md#connections)). `listener` is `plain`, `tls`, `cluster` or `ops`. `reason` names the [limit](reasons.md#connections).";
+            "New connections closed immediately, because every existing one had a request in progress ([connections](connections.md#connections)). `listener` is `plain`, `tls`, `decisions`, `cluster` or `ops`. `reason` names the [limit](reasons.md#connections).";
         CONNECTIONS_EVICTED_TOTAL: "quorate_connections_evicted_total", ["listener", "reason"],
             "Idle connections closed to admit a new one, with the same reasons as for refused connections. If it keeps growing, clients are opening connections without using them.";
         CACHE_REQUESTS_TOTAL: "quorate_cache_requests_total", ["route", "result"],

@@ -331,6 +331,32 @@ reasons! {
         NotTranslatable: "not-translatable", "400",
             "The body cannot be converted between JSON and a form.", "See `detail` in the response.";
     }
+    "Decisions" {
+        OtherListener: "other-listener", "404",
+            "A `decide_only` route was requested on a gateway listener, or another route on the [decisions listener](decisions.md).",
+            "Use the other listener, or change the route's destination.";
+        DecisionEndpoint: "decision-endpoint", "404",
+            "The path is no [endpoint](decisions.md#endpoints) of the decisions listener.", "Correct the proxy's configuration.";
+        DecisionForm: "decision-form", "400",
+            "A part of the original request is missing, repeated or invalid.",
+            "Send the [form of the endpoint](decisions.md#endpoints).";
+        NotADecisionClient: "not-a-decision-client", "-",
+            "The peer of a connection to the decisions listener is not in `decisions.clients`.", "Add its network.";
+    }
+    "MCP" {
+        McpMessage: "mcp-message", "400",
+            "The request is not one unambiguous [MCP message](mcp.md#messages): for example a batch, a repeated member, a compressed body or a WebSocket.",
+            "Send one uncompressed JSON object in UTF-8, with POST.";
+        McpHeaderMismatch: "mcp-header-mismatch", "400",
+            "`Mcp-Method` or `Mcp-Name` is repeated, or differs from the body.", "Send the values of the body, once.";
+        McpOrigin: "mcp-origin", "403",
+            "The route's `cors` does not list the request's `Origin`.", "Add the origin to `cors`.";
+        McpToolNotListed: "mcp-tool-not-listed", "403",
+            "No route serves the tool for this request.", "Add the tool to a route's `mcp.tools`.";
+        McpMaskedResult: "mcp-masked-result", "403",
+            "A resumed stream or a task could deliver a tool's result [without its route's masks](mcp.md#masks).",
+            "Add the masks of the tools to the base route.";
+    }
     "Overload" {
         RequestsInFlight: "requests-in-flight", "503",
             "`requests_max` requests are in flight.", "Look for a slow upstream, add nodes, or raise the setting.";

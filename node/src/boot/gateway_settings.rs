@@ -51,7 +51,12 @@ pub(super) fn gateway_settings(
     let of = &settings.gateway;
     gateway::GatewayOptions {
         plain: of.plain.as_ref().map(|listener| listener.bind),
-        tls: of.tls.as_ref().zip(certificates).map(|(tls, certificates)| (tls.listener.bind, certificates)),
+        decisions: of.decisions.as_ref().map(|decisions| gateway::DecisionOptions {
+            address: decisions.bind,
+            clients: decisions.clients.clone(),
+            tls: certificates.clone().filter(|_| decisions.uses_tls),
+        }),
+        tls: of.tls.as_ref().and_then(|tls| Some(tls.listener.as_ref()?.bind)).zip(certificates),
         workers: of.workers,
         drain_delay: settings.drain_delay,
         trusted_proxies: of.trusted_proxies.clone(),

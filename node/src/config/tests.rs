@@ -81,7 +81,7 @@ fn every_setting_can_be_written() {
     let tls = settings.gateway.tls.unwrap();
     assert_eq!(tls.certificates[0].certificate, Path::new("/etc/q/c.pem"));
     assert_eq!(tls.certificates[0].key, Path::new("/k.pem"));
-    assert_eq!(tls.listener.advertise, "n1.example:443");
+    assert_eq!(tls.listener.as_ref().unwrap().advertise, "n1.example:443");
     assert_eq!(settings.gateway.trusted_proxies.len(), 2);
     assert_eq!(settings.gateway.header_bytes_max, 16384);
     assert!(settings.ops.is_none());

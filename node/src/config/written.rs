@@ -4,6 +4,7 @@
 //! The comments on the fields are what `--help` prints and what the documentation lists.
 
 use super::backup::WrittenBackup;
+use super::decisions::WrittenDecisions;
 use super::value::{
     AccessLog, Address, Bind, CertificateFiles, ClientCertificates, LogFormat, OtlpProtocol, SampleRule,
     TelemetrySignal, TimingProfile,
@@ -63,6 +64,9 @@ pub struct WrittenSettings {
     /// The HTTPS listener.
     #[command(flatten)]
     pub gateway_tls: WrittenGatewayTls,
+    /// The listener for other proxies and applications.
+    #[command(flatten)]
+    pub decisions: WrittenDecisions,
     /// The listener for nodes and operators: gRPC with mutual TLS.
     #[command(flatten)]
     pub cluster: WrittenCluster,
@@ -611,6 +615,7 @@ impl WrittenSettings {
         Self {
             gateway: self.gateway.or(under.gateway),
             gateway_tls: self.gateway_tls.or(under.gateway_tls),
+            decisions: self.decisions.or(under.decisions),
             cluster: self.cluster.or(under.cluster),
             ops: self.ops.or(under.ops),
             console: self.console.or(under.console),

@@ -122,7 +122,7 @@ impl LocalGateway {
         report.settings.push(setting("gateway.firewall_rules", if rules.is_empty() { "off" } else { &rules }, false));
         report.resources_unreadable = gateway.status().unreadable.len() as u64;
         report.unrouted = self.health.routes.lock().unrouted(gateway, raft);
-        if gateway.addresses().tls.is_some() {
+        if gateway.uses_tls() {
             add_certificates(gateway, &mut report);
         }
         report

@@ -150,6 +150,7 @@ impl RouteSpec {
             ("exchange", "a token exchange"),
             ("key_set", "the cluster's public keys"),
             ("usage", "the caller's usage"),
+            ("decide_only", "a decision for another proxy"),
         ];
         if let Some((_, what)) = own.iter().find(|(field, _)| self.0.get(field).is_some()) {
             return html!("<span class=\"quiet\">{}</span>", what);

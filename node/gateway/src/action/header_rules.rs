@@ -104,7 +104,7 @@ pub(crate) struct RequestValues<'r> {
 }
 
 impl RequestValues<'_> {
-    fn fill(&self, rules: &HeaderChanges) -> Result<HeaderChanges, Rejection> {
+    pub(super) fn fill(&self, rules: &HeaderChanges) -> Result<HeaderChanges, Rejection> {
         let left = Cell::new(Some(VALUE_BYTES_MAX));
         let filled = rules.filled(|variable, text| {
             let (room, before) = (left.get()?, text.len());

@@ -87,7 +87,8 @@ pub(crate) fn answer(
         | Destination::Split(_)
         | Destination::Exchange(_)
         | Destination::KeySet(_)
-        | Destination::Usage(_) => {
+        | Destination::Usage(_)
+        | Destination::DecideOnly => {
             return Err(Rejection::new(ProblemType::RouteUnavailable, Reason::NoOwnAnswer));
         }
     }

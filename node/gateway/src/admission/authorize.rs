@@ -1,6 +1,6 @@
 //! Routing, authentication and authorization, followed by the check for a suspended caller.
 
-use super::{facts::AdmissionFacts, isolation, record::AccessRecord, suspension};
+use super::{asked, facts::AdmissionFacts, isolation, record::AccessRecord, suspension};
 use crate::{
     client::in_flight::RevocationGuard,
     state::{
@@ -82,6 +82,9 @@ pub(crate) fn authorize<'s>(
     ) else {
         return Err(UNREADABLE.into());
     };
+    if facts.asked.is_some() {
+        asked::check_counted(&state.caller_headers.counted, headers)?;
+    }
     // From here on, every revocation check on this worker finds the request. There is no await between reading the view
     // and this point.
     let is_guarded = route.cuts_on_revoke && (identity.is_some() || facts.certificate.is_some());
@@ -131,8 +134,8 @@ pub(super) fn permit<'s>(
         has_lease,
     };
     let access = match access::decide(rules, request, || worker.shared.clock.presumed()) {
-        Ok(access) => access,
-        Err(mut denied) => {
+        Ok(access) if asked::is_served(access.route, facts) => access,
+        Err(mut denied) if !asked::is_of_other_listener(&denied, snapshot, facts, request) => {
             let pending = denied.pending.take();
             let rejection = record.denied(worker, *denied);
             return Err(match pending {
@@ -140,6 +143,10 @@ pub(super) fn permit<'s>(
                 None if brings_credential(facts, record, &rejection) => Unauthorized::Unread,
                 None => Unauthorized::Rejected(suspension::check_caller(worker, record).err().unwrap_or(rejection)),
             });
+        }
+        Ok(_) | Err(_) => {
+            record.route = None;
+            return Err(asked::OTHER_LISTENER.into());
         }
     };
     record.stage = Stage::Authorize;

@@ -63,6 +63,7 @@ pub(crate) fn check_client(
     };
     if let Some(suspension) = registry.suspension(&suspended_address(facts.client))
         && !worker.trusts(facts.client)
+        && !facts.is_proxy
     {
         let networks = rule(record, suspension).map(|rule| rule.document.except.networks.as_slice());
         if !networks.unwrap_or_default().iter().any(|network| network.contains(&facts.client.to_canonical())) {
@@ -173,6 +174,7 @@ pub(crate) fn count(
             SuspendedBy::Ip => {
                 let client = facts.client.to_canonical();
                 let is_left_out = worker.trusts(facts.client)
+                    || facts.is_proxy
                     || except.networks.iter().any(|network| network.contains(&client))
                     || (is_unknown && !rejection.may_be_guessed());
                 (!is_left_out).then(|| suspended_address(client))

@@ -9,7 +9,7 @@ mod to_upstream;
 pub(crate) mod trace;
 mod trailers;
 
-pub(crate) use origin::{client_address, kept_request_id};
+pub(crate) use origin::{client_address, kept_request_id, named_client};
 pub(crate) use own::OwnFields;
 pub(crate) use to_client::{add_key_expiry_header, add_ours, clean_answer, may_name_caller, may_pass, pass_fields};
 pub(crate) use to_upstream::{ForwardedRequest, add_subject, count_hop, for_upstream, frame_body};

@@ -30,6 +30,8 @@ pub(super) struct ConnectionAdmission {
     memory: Counter,
     /// Proxy connections rejected for a missing or invalid PROXY header.
     unproxied: Counter,
+    /// On the decisions listener: connections rejected because their peer is not one of its clients.
+    strangers: Option<Counter>,
 }
 
 /// A connection that counts against the limits.
@@ -37,6 +39,7 @@ pub(super) struct AdmittedConnection {
     pub(crate) state: Arc<ConnectionState>,
     /// Whether a PROXY header says that the client used TLS to the load balancer.
     pub(crate) used_tls: bool,
+    pub(crate) is_for_decisions: bool,
     // Must be dropped before `shown`, whose drop checks whether any connection is left.
     _permit: ConnectionPermit,
     shown: ConnectionGauge,
@@ -49,13 +52,18 @@ struct ConnectionGauge {
 }
 
 impl ConnectionAdmission {
-    pub(crate) fn new(worker: Arc<Worker>, tls: Option<Arc<ArcSwap<WorkerTls>>>) -> Self {
-        let listener = if tls.is_some() { "tls" } else { "plain" };
+    pub(crate) fn new(worker: Arc<Worker>, tls: Option<Arc<ArcSwap<WorkerTls>>>, is_for_decisions: bool) -> Self {
+        let listener = match (is_for_decisions, &tls) {
+            (true, _) => "decisions",
+            (false, Some(_)) => "tls",
+            (false, None) => "plain",
+        };
         Self {
             open: gauge!(metric_names::CONNECTIONS, "listener" => listener),
             connections: ConnectionMeter::new(listener, Reason::Connections),
             memory: refused(listener, Reason::NoMemoryForConnections),
             unproxied: refused(listener, Reason::NoProxyHeader),
+            strangers: is_for_decisions.then(|| refused(listener, Reason::NotADecisionClient)),
             worker,
             tls: tls.map(|tls| (tls, ConnectionMeter::new(listener, Reason::Handshakes))),
         }
@@ -78,6 +86,11 @@ impl ConnectionAdmission {
     /// Serves a connection if there is capacity, evicting others if necessary.
     pub(super) fn admit(self: &Arc<Self>, stream: ClientSocket, peer: SocketAddr) {
         let shared = &self.worker.shared;
+        if let Some(strangers) = &self.strangers
+            && !shared.settings.decisions.as_ref().is_some_and(|decisions| decisions.admits(peer.ip()))
+        {
+            return strangers.increment(1);
+        }
         if shared.overload.is_short_of_memory() {
             // Free the memory of idle connections first.
             shared.connections.open.make_room(None);
@@ -85,7 +98,7 @@ impl ConnectionAdmission {
         }
         let client = self.client(peer);
         let Some(place) = self.place(client) else { return };
-        if shared.settings.proxy_protocol && client.is_none() {
+        if shared.settings.proxy_protocol && client.is_none() && self.strangers.is_none() {
             drop(tokio::spawn(Arc::clone(self).admit_proxied(place, stream, peer)));
         } else {
             self.serve(place, client, stream, peer);
@@ -119,7 +132,8 @@ impl ConnectionAdmission {
     /// The client that a connection from this address counts against. `None` for a trusted proxy, which carries many
     /// clients.
     fn client(&self, peer: SocketAddr) -> Option<ClientKey> {
-        (!self.worker.trusts(peer.ip().to_canonical())).then(|| ClientKey::at(peer.ip()))
+        let is_proxy = self.strangers.is_some() || self.worker.trusts(peer.ip().to_canonical());
+        (!is_proxy).then(|| ClientKey::at(peer.ip()))
     }
 
     /// Counts a connection if there is capacity, evicting others if necessary.
@@ -128,7 +142,13 @@ impl ConnectionAdmission {
         let permit = self.worker.shared.connections.open.admit(client, &state, &self.connections)?;
         self.open.increment(1);
         let shown = ConnectionGauge { worker: Arc::clone(&self.worker), open: self.open.clone() };
-        Some(AdmittedConnection { state, used_tls: false, _permit: permit, shown })
+        Some(AdmittedConnection {
+            state,
+            used_tls: false,
+            is_for_decisions: self.strangers.is_some(),
+            _permit: permit,
+            shown,
+        })
     }
 
     fn serve(&self, place: AdmittedConnection, client: Option<ClientKey>, stream: ClientSocket, peer: SocketAddr) {

@@ -42,8 +42,14 @@ where
     S: ClientTransport + Send + 'static,
 {
     let worker = Arc::clone(place.worker());
-    let connection =
-        Arc::new(Connection::new(Arc::clone(&worker), Arc::clone(&place.state), peer, (tls, place.used_tls), protocol));
+    let connection = Arc::new(Connection::new(
+        Arc::clone(&worker),
+        Arc::clone(&place.state),
+        peer,
+        (tls, place.used_tls),
+        protocol,
+        place.is_for_decisions,
+    ));
     worker.connections.lock().insert(connection.id, Arc::clone(&place.state));
     let known = KnownConnection(Arc::clone(&connection));
     let wire = Wire::new(stream, prefix, connection);

@@ -285,7 +285,9 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
     if context.connection.is_ending() || (context.leaves_unread && context.stream.is_none()) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    if context.stream.is_some() && context.facts.method == Method::HEAD {
+    if context.stream.is_some()
+        && context.facts.asked.map_or(context.facts.method == Method::HEAD, |asked| asked.is_head)
+    {
         withhold_body(response);
     }
     // A rejected gRPC call has HTTP status 200, so the status of the problem is recorded instead.

@@ -43,9 +43,23 @@ pub(crate) fn screen<'r>(
     }
     let target = target::read(parts, seen, shared.settings.caps.head_limits())?;
     if target.path != parts.uri.path() {
+        if facts.asked.is_some() {
+            // The proxy forwards the client's spelling, which its upstream may route differently.
+            return Err(Rejection::new(ProblemType::BadRequest, Reason::Path).telling("the path is not normalized"));
+        }
         facts.canonical = Some(target.path.clone().into());
     }
     facts.vary = record.snapshot.plan.compiled.vary(&target.host, &target.path);
+    if facts.asked.is_some() {
+        // INVARIANT: a decision gets none of the responses below, because a proxy takes any 2xx for an admission:
+        // `only_an_admission_is_a_success`. The connection is the proxy's, so only its certificate is checked.
+        let shown = connection.tls.as_ref().and_then(|tls| tls.client.as_ref());
+        if shown.is_some_and(|shown| record.snapshot.view.registry.is_certificate_revoked(&shown.sha256)) {
+            return Err(Rejection::new(ProblemType::Unauthenticated, Reason::RevokedCertificate));
+        }
+        suspension::check_client(worker, facts, record, &target, &parts.headers)?;
+        return Ok(Screened::Target(target));
+    }
     if target.path.starts_with(challenges::PATH)
         && let Some(answer) = shared.challenges.load().answer(&target.path)
     {

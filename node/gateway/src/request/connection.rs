@@ -30,6 +30,8 @@ pub(crate) struct Connection {
     pub(crate) peer_header: HeaderValue,
     /// Whether the peer is trusted to report where a request came from.
     pub(crate) is_trusted: bool,
+    /// Whether the connection is one of the decisions listener. Its peer is trusted.
+    pub(crate) is_for_decisions: bool,
     /// The certificate presented to the client, or `None` without TLS.
     pub(crate) tls: Option<PresentedCertificate>,
     /// Whether the client used TLS, to this node or to a load balancer that says so in its PROXY header.
@@ -68,13 +70,15 @@ impl Connection {
         peer: SocketAddr,
         (tls, used_tls): (Option<PresentedCertificate>, bool),
         protocol: Protocol,
+        is_for_decisions: bool,
     ) -> Self {
         let peer = peer.ip().to_canonical();
         Self {
             id: worker.next_connection(),
             is_https: used_tls || tls.is_some(),
             peer_header: headers_of(peer),
-            is_trusted: worker.trusts(peer),
+            is_trusted: is_for_decisions || worker.trusts(peer),
+            is_for_decisions,
             born: worker.shared.draining.stage(),
             uploads: Arc::new(ConnectionUploads::new(Arc::clone(&worker.buffered_bytes))),
             worker,

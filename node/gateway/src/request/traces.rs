@@ -160,7 +160,7 @@ fn of_request(
     let connection: &Connection = &context.connection;
     let mut all = vec![
         ("http.request.method", text(method)),
-        ("url.scheme", text(connection.scheme())),
+        ("url.scheme", text(context.facts.scheme)),
         ("url.path", text(&crate::request::log_line::scrubbed_path(context))),
         ("client.address", text(&context.facts.client.to_string())),
         ("network.protocol.version", text(version(notes.version))),

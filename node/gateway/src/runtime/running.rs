@@ -120,22 +120,24 @@ pub fn start(
     first: Arc<View>,
 ) -> Result<GatewayHandle, GatewayStartError> {
     let count = settings.workers.max(1);
-    let certificates = settings.tls.as_ref().map(|(_, files)| ListenerCertificates::new(files.clone()).map(Arc::new));
-    let certificates = certificates.transpose()?;
+    let decisions = settings.decisions.as_ref();
+    let files = settings.tls.as_ref().map(|(_, files)| files).or_else(|| decisions?.tls.as_ref());
+    let certificates = files.map(|files| ListenerCertificates::new(files.clone()).map(Arc::new)).transpose()?;
     let tls = certificates.as_ref().map(|certificates| Arc::clone(&certificates.tls));
     let mut addresses = ListenerAddresses::default();
     let mut listeners: Vec<Vec<Listener>> = Vec::new();
     listeners.resize_with(count, Vec::new);
-    for (address, tls) in [(settings.plain, None), (settings.tls.as_ref().map(|(address, _)| *address), tls.clone())] {
+    let decisions_tls = tls.clone().filter(|_| decisions.is_some_and(|decisions| decisions.tls.is_some()));
+    for (address, tls, is_for_decisions, chosen) in [
+        (settings.plain, None, false, &mut addresses.plain),
+        (settings.tls.as_ref().map(|(address, _)| *address), tls, false, &mut addresses.tls),
+        (decisions.map(|decisions| decisions.address), decisions_tls, true, &mut addresses.decisions),
+    ] {
         let Some(address) = address else { continue };
         let (bound, opened) = listen::open(address, count)?;
-        if tls.is_some() {
-            addresses.tls = Some(bound)
-        } else {
-            addresses.plain = Some(bound)
-        }
+        *chosen = Some(bound);
         for (of_worker, socket) in listeners.iter_mut().zip(opened) {
-            of_worker.push(Listener { socket, tls: tls.clone() });
+            of_worker.push(Listener { socket, tls: tls.clone(), is_for_decisions });
         }
     }
     let sockets = listeners.iter().flatten().map(|listener| &listener.socket);
@@ -386,6 +388,12 @@ impl GatewayHandle {
     #[must_use]
     pub fn addresses(&self) -> ListenerAddresses {
         self.running().addresses
+    }
+
+    /// Whether any listener uses TLS.
+    #[must_use]
+    pub fn uses_tls(&self) -> bool {
+        self.running().certificates.is_some()
     }
 
     /// Asks clients to move to other nodes while still serving everything, including new connections. Resolves after

@@ -4,7 +4,7 @@
 use super::{Callers, Finding, Findings, ResourceSet, finding, limit::named_by};
 use crate::{
     ResourceKind,
-    document::{Defaults, LimitDocument, LimitMode, OnRevoke, Resource, Route, Scope, WhenIsolated},
+    document::{Defaults, Destination, LimitDocument, LimitMode, OnRevoke, Resource, Route, Scope, WhenIsolated},
 };
 use machine::{Name, resource::Kind};
 
@@ -56,7 +56,7 @@ pub(super) fn can_warn(defaults: &Defaults) -> bool {
     defaults.on_revoke == Some(OnRevoke::Finish) || defaults.when_isolated == Some(WhenIsolated::Serve)
 }
 
-/// Reports the costs that no limit would charge. `limits` are those of the route's limits that have `in_flight`.
+/// Reports the places and costs that no limit would charge. `limits` are those of the route's limits that have `in_flight`.
 fn check_costs(name: &Name, route: &Route, limits: &[(&Name, &LimitDocument)], findings: &mut Findings) {
     let has_no_other = limits.len() == route.charged_limits().count();
     for (limit, _) in limits {
@@ -64,6 +64,14 @@ fn check_costs(name: &Name, route: &Route, limits: &[(&Name, &LimitDocument)], f
             other: Some((ResourceKind::Document(Kind::Limit), (*limit).clone())),
             ..finding(Kind::Route, name, field, message)
         };
+        if route.destination == Destination::DecideOnly {
+            let field = named_by(route).find(|(_, named)| named == limit).map(|(field, _)| field);
+            let message = format!(
+                "the in_flight limit {limit:?} cannot be combined with decide_only: a decision does not see the request \
+                 end, so use a rate or a quota"
+            );
+            findings.errors.push(about(field.as_deref().unwrap_or("limits"), message));
+        }
         let one_place = format!("a request takes one place of the in_flight limit {limit:?}, whatever its cost");
         if route.cost.of(limit).is_some() {
             findings.errors.push(about("cost", format!("{one_place}: meter the cost in a rate or a quota")));

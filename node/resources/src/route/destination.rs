@@ -1,19 +1,22 @@
 //! Where a route's requests go: to one upstream, to a split, or to a response of the gateway.
 
+pub(crate) mod decide_only;
+
 use crate::{
     compile::Compiled,
     document::{FixedResponse, Redirect, Route, TokenExchange},
     pattern::{HostPattern, PathPattern},
     read::{DocumentReader, Fields, Path},
     route::CompiledRoute,
-    tree::YamlNode,
+    tree::{Value, YamlNode},
 };
 use machine::Name;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// The fields that set a route's destination. A route has exactly one.
-const DESTINATIONS: [&str; 7] = ["upstream", "split", "respond", "redirect", "exchange", "key_set", "usage"];
+const DESTINATIONS: [&str; 8] =
+    ["upstream", "split", "respond", "redirect", "exchange", "key_set", "usage", "decide_only"];
 
 /// Limits in one `usage` route, which bounds the work of a request.
 const REPORTED_LIMITS_MAX: usize = 16;
@@ -37,6 +40,9 @@ pub enum Destination {
     KeySet(Name),
     /// No upstream: the gateway responds with the caller's use of these limits.
     Usage(Vec<Name>),
+    /// No upstream: the gateway tells another proxy or an application whether to serve the request.
+    #[serde(rename = "decide_only", serialize_with = "decide_only::serialize")]
+    DecideOnly,
 }
 
 impl Destination {
@@ -45,7 +51,12 @@ impl Destination {
         match self {
             Self::Upstream(name) => vec![(name, 1)],
             Self::Split(parts) => parts.iter().map(|(name, weight)| (name, *weight)).collect(),
-            Self::Respond(_) | Self::Redirect(_) | Self::Exchange(_) | Self::KeySet(_) | Self::Usage(_) => Vec::new(),
+            Self::Respond(_)
+            | Self::Redirect(_)
+            | Self::Exchange(_)
+            | Self::KeySet(_)
+            | Self::Usage(_)
+            | Self::DecideOnly => Vec::new(),
         }
     }
 
@@ -93,7 +104,9 @@ impl DocumentReader<'_> {
         path: &Path<'_>,
         (hosts, paths): (&[HostPattern], &[PathPattern]),
     ) -> Option<Destination> {
-        let mut said = DESTINATIONS.into_iter().filter_map(|key| Some((key, fields.get(key)?)));
+        let is_off = |key: &str, node: &YamlNode| key == "decide_only" && matches!(node.value, Value::Bool(false));
+        let mut said =
+            DESTINATIONS.into_iter().filter_map(|key| Some((key, fields.get(key).filter(|node| !is_off(key, node))?)));
         match (said.next(), said.next()) {
             (Some((first, _)), Some((second, node))) => {
                 let message = match second {
@@ -132,6 +145,9 @@ impl DocumentReader<'_> {
                     reader.reject_duplicates(node, path, &limits, ToString::to_string);
                     Some(Destination::Usage(limits))
                 })
+            }
+            (Some(("decide_only", _)), None) => {
+                self.field(fields, path, "decide_only", Self::switch).map(|_| Destination::DecideOnly)
             }
             _ => self.required(fields, node, path, "upstream", Self::upstream_name).map(Destination::Upstream),
         }

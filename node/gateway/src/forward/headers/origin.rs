@@ -13,10 +13,16 @@ const HOPS_MAX: usize = 32;
 
 /// The client's address: the last address in the chain that is not a trusted proxy.
 pub(crate) fn client_address(headers: &HeaderMap, peer: IpAddr, is_trusted: impl Fn(IpAddr) -> bool) -> IpAddr {
-    let mut client = peer;
     if !is_trusted(peer) {
-        return client;
+        return peer;
     }
+    named_client(headers, is_trusted).unwrap_or(peer)
+}
+
+/// The client that a trusted peer names in `X-Forwarded-For`, if it names one.
+#[inline]
+pub(crate) fn named_client(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
+    let mut client = None;
     let mut hops: SmallVec<[IpAddr; 8]> = SmallVec::new();
     for value in headers.get_all(FORWARDED_FOR) {
         for hop in value.to_str().unwrap_or_default().split(',') {
@@ -29,7 +35,7 @@ pub(crate) fn client_address(headers: &HeaderMap, peer: IpAddr, is_trusted: impl
         }
     }
     for hop in hops.into_iter().rev().take(HOPS_MAX) {
-        client = hop;
+        client = Some(hop);
         if !is_trusted(hop) {
             break;
         }

@@ -105,12 +105,14 @@ async fn admit(worker: &Worker, path: &str, host: u8) -> Result<u64, ProblemType
         uri: parts.uri.clone(),
         canonical: None,
         exchange: None,
+        mcp: None,
         scheme: "https",
         certificate: None,
         is_trusted: false,
         vary: None,
         is_proxy: false,
         connection_id: 0,
+        asked: None,
     };
     let target = target::read(&parts, seen, ClientCaps::default().head_limits()).unwrap();
     let mut record = AccessRecord::new(worker.current_view(), None);
@@ -153,6 +155,7 @@ fn options() -> GatewayOptions {
     GatewayOptions {
         plain: None,
         tls: None,
+        decisions: None,
         workers: 1,
         drain_delay: Duration::ZERO,
         trusted_proxies: Vec::new(),

@@ -1,0 +1,111 @@
+//! The response of a `decide_only` route to an admitted request.
+//!
+//! INVARIANT: every identity header is present, if only empty. Some proxies keep the client's own header if the
+//! response omits it: `every_proxy_decides_like_the_gateway`.
+
+use crate::{
+    action::{header_rules::RequestValues, routed::RoutedRequest},
+    forward::headers::{self, CONSUMER, OwnFields, SUBJECT},
+    io::memory::PooledBuffer,
+    request::{context::RequestContext, response_body::ResponseBody},
+};
+use access::{Caller, Identity, problem::Rejection};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Response, header};
+use machine::Name;
+use resources::document::RuleValue;
+use serde_json::{Value, json};
+
+/// A cached decision would outlive a revocation.
+const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
+
+/// The response to an admitted decision, or `None` for any other request.
+pub(crate) fn answer(
+    context: &RequestContext,
+    routed: &RoutedRequest<'_>,
+    headers: &HeaderMap,
+) -> Option<Result<Response<ResponseBody>, Rejection>> {
+    let question = context.facts.asked?;
+    let body = if question.wants_json { Bytes::from(describe(context, routed).to_string()) } else { Bytes::new() };
+    let mut response = Response::new(ResponseBody::text(body));
+    if question.wants_json {
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    }
+    write_identity(context, routed, &mut response);
+    Some(write_rules(context, routed, headers, response.headers_mut()).map(|()| response))
+}
+
+fn write_identity(context: &RequestContext, routed: &RoutedRequest<'_>, response: &mut Response<ResponseBody>) {
+    let identity = routed.access.identity.as_ref();
+    let subject = identity.and_then(subject_of);
+    if let Some(subject) = subject {
+        headers::add_subject(response.headers_mut(), subject);
+    }
+    // Raw lines need neither hashing nor allocation. HTTP/2 has none, and a filter would drop them.
+    let mut lines = (context.stream.is_none() && routed.access.state.filters.is_empty()).then(PooledBuffer::take);
+    if let Some(lines) = &mut lines {
+        let worker = &context.connection.worker;
+        worker.date.write(&*worker.shared.clock, context.record.decided_us, lines);
+    }
+    let mut ours = lines.as_deref_mut().map_or(OwnFields::Map(response.headers_mut()), OwnFields::Lines);
+    ours.set(header::CACHE_CONTROL, &NO_STORE);
+    ours.set_text(CONSUMER, identity.and_then(consumer_of).unwrap_or_default().as_bytes());
+    if subject.is_none() {
+        ours.set_text(SUBJECT, b"");
+    }
+    response.body_mut().lines = lines;
+}
+
+/// Adds the headers of the route's `headers.request.set`. A header without a value is empty.
+fn write_rules(
+    context: &RequestContext,
+    routed: &RoutedRequest<'_>,
+    headers: &HeaderMap,
+    out: &mut HeaderMap,
+) -> Result<(), Rejection> {
+    let rules = &routed.access.route.headers().request;
+    if rules.is_empty() {
+        return Ok(());
+    }
+    for (name, action) in (RequestValues { context, routed, headers, path: context.facts.path() }).fill(rules)?.0 {
+        let value = match action.value() {
+            Some(RuleValue::Literal(value)) => value.clone(),
+            _ => HeaderValue::from_static(""),
+        };
+        out.insert(name, value);
+    }
+    Ok(())
+}
+
+/// The body for `/verify`.
+fn describe(context: &RequestContext, routed: &RoutedRequest<'_>) -> Value {
+    let (identity, limited) = (routed.access.identity.as_ref(), &context.record.limited);
+    let enforced = routed.access.limits.enforced.iter().zip(limited.statuses()).enumerate();
+    let limits = enforced.map(|(place, (limit, status))| {
+        let amount = limited.amounts.at(place, &limit.node.compiled);
+        let has_bound = !amount.is_unlimited();
+        json!({
+            "name": limit.name().as_str(),
+            "limit": has_bound.then(|| amount.rule.burst()),
+            "remaining": has_bound.then_some(status.left),
+        })
+    });
+    json!({
+        "consumer": identity.and_then(consumer_of),
+        "subject": identity.and_then(subject_of),
+        "key_id": identity.and_then(Identity::key_id).map(|id| id.to_string()),
+        "roles": identity.map(Identity::roles).unwrap_or_default(),
+        "limits": Vec::from_iter(limits),
+    })
+}
+
+fn consumer_of(identity: &Identity) -> Option<&str> {
+    identity.caller.consumer().map(Name::as_str)
+}
+
+fn subject_of(identity: &Identity) -> Option<&str> {
+    match &identity.caller {
+        Caller::Subject(subject) => Some(&**subject),
+        Caller::Consumer(_) => identity.subject_behind_consumer(),
+    }
+}
