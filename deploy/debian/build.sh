@@ -47,7 +47,7 @@ install -D -m 644 deploy/systemd/quorate.service "$root/usr/lib/systemd/system/q
 cp -r --no-preserve=mode docs/. "$doc"
 install -m 644 LICENSE "$doc/copyright"
 gzip -9n <CHANGELOG.md >"$doc/changelog.gz"
-cp -r deploy/{grafana,haproxy,nginx,prometheus} "$doc/examples"
+cp -r deploy/{caddy,envoy,grafana,haproxy,nginx,prometheus,traefik} "$doc/examples"
 deploy/sbom.sh >"$doc/quorate.cdx.json"
 
 install -m 755 deploy/debian/{postinst,prerm,postrm} "$root/DEBIAN"

@@ -1,0 +1,13 @@
+# Traefik's static configuration for decisions.yml. Run it in this folder: traefik --configFile=traefik.yml
+global:
+  checkNewVersion: false
+  sendAnonymousUsage: false
+entryPoints:
+  web:
+    address: ":80"
+    http:
+      # Quorate rejects `..` and `//`, as its gateway does. Otherwise Traefik removes them first.
+      sanitizePath: false
+providers:
+  file:
+    filename: decisions.yml
