@@ -24,7 +24,7 @@ if [ ${#missing[@]} != 0 ]; then
     apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 fi
 
-for driver in identity_provider browser; do
+for driver in identity_provider browser mcp; do
   npm ci --prefix "../$driver" --ignore-scripts --no-audit --no-fund --loglevel=error
 done
 

@@ -29,7 +29,10 @@ pub fn with_rules() -> GatewayOptions {
     let rules = "SecRule ARGS \"@contains attack\" \"id:10,phase:2,deny,t:none\"\n\
         SecRule RESPONSE_BODY \"@contains traceback\" \"id:11,phase:4,deny,t:none\"\n";
     files.insert("rules/a.conf", rules.to_owned());
-    GatewayOptions { firewall: Some(Arc::new(FirewallRules::compile(&files).unwrap())), workers: 1, ..settings() }
+    let firewall = Some(Arc::new(FirewallRules::compile(&files).unwrap()));
+    let (address, clients) = ("127.0.0.1:0".parse().unwrap(), vec!["127.0.0.1/32".parse().unwrap()]);
+    let decisions = Some(gateway::DecisionOptions { address, clients, tls: None });
+    GatewayOptions { firewall, decisions, workers: 1, ..settings() }
 }
 
 /// A gateway whose route `/x` has these options.

@@ -94,6 +94,7 @@ pub fn settings() -> GatewayOptions {
     GatewayOptions {
         plain: Some("127.0.0.1:0".parse().unwrap()),
         tls: None,
+        decisions: None,
         workers: 2,
         drain_delay: Duration::from_secs(5),
         trusted_proxies: Vec::new(),
