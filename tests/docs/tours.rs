@@ -138,7 +138,7 @@ fn the_guide_to_decisions_works_as_described() {
     let cluster = tests::Cluster::start_with(1, &settings);
     let environment = vec![
         ("QUORATE_CONTEXT", cluster.ctl().context().display().to_string()),
-        ("GATEWAY", cluster.node(0).gateway.clone()),
+        ("GATEWAY", cluster.node(1).gateway.clone()),
         ("DECISIONS", address),
     ];
     type_tours(Stage { addresses: Vec::new(), environment, prelude: "" }, &[("decisions.md", "## Example")]);

@@ -3,7 +3,13 @@
 mod clients;
 
 use serde_json::{Value, json};
-use std::{collections::BTreeSet, fs};
+use std::{
+    collections::BTreeSet,
+    fs,
+    io::{BufRead, BufReader, Write},
+    net::TcpStream,
+    time::Duration,
+};
 use tests::{
     Answer, Dev, Upstream,
     client::{Call, call, get},
@@ -57,6 +63,7 @@ fn tools_are_routes() {
     explain_and_diff_know_the_tools(&rig);
     apply_checks_the_routes_of_a_server(&rig);
     a_group_for_all_others_takes_no_listed_tool(&rig);
+    a_call_that_waits_is_decided_again(&rig);
 }
 
 fn bodies_that_a_server_could_read_differently_are_refused(rig: &McpRig) {
@@ -278,6 +285,20 @@ fn a_group_for_all_others_takes_no_listed_tool(rig: &McpRig) {
     for (name, status) in [("unlisted", 200), ("search", 429), ("delete", 403), ("DELETE", 403), ("report", 403)] {
         assert_eq!(rig.send(tool(name)).status, status, "{name}");
     }
+}
+
+fn a_call_that_waits_is_decided_again(rig: &McpRig) {
+    let body = r#"{"method":"tools/call","params":{"name":"people"}}"#;
+    let mut stream = TcpStream::connect(&rig.dev.node(1).gateway).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    let head = format!("POST /mcp HTTP/1.1\r\nHost: api.test\r\nX-Api-Key: {}\r\nExpect: 100-continue", rig.agent);
+    write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n", body.len()).unwrap();
+    let lines = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
+    let mut statuses = lines.filter(|line| line.starts_with("HTTP/1.1"));
+    assert_eq!(statuses.next().unwrap(), "HTTP/1.1 100 Continue");
+    rig.dev.ctl().apply(r#"policies: { closed: 'forbid(principal, action, resource == Route::"mcp");' }"#);
+    stream.write_all(body.as_bytes()).unwrap();
+    assert_eq!(statuses.next().unwrap(), "HTTP/1.1 403 Forbidden");
 }
 
 impl McpRig {
