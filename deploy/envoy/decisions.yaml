@@ -38,6 +38,10 @@ static_resources:
                         # A decision waits through an election.
                         server_uri: { uri: "http://quorate", cluster: quorate, timeout: 30s }
                         path_prefix: /ext-authz
+                        authorization_request:
+                          # Envoy's own X-Forwarded-For names this machine's address for a client on loopback.
+                          headers_to_add:
+                            - { key: x-forwarded-for, value: "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" }
                         authorization_response:
                           # Each replaces the client's header.
                           allowed_upstream_headers:
