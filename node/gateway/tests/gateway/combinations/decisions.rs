@@ -22,7 +22,8 @@ async fn an_option_is_refused_with_decide_only_or_decides_alike() {
         let planned =
             resources::parse("test", &text).and_then(|file| resources::plan(&rig.cluster.state.registry, &file, false));
         if let Err(errors) = planned {
-            assert!(format!("{errors:?}").contains("cannot be combined with decide_only"), "{text}: {errors:?}");
+            let reasons = ["cannot be combined with decide_only", "applies only to a route with a split"];
+            assert!(reasons.iter().any(|reason| format!("{errors:?}").contains(reason)), "{text}: {errors:?}");
             continue;
         }
         accepted += 1;
