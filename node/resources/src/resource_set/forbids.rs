@@ -30,6 +30,11 @@ impl ResourceSet {
     /// A policy of the change gets one warning for all routes. A route of the change gets one for the other policies.
     pub(super) fn check_forbids(&self, forbids: &ParsedForbids<'_>, callers: &impl Callers, findings: &mut Findings) {
         let mut steps_left = STEPS_MAX;
+        // A team's policy is not meant for other routes, and a team's route cannot skip a `forbid` without a team.
+        let is_skipped = |policy: &Name, route: &str| {
+            Name::new(route)
+                .is_ok_and(|route| callers.team_of(Kind::Route, &route) == callers.team_of(Kind::Policy, policy))
+        };
         let (written, stored): (Vec<_>, Vec<_>) =
             forbids.0.iter().partition(|(policy, _)| callers.names(Kind::Policy, policy));
         let routes = if written.is_empty() { BTreeMap::new() } else { self.routes_without_policies() };
@@ -41,7 +46,8 @@ impl ResourceSet {
             });
             let named: BTreeMap<_, _> = named.collect();
             let candidates = routes.iter().take_while(|_| is_general).chain(named);
-            let skipping = candidates.filter(|(_, route)| may_match(statements, route, &mut steps_left));
+            let skipping = candidates
+                .filter(|(name, route)| may_match(statements, route, &mut steps_left) && is_skipped(policy, name));
             let names: Vec<String> = skipping.take(NAMED_MAX + 1).map(|(name, _)| format!("{name:?}")).collect();
             if !names.is_empty() {
                 let more = if names.len() > NAMED_MAX { ", …" } else { "" };
@@ -56,7 +62,9 @@ impl ResourceSet {
         let general = self.indexed_forbids(None, callers);
         for (name, route) in self.routes().filter(|(name, route)| skips(route) && callers.names(Kind::Route, name)) {
             let outline = outline(name, route);
-            let parsed = stored.iter().find(|(_, statements)| may_match(statements, &outline, &mut steps_left));
+            let parsed = stored.iter().find(|(policy, statements)| {
+                may_match(statements, &outline, &mut steps_left) && is_skipped(policy, name.as_str())
+            });
             let own = self.indexed_forbids(Some(name), callers);
             let indexed = [&general, &own].map(|forbids| {
                 forbids.iter().find(|(_, reach)| reach.may_match(&outline, &mut steps_left)).map(|(policy, _)| *policy)
