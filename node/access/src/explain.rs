@@ -17,6 +17,7 @@ pub use team::{is_for_team, registry_of_team};
 use crate::{
     decide::{Access, AccessRequest, Denied, Rules, Stage, decide},
     identify::{ClientCertificate, Identity, Presented, TokenCache},
+    mcp::McpMessage,
     problem::ProblemType,
     target::{self, RequestTarget},
 };
@@ -24,6 +25,7 @@ use http::{HeaderValue, Method, Uri};
 use machine::{Name, Registry, View, Wall};
 use parking_lot::Mutex;
 use policy::PolicyDecision;
+use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
     document::{CredentialPlace, Destination},
@@ -92,11 +94,12 @@ pub fn explain_with_headers(
     request: &HypotheticalRequest<'_>,
     headers: &[String],
 ) -> Explanation {
-    explain_with(&Compiled::new(registry, &Compiled::default()), registry, now, request, headers, None)
+    explain_with(&Compiled::new(registry, &Compiled::default()), registry, now, request, headers, (None, None))
 }
 
 /// Like [`explain_with_headers`], with resources that the caller has compiled and given their shared secrets.
 /// With a `team`, `registry` must be [that team's](registry_of_team).
+/// `tool` makes the request a call of that MCP tool.
 #[must_use]
 pub fn explain_with(
     compiled: &Compiled,
@@ -104,10 +107,10 @@ pub fn explain_with(
     now: Wall,
     request: &HypotheticalRequest<'_>,
     headers: &[String],
-    team: Option<&Name>,
+    (team, tool): (Option<&Name>, Option<&str>),
 ) -> Explanation {
     let view = View { registry: registry.clone(), ..View::default() };
-    explained(compiled, &view, None, now, request, headers, team).unwrap_or_else(Explanation::none)
+    explained(compiled, &view, None, now, request, headers, (team, tool)).unwrap_or_else(Explanation::none)
 }
 
 /// The default client address.
@@ -122,10 +125,14 @@ fn explained(
     now: Wall,
     request: &HypotheticalRequest<'_>,
     headers: &[String],
-    team: Option<&Name>,
+    (team, tool): (Option<&Name>, Option<&str>),
 ) -> Result<Explanation, String> {
     let uri: Uri = request.url.parse().map_err(|error| format!("{:?} is not a URL: {error}", request.url))?;
     let method: Method = request.method.parse().map_err(|_| format!("{:?} is not a method", request.method))?;
+    if tool.is_some() && method != Method::POST {
+        return Err("a tool is called with POST".to_owned());
+    }
+    let message = tool.map(McpMessage::calling);
     let host = match uri.authority() {
         Some(authority) => target::host_of(authority.as_str()).ok_or("the URL has no host")?.into_owned(),
         None => String::new(),
@@ -157,8 +164,13 @@ fn explained(
         is_trusted: false,
         client,
         certificate,
+        mcp: message.as_ref(),
     };
     let registry = &view.registry;
+    let route = || target::find(compiled, &asked).ok().and_then(|index| compiled.routes.get(index));
+    if target.path != uri.path() && route().is_some_and(|route| route.decides_only()) {
+        return Err(format!("400 bad-request: a decide_only route needs the normalized path {:?}", target.path));
+    }
     let mut decided = decide(rules, asked, || now);
     let policy = decided.as_mut().map_or_else(|denied| denied.policy.as_mut(), |access| access.policy.as_mut());
     if let Some((policy, team)) = policy.zip(team) {
@@ -169,7 +181,12 @@ fn explained(
     let explanation = match decided {
         Ok(access) => {
             let (identity, route) = (access.identity.as_ref(), Some(&access.route.name));
-            let explanation = permitted(view, &access, &target, &uri, request.client);
+            let mut explanation = permitted(view, &access, &target, &uri, request.client);
+            explanation.reason.push_str(match (access.route.mcp(), tool) {
+                (None, Some(_)) => "; the route has no `mcp`, so it does not check the tool",
+                (Some(_), None) => "; a tool call is decided by the route of its tool",
+                _ => "",
+            });
             ExplainedCaller { client: request.client, identity, route, team }.unless_suspended(
                 registry,
                 compiled,
@@ -247,6 +264,9 @@ fn own_answer(route: &CompiledRoute, target: &RequestTarget<'_>, uri: &Uri) -> O
         Destination::Exchange(exchange) => Some(format!("a token of {}", exchange.issuer)),
         Destination::KeySet(issuer) => Some(format!("the keys of {issuer}")),
         Destination::Usage(_) => Some("the caller's usage".to_owned()),
+        Destination::DecideOnly => {
+            Some("200 on the decisions listener; its other listeners respond with 404".to_owned())
+        }
         Destination::Respond(answer) => Some(answer.status.as_u16().to_string()),
         Destination::Redirect(redirect) => {
             let places = Vec::from_iter(route.authenticate.places());
@@ -275,6 +295,9 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
         (ProblemType::NoRoute, ..) => format!(": no route matches {:?} on the host {:?}", target.path, target.host),
         (ProblemType::MethodNotAllowed, ..) => format!(": the path allows only {}", rejection.allowed_methods()),
         (ProblemType::RouteUnavailable, _, Some(Err(reason))) => format!(": {reason}"),
+        _ if rejection.reason == Reason::McpOrigin => ": the route's `cors` does not list the Origin".to_owned(),
+        _ if rejection.reason == Reason::McpToolNotListed => ": no route serves this tool".to_owned(),
+        _ if rejection.reason == Reason::McpMaskedResult => ": the base route lacks the masks of a tool".to_owned(),
         (ProblemType::Forbidden, Some(policy), _) if policy.is_of_other_environment => {
             ": the caller's environment (`env`) differs from the route's, \
              and no policy with @from_environments permits it"

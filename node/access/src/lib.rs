@@ -18,6 +18,7 @@ mod impact;
 mod kept_until;
 mod limits;
 pub mod manual_suspension;
+pub mod mcp;
 pub mod password;
 mod pending;
 pub mod problem;

@@ -178,6 +178,10 @@ fn check(caller: &CallingOperator, registry: &Registry, name: &Name, edit: &Cons
         ConsumerEdit::Delete { .. } => {}
     }
     caller.check_consumer(registry, name)?;
+    // A team's sign-up is in no file either.
+    if registry.is_sign_up(name) {
+        return Ok(());
+    }
     owners::check_own(registry, ResourceKind::Consumer, name, caller.team.as_ref().map_or(API, Name::as_str))
 }
 

@@ -1,11 +1,12 @@
 //! Statements that are gathered once and shared. The statements for every route form one group, so a route costs only
 //! its own statements, however many general ones there are.
 
-use super::{ContextUse, Statement, action_uid};
+use super::{ContextUse, Policy, Statement, action_uid};
 use cedar_policy::{ActionConstraint, Effect, EntityUid, PolicySet};
+use machine::Name;
 use std::{
     collections::HashMap,
-    sync::{Arc, OnceLock},
+    sync::{Arc, LazyLock, OnceLock},
 };
 
 /// The statements for every route, or those for one route.
@@ -19,6 +20,8 @@ pub struct StatementGroup {
     context_of_forbids: ContextUse,
     /// All statements but the `permit`s for any action, gathered on first use.
     explicit: OnceLock<Result<Arc<StatementSet>, String>>,
+    /// Whether any statement is a `forbid`.
+    has_forbids: bool,
     /// Why a statement is missing.
     error: Option<String>,
 }
@@ -44,6 +47,7 @@ impl StatementGroup {
         for statement in statements {
             let raise = |context: &mut ContextUse| *context = statement.context.max(*context);
             raise(&mut group.context);
+            group.has_forbids |= !statement.permits();
             match statement.cedar.action_constraint() {
                 ActionConstraint::Any if statement.permits() => {}
                 ActionConstraint::Any => raise(&mut group.context_of_forbids),
@@ -57,6 +61,23 @@ impl StatementGroup {
             }
         }
         Self { all: StatementSet::shared(all), ..group }
+    }
+
+    /// Whether any statement is a `forbid`.
+    #[must_use]
+    pub const fn has_forbids(&self) -> bool {
+        self.has_forbids
+    }
+
+    /// Permits every method to every caller, so that only the `forbid`s of other groups decide.
+    #[must_use]
+    pub fn permitting_all() -> &'static Self {
+        static GROUP: LazyLock<StatementGroup> = LazyLock::new(|| {
+            let text = "permit(principal, action, resource); permit(principal is Anonymous, action, resource);";
+            let policy = Name::new("unless-forbidden").ok().and_then(|name| Policy::read(&name, text).ok());
+            StatementGroup::new(policy.iter().flat_map(|policy| &policy.statements))
+        });
+        &GROUP
     }
 
     /// The statements that decide on HTTP methods, or else on this other action, and how much of a request they read.
@@ -81,8 +102,7 @@ impl StatementGroup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Policy, Principal, PrincipalId, RequestAttributes, RoutePolicies};
-    use machine::Name;
+    use crate::{Principal, PrincipalId, RequestAttributes, RoutePolicies};
     use std::collections::BTreeMap;
 
     #[test]

@@ -52,7 +52,7 @@ pub struct ResourceHistory {
 /// The registry at a past time.
 #[derive(Clone, Debug)]
 pub struct PastRegistry {
-    /// Consumers, documents and limits as they were then. Everything else is current; keys carry their own creation
+    /// Consumers, documents, limits and their owners as they were then. Everything else is current; keys carry their own creation
     /// time.
     pub registry: Registry,
     /// Consumers deleted since then, along with their keys.
@@ -155,6 +155,9 @@ impl State {
             }
             for (name, limit) in &change.limits {
                 restore(&mut registry.limits, name, limit.as_ref());
+            }
+            for (resource, owner) in &change.owners {
+                restore(&mut registry.owners, resource, owner.as_ref());
             }
             for (name, consumer) in &change.consumers {
                 if !restore(&mut registry.consumers, name, consumer.as_ref()) {

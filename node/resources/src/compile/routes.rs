@@ -84,7 +84,9 @@ impl Compiled {
         let parts = match (refusal, &self.defaults) {
             (Some(reason), _) => Err(reason.clone()),
             (None, None) => Err("the defaults cannot be read".into()),
-            (None, Some(_)) if !has_policies && is_judged(route) => Err("a policy cannot be read".into()),
+            (None, Some(_)) if !has_policies && (is_judged(route) || team.is_some()) => {
+                Err("a policy cannot be read".into())
+            }
             (None, Some(_)) => upstreams_of(route, &upstreams),
         };
         let (upstream, split) = match parts {
@@ -112,8 +114,26 @@ impl Compiled {
         let groups = if has_policies { self.index.policies.groups(name, team) } else { Vec::new() };
         let statements = Vec::from_iter(groups.iter().map(Arc::as_ref));
         let environment = self.separates_environments.then(|| route.attributes.get(policy::ENVIRONMENT)).flatten();
-        let compiled = compile_route(number, name, source, inherited, upstream, (&statements, environment));
+        let mut compiled = compile_route(number, name, source, inherited, upstream, (&statements, environment));
+        if team.is_some() && !is_judged(route) {
+            self.bind_to_forbids(&mut compiled);
+        }
         CompiledRoute { team: team.cloned(), split, mirror, limits, anonymous_limits, validation, ..compiled }
+    }
+
+    /// Makes the `forbid`s of the policies without a team apply to a team's route that is open or has `policies: off`.
+    /// Otherwise the team could exempt itself from them.
+    fn bind_to_forbids(&self, route: &mut CompiledRoute) {
+        let groups = self.index.policies.groups(&route.name, None);
+        let mut groups = Vec::from_iter(groups.iter().map(Arc::as_ref).filter(|group| group.has_forbids()));
+        if groups.is_empty() {
+            return;
+        }
+        groups.push(policy::StatementGroup::permitting_all());
+        match policy::RoutePolicies::new(&route.name, &route.source.1.attributes, &groups) {
+            Ok(policies) => route.policies = Some(Arc::new(policies)),
+            Err(reason) => route.upstream = Err(reason.into()),
+        }
     }
 }
 
