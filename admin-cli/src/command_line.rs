@@ -15,7 +15,7 @@ mod usage;
 pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
 pub use files::{Apply, Diff, OwnerArgs, ResourceFiles, Validate};
 pub use history::{HistoryQuery, Rollback};
-pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
+pub use keys::{KeysVerb, RenewKeys, RotateKey};
 pub use limits::{InFlightAmount, LimitGrant, LimitOverride, LimitReport, LimitTakeBack, LimitUsage, LimitsVerb};
 pub use nodes::{
     ClusterVerb, JoinTokenVerb, LosingVote, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb,

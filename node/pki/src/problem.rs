@@ -182,6 +182,9 @@ impl From<ProposalRejection> for Problem {
                 "not_permitted",
                 "`quoratectl teams list` shows the team's territory, which an admin can change",
             ),
+            ProposalRejection::SuspendedByOthers { .. } => {
+                (Code::PermissionDenied, "not_permitted", "wait until it expires, or ask an admin to lift it")
+            }
             ProposalRejection::RoleInTeam { .. } => (Code::InvalidArgument, "invalid", ""),
             ProposalRejection::LimitHasRecords { .. } => (Code::AlreadyExists, "already_exists", ""),
             ProposalRejection::LastAdmin { .. } => (Code::FailedPrecondition, "last_admin", ""),

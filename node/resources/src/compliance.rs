@@ -125,7 +125,8 @@ impl<'k> AuditedKey<'k> {
             consumer: key.consumer(),
             label: key.label(),
             scopes: texts(key.scopes().into_iter().flat_map(|scopes| scopes.iter())),
-            end: key.current().not_after,
+            // The previous secret of a rotation can outlast the current one.
+            end: key.secrets().map(|it| it.not_after).max_by_key(|end| end.map_or(u64::MAX, |end| end.0)).flatten(),
             created_at: key.created_at(),
         }
     }

@@ -412,6 +412,7 @@ mod tests {
                     [true, ..] => Authenticate::by(vec![Method::Token(None), Method::ApiKey]),
                     _ => Authenticate::default(),
                 },
+                accept_teams: Vec::new(),
                 key_headers: if bits[2] { KeyHeader::defaults().into() } else { Vec::new() },
                 policies: if bits[2] { PolicyMode::Off } else { PolicyMode::On },
                 attributes,

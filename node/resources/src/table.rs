@@ -386,6 +386,7 @@ mod tests {
             validate: None,
             firewall: None,
             authenticate: Authenticate::default(),
+            accept_teams: Vec::new(),
             key_headers: Vec::new(),
             policies: PolicyMode::default(),
             attributes: BTreeMap::new(),

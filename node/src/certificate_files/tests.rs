@@ -45,7 +45,7 @@ impl Folder {
     fn store(&self, names: &[&str]) -> CertificateStore {
         let path = |file: String| self.directory.path().join(file);
         CertificateStore::new(&TlsListener {
-            listener: ListenerSettings { bind: ([127, 0, 0, 1], 0).into(), advertise: String::new() },
+            listener: Some(ListenerSettings { bind: ([127, 0, 0, 1], 0).into(), advertise: String::new() }),
             certificates: names
                 .iter()
                 .map(|name| CertificateFiles {

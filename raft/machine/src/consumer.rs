@@ -230,7 +230,6 @@ pub(crate) fn delete(registry: &mut Registry, name: &Name) -> Result<(), Proposa
     registry.index_sharer(Some(&gone), None);
     lifecycle::delete_all(registry, name);
     registry.owners.remove(&Ownable::Consumer(name.clone()));
-    registry.team_items.remove(&crate::team::TeamItem::SignUp(name.clone()));
     registry.manual_suspensions.remove(&crate::manual_suspension::SuspensionTarget::Consumer(name.clone()));
     Ok(())
 }

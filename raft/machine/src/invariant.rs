@@ -372,7 +372,8 @@ fn teams(state: &State) -> Result<(), BrokenInvariant> {
         let is_there = match item {
             TeamItem::Operator(name) => registry.operators.get(name).is_some_and(|it| it.role.fits_team()),
             TeamItem::Secret(name) => registry.secrets.contains_key(name),
-            TeamItem::SignUp(name) => registry.consumers.contains_key(name),
+            TeamItem::SignUp(name) => registry.owner_of_consumer(name) == Some(team),
+            TeamItem::FormerSignUp(revision, _) => *revision <= registry.revision,
             TeamItem::DeletedLimit(name) => registry.document(Kind::Limit, name).is_none(),
         };
         rule("what a team has exists, and fits a team", is_there, team)?;

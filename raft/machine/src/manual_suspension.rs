@@ -56,6 +56,8 @@ pub struct ManualSuspension {
     pub reason: Arc<str>,
     /// The operator that imposed it.
     pub by: Name,
+    /// That operator's team at the time. Only this team, and operators without one, may end it.
+    pub team: Option<Name>,
 }
 
 impl SuspensionTarget {
@@ -127,10 +129,12 @@ pub(crate) fn begin(
     forget_ended(registry, now);
     let before = registry.manual_suspensions.remove(&who);
     // A team's operator must not replace, and so shorten, what an operator of the whole cluster imposed.
-    if let (Some(before), Some(team)) = (&before, registry.team_of_operator(by))
-        && registry.team_of_operator(&before.by) != Some(team)
+    let team = registry.team_of_operator(by).cloned();
+    if let (Some(before), Some(consumer)) = (&before, who.consumer())
+        && team.is_some()
+        && before.team != team
     {
-        return Err(ProposalRejection::OutsideTeam { team: team.clone() });
+        return Err(ProposalRejection::SuspendedByOthers { consumer: consumer.clone() });
     }
     // The bound is for each team, and for the rest of the cluster, so that one team cannot use up another's.
     let team_of = |who: &SuspensionTarget| who.consumer().and_then(|name| registry.team_of_consumer(name));
@@ -138,7 +142,7 @@ pub(crate) fn begin(
     ProposalRejection::if_full(ObjectKind::Suspension, imposed, MANUAL_SUSPENSIONS_MAX)?;
     let subject = format!("{} {who}", who.kind());
     let (id, until, reason) = (registry.revision, now.plus_ms(*lasts_ms), reason.as_str().into());
-    registry.manual_suspensions.insert(who, ManualSuspension { id, since: now, until, reason, by: by.clone() });
+    registry.manual_suspensions.insert(who, ManualSuspension { id, since: now, until, reason, by: by.clone(), team });
     Ok(Effect::changed(subject, before.map(|before| before.id)))
 }
 

@@ -193,6 +193,12 @@ pub enum ProposalRejection {
         /// The limit's name.
         name: Name,
     },
+    /// An operator of a team would end a suspension that its team did not impose.
+    #[error("an operator outside the team has suspended the consumer {consumer}")]
+    SuspendedByOthers {
+        /// The team's consumer.
+        consumer: Name,
+    },
 }
 
 impl ProposalRejection {

@@ -11,6 +11,7 @@ use crate::{
     command::{Actor, Command, Precondition, Proposal},
     consumer::ConsumerEdit,
     key::KeyId,
+    manual_suspension::SuspensionTarget,
     name::Name,
     operator::{self, Operator, OperatorCertificate, Role},
     outcome::{ObjectKind, ProposalRejection},
@@ -25,6 +26,9 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// Former sign-ups that one sweep forgets. It runs once a minute.
+const FORGOTTEN_PER_SWEEP_MAX: usize = 10_000;
+
 /// What a team can have besides the resources that it owns.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TeamItem {
@@ -34,6 +38,8 @@ pub enum TeamItem {
     Secret(Name),
     /// One of its consumers that was created without a resource file, and that no prune deletes.
     SignUp(Name),
+    /// A sign-up that was deleted or taken over in this revision. Kept while that revision can be rolled back.
+    FormerSignUp(u64, Name),
     /// A limit that it has deleted, and whose usage records are still kept. INVARIANT: this is the last variant, so that
     /// the sweep finds these at the end of the map.
     DeletedLimit(Name),
@@ -157,25 +163,20 @@ impl Registry {
 
 /// Checks that the actor's team, if it has one, may make this proposal.
 pub(crate) fn permit(state: &State, proposal: &Proposal) -> Result<(), ProposalRejection> {
-    match state.registry.team_of_actor(&proposal.actor) {
-        Some(team) if !may_propose(state, team, &proposal.command) => {
-            Err(ProposalRejection::OutsideTeam { team: team.clone() })
-        }
-        _ => Ok(()),
-    }
+    state.registry.team_of_actor(&proposal.actor).map_or(Ok(()), |team| check_command(state, team, &proposal.command))
 }
 
-/// Whether an operator of `team` may propose the command. A command for something that does not exist is let through,
+/// Checks that an operator of `team` may propose the command. A command for something that does not exist is let through,
 /// and fails with the more helpful "not found". [`confine`] checks the rest.
-fn may_propose(state: &State, team: &Name, command: &Command) -> bool {
-    let registry = &state.registry;
+fn check_command(state: &State, team: &Name, command: &Command) -> Result<(), ProposalRejection> {
+    let (registry, outside) = (&state.registry, ProposalRejection::OutsideTeam { team: team.clone() });
     let may_edit =
         |resource: Ownable| !registry.has_resource(&resource) || registry.owners.get(&resource) == Some(team);
     let consumer = |name: &Name| may_edit(Ownable::Consumer(name.clone()));
     let document = |kind: Kind, name: &Name| may_edit(Ownable::Document(kind, name.clone()));
     let is_allowed = match command {
         // `operator::permit` checks that the certificate is its own.
-        Command::RenewOperator { .. } => return true,
+        Command::RenewOperator { .. } => return Ok(()),
         Command::ApplyResources { .. } | Command::StageChanges { .. } | Command::ApplyStaged { .. } => true,
         // A name that is taken fails with "already exists".
         Command::EditConsumer { edit: ConsumerEdit::Create { .. }, .. } => true,
@@ -206,13 +207,17 @@ fn may_propose(state: &State, team: &Name, command: &Command) -> bool {
         Command::Suspend(wanted) => wanted.who.consumer().is_some_and(consumer),
         Command::LiftSuspension { id } => {
             let lifted = registry.manual_suspensions.iter().find(|(_, one)| one.id == *id);
-            lifted.is_some_and(|(who, one)| {
-                who.consumer().is_some_and(consumer) && registry.team_of_operator(&one.by) == Some(team)
-            })
+            let Some((who, one)) = lifted else { return Err(outside) };
+            match who.consumer().filter(|name| consumer(name)) {
+                Some(name) if one.team.as_ref() != Some(team) => {
+                    return Err(ProposalRejection::SuspendedByOthers { consumer: name.clone() });
+                }
+                own => own.is_some(),
+            }
         }
         _ => false,
     };
-    is_allowed && registry.is_team(team)
+    if is_allowed && registry.is_team(team) { Ok(()) } else { Err(outside) }
 }
 
 /// Finishes a command that turned the registry of `state` into `after`: checks who changed which documents and consumers, and gives a
@@ -225,6 +230,12 @@ pub(crate) fn confine(
 ) -> Result<(), ProposalRejection> {
     let before = &state.registry;
     follow_limits(state, after, changes)?;
+    let changed = changes.iter().filter_map(|change| match change.resource()? {
+        Ownable::Consumer(name) => Some(name),
+        Ownable::Document(..) => None,
+    });
+    let consumers: Vec<Name> = changed.chain(command.consumer(before).cloned()).collect();
+    follow_sign_ups(before, after, &consumers, changes);
     let mut resources = changes.iter().filter_map(|change| change.resource());
     let Some(team) = before.team_of_actor(actor) else {
         let is_admin = |name: &Name| before.operators.get(name).is_some_and(|operator| operator.role == Role::Admin);
@@ -241,6 +252,13 @@ pub(crate) fn confine(
     if !resources.all(|resource| is_own(&resource)) {
         return Err(ProposalRejection::OutsideTeam { team: team.clone() });
     }
+    // A suspension ends with its consumer, so deleting that and rolling back would lift it.
+    for consumer in consumers.into_iter().filter(|name| !after.consumers.contains_key(name)) {
+        let suspension = before.manual_suspensions.get(&SuspensionTarget::Consumer(consumer.clone()));
+        if suspension.is_some_and(|one| one.until > state.at.wall && one.team.as_ref() != Some(team)) {
+            return Err(ProposalRejection::SuspendedByOthers { consumer });
+        }
+    }
     match command {
         Command::EditConsumer { name, edit: ConsumerEdit::Create { .. } } => {
             owner::set(after, &Ownable::Consumer(name.clone()), Some(team))?;
@@ -250,6 +268,26 @@ pub(crate) fn confine(
         _ => {}
     }
     Ok(())
+}
+
+/// A consumer is a sign-up only while its team has it, and again if its deletion or take-over is rolled back.
+fn follow_sign_ups(before: &Registry, after: &mut Registry, consumers: &[Name], changes: &[&Change]) {
+    let undone = changes.iter().find_map(|change| match change {
+        Change::MarkRollback { revision } => Some(*revision),
+        _ => None,
+    });
+    for name in consumers.iter().take_while(|_| !before.team_items.is_empty()) {
+        let (item, owner) = (TeamItem::SignUp(name.clone()), after.owner_of_consumer(name).cloned());
+        let former = undone.and_then(|revision| after.team_items.get(&TeamItem::FormerSignUp(revision, name.clone())));
+        match (after.team_items.get(&item).cloned(), former.cloned()) {
+            (Some(team), _) if owner.as_ref() != Some(&team) => {
+                after.team_items.remove(&item);
+                after.team_items.insert(TeamItem::FormerSignUp(after.revision, name.clone()), team);
+            }
+            (None, Some(team)) if owner.as_ref() == Some(&team) => drop(after.team_items.insert(item, team)),
+            _ => {}
+        }
+    }
 }
 
 /// Keeps the usage records of a deleted limit with its team. Records are filed under the limit's name, so another team
@@ -281,8 +319,14 @@ fn follow_limits(state: &State, after: &mut Registry, changes: &[&Change]) -> Re
     Ok(())
 }
 
-/// Forgets the deleted limits whose records have expired.
+/// Forgets the former sign-ups that have left the history, and the deleted limits whose records have expired.
 pub(crate) fn sweep(state: &mut State) {
+    let oldest = state.history.changes.get_min().map_or(u64::MAX, |(revision, _)| *revision);
+    let past = TeamItem::FormerSignUp(0, Name::least())..TeamItem::FormerSignUp(oldest, Name::least());
+    let past = state.registry.team_items.range(past).take(FORGOTTEN_PER_SWEEP_MAX).map(|(item, _)| item.clone());
+    for item in past.collect::<Vec<TeamItem>>() {
+        state.registry.team_items.remove(&item);
+    }
     let deleted = state.registry.team_items.range(TeamItem::DeletedLimit(Name::least())..).map(|(item, _)| item);
     let is_gone =
         |item: &&TeamItem| matches!(item, TeamItem::DeletedLimit(name) if !state.buckets.ledger.knows_limit(name));

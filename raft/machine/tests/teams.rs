@@ -183,11 +183,28 @@ fn a_team_neither_lifts_nor_replaces_an_admins_suspension() {
     run(state, "ci-shop", Command::LiftSuspension { id: state.registry.revision }).unwrap();
     run(state, "root", own()).unwrap();
     let id = state.registry.revision;
-    for command in [own(), Command::LiftSuspension { id }] {
-        assert!(matches!(run(state, "ci-shop", command), Err(ProposalRejection::OutsideTeam { .. })));
+    let removed = file(state, vec![Change::DeleteConsumer { name: name("of-shop") }]);
+    for command in [own(), Command::LiftSuspension { id }, delete("of-shop"), erase("of-shop"), removed] {
+        assert!(matches!(run(state, "ci-shop", command), Err(ProposalRejection::SuspendedByOthers { .. })));
     }
     run(state, "root", Command::LiftSuspension { id }).unwrap();
     assert!(state.registry.manual_suspensions.is_empty());
+}
+
+#[test]
+fn a_sign_up_ends_with_its_owner_and_returns_with_a_rollback() {
+    let state = &mut two_teams();
+    let consumer = || Ownable::Consumer(name("of-shop"));
+    for leaves in [owned(consumer(), "platform"), Change::DeleteConsumer { name: name("of-shop") }] {
+        write(state, "root", vec![leaves]).unwrap();
+        assert!(!state.registry.is_sign_up(&name("of-shop")));
+        let mark = Change::MarkRollback { revision: state.registry.revision };
+        write(state, "root", vec![mark, put("of-shop"), owned(consumer(), "shop")]).unwrap();
+        assert!(state.registry.is_sign_up(&name("of-shop")));
+    }
+    run(state, "ci-shop", delete("of-shop")).unwrap();
+    write(state, "ci-shop", vec![put("of-shop"), owned(consumer(), "shop")]).unwrap();
+    assert!(!state.registry.is_sign_up(&name("of-shop")), "a file has created it");
 }
 
 #[test]

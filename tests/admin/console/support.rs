@@ -173,7 +173,9 @@ fn no_page_shows_a_team_the_data_of_others() {
     let issuer = "issuers: { zebra-login: { issuer: 'https://zebra.test', jwks_url: 'http://127.0.0.1:1/keys', audiences: [a] } }";
     company.dev.ctl().apply(issuer);
     let keys = ["shop", "zebra"].map(|team| (team, company.key(&format!("{team}-filed"))));
-    keys.iter().for_each(|(team, key)| drop(company.order(team, key)));
+    for (team, key) in &keys {
+        company.order(team, key);
+    }
     company.dev.ctl().json(["consumers", "create", "zebra-rogue"]);
     for consumer in ["zebra-rogue", "shop-filed"] {
         company.dev.ctl().json(["suspensions", "add", "--consumer", consumer, "--for", "1h", "--reason", "Unpaid"]);

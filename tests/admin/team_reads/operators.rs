@@ -84,7 +84,7 @@ fn revoking_an_operator_lists_what_it_leaves_behind() {
 
     // An operator that revokes itself gets the list too, and is told that the log no longer has all of it.
     admin.json(["cluster", "settings", "set", "--audit-entries", "2", "--yes"]);
-    let last = (0..8).map(|_| key(&second)).last().unwrap();
+    let last = [(); 8].map(|()| key(&second)).into_iter().next_back().unwrap();
     let reply = second.json(["operators", "revoke", "bob2", "--yes"]);
     assert!(names(&reply).contains(&last) && reply["notes"].to_string().contains("the audit log begins at"), "{reply}");
 }

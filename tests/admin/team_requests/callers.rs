@@ -7,7 +7,6 @@ use base64::{
     Engine,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
-use std::time::{SystemTime, UNIX_EPOCH};
 use tests::{
     Client, Cluster, Upstream,
     client::{Call, call, get},
@@ -20,7 +19,7 @@ use tests::{
 };
 
 fn token(issuer: &str, subject: &str) -> String {
-    let expires = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() + 900;
+    let expires = tests::admin::now_ms() / 1000 + 900;
     let claims = json!({ "iss": issuer, "aud": "api", "sub": subject, "exp": expires });
     let message = [json!({ "alg": "HS256" }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), message.as_bytes());
@@ -149,7 +148,7 @@ routes: { token: { paths: [/token], methods: [POST], exchange: { issuer: gateway
         let token = eventually("the cluster signs a token", || {
             let request = call("POST", "/token").header("content-type", "application/x-www-form-urlencoded");
             let answer = company.cluster.node(1).client().send(request.body(form.clone()));
-            if answer.status == 200 { Ok(text(&answer.json(), "access_token").to_owned()) } else { Err(answer) }
+            if answer.status == 200 { Ok(text(&answer.json(), "access_token").to_owned()) } else { Err(answer.status) }
         });
         ["/shared", "/orders"].map(|path| company.status(bearer(get(path), &token)))
     };

@@ -8,7 +8,7 @@ use crate::{
     admission::trace_notes::{StageNotes, TraceNotes, TracedStage},
     forward::headers::{self, Trace},
     options::traces::{RequestSpan, RequestTrace, SpanSide, SpanValue},
-    request::{connection::Connection, context::RequestContext},
+    request::context::RequestContext,
     state::worker::Worker,
 };
 use access::{FieldsSeen, TRACEPARENT, credential, problem::ProblemType};
@@ -157,7 +157,6 @@ fn of_request(
     method: &str,
     pattern: Option<String>,
 ) -> Vec<(&'static str, SpanValue)> {
-    let connection: &Connection = &context.connection;
     let mut all = vec![
         ("http.request.method", text(method)),
         ("url.scheme", text(context.facts.scheme)),

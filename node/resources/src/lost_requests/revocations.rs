@@ -1,6 +1,6 @@
 //! Tells a withdrawal of access from a mistake, for `apply --watch`. A change that names the caller is meant: it edits
-//! or deletes a consumer, excludes a consumer in a policy, or takes away an issuer or its keys. The watch does not count
-//! those rejections, and its rollback leaves those resources as they are.
+//! or deletes a consumer, excludes a consumer in a policy, stops accepting a team, or takes away an issuer or its keys.
+//! The watch does not count those rejections, and its rollback leaves those resources as they are.
 
 use crate::{
     Diagnostic, Removal, ResourceKind,
@@ -25,8 +25,13 @@ impl RollbackDraft {
             ResourceKind::Consumer | ResourceKind::Document(Kind::Team) => true,
             ResourceKind::Document(kind @ (Kind::Issuer | Kind::Policy)) => {
                 let current = read(*kind, name, registry.document(*kind, name));
-                revokes_tokens(earlier, current.as_ref()) || !excluded(earlier, current.as_ref()).is_empty()
+                revokes_tokens(earlier, current.as_ref()) || !excluded(earlier, current.as_ref(), registry).is_empty()
             }
+            ResourceKind::Document(Kind::Route) => matches!(
+                (earlier, read(Kind::Route, name, registry.document(Kind::Route, name))),
+                (Some(Resource::Route(old)), Some(Resource::Route(new)))
+                    if old.accept_teams.iter().any(|team| !new.accept_teams.contains(team))
+            ),
             ResourceKind::Document(_) => false,
         };
         let restored = self.file.resources.iter().filter(|(id, earlier)| is_kept(id, Some(earlier)));
@@ -52,7 +57,7 @@ pub fn excluded_consumers(change: &ReplacedResources, registry: &Registry) -> BT
     let policies = change.documents.iter().filter(|(kind, ..)| *kind == Kind::Policy);
     let names = policies.flat_map(|(kind, name, earlier)| {
         let [earlier, current] = [earlier.as_ref(), registry.document(*kind, name)].map(|it| read(*kind, name, it));
-        excluded(earlier.as_ref(), current.as_ref())
+        excluded(earlier.as_ref(), current.as_ref(), registry)
     });
     names.collect()
 }
@@ -76,19 +81,18 @@ pub(super) fn read(kind: Kind, name: &Name, document: Option<&Document>) -> Opti
     resource_set::stored(kind, name, document?).ok()
 }
 
-/// The consumers that a policy names less often in its favour, or more often against it. If it also favours a consumer
-/// that it did not name before, the name may only be mistyped, so there are none.
-fn excluded(before: Option<&Resource>, after: Option<&Resource>) -> Vec<String> {
+/// The consumers that a policy names less often in its favour, or more often against it. If it also begins to favour
+/// a consumer that does not exist, a name may only be mistyped, so only those count that it names against them.
+fn excluded(before: Option<&Resource>, after: Option<&Resource>, registry: &Registry) -> Vec<String> {
     let [before, after] = [before, after].map(|policy| match policy {
         Some(Resource::Policy(text)) => favour(text),
         _ => BTreeMap::new(),
     });
-    if !before.is_empty() && after.iter().any(|(name, count)| *count > 0 && !before.contains_key(name)) {
-        return Vec::new();
-    }
+    let is_unknown = |name: &str| !before.contains_key(name) && !registry.consumers.contains_key(name);
+    let is_mistyped = !before.is_empty() && after.iter().any(|(name, count)| *count > 0 && is_unknown(name));
     let count = |counts: &BTreeMap<&str, i64>, name: &str| counts.get(name).copied().unwrap_or(0);
     let names = before.keys().chain(after.keys()).filter(|name| count(&after, name) < count(&before, name));
-    names.map(|name| (*name).to_owned()).collect()
+    names.filter(|name| !is_mistyped || count(&after, name) < 0).map(|name| (*name).to_owned()).collect()
 }
 
 /// For each consumer in a policy, its mentions in a `permit` less those in a `forbid`. `unless` turns the sign.
@@ -131,11 +135,12 @@ mod tests {
             (String::new(), rule("forbid", "acme"), vec!["acme"]),
             (format!("{all};"), format!(r#"{all} unless {{ principal == Consumer::"acme" }};"#), vec!["acme"]),
             (acme.clone(), rule("permit", "acne"), vec![]),
+            (beta.clone(), format!("{beta}{}{}", rule("forbid", "acme"), rule("permit", "new")), vec!["acme"]),
             (acme.clone(), acme.replace("resource", r#"resource == Route::"typo""#), vec![]),
             (format!("{all};"), "forbid(principal, action, resource);".to_owned(), vec![]),
         ] {
             let [old, new] = [&before, &after].map(|text| Resource::Policy(text.as_str().into()));
-            assert_eq!(excluded(Some(&old), Some(&new)), expected, "{before} -> {after}");
+            assert_eq!(excluded(Some(&old), Some(&new), &Registry::default()), expected, "{before} -> {after}");
         }
     }
 }

@@ -270,7 +270,7 @@ impl TeamResource<'_> {
     fn policy(&mut self, name: &Name, text: &str) {
         let documents = [(name, text)];
         // A text that does not parse has its own error.
-        for policy in Policy::read_all(&documents).into_iter().flatten() {
+        for policy in Policy::read_all(&documents).flatten() {
             for mention in policy.references() {
                 let PolicyReference::Route(route) = mention else { continue };
                 if Name::new(&route).is_ok_and(|route| self.is_foreign(Kind::Route, &route)) {

@@ -47,11 +47,20 @@ pub(super) fn rejections() -> Vec<ProposalRejection> {
         ProposalRejection::OutsideTeam { team: name("shop") },
         ProposalRejection::RoleInTeam { team: name("shop") },
         ProposalRejection::LimitHasRecords { name: name("plan") },
+        ProposalRejection::SuspendedByOthers { consumer: name("acme") },
     ]
 }
 
 pub(super) fn items() -> Vec<TeamItem> {
-    [TeamItem::Operator, TeamItem::Secret, TeamItem::SignUp, TeamItem::DeletedLimit].map(|item| item(name("a"))).into()
+    [
+        TeamItem::Operator,
+        TeamItem::Secret,
+        TeamItem::SignUp,
+        |name| TeamItem::FormerSignUp(103, name),
+        TeamItem::DeletedLimit,
+    ]
+    .map(|item: fn(Name) -> TeamItem| item(name("a")))
+    .into()
 }
 
 pub(super) fn targets() -> Vec<SuspensionTarget> {
@@ -73,7 +82,14 @@ pub(super) fn records() -> Vec<Record> {
     let (since, until) = (Wall(117), Wall(118));
     let note = AuditNote { team: Some(name("shop")), consumer: Some(name("acme")), message: Some("why".into()) };
     vec![
-        Record::ManualSuspension(ManualSuspension { id: 116, since, until, reason: "abuse".into(), by: name("ci") }),
+        Record::ManualSuspension(ManualSuspension {
+            id: 116,
+            since,
+            until,
+            reason: "abuse".into(),
+            by: name("ci"),
+            team: Some(name("shop")),
+        }),
         Record::Profile(profile(), 119),
         Record::AuditNote(note),
         Record::Day(20_120),
