@@ -24,6 +24,22 @@ static_resources:
                         - match: { prefix: / }
                           route: { cluster: api }
                 http_filters:
+                  # Some servers take X.Quorate.Consumer for X-Quorate-Consumer.
+                  - name: envoy.filters.http.header_mutation
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+                      mutations:
+                        request_mutations:
+                          - remove_on_match:
+                              key_matcher: { safe_regex: { regex: "x[^a-z0-9](quorate[^a-z0-9].*|tenant)" } }
+                          # Some servers take these for the method or the URL.
+                          - remove: x-http-method
+                          - remove: x-http-method-override
+                          - remove: x-method-override
+                          - remove: x-original-method
+                          - remove: x-original-url
+                          - remove: x-override-url
+                          - remove: x-rewrite-url
                   - name: envoy.filters.http.ext_authz
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz

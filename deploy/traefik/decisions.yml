@@ -4,20 +4,20 @@ http:
   routers:
     api:
       rule: PathPrefix(`/`)
-      middlewares: [other-spellings, quorate]
+      middlewares: [overrides, quorate]
       service: api
   middlewares:
-    # Some servers take these for the identity headers. An empty value removes a header.
-    other-spellings:
+    # Some servers take these for the method or the URL. An empty value removes a header.
+    overrides:
       headers:
         customRequestHeaders:
-          X_Quorate_Consumer: ""
-          X_Quorate-Consumer: ""
-          X-Quorate_Consumer: ""
-          X_Quorate_Subject: ""
-          X_Quorate-Subject: ""
-          X-Quorate_Subject: ""
-          X_Tenant: ""
+          X-HTTP-Method: ""
+          X-HTTP-Method-Override: ""
+          X-Method-Override: ""
+          X-Original-Method: ""
+          X-Original-URL: ""
+          X-Override-URL: ""
+          X-Rewrite-URL: ""
     quorate:
       forwardAuth:
         # Traefik takes one address: use a name or a load balancer that leads to several nodes.
@@ -27,6 +27,8 @@ http:
         maxResponseBodySize: 65536
         # Each replaces the client's header. A decision has no credential, so the last two are removed.
         authResponseHeaders: [X-Quorate-Consumer, X-Quorate-Subject, X-Tenant, X-Api-Key, Authorization]
+        # Also removes other spellings, such as X.Quorate.Consumer.
+        authResponseHeadersRegex: '(?i)^x[^a-z0-9](quorate[^a-z0-9].*|tenant)$'
   services:
     api:
       loadBalancer:

@@ -31,8 +31,9 @@ const ROUTES: [(&str, &str); 7] = [
     ("metered", "paths: [/metered], policies: off, limits: [monthly]"),
 ];
 
-/// Headers of every endpoint's form that claim an open route, HTTPS and the office's address, and identity headers.
-const FORGED: [(&str, &str); 16] = [
+/// Headers of every endpoint's form that claim an open route, HTTPS and the office's address, overrides of the method
+/// and the URL, and identity headers.
+const FORGED: [(&str, &str); 20] = [
     ("x-forwarded-method", "GET"),
     ("x-forwarded-proto", "https"),
     ("x-forwarded-host", DECIDED),
@@ -45,10 +46,24 @@ const FORGED: [(&str, &str); 16] = [
     ("x-original-url", "https://decided.test/open/x"),
     ("x-original-uri", "/open/x"),
     ("x-envoy-original-path", "/open/x"),
+    ("x-http-method-override", "DELETE"),
+    ("x-rewrite-url", "/office"),
+    ("x.quorate.consumer", "forged"),
+    ("x~quorate~subject", "forged"),
     ("x-quorate-consumer", "forged"),
     ("x-quorate-subject", "forged"),
     ("x_quorate_consumer", "forged"),
     ("x-tenant", "forged"),
+];
+/// The upstream's headers that are compared, besides those with `quorate` in their name.
+const SHOWN: [&str; 7] = [
+    "x-tenant",
+    "x-api-key",
+    "authorization",
+    "x-original-method",
+    "x-original-url",
+    "x-http-method-override",
+    "x-rewrite-url",
 ];
 const LISTED: (&str, &str) = ("connection", "x-quorate-consumer, x-tenant, x-forwarded-uri, x-original-url");
 
@@ -88,7 +103,7 @@ struct Outcome {
     status: u16,
     /// Which of `Retry-After`, `WWW-Authenticate` and `Allow` the client gets.
     hints: Vec<&'static str>,
-    /// The request line, and the identity and credential headers that have a value.
+    /// The request line, and the identity, credential and override headers that have a value.
     forwarded: Vec<String>,
 }
 
@@ -165,8 +180,7 @@ routes:
         let answer = client.send(call);
         let mut forwarded = Vec::new();
         for seen in &self.upstream.seen()[before..] {
-            let is_shown =
-                |name: &str| name.contains("quorate") || ["x-tenant", "x-api-key", "authorization"].contains(&name);
+            let is_shown = |name: &str| name.contains("quorate") || SHOWN.contains(&name);
             let shown = seen.headers.iter().filter(|(name, value)| is_shown(name.as_str()) && !value.is_empty());
             forwarded.extend(shown.map(|(name, value)| format!("{name}: {value:?}")));
             forwarded.push(format!("{} {} with {} bytes", seen.method, seen.target, seen.body_length));
@@ -218,6 +232,17 @@ routes:
                 "{}: {status} {forwarded:?}",
                 proxy.name
             );
+        }
+    }
+
+    /// A proxy removes an override, or the decision rejects it.
+    fn assert_no_override_is_forwarded(&self) {
+        for proxy in &self.proxies {
+            for name in ["x-method-override", "x.http.method.override", "x_original_url", "x-rewrite-path"] {
+                let status = proxy.client().send(get("/open/x").host(DECIDED).header(name, "forged")).status;
+                let is_forwarded = self.upstream.seen().iter().any(|seen| seen.headers.contains_key(name));
+                assert!([200, 400].contains(&status) && !is_forwarded, "{} {name}: {status}", proxy.name);
+            }
         }
     }
 
@@ -285,7 +310,7 @@ routes:
         let gateway = self.cluster.node(first).client();
         eventually("the last node is isolated", || match gateway.send(request.clone().host(PROXIED)) {
             answer if answer.status == 503 && answer.text().contains("isolated") => Ok(()),
-            answer => Err(answer),
+            answer => Err(answer.to_string()),
         });
         let before = self.upstream.seen().len();
         for proxy in &self.proxies {
@@ -313,6 +338,7 @@ fn every_proxy_decides_like_the_gateway() {
     let key = text(&created, "key");
     scene.assert_table(key);
     scene.assert_other_spellings_are_not_forwarded();
+    scene.assert_no_override_is_forwarded();
     scene.assert_revocation_is_immediate();
     scene.assert_quota_is_exact_through_a_failover(key);
     scene.assert_nothing_passes_a_stopped_cluster(key);

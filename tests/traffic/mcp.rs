@@ -4,6 +4,7 @@ mod clients;
 
 use serde_json::{Value, json};
 use std::{
+    cell::Cell,
     collections::BTreeSet,
     fs,
     io::{BufRead, BufReader, Write},
@@ -43,6 +44,7 @@ routes:
   reports: { ON, mcp: { tools: [report] }, match: { role: admin } }
 "#;
 const ON: &str = r#"hosts: [api.test], paths: [/mcp], upstream: tools, authenticate: [api_key, "token:corp"]"#;
+const TEAM: &str = "teams: { web: { hosts: [web.test], targets: [127.0.0.1] } }";
 
 /// A cluster in front of two targets of one server.
 struct McpRig {
@@ -63,6 +65,8 @@ fn tools_are_routes() {
     explain_and_diff_know_the_tools(&rig);
     apply_checks_the_routes_of_a_server(&rig);
     a_group_for_all_others_takes_no_listed_tool(&rig);
+    a_base_route_outlives_its_groups(&rig);
+    a_suspension_exempts_a_call_only_on_both_routes(&rig);
     a_call_that_waits_is_decided_again(&rig);
 }
 
@@ -219,7 +223,7 @@ fn clients_discover_the_issuer(rig: &McpRig) {
     let token = eventually("the cluster signs tokens", || {
         let request = call("POST", "/login").header("content-type", "application/x-www-form-urlencoded");
         let answer = rig.dev.client(1).send(request.body(form.clone()));
-        if answer.status == 200 { Ok(text(&answer.json(), "access_token").to_owned()) } else { Err(answer) }
+        if answer.status == 200 { Ok(text(&answer.json(), "access_token").to_owned()) } else { Err(answer.to_string()) }
     });
     let refused = anonymous(tool("delete").header("authorization", &format!("Bearer {token}")));
     let lacking = format!(r#"{CHALLENGE}, error="insufficient_scope", scope="tools""#);
@@ -263,6 +267,9 @@ fn apply_checks_the_routes_of_a_server(rig: &McpRig) {
         (route("second", "mcp: {}"), "ambiguous"),
         (route("mcp", "mcp: {}").replace("/mcp", "/moved"), "has no base route"),
         (route("alone", "mcp: { tools: [a] }").replace("api.test", "b.test"), "has no base route"),
+        (route("open", "mcp: { tools: [a] }").replace(r#"api_key, "token:corp""#, "none"), "copy `authenticate`"),
+        (route("mcp", "mcp: {}, key_headers: [X-Token]"), "copy `key_headers`"),
+        (format!("{TEAM}\n{}", route("wider", "mcp: { tools: [a] }, accept_teams: [web]")), "copy `accept_teams`"),
         (route("pattern", "mcp: { tools: ['get_*'] }"), "patterns are not supported"),
         (route("empty", "mcp: { tools: [] }"), "the list is empty"),
         (route("both", "mcp: { tools: [a], resource: 'https://api.test/mcp' }"), "belongs on the base route"),
@@ -284,6 +291,47 @@ fn a_group_for_all_others_takes_no_listed_tool(rig: &McpRig) {
     rig.dev.ctl().apply(&route("others", "mcp: { tools: ['*'] }"));
     for (name, status) in [("unlisted", 200), ("search", 429), ("delete", 403), ("DELETE", 403), ("report", 403)] {
         assert_eq!(rig.send(tool(name)).status, status, "{name}");
+    }
+}
+
+fn a_base_route_outlives_its_groups(rig: &McpRig) {
+    let routes = [route("base", "mcp: {}"), route("group", "mcp: { tools: [a] }")];
+    for file in routes {
+        rig.dev.ctl().apply(&file.replace("api.test", "b.test"));
+    }
+    let delete = |name: &str| rig.dev.ctl().run_json(["routes", "delete", name]);
+    let refused = delete("base");
+    assert!(refused.code != 0 && refused.to_string().contains("routes.group.mcp.tools"), "{refused}");
+    assert_eq!(["group", "base"].map(|name| delete(name).code), [0, 0]);
+}
+
+/// The last rule exempts `people`, which later steps call.
+fn a_suspension_exempts_a_call_only_on_both_routes(rig: &McpRig) {
+    rig.dev.ctl().apply("routes: { keyed: { hosts: [api.test], paths: [/keyed], respond: { status: 200 } } }");
+    let guesses = Cell::new(0);
+    for (except, status) in [("mcp", 429), ("people", 429), ("mcp, people", 200)] {
+        let rule =
+            format!("after: 2/min, of: [unauthenticated], per: ip, for: 10min, except: {{ routes: [{except}] }}");
+        rig.dev.ctl().apply(&format!("suspensions: {{ guesses: {{ {rule} }} }}"));
+        eventually("the address is suspended", || {
+            guesses.set(guesses.get() + 1);
+            let status = rig.send_as(&format!("guess{}", guesses.get()), get("/keyed")).status;
+            if status == 429 { Ok(()) } else { Err(status) }
+        });
+        assert_eq!(rig.send(tool("people")).status, status, "{except}");
+        let url = "http://api.test/mcp";
+        let explained = rig.dev.ctl().json([
+            "explain",
+            "--key",
+            &rig.agent,
+            "--client",
+            "127.0.0.1",
+            "--tool",
+            "people",
+            "POST",
+            url,
+        ]);
+        assert_eq!(explained["allowed"], status == 200, "{except}: {explained}");
     }
 }
 

@@ -178,6 +178,8 @@ fn explained(
     }
     let caller = decided.as_ref().map_or_else(|denied| denied.identity.as_ref(), |access| access.identity.as_ref());
     let skipped_routes = routing::skipped_routes(compiled, &asked.of_caller(caller));
+    let base = tool.and_then(|_| target::find(compiled, &asked.of_caller(caller)).ok());
+    let base = base.and_then(|index| compiled.routes.get(index)).map(|route| &route.name);
     let explanation = match decided {
         Ok(access) => {
             let (identity, route) = (access.identity.as_ref(), Some(&access.route.name));
@@ -187,7 +189,7 @@ fn explained(
                 (Some(_), None) => "; a tool call is decided by the route of its tool",
                 _ => "",
             });
-            ExplainedCaller { client: request.client, identity, route, team }.unless_suspended(
+            ExplainedCaller { client: request.client, identity, route, base, team }.unless_suspended(
                 registry,
                 compiled,
                 now,
@@ -198,7 +200,7 @@ fn explained(
             let identity = denied.identity.clone();
             let explanation = rejected(compiled, &target, *denied);
             let (identity, route) = (identity.as_ref(), explanation.route.clone());
-            let caller = ExplainedCaller { client: request.client, identity, route: route.as_ref(), team };
+            let caller = ExplainedCaller { client: request.client, identity, route: route.as_ref(), base, team };
             caller.unless_suspended(registry, compiled, now, explanation)
         }
     };

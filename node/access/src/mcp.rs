@@ -3,7 +3,7 @@
 
 use crate::{
     decide::{Access, AccessRequest, Denied, Rules, Stage, decide_on},
-    identify::{Identity, Presented, Unidentified, is_caller_of},
+    identify::{Identity, Unidentified},
     problem::{ProblemType, Rejection},
     target,
 };
@@ -100,22 +100,17 @@ pub(crate) fn decide<'s>(
     let unused = Mutex::default();
     let on_trial = Rules { proofs: rules.proofs.map(|_| &unused), ..*rules };
     let of_base = if request.mcp.is_none() || is_call { on_trial } else { *rules };
-    let caller = match request.presented {
-        // A call that is decided again has only the caller of its own route, which may authenticate in another way.
-        Presented::Proven(caller) if is_call && !is_caller_of(base, Some(caller)) => Some(caller.clone()),
-        Presented::Nothing if is_call && !is_caller_of(base, None) => None,
-        _ => {
-            let decided = decide_on(&of_base, request, now, (base, base.index), unidentified);
-            let access = decided.map_err(|denied| naming_scopes(base, denied))?;
-            if !is_call {
-                if escapes_masks(compiled, request, base) {
-                    return Err(denied(base, access.identity, MASKED_RESULT));
-                }
-                return Ok(access);
-            }
-            access.identity
+    let decided = decide_on(&of_base, request, now, (base, base.index), unidentified);
+    let access = decided.map_err(|denied| naming_scopes(base, denied))?;
+    if !is_call {
+        if escapes_masks(compiled, request, base) {
+            return Err(denied(base, access.identity, MASKED_RESULT));
         }
-    };
+        return Ok(access);
+    }
+    // INVARIANT: the group identifies this caller too, so its decision can replace that of the base route:
+    // `apply_checks_the_routes_of_a_server`.
+    let caller = access.identity;
     let group = match request.of_caller(caller.as_ref()).serving_route(compiled, base.index) {
         Ok(index) => compiled.routes.get(index).map_or(base, |group| &**group),
         Err(rejection) => return Err(denied(base, caller, rejection)),

@@ -140,6 +140,24 @@ static CLAIMS: &[(&str, AllowedSender)] = &[
     ("x-webauth-*", Proxies),
 ];
 
+/// The claims that replace a request's method or URL.
+static OVERRIDES: &[&str] = &[
+    "script-name",
+    "x-http-host-override",
+    "x-http-method",
+    "x-http-method-override",
+    "x-invoke-*",
+    "x-matched-path",
+    "x-method-override",
+    "x-middleware-*",
+    "x-original-method",
+    "x-original-url",
+    "x-override-url",
+    "x-rewrite-*",
+    "x-script-name",
+    "x-waws-unencoded-url",
+];
+
 /// Whether a request header must be dropped. `is_trusted` says whether a trusted proxy sent it.
 #[inline]
 #[must_use]
@@ -159,6 +177,13 @@ pub fn is_untrusted_header(name: &HeaderName, is_trusted: bool) -> bool {
 #[must_use]
 pub fn is_of_proxies(name: &HeaderName) -> bool {
     matches!(claim_of(name.as_str().as_bytes()), Some((_, Proxies)))
+}
+
+/// Whether an upstream could take this header, in any spelling, for the request's method or URL.
+#[inline]
+#[must_use]
+pub fn is_override(name: &HeaderName) -> bool {
+    claim_of(name.as_str().as_bytes()).is_some_and(|(claim, _)| OVERRIDES.contains(claim))
 }
 
 #[inline]
@@ -290,6 +315,13 @@ mod tests {
         assert!(!dropped.is_empty());
         for header in dropped {
             assert!(is_of_proxies(&name(header)), "{header}");
+        }
+    }
+
+    #[test]
+    fn every_override_is_dropped_from_all_senders() {
+        for claim in OVERRIDES {
+            assert!(CLAIMS.contains(&(*claim, Neither)), "{claim}");
         }
     }
 

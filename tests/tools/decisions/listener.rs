@@ -73,6 +73,9 @@ fn only_an_admission_is_a_success() {
         for target in ["/%6fpen", "/orders/%c3%a9", "/orders/../open", "/orders//1"] {
             assert_statuses(&client, questions("GET", target, &[]), 400);
         }
+        for name in ["x-http-method-override", "x.rewrite.url", "x-original-url", "x_original_method"] {
+            assert_statuses(&client, questions("GET", "/open", &[(name, "forged")]), 400);
+        }
         assert_statuses(&client, questions("GET", "/counted", &[("x-tenant", "a")]), 200);
         assert_statuses(&client, questions("GET", "/counted", &[("x-tenant", "a"), ("x_tenant", "b")]), 400);
     }

@@ -13,6 +13,8 @@ pub(super) struct ExplainedCaller<'c> {
     pub(super) identity: Option<&'c Identity>,
     /// The matched route.
     pub(super) route: Option<&'c Name>,
+    /// The base route, if the request calls an MCP tool.
+    pub(super) base: Option<&'c Name>,
     /// The team of the operator that asks.
     pub(super) team: Option<&'c Name>,
 }
@@ -72,8 +74,10 @@ impl ExplainedCaller<'_> {
         [address, key, consumer, subject].into_iter().flatten().find_map(|who| {
             let suspension = registry.suspension(&who).filter(|one| one.until > now)?;
             let rule = compiled.suspensions.rules.iter().find(|rule| rule.name == suspension.rule);
-            let is_left_out =
-                rule.zip(self.route).is_some_and(|(rule, route)| rule.document.except.routes.contains(route));
+            let is_left_out = rule.zip(self.route).is_some_and(|(rule, route)| {
+                let except = &rule.document.except.routes;
+                except.contains(route) && self.base.is_none_or(|base| except.contains(base))
+            });
             let by = if self.team.is_some() { FOREIGN_RULE } else { suspension.rule.as_str() };
             let (until, id) = (suspension.until, suspension.id);
             (!is_left_out).then(|| ExplainedSuspension { kind: who.kind(), who: who.to_string(), by, until, id })

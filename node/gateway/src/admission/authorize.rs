@@ -141,7 +141,11 @@ pub(super) fn permit<'s>(
             return Err(match pending {
                 Some(pending) => Unauthorized::Unresolved(pending),
                 None if brings_credential(facts, record, &rejection) => Unauthorized::Unread,
-                None => Unauthorized::Rejected(suspension::check_caller(worker, record).err().unwrap_or(rejection)),
+                None => {
+                    let checked = suspension::check_tool_call(worker, facts, record, request.headers)
+                        .and_then(|()| suspension::check_caller(worker, facts, record));
+                    Unauthorized::Rejected(checked.err().unwrap_or(rejection))
+                }
             });
         }
         Ok(_) | Err(_) => {
@@ -155,9 +159,10 @@ pub(super) fn permit<'s>(
         // The route was chosen by the caller, who was not known when the lease was waived.
         record.opt_outs = isolation::opt_out(&worker.shared, &snapshot.view, access.route)?;
     }
+    suspension::check_tool_call(worker, facts, record, request.headers)?;
     if let Some(identity) = &access.identity {
         record.identified(worker, identity);
-        suspension::check_caller(worker, record)?;
+        suspension::check_caller(worker, facts, record)?;
     }
     Ok(access)
 }

@@ -6,6 +6,7 @@ use access::{
 };
 use connections::client_network::client_network;
 use http::{HeaderMap, HeaderValue, Method, Uri};
+use machine::Name;
 use resources::route::mcp::McpRoute;
 use smallvec::SmallVec;
 use std::{net::IpAddr, sync::Arc};
@@ -57,6 +58,8 @@ pub(crate) struct McpFacts {
     pub(crate) session: Option<u64>,
     /// The settings of the server's base route.
     pub(crate) base: McpRoute,
+    /// The name of the base route.
+    pub(crate) base_name: Name,
 }
 
 impl AdmissionFacts {

@@ -61,29 +61,59 @@ pub(crate) fn check_client(
             manual_suspension::of_address(registry, facts.client, now)
         })?;
     }
-    // Without a lease the node does not know whether a suspension still applies.
-    if registry.suspensions.is_empty() || !record.has_lease {
+    if registry.suspensions.is_empty() {
         return Ok(());
     }
     let compiled = &record.snapshot.plan.compiled;
-    let route = || {
-        let index = target::find(compiled, &facts.access_request(target, headers)).ok()?;
-        compiled.routes.get(index).map(|route| &route.name)
-    };
+    check_client_by_rules(worker, facts, record, headers, &|except| {
+        let index = target::find(compiled, &facts.access_request(target, headers)).ok();
+        index.and_then(|index| compiled.routes.get(index)).is_some_and(|route| except.contains(&route.name))
+    })
+}
+
+/// Repeats [`check_client`], which saw only the base route, once an MCP message has selected its route.
+///
+/// # Errors
+/// If the address or the credential is suspended and the rule does not exempt both routes.
+#[inline]
+pub(crate) fn check_tool_call(
+    worker: &Worker,
+    facts: &AdmissionFacts,
+    record: &AccessRecord,
+    headers: &HeaderMap,
+) -> Result<(), Rejection> {
+    if facts.mcp.is_none() {
+        return Ok(());
+    }
+    check_client_by_rules(worker, facts, record, headers, &|except| has_routes(except, facts, record))
+}
+
+fn check_client_by_rules(
+    worker: &Worker,
+    facts: &AdmissionFacts,
+    record: &AccessRecord,
+    headers: &HeaderMap,
+    is_exempt: &dyn Fn(&[Name]) -> bool,
+) -> Result<(), Rejection> {
+    // Without a lease the node does not know whether a suspension still applies.
+    if !record.has_lease {
+        return Ok(());
+    }
+    let (registry, compiled) = (&record.snapshot.view.registry, &record.snapshot.plan.compiled);
     if let Some(suspension) = registry.suspension(&suspended_address(facts.client))
         && !worker.trusts(facts.client)
         && !facts.is_proxy
     {
         let networks = rule(record, suspension).map(|rule| rule.document.except.networks.as_slice());
         if !networks.unwrap_or_default().iter().any(|network| network.contains(&facts.client.to_canonical())) {
-            refuse(worker, record, suspension, route, Reason::SuspendedAddress)?;
+            refuse(worker, record, suspension, is_exempt, Reason::SuspendedAddress)?;
         }
     }
     if registry.suspends_credentials()
         && let Some(credential) = compiled.suspensions.credential(facts.uri.query(), headers)
         && let Some(suspension) = registry.suspension(&Suspended::Credential(credential))
     {
-        refuse(worker, record, suspension, route, Reason::SuspendedCredential)?;
+        refuse(worker, record, suspension, is_exempt, Reason::SuspendedCredential)?;
     }
     Ok(())
 }
@@ -92,7 +122,7 @@ pub(crate) fn check_client(
 ///
 /// # Errors
 /// If the caller is suspended and the rule does not exempt the route.
-pub(crate) fn check_caller(worker: &Worker, record: &AccessRecord) -> Result<(), Rejection> {
+pub(crate) fn check_caller(worker: &Worker, facts: &AdmissionFacts, record: &AccessRecord) -> Result<(), Rejection> {
     let registry = &record.snapshot.view.registry;
     if !registry.manual_suspensions.is_empty()
         && let Some(consumer) = &record.consumer
@@ -104,7 +134,6 @@ pub(crate) fn check_caller(worker: &Worker, record: &AccessRecord) -> Result<(),
     if registry.suspensions.is_empty() || !record.has_lease {
         return Ok(());
     }
-    let route = || Some(&record.snapshot.plan.compiled.routes.get(record.route?)?.name);
     let key = record.key.map(Suspended::Key);
     let consumer = record.consumer.clone().map(Suspended::Consumer);
     let subject = record.subject.clone().map(Suspended::Subject);
@@ -112,10 +141,16 @@ pub(crate) fn check_caller(worker: &Worker, record: &AccessRecord) -> Result<(),
         [(key, Reason::SuspendedKey), (consumer, Reason::SuspendedConsumer), (subject, Reason::SuspendedSubject)]
     {
         if let Some(suspension) = who.and_then(|who| registry.suspension(&who)) {
-            refuse(worker, record, suspension, route, reason)?;
+            refuse(worker, record, suspension, &|except| has_routes(except, facts, record), reason)?;
         }
     }
     Ok(())
+}
+
+/// Whether `except` has the request's route, and for an MCP message also its base route.
+fn has_routes(except: &[Name], facts: &AdmissionFacts, record: &AccessRecord) -> bool {
+    record.route().is_some_and(|route| except.contains(&route.name))
+        && facts.mcp.as_ref().is_none_or(|mcp| except.contains(&mcp.base_name))
 }
 
 /// Rejects the request if `find` has a suspension for the current time.
@@ -131,19 +166,19 @@ fn check_manual<'r>(
     Err(Rejection::new(ProblemType::Suspended, reason).retrying_after(left_ms.div_ceil(1_000)))
 }
 
-/// Rejects the request, unless the suspension has expired or the route is exempt.
+/// Rejects the request, unless the suspension has expired or `is_exempt` holds for its rule's `except.routes`.
 #[cold]
-fn refuse<'r>(
+fn refuse(
     worker: &Worker,
-    record: &'r AccessRecord,
+    record: &AccessRecord,
     suspension: &Suspension,
-    route: impl Fn() -> Option<&'r Name>,
+    is_exempt: &dyn Fn(&[Name]) -> bool,
     reason: Reason,
 ) -> Result<(), Rejection> {
     let now = worker.shared.clock.time().wall;
     let left_ms = suspension.until.0.saturating_sub(now.0);
     let except = rule(record, suspension).map(|rule| rule.document.except.routes.as_slice()).unwrap_or_default();
-    if left_ms == 0 || (!except.is_empty() && route().is_some_and(|route| except.contains(route))) {
+    if left_ms == 0 || (!except.is_empty() && is_exempt(except)) {
         return Ok(());
     }
     Err(Rejection::new(ProblemType::Suspended, reason).retrying_after(left_ms.div_ceil(1_000)))

@@ -75,8 +75,8 @@ pub(super) async fn read(
     let caller =
         || context.record.subject.as_ref().map_or_else(|| context.queued_caller(), |it| affinity(it.as_bytes()));
     let session = has_session.then(|| caller().max(1));
-    let base = base.route.mcp().cloned().unwrap_or_default();
-    context.facts.mcp = Some(Box::new(McpFacts { message: read.message, id: read.id, session, base }));
+    let (base_name, base) = (base.route.name.clone(), base.route.mcp().cloned().unwrap_or_default());
+    context.facts.mcp = Some(Box::new(McpFacts { message: read.message, id: read.id, session, base, base_name }));
     if let Some(header) = contradicting {
         return Err(Rejection::new(ProblemType::BadRequest, Reason::McpHeaderMismatch)
             .telling(format!("the header {header} must be sent once, with the value in the body")));

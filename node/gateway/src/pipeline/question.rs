@@ -22,12 +22,16 @@ use http::{
 use http_body::Body as _;
 use reasons::Reason;
 use std::net::IpAddr;
-use strict_http::http1::{Fault, is_method};
+use strict_http::{
+    claims,
+    http1::{Fault, is_method},
+};
 
 const FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
 const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 const ORIGINAL_METHOD: HeaderName = HeaderName::from_static("x-original-method");
 const ORIGINAL_URL: HeaderName = HeaderName::from_static("x-original-url");
+const NGINX_ENDPOINT: &str = "/auth-request";
 /// Envoy puts this before the client's target.
 const ENVOY_PREFIX: &str = "/ext-authz";
 
@@ -67,6 +71,7 @@ pub(super) async fn read(
         let worker = &context.connection.worker;
         (of_proxy(parts)?, headers::named_client(&parts.headers, |address| worker.trusts(address)))
     };
+    check_overrides(parts)?;
     adopt(context, parts, original, client);
     Ok(())
 }
@@ -83,6 +88,17 @@ pub(super) fn refuse(
     context.leaves_unread = incoming.is_some_and(|rest| !rest.is_end_stream());
     response::finish(context, parts, &mut response);
     response
+}
+
+/// The gateway drops these headers, but a decision cannot. An upstream that obeyed one would run a request that was never
+/// decided.
+fn check_overrides(parts: &Parts) -> Result<(), Rejection> {
+    let is_of_form =
+        |name: &HeaderName| parts.uri.path() == NGINX_ENDPOINT && (*name == ORIGINAL_METHOD || *name == ORIGINAL_URL);
+    match parts.headers.keys().find(|name| claims::is_override(name) && !is_of_form(name)) {
+        Some(name) => Err(malformed(format!("{name} could override the method or the URL: remove it"))),
+        None => Ok(()),
+    }
 }
 
 fn adopt(context: &mut RequestContext, parts: &mut Parts, original: OriginalRequest, client: Option<IpAddr>) {
@@ -104,7 +120,7 @@ fn of_proxy(parts: &Parts) -> Result<OriginalRequest, Rejection> {
             host: required(headers, &FORWARDED_HOST)?.clone(),
             uri: path_and_query(required(headers, &FORWARDED_URI)?.as_bytes())?,
         }),
-        "/auth-request" => {
+        NGINX_ENDPOINT => {
             of_url(required(headers, &ORIGINAL_METHOD)?.as_bytes(), required(headers, &ORIGINAL_URL)?.as_bytes())
         }
         _ => of_envoy(parts),

@@ -8,7 +8,7 @@ use crate::{
     table::{CONDITIONAL_ROUTES_MAX, PathRoutes, RouteTable, SeenPaths},
 };
 use machine::{Name, resource::Kind};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 type NamedRoute<'r> = (&'r Name, &'r Route);
 
@@ -30,17 +30,33 @@ impl ResourceSet {
             let Some((name, route)) = routes.get(first) else { continue };
             let path = route.paths.get(path).map(ToString::to_string).unwrap_or_default();
             let (direct, groups) = (named(&direct), named(&groups));
-            check_base((name, &path), &direct, &groups, findings);
+            check_base((name, &path), &direct, &groups, callers, findings);
+            check_callers(&direct, &groups, callers, findings);
             check_groups(&path, &groups, findings);
         }
         for (name, route) in routes.iter().filter(|(_, route)| route.mcp.is_some()) {
             self.check_relayed_token(name, route, findings);
-            self.check_audience(name, route, findings);
+            self.check_audience(name, route, callers, findings);
             if route.tools().is_empty() && callers.names(Kind::Route, name) {
                 let covering = Vec::from_iter(table.covering(route, &mut SeenPaths::default()));
                 check_other_ways((name, route), &named(&covering), findings);
             }
         }
+    }
+
+    /// The groups that have no other base route than `base` on one of their hosts and paths.
+    pub(super) fn groups_needing(&self, base: &Name) -> BTreeSet<&Name> {
+        let routes: Vec<NamedRoute<'_>> = self.routes().collect();
+        let mut needing = BTreeSet::new();
+        let Some(own) = routes.iter().position(|(name, route)| *name == base && is_base(route)) else { return needing };
+        let (table, _) = RouteTable::build(routes.iter().map(|(_, route)| *route));
+        let is_other_base = |index: usize| index != own && routes.get(index).is_some_and(|(_, route)| is_base(route));
+        for PathRoutes { direct, groups } in table.paths_with(|index| index == own).into_keys() {
+            if !direct.into_iter().any(is_other_base) {
+                needing.extend(groups.into_iter().filter_map(|index| routes.get(index)).map(|(name, _)| *name));
+            }
+        }
+        needing
     }
 
     fn check_relayed_token(&self, name: &Name, route: &Route, findings: &mut Findings) {
@@ -58,10 +74,12 @@ impl ResourceSet {
     }
 
     /// Clients ask for a token whose audience is the resource.
-    fn check_audience(&self, name: &Name, route: &Route, findings: &mut Findings) {
+    fn check_audience(&self, name: &Name, route: &Route, callers: &impl Callers, findings: &mut Findings) {
         let Some(url) = route.mcp.as_ref().and_then(|mcp| Some(&mcp.resource.as_ref()?.url)) else { return };
         let issuers = self.of_kind(Kind::Issuer).filter(|(issuer, _)| route.authenticate.takes_tokens_of(issuer));
-        let issuers = Vec::from_iter(issuers);
+        let is_accepted = |team: &Name| accepted_teams((name, route), callers).any(|accepted| accepted == team);
+        let issuers =
+            Vec::from_iter(issuers.filter(|(issuer, _)| callers.team_of(Kind::Issuer, issuer).is_none_or(is_accepted)));
         if !issuers.iter().any(|(_, it)| matches!(it, Ok(Resource::Issuer(it)) if it.audiences.contains(url))) {
             let message = format!(
                 "no issuer that this route accepts has {url:?} among its `audiences`, but clients ask for tokens with \
@@ -78,6 +96,7 @@ fn check_base(
     (first, path): (&Name, &str),
     direct: &[NamedRoute<'_>],
     groups: &[NamedRoute<'_>],
+    callers: &impl Callers,
     findings: &mut Findings,
 ) {
     for (name, _) in direct.iter().filter(|(_, route)| route.mcp.is_none()) {
@@ -87,13 +106,16 @@ fn check_base(
         );
         findings.errors.push(involving((Kind::Route, first), name, "paths", message));
     }
-    let base = direct.iter().find(|(_, route)| route.mcp.is_some() && route.takes_post());
+    let base = direct.iter().find(|(_, route)| is_base(route));
     for (name, group) in groups {
         match base {
             None => {
+                let of_team = callers
+                    .team_of(Kind::Route, name)
+                    .map_or("", |_| "; a team cannot add a group to another owner's base route");
                 let message = format!(
                     "has no base route on the path {path:?}: add a route with the same hosts and path that takes POST, \
-                     and has `mcp` without `tools`"
+                     and has `mcp` without `tools`{of_team}"
                 );
                 findings.error(Kind::Route, name, "mcp.tools", message);
             }
@@ -105,6 +127,38 @@ fn check_base(
             }
             Some(_) => {}
         }
+    }
+}
+
+/// A call keeps only the caller of its group, for revocations, suspensions and the removal of its credential. So a group
+/// must identify the same caller as its base route, and accept none that the base route rejects. An open base route has
+/// no caller to lose.
+fn check_callers(
+    direct: &[NamedRoute<'_>],
+    groups: &[NamedRoute<'_>],
+    callers: &impl Callers,
+    findings: &mut Findings,
+) {
+    let bases = || direct.iter().filter(|(_, route)| is_base(route) && !route.authenticate.is_open());
+    for group in groups {
+        if let Some((base, field)) = bases().find_map(|base| Some((base.0, differing_field(*base, *group, callers)?))) {
+            let message = format!("a group must identify callers like its base route: copy `{field}` from {base:?}");
+            findings.errors.push(involving((Kind::Route, base), group.0, field, message));
+        }
+    }
+}
+
+/// The first field in which `group` identifies callers differently from `base`, or accepts more of them.
+fn differing_field(base: NamedRoute<'_>, group: NamedRoute<'_>, callers: &impl Callers) -> Option<&'static str> {
+    let (of_base, of_group) = (&base.1.authenticate, &group.1.authenticate);
+    if of_group.methods() != of_base.methods() || (of_group.may_lack_caller() && !of_base.may_lack_caller()) {
+        Some("authenticate")
+    } else if group.1.key_headers != base.1.key_headers {
+        Some("key_headers")
+    } else if accepted_teams(group, callers).any(|team| accepted_teams(base, callers).all(|other| other != team)) {
+        Some("accept_teams")
+    } else {
+        None
     }
 }
 
@@ -137,6 +191,16 @@ fn check_other_ways((name, base): NamedRoute<'_>, covering: &[NamedRoute<'_>], f
         );
         findings.warning(Kind::Route, name, "mcp", message);
     }
+}
+
+/// Whether tool calls can arrive through this route.
+fn is_base(route: &Route) -> bool {
+    route.mcp.is_some() && route.tools().is_empty() && route.takes_post()
+}
+
+/// The teams whose callers a route accepts, including its own.
+fn accepted_teams<'r>((name, route): NamedRoute<'r>, callers: &'r impl Callers) -> impl Iterator<Item = &'r Name> {
+    route.accept_teams.iter().chain(callers.team_of(Kind::Route, name))
 }
 
 /// A finding about a route, which is also shown to the author of the `other` document.

@@ -94,6 +94,9 @@ impl ResourceSet {
                 let place = rule.except.routes.iter().position(|route| route == name);
                 found.extend(place.map(|place| (Kind::Suspension, needs, format!("except.routes[{place}]"))));
             }
+            found.extend(
+                self.groups_needing(name).into_iter().map(|needs| (Kind::Route, needs, "mcp.tools".to_owned())),
+            );
             found.extend(self.policies_naming(name).into_iter().map(|needs| (Kind::Policy, needs, String::new())));
         }
         let item = SharedItem::Document(kind, name.clone());
