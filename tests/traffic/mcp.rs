@@ -137,6 +137,7 @@ fn bodies_that_a_server_could_read_differently_are_refused(rig: &McpRig) {
 fn headers_must_agree_with_the_body(rig: &McpRig) {
     for request in [
         tool("delete").header("mcp-name", "people"),
+        tool("people").header("mcp_name", "delete"),
         tool("people").header("mcp-method", "ping"),
         tool("people").header("mcp-name", "people").header("mcp-name", "delete"),
         tool("people").header("mcp-name", "=?base64?ZGVsZXRl?="),

@@ -69,10 +69,21 @@ impl JsonRpcMessage {
         Ok(Self { message: McpMessage { method, tool }, id, names })
     }
 
-    /// The header that is repeated or disagrees with the message, if there is one. Older clients send neither.
+    /// The header that is repeated, has a second spelling, or disagrees with the message, if there is one. Older clients send neither.
     pub(crate) fn contradicting_header(&self, headers: &HeaderMap) -> Option<&'static str> {
         let mirrored = [("Mcp-Method", self.message.method.as_slice()), ("Mcp-Name", self.names.as_slice())];
         mirrored.into_iter().find_map(|(header, allowed)| {
+            // CGI and WSGI servers read `Mcp_Name` as `Mcp-Name`.
+            let is_alike =
+                |(one, own): (u8, u8)| one.eq_ignore_ascii_case(&own) || own == b'-' && one.is_ascii_punctuation();
+            let is_respelled = |name: &str| {
+                name.len() == header.len()
+                    && !name.eq_ignore_ascii_case(header)
+                    && name.bytes().zip(header.bytes()).all(is_alike)
+            };
+            if headers.keys().any(|name| is_respelled(name.as_str())) {
+                return Some(header);
+            }
             let mut values = headers.get_all(header).iter();
             let agrees = decoded(values.next()?).is_some_and(|value| allowed.contains(&value));
             (!agrees || values.next().is_some()).then_some(header)

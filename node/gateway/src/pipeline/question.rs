@@ -151,7 +151,8 @@ fn of_url(method_text: &[u8], url: &[u8]) -> Result<OriginalRequest, Rejection> 
     let split = || {
         let (scheme, rest) = url.split_at_checked(url.iter().position(|byte| *byte == b':')?)?;
         let rest = rest.strip_prefix(b"://")?;
-        let (host, target) = rest.split_at_checked(rest.iter().take_while(|byte| **byte != b'/').count())?;
+        let (host, target) =
+            rest.split_at_checked(rest.iter().take_while(|byte| !matches!(**byte, b'/' | b'?')).count())?;
         (!host.is_empty()).then_some((scheme, host, target))
     };
     let (scheme_text, host_text, target) = split().ok_or_else(|| malformed("the URL needs a scheme and a host"))?;
@@ -159,7 +160,7 @@ fn of_url(method_text: &[u8], url: &[u8]) -> Result<OriginalRequest, Rejection> 
         method: method(method_text)?,
         scheme: scheme(scheme_text)?,
         host: host(host_text)?,
-        uri: path_and_query(if target.is_empty() { b"/".as_slice() } else { target })?,
+        uri: if target.starts_with(b"/") { path_and_query(target) } else { path_and_query(&[b"/", target].concat()) }?,
     })
 }
 

@@ -119,6 +119,11 @@ fn check_base(
                 );
                 findings.error(Kind::Route, name, "mcp.tools", message);
             }
+            Some((base, route)) if route.forward_auth.is_some() && group.forward_auth.is_none() => {
+                let message =
+                    format!("calls of these tools would skip the `forward_auth` of the base route {base:?}: copy it");
+                findings.errors.push(involving((Kind::Route, base), name, "mcp.tools", message));
+            }
             Some((base, route)) if route.cors.is_some() && group.cors.is_none() => {
                 let message = format!(
                     "browsers cannot read the results of these tools: copy `cors` from the base route {base:?}"
