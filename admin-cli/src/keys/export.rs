@@ -5,7 +5,7 @@ use crate::exit::Failure;
 use crate::moment;
 use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
-use proto::admin::{ExportKeysRequest, ImportKey};
+use proto::admin::{ExportKeysRequest, ExportedKey};
 use serde_json::{Value, json};
 
 /// Exports all keys, or those of a consumer. Nothing is printed before the last page, so no export is partial.
@@ -34,7 +34,7 @@ pub async fn run(session: &Session, consumer: String) -> Result<CommandOutput, F
     Ok(CommandOutput::new(Value::Null, Vec::from_iter(text)).with_notices(notices.into_iter().flatten()))
 }
 
-fn line(ImportKey { consumer, name, scopes, sha256, expires_at_ms, id }: ImportKey) -> String {
+fn line(ExportedKey { consumer, name, scopes, sha256, expires_at_ms, id }: ExportedKey) -> String {
     let expires = moment::text(expires_at_ms);
     json!({ "id": id, "consumer": consumer, "name": name, "scopes": scopes, "expires": expires, "sha256": sha256 })
         .to_string()

@@ -11,7 +11,7 @@ use crate::render::Block;
 use crate::resources::resources;
 use crate::session::Session;
 use crate::written::Written;
-use judgement::{OutcomeCounts, Regression, TrafficVerdict, WatchedRoute, judge};
+use judgement::{Regression, TrafficVerdict, WatchedCounts, WatchedRoute, judge};
 use proto::admin::{
     ApplyReply, CauseCount, Place, ResourceChange, RollbackRequest, TouchedRoute, WatchReply, WatchRequest,
     WriteOptions,
@@ -31,7 +31,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const NAMED_MAX: usize = 3;
 
 /// Counts by route.
-type CountsByRoute = BTreeMap<String, OutcomeCounts>;
+type CountsByRoute = BTreeMap<String, WatchedCounts>;
 
 /// A watch whose change is about to be applied.
 pub struct TrafficWatch {
@@ -296,14 +296,14 @@ fn some_of(mut texts: Vec<String>, separator: &str) -> String {
     texts.join(separator)
 }
 
-fn pooled<'r>(all: &CountsByRoute, routes: impl IntoIterator<Item = &'r String>) -> OutcomeCounts {
-    let mut sum = OutcomeCounts::default();
+fn pooled<'r>(all: &CountsByRoute, routes: impl IntoIterator<Item = &'r String>) -> WatchedCounts {
+    let mut sum = WatchedCounts::default();
     routes.into_iter().filter_map(|route| all.get(route)).for_each(|counts| sum.add(counts));
     sum
 }
 
-fn counts(listed: &[CauseCount]) -> OutcomeCounts {
-    OutcomeCounts(listed.iter().map(|one| (one.cause.clone(), one.requests)).collect())
+fn counts(listed: &[CauseCount]) -> WatchedCounts {
+    WatchedCounts(listed.iter().map(|one| (one.cause.clone(), one.requests)).collect())
 }
 
 /// Turns the nodes' totals into the requests since a moment. A process that reports for the first time starts at its
@@ -315,10 +315,10 @@ struct OutcomeLedger {
 
 #[derive(Default)]
 struct LedgerEntry {
-    start: OutcomeCounts,
-    total: OutcomeCounts,
+    start: WatchedCounts,
+    total: WatchedCounts,
     /// Replaces the difference of the other two, for its causes.
-    since_revision: OutcomeCounts,
+    since_revision: WatchedCounts,
 }
 
 impl OutcomeLedger {
@@ -347,7 +347,7 @@ impl OutcomeLedger {
         let mut sums = CountsByRoute::new();
         for (route, LedgerEntry { start, total, since_revision }) in self.processes.values().flatten() {
             let since = total.0.iter().map(|(cause, total)| (cause.clone(), total.saturating_sub(start.of(cause))));
-            sums.entry(route.clone()).or_default().add(&OutcomeCounts(since.chain(since_revision.0.clone()).collect()));
+            sums.entry(route.clone()).or_default().add(&WatchedCounts(since.chain(since_revision.0.clone()).collect()));
         }
         sums
     }

@@ -11,7 +11,7 @@ teams:
   shop: { hosts: ['*.shop.example'], prefixes: [api.example/shop], targets: [10.1.0.0/16, '*.shop.internal'], uses: [limit/flood, issuer/own] }
   bank: { hosts: [bank.example], targets: [10.2.0.0/16] }
 limits:
-  flood: { rate: 100/s, per: ip }
+  flood: { rate: 100/s, per: ip, max_subjects: 100 }
   by-org: { rate: 100/s, per: 'attribute:org' }
 issuers:
   own: { issuer: 'https://own.example', jwks_url: cluster, audiences: [a] }

@@ -127,6 +127,7 @@ fn each_endpoint_reads_its_own_form_and_names_the_caller() {
     ] {
         assert_eq!(plain.send(malformed.clone()).status, 400, "{malformed:?}");
     }
+    plain.send(verify("GET", "https://api.test?a=1", &json!({}))).problem(404, "no-route");
     plain.send(get("/verify")).problem(405, "method-not-allowed");
     for target in ["/", "/open", "/ext-authz", "/ext-authzx/open"] {
         plain.send(get(target)).problem(404, "no-route");

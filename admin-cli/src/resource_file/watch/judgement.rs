@@ -25,7 +25,7 @@ const OF_UPSTREAM: [&str; 2] = ["upstream", "unreachable"];
 
 /// Requests by `served` or their cause of failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OutcomeCounts(pub BTreeMap<String, u64>);
+pub struct WatchedCounts(pub BTreeMap<String, u64>);
 
 /// What is known about a route that the change touches.
 #[derive(Clone, Debug, Default)]
@@ -34,10 +34,10 @@ pub struct WatchedRoute {
     /// The causes of failure that the change can have here.
     pub causes: Vec<String>,
     /// Its requests in several times before the change, the longest first.
-    pub before: Vec<OutcomeCounts>,
-    pub after: OutcomeCounts,
+    pub before: Vec<WatchedCounts>,
+    pub after: WatchedCounts,
     /// The requests since the change of untouched routes with the same upstream.
-    pub controls: OutcomeCounts,
+    pub controls: WatchedCounts,
 }
 
 /// What the counts show.
@@ -91,20 +91,20 @@ pub fn judge(routes: &[WatchedRoute]) -> TrafficVerdict {
     if all.requests >= REQUESTS_MIN {
         return TrafficVerdict::Unharmed { requests: all.requests };
     }
-    let sum = |count: fn(&OutcomeCounts) -> u64| routes.iter().map(|route| count(&route.after)).sum();
-    TrafficVerdict::TooLittle { requests: sum(OutcomeCounts::requests), failed: sum(OutcomeCounts::failed) }
+    let sum = |count: fn(&WatchedCounts) -> u64| routes.iter().map(|route| count(&route.after)).sum();
+    TrafficVerdict::TooLittle { requests: sum(WatchedCounts::requests), failed: sum(WatchedCounts::failed) }
 }
 
 impl WatchedRoute {
     /// `None` if the route had too few requests before.
     fn evidence(&self) -> Option<(FailureEvidence, Regression)> {
         let longest = self.before.first().filter(|counts| counts.requests() >= BASELINE_MIN)?;
-        let share_of_upstream = |counts: &OutcomeCounts| counts.share(counts.of_all(&OF_UPSTREAM));
+        let share_of_upstream = |counts: &WatchedCounts| counts.share(counts.of_all(&OF_UPSTREAM));
         let is_outage = share_of_upstream(&self.controls) * 2.0 >= share_of_upstream(&self.after).max(MARGIN);
         let causes = self.causes.iter().map(String::as_str);
         let causes: Vec<&str> = causes.filter(|cause| !(is_outage && OF_UPSTREAM.contains(cause))).collect();
         let windows = || self.before.iter().filter(|counts| counts.requests() >= WINDOW_MIN);
-        let blamed = |counts: &OutcomeCounts| counts.share(counts.of_all(&causes));
+        let blamed = |counts: &WatchedCounts| counts.share(counts.of_all(&causes));
         let worst = windows().fold(longest, |worst, other| if blamed(other) > blamed(worst) { other } else { worst });
         let share_of_any = windows().map(|counts| counts.share(counts.failed())).fold(0.0, f64::max);
 
@@ -162,7 +162,7 @@ impl Regression {
     }
 }
 
-impl OutcomeCounts {
+impl WatchedCounts {
     /// Adds other counts to these.
     pub fn add(&mut self, other: &Self) {
         for (cause, requests) in &other.0 {
@@ -202,9 +202,9 @@ mod tests {
     use super::*;
 
     /// `served=90 upstream=10`.
-    fn counts(text: &str) -> OutcomeCounts {
+    fn counts(text: &str) -> WatchedCounts {
         let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
-        OutcomeCounts(pairs.map(|(cause, requests)| (cause.to_owned(), requests.parse().unwrap())).collect())
+        WatchedCounts(pairs.map(|(cause, requests)| (cause.to_owned(), requests.parse().unwrap())).collect())
     }
 
     fn route(before: &[&str], after: &str, controls: &str) -> WatchedRoute {

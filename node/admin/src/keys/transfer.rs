@@ -10,7 +10,8 @@ use machine::{
 };
 use pki::problem::Problem;
 use proto::admin::{
-    ExportKeysReply, ExportKeysRequest, ImportKey, ImportKeysReply, ImportKeysRequest, WriteOptions, WriteResult,
+    ExportKeysReply, ExportKeysRequest, ExportedKey, ImportKey, ImportKeysReply, ImportKeysRequest, WriteOptions,
+    WriteResult,
 };
 
 /// Maximum keys named in a notice. The rest are only counted.
@@ -98,7 +99,7 @@ fn exported(view: &View, now: Wall, consumer: Option<&Name>, after: Option<KeyId
             _ if key.origin == KeyOrigin::Password => page.passwords += 1,
             state => {
                 page.rotating += u32::from(state == KeyState::Rotating);
-                page.keys.push(ImportKey {
+                page.keys.push(ExportedKey {
                     id: key.id.to_string(),
                     consumer: key.consumer().to_string(),
                     name: key.label().unwrap_or_default().to_owned(),

@@ -7,7 +7,8 @@ use super::{Removal, ownership::PlannedOwners};
 use crate::{
     Diagnostic, ResourceKind,
     document::{
-        CertificateDocument, Destination, Issuer, Resource, Route, SecretReference, SharedItem, TeamDocument, Upstream,
+        CertificateDocument, Destination, Issuer, Resource, Route, SecretReference, SharedItem, TeamDocument,
+        TeamPrefix, Upstream,
     },
     owner::{ownable, owner_of},
     pattern::HostPattern,
@@ -16,12 +17,15 @@ use crate::{
 };
 use machine::{Name, plan::ConsumerPart, resource::Kind};
 use policy::{Policy, PolicyReference};
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 /// Entries of a territory that a message lists.
 const LISTED_MAX: usize = 8;
 /// Owners that the cluster and its tools assign themselves.
 const RESERVED: [&str; 2] = [machine::owner::API, super::ownership::TERRAFORM];
+
+/// The hosts and prefixes of each team, each with its field.
+type TeamAreas<'a> = BTreeMap<&'a Name, Vec<(String, TeamPrefix)>>;
 
 /// The teams and owners as they will be after a plan.
 pub(super) struct PlannedTeams<'a> {
@@ -55,12 +59,13 @@ impl PlannedTeams<'_> {
             _ => owner_of(registry, *kind, name).is_some_and(|now| self.owners.after(*kind, name) != Some(now)),
         };
         let checks_all = *self.removal != Removal::Nothing || file.resources.keys().any(moves);
+        let areas: TeamAreas<'_> = self.after.teams().map(|(name, team)| (name, team.areas().collect())).collect();
         let mut faults = Vec::new();
         for ((kind, name), resource) in &self.after.documents {
             let id = (ResourceKind::Document(*kind), name.clone());
             let Ok(resource) = resource else { continue };
             let mut found = match resource {
-                Resource::Team(team) => self.check_team(name, team),
+                Resource::Team(team) => self.check_team(name, team, &areas),
                 _ => Vec::new(),
             };
             if let Some((team, territory)) =
@@ -114,19 +119,19 @@ impl PlannedTeams<'_> {
         self.after.documents.get(&(kind, name.clone()))?.as_ref().ok()
     }
 
-    fn check_team(&self, name: &Name, team: &TeamDocument) -> Vec<(String, String)> {
+    fn check_team(&self, name: &Name, team: &TeamDocument, areas: &TeamAreas<'_>) -> Vec<(String, String)> {
         let is_written =
             |name: &Name| self.owners.file.resources.contains_key(&(ResourceKind::Document(Kind::Team), name.clone()));
         let mut faults = Vec::new();
         if RESERVED.contains(&name.as_str()) {
             faults.push((String::new(), format!("{name} is a built-in owner: choose another name")));
         }
-        let others = self.after.teams().filter(|(other, _)| is_written(name) && *other != name);
+        let others = areas.iter().take_while(|_| is_written(name)).filter(|(other, _)| **other != name);
         // Of two teams in the file, the later one is reported.
-        for (other, territory) in others.filter(|(other, _)| !is_written(other) || *other < name) {
-            for (field, area) in team.areas() {
-                let overlap = territory.areas().find(|(_, theirs)| theirs.overlaps(&area));
-                faults.extend(overlap.map(|(_, theirs)| (field, format!("overlaps {theirs} of the team {other}"))));
+        for (other, theirs) in others.filter(|(other, _)| !is_written(other) || **other < name) {
+            for (field, area) in areas.get(name).into_iter().flatten() {
+                let overlap = theirs.iter().find(|(_, theirs)| theirs.overlaps(area));
+                faults.extend(overlap.map(|(_, it)| (field.clone(), format!("overlaps {it} of the team {other}"))));
             }
         }
         for (index, item) in team.uses.iter().enumerate() {
