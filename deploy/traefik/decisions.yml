@@ -4,7 +4,7 @@ http:
   routers:
     api:
       rule: PathPrefix(`/`)
-      middlewares: [overrides, quorate]
+      middlewares: [overrides, quorate, node]
       service: api
   middlewares:
     # Some servers take these for the method or the URL. An empty value removes a header.
@@ -29,6 +29,11 @@ http:
         authResponseHeaders: [X-Quorate-Consumer, X-Quorate-Subject, X-Tenant, X-Api-Key, Authorization]
         # Also removes other spellings, such as X.Quorate.Consumer.
         authResponseHeadersRegex: '(?i)^x[^a-z0-9](quorate[^a-z0-9].*|tenant)$'
+    # The pattern also copies this header of the decision, which is not meant for the upstream.
+    node:
+      headers:
+        customRequestHeaders:
+          X-Quorate-Node: ""
   services:
     api:
       loadBalancer:

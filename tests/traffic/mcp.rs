@@ -307,32 +307,23 @@ fn a_base_route_outlives_its_groups(rig: &McpRig) {
     assert_eq!(["group", "base"].map(|name| delete(name).code), [0, 0]);
 }
 
-/// The last rule exempts `people`, which later steps call.
 fn a_suspension_exempts_a_call_only_on_both_routes(rig: &McpRig) {
     rig.dev.ctl().apply("routes: { keyed: { hosts: [api.test], paths: [/keyed], respond: { status: 200 } } }");
-    let guesses = Cell::new(0);
+    let (guesses, client) = (Cell::new(0), "192.0.2.7");
     for (except, status) in [("mcp", 429), ("people", 429), ("mcp, people", 200)] {
         let rule =
             format!("after: 2/min, of: [unauthenticated], per: ip, for: 10min, except: {{ routes: [{except}] }}");
         rig.dev.ctl().apply(&format!("suspensions: {{ guesses: {{ {rule} }} }}"));
         eventually("the address is suspended", || {
             guesses.set(guesses.get() + 1);
-            let status = rig.send_as(&format!("guess{}", guesses.get()), get("/keyed")).status;
+            let status =
+                rig.send_as(&format!("guess{}", guesses.get()), get("/keyed").header("x-forwarded-for", client)).status;
             if status == 429 { Ok(()) } else { Err(status) }
         });
-        assert_eq!(rig.send(tool("people")).status, status, "{except}");
+        assert_eq!(rig.send(tool("people").header("x-forwarded-for", client)).status, status, "{except}");
         let url = "http://api.test/mcp";
-        let explained = rig.dev.ctl().json([
-            "explain",
-            "--key",
-            &rig.agent,
-            "--client",
-            "127.0.0.1",
-            "--tool",
-            "people",
-            "POST",
-            url,
-        ]);
+        let explained =
+            rig.dev.ctl().json(["explain", "--key", &rig.agent, "--client", client, "--tool", "people", "POST", url]);
         assert_eq!(explained["allowed"], status == 200, "{except}: {explained}");
     }
 }
