@@ -146,6 +146,7 @@ pub const fn method(method: Method) -> Option<Row> {
 const NO_PROVIDER: &str = "it needs an identity provider that follows the calendar";
 const NO_CLUSTER: &str = "it only writes text, and touches no cluster";
 const NO_STORE: &str = "it needs an object store that follows the calendar";
+const NO_PROXY: &str = "it is for another proxy, and a life's clients call the gateway itself";
 const EXTERNAL_CA: &str = "it is for a cluster with an external CA, and a life has the built-in one";
 
 /// The commands of `quorate`.
@@ -253,6 +254,9 @@ pub const OTHER_SETTINGS: &[(&str, Row)] = &[
     ("QUORATE_BACKUP_REGION", Row::Omitted(NO_STORE)),
     ("QUORATE_BACKUP_CREDENTIALS_FILE", Row::Omitted(NO_STORE)),
     ("QUORATE_BACKUP_CA", Row::Omitted(NO_STORE)),
+    ("QUORATE_DECISIONS_BIND", Row::Omitted(NO_PROXY)),
+    ("QUORATE_DECISIONS_CLIENTS", Row::Omitted(NO_PROXY)),
+    ("QUORATE_DECISIONS_TLS", Row::Omitted(NO_PROXY)),
     ("QUORATE_OPERATOR_LOGIN_ISSUER", Row::Omitted(NO_PROVIDER)),
     ("QUORATE_OPERATOR_LOGIN_CLIENT_ID", Row::Omitted(NO_PROVIDER)),
     ("QUORATE_OPERATOR_LOGIN_SCOPE", Row::Omitted(NO_PROVIDER)),

@@ -89,6 +89,9 @@ fn a_team_sees_and_changes_only_its_own_people() {
     // Nor does a revoked key of another team tell whose it was.
     bank.json(["keys", "revoke", key]);
     assert!(entry(&shop, &send("shop.test", &saver))["consumer"].is_null());
+    // An erasure would end the admin's suspension.
+    run(&shop, "consumers erase buyer").refused(4);
+    run(&admin, &format!("suspensions lift {of_admin}")).done();
     run(&shop, "consumers erase buyer").done();
     run(&shop, &format!("requests show {}", id(&own))).refused(1);
 }

@@ -33,6 +33,11 @@ const CONFLICTS: [&str; 6] = [
 
 type RouteFields = BTreeMap<&'static str, &'static str>;
 
+/// The lines that define the team which these fields name, if any.
+fn teams_for(fields: &RouteFields) -> &'static str {
+    if fields.contains_key("accept_teams") { "teams: { shop: {} }\n" } else { "" }
+}
+
 #[test]
 fn every_field_of_a_route_takes_part() {
     let errors = resources::parse("test", "routes: { a: { paths: [/], upstream: u, zzz: 1 } }").err().unwrap();
@@ -163,8 +168,9 @@ impl CombinationRig {
 
     /// The resource file of the route, or `None` if its fields conflict.
     fn file(&self, fields: &RouteFields) -> Option<String> {
+        let teams = teams_for(fields);
         let fields: Vec<String> = fields.iter().map(|(field, value)| format!("{field}: {value}")).collect();
-        let text = format!("routes: {{ r: {{ paths: ['/{{*rest}}'], {} }} }}", fields.join(", "));
+        let text = format!("{teams}routes: {{ r: {{ paths: ['/{{*rest}}'], {} }} }}", fields.join(", "));
         let planned = resources::parse("test", &text)
             .and_then(|file| resources::plan(&self.cluster.state.registry, &file, false));
         let Err(errors) = planned else { return Some(text) };

@@ -1,7 +1,7 @@
 //! `decide_only` with every other route option: `apply` refuses the pair, or each probe gets the status that the same
 //! route gives with an upstream.
 
-use super::{CombinationRig, DESTINATIONS, GET, GuardProbe, OPTIONS, RouteFields, merged};
+use super::{CombinationRig, DESTINATIONS, GET, GuardProbe, OPTIONS, RouteFields, merged, teams_for};
 use crate::{
     harness::*,
     tokens::shared_secrets::{SECRET, signed},
@@ -18,7 +18,8 @@ async fn an_option_is_refused_with_decide_only_or_decides_alike() {
         let mut decided = proxied.clone();
         decided.retain(|field, _| !DESTINATIONS.contains(field));
         let fields: String = decided.iter().map(|(field, value)| format!(", {field}: {value}")).collect();
-        let text = format!("routes: {{ r: {{ paths: ['/{{*rest}}'], decide_only: true{fields} }} }}");
+        let teams = teams_for(&decided);
+        let text = format!("{teams}routes: {{ r: {{ paths: ['/{{*rest}}'], decide_only: true{fields} }} }}");
         let planned =
             resources::parse("test", &text).and_then(|file| resources::plan(&rig.cluster.state.registry, &file, false));
         if let Err(errors) = planned {

@@ -180,4 +180,6 @@ pub const OPTIONS: &[RouteOption] = &[
         GuardProbe { holds: |r| has(r, "x-got", r#"{"id":"1"}"#) && r.body.starts_with(b"id="), ..POST },
     ]),
     option(&[("priority", "low")], &[]),
+    // Last, because its team stays in the cluster: the pairs before it run without teams.
+    option(&[("accept_teams", "[shop]"), KEYS], &[]),
 ];
