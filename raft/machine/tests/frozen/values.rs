@@ -120,8 +120,7 @@ pub(crate) fn answer() -> AcquireReply {
             left: 70_005,
         }],
         denied: vec![DeniedBucket { bucket: bucket_id("plan"), due_us: 307_000 }],
-        shares: Vec::new(),
-        places: Vec::new(),
+        ..AcquireReply::default()
     }
 }
 
