@@ -128,8 +128,6 @@ impl TeamDocument {
     #[must_use]
     pub fn has_url(&self, host: &str, path: &str) -> bool {
         let host = HostPattern::Exact(host.to_owned());
-        let is_below =
-            |prefix: &str| path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        self.has_host(&host) || self.prefixes.iter().any(|prefix| prefix.host.covers(&host) && is_below(&prefix.path))
+        self.has_host(&host) || self.prefixes.iter().any(|prefix| prefix.host.covers(&host) && prefix.has_path(path))
     }
 }

@@ -105,7 +105,7 @@ impl TeamPrefix {
             && (self.has_path(&other.path) || other.has_path(&self.path))
     }
 
-    fn has_path(&self, path: &str) -> bool {
+    pub(crate) fn has_path(&self, path: &str) -> bool {
         path.strip_prefix(&self.path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
