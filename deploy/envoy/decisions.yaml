@@ -1,5 +1,9 @@
 # Envoy asks Quorate about each request, and forwards the admitted ones: see docs/decisions.md.
 # Replace the addresses, and x-tenant with the headers that your routes set.
+layered_runtime:
+  layers:
+    # The default of 100 is too low for the pattern of removed headers.
+    - { name: limits, static_layer: { re2.max_program_size.error_level: 4096 } }
 static_resources:
   listeners:
     - address:
@@ -12,11 +16,46 @@ static_resources:
                 stat_prefix: api
                 # Otherwise a client's X-Forwarded-For and X-Forwarded-Proto are passed on as they are.
                 use_remote_address: true
-                common_http_protocol_options:
-                  # Some servers take X_Quorate_Consumer for X-Quorate-Consumer.
-                  headers_with_underscores_action: DROP_HEADER
+                # With these, a client could claim another identity, address, method or URL. Some servers take
+                # X_Quorate_Consumer or X.Real.IP for the name with hyphens. Envoy adds its own X-Forwarded-* afterwards.
+                early_header_mutation_extensions:
+                  - name: envoy.http.early_header_mutation.header_mutation
+                    typed_config:
+                      "@type": type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+                      mutations:
+                        - remove_on_match:
+                            key_matcher:
+                              safe_regex:
+                                regex: "x-tenant|.*[^a-z0-9:-].*\
+                                  |ali-cdn-real-ip|cdn-real-ip|cdn-src-ip|cf-access-authenticated-user-email\
+                                  |cf-connecting-ip|cf-connecting-ipv6|cf-pseudo-ipv4|cf-visitor|client-cert\
+                                  |client-cert-chain|client-ip|cloudfront-forwarded-proto|cloudfront-viewer-address\
+                                  |do-connecting-ip|fastly-client.*|fastly-ssl|fly-client-ip|forwarded.*\
+                                  |front-end-https|http-client-ip|http-forwarded.*|http-x-.*|http2-settings\
+                                  |incap-client-ip|proxy|proxy-.*|remote-addr|remote-email|remote-groups|remote-name\
+                                  |remote-user|script-name|ssl-client-.*|tailscale-user-.*|true-client-ip\
+                                  |wl-proxy-client-ip|x-accel-mapping|x-amzn-mtls-.*|x-amzn-oidc-identity\
+                                  |x-anonymous-consumer|x-appengine-.*|x-arr-clientcert|x-arr-ssl|x-auth-request-.*\
+                                  |x-authenticated-.*|x-azure-clientip|x-azure-socketip|x-client-cert.*|x-client-dn\
+                                  |x-client-ip|x-client-verify|x-cluster-client-ip|x-consumer-.*\
+                                  |x-credential-identifier|x-custom-ip-authorization|x-envoy-.*|x-forwarded.*\
+                                  |x-goog-authenticated-user-.*|x-host|x-http-host-override|x-http-method\
+                                  |x-http-method-override|x-invoke-.*|x-matched-path|x-method-override\
+                                  |x-middleware-.*|x-ms-client-principal.*|x-nf-client-connection-ip|x-original-for\
+                                  |x-original-forwarded-for|x-original-host|x-original-method|x-original-path\
+                                  |x-original-prefix|x-original-proto|x-original-remote-addr|x-original-uri\
+                                  |x-original-url|x-originating-ip|x-override-url|x-pomerium-claim-.*|x-proxyuser-ip\
+                                  |x-quorate-.*|x-real-.*|x-remote-.*|x-request-uri|x-rewrite-.*|x-scheme\
+                                  |x-script-name|x-sendfile-type|x-ssl-.*|x-sucuri-clientip|x-tls-client-.*\
+                                  |x-url-scheme|x-userinfo|x-vercel-forwarded-for|x-vercel-proxied-for\
+                                  |x-waws-unencoded-url|x-webauth-.*"
                 route_config:
                   request_headers_to_remove: [x-api-key, authorization]
+                  request_headers_to_add:
+                    - header: { key: x-forwarded-for, value: "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%" }
+                      append_action: OVERWRITE_IF_EXISTS_OR_ADD
+                    - header: { key: x-forwarded-host, value: "%REQ(:authority)%" }
+                      append_action: OVERWRITE_IF_EXISTS_OR_ADD
                   virtual_hosts:
                     - name: api
                       domains: ["*"]
@@ -24,22 +63,6 @@ static_resources:
                         - match: { prefix: / }
                           route: { cluster: api }
                 http_filters:
-                  # Some servers take X.Quorate.Consumer for X-Quorate-Consumer.
-                  - name: envoy.filters.http.header_mutation
-                    typed_config:
-                      "@type": type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
-                      mutations:
-                        request_mutations:
-                          - remove_on_match:
-                              key_matcher: { safe_regex: { regex: "x[^a-z0-9](quorate[^a-z0-9].*|tenant)" } }
-                          # Some servers take these for the method or the URL.
-                          - remove: x-http-method
-                          - remove: x-http-method-override
-                          - remove: x-method-override
-                          - remove: x-original-method
-                          - remove: x-original-url
-                          - remove: x-override-url
-                          - remove: x-rewrite-url
                   - name: envoy.filters.http.ext_authz
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz

@@ -1,6 +1,7 @@
 //! Decisions for other proxies. Each route exists twice: the gateway proxies `proxied.test`, and decides `decided.test`
 //! for real proxies. Both must treat every request alike.
 
+mod claims;
 mod listener;
 mod proxies;
 
@@ -235,17 +236,6 @@ routes:
         }
     }
 
-    /// A proxy removes an override, or the decision rejects it.
-    fn assert_no_override_is_forwarded(&self) {
-        for proxy in &self.proxies {
-            for name in ["x-method-override", "x.http.method.override", "x_original_url", "x-rewrite-path"] {
-                let status = proxy.client().send(get("/open/x").host(DECIDED).header(name, "forged")).status;
-                let is_forwarded = self.upstream.seen().iter().any(|seen| seen.headers.contains_key(name));
-                assert!([200, 400].contains(&status) && !is_forwarded, "{} {name}: {status}", proxy.name);
-            }
-        }
-    }
-
     fn assert_revocation_is_immediate(&self) {
         // Each proxy is once the first to be asked.
         for first in 0..self.proxies.len() {
@@ -338,7 +328,8 @@ fn every_proxy_decides_like_the_gateway() {
     let key = text(&created, "key");
     scene.assert_table(key);
     scene.assert_other_spellings_are_not_forwarded();
-    scene.assert_no_override_is_forwarded();
+    scene.assert_no_claim_is_forwarded();
+    scene.assert_the_upstream_learns_the_true_origin();
     scene.assert_revocation_is_immediate();
     scene.assert_quota_is_exact_through_a_failover(key);
     scene.assert_nothing_passes_a_stopped_cluster(key);

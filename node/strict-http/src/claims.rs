@@ -23,7 +23,8 @@ use AllowedSender::{Both, Neither, Proxies};
 /// not remove this second spelling.
 ///
 /// INVARIANT: `deploy/haproxy/haproxy.cfg` drops every header that is marked `Proxies`
-/// (`the_haproxy_example_drops_exactly_the_headers_of_proxies`).
+/// (`the_haproxy_example_drops_exactly_the_headers_of_proxies`). The configurations for decisions drop those marked
+/// `Neither` too (`every_proxy_decides_like_the_gateway`).
 ///
 /// Sources: what nginx, Envoy, Kong, APISIX, Traefik, oauth2-proxy, Authelia, IIS and ASP.NET Core, Next.js, Rack and
 /// the CDNs document; what `request-ip`, `ipware`, gin and the usual `getClientIp` of Java look for; RFC 7239 and 9440.
@@ -158,6 +159,11 @@ static OVERRIDES: &[&str] = &[
     "x-waws-unencoded-url",
 ];
 
+/// The names that a client may not send. A trailing `*` stands for all names with that prefix.
+pub fn patterns() -> impl Iterator<Item = &'static str> {
+    CLAIMS.iter().filter(|(_, sender)| *sender != Both).map(|(claim, _)| *claim)
+}
+
 /// Whether a request header must be dropped. `is_trusted` says whether a trusted proxy sent it.
 #[inline]
 #[must_use]
@@ -183,7 +189,7 @@ pub fn is_of_proxies(name: &HeaderName) -> bool {
 #[inline]
 #[must_use]
 pub fn is_override(name: &HeaderName) -> bool {
-    claim_of(name.as_str().as_bytes()).is_some_and(|(claim, _)| OVERRIDES.contains(claim))
+    matches!(claim_of(name.as_str().as_bytes()), Some((claim, Neither)) if OVERRIDES.contains(claim))
 }
 
 #[inline]
@@ -237,8 +243,9 @@ const fn length_bit(length: usize) -> u32 {
 /// Whether `name` equals the hyphenated `plain`. All punctuation counts as a hyphen, as it does under CGI.
 #[inline]
 fn same(name: &[u8], plain: &[u8]) -> bool {
-    name.len() == plain.len()
-        && name.iter().zip(plain).all(|(one, other)| one == other || (*other == b'-' && one.is_ascii_punctuation()))
+    let is_alike = |(one, other): (&u8, &u8)| one == other || (*other == b'-' && one.is_ascii_punctuation());
+    // Most names that get here are spelled plainly, and a whole comparison is faster.
+    name.len() == plain.len() && (name == plain || name.iter().zip(plain).all(is_alike))
 }
 
 #[expect(clippy::indexing_slicing, reason = "evaluated when it is compiled")]
