@@ -5,4 +5,4 @@ pub mod claims;
 pub mod http1;
 pub mod http2;
 pub mod path;
-mod query;
+pub mod query;

@@ -5,7 +5,7 @@
 use crate::path::escape;
 
 /// The target with those bytes of its query encoded. `None` if there are none, or the rest is not text.
-pub(crate) fn escaped(target: &[u8]) -> Option<String> {
+pub fn escaped(target: &[u8]) -> Option<String> {
     let (path, query) = target.split_at(target.iter().position(|byte| *byte == b'?')?);
     let is_unusual = |byte: &u8| matches!(byte, b'"' | b'<' | b'>');
     if !query.iter().any(is_unusual) && str::from_utf8(query).is_ok() {

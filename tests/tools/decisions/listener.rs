@@ -4,10 +4,15 @@ use super::{decisions_address, listens_for_decisions, verify};
 use aws_lc_rs::digest::{SHA256, digest};
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use serde_json::json;
-use std::fs;
+use std::{
+    fs,
+    io::{Read, Write},
+    net::TcpStream,
+    time::Duration,
+};
 use tests::{
     Client, Cluster,
-    client::{Call, call, get},
+    client::{Call, call, get, raw},
     eventually,
     json::text,
 };
@@ -123,11 +128,20 @@ fn each_endpoint_reads_its_own_form_and_names_the_caller() {
         verify("GET", "https://api.test/open", &json!({ "x-a": "a\r\nb: c" })),
         with_body(r#"{"method":"GET","url":"http://a/open","headers":{}}"#),
         with_body(r#"{"method":"GET","url":"http://a/open","url":"http://a/open","headers":{},"client":"::1"}"#),
+        verify("GET", "https://api.test/open", &json!({ "x-a": 1 })),
+        verify("GET", "https://api.test/open", &json!({ "x-a": null })),
+        verify("GET", "https://api.test/open", &json!({ "x-a": [["a"]] })),
+        verify("GET", "https://api.test/counted", &json!({ "x-tenant": ["a", "b"] })),
         with_body(r#"["GET","http://a/open",{},"::1"]"#),
     ] {
         assert_eq!(plain.send(malformed.clone()).status, 400, "{malformed:?}");
     }
     plain.send(verify("GET", "https://api.test?a=1", &json!({}))).problem(404, "no-route");
+    // PHP escapes slashes, and Python all that is not ASCII.
+    let escaped = r#"{"method":"G\u0045T","url":"http:\/\/a\/orders\/1","client":"\u003a:1",
+        "headers":{"x-\u0061pi-key":["\u0020KEY"],"x-a":"\u00e9","x-b":[]}}"#;
+    let answer = plain.send(with_body(&escaped.replace("KEY", key))).ok();
+    assert_eq!((answer.header("content-type"), text(&answer.json(), "consumer")), (Some("application/json"), "acme"));
     plain.send(get("/verify")).problem(405, "method-not-allowed");
     for target in ["/", "/open", "/ext-authz", "/ext-authzx/open"] {
         plain.send(get(target)).problem(404, "no-route");
@@ -164,6 +178,57 @@ fn each_endpoint_reads_its_own_form_and_names_the_caller() {
     let exported = cluster.ctl().run(["export"]).stdout;
     assert!(exported.contains("decide_only: true"), "{exported}");
     cluster.ctl().apply(&exported);
+}
+
+#[test]
+fn a_decision_accepts_the_queries_that_the_gateway_accepts() {
+    let cluster = Cluster::start_changed(1, listens_for_decisions);
+    cluster.ctl().apply(RESOURCES);
+    let (gateway, decisions) = (&cluster.node(1).gateway, decisions_address(cluster.node(1)));
+    for byte in b' '..=u8::MAX {
+        let status = |address: &str, head: &str| {
+            let head = format!("{head}\r\nhost: a\r\nconnection: close\r\n\r\n");
+            let bytes = Vec::from_iter(head.bytes().map(|each| if each == b'*' { byte } else { each }));
+            raw(address, &bytes)[9..12].parse::<u16>().unwrap()
+        };
+        let own = status(gateway, "GET /page?a=*b HTTP/1.1");
+        assert_eq!(own == 200, !b" #\x7f".contains(&byte), "{byte:#x}");
+        for head in [
+            "GET /ext-authz/open?a=*b HTTP/1.1",
+            "GET /auth-request HTTP/1.1\r\nx-original-method: GET\r\nx-original-url: http://a/open?a=*b",
+            "GET /forward-auth HTTP/1.1\r\nx-forwarded-method: GET\r\nx-forwarded-proto: http\r\n\
+             x-forwarded-host: a\r\nx-forwarded-uri: /open?a=*b",
+        ] {
+            assert_eq!(status(decisions, head), own, "{byte:#x} in {head}");
+        }
+        let url = format!("http://a/open?a={}b", char::from(byte));
+        assert_eq!(Client::new(decisions).send(verify("GET", &url, &json!({}))).status, own, "{url}");
+    }
+}
+
+#[test]
+fn a_key_that_is_revoked_while_the_body_arrives_is_rejected() {
+    let cluster = Cluster::start_changed(1, listens_for_decisions);
+    cluster.ctl().apply(RESOURCES);
+    let created = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
+    let headers = json!({ "x-api-key": created["key"] });
+    let body = json!({ "method": "GET", "url": "http://a/orders/1", "headers": headers, "client": "::1" }).to_string();
+    for (is_revoked, status) in [(false, "HTTP/1.1 200"), (true, "HTTP/1.1 401")] {
+        let mut stream = TcpStream::connect(decisions_address(cluster.node(1))).unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let mut exchange = |sent: &str, expected: &str| {
+            stream.write_all(sent.as_bytes()).unwrap();
+            let mut received = vec![0; expected.len()];
+            stream.read_exact(&mut received).unwrap();
+            assert_eq!(String::from_utf8_lossy(&received), expected);
+        };
+        let head = "POST /verify HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length";
+        exchange(&format!("{head}: {}\r\n\r\n", body.len()), "HTTP/1.1 100 Continue\r\n\r\n");
+        if is_revoked {
+            cluster.ctl().json(["keys", "revoke", text(&created, "id")]);
+        }
+        exchange(&body, status);
+    }
 }
 
 #[test]

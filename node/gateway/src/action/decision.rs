@@ -14,10 +14,31 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, header};
 use machine::Name;
 use resources::document::RuleValue;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 /// A cached decision would outlive a revocation.
 const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
+/// Enough for the body of `/verify` with a few roles and limits.
+const USUAL_BODY_BYTES: usize = 256;
+
+/// The body for `/verify`.
+#[derive(Serialize)]
+struct VerifiedCaller<'r> {
+    consumer: Option<&'r str>,
+    subject: Option<&'r str>,
+    key_id: Option<String>,
+    roles: Vec<&'r str>,
+    limits: Vec<VerifiedLimit<'r>>,
+}
+
+/// An unlimited plan has no numbers.
+#[derive(Serialize)]
+struct VerifiedLimit<'r> {
+    name: &'r str,
+    limit: Option<u64>,
+    remaining: Option<u64>,
+}
 
 /// The response to an admitted decision, or `None` for any other request.
 pub(crate) fn answer(
@@ -26,16 +47,13 @@ pub(crate) fn answer(
     headers: &HeaderMap,
 ) -> Option<Result<Response<ResponseBody>, Rejection>> {
     let question = context.facts.asked?;
-    let body = if question.wants_json { Bytes::from(describe(context, routed).to_string()) } else { Bytes::new() };
+    let body = if question.wants_json { describe(context, routed) } else { Bytes::new() };
     let mut response = Response::new(ResponseBody::text(body));
-    if question.wants_json {
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    }
-    write_identity(context, routed, &mut response);
+    write_own_headers(context, routed, &mut response);
     Some(write_rules(context, routed, headers, response.headers_mut()).map(|()| response))
 }
 
-fn write_identity(context: &RequestContext, routed: &RoutedRequest<'_>, response: &mut Response<ResponseBody>) {
+fn write_own_headers(context: &RequestContext, routed: &RoutedRequest<'_>, response: &mut Response<ResponseBody>) {
     let identity = routed.access.identity.as_ref();
     let subject = identity.and_then(subject_of);
     if let Some(subject) = subject {
@@ -49,6 +67,9 @@ fn write_identity(context: &RequestContext, routed: &RoutedRequest<'_>, response
     }
     let mut ours = lines.as_deref_mut().map_or(OwnFields::Map(response.headers_mut()), OwnFields::Lines);
     ours.set(header::CACHE_CONTROL, &NO_STORE);
+    if context.facts.asked.is_some_and(|question| question.wants_json) {
+        ours.set(header::CONTENT_TYPE, &JSON);
+    }
     ours.set_text(CONSUMER, identity.and_then(consumer_of).unwrap_or_default().as_bytes());
     if subject.is_none() {
         ours.set_text(SUBJECT, b"");
@@ -77,26 +98,29 @@ fn write_rules(
     Ok(())
 }
 
-/// The body for `/verify`.
-fn describe(context: &RequestContext, routed: &RoutedRequest<'_>) -> Value {
+fn describe(context: &RequestContext, routed: &RoutedRequest<'_>) -> Bytes {
     let (identity, limited) = (routed.access.identity.as_ref(), &context.record.limited);
     let enforced = routed.access.limits.enforced.iter().zip(limited.statuses()).enumerate();
     let limits = enforced.map(|(place, (limit, status))| {
         let amount = limited.amounts.at(place, &limit.node.compiled);
         let has_bound = !amount.is_unlimited();
-        json!({
-            "name": limit.name().as_str(),
-            "limit": has_bound.then(|| amount.rule.burst()),
-            "remaining": has_bound.then_some(status.left),
-        })
+        VerifiedLimit {
+            name: limit.name().as_str(),
+            limit: has_bound.then(|| amount.rule.burst()),
+            remaining: has_bound.then_some(status.left),
+        }
     });
-    json!({
-        "consumer": identity.and_then(consumer_of),
-        "subject": identity.and_then(subject_of),
-        "key_id": identity.and_then(Identity::key_id).map(|id| id.to_string()),
-        "roles": identity.map(Identity::roles).unwrap_or_default(),
-        "limits": Vec::from_iter(limits),
-    })
+    let caller = VerifiedCaller {
+        consumer: identity.and_then(consumer_of),
+        subject: identity.and_then(subject_of),
+        key_id: identity.and_then(Identity::key_id).map(|id| id.to_string()),
+        roles: identity.map(Identity::roles).unwrap_or_default(),
+        limits: limits.collect(),
+    };
+    let mut body = Vec::with_capacity(USUAL_BODY_BYTES);
+    // Writing strings and numbers to memory cannot fail.
+    let _ = serde_json::to_writer(&mut body, &caller);
+    body.into()
 }
 
 fn consumer_of(identity: &Identity) -> Option<&str> {

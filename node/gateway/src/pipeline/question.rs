@@ -25,6 +25,7 @@ use std::net::IpAddr;
 use strict_http::{
     claims,
     http1::{Fault, is_method},
+    query,
 };
 
 const FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
@@ -64,8 +65,7 @@ pub(super) async fn read(
         return Err(target::malformed(fault));
     }
     let (original, client) = if wants_json {
-        // Boxed so that the future stays small.
-        let (original, client) = Box::pin(verify::read(context, parts, incoming)).await?;
+        let (original, client) = verify::read(context, parts, incoming).await?;
         (original, Some(client))
     } else {
         let worker = &context.connection.worker;
@@ -195,8 +195,8 @@ fn host(text: &[u8]) -> Result<HeaderValue, Rejection> {
 fn path_and_query(text: &[u8]) -> Result<Uri, Rejection> {
     // The parser drops a fragment, but an upstream may take it for a part of the path.
     let is_whole = text.starts_with(b"/") && !text.contains(&b'#');
-    let parsed = PathAndQuery::try_from(text).ok().filter(|_| is_whole);
-    parsed.map(Uri::from).ok_or_else(|| target::malformed(Fault::Target))
+    let parsed = PathAndQuery::try_from(text).ok().or_else(|| query::escaped(text)?.try_into().ok());
+    parsed.filter(|_| is_whole).map(Uri::from).ok_or_else(|| target::malformed(Fault::Target))
 }
 
 #[cold]

@@ -6,7 +6,7 @@ use crate::{
 };
 use access::{Stage, credential, mcp::McpMessage};
 use percent_encoding::percent_decode_str;
-use std::{borrow::Cow, io::Write};
+use std::{borrow::Cow, io::Write, net::IpAddr};
 
 /// Longer paths are truncated in the log.
 const PATH_BYTES_MAX: usize = 2048;
@@ -34,13 +34,13 @@ pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     line.extend_from_slice(context.facts.trace_parent.id());
     count(line, r#"","node":"#, shared.node);
     let connection = &context.connection;
+    line.extend_from_slice(br#","client":""#);
     if context.facts.client == connection.peer {
-        line.extend_from_slice(br#","client":""#);
         line.extend_from_slice(connection.peer_header.as_bytes());
-        line.push(b'"');
     } else {
-        let _ = write!(line, r#","client":"{}""#, context.facts.client);
+        address(line, context.facts.client);
     }
+    line.push(b'"');
     if connection.is_for_decisions {
         word(line, r#","asked_by":"#, connection.peer_header.to_str().ok());
     }
@@ -231,6 +231,16 @@ fn text(line: &mut Vec<u8>, before: &str, text: &str) {
     line.push(b'"');
 }
 
+/// Appends an address. For IPv4, the standard formatter takes several times as long.
+fn address(line: &mut Vec<u8>, address: IpAddr) {
+    let IpAddr::V4(address) = address else { return drop(write!(line, "{address}")) };
+    for octet in address.octets() {
+        number(line, octet.into());
+        line.push(b'.');
+    }
+    line.pop();
+}
+
 #[inline(always)]
 fn count(line: &mut Vec<u8>, before: &str, count: u64) {
     line.extend_from_slice(before.as_bytes());
@@ -246,6 +256,13 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #[test]
+        fn an_address_is_written_in_its_standard_form(address: std::net::IpAddr) {
+            let mut line = Vec::new();
+            super::address(&mut line, address);
+            prop_assert_eq!(line, address.to_string().into_bytes());
+        }
+
         #[test]
         fn any_text_stays_one_json_string(text in "\\PC{0,20}|[\\x00-\\x7f]{0,20}") {
             let mut line = Vec::new();

@@ -7,14 +7,15 @@ use access::{
     problem::{ProblemType, Rejection},
     target,
 };
+use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header::HOST, request::Parts};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use reasons::Reason;
 use serde::{
     Deserialize, Deserializer,
-    de::{Error, MapAccess, Visitor},
+    de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor},
 };
-use std::{fmt, net::IpAddr};
+use std::{borrow::Cow, fmt, net::IpAddr, time::Duration};
 use strict_http::http1::Fault;
 use tokio::time::timeout;
 
@@ -25,20 +26,24 @@ const EXPECTED: &str = "the body must be a JSON object with method, url, headers
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct VerifyBody {
-    method: String,
-    url: String,
+struct VerifyBody<'b> {
+    #[serde(borrow)]
+    method: Cow<'b, str>,
+    #[serde(borrow)]
+    url: Cow<'b, str>,
     #[serde(deserialize_with = "header_map")]
     headers: HeaderMap,
     client: IpAddr,
 }
 
-/// The value of a header, or the values of a repeated one.
+/// A JSON string, which is copied only if it has escapes.
 #[derive(Deserialize)]
-#[serde(untagged)]
-enum VerifyValues {
-    One(String),
-    Several(Vec<String>),
+struct VerifyText<'b>(#[serde(borrow)] Cow<'b, str>);
+
+/// Appends the value of a header, or the values of a repeated one.
+struct VerifyValues<'h> {
+    name: HeaderName,
+    headers: &'h mut HeaderMap,
 }
 
 /// Reads the body, and replaces the headers in `parts` with those that it lists. Returns the request and its client.
@@ -53,20 +58,23 @@ pub(super) async fn read(
     };
     let worker = &context.connection.worker;
     let caps = &worker.shared.settings.caps;
-    let reading = Limited::new(body, caps.header_bytes_max.saturating_mul(BYTES_PER_HEAD_BYTE)).collect();
-    let text = match timeout(caps.header_read_timeout, reading).await {
-        Ok(Ok(collected)) => collected.to_bytes(),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            return Err(Rejection::new(ProblemType::RequestTooLarge, Reason::OverItsLimit));
+    let bytes_max = caps.header_bytes_max.saturating_mul(BYTES_PER_HEAD_BYTE);
+    let bytes = match body {
+        ClientBody::Whole(bytes) if bytes.len() <= bytes_max => std::mem::take(bytes),
+        _ => {
+            // Boxed so that the future stays small.
+            let bytes = Box::pin(receive(body, bytes_max, caps.header_read_timeout)).await?;
+            // INVARIANT: a revocation may have been acknowledged while the body arrived:
+            // `a_key_that_is_revoked_while_the_body_arrives_is_rejected`.
+            context.record.renew(worker);
+            bytes
         }
-        Ok(Err(_)) | Err(_) => return Err(Rejection::new(ProblemType::BadRequest, Reason::BodyBrokeOff)),
     };
     *incoming = None;
-    // A revocation may have been acknowledged while the body arrived.
-    context.record.renew(worker);
 
     // serde would also read the members from an array.
-    let parsed = serde_json::from_slice(&text).ok().filter(|_| text.trim_ascii_start().starts_with(b"{"));
+    let text = str::from_utf8(&bytes).ok().filter(|text| text.trim_ascii_start().starts_with('{'));
+    let parsed = text.and_then(|text| serde_json::from_str(text).ok());
     let VerifyBody { method, url, headers, client } = parsed.ok_or_else(|| malformed(EXPECTED))?;
     if headers.len() > caps.header_count_max {
         return Err(target::malformed(Fault::TooManyFields));
@@ -78,6 +86,16 @@ pub(super) async fn read(
     context.facts.seen = FieldsSeen::of(&headers);
     parts.headers = headers;
     Ok((original, client.to_canonical()))
+}
+
+async fn receive(body: &mut ClientBody, bytes_max: usize, time_max: Duration) -> Result<Bytes, Rejection> {
+    match timeout(time_max, Limited::new(body, bytes_max).collect()).await {
+        Ok(Ok(collected)) => Ok(collected.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            Err(Rejection::new(ProblemType::RequestTooLarge, Reason::OverItsLimit))
+        }
+        Ok(Err(_)) | Err(_) => Err(Rejection::new(ProblemType::BadRequest, Reason::BodyBrokeOff)),
+    }
 }
 
 /// Keeps both values of a repeated member, so that the stages see the header as repeated.
@@ -93,20 +111,41 @@ fn header_map<'de, D: Deserializer<'de>>(deserializer: D) -> Result<HeaderMap, D
 
         fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<HeaderMap, A::Error> {
             let mut headers = HeaderMap::new();
-            while let Some((name, values)) = members.next_entry::<String, VerifyValues>()? {
-                let name = HeaderName::try_from(name).map_err(A::Error::custom)?;
-                let values = match values {
-                    VerifyValues::One(value) => vec![value],
-                    VerifyValues::Several(values) => values,
-                };
-                for value in values {
-                    let value = HeaderValue::from_bytes(value.as_bytes().trim_ascii()).map_err(A::Error::custom)?;
-                    headers.try_append(&name, value).map_err(A::Error::custom)?;
-                }
+            while let Some(VerifyText(name)) = members.next_key()? {
+                let name = HeaderName::from_bytes(name.as_bytes()).map_err(A::Error::custom)?;
+                members.next_value_seed(VerifyValues { name, headers: &mut headers })?;
             }
             Ok(headers)
         }
     }
 
     deserializer.deserialize_map(HeaderMapVisitor)
+}
+
+impl<'de> DeserializeSeed<'de> for VerifyValues<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for VerifyValues<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string or a list of strings")
+    }
+
+    fn visit_str<E: Error>(self, value: &str) -> Result<(), E> {
+        let value = HeaderValue::from_bytes(value.as_bytes().trim_ascii()).map_err(E::custom)?;
+        self.headers.try_append(self.name, value).map(drop).map_err(E::custom)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut values: A) -> Result<(), A::Error> {
+        while let Some(VerifyText(value)) = values.next_element()? {
+            VerifyValues { name: self.name.clone(), headers: self.headers }.visit_str::<A::Error>(&value)?;
+        }
+        Ok(())
+    }
 }
