@@ -312,7 +312,15 @@ pub fn is_token(byte: u8) -> bool {
 /// The length of the token with which a line begins.
 #[inline]
 pub(super) fn token_bytes(line: &[u8]) -> usize {
-    line.iter().position(|byte| !is_token(*byte)).unwrap_or(line.len())
+    // One branch for four bytes halves the instructions.
+    let class = |byte: &u8| CLASSES.get(usize::from(*byte)).copied().unwrap_or(0);
+    let mut rest = line;
+    while let Some((block, behind)) = rest.split_first_chunk::<4>()
+        && block.iter().fold(TOKEN, |all, byte| all & class(byte)) != 0
+    {
+        rest = behind;
+    }
+    line.len() - rest.len() + rest.iter().position(|byte| !is_token(*byte)).unwrap_or(rest.len())
 }
 
 /// Whether a header name equals `known`, ignoring case. The name must contain no control character, and `known` only

@@ -31,7 +31,7 @@ fn has_body(status: StatusCode) -> bool {
 
 /// Whether a header affects how other headers are handled. Such headers need [`clean_answer`] or a later stage.
 fn says_more(name: &[u8], value: &[u8]) -> bool {
-    let is_usual = |option: &[u8]| option.eq_ignore_ascii_case(b"keep-alive") || option.eq_ignore_ascii_case(b"close");
+    let is_usual = |option: &[u8]| is_named(option, b"keep-alive") || is_named(option, b"close");
     is_named(name, b"trailer")
         || (is_named(name, b"connection") && !is_usual(value))
         || (is_named(name, b"vary") && may_name_caller(value))

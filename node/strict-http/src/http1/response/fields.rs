@@ -75,7 +75,11 @@ impl FieldLines {
     /// Writes the headers that `passes` selects by name. Names are written in lower case.
     #[inline]
     pub fn write(&self, out: &mut Vec<u8>, mut passes: impl FnMut(&[u8]) -> bool) {
-        for (name, value) in self.iter().filter(|(name, _)| passes(name)) {
+        for (name, value) in self.iter() {
+            // As a `filter`, this call is not inlined.
+            if !passes(name) {
+                continue;
+            }
             out.extend(name.iter().map(u8::to_ascii_lowercase));
             out.extend_from_slice(b": ");
             out.extend_from_slice(value);

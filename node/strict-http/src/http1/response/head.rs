@@ -173,6 +173,7 @@ struct Framing {
 impl Framing {
     fn note(&mut self, (name, value): (&[u8], &[u8])) -> Result<(), ResponseFault> {
         match name.len() {
+            10 if is_named(name, b"connection") && value == b"keep-alive" => self.says_keep_alive = true,
             10 if is_named(name, b"connection") => {
                 for option in value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
                     self.says_close |= option.eq_ignore_ascii_case(b"close");
