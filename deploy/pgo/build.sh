@@ -46,6 +46,7 @@ LLVM_PROFILE_FILE=$work/counts/shapes/%m.profraw node deploy/pgo/train.mjs "$wor
 QUORATE_BENCH_ROUNDS=1000 train limits settle fence
 QUORATE_BENCH_ROUNDS=30 train credentials
 QUORATE_BENCH_ROUNDS=100 train content
+QUORATE_BENCH_ROUNDS=100 train decisions
 train admin_writes
 
 # Metered calls get more weight: their benchmark sends few requests, and their code would be placed off the main path.

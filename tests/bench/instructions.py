@@ -14,6 +14,7 @@ import ctypes
 import errno
 import hashlib
 import http.client
+import json
 import os
 import platform
 import re
@@ -45,6 +46,8 @@ class Row:
     body: bytes | None = None
     response_bytes: int = 1024
     requests: int = REQUESTS
+    # An endpoint of the decisions listener. Without one, the request is proxied.
+    endpoint: str | None = None
 
 
 OPEN = "authenticate: [none], policies: off"
@@ -52,6 +55,12 @@ COOKIES = "; ".join(f"cookie{number}={'c' * 84}" for number in range(12))
 # With Host, Accept-Encoding and the key, these are 20.
 MANY_HEADERS = {"Cookie": COOKIES} | {f"X-Extra-{number}": "e" * 44 for number in range(16)}
 PLANS = "rate: 1/s, per: consumer, plans: { free: { rate: 5/s }, pro: { rate: 1000000/s }, top: unlimited }"
+LIMITED = "limits: [calls]"
+URL, CLIENT = "http://api.test/", "192.0.2.1"
+OF_ENVOY = {"X-Forwarded-For": CLIENT, "X-Forwarded-Proto": "http"}
+OF_TRAEFIK = OF_ENVOY | {"X-Forwarded-Method": "GET", "X-Forwarded-Host": "api.test", "X-Forwarded-Uri": "/"}
+OF_NGINX = {"X-Forwarded-For": CLIENT, "X-Original-Method": "GET", "X-Original-URL": URL}
+OF_APPLICATION = json.dumps({"method": "GET", "url": URL, "headers": {"X-Api-Key": KEY}, "client": CLIENT}).encode()
 ROWS = {
     "plain": Row(OPEN),
     "connections": Row(OPEN, headers={"Connection": "close"}),
@@ -60,11 +69,16 @@ ROWS = {
     "64k": Row(OPEN, response_bytes=64 << 10),
     "1m": Row(OPEN, response_bytes=1 << 20, requests=200),
     "key": Row("policies: off"),
-    "full": Row("limits: [calls]", full_stack=True),
+    "full": Row(LIMITED, full_stack=True),
     "limit": Row("policies: off, limits: [calls]", limit="rate: 1000000/s, per: consumer"),
     "in-flight": Row("policies: off, limits: [calls]", limit="in_flight: 32, per: consumer"),
     "quota": Row("policies: off, limits: [calls]", limit="quota: 1000000000/month, per: consumer"),
     "plan": Row("policies: off, limits: [calls]", limit=PLANS),
+    "policy": Row(LIMITED),
+    "forward-auth": Row(LIMITED, endpoint="/forward-auth", headers=OF_TRAEFIK),
+    "auth-request": Row(LIMITED, endpoint="/auth-request", headers=OF_NGINX),
+    "ext-authz": Row(LIMITED, endpoint="/ext-authz/", headers=OF_ENVOY),
+    "verify": Row(LIMITED, endpoint="/verify", body=OF_APPLICATION),
 }
 
 
@@ -72,10 +86,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("builds", nargs="+", type=Path, help="quorate programs; the first is the baseline")
     parser.add_argument("--quoratectl", required=True, type=Path)
-    parser.add_argument("--row", action="append", choices=ROWS, help="default: all")
+    parser.add_argument("--row", action="append", choices=ROWS, help="default: all but decisions, which need 0.8.0")
     options = parser.parse_args()
     hide_auxiliary_vector()
-    for name in options.row or ROWS:
+    for name in options.row or [name for name, row in ROWS.items() if not row.endpoint]:
         counts = [count(build.resolve(), options.quoratectl.resolve(), ROWS[name]) for build in options.builds]
         cells = (f"{each:>9,} ({each / counts[0] - 1:+.1%})" for each in counts[1:])
         print(f"{name:<12}{counts[0]:>9,}", *cells, flush=True)
@@ -137,6 +151,8 @@ def nginx(folder: Path, port: int, response_bytes: int) -> list[str | Path]:
 
 def write_settings(folder: Path, row: Row, gateway: int, cluster: int) -> Path:
     listener = f'bind = "127.0.0.1:{gateway}"'
+    if row.endpoint:
+        listener = f'bind = "127.0.0.1:0"\n[decisions]\n{listener}\nclients = ["127.0.0.1/32"]'
     if row.full_stack:
         subject = ["-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1"]
         files = ["-keyout", folder / "key.pem", "-out", folder / "chain.pem"]
@@ -153,12 +169,13 @@ def write_settings(folder: Path, row: Row, gateway: int, cluster: int) -> Path:
 
 
 def configure(folder: Path, quoratectl: Path, row: Row, upstream: int) -> None:
+    destination = "decide_only: true" if row.endpoint else "upstream: up"
     (folder / "resources.yaml").write_text(
         f"upstreams: {{ up: {{ targets: ['http://127.0.0.1:{upstream}'] }} }}\n"
         "consumers: { acme: { roles: [caller], plan: pro } }\n"
         "policies: { callers: 'permit(principal in Role::\"caller\", action, resource);' }\n"
         f"limits: {{ calls: {{ {row.limit} }} }}\n"
-        f"routes: {{ all: {{ paths: [/], upstream: up, {row.route} }} }}\n"
+        f"routes: {{ all: {{ paths: [/], {destination}, {row.route} }} }}\n"
     )
     digest = hashlib.sha256(KEY.encode()).hexdigest()
     (folder / "keys.csv").write_text(f"sha256,consumer,name,scopes,expires\n{digest},acme,,,\n")
@@ -182,10 +199,10 @@ def request(client: http.client.HTTPConnection, row: Row) -> None:
         if client.sock is None:
             client.connect()
         client.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, True)
-        client.request("POST", "/", row.body, headers)
+        client.request("POST", row.endpoint or "/", row.body, headers)
         client.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, False)
     else:
-        client.request("GET", "/", headers=headers)
+        client.request("GET", row.endpoint or "/", headers=headers)
     response = client.getresponse()
     body = response.read()
     if response.status != 200:
