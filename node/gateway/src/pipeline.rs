@@ -152,9 +152,12 @@ async fn pass(
     }
 
     let Some(pool) = routed.pool else {
+        if let Some(question) = context.facts.asked {
+            outgoing::clean_for_decision(context, &routed, parts);
+            return decision::answer(context, question, &routed, &parts.headers).map(response::of_route);
+        }
         let exchanged = token_exchange::answer(context, routed.access.route, routed.access.identity.as_ref());
         return exchanged
-            .or_else(|| decision::answer(context, &routed, &parts.headers))
             .or_else(|| usage::answer(context, &routed.access, &parts.headers))
             .unwrap_or_else(|| respond::answer(routed.access.route, &target, &parts.uri))
             .map(response::of_route);

@@ -181,6 +181,33 @@ fn each_endpoint_reads_its_own_form_and_names_the_caller() {
 }
 
 #[test]
+fn header_rules_read_no_credential_and_no_claim() {
+    let cluster = Cluster::start_changed(1, listens_for_decisions);
+    let expected = [
+        ("x-api-key", ""),
+        ("authorization", ""),
+        ("remote-user", ""),
+        ("x-quorate-consumer", "acme"),
+        ("x-forwarded-for", "192.0.2.1"),
+        ("x-forwarded-proto", "https"),
+        ("x-plain", "sent"),
+    ];
+    let rules = expected.map(|(name, _)| format!("copy-{name}: {{ from: 'header:{name}' }}")).join(", ");
+    let route =
+        format!("paths: [/copy], decide_only: true, policies: off, headers: {{ request: {{ set: {{ {rules} }} }} }}");
+    cluster.ctl().apply(&format!("{RESOURCES}  copy: {{ {route} }}"));
+    let created = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
+    let (client, key) = (Client::new(decisions_address(cluster.node(1))), text(&created, "key"));
+    for credential in [("x-api-key", key), ("authorization", &format!("Bearer {key}"))] {
+        let headers = [credential, ("remote-user", "sent"), ("x-quorate-consumer", "sent"), ("x-plain", "sent")];
+        for question in questions("GET", "/copy", &headers) {
+            let answer = client.send(question).ok();
+            assert_eq!(expected.map(|(name, _)| (name, answer.header(&format!("copy-{name}")).unwrap())), expected);
+        }
+    }
+}
+
+#[test]
 fn a_decision_accepts_the_queries_that_the_gateway_accepts() {
     let cluster = Cluster::start_changed(1, listens_for_decisions);
     cluster.ctl().apply(RESOURCES);

@@ -5,6 +5,7 @@
 
 use crate::{
     action::{header_rules::RequestValues, routed::RoutedRequest},
+    admission::asked::DecisionQuestion,
     forward::headers::{self, CONSUMER, OwnFields, SUBJECT},
     io::memory::PooledBuffer,
     request::{context::RequestContext, response_body::ResponseBody},
@@ -40,20 +41,31 @@ struct VerifiedLimit<'r> {
     remaining: Option<u64>,
 }
 
-/// The response to an admitted decision, or `None` for any other request.
+/// The response to an admitted decision.
+///
+/// # Errors
+/// If the values of the header rules are too long.
 pub(crate) fn answer(
     context: &RequestContext,
+    question: DecisionQuestion,
     routed: &RoutedRequest<'_>,
     headers: &HeaderMap,
-) -> Option<Result<Response<ResponseBody>, Rejection>> {
-    let question = context.facts.asked?;
+) -> Result<Response<ResponseBody>, Rejection> {
     let body = if question.wants_json { describe(context, routed) } else { Bytes::new() };
     let mut response = Response::new(ResponseBody::text(body));
-    write_own_headers(context, routed, &mut response);
-    Some(write_rules(context, routed, headers, response.headers_mut()).map(|()| response))
+    write_own_headers(context, question, routed, &mut response);
+    if context.facts.seen.upgrade {
+        write_subprotocols(headers, response.headers_mut());
+    }
+    write_rules(context, routed, headers, response.headers_mut()).map(|()| response)
 }
 
-fn write_own_headers(context: &RequestContext, routed: &RoutedRequest<'_>, response: &mut Response<ResponseBody>) {
+fn write_own_headers(
+    context: &RequestContext,
+    question: DecisionQuestion,
+    routed: &RoutedRequest<'_>,
+    response: &mut Response<ResponseBody>,
+) {
     let identity = routed.access.identity.as_ref();
     let subject = identity.and_then(subject_of);
     if let Some(subject) = subject {
@@ -67,7 +79,7 @@ fn write_own_headers(context: &RequestContext, routed: &RoutedRequest<'_>, respo
     }
     let mut ours = lines.as_deref_mut().map_or(OwnFields::Map(response.headers_mut()), OwnFields::Lines);
     ours.set(header::CACHE_CONTROL, &NO_STORE);
-    if context.facts.asked.is_some_and(|question| question.wants_json) {
+    if question.wants_json {
         ours.set(header::CONTENT_TYPE, &JSON);
     }
     ours.set_text(CONSUMER, identity.and_then(consumer_of).unwrap_or_default().as_bytes());
@@ -75,6 +87,14 @@ fn write_own_headers(context: &RequestContext, routed: &RoutedRequest<'_>, respo
         ours.set_text(SUBJECT, b"");
     }
     response.body_mut().lines = lines;
+}
+
+/// Adds the subprotocols that the upstream may see. They share one line, because nginx copies only the first.
+fn write_subprotocols(cleaned: &HeaderMap, out: &mut HeaderMap) {
+    let lines: Vec<&[u8]> = cleaned.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().map(HeaderValue::as_bytes).collect();
+    if !lines.is_empty() {
+        OwnFields::Map(out).set_text(header::SEC_WEBSOCKET_PROTOCOL, &lines.join(b", ".as_slice()));
+    }
 }
 
 /// Adds the headers of the route's `headers.request.set`. A header without a value is empty.

@@ -11,7 +11,7 @@ use crate::{
     request::{context::RequestContext, grpc, tunnel},
 };
 use access::{CDN_LOOP, CredentialLocation, Identity, problem::Rejection};
-use http::request::Parts;
+use http::{HeaderValue, header::SEC_WEBSOCKET_PROTOCOL, request::Parts};
 
 /// The state of an upstream request other than its head.
 pub(crate) struct Outgoing {
@@ -82,8 +82,34 @@ pub(super) fn clean_head(
     parts: &mut Parts,
     lines: Option<&mut Vec<u8>>,
 ) -> bool {
+    clean(context, routed, &context.connection.peer_header, pool.upstream().forwards_token, parts, lines)
+}
+
+/// Cleans the head of a decision, if its response is built from it. That could otherwise copy a credential or a client's
+/// claim to the proxy's upstream.
+#[inline(never)]
+pub(super) fn clean_for_decision(context: &RequestContext, routed: &RoutedRequest<'_>, parts: &mut Parts) {
+    let has_subprotocols = context.facts.seen.upgrade && parts.headers.contains_key(SEC_WEBSOCKET_PROTOCOL);
+    if has_subprotocols || routed.access.route.headers().request.has_variables() {
+        let client = HeaderValue::try_from(context.facts.client.to_string());
+        clean(context, routed, client.as_ref().unwrap_or(&context.connection.peer_header), false, parts, None);
+    }
+    if has_subprotocols {
+        // If a token was the only one, an empty value must replace it.
+        parts.headers.entry(SEC_WEBSOCKET_PROTOCOL).or_insert(HeaderValue::from_static(""));
+    }
+}
+
+#[inline(always)]
+fn clean(
+    context: &RequestContext,
+    routed: &RoutedRequest<'_>,
+    peer: &HeaderValue,
+    forwards_token: bool,
+    parts: &mut Parts,
+    lines: Option<&mut Vec<u8>>,
+) -> bool {
     let route = routed.access.route;
-    let forwards_token = pool.upstream().forwards_token;
     let keeps_token = forwards_token && routed.access.identity.as_ref().and_then(Identity::token).is_some();
     if context.facts.seen.upgrade {
         access::remove_subprotocol_token(&mut parts.headers, route, keeps_token);
@@ -95,9 +121,9 @@ pub(super) fn clean_head(
     }
 
     let facts = headers::ForwardedRequest {
-        is_trusted: context.connection.is_trusted,
-        peer: &context.connection.peer_header,
-        scheme: context.connection.scheme(),
+        is_trusted: context.facts.is_trusted,
+        peer,
+        scheme: context.facts.scheme,
         version: parts.version,
         host: &routed.authority,
         credential: if keeps_token { CredentialLocation::Nowhere } else { routed.access.credential },

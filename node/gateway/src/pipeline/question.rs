@@ -17,7 +17,10 @@ use access::{
     target,
 };
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, Response, Uri, header::HOST, request::Parts, uri::PathAndQuery,
+    HeaderMap, HeaderName, HeaderValue, Method, Response, Uri,
+    header::{HOST, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE},
+    request::Parts,
+    uri::PathAndQuery,
 };
 use http_body::Body as _;
 use reasons::Reason;
@@ -108,6 +111,14 @@ fn adopt(context: &mut RequestContext, parts: &mut Parts, original: OriginalRequ
     (facts.client, facts.is_proxy) = (client.unwrap_or(context.connection.peer), client.is_none());
     (parts.method, parts.uri) = (method, uri);
     parts.headers.insert(HOST, host);
+    // INVARIANT: a handshake is decided as one, although nginx and Traefik omit `Upgrade`. Another site could otherwise open
+    // a WebSocket with a user's cookie: `every_proxy_decides_like_the_gateway`.
+    if !facts.seen.upgrade
+        && [SEC_WEBSOCKET_VERSION, SEC_WEBSOCKET_KEY].iter().any(|name| parts.headers.contains_key(name))
+    {
+        parts.headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+        facts.seen.upgrade = true;
+    }
 }
 
 fn of_proxy(parts: &Parts) -> Result<OriginalRequest, Rejection> {
