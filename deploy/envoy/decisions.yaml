@@ -14,6 +14,8 @@ static_resources:
               typed_config:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
                 stat_prefix: api
+                http_protocol_options: { accept_http_10: true }
+                upgrade_configs: [{ upgrade_type: websocket }]
                 # Otherwise a client's X-Forwarded-For and X-Forwarded-Proto are passed on as they are.
                 use_remote_address: true
                 # With these, a client could claim another identity, address, method or URL. Some servers take
@@ -61,12 +63,15 @@ static_resources:
                       domains: ["*"]
                       routes:
                         - match: { prefix: / }
-                          route: { cluster: api }
+                          # The default would end a stream after 15 s.
+                          route: { cluster: api, timeout: 0s }
                 http_filters:
                   - name: envoy.filters.http.ext_authz
                     typed_config:
                       "@type": type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz
                       failure_mode_allow: false
+                      # Otherwise the decision gets a repeated header as one value, while the upstream gets each.
+                      encode_raw_headers: true
                       # Otherwise a 503 becomes a 403.
                       status_on_error: { code: ServiceUnavailable }
                       # All headers: keys, conditions and limits may be in any of them.
@@ -88,6 +93,7 @@ static_resources:
                               - exact: x-quorate-consumer
                               - exact: x-quorate-subject
                               - exact: x-tenant
+                              - exact: sec-websocket-protocol
                           allowed_client_headers_on_success:
                             patterns:
                               - prefix: ratelimit

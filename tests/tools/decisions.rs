@@ -4,6 +4,7 @@
 mod claims;
 mod listener;
 mod proxies;
+mod websockets;
 
 use proxies::DecidingProxy;
 use serde_json::json;
@@ -22,11 +23,14 @@ const DECIDED: &str = "decided.test";
 const QUOTA: u64 = 300;
 const BIND: &str = "QUORATE_DECISIONS_BIND";
 
-const ROUTES: [(&str, &str); 7] = [
+const ROUTES: [(&str, &str); 10] = [
+    ("guarded", "paths: [/mode], policies: off, match: { headers: { X-Mode: admin } }"),
+    ("unguarded", "paths: [/mode], authenticate: [none]"),
     ("orders", "paths: ['/orders/{*rest}'], methods: [GET, HEAD, POST], limits: [wide]"),
     ("open", "paths: ['/open/{*rest}'], authenticate: [none]"),
     ("office", "paths: [/office]"),
     ("secure", "paths: [/secure], authenticate: [none], match: { scheme: https }"),
+    ("counted", "paths: [/counted], authenticate: [none], limits: [modes]"),
     ("beta", "paths: [/beta], authenticate: [none], match: { query: { v: '2' } }"),
     ("spent", "paths: [/spent], policies: off, limits: [once]"),
     ("metered", "paths: [/metered], policies: off, limits: [monthly]"),
@@ -57,7 +61,9 @@ const FORGED: [(&str, &str); 20] = [
     ("x-tenant", "forged"),
 ];
 /// The upstream's headers that are compared, besides those with `quorate` in their name.
-const SHOWN: [&str; 7] = [
+const SHOWN: [&str; 9] = [
+    "sec-websocket-protocol",
+    "upgrade",
     "x-tenant",
     "x-api-key",
     "authorization",
@@ -155,6 +161,7 @@ impl DecisionScene {
 consumers: {{ acme: {{ roles: [reader], tenant: north }}, guest: {{}} }}
 limits:
   wide: {{ rate: 10000/s, per: consumer }}
+  modes: {{ rate: 10000/s, per: 'header:x-mode', scope: node }}
   once: {{ quota: 1/month, per: consumer }}
   monthly: {{ quota: {QUOTA}/month, per: consumer }}
 policies:
@@ -222,6 +229,31 @@ routes:
             }
         }
         assert!(differences.is_empty(), "{}", differences.join("\n"));
+    }
+
+    fn assert_alike(&self, what: &str, request: &Call, status: u16) {
+        let own = self.outcome(&self.cluster.node(self.places[0]).client(), request.clone().host(PROXIED));
+        assert_eq!(own.status, status, "{what}");
+        for proxy in &self.proxies {
+            assert_eq!(self.outcome(&proxy.client(), request.clone().host(DECIDED)), own, "{}: {what}", proxy.name);
+        }
+    }
+
+    /// Requests that a proxy's defaults treat differently.
+    fn assert_unusual_requests_are_alike(&self) {
+        let repeated = |path: &str| get(path).header("x-mode", "admin").header("x-mode", "admin");
+        for (what, request, status) in [
+            ("h2c", get("/open/x").header("connection", "upgrade").header("upgrade", "h2c"), 200),
+            ("a matched header", get("/mode").header("x-mode", "admin"), 401),
+            ("a repeated header", repeated("/mode"), 400),
+            ("a long header", get("/open/x").header("cookie", &"c".repeat(10_000)), 200),
+            ("a long body", call("POST", "/open/x").body(vec![b'b'; 2 << 20]), 200),
+        ] {
+            self.assert_alike(what, &request, status);
+        }
+        for proxy in &self.proxies {
+            assert_eq!(proxy.client().send(repeated("/counted").host(DECIDED)).status, 400, "{}", proxy.name);
+        }
     }
 
     /// The gateway normalizes the path that it forwards. A proxy must do the same, or the request is rejected.
@@ -327,6 +359,8 @@ fn every_proxy_decides_like_the_gateway() {
     let created = scene.create_key("acme");
     let key = text(&created, "key");
     scene.assert_table(key);
+    scene.assert_unusual_requests_are_alike();
+    scene.assert_handshakes_are_alike();
     scene.assert_other_spellings_are_not_forwarded();
     scene.assert_no_claim_is_forwarded();
     scene.assert_the_upstream_learns_the_true_origin();

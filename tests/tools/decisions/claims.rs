@@ -20,7 +20,7 @@ fn listed_for_nginx(prefix: &str) -> Vec<String> {
 }
 
 fn forged_names(matches_prefixes: bool) -> Vec<String> {
-    let mut names = vec!["x-tenant".to_owned()];
+    let mut names = vec!["x-tenant".to_owned(), "x-request-id".to_owned()];
     for pattern in claims::patterns().filter(|pattern| !HOP_BY_HOP.contains(pattern)) {
         match pattern.strip_suffix('*') {
             Some(prefix) => {
@@ -63,6 +63,7 @@ impl DecisionScene {
     /// Dropping the client's claims must leave the proxy's own, and headers that only resemble one.
     pub(super) fn assert_the_upstream_learns_the_true_origin(&self) {
         for (entrance, client, host) in self.entrances() {
+            let host = &format!("{host}:8443");
             let request = get("/open/x").host(host).header("x-realm", "a").header("x-original-filename", "b");
             client.send(FORGED.iter().fold(request, |request, (name, value)| request.header(name, value))).ok();
             let seen = self.upstream.seen().pop().unwrap();
