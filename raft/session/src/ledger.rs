@@ -24,6 +24,7 @@
 //! A slot is checked only when due, not in every cycle, so the cost follows current use rather than recent use.
 
 mod account;
+mod denials;
 mod enforced;
 mod places;
 mod plans;

@@ -9,15 +9,9 @@ use super::{
     slot::{Holding, Slot},
 };
 use book::BookReports;
-use machine::{
-    allowance::{BucketId, Want},
-    bucket::{AllowanceId, BucketReport, Spent},
-};
+use machine::bucket::{AllowanceId, BucketReport, Spent};
 use quota::QuotaAccount;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering},
-};
+use std::sync::{Arc, atomic::Ordering};
 
 /// The shortest interval over which demand is measured, and the longest between checks of a slot that holds allowances.
 const CHECK_INTERVAL_US: u64 = 50_000;
@@ -34,16 +28,6 @@ const SHARE_CHECKS_PER_IDLE: u64 = 8;
 /// A dry share is exchanged only if it has lasted this long for each request that it can hold. A busier subject gets
 /// allowances in advance instead, so that its requests do not wait.
 const EXCHANGE_US_PER_REQUEST: u64 = 250_000;
-
-/// The lowest request cost in each bucket. A denial does not say which cost was denied, but it was at least this one.
-pub(super) fn least_costs(wants: &[Want]) -> BTreeMap<&BucketId, u64> {
-    let mut costs = BTreeMap::new();
-    for part in wants.iter().flat_map(|want| &want.parts) {
-        let least = costs.entry(&part.bucket).or_insert(part.cost);
-        *least = part.cost.min(*least);
-    }
-    costs
-}
 
 /// The refresher's state for one slot.
 #[derive(Debug)]

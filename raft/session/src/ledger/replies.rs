@@ -1,6 +1,6 @@
 //! What becomes of a request to the leader: its reply is accepted once, or the request is abandoned.
 
-use super::{GIVEN_UP_MAX, Ledger, account::least_costs, share::LocalShare};
+use super::{GIVEN_UP_MAX, Ledger, denials::AskedCosts, share::LocalShare};
 use machine::allowance::{AcquireReply, Refill, ShareGrant};
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
@@ -70,9 +70,9 @@ impl Ledger {
             }
             granted.push(number);
         }
-        let costs = if answer.denied.is_empty() { BTreeMap::new() } else { least_costs(&under_way.acquire.wants) };
+        let costs = if answer.denied.is_empty() { BTreeMap::new() } else { AskedCosts::of(&under_way.acquire.wants) };
         for denied in &answer.denied {
-            let cost = costs.get(&denied.bucket).copied().unwrap_or(0);
+            let asked = costs.get(&denied.bucket).copied().unwrap_or_default();
             if let Some(account) = self.account_mut(&denied.bucket)
                 && request > account.outdated_request
             {
@@ -80,6 +80,7 @@ impl Ledger {
                 // Counted from a late reply, a quota's denial would outlast its window.
                 let late_us = if account.is_quota() { now_us.saturating_sub(under_way.sent_us) } else { 0 };
                 let due_us = denied.due_us.saturating_sub(late_us).max(denied.due_us.min(DENIAL_MIN_US));
+                let cost = asked.denied(account.is_quota(), account.received > 0);
                 account.slot.refuse(cost, now_us.saturating_add(due_us));
             }
         }

@@ -78,6 +78,30 @@ impl OneNode {
         parts[0].0.outlook(self.now_us)
     }
 
+    /// Decides requests that arrive at once, and returns the tokens that they spent.
+    fn request_together(&mut self, costs: &[u64]) -> u64 {
+        let slot = self.ledger.slot(&id(0), AMOUNT, self.now_us);
+        let (mut waiting, mut spent) = (Vec::from_iter(costs.iter().map(|cost| [(Arc::clone(&slot), *cost)])), 0);
+        for _ in 0..100 {
+            waiting.retain(|parts| {
+                let result = admit(parts, self.now_us);
+                spent += if matches!(result, TokenResult::Admitted { .. }) { parts[0].1 } else { 0 };
+                result == TokenResult::Dry
+            });
+            if waiting.is_empty() {
+                return spent;
+            }
+            for parts in &waiting {
+                self.ledger.wait(parts);
+            }
+            self.pass(PACE.cycle_us);
+            for parts in &waiting {
+                self.ledger.done_waiting(parts);
+            }
+        }
+        panic!("requests of {costs:?} are never decided");
+    }
+
     fn counts(&self, caller: u64) -> QuotaUse {
         self.state.buckets.buckets[&id(caller)].quota_use()
     }
@@ -131,4 +155,30 @@ fn a_debt_is_charged_at_once_and_lets_the_refresher_sleep_under_a_rate() {
     node.pass(4 * PACE.cycle_us);
     assert_eq!(slot.owed(), 499);
     assert!(node.ledger.next_us().unwrap() > node.now_us + SECOND_US);
+}
+
+/// The denial of a quota lasts until its window ends, so it must not cover a cost that still fits.
+#[test]
+fn the_rest_of_a_quota_serves_cheap_requests_after_a_costly_one_is_denied() {
+    let mut stranded = Vec::new();
+    for costs in [&[222_000][..], &[70_000], &[3_000], &[600_000, 1_000], &[222_000, 1_000], &[70_000, 1_000]] {
+        for gap_us in [1_000, 30_000, 300_000, 3 * SECOND_US] {
+            let mut node = OneNode::new();
+            let mut spent = 0;
+            for together in [costs, &[1_000]] {
+                loop {
+                    let admitted = node.request_together(together);
+                    spent += admitted;
+                    node.pass(gap_us);
+                    if admitted < together.iter().sum() {
+                        break;
+                    }
+                }
+            }
+            if spent != AMOUNT {
+                stranded.push((costs, gap_us, spent));
+            }
+        }
+    }
+    assert_eq!(stranded, []);
 }
