@@ -7,7 +7,7 @@ http:
       middlewares: [no-upgrade, overrides, quorate, node]
       service: api
     websocket:
-      rule: PathPrefix(`/`) && HeaderRegexp(`Upgrade`, `(?i)^websocket$`)
+      rule: PathPrefix(`/`) && HeaderRegexp(`Upgrade`, `(?i)^websocket$`) && Method(`GET`) && HeaderRegexp(`Sec-WebSocket-Version`, `.`)
       middlewares: [only-websocket, overrides, quorate, node]
       service: api
   middlewares:
@@ -42,6 +42,8 @@ http:
         address: http://10.0.0.11:8081/forward-auth
         # With `true`, a client's X-Forwarded-Uri could select the route.
         trustForwardHeader: false
+        # Otherwise a relative Location in a rejection points to the address above.
+        preserveLocationHeader: true
         maxResponseBodySize: 65536
         # Each replaces the client's header. A decision has no credential, so the last two are removed.
         authResponseHeaders:

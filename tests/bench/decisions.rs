@@ -1,5 +1,5 @@
 //! The CPU time of a decision with a key, a policy and a cluster limit, as a ratio to that of the same request proxied.
-//! The goal is at most 0.7 for the endpoints of proxies. This is a manual benchmark, not a test:
+//! The goal is at most 0.7. This is a manual benchmark, not a test:
 //!
 //!     cargo bench -p tests --bench decisions
 //!

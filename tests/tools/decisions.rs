@@ -23,7 +23,8 @@ const DECIDED: &str = "decided.test";
 const QUOTA: u64 = 300;
 const BIND: &str = "QUORATE_DECISIONS_BIND";
 
-const ROUTES: [(&str, &str); 10] = [
+const ROUTES: [(&str, &str); 11] = [
+    ("page", "paths: [/page], policies: off, errors: { 401: { headers: { Location: /login } } }"),
     ("guarded", "paths: [/mode], policies: off, match: { headers: { X-Mode: admin } }"),
     ("unguarded", "paths: [/mode], authenticate: [none]"),
     ("orders", "paths: ['/orders/{*rest}'], methods: [GET, HEAD, POST], limits: [wide]"),
@@ -253,6 +254,8 @@ routes:
         }
         for proxy in &self.proxies {
             assert_eq!(proxy.client().send(repeated("/counted").host(DECIDED)).status, 400, "{}", proxy.name);
+            let rejected = proxy.client().send(get("/page").host(DECIDED));
+            assert_eq!(rejected.header("location"), (proxy.name != "nginx").then_some("/login"), "{}", proxy.name);
         }
     }
 
