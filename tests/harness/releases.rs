@@ -23,8 +23,8 @@ static BUILDING: Mutex<()> = Mutex::new(());
 impl Release {
     /// The newest release that is frozen in `tests/releases`, or the commit in `QUORATE_RELEASE`.
     pub fn last() -> Self {
-        let commit = std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| "c7c14c6".to_owned());
-        Self { version: "0.7.0".to_owned(), commit }
+        let commit = std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| "1e71800".to_owned());
+        Self { version: "0.8.0".to_owned(), commit }
     }
 
     /// The release's gateway binary. It is built on first use, which takes minutes.

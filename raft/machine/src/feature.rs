@@ -9,7 +9,7 @@ use crate::{ProposalRejection, Registry};
 /// A release that raised the feature level. Later commits of the same version keep that level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Release {
-    /// Its commit. `None` for the current release, until the next one freezes its files in `tests/releases`.
+    /// Its commit. `None` for the current release, until its files are frozen in `tests/releases`.
     pub commit: Option<&'static str>,
     /// The version that its programs report.
     pub version: &'static str,
@@ -19,7 +19,7 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: None, version: "0.8.0", level: 20 };
+const CURRENT: Release = Release { commit: Some("1e71800"), version: "0.8.0", level: 20 };
 
 /// All releases, oldest first.
 pub const RELEASES: [Release; 14] = [
