@@ -9,6 +9,7 @@
 mod compliance;
 mod evaluate;
 mod group;
+mod named;
 mod nearest;
 mod nesting;
 mod outlook;
@@ -21,6 +22,7 @@ pub use evaluate::{
     STACK_BYTES,
 };
 pub use group::StatementGroup;
+pub use named::{NamedCaller, StatementCallers};
 pub use nearest::nearest;
 pub use nesting::copied_bytes;
 pub use outlook::{Outlook, PolicyOutlook, document_of};

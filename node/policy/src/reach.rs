@@ -172,7 +172,7 @@ fn items(json: Option<&Value>) -> impl Iterator<Item = &Value> {
 }
 
 /// The variable and the attribute of an expression such as `context.path`.
-fn attribute(json: &Value) -> Option<(&str, &str)> {
+pub(crate) fn attribute(json: &Value) -> Option<(&str, &str)> {
     text(json, "/./left/Var").zip(text(json, "/./attr"))
 }
 

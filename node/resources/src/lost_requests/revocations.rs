@@ -1,5 +1,5 @@
 //! Tells a withdrawal of access from a mistake, for `apply --watch`. A change that names the caller is meant: it edits
-//! or deletes a consumer, excludes a consumer in a policy, stops accepting a team, or takes away an issuer or its keys.
+//! or deletes a consumer, excludes a caller in a policy, stops accepting a team, or takes away an issuer or its keys.
 //! The watch does not count those rejections, and its rollback leaves those resources as they are.
 
 use crate::{
@@ -8,12 +8,14 @@ use crate::{
     history::RollbackDraft,
     parse::path_of,
     resource_set,
+    route::is_judged,
 };
 use machine::{
     Name, Registry,
     history::ReplacedResources,
     resource::{Document, Kind},
 };
+use policy::{NamedCaller, Policy, StatementCallers};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl RollbackDraft {
@@ -21,16 +23,27 @@ impl RollbackDraft {
     /// current one.
     #[must_use]
     pub fn keeping_revocations(mut self, registry: &Registry) -> Self {
+        let created = if let Removal::These(created) = &self.removal { Some(created) } else { None };
+        let undone = self.file.resources.keys().chain(created.into_iter().flatten());
+        let policies = undone.filter(|(kind, _)| *kind == ResourceKind::Document(Kind::Policy));
+        let exclusions: BTreeMap<&Name, Exclusions> = policies
+            .map(|id| (&id.1, Exclusions::since(&id.1, self.file.resources.get(id), registry)))
+            .filter(|(_, found)| !found.callers.is_empty())
+            .collect();
+        // A `forbid` holds whatever else is restored, but any restored `permit` could replace a narrowed one.
+        let keeps_all_policies = exclusions.values().any(|found| found.narrows_permit);
+        let excluding: BTreeSet<Name> = exclusions.into_keys().cloned().collect();
         let is_kept = |(kind, name): &(ResourceKind, Name), earlier: Option<&Resource>| match kind {
             ResourceKind::Consumer | ResourceKind::Document(Kind::Team) => true,
-            ResourceKind::Document(kind @ (Kind::Issuer | Kind::Policy)) => {
-                let current = read(*kind, name, registry.document(*kind, name));
-                revokes_tokens(earlier, current.as_ref()) || !excluded(earlier, current.as_ref(), registry).is_empty()
+            ResourceKind::Document(Kind::Policy) => keeps_all_policies || excluding.contains(name),
+            ResourceKind::Document(Kind::Issuer) => {
+                revokes_tokens(earlier, read(Kind::Issuer, name, registry.document(Kind::Issuer, name)).as_ref())
             }
             ResourceKind::Document(Kind::Route) => matches!(
                 (earlier, read(Kind::Route, name, registry.document(Kind::Route, name))),
                 (Some(Resource::Route(old)), Some(Resource::Route(new)))
                     if old.accept_teams.iter().any(|team| !new.accept_teams.contains(team))
+                        || (!excluding.is_empty() && is_judged(&new) && !is_judged(old))
             ),
             ResourceKind::Document(_) => false,
         };
@@ -51,15 +64,14 @@ impl RollbackDraft {
     }
 }
 
-/// The consumers that a change excluded by name in a policy. `registry` is a later state.
+/// The callers that a change excluded in a policy. `registry` is a later state.
 #[must_use]
-pub fn excluded_consumers(change: &ReplacedResources, registry: &Registry) -> BTreeSet<String> {
+pub fn excluded_callers(change: &ReplacedResources, registry: &Registry) -> BTreeSet<NamedCaller> {
     let policies = change.documents.iter().filter(|(kind, ..)| *kind == Kind::Policy);
-    let names = policies.flat_map(|(kind, name, earlier)| {
-        let [earlier, current] = [earlier.as_ref(), registry.document(*kind, name)].map(|it| read(*kind, name, it));
-        excluded(earlier.as_ref(), current.as_ref(), registry)
+    let callers = policies.flat_map(|(kind, name, earlier)| {
+        Exclusions::since(name, read(*kind, name, earlier.as_ref()).as_ref(), registry).callers
     });
-    names.collect()
+    callers.collect()
 }
 
 /// Whether an issuer is deleted, or may no longer trust a key that it trusted.
@@ -81,41 +93,55 @@ pub(super) fn read(kind: Kind, name: &Name, document: Option<&Document>) -> Opti
     resource_set::stored(kind, name, document?).ok()
 }
 
-/// The consumers that a policy names less often in its favour, or more often against it. If it also begins to favour
-/// a consumer that does not exist, a name may only be mistyped, so only those count that it names against them.
-fn excluded(before: Option<&Resource>, after: Option<&Resource>, registry: &Registry) -> Vec<String> {
-    let [before, after] = [before, after].map(|policy| match policy {
-        Some(Resource::Policy(text)) => favour(text),
-        _ => BTreeMap::new(),
-    });
-    let is_unknown = |name: &str| !before.contains_key(name) && !registry.consumers.contains_key(name);
-    let is_mistyped = !before.is_empty() && after.iter().any(|(name, count)| *count > 0 && is_unknown(name));
-    let count = |counts: &BTreeMap<&str, i64>, name: &str| counts.get(name).copied().unwrap_or(0);
-    let names = before.keys().chain(after.keys()).filter(|name| count(&after, name) < count(&before, name));
-    names.filter(|name| !is_mistyped || count(&after, name) < 0).map(|name| (*name).to_owned()).collect()
+/// The callers that the change of one policy excludes.
+struct Exclusions {
+    callers: BTreeSet<NamedCaller>,
+    /// Whether one of them only lacks a `permit`, and no `forbid` names it.
+    narrows_permit: bool,
 }
 
-/// For each consumer in a policy, its mentions in a `permit` less those in a `forbid`. `unless` turns the sign.
-fn favour(policy: &str) -> BTreeMap<&str, i64> {
-    let mut counts = BTreeMap::new();
-    let (mut effect, mut sign) = (1, 1);
-    for line in policy.lines().filter(|line| !line.trim_start().starts_with("//")) {
-        // Code and string literals alternate.
-        let mut parts = line.split('"');
-        while let Some(code) = parts.next() {
-            for word in code.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_') {
-                match word {
-                    "permit" => (effect, sign) = (1, 1),
-                    "forbid" => (effect, sign) = (-1, -1),
-                    "when" => sign = effect,
-                    "unless" => sign = -effect,
-                    _ => {}
-                }
-            }
-            if let Some(name) = parts.next().filter(|_| code.trim_end().ends_with("Consumer::")) {
-                *counts.entry(name).or_default() += sign;
+impl Exclusions {
+    fn since(name: &Name, earlier: Option<&Resource>, registry: &Registry) -> Self {
+        let current = read(Kind::Policy, name, registry.document(Kind::Policy, name));
+        let [before, after] = [earlier, current.as_ref()].map(|policy| match policy {
+            Some(Resource::Policy(text)) => Policy::read(name, text).map(|it| it.named_callers()).unwrap_or_default(),
+            _ => Vec::new(),
+        });
+        Self::between(&before, &after, registry)
+    }
+
+    /// A caller is excluded if a new or edited `forbid` names it, or if it is named less often in its favour or more often
+    /// against it. If the policy also begins to favour a consumer that does not exist, a name may only be mistyped, so
+    /// other consumers count only if they are named against.
+    fn between(before: &[StatementCallers], after: &[StatementCallers], registry: &Registry) -> Self {
+        let unchanged: BTreeSet<&str> = before.iter().map(|statement| statement.form.as_str()).collect();
+        let forbids =
+            after.iter().filter(|statement| !statement.permits && !unchanged.contains(statement.form.as_str()));
+        let against = forbids.flat_map(|statement| &statement.mentions).filter(|(_, favours)| !favours);
+        let mut callers: BTreeSet<NamedCaller> = against.map(|(caller, _)| caller.clone()).collect();
+        let forbidden = callers.len();
+
+        let (before, after) = (favour(before), favour(after));
+        let is_unknown = |caller: &NamedCaller| {
+            !before.contains_key(caller)
+                && matches!(caller, NamedCaller::Consumer(name) if !registry.consumers.contains_key(name.as_str()))
+        };
+        let is_mistyped = !before.is_empty() && after.iter().any(|(caller, count)| *count > 0 && is_unknown(caller));
+        for caller in before.keys().chain(after.keys()) {
+            let [was, is] = [&before, &after].map(|counts| counts.get(caller).copied().unwrap_or(0));
+            if is < was && (is < 0 || !is_mistyped || !matches!(caller, NamedCaller::Consumer(_))) {
+                callers.insert(NamedCaller::clone(caller));
             }
         }
+        Self { narrows_permit: callers.len() > forbidden, callers }
+    }
+}
+
+/// For each caller, the mentions in its favour less those against it.
+fn favour(statements: &[StatementCallers]) -> BTreeMap<&NamedCaller, i64> {
+    let mut counts = BTreeMap::new();
+    for (caller, favours) in statements.iter().flat_map(|statement| &statement.mentions) {
+        *counts.entry(caller).or_default() += if *favours { 1 } else { -1 };
     }
     counts
 }
@@ -124,23 +150,60 @@ fn favour(policy: &str) -> BTreeMap<&str, i64> {
 mod tests {
     use super::*;
 
+    const ALL: &str = "permit(principal, action, resource)";
+
+    fn excluded(before: &str, after: &str) -> Vec<NamedCaller> {
+        let [before, after] =
+            [before, after].map(|text| Policy::read(&Name::new("p").unwrap(), text).unwrap().named_callers());
+        Exclusions::between(&before, &after, &Registry::default()).callers.into_iter().collect()
+    }
+
     #[test]
     fn only_a_policy_that_turns_against_a_named_consumer_excludes_it() {
         let rule =
             |effect: &str, name: &str| format!(r#"{effect}(principal == Consumer::"{name}", action, resource);"#);
-        let (acme, beta) = (rule("permit", "acme"), rule("permit", "beta"));
-        let all = "permit(principal, action, resource)";
-        for (before, after, expected) in [
-            (format!("{acme}{beta}"), beta.clone(), vec!["acme"]),
-            (String::new(), rule("forbid", "acme"), vec!["acme"]),
-            (format!("{all};"), format!(r#"{all} unless {{ principal == Consumer::"acme" }};"#), vec!["acme"]),
-            (acme.clone(), rule("permit", "acne"), vec![]),
-            (beta.clone(), format!("{beta}{}{}", rule("forbid", "acme"), rule("permit", "new")), vec!["acme"]),
-            (acme.clone(), acme.replace("resource", r#"resource == Route::"typo""#), vec![]),
-            (format!("{all};"), "forbid(principal, action, resource);".to_owned(), vec![]),
+        let (acme, beta, barred) = (rule("permit", "acme"), rule("permit", "beta"), rule("forbid", "acme"));
+        for (before, after, is_excluded) in [
+            (format!("{acme}{beta}"), beta.clone(), true),
+            (format!("{ALL};"), barred.clone(), true),
+            (barred.replace("action", r#"action == Action::"PUT""#), barred.clone(), true),
+            (barred.clone(), format!("// A comment.\n{barred}{ALL};"), false),
+            (acme.clone(), rule("permit", "acne"), false),
+            (beta.clone(), format!("{beta}{barred}{}", rule("permit", "new")), true),
+            (acme.clone(), acme.replace("resource", r#"resource == Route::"typo""#), false),
+            (format!("{ALL};"), "forbid(principal, action, resource);".to_owned(), false),
         ] {
-            let [old, new] = [&before, &after].map(|text| Resource::Policy(text.as_str().into()));
-            assert_eq!(excluded(Some(&old), Some(&new), &Registry::default()), expected, "{before} -> {after}");
+            let expected = Vec::from_iter(is_excluded.then(|| NamedCaller::Consumer("acme".to_owned())));
+            assert_eq!(excluded(&before, &after), expected, "{before} -> {after}");
+        }
+    }
+
+    #[test]
+    fn every_way_to_name_a_caller_excludes_it_in_every_form() {
+        for (test, is_named) in [
+            (r#"principal == Consumer::"a""#, true),
+            (r#"!(Subject::"id/a" != principal)"#, true),
+            (r#"principal in [Subject::"id/a"]"#, true),
+            (r#"[Consumer::"a"].contains(principal)"#, true),
+            (r#"principal.subject like "a*""#, true),
+            (r#"context.claims["email"] == "a@example.com""#, true),
+            (r#"context.key_id == "a""#, true),
+            (r#"context.client.isInRange(ip("192.0.2.0/24"))"#, true),
+            (r#"principal in Role::"a""#, false),
+            (r#"context.path == "/Consumer::""#, false),
+        ] {
+            for form in [
+                "forbid(principal, action, resource) when { TEST }",
+                "forbid(principal, action, resource) unless { !(TEST) }",
+                "ALL unless { false || TEST }",
+                "ALL when { true && !(TEST) }",
+                "ALL when { (TEST) == false }",
+                "ALL when { if TEST then false else true }",
+            ] {
+                let (open, closed) = (format!("{ALL};"), form.replace("ALL", ALL).replace("TEST", test) + ";");
+                assert_eq!(excluded(&open, &closed).len(), usize::from(is_named), "{closed}");
+                assert_eq!(excluded(&closed, &open), [], "{closed}");
+            }
         }
     }
 }

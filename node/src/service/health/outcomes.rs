@@ -7,10 +7,12 @@ use crate::ops::{
 };
 use gateway::{FailureFilter, GatewayHandle, RequestFailure};
 use machine::{Name, history::ResourceHistory, resource::Kind};
+use policy::NamedCaller;
 use proto::admin::{CauseCount, NodeOutcomes, RouteOutcomes};
 use reasons::Reason;
-use resources::lost_requests::{LostRequests, revocations::excluded_consumers, stored_route, touched::FailureCause};
+use resources::lost_requests::{LostRequests, revocations::excluded_callers, stored_route, touched::FailureCause};
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, BTreeSet, VecDeque},
     hash::{BuildHasher as _, RandomState},
     time::Duration,
@@ -177,7 +179,7 @@ fn cause_of(reason: Reason) -> Option<FailureCause> {
 }
 
 /// What only the record of failed requests can tell about the time since a revision: the requests that lost a route,
-/// and the rejections that remain without those of consumers whose access was withdrawn.
+/// and the rejections that remain without those of callers whose access was withdrawn.
 fn since_revision(gateway: &GatewayHandle, history: &ResourceHistory, revision: u64) -> BTreeMap<String, CauseCounts> {
     let mut counts: BTreeMap<String, CauseCounts> = BTreeMap::new();
     let (view, compiled) = gateway.published();
@@ -189,16 +191,21 @@ fn since_revision(gateway: &GatewayHandle, history: &ResourceHistory, revision: 
         record.failures.iter().map(|one| (record.wall_ms(one.began_us), &**one)).collect();
     failures.sort_by_key(|(at_ms, _)| std::cmp::Reverse(*at_ms));
 
-    let excluded = excluded_consumers(change, &view.registry);
-    let is_withdrawn = |name: &Name| {
-        excluded.contains(name.as_str()) || view.registry.consumers.get(name).is_none_or(|one| one.revision >= revision)
+    let excluded = LazyCell::new(|| excluded_callers(change, &view.registry));
+    let is_withdrawn = |failure: &RequestFailure| {
+        let of_consumer = |name: &Name| {
+            view.registry.consumers.get(name).is_none_or(|one| one.revision >= revision)
+                || excluded.contains(&NamedCaller::Consumer(name.to_string()))
+        };
+        failure.consumer.as_ref().is_some_and(of_consumer)
+            || failure.subject.as_ref().is_some_and(|name| excluded.contains(&NamedCaller::Subject(name.to_string())))
     };
     let (mut mixed, mut unintended) = (BTreeSet::new(), BTreeMap::<(&Name, FailureCause), u64>::new());
     for (_, one) in failures.iter().take_while(|(at_ms, _)| *at_ms >= change.at.0) {
         let cause =
             cause_of(one.reason).filter(|cause| matches!(cause, FailureCause::Forbidden | FailureCause::Limited));
         let Some(key) = one.route.as_ref().zip(cause) else { continue };
-        if one.consumer.as_ref().is_some_and(is_withdrawn) {
+        if is_withdrawn(one) {
             mixed.insert(key);
         } else {
             *unintended.entry(key).or_default() += 1;

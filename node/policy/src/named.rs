@@ -1,0 +1,88 @@
+//! The callers that a policy singles out, and whether it does so for or against them. It reads Cedar's syntax tree, so
+//! the layout and the comments of the text do not matter. Roles and attributes describe groups, and are not listed.
+
+use super::{Policy, READING_STACK_BYTES};
+use serde_json::Value;
+
+/// The attributes that tell one caller from another, each with its variable.
+const IDENTIFYING: [(&str, &str); 4] =
+    [("context", "claims"), ("context", "client"), ("context", "key_id"), ("principal", "subject")];
+
+/// A caller that a statement singles out.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NamedCaller {
+    /// `Consumer::"acme"`
+    Consumer(String),
+    /// `Subject::"corp/alice"`
+    Subject(String),
+    /// The callers that pass this test of a claim, an address or a key, in Cedar's JSON form.
+    Tested(String),
+}
+
+/// The callers that one statement singles out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StatementCallers {
+    /// Whether the statement is a `permit`.
+    pub permits: bool,
+    /// The statement in Cedar's JSON form.
+    pub form: String,
+    /// Each mention, and whether it is in the caller's favour. One that could be either counts against it.
+    pub mentions: Vec<(NamedCaller, bool)>,
+}
+
+impl Policy {
+    /// The callers that each statement singles out.
+    #[must_use]
+    pub fn named_callers(&self) -> Vec<StatementCallers> {
+        let of_statement = |statement: &super::Statement| {
+            let (json, permits) = (statement.cedar.to_json().ok()?, statement.permits());
+            let mut found = StatementCallers { permits, form: json.to_string(), mentions: Vec::new() };
+            found.add_entities(json.get("principal")?, permits);
+            for condition in json.get("conditions")?.as_array()? {
+                found.add_test(condition.get("body")?, Some(permits == (condition.get("kind")? == "when")));
+            }
+            Some(found)
+        };
+        stacker::grow(READING_STACK_BYTES, || self.statements.iter().filter_map(of_statement).collect())
+    }
+}
+
+impl StatementCallers {
+    /// `favours` says whether passing the test helps a caller, if that is certain.
+    fn add_test(&mut self, test: &Value, favours: Option<bool>) {
+        let Some((operator, operands)) = test.as_object().and_then(|fields| fields.iter().next()) else { return };
+        let opposite = favours.map(|favours| !favours);
+        let parts = operands.as_object().into_iter().flatten();
+        match operator.as_str() {
+            "&&" | "||" => parts.for_each(|(_, part)| self.add_test(part, favours)),
+            "!" => parts.for_each(|(_, part)| self.add_test(part, opposite)),
+            "if-then-else" => parts.for_each(|(name, part)| self.add_test(part, favours.filter(|_| name != "if"))),
+            _ => {
+                // In `(principal == Consumer::"a") == false`, the operator does not tell.
+                let compares_tests = parts.clone().any(|(_, part)| part.get("Value").is_some_and(Value::is_boolean));
+                let favours = !compares_tests && if operator == "!=" { opposite } else { favours } == Some(true);
+                self.add_entities(operands, favours);
+                if identifies(test) {
+                    self.mentions.push((NamedCaller::Tested(test.to_string()), favours));
+                }
+            }
+        }
+    }
+
+    fn add_entities(&mut self, json: &Value, favours: bool) {
+        let text = |name: &str| json.get(name).and_then(Value::as_str);
+        match text("type").zip(text("id")) {
+            Some(("Consumer", id)) => self.mentions.push((NamedCaller::Consumer(id.to_owned()), favours)),
+            Some(("Subject", id)) => self.mentions.push((NamedCaller::Subject(id.to_owned()), favours)),
+            _ => children(json).for_each(|child| self.add_entities(child, favours)),
+        }
+    }
+}
+
+fn identifies(json: &Value) -> bool {
+    super::reach::attribute(json).is_some_and(|read| IDENTIFYING.contains(&read)) || children(json).any(identifies)
+}
+
+fn children(json: &Value) -> impl Iterator<Item = &Value> {
+    json.as_object().into_iter().flat_map(|fields| fields.values()).chain(json.as_array().into_iter().flatten())
+}
