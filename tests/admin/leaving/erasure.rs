@@ -58,8 +58,13 @@ fn a_restore_repeats_erasures_and_keeps_operators_in_their_teams() {
     for name in ["moved", "stray"] {
         ctl.json(["operators", "create", name, "--role", "operator", "--out", &format!("{context}.{name}")]);
     }
+    ctl.json(["operators", "create", "support", "--role", "operator", "--team", "shop", "--out", &context]);
+    sign_up(&Ctl::new(&context), "c-3", &[]);
+    ctl.apply("teams: { bank: { hosts: [bank.test] } }");
     ctl.json(["snapshot", "save", &backup]);
 
+    run(&Ctl::new(&context), "consumers erase c-3").done();
+    run(&ctl, "operators update support --role operator --team bank").done();
     ctl.apply("teams: { shop: { hosts: [shop.test] }, late: { hosts: [late.test] } }");
     for command in [
         "consumers erase c-1",
@@ -89,5 +94,6 @@ fn a_restore_repeats_erasures_and_keeps_operators_in_their_teams() {
     let of = |name: &str| tests::json::find(list(&operators, ""), "name", name).expect("an operator");
     assert_eq!((text(of("moved"), "team"), text(of("stray"), "state")), ("shop", "revoked"));
     run(&ctl, "consumers get c-1").refused(1);
+    run(&ctl, "consumers get c-3").refused(1);
     assert!(!had_mail(&ctl, revision));
 }

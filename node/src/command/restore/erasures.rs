@@ -1,7 +1,7 @@
 //! The erasures that followed a backup. A restore repeats them, because the backup has the data that they removed.
 
 use super::survivor::Survivor;
-use machine::{Actor, Command, Feature, Name, Registry, command::Precondition};
+use machine::{Command, Feature, Name, Registry, command::Precondition};
 use std::collections::BTreeSet;
 
 /// The consumers that the survivors' audit logs show to be erased after the backup.
@@ -9,9 +9,8 @@ pub(super) fn erased(backup: &Registry, survivors: &[Survivor]) -> BTreeSet<Name
     let mut names = BTreeSet::new();
     for survivor in survivors {
         for entry in survivor.state.audit.values().filter(|entry| survivor.is_news(entry.to_revision)) {
-            let (Some(name), Actor::Operator(by)) = (gateway::erased_consumer(entry), &entry.actor) else { continue };
+            let Some((name, team)) = gateway::erased_consumer(&survivor.state, entry) else { continue };
             // A team may have erased its own consumer under a name that was another's in the backup.
-            let team = survivor.state.registry.team_of_operator(by);
             if team.is_none() || !backup.consumers.contains_key(&name) || backup.team_of_consumer(&name) == team {
                 names.insert(name);
             }

@@ -8,11 +8,14 @@ use std::collections::HashMap;
 /// How long an erasure is remembered, for the consumer's requests that were in flight. Those end within seconds.
 const REMEMBERED_MS: u64 = 10 * 60 * 1000;
 
-/// The consumer that an audit entry erases, if it is an erasure.
+/// The consumer that an audit entry erases, if it is an erasure, and the team to whose consumers it was confined.
 #[must_use]
-pub fn erased_consumer(entry: &AuditEntry) -> Option<Name> {
+pub fn erased_consumer<'s>(state: &'s State, entry: &AuditEntry) -> Option<(Name, Option<&'s Name>)> {
     let name = entry.subject.strip_prefix("-consumer/").filter(|_| entry.action == "consumer.erase")?;
-    Name::new(name).ok()
+    let Actor::Operator(by) = &entry.actor else { return None };
+    // The note has the operator's team at the time. For an operator without a team it has the consumer's instead.
+    let noted = state.audit_notes.get(&entry.to_revision).and_then(|note| note.team.as_ref());
+    Some((Name::new(name).ok()?, state.registry.team_of_operator(by).and(noted)))
 }
 
 /// The recent erasures that one record has seen.
@@ -34,9 +37,8 @@ pub(super) struct SeenErasure {
 /// The erasures in the audit log, from the entry with this number.
 pub(super) fn read(state: &State, from: u64) -> Vec<(Name, SeenErasure)> {
     let erasure = |entry: &AuditEntry| {
-        let (name, Actor::Operator(by)) = (erased_consumer(entry)?, &entry.actor) else { return None };
-        let team = state.registry.team_of_operator(by).cloned();
-        Some((name, SeenErasure { revision: entry.to_revision, team, seen_at: state.at.wall }))
+        let (name, team) = erased_consumer(state, entry)?;
+        Some((name, SeenErasure { revision: entry.to_revision, team: team.cloned(), seen_at: state.at.wall }))
     };
     state.audit.range(from..).filter_map(|(_, entry)| erasure(entry)).collect()
 }
