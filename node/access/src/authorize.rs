@@ -21,6 +21,8 @@ use tokens::Claims;
 /// Maximum decisions cached per worker. A full cache is cleared; each lost entry costs a few microseconds to evaluate
 /// again.
 const REMEMBERED_MAX: usize = 65_536;
+/// An action that is neither a method nor that of a mask.
+const UNNAMED_ACTION: &str = "";
 
 /// The request attributes that policies can read.
 #[derive(Clone, Copy, Debug)]
@@ -58,13 +60,14 @@ struct CachedDecision {
 /// Returns whether a caller may use a route, plus the policy decision if policies were evaluated for this call.
 pub(crate) fn is_permitted(
     view: &View,
+    compiled: &Compiled,
     cache: Option<&Mutex<DecisionCache>>,
     route: &CompiledRoute,
     identity: Option<&Identity>,
     facts: &RequestFacts<'_>,
 ) -> (bool, Option<Box<PolicyDecision>>) {
     let Some(policies) = &route.policies else { return (true, None) };
-    let Some(identity) = identity else { return is_anonymous_permitted(cache, policies, facts) };
+    let Some(identity) = identity else { return is_anonymous_permitted(compiled, cache, route, policies, facts) };
     let scopes = match &identity.credential {
         CredentialRef::Key { key, .. } if policies.context() == ContextUse::Credential => key.scopes(),
         _ => None,
@@ -90,8 +93,10 @@ pub(crate) fn is_permitted(
         scheme: facts.scheme,
         client: facts.client,
     };
-    let decision = evaluate(view, policies, identity, facts.method.as_str(), &request);
-    if let Some(cache) = cache {
+    let decision =
+        of_method(compiled, route, facts.method, &|action| evaluate(view, policies, identity, action, &request));
+    // A method with a hyphen can become the action of a mask while the policies stay the same.
+    if let Some(cache) = cache.filter(|_| !facts.method.as_str().contains('-')) {
         let remembered = CachedDecision {
             policies: Arc::downgrade(policies),
             revision,
@@ -106,7 +111,9 @@ pub(crate) fn is_permitted(
 
 #[inline(never)]
 fn is_anonymous_permitted(
+    compiled: &Compiled,
     cache: Option<&Mutex<DecisionCache>>,
+    route: &CompiledRoute,
     policies: &Arc<RoutePolicies>,
     facts: &RequestFacts<'_>,
 ) -> (bool, Option<Box<PolicyDecision>>) {
@@ -120,7 +127,8 @@ fn is_anonymous_permitted(
     }
     let RequestFacts { host, path, scheme, client, .. } = *facts;
     let request = RequestAttributes { scopes: &[], claims: None, key_id: &"", host, path, scheme, client };
-    let decision = policies.evaluate(&Principal::ANONYMOUS, facts.method.as_str(), &request);
+    let decision =
+        of_method(compiled, route, facts.method, &|action| policies.evaluate(&Principal::ANONYMOUS, action, &request));
     if let Some(mut cache) = cache.map(Mutex::lock) {
         if cache.anonymous.len() >= REMEMBERED_MAX {
             cache.anonymous.clear();
@@ -128,6 +136,23 @@ fn is_anonymous_permitted(
         cache.anonymous.insert(key, (Arc::downgrade(policies), decision.allowed));
     }
     (decision.allowed, Some(Box::new(decision)))
+}
+
+/// Decides a method. Any name is a valid method, and a `permit` for the action of a mask must admit no request. So a
+/// method of that name also needs a `permit` that does not name it.
+#[inline(never)]
+fn of_method(
+    compiled: &Compiled,
+    route: &CompiledRoute,
+    method: &Method,
+    evaluate: &dyn Fn(&str) -> PolicyDecision,
+) -> PolicyDecision {
+    let decision = evaluate(method.as_str());
+    if decision.allowed && compiled.features.is_mask_action(route, method) {
+        evaluate(UNNAMED_ACTION)
+    } else {
+        decision
+    }
 }
 
 /// The revision of the consumer that a decision reads: the caller, or the one behind its exchanged token.
@@ -141,15 +166,23 @@ fn consumer_revision(view: &View, identity: &Identity) -> Option<u64> {
     }
 }
 
-/// Whether policies permit a caller an action other than an HTTP method, such as seeing masked values.
+/// The masks of a route that apply to a caller, one bit for each.
 #[must_use]
-pub fn may(
+pub fn active_masks(
     view: &View,
-    policies: &RoutePolicies,
-    identity: &Identity,
-    action: &str,
+    route: &CompiledRoute,
+    identity: Option<&Identity>,
     request: &AccessRequest<'_>,
-) -> bool {
+) -> u64 {
+    let roles = identity.map(Identity::roles).unwrap_or_default();
+    route.masks_for(
+        |role| roles.contains(&role.as_str()),
+        |policies, action| identity.is_some_and(|identity| may(view, policies, identity, action, request)),
+    )
+}
+
+/// Whether policies permit a caller an action other than an HTTP method, such as seeing masked values.
+fn may(view: &View, policies: &RoutePolicies, identity: &Identity, action: &str, request: &AccessRequest<'_>) -> bool {
     let key_id = identity.key_id();
     let attributes = RequestAttributes {
         scopes: &identity.scopes(),
@@ -370,7 +403,7 @@ policies:
             let RouteMatch::Route(index) = self.0.find("", path, &method) else { panic!() };
             let facts =
                 RequestFacts { method: &method, host: "h", path, scheme: "http", client: client.parse().unwrap() };
-            is_permitted(&View::default(), Some(&self.1), &self.0.routes[index], Some(caller), &facts).0
+            is_permitted(&View::default(), &self.0, Some(&self.1), &self.0.routes[index], Some(caller), &facts).0
         }
 
         fn remembered(&self) -> usize {

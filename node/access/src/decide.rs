@@ -276,7 +276,8 @@ pub(crate) fn decide_on<'s>(
         scheme: request.scheme,
         client: request.client,
     };
-    let (is_permitted, policy) = authorize::is_permitted(rules.view, rules.cache, route, identity.as_ref(), &facts);
+    let (is_permitted, policy) =
+        authorize::is_permitted(rules.view, compiled, rules.cache, route, identity.as_ref(), &facts);
     denied.policy = policy;
     let permitted = if is_permitted {
         readings::authorize(rules.view, compiled, rules.cache, (route, found), readings, identity.as_ref(), &facts)

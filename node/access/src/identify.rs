@@ -16,7 +16,7 @@ mod token;
 pub(crate) use anonymous::presents_nothing;
 pub use api_key::{KeyCache, accepts_canary};
 pub use client_certificate::ClientCertificate;
-pub use spare::remove_spare_credentials;
+pub use spare::{remove_credentials_of, remove_spare_credentials};
 pub use subprotocol::remove_subprotocol_token;
 pub use token::{ASSERTION_SCHEME, KnownToken, TokenCache};
 
@@ -27,9 +27,10 @@ use crate::{
 };
 use http::{HeaderMap, HeaderName};
 use machine::{
-    Name, View, Wall,
+    Name, Registry, View, Wall,
     consumer::Consumer,
     key::{Key, KeyId, KeyOrigin, Secret},
+    resource::Kind,
 };
 use reasons::Reason;
 use resources::{
@@ -332,6 +333,19 @@ impl Identity {
     #[inline]
     pub fn counted_consumer(&self) -> Option<&Name> {
         self.caller.consumer().or_else(|| self.token()?.origin.as_ref()?.consumer.as_ref())
+    }
+
+    /// The latest revision of the consumer and the issuers that give the caller its name. A later caller with the same
+    /// name has a higher one.
+    #[must_use]
+    pub fn revision(&self, registry: &Registry) -> u64 {
+        let consumer = match &self.caller {
+            Caller::Consumer(consumer) => Some(consumer),
+            Caller::Subject(_) => self.counted_consumer().and_then(|name| registry.consumers.get(name)),
+        };
+        let issuers = self.credential.tokens().flat_map(|known| [Some(&known.token.issuer), known.counted_issuer()]);
+        let issuers = issuers.filter_map(|name| Some(registry.document(Kind::Issuer, name?)?.revision));
+        issuers.chain(consumer.map(|consumer| consumer.revision)).max().unwrap_or(0)
     }
 
     /// The token, if the credential is one.

@@ -28,14 +28,14 @@ pub mod target;
 mod traded;
 mod who_could;
 
-pub use authorize::{DecisionCache, may};
+pub use authorize::{DecisionCache, active_masks};
 pub use caller_token::CallerTokens;
 pub use decide::{Access, AccessRequest, Denied, Rules, Stage, decide};
 pub use fields::{CDN_LOOP, FieldsSeen, TRACEPARENT};
 pub use identify::{
     API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialLocation, CredentialRef, Identity, KeyCache,
-    KnownToken, Presented, ProvenCredential, TokenCache, accepts_canary, is_caller_of, remove_spare_credentials,
-    remove_subprotocol_token,
+    KnownToken, Presented, ProvenCredential, TokenCache, accepts_canary, is_caller_of, remove_credentials_of,
+    remove_spare_credentials, remove_subprotocol_token,
 };
 pub use impact::{AccessDifference, AccessImpact, access_impact};
 pub use limits::{LimitSelection, billed_consumer, select_limits};

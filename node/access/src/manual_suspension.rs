@@ -1,5 +1,6 @@
 //! Finds the suspension that an operator has imposed on a caller. It applies on every route.
 
+use crate::CredentialRef;
 use machine::{
     Name, Registry, Wall,
     manual_suspension::{ManualSuspension, SuspensionTarget},
@@ -9,9 +10,17 @@ use std::net::IpAddr;
 /// A suspension, and the callers that it rejects.
 pub type FoundSuspension<'r> = (&'r SuspensionTarget, &'r ManualSuspension);
 
-/// The unexpired suspension of a consumer.
+/// The unexpired suspension of the consumer behind a credential. A team's own suspension reaches only the routes that
+/// accept its consumer, because it could otherwise lock out the callers of others by taking their names.
 #[must_use]
-pub fn of_consumer<'r>(registry: &'r Registry, consumer: &Name, now: Wall) -> Option<FoundSuspension<'r>> {
+pub fn of_caller<'r>(registry: &'r Registry, credential: &CredentialRef, now: Wall) -> Option<FoundSuspension<'r>> {
+    match credential.counted_consumer() {
+        Some(consumer) => of_consumer(registry, consumer, now),
+        None => of_consumer(registry, credential.hidden_consumer(registry)?, now).filter(|(_, one)| one.team.is_none()),
+    }
+}
+
+fn of_consumer<'r>(registry: &'r Registry, consumer: &Name, now: Wall) -> Option<FoundSuspension<'r>> {
     let found = registry.manual_suspensions.get_key_value(&SuspensionTarget::Consumer(consumer.clone()));
     found.filter(|(_, suspension)| suspension.until > now)
 }

@@ -2,13 +2,14 @@
 //! on the route of its tool. The gateway reads the body, between a decision without the message and one with it.
 
 use crate::{
+    authorize::active_masks,
     decide::{Access, AccessRequest, Denied, Rules, Stage, decide_on},
-    identify::{Identity, Unidentified},
+    identify::{Identity, KnownToken, Unidentified},
     problem::{ProblemType, Rejection},
-    target,
+    target, traded,
 };
 use http::header;
-use machine::Wall;
+use machine::{Wall, resource::Kind};
 use parking_lot::Mutex;
 use reasons::Reason;
 use resources::{
@@ -16,11 +17,10 @@ use resources::{
     route::{conditions::ConditionOutcome, mcp::OTHER_TOOLS},
     table::RouteMatch,
 };
+use tokens::TokenError;
 
 /// The method that calls a tool.
 pub const TOOL_CALL: &str = "tools/call";
-/// The methods that return the result of an earlier tool call.
-const TASK_RESULTS: [&str; 2] = ["tasks/get", "tasks/result"];
 
 /// The parts of a JSON-RPC message that select its route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,13 +29,15 @@ pub struct McpMessage {
     pub method: Option<String>,
     /// Set exactly if the method is [`TOOL_CALL`].
     pub tool: Option<String>,
+    /// Whether the response can have the result of an earlier tool call.
+    pub fetches_result: bool,
 }
 
 impl McpMessage {
     /// The call of a tool.
     #[must_use]
     pub fn calling(tool: &str) -> Self {
-        Self { method: Some(TOOL_CALL.to_owned()), tool: Some(tool.to_owned()) }
+        Self { method: Some(TOOL_CALL.to_owned()), tool: Some(tool.to_owned()), fetches_result: false }
     }
 }
 
@@ -101,9 +103,9 @@ pub(crate) fn decide<'s>(
     let on_trial = Rules { proofs: rules.proofs.map(|_| &unused), ..*rules };
     let of_base = if request.mcp.is_none() || is_call { on_trial } else { *rules };
     let decided = decide_on(&of_base, request, now, (base, base.index), unidentified);
-    let access = decided.map_err(|denied| naming_scopes(base, denied))?;
+    let access = for_server(compiled, base, base, decided)?;
     if !is_call {
-        if escapes_masks(compiled, request, base) {
+        if escapes_masks(rules, request, base, access.identity.as_ref()) {
             return Err(denied(base, access.identity, MASKED_RESULT));
         }
         return Ok(access);
@@ -118,7 +120,49 @@ pub(crate) fn decide<'s>(
     if group.cors.is_some() && !allows_origin(group, request) {
         return Err(denied(group, caller, FOREIGN_ORIGIN));
     }
-    decide_on(rules, request, now, (group, base.index), None).map_err(|denied| naming_scopes(base, denied))
+    for_server(compiled, base, group, decide_on(rules, request, now, (group, base.index), None))
+}
+
+/// Applies the `resource` and `scopes` of a server to the decision on one of its routes.
+fn for_server<'s>(
+    compiled: &Compiled,
+    base: &CompiledRoute,
+    route: &CompiledRoute,
+    decided: Result<Access<'s>, Box<Denied>>,
+) -> Result<Access<'s>, Box<Denied>> {
+    let caller = decided.as_ref().map_or_else(|denied| denied.identity.as_ref(), |access| access.identity.as_ref());
+    let resource = base.mcp().and_then(|mcp| mcp.resource.as_ref());
+    if caller.zip(resource).is_some_and(|(caller, it)| has_foreign_token(compiled, route, caller, &it.url)) {
+        let rejection = Unidentified::from(TokenError::Audience).rejection();
+        let mut denied = denied(route, None, rejection.challenging(&route.authenticate, &route.key_headers));
+        denied.stage = Stage::Identify;
+        return Err(denied);
+    }
+    decided.map_err(|denied| naming_scopes(base, denied))
+}
+
+/// Whether the caller's token is meant for another service than `url`. Some providers cannot write a URL into `aud`, so
+/// it is required only if one of the provider's issuers lists it. Another team's issuer must not decide that.
+fn has_foreign_token(compiled: &Compiled, route: &CompiledRoute, caller: &Identity, url: &str) -> bool {
+    let names_server = |known: &KnownToken| {
+        // Clients differ in whether they end the URL with a slash.
+        let bare = url.strip_suffix('/').unwrap_or(url);
+        known
+            .token
+            .claims
+            .get("aud")
+            .is_some_and(|aud| traded::lists(aud, bare) || traded::lists(aud, &format!("{bare}/")))
+    };
+    let could_name_it = |known: &KnownToken| {
+        let team = compiled.team_of_document(Kind::Issuer, &known.token.issuer);
+        compiled.issuers.iter().map(|issuer| &issuer.settings).any(|issuer| {
+            issuer.issuer == known.token.issuer_url
+                && issuer.audiences.iter().any(|audience| audience == url)
+                && route.authenticate.takes_tokens_of(&issuer.name)
+                && compiled.team_of_document(Kind::Issuer, &issuer.name) == team
+        })
+    };
+    !caller.credential.tokens().any(|it| names_server(it)) && caller.credential.tokens().any(|it| could_name_it(it))
 }
 
 const FOREIGN_ORIGIN: Rejection = Rejection::new(ProblemType::Forbidden, Reason::McpOrigin);
@@ -130,14 +174,28 @@ fn allows_origin(route: &CompiledRoute, request: &AccessRequest<'_>) -> bool {
     origins.all(|origin| route.cors.as_ref().is_some_and(|cors| cors.allows(origin)))
 }
 
-/// Whether the request could fetch a tool's result through the base route, which lacks one of that tool's masks.
-fn escapes_masks(compiled: &Compiled, request: &AccessRequest<'_>, base: &CompiledRoute) -> bool {
-    let method = request.mcp.and_then(|message| message.method.as_deref()).unwrap_or_default();
-    let fetches_result = TASK_RESULTS.iter().any(|known| is_read_alike(known, method))
+/// Whether the request could fetch a tool's result through the base route, which lacks one of that tool's masks or lifts
+/// it for this caller.
+fn escapes_masks(
+    rules: &Rules<'_>,
+    request: &AccessRequest<'_>,
+    base: &CompiledRoute,
+    caller: Option<&Identity>,
+) -> bool {
+    let fetches_result = request.mcp.is_some_and(|message| message.fetches_result)
         || request.headers.keys().any(|name| is_read_alike("last-event-id", name.as_str()));
-    let groups = compiled.table.tool_groups(&request.target.host, &request.target.path, base.index);
-    let mut masks = groups.filter_map(|(index, _)| compiled.routes.get(index)).flat_map(|group| group.mask_settings());
-    fetches_result && masks.any(|mask| !base.mask_settings().contains(mask))
+    if !fetches_result {
+        return false;
+    }
+    let of_base = active_masks(rules.view, base, caller, request);
+    let groups = rules.compiled.table.tool_groups(&request.target.host, &request.target.path, base.index);
+    groups.filter_map(|(index, _)| rules.compiled.routes.get(index)).any(|group| {
+        let of_group = active_masks(rules.view, group, caller, request);
+        group.mask_settings().iter().enumerate().any(|(index, mask)| {
+            let same = base.mask_settings().iter().position(|own| own == mask);
+            same.is_none_or(|same| of_group >> index & 1 == 1 && of_base >> same & 1 == 0)
+        })
+    })
 }
 
 /// Tells a client whose token lacks one of the published scopes that another login may help.

@@ -137,7 +137,8 @@ pub(crate) fn authorize(
         let is_permitted = is_caller_of(route, identity)
             && (route.authenticate.is_open()
                 || identity.is_none_or(|it| it.credential.is_of_accepted_team(compiled, route)))
-            && authorize::is_permitted(view, cache, route, identity, &RequestFacts { path: &path, ..*facts }).0;
+            && authorize::is_permitted(view, compiled, cache, route, identity, &RequestFacts { path: &path, ..*facts })
+                .0;
         if !is_permitted {
             return Err(Rejection::new(ProblemType::Forbidden, Reason::NotPermittedAsRead));
         }

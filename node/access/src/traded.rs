@@ -136,7 +136,7 @@ pub(crate) fn are_accepted(claims: &TokenClaims, compiled: &Compiled, route: &Co
 }
 
 /// Whether an `aud` claim lists an audience.
-fn lists(claim: &Value, audience: &str) -> bool {
+pub(crate) fn lists(claim: &Value, audience: &str) -> bool {
     claim == audience || claim.as_array().is_some_and(|list| list.iter().any(|one| one == audience))
 }
 

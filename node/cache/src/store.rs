@@ -134,6 +134,11 @@ impl ResponseStore {
         dropped
     }
 
+    /// Removes this response, unless a newer one has replaced it.
+    pub fn withdraw(&mut self, key: &CacheKey, response: &Arc<CachedResponse>) {
+        self.remove(key, |variant| Arc::ptr_eq(&variant.response, response));
+    }
+
     /// Removes all responses for a target.
     pub fn invalidate(&mut self, target: TargetDigest) -> Vec<Arc<CachedResponse>> {
         let keys: Vec<CacheKey> = self.places.range(CacheKey::all_of(target)).map(|(key, _)| *key).collect();

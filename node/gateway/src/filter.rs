@@ -118,6 +118,15 @@ impl RouteFilters {
         }
         Ok(())
     }
+
+    /// Says again what a response depends on, after later rules may have replaced its `Vary` or `Cache-Control`.
+    pub(crate) fn restore_vary(&self, origin: ResponseOrigin, headers: &mut HeaderMap) {
+        for filter in self.list.iter().filter(|filter| filter.changes(origin)) {
+            if let Filter::Vary(inputs) = filter {
+                vary::add(inputs, headers);
+            }
+        }
+    }
 }
 
 fn change_headers(cx: &FilterContext<'_>, headers: &mut HeaderMap) {

@@ -210,12 +210,12 @@ impl MaskRules {
     }
 
     /// The start positions of all patterns of the rules in `active`. A pattern id combines the index of the rule with
-    /// the index of the field in that rule and, in the lowest bit, of its reading.
+    /// the index of the field in that rule and, in the lowest two bits, of its reading.
     fn roots(&self, active: u64) -> Positions {
         let mut roots = Positions::new();
         for (index, rule) in self.active(active) {
             for (field, path) in rule.fields.iter().enumerate() {
-                let ids = (0..path.readings.len()).map(|reading| (index << 8) | (field << 1) | reading);
+                let ids = (0..path.readings.len()).map(|reading| (index << 8) | (field << 2) | reading);
                 roots.extend(ids.filter_map(|id| Some((u16::try_from(id).ok()?, 0))));
             }
         }
@@ -235,8 +235,8 @@ impl MaskRules {
         };
         for (pattern, first) in from {
             let rule = self.get(usize::from(pattern >> 8));
-            let field = rule.and_then(|rule| rule.fields.get(usize::from((pattern & 0xff) >> 1)));
-            let Some(path) = field.and_then(|field| field.readings.get(usize::from(pattern & 1))) else {
+            let field = rule.and_then(|rule| rule.fields.get(usize::from((pattern & 0xff) >> 2)));
+            let Some(path) = field.and_then(|field| field.readings.get(usize::from(pattern & 3))) else {
                 continue;
             };
             let mut next = *first;
@@ -253,7 +253,8 @@ impl MaskRules {
                     }
                     PathSegment::Any => add(*pattern, next + 1, path.len()),
                     PathSegment::Name(wanted) if wanted == name => add(*pattern, next + 1, path.len()),
-                    PathSegment::Name(_) => {}
+                    PathSegment::OneOf(wanted) if wanted.contains(&name) => add(*pattern, next + 1, path.len()),
+                    PathSegment::Name(_) | PathSegment::OneOf(_) => {}
                 }
                 break;
             }

@@ -15,18 +15,38 @@ const NAME_BYTES_MAX: usize = 256;
 pub struct FieldPath {
     /// Always valid in our own notation, which every release reads.
     text: String,
-    /// The path in our own notation, then as JSONPath if that differs.
+    /// The path in our own notation, then as JSONPath if that differs, then [each nested](Self::also_nested).
+    /// INVARIANT: at most four, because a pattern id has two bits for them.
     pub(crate) readings: Vec<Vec<PathSegment>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PathSegment {
     Name(String),
+    OneOf(&'static [&'static str]),
     Any,
     Deep,
 }
 
 impl FieldPath {
+    /// Also matches where a member of the root holds the root's `members` in its turn: `result.ssn` then includes
+    /// `params.result.ssn`.
+    #[must_use]
+    pub fn also_nested(mut self, members: &'static [&'static str]) -> Self {
+        let nested = |reading: &Vec<PathSegment>| {
+            let (first, rest) = reading.split_first()?;
+            let first = match first {
+                PathSegment::Name(name) if members.contains(&name.as_str()) => first.clone(),
+                PathSegment::Any => PathSegment::OneOf(members),
+                PathSegment::Name(_) | PathSegment::OneOf(_) | PathSegment::Deep => return None,
+            };
+            Some([&[PathSegment::Any, first], rest].concat())
+        };
+        let nested: Vec<Vec<PathSegment>> = self.readings.iter().filter_map(nested).collect();
+        self.readings.extend(nested);
+        self
+    }
+
     /// Why the path probably does not mask what its author meant, if there is a reason.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
@@ -66,7 +86,7 @@ impl FromStr for FieldPath {
         let other = other.ok_or_else(wrong)?;
         let names = other.iter().map(|segment| match segment {
             PathSegment::Name(name) => name,
-            PathSegment::Any => "*",
+            PathSegment::Any | PathSegment::OneOf(_) => "*",
             PathSegment::Deep => "**",
         });
         let text = names.collect::<Vec<_>>().join(".");
@@ -126,7 +146,7 @@ fn segment(name: &str) -> PathSegment {
 fn is_valid(segments: &[PathSegment]) -> bool {
     let is_name = |segment: &PathSegment| match segment {
         PathSegment::Name(name) => !name.is_empty() && name.len() <= NAME_BYTES_MAX && !name.contains('*'),
-        PathSegment::Any | PathSegment::Deep => true,
+        PathSegment::OneOf(_) | PathSegment::Any | PathSegment::Deep => true,
     };
     let is_some = segments.len() == 1 || segments.iter().any(|segment| *segment != PathSegment::Deep);
     is_some && segments.len() <= NAMES_MAX && segments.iter().all(is_name)

@@ -198,7 +198,7 @@ reasons! {
         UnknownIssuer: "unknown-issuer", "401",
             "`iss` is not a trusted issuer.", "Add it under `issuers`.";
         OtherAudience: "other-audience", "401",
-            "`aud` names none of the issuer's `audiences`.", "Request a token for this gateway, or add the audience.";
+            "`aud` names none of the issuer's `audiences`, or not the `resource` of an MCP server.", "Request a token for this gateway, or add the audience.";
         ExpiredToken: "expired-token", "401",
             "The token has expired.", "Get a new token.";
         RevokedToken: "revoked-token", "401",
@@ -364,7 +364,7 @@ reasons! {
             "No route serves the tool for this request.", "Add the tool to a route's `mcp.tools`.";
         McpMaskedResult: "mcp-masked-result", "403",
             "A resumed stream or a task could deliver a tool's result [without its route's masks](mcp.md#masks).",
-            "Add the masks of the tools to the base route.";
+            "Add the masks of the tools to the base route, and lift them there only for callers that every group exempts.";
     }
     "Overload" {
         RequestsInFlight: "requests-in-flight", "503",

@@ -645,8 +645,7 @@ pub(crate) fn compile_route(
         split: Vec::new(),
         mirror: None,
         validation: None,
-        masks: (!route.mask.is_empty())
-            .then(|| Arc::new(MaskRules::new(route.mask.iter().map(|mask| mask.rule.clone()).collect()))),
+        masks: (!route.mask.is_empty()).then(|| Arc::new(route.mask_rules())),
         mask_policies,
         cache: route.cache.as_ref().map(|cache| Arc::new(cache::rules(cache))),
         cors: route.cors.as_ref().map(|cors| Arc::new(CorsPolicy::new(cors))),

@@ -108,7 +108,7 @@ impl Explainer {
             let trusted = trusted.ok_or_else(|| format!("there is no issuer {issuer}"))?;
             let token = tokens::assume(claims.clone(), trusted, self.now)
                 .map_err(|error| format!("{issuer} would issue no such token: {error}"))?;
-            tokens = Some(Mutex::new(TokenCache::assuming(TOKEN, trusted, token)));
+            tokens = Some(Mutex::new(TokenCache::assuming(TOKEN, &self.compiled, trusted, token)));
             credentials.insert(0, Presented::Text(TOKEN));
         }
         let certificate = certificate.as_ref();

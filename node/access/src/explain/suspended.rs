@@ -59,7 +59,7 @@ impl ExplainedCaller<'_> {
 
     fn by_operator<'r>(&self, registry: &'r Registry, now: Wall) -> Option<ExplainedSuspension<'r>> {
         let of_address = self.client.and_then(|client| manual_suspension::of_address(registry, client, now));
-        let of_consumer = || manual_suspension::of_consumer(registry, self.identity?.counted_consumer()?, now);
+        let of_consumer = || manual_suspension::of_caller(registry, &self.identity?.credential, now);
         let (who, suspension) = of_address.or_else(of_consumer)?;
         let (until, id) = (suspension.until, suspension.id);
         Some(ExplainedSuspension { kind: who.kind(), who: who.to_string(), by: "an operator", until, id })

@@ -93,8 +93,8 @@ pub(super) fn identify(
     Ok(Identity { caller, credential: CredentialRef::Other(Arc::new(listed)) })
 }
 
-/// The first consumer that lists a certificate and that the route accepts. One without a team comes before any team's,
-/// which could otherwise take its place by listing a more specific name.
+/// The first consumer that lists a certificate and that the route accepts. One without a team comes first, then that of the
+/// route's team. Another could otherwise take its place by listing a more specific name.
 fn accepted_consumer<'c>(
     compiled: &'c Compiled,
     route: &CompiledRoute,
@@ -102,7 +102,8 @@ fn accepted_consumer<'c>(
 ) -> Result<&'c Name, Reason> {
     let listing = shown.names.iter().flat_map(|name| compiled.consumers_by_certificate.all(name).iter().rev());
     let accepted = listing.filter(|consumer| compiled.accepts_consumer(route, consumer));
-    accepted.min_by_key(|consumer| compiled.team_of_consumer(consumer).is_some()).ok_or(Reason::OtherTeamCertificate)
+    let rank = |consumer: &&Name| compiled.team_of_consumer(consumer).map(|team| route.is_guest(Some(team)));
+    accepted.min_by_key(rank).ok_or(Reason::OtherTeamCertificate)
 }
 
 /// A certificate, and the consumer that lists it.

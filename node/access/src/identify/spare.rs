@@ -20,12 +20,13 @@ pub fn remove_spare_credentials(
     keeps_token: bool,
 ) {
     if route.authenticate.takes_several() {
-        remove_all(headers, route, registry, compiled, keeps_token);
+        remove_credentials_of(headers, route, registry, compiled, keeps_token);
     }
 }
 
+/// Like [`remove_spare_credentials`], however many credentials the route takes.
 #[inline(never)]
-fn remove_all(
+pub fn remove_credentials_of(
     headers: &mut HeaderMap,
     route: &CompiledRoute,
     registry: &Registry,

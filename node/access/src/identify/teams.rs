@@ -2,10 +2,11 @@
 //! so that a team cannot shadow another caller. Only the operator's reason tells the difference.
 
 use super::{CredentialLocation, CredentialRef, Identity, KnownToken, Unidentified};
-use crate::decide::Rules;
-use machine::{Name, Registry, key::Key};
+use crate::{decide::Rules, pending::PendingCredential};
+use machine::{Name, Registry, key::Key, resource::Kind};
 use reasons::Reason;
 use resources::compile::{Compiled, CompiledRoute};
+use std::sync::Arc;
 use tokens::TokenError;
 
 /// The result of a method.
@@ -33,6 +34,29 @@ pub(super) fn imported_key<'r>(
     key.filter(|key| compiled.accepts_consumer(route, key.consumer()))
 }
 
+/// Whether an issuer is among those of the route's [guests](CompiledRoute::is_guest), or else among its other issuers.
+#[inline]
+pub(super) fn has_issuer(compiled: &Compiled, route: &CompiledRoute, issuer: &Name, of_guests: bool) -> bool {
+    if !compiled.has_teams() {
+        return !of_guests;
+    }
+    let team = compiled.team_of_document(Kind::Issuer, issuer);
+    route.accepts_team(team) && route.is_guest(team) == of_guests
+}
+
+/// Gives a token to the issuers of the route's guests, once its other issuers have rejected it with `error`.
+#[cold]
+pub(super) fn try_guests(
+    route: &CompiledRoute,
+    error: Unidentified,
+    verify: &dyn Fn() -> Result<Arc<KnownToken>, Unidentified>,
+) -> Result<Arc<KnownToken>, Unidentified> {
+    if !route.has_guests() || matches!(error.pending.as_deref(), Some(PendingCredential::Token(_))) {
+        return Err(error);
+    }
+    verify().map_err(|later| if later.pending.is_some() || later.weight() > error.weight() { later } else { error })
+}
+
 /// Corrects the reason for a token of an unknown issuer, if a team that the route does not accept has that issuer.
 #[cold]
 pub(super) fn explain_token(
@@ -49,6 +73,13 @@ pub(super) fn explain_token(
 }
 
 impl CredentialRef {
+    /// The consumer that a token names without standing for it, as on a route that does not accept the consumer's team.
+    /// A team's issuer names only that team's consumers, so its tokens have none.
+    pub(crate) fn hidden_consumer(&self, registry: &Registry) -> Option<&Name> {
+        let Self::Token { known, names_consumer: false } = self.each().first()? else { return None };
+        known.consumer.as_ref().filter(|_| registry.team_of_document(Kind::Issuer, &known.token.issuer).is_none())
+    }
+
     /// Whether a route accepts every team that this credential comes from.
     #[inline]
     #[must_use]

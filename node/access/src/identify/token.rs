@@ -60,6 +60,8 @@ pub struct TokenCache {
 struct CachedToken {
     /// The keys and settings that verified the token. Other keys or settings, even of the same issuer, may reject it.
     issuer: Arc<TrustedIssuer>,
+    /// The [rivals](is_rival) that came first and did not take it. On another route, one that was not tried may.
+    tried: Box<[Arc<TrustedIssuer>]>,
     known: Arc<KnownToken>,
 }
 
@@ -88,11 +90,16 @@ pub(super) fn identify<'r>(
         }
     };
     let compiled = rules.compiled;
-    let is_trusted = |name: &Name| only.is_none_or(|only| name == only) && compiled.accepts_issuer(route, name);
-    let issuers = compiled.issuers.iter().filter(|issuer| is_trusted(&issuer.settings.name));
     let is_imported_key = || teams::imported_key(&rules.view.registry, compiled, route, text).is_some();
     let now = now();
-    let known = known(rules, (text, matches!(scheme, Scheme::Saml)), issuers, &is_imported_key, now)
+    let known_to = |of_guests: bool| {
+        let is_trusted =
+            |name: &Name| only.is_none_or(|only| name == only) && teams::has_issuer(compiled, route, name, of_guests);
+        let issuers = compiled.issuers.iter().filter(|issuer| is_trusted(&issuer.settings.name));
+        known(rules, (text, matches!(scheme, Scheme::Saml)), issuers, &is_imported_key, now)
+    };
+    let known = known_to(false)
+        .or_else(|error| teams::try_guests(route, error, &|| known_to(true)))
         .map_err(|error| teams::explain_token(compiled, route, text, error))?;
     if !known.has_accepted_sources(compiled, route) {
         return Err(Reason::OtherTeamToken.into());
@@ -237,10 +244,14 @@ fn known<'r>(
         issuers.clone().find(|issuer| issuer.settings.name == token.issuer).ok_or(TokenError::UnknownIssuer)?;
     let known = Arc::new(KnownToken::new(token, fingerprint));
     if let Some(cache) = &mut cache {
-        let (issuer, known) = (Arc::clone(issuer), Arc::clone(&known));
-        cache.tokens.insert(fingerprint, CachedToken { issuer, known }, text.len());
+        cache.remember(text, Arc::clone(&known), issuer, issuers);
     }
     Ok(known)
+}
+
+/// Whether one token can name both issuers.
+fn is_rival(one: &TrustedIssuer, other: &TrustedIssuer) -> bool {
+    one.settings.issuer == other.settings.issuer || one.settings.issuer_claim != other.settings.issuer_claim
 }
 
 /// The `consumer` that a token stands for if that consumer exists, otherwise the token's subject.
@@ -357,21 +368,45 @@ fn named(token: &VerifiedToken) -> Fingerprint {
 
 impl TokenCache {
     /// Creates a cache that holds one unsigned token, for explaining hypothetical requests.
-    pub(crate) fn assuming(text: &str, issuer: &Arc<TrustedIssuer>, token: VerifiedToken) -> Self {
+    pub(crate) fn assuming(text: &str, compiled: &Compiled, issuer: &Arc<TrustedIssuer>, token: VerifiedToken) -> Self {
         let mut cache = Self::default();
-        let fingerprint = Fingerprint::of([text]);
-        let known = Arc::new(KnownToken::new(token, fingerprint));
-        cache.tokens.insert(fingerprint, CachedToken { issuer: Arc::clone(issuer), known }, text.len());
+        let known = Arc::new(KnownToken::new(token, Fingerprint::of([text])));
+        cache.remember(text, known, issuer, compiled.issuers.iter());
         cache
     }
 
+    /// `issuer` is the first of `issuers` that verified the token.
+    fn remember<'i>(
+        &mut self,
+        text: &str,
+        known: Arc<KnownToken>,
+        issuer: &Arc<TrustedIssuer>,
+        issuers: impl Iterator<Item = &'i Arc<TrustedIssuer>>,
+    ) {
+        let earlier = issuers.take_while(|one| !Arc::ptr_eq(one, issuer));
+        let tried: Box<[_]> = earlier.filter(|one| is_rival(one, issuer)).cloned().collect();
+        let bytes = text.len() + size_of_val(&*tried);
+        self.tokens.insert(known.fingerprint, CachedToken { issuer: Arc::clone(issuer), tried, known }, bytes);
+    }
+
+    /// The token, if trying `issuers` in order would give the same result again.
     fn recall<'i>(
         &mut self,
         fingerprint: Fingerprint,
-        mut issuers: impl Iterator<Item = &'i Arc<TrustedIssuer>>,
+        issuers: impl Iterator<Item = &'i Arc<TrustedIssuer>>,
     ) -> Option<Arc<KnownToken>> {
         let cached = self.tokens.get(&fingerprint)?;
-        issuers.any(|issuer| Arc::ptr_eq(issuer, &cached.issuer)).then(|| Arc::clone(&cached.known))
+        // Both are in the order of all issuers.
+        let mut tried = cached.tried.iter();
+        for issuer in issuers {
+            if Arc::ptr_eq(issuer, &cached.issuer) {
+                return Some(Arc::clone(&cached.known));
+            }
+            if is_rival(issuer, &cached.issuer) && !tried.any(|one| Arc::ptr_eq(one, issuer)) {
+                break;
+            }
+        }
+        None
     }
 }
 

@@ -63,6 +63,8 @@ pub(crate) struct CacheLookup<'r> {
     pub(crate) pool: &'r Arc<UpstreamPool>,
     pub(crate) target: &'r CacheTarget,
     pub(crate) caller: Option<&'r Caller>,
+    /// Tells the caller from an earlier one with the same name.
+    pub(crate) caller_revision: u64,
     /// The headers whose values the route computes for each request.
     pub(crate) keyed: &'r [HeaderName],
     /// The key that the upstream gets. It is not among `headers`, whose values the cache may store.
@@ -393,11 +395,21 @@ impl CacheFetch {
             revision: question.revision,
         };
         let is_outdated = fetching.as_ref().is_some_and(FetchGuard::is_outdated);
-        if let Some(stale) = stale.filter(|_| answer.status() == StatusCode::NOT_MODIFIED) {
+        // Otherwise a response that cannot be stored, such as a 403, would leave the stale one in use.
+        let is_temporary = answer.status().is_server_error()
+            || matches!(answer.status(), StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
+        let withdraw = || {
+            if let Some(stale) = stale.as_ref().filter(|_| !is_temporary) {
+                cache.store.write().withdraw(&question.place(stale), stale);
+            }
+        };
+        if let Some(stale) = stale.as_ref().filter(|_| answer.status() == StatusCode::NOT_MODIFIED) {
             let (response, is_storable) = stale.renewed(&question.rules, fetched);
             let is_stored = is_storable && !is_outdated;
             if is_stored {
                 cache.insert(question.place(&response), question.route.as_str(), response.clone(), fetching.as_ref());
+            } else {
+                withdraw();
             }
             if let Some(fetching) = fetching {
                 fetching.tell(if is_stored { FetchProgress::Stored } else { FetchProgress::NotStored });
@@ -418,6 +430,7 @@ impl CacheFetch {
         let response = match stored {
             Ok(response) => response,
             Err(reason) => {
+                withdraw();
                 // A server error says nothing about whether later responses are cacheable.
                 if !answer.status().is_server_error() {
                     cache.pass(question.own, now_ms);

@@ -260,8 +260,10 @@ impl ForwardedKey {
         Some(Box::new(Self { id: key.id, name, value }))
     }
 
-    /// Adds the header, unless the request has it.
+    /// Adds the header. It replaces a key that the client sent beside the accepted one, but not a forwarded token.
     pub(crate) fn write(&self, headers: &mut HeaderMap) {
-        headers.entry(&self.name).or_insert_with(|| self.value.clone());
+        if self.name == API_KEY || !headers.contains_key(&self.name) {
+            headers.insert(&self.name, self.value.clone());
+        }
     }
 }

@@ -23,8 +23,10 @@ use access::{
 };
 use http::{HeaderMap, HeaderValue, Method, Uri, header, request::Parts};
 use http_body::Body as _;
+use machine::Registry;
 use reasons::Reason;
 use resources::{
+    compile::{Compiled, CompiledRoute},
     document::{Balance, Per, UpstreamProtocol},
     subject::{self, SubjectInputs},
 };
@@ -59,9 +61,36 @@ pub(crate) struct KeptHeaders {
     pub(crate) request_id: Option<HeaderValue>,
     /// The `Authorization` for a token from the query or a cookie.
     pub(crate) token: Option<HeaderValue>,
+    /// The accepted credential from the query or a cookie, which the client may have repeated in a header.
+    pub(crate) accepted: Option<HeaderValue>,
+    /// The groups of an MCP server that identify callers in another way. Its clients send their credential with every
+    /// message.
+    pub(crate) other_groups: Vec<Arc<CompiledRoute>>,
 }
 
 impl KeptHeaders {
+    /// Removes the credentials that the usual cleaning does not know of.
+    #[inline(never)]
+    pub(crate) fn remove_credentials(
+        &self,
+        headers: &mut HeaderMap,
+        route: &CompiledRoute,
+        (registry, compiled): (&Registry, &Compiled),
+        forwards_token: bool,
+    ) {
+        for accepted in self.accepted.iter().chain(&self.token) {
+            for name in
+                route.key_headers.iter().map(|place| &place.name).chain(&[header::AUTHORIZATION, access::API_KEY])
+            {
+                forward::headers::remove_keys(headers, name, Some(accepted));
+            }
+        }
+        for group in &self.other_groups {
+            access::remove_credentials_of(headers, group, registry, compiled, forwards_token);
+            group.key_headers.iter().for_each(|place| forward::headers::remove_keys(headers, &place.name, None));
+        }
+    }
+
     #[inline(never)]
     pub(crate) fn write(&self, headers: &mut HeaderMap, keeps_token: bool) {
         if let Some(id) = &self.request_id {
@@ -235,6 +264,7 @@ impl<'s> RoutedRequest<'s> {
             pool,
             target,
             caller: self.caller(),
+            caller_revision: self.access.identity.as_ref().map_or(0, |it| it.revision(self.access.registry)),
             keyed: &self.access.state.caller_headers.keyed,
             forwarded_key: self.forwarded_key.as_deref(),
             method,

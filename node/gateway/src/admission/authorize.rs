@@ -37,7 +37,7 @@ pub(crate) struct AuthorizedRequest<'s> {
     /// The headers that `forward_auth` copies from its service's response.
     pub(crate) supplied: Option<Box<HeaderMap>>,
     /// The registry that authorized the request. Its subjects stay the same if the consumer changes during a wait.
-    registry: &'s Registry,
+    pub(crate) registry: &'s Registry,
 }
 
 /// Why a request is not authorized, or not yet.
@@ -136,14 +136,14 @@ pub(super) fn permit<'s>(
     let access = match access::decide(rules, request, || worker.shared.clock.presumed()) {
         Ok(access) if asked::is_served(access.route, facts) => access,
         Err(mut denied) if !asked::is_of_other_listener(&denied, snapshot, facts, request) => {
-            let pending = denied.pending.take();
+            let (pending, caller) = (denied.pending.take(), denied.identity.clone());
             let rejection = record.denied(worker, *denied);
             return Err(match pending {
                 Some(pending) => Unauthorized::Unresolved(pending),
                 None if brings_credential(facts, record, &rejection) => Unauthorized::Unread,
                 None => {
                     let checked = suspension::check_tool_call(worker, facts, record, request.headers)
-                        .and_then(|()| suspension::check_caller(worker, facts, record));
+                        .and_then(|()| suspension::check_caller(worker, facts, record, caller.as_ref()));
                     Unauthorized::Rejected(checked.err().unwrap_or(rejection))
                 }
             });
@@ -162,7 +162,7 @@ pub(super) fn permit<'s>(
     suspension::check_tool_call(worker, facts, record, request.headers)?;
     if let Some(identity) = &access.identity {
         record.identified(worker, identity);
-        suspension::check_caller(worker, facts, record)?;
+        suspension::check_caller(worker, facts, record, Some(identity))?;
     }
     Ok(access)
 }

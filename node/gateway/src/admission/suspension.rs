@@ -12,7 +12,7 @@ use crate::{
     state::{rejections::RejectedRequest, worker::Worker},
 };
 use access::{
-    Stage,
+    Identity, Stage,
     manual_suspension::{self, FoundSuspension},
     problem::{ProblemType, Rejection},
     target::{self, RequestTarget},
@@ -122,13 +122,18 @@ fn check_client_by_rules(
 ///
 /// # Errors
 /// If the caller is suspended and the rule does not exempt the route.
-pub(crate) fn check_caller(worker: &Worker, facts: &AdmissionFacts, record: &AccessRecord) -> Result<(), Rejection> {
+pub(crate) fn check_caller(
+    worker: &Worker,
+    facts: &AdmissionFacts,
+    record: &AccessRecord,
+    caller: Option<&Identity>,
+) -> Result<(), Rejection> {
     let registry = &record.snapshot.view.registry;
     if !registry.manual_suspensions.is_empty()
-        && let Some(consumer) = &record.consumer
+        && let Some(caller) = caller
     {
         check_manual(worker, Reason::SuspendedConsumer, &|now| {
-            manual_suspension::of_consumer(registry, consumer, now)
+            manual_suspension::of_caller(registry, &caller.credential, now)
         })?;
     }
     if registry.suspensions.is_empty() || !record.has_lease {

@@ -178,10 +178,10 @@ impl RequestsInFlight {
             return;
         }
         self.cancel_each(|place| {
-            let consumer = place.credential.as_ref().and_then(CredentialRef::counted_consumer);
+            let credential = place.credential.as_ref();
             let (reason, (_, suspension)) = match manual_suspension::of_address(registry, place.client, now) {
                 Some(found) => (Reason::SuspendedAddress, found),
-                None => (Reason::SuspendedConsumer, manual_suspension::of_consumer(registry, consumer?, now)?),
+                None => (Reason::SuspendedConsumer, manual_suspension::of_caller(registry, credential?, now)?),
             };
             let seconds = u32::try_from(suspension.until.0.saturating_sub(now.0).div_ceil(1_000)).unwrap_or(u32::MAX);
             Some(Cancellation::Suspended { reason, seconds })

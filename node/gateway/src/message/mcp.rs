@@ -36,7 +36,8 @@ impl JsonRpcMessage {
     /// The reason, for the client. It repeats nothing of the body.
     pub(crate) fn read(body: &[u8]) -> Result<Self, &'static str> {
         const NOT_AN_OBJECT: &str = "the body must be one JSON object in UTF-8, and no batch";
-        let mut reader = serde_json::Deserializer::from_str(str::from_utf8(body).map_err(|_| NOT_AN_OBJECT)?);
+        let text = str::from_utf8(body).map_err(|_| NOT_AN_OBJECT)?;
+        let mut reader = serde_json::Deserializer::from_str(text);
         let read = MemberReader(Some(&OF_MESSAGE)).deserialize(&mut reader).and_then(|it| reader.end().map(|()| it));
         let Ok(JsonMember::Object(members)) = read else {
             return Err(match read {
@@ -66,7 +67,8 @@ impl JsonRpcMessage {
             Some(JsonMember::Integer(number)) => number,
             _ => Value::Null,
         };
-        Ok(Self { message: McpMessage { method, tool }, id, names })
+        let fetches_result = method.as_deref().is_some_and(|method| fetches_result(method, text));
+        Ok(Self { message: McpMessage { method, tool, fetches_result }, id, names })
     }
 
     /// The header that is repeated, has a second spelling, or disagrees with the message, if there is one. Older clients send neither.
@@ -89,6 +91,18 @@ impl JsonRpcMessage {
             (!agrees || values.next().is_some()).then_some(header)
         })
     }
+}
+
+/// Whether a message asks for the result of a task, or subscribes to it. Servers differ in which of two equal members
+/// they read, so `taskIds` counts wherever it stands.
+fn fetches_result(method: &str, message: &str) -> bool {
+    let names_tasks = |between_quotes: &str| match between_quotes.contains('\\') {
+        true => serde_json::from_str::<String>(&format!("\"{}\"", between_quotes.trim_end_matches('\\')))
+            .is_ok_and(|name| is_read_alike("taskIds", &name)),
+        false => is_read_alike("taskIds", between_quotes),
+    };
+    ["tasks/get", "tasks/result"].iter().any(|known| is_read_alike(known, method))
+        || (is_read_alike("subscriptions/listen", method) && message.split('"').any(names_tasks))
 }
 
 /// A value outside printable ASCII is sent as `=?base64?…?=`.

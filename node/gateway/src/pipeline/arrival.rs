@@ -8,6 +8,7 @@ use crate::{
     request::context::RequestContext,
 };
 use access::{
+    CredentialLocation,
     problem::{ProblemType, Rejection},
     target::RequestTarget,
 };
@@ -46,8 +47,20 @@ pub(super) fn route<'s>(
     if let Some(place) = access.identity.as_ref().and_then(|caller| caller.token_place(route, access.credential)) {
         kept.token = context.facts.access_request(target, &parts.headers).as_header(place, "Bearer ");
     }
+    if let CredentialLocation::Outside(place) = access.credential {
+        kept.accepted = context.facts.access_request(target, &parts.headers).as_header(place, "");
+    }
+    // Behind any other base route, all groups identify callers alike.
+    let base = context.facts.mcp.as_ref().and_then(|mcp| compiled.route_named(&mcp.base_name));
+    if let Some(base) = base.filter(|base| base.authenticate.is_open()) {
+        let groups = compiled.table.tool_groups(&target.host, &target.path, base.index);
+        let others =
+            groups.filter(|(index, _)| *index != route.index).filter_map(|(index, _)| compiled.routes.get(index));
+        kept.other_groups = others.filter(|group| !group.authenticate.is_open()).cloned().collect();
+    }
     let mut places = compiled.caller_places(&target.host, &target.path);
     places.extend(route.authenticate.places());
+    places.extend(kept.other_groups.iter().flat_map(|group| group.authenticate.places()));
     remove_parameters(&places, &mut parts.uri).ok_or(Rejection::new(ProblemType::BadRequest, Reason::Path))?;
     let mut routed = RoutedRequest::new(context, access, target, parts)?;
     CredentialPlace::remove_cookies(&places, &mut parts.headers);

@@ -139,6 +139,7 @@ fn clean(
     let (registry, compiled) = (&context.record.snapshot.view.registry, &context.record.snapshot.plan.compiled);
     access::remove_spare_credentials(&mut parts.headers, route, registry, compiled, forwards_token);
     if let Some(kept) = &routed.kept {
+        kept.remove_credentials(&mut parts.headers, route, (registry, compiled), forwards_token);
         kept.write(&mut parts.headers, keeps_token);
     }
     keeps_token

@@ -270,7 +270,11 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
         headers::add_key_expiry_header(response.headers_mut(), end);
     }
     if is_changed && let Some(route) = context.record.route() {
-        filter::apply_rules(&route.headers().always, &route.headers().always, response.headers_mut());
+        let always = &route.headers().always;
+        filter::apply_rules(always, always, response.headers_mut());
+        if let Some(state) = context.record.snapshot.plan.route_states.get(route.index).filter(|_| !always.is_empty()) {
+            state.filters.restore_vary(response.body().content.origin, response.headers_mut());
+        }
         if is_personal {
             // Last, so that no rule lets a shared cache store a login cookie.
             vary::make_private(response.headers_mut());

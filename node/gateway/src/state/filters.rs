@@ -12,7 +12,6 @@ use firewall::{FirewallMode, FirewallProfile, FirewallRules};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use machine::View;
 use masking::MaskRules;
-use policy::RoutePolicies;
 use resources::{
     compile::{CompiledRoute, DeprecationHeaders, RequestRules, RouteValidation},
     document::{BodyForm, Mask, ValidationMode},
@@ -195,11 +194,7 @@ impl ActiveMasks {
         request: &AccessRequest<'_>,
     ) -> Self {
         let Some(rules) = &route.masks else { return Self::default() };
-        let roles = identity.map(Identity::roles).unwrap_or_default();
-        let is_permitted = |policies: &RoutePolicies, action: &str| {
-            identity.is_some_and(|identity| access::may(view, policies, identity, action, request))
-        };
-        let all = route.masks_for(|role| roles.contains(&role.as_str()), is_permitted);
+        let all = access::active_masks(view, route, identity, request);
         Self { bodies: all & rules.of_bodies(), all }
     }
 

@@ -7,7 +7,7 @@ use crate::{
     resource_set::{IndexChanges, IndexedRoute},
     route::{compile_route, is_judged, mirror},
 };
-use http::HeaderName;
+use http::{HeaderName, Method};
 use imbl::OrdMap;
 use machine::{Name, Registry, resource::Kind};
 use masking::MaskRules;
@@ -20,6 +20,8 @@ pub struct RouteFeatures {
     cors: usize,
     exchanges: usize,
     masked: OrdMap<Name, Arc<CompiledRoute>>,
+    /// The actions in `unless_permitted`, each with the number of its uses.
+    mask_actions: OrdMap<String, usize>,
     /// The headers that can carry a credential, each with the number of its uses.
     credential_headers: OrdMap<String, usize>,
     /// The same for query parameters and cookies.
@@ -161,6 +163,12 @@ impl RouteFeatures {
         self.masked.values()
     }
 
+    /// Whether a mask of any route asks policies about an action with this name, which `route` does not list as a method.
+    #[must_use]
+    pub fn is_mask_action(&self, route: &CompiledRoute, method: &Method) -> bool {
+        self.mask_actions.contains_key(method.as_str()) && !route.source.1.methods.contains(method)
+    }
+
     /// The headers in which any route without a team accepts a key or a token.
     pub(super) fn credential_headers(&self) -> Vec<HeaderName> {
         self.credential_headers.keys().filter_map(|name| HeaderName::try_from(name).ok()).collect()
@@ -189,15 +197,15 @@ impl RouteFeatures {
         self.caches = step(self.caches, usize::from(route.cache.is_some()));
         self.cors = step(self.cors, usize::from(route.cors.is_some()));
         self.exchanges = step(self.exchanges, usize::from(matches!(route.destination(), Destination::Exchange(_))));
+        for action in route.mask_settings().iter().filter_map(|mask| mask.unless_permitted.as_ref()) {
+            count_use(&mut self.mask_actions, action.clone(), step);
+        }
         // A team must not change how the credentials of other routes are told apart.
         if route.team.is_some() {
             return;
         }
         for place in route.authenticate.places() {
-            match step(self.credential_places.get(place).copied().unwrap_or(0), 1) {
-                0 => self.credential_places.remove(place),
-                uses => self.credential_places.insert(place.clone(), uses),
-            };
+            count_use(&mut self.credential_places, place.clone(), step);
         }
         let list = Arc::as_ptr(&route.key_headers).addr();
         let users = step(self.key_header_lists.get(&list).copied().unwrap_or(0), 1);
@@ -207,12 +215,17 @@ impl RouteFeatures {
         };
         let key_headers = route.key_headers.iter().take_while(|_| is_first_or_last);
         for header in key_headers.map(|header| &header.name).chain(route.authenticate.token_headers()) {
-            match step(self.credential_headers.get(header.as_str()).copied().unwrap_or(0), 1) {
-                0 => self.credential_headers.remove(header.as_str()),
-                uses => self.credential_headers.insert(header.as_str().to_owned(), uses),
-            };
+            count_use(&mut self.credential_headers, header.as_str().to_owned(), step);
         }
     }
+}
+
+/// Adds or subtracts one use. A key without uses is removed.
+fn count_use<K: Ord + Clone>(uses: &mut OrdMap<K, usize>, key: K, step: fn(usize, usize) -> usize) {
+    match step(uses.get(&key).copied().unwrap_or(0), 1) {
+        0 => uses.remove(&key),
+        count => uses.insert(key, count),
+    };
 }
 
 fn find<'l, K: Ord, T>(sorted: &'l [(K, Read<T>)], key: &K) -> Option<(&'l K, &'l Read<T>)> {

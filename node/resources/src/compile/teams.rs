@@ -83,6 +83,20 @@ impl CompiledRoute {
         team.is_none_or(|team| self.team.as_ref() == Some(team) || self.source.1.accept_teams.contains(team))
     }
 
+    /// Whether a team is another than the route's own. Its consumers and issuers get only the credentials that fit no
+    /// other, so that it cannot change who the route's own callers are.
+    #[must_use]
+    pub fn is_guest(&self, team: Option<&Name>) -> bool {
+        team.is_some() && team != self.team.as_ref()
+    }
+
+    /// Whether the route accepts the callers of other teams.
+    #[inline]
+    #[must_use]
+    pub fn has_guests(&self) -> bool {
+        !self.source.1.accept_teams.is_empty()
+    }
+
     /// Whether both routes accept the callers of the same teams.
     #[must_use]
     pub fn accepts_teams_like(&self, other: &Self) -> bool {

@@ -17,7 +17,10 @@ use crate::{
 };
 use machine::{Name, plan::ConsumerPart, resource::Kind};
 use policy::{Policy, PolicyReference};
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 /// Entries of a territory that a message lists.
 const LISTED_MAX: usize = 8;
@@ -86,6 +89,7 @@ impl PlannedTeams<'_> {
             faults.extend(found.into_iter().map(|(field, text)| file.place(id.0, name, &field, None, text + remedy)));
         }
         faults.extend(self.deleted_teams());
+        faults.extend(self.readmitted_consumers());
         faults
     }
 
@@ -152,6 +156,36 @@ impl PlannedTeams<'_> {
     fn counts_by_attribute(&self, limit: &Name) -> bool {
         matches!(self.document(Kind::Limit, limit),
             Some(Resource::Limit(limit)) if matches!(limit.consumer_part(), Some(ConsumerPart::Attribute(..))))
+    }
+
+    /// Outside its team's routes a consumer counts as absent, and a token that names it stands for its subject. So a
+    /// disabled consumer that enters a team would have its tokens admitted again.
+    fn readmitted_consumers(&self) -> Vec<Diagnostic> {
+        let PlannedOwners { registry, file, .. } = self.owners;
+        let is_shared = |name: &Name| self.team_of(ResourceKind::Document(Kind::Issuer), name).is_none();
+        // An exchanged token is checked against the credential behind it.
+        let names_consumers = |issuer: &Issuer| issuer.consumer.is_some() && !issuer.has_own_keys();
+        if !self.after.issuers().any(|(name, issuer)| names_consumers(issuer) && is_shared(name)) {
+            return Vec::new();
+        }
+        let new_teams = self.after.teams().filter(|(team, _)| !registry.is_team(team));
+        let of_new_teams = new_teams.flat_map(|(team, _)| super::ownership::resources_of(registry, Some(team)));
+        let is_disabled = |name: &Name| registry.consumers.get(name).is_some_and(|consumer| !consumer.enabled);
+        let disabled: BTreeSet<&Name> = of_new_teams
+            .chain(file.resources.keys().map(|(kind, name)| (*kind, name)))
+            .filter(|(kind, name)| *kind == ResourceKind::Consumer && is_disabled(name))
+            .filter_map(|(kind, name)| (!self.removal.removes(file, kind, name)).then_some(name))
+            .collect();
+        let fault = |name: &Name| {
+            let (team, _) = self.team_of(ResourceKind::Consumer, name)?;
+            let message = format!(
+                "is disabled, but in the team {team} the routes of others would admit its tokens again as subjects: \
+                 keep it under an owner that is not a team, or revoke its tokens and delete it"
+            );
+            (registry.team_of_consumer(name) != Some(team))
+                .then(|| file.place(ResourceKind::Consumer, name, "", None, message))
+        };
+        disabled.into_iter().filter_map(fault).collect()
     }
 
     /// Without its team, an owner's policies and callers would count on every route.

@@ -86,7 +86,17 @@ impl ResourceSet {
                  that audience: add it"
             );
             let other = issuers.first().map_or((Kind::Route, name), |(issuer, _)| (Kind::Issuer, *issuer));
-            findings.warnings.push(involving(other, name, "mcp.resource", message));
+            return findings.warnings.push(involving(other, name, "mcp.resource", message));
+        }
+        let accepted = || self.issuers().filter(|(issuer, _)| issuers.iter().any(|(one, _)| one == issuer));
+        let providers =
+            BTreeSet::from_iter(accepted().filter(|(_, it)| it.audiences.contains(url)).map(|(_, it)| &it.issuer));
+        if let Some((issuer, _)) = accepted().find(|(_, it)| !providers.contains(&it.issuer)) {
+            let message = format!(
+                "the `audiences` of an issuer that this route accepts lack {url:?}, so its tokens for other services can \
+                 call tools: add it, or accept only the other issuers with token:NAME"
+            );
+            findings.warnings.push(involving((Kind::Issuer, issuer), name, "mcp.resource", message));
         }
     }
 }

@@ -4,11 +4,11 @@ use crate::{
     document::SecretReference,
     field::{FieldShape as Is, FieldSpec, FieldTable},
     read::{DocumentReader, Path, header::header_name},
-    route::CompiledRoute,
+    route::{CompiledRoute, Route},
     tree::YamlNode,
 };
 use machine::Name;
-use masking::{FieldPath, MaskRule, RULES_MAX, Replacement, ValueKind};
+use masking::{FieldPath, MaskRule, MaskRules, RULES_MAX, Replacement, ValueKind};
 use policy::RoutePolicies;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
@@ -166,6 +166,19 @@ impl DocumentReader<'_> {
         }
         let unless_roles = unless_roles.unwrap_or_default();
         (self.places.len() == before).then_some(Mask { rule, unless_roles, unless_permitted, key })
+    }
+}
+
+impl Route {
+    /// The rules of the route's masks. An MCP task carries the outcome of its call one level deeper than a response does.
+    pub(crate) fn mask_rules(&self) -> MaskRules {
+        let mut rules: Vec<MaskRule> = self.mask.iter().map(|mask| mask.rule.clone()).collect();
+        if self.mcp.is_some() {
+            for path in rules.iter_mut().flat_map(|rule| &mut rule.fields) {
+                *path = path.clone().also_nested(&["result", "error"]);
+            }
+        }
+        MaskRules::new(rules)
     }
 }
 

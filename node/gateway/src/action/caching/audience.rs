@@ -87,6 +87,7 @@ pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) 
     let (route, upstream, headers) = (lookup.route, lookup.pool.upstream(), &*lookup.headers);
     let target = lookup.target.digest;
     let revisions = [route.revision().to_le_bytes(), upstream.revision.to_le_bytes()];
+    let caller_revision = lookup.caller_revision.to_le_bytes();
     let mut parts: Vec<&[u8]> = vec![route.name.as_str().as_bytes(), upstream.name.as_str().as_bytes()];
     parts.extend(revisions.iter().map(<[u8; 8]>::as_slice));
     // The upstream can tell spellings of a path apart. They share `target`, so that a write invalidates all of them.
@@ -118,6 +119,7 @@ pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) 
         Some(Caller::Subject(subject)) => parts.extend([b"subject".as_slice(), subject.as_bytes()]),
         None => parts.push(b"anyone"),
     }
+    parts.push(&caller_revision);
     // If only the authorization service knows the caller, its credential can be in any header.
     let is_unknown = lookup.caller.is_none() && route.forward_auth().is_some();
     let identifies = |name| is_of_caller(name, route) || (is_unknown && !is_impersonal(name));

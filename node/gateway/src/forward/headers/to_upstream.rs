@@ -223,7 +223,8 @@ fn remove_credentials(headers: &mut HeaderMap, facts: &ForwardedRequest<'_>, sca
     }
 }
 
-fn remove_keys(headers: &mut HeaderMap, name: &HeaderName, accepted: Option<&HeaderValue>) {
+/// Removes the values of a header that hold a Quorate key, or a copy of the `accepted` credential.
+pub(crate) fn remove_keys(headers: &mut HeaderMap, name: &HeaderName, accepted: Option<&HeaderValue>) {
     let is_key = |value: &HeaderValue| {
         let shown = key_header::without_scheme(value.as_bytes());
         holds_key(value.as_bytes())
