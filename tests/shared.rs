@@ -4,9 +4,10 @@
 use std::sync::OnceLock;
 use tests::{Ctl, Dev, DevOptions, json::text};
 
-/// The shared cluster. It is killed when the test program ends.
+/// The shared cluster. It is killed when the test program ends, which under cargo-nextest is after one test.
 pub fn dev() -> &'static Dev {
     static DEV: OnceLock<Dev> = OnceLock::new();
+    tests::calendar::avoid_midnight();
     DEV.get_or_init(|| Dev::start_beside(DevOptions::default()))
 }
 

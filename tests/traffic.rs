@@ -8,6 +8,7 @@ mod http_cache;
 pub mod https;
 mod https_certificates;
 mod in_flight;
+mod leaks;
 mod limit_usage;
 mod limits;
 mod masks;

@@ -49,7 +49,7 @@ pub struct InvalidFaults {
     why: String,
 }
 
-static AT_START: OnceLock<Faults> = OnceLock::new();
+static AT_START: OnceLock<(PathBuf, Faults)> = OnceLock::new();
 
 /// Injects the faults in the file, and follows its changes.
 ///
@@ -58,7 +58,7 @@ static AT_START: OnceLock<Faults> = OnceLock::new();
 pub fn obey(file: PathBuf) -> Result<(), InvalidFaults> {
     let invalid = |why: String| InvalidFaults { file: file.clone(), why };
     let faults = read(&file).map_err(invalid)?;
-    let _ = AT_START.set(faults);
+    let _ = AT_START.set((file.clone(), faults));
     take(faults);
     tracing::warn!(
         file = %file.display(),
@@ -87,7 +87,13 @@ pub fn obey(file: PathBuf) -> Result<(), InvalidFaults> {
 /// The file's content at startup. `None` outside tests.
 #[must_use]
 pub fn at_start() -> Option<Faults> {
-    AT_START.get().copied()
+    AT_START.get().map(|(_, faults)| *faults)
+}
+
+/// The file, for the nodes that this process starts. `None` outside tests.
+#[must_use]
+pub fn file() -> Option<&'static Path> {
+    AT_START.get().map(|(file, _)| file.as_path())
 }
 
 fn take(faults: Faults) {

@@ -15,11 +15,15 @@ fn the_readme_puts_a_key_and_a_limit_before_an_api() {
     let folder = tempfile::tempdir().unwrap();
     let saved = folder.path().join("api.yaml");
     fs::write(&saved, file).unwrap();
-    let commands: Vec<&str> = readme.lines().filter_map(|line| line.strip_prefix("    quorate dev ")).collect();
+    let options =
+        |line| ["    cargo run -- dev ", "    quorate dev "].iter().find_map(|it| str::strip_prefix(line, it));
+    let commands: Vec<&str> = readme.lines().filter_map(options).collect();
     assert_eq!(commands.len(), 2, "one with options, and one with the file");
     for command in commands {
         let words = command.split_whitespace().take_while(|word| *word != "#");
-        let mut dev = start(&words.map(|word| word.replace("api.yaml", saved.to_str().unwrap())).collect::<Vec<_>>());
+        let arguments = words.map(|word| word.replace("api.yaml", saved.to_str().unwrap())).collect();
+        let mut dev = Dev::start_with(DevOptions { arguments, begins_minute: true, ..DevOptions::default() });
+        assert!(dev.ops(1).send(get("/status")).json()["unsafe_test_faults"].is_object(), "the nodes have that date");
         let text = ready_text(&mut dev);
         assert_eq!(dev.process().stderr(), "");
         if command.contains("--upstream") {
@@ -32,9 +36,8 @@ fn the_readme_puts_a_key_and_a_limit_before_an_api() {
         assert_eq!(response.header("ratelimit-policy"), Some("\"plan\";q=100;w=60"));
         assert_eq!(upstream.seen().last().unwrap().target, "/any/path?a=1");
         assert!(run_curl_commands(&text).is_none_or(|count| count == 1), "{text}");
-        // Up to 200 are admitted if a minute ends in between.
         let is_rejected = |sent: u64| dev.client(sent % 3 + 1).send(get("/get").key(dev.key())).status == 429;
-        let admitted = (0..=200).position(is_rejected).expect("a 429");
+        let admitted = (0..100).position(is_rejected).expect("a 429");
         assert!(admitted >= 95, "only {admitted} were admitted after at most 5 requests above");
     }
 }

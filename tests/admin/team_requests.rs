@@ -10,7 +10,6 @@ use tests::{
     Cluster, Ctl, Upstream,
     client::{Call, call, get},
     eventually,
-    json::text,
     upstream::Reply,
 };
 
@@ -62,7 +61,7 @@ impl Company {
     }
 
     fn key(&self, consumer: &str) -> String {
-        text(&self.ctl.json(["keys", "create", "--consumer", consumer]), "key").to_owned()
+        self.ctl.key(consumer)
     }
 
     fn status(&self, call: Call) -> u16 {

@@ -1,8 +1,6 @@
 //! Temporarily wrong dates. One node's date does not affect the cluster, and a step of all clocks has no lasting effect
 //! until it is accepted.
 
-use aws_lc_rs::hmac;
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use proto::admin::{AcceptDateRequest, dates_client::DatesClient};
 use rustix::process::Signal;
 use serde_json::json;
@@ -100,7 +98,7 @@ routes:
   free: {{ paths: [/free], upstream: api, policies: off, authenticate: [api_key, token] }}",
         upstream.url()
     ));
-    let key = text(&cluster.ctl().json(["keys", "create", "--consumer", "acme"]), "key").to_owned();
+    let key = cluster.ctl().key("acme");
     assert_eq!([1, 1].map(|place| status(&cluster, place, &get("/quota").key(&key))), [200, 429]);
     (cluster, key)
 }
@@ -109,9 +107,7 @@ routes:
 fn with_token(utc_offset_ms: u64) -> Call {
     let now = (now_ms() + utc_offset_ms) / 1000;
     let claims = json!({ "iss": "app", "aud": "api", "sub": "alice", "iat": now, "exp": now + 900 });
-    let message = [json!({ "alg": "HS256" }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), message.as_bytes());
-    get("/free").header("authorization", &format!("Bearer {message}.{}", URL_SAFE_NO_PAD.encode(tag)))
+    get("/free").bearer(&tests::token::hs256(SECRET, claims))
 }
 
 /// The status of a request, which is repeated while the node has no lease.

@@ -71,6 +71,8 @@ impl AcmeAuthority {
         let names = Process::start(command, &directory.path().join("dns"));
         let mut command = Command::new(pebble);
         command.arg("-config").arg(settings_file).args(["-dnsserver", &dns]);
+        // The client tries a request three times. With the default of 5 %, one request in 8,000 would fail.
+        command.env("PEBBLE_WFE_NONCEREJECT", "1");
         command.env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_AUTHZREUSE", "0");
         let mut authority = Process::start(command, &directory.path().join("pebble"));
 

@@ -92,6 +92,12 @@ impl Call {
         self.header("x-api-key", key)
     }
 
+    /// Presents a token in `Authorization`.
+    #[must_use]
+    pub fn bearer(self, token: &str) -> Self {
+        self.header("authorization", &format!("Bearer {token}"))
+    }
+
     /// Adds a header.
     #[must_use]
     pub fn header(mut self, name: &str, value: &str) -> Self {

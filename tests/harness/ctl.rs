@@ -121,6 +121,11 @@ impl Ctl {
         })
     }
 
+    /// Creates a key for a consumer, and returns its text.
+    pub fn key(&self, consumer: &str) -> String {
+        crate::json::text(&self.json(["keys", "create", "--consumer", consumer]), "key").to_owned()
+    }
+
     /// Applies a resource file given as text.
     pub fn apply(&self, text: &str) -> Value {
         self.run_file("apply", text, &[]).done()

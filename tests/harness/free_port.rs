@@ -3,23 +3,26 @@
 
 use std::{
     net::TcpListener,
-    sync::atomic::{AtomicU16, Ordering},
+    sync::atomic::{AtomicU32, Ordering},
 };
 
-const FIRST: u16 = 10_240;
-const COUNT: u16 = 21_760;
+const FIRST: u32 = 10_240;
+const COUNT: u32 = 21_760;
+/// cargo-nextest runs each test in its own process, and numbers those that run at once. Each gets a part of the ports.
+const SLOTS: u32 = 32;
 
 /// A port that no process listens on, and that this process has not handed out before.
 pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").ok().and_then(|slot| slot.parse::<u32>().ok());
+    let (first, count) = slot.map_or((FIRST, COUNT), |slot| (FIRST + slot % SLOTS * (COUNT / SLOTS), COUNT / SLOTS));
     // Concurrent test processes start their search far apart.
-    let start = u16::try_from(u64::from(std::process::id()) * 7919 % u64::from(COUNT)).expect("below COUNT");
-    for _ in 0..COUNT {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed) % COUNT;
-        let port = FIRST + (u32::from(start) + u32::from(step)).rem_euclid(u32::from(COUNT)) as u16;
+    let start = std::process::id() % count * 7919;
+    for _ in 0..count {
+        let port = u16::try_from(first + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % count).expect("a port");
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }
     }
-    panic!("no free port between {FIRST} and {}", u32::from(FIRST) + u32::from(COUNT));
+    panic!("no free port between {first} and {}", first + count);
 }

@@ -13,6 +13,7 @@
 pub mod acme_authority;
 pub mod admin;
 pub mod balancer;
+pub mod calendar;
 pub mod client;
 pub mod cluster;
 pub mod ctl;
@@ -35,6 +36,7 @@ pub mod releases;
 pub mod runtime;
 pub mod saml_provider;
 pub mod streams;
+pub mod token;
 pub mod upstream;
 pub mod wait;
 pub mod witness;

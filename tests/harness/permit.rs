@@ -1,4 +1,5 @@
-//! Limits the number of nodes that run at once, since test machines may have only two cores.
+//! Limits the number of nodes that run at once, since test machines may have only two cores. Under cargo-nextest each
+//! test is a process of its own, and `.config/nextest.toml` has the limit.
 
 use std::sync::{Condvar, Mutex};
 
@@ -26,6 +27,8 @@ impl Permit {
         let living = LIVING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let mut living = LEFT.wait_while(living, |living| *living + count > NODES_MAX).expect("never poisoned");
         *living += count;
+        drop(living);
+        crate::calendar::avoid_midnight();
         Self(count)
     }
 }

@@ -33,7 +33,7 @@ fn programs() -> &'static (PathBuf, PathBuf) {
 
 /// Builds both programs in the target directory of the test binary (`target/<profile>/deps/cluster-…`).
 ///
-/// The build selects the whole workspace, as its tests do. Any other selection would unify the dependencies' features
+/// The build selects the whole workspace and one test. Any other selection would unify the dependencies' features
 /// differently and rebuild them all. After `cargo test --workspace` little is left to build.
 fn build() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this program");
@@ -44,7 +44,7 @@ fn build() -> PathBuf {
     };
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
-        .args(["build", "--workspace", "--bins", "--tests", "--quiet", "--profile", profile])
+        .args(["build", "--workspace", "--bins", "--test", "tidy", "--quiet", "--profile", profile])
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .env("CARGO_TARGET_DIR", directory.parent().expect("target"))
         .status()

@@ -1,5 +1,5 @@
-//! The previous release. Its program is built once from the git history, into `target/releases` or the folder in
-//! `QUORATE_RELEASES_DIR`.
+//! The previous release. Its programs are built once from the git history, into `quorate-releases` in cargo's home or the
+//! folder in `QUORATE_RELEASES_DIR`.
 
 use std::{
     fs,
@@ -30,7 +30,9 @@ impl Release {
     /// The release's gateway binary. It is built on first use, which takes minutes.
     pub fn quorate(&self) -> PathBuf {
         let _building = BUILDING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let folder = std::env::var_os("QUORATE_RELEASES_DIR").map_or_else(target, PathBuf::from).join(&self.commit);
+        let folder = std::env::var_os("QUORATE_RELEASES_DIR")
+            .map_or_else(|| prerequisites::cargo_home().join("quorate-releases"), PathBuf::from)
+            .join(&self.commit);
         let program = folder.join("quorate");
         if !program.is_file() {
             self.build(&folder);
@@ -55,24 +57,20 @@ impl Release {
             .expect("tar runs");
         assert!(archive.wait().expect("git ends").success() && unpacked.success(), "no source of {self:?}");
         let built = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
-            .args(["build", "--quiet", "--locked", "--package", "quorate"])
+            .args(["build", "--quiet", "--locked", "--package", "quorate", "--package", "quoratectl"])
             .current_dir(&source)
             .env("CARGO_TARGET_DIR", folder.join("build"))
             .status()
             .expect("cargo runs");
         assert!(built.success(), "cargo could not build {self:?}");
-        // Rename into place, so that the binary is complete if it exists.
-        fs::rename(folder.join("build/debug/quorate"), folder.join("quorate")).expect("a program was built");
+        // Rename into place, and the gateway last, so that both are complete if it exists.
+        for program in ["quoratectl", "quorate"] {
+            fs::rename(folder.join("build/debug").join(program), folder.join(program)).expect("a program was built");
+        }
+        fs::remove_dir_all(folder.join("build")).expect("the build folder can be removed");
     }
 }
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
-/// The default releases folder, next to this build's profile directories.
-fn target() -> PathBuf {
-    let this = std::env::current_exe().expect("the path of this program");
-    let profile = this.ancestors().skip(1).find(|folder| !folder.ends_with("deps")).expect("target/<profile>");
-    profile.parent().expect("target").join("releases")
 }

@@ -8,7 +8,9 @@ use std::{
 
 /// Long enough for a busy machine with two cores.
 const DEADLINE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(25);
+/// Many conditions start a process, so the pause grows with the wait. It adds at most an eighth to a measured delay.
+const PAUSE_MIN: Duration = Duration::from_millis(25);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Polls until the condition returns `Ok`. After a minute, panics with the last error.
 pub fn eventually<T, E: Display>(what: &str, condition: impl FnMut() -> Result<T, E>) -> T {
@@ -26,7 +28,7 @@ pub fn eventually_within<T, E: Display>(
         match condition() {
             Ok(value) => return value,
             Err(reason) if started.elapsed() > deadline => panic!("{what}: not within {deadline:?}: {reason}"),
-            Err(_) => sleep(PAUSE),
+            Err(_) => sleep((started.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)),
         }
     }
 }

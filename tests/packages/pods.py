@@ -127,8 +127,13 @@ class Pod:
 
     def stop(self, signal="terminate"):
         self.stopping = True
-        getattr(self.process, signal)()
-        self.thread.join()
+        # The next container may be starting just now, and needs the signal too.
+        signalled = None
+        while self.thread.is_alive():
+            if self.process is not signalled:
+                signalled = self.process
+                getattr(signalled, signal)()
+            self.thread.join(0.1)
         run("ip", "netns", "delete", self.network)
 
     def is_ready(self):

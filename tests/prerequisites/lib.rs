@@ -18,9 +18,10 @@ const RUN_INSTALLER: &str = "run tests/prerequisites/install.sh";
 /// Reports that the current test, or a part of it, does not run. The reason should end with the remedy.
 ///
 /// # Panics
-/// If `QUORATE_TESTS_REQUIRE_ALL` is set, as in CI.
+/// If `QUORATE_TESTS_REQUIRE_ALL` is set, as in CI. Also under cargo-nextest, which hides all output of a passing test.
 pub fn skip(reason: &str) {
     assert!(env::var_os("QUORATE_TESTS_REQUIRE_ALL").is_none(), "QUORATE_TESTS_REQUIRE_ALL is set, but {reason}");
+    assert!(env::var_os("NEXTEST").is_none(), "{reason}; `cargo test` skips such tests");
     let line = format!("SKIPPED {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     // The test runner hides what a passing test prints with `eprintln!`, but not a direct write.
     let _ = std::io::stderr().write_all(line.as_bytes());
@@ -66,10 +67,17 @@ pub fn search_path() -> OsString {
     env::join_paths([pinned_folder()].into_iter().chain(system_folders())).unwrap_or_default()
 }
 
+/// The folder in which cargo keeps what outlasts a checkout.
+pub fn cargo_home() -> PathBuf {
+    folder_in("CARGO_HOME").unwrap_or_else(|| folder_in("HOME").unwrap_or_default().join(".cargo"))
+}
+
 fn pinned_folder() -> PathBuf {
-    let folder = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let cargo_home = folder("CARGO_HOME").unwrap_or_else(|| folder("HOME").unwrap_or_default().join(".cargo"));
-    folder("QUORATE_TEST_TOOLS").unwrap_or_else(|| cargo_home.join("quorate-tools")).join("bin")
+    folder_in("QUORATE_TEST_TOOLS").unwrap_or_else(|| cargo_home().join("quorate-tools")).join("bin")
+}
+
+fn folder_in(variable: &str) -> Option<PathBuf> {
+    env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
 /// `PATH`, and the folders of servers, which Debian adds to it only for root.
@@ -127,5 +135,6 @@ mod tests {
         let required = [("QUORATE_TESTS_REQUIRE_ALL", "1")];
         assert!(look_for("jq", ("path/jq", 0o755), &required).0);
         assert!(!look_for("helm", ("path/jq", 0o755), &required).0);
+        assert!(!look_for("helm", ("path/jq", 0o755), &[("NEXTEST", "1")]).0);
     }
 }

@@ -34,13 +34,14 @@ impl Rig {
             "upstreams: {{ up: {{ targets: ['{}'], idle_timeout: 10min }} }}\nconsumers: {{ acme: {{}} }}",
             upstream.url()
         ));
-        let key = text(&cluster.ctl().json(["keys", "create", "--consumer", "acme"]), "key").to_owned();
+        let key = cluster.ctl().key("acme");
         Self { cluster, upstream, key }
     }
 
     /// Three nodes that keep their leases on a busy machine. Tests that overlap in time share them.
     fn shared() -> Arc<Self> {
         static SHARED: Mutex<Weak<Rig>> = Mutex::new(Weak::new());
+        tests::calendar::avoid_midnight();
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
         let rig = shared.upgrade().unwrap_or_else(|| Arc::new(Self::new(Cluster::start_with(3, &[PATIENT]))));
         *shared = Arc::downgrade(&rig);

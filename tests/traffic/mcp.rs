@@ -366,7 +366,7 @@ impl McpRig {
     }
 
     fn key(&self, consumer: &str) -> String {
-        text(&self.dev.ctl().json(["keys", "create", "--consumer", consumer]), "key").to_owned()
+        self.dev.ctl().key(consumer)
     }
 
     fn send(&self, request: Call) -> Answer {

@@ -1,8 +1,6 @@
 //! Plans on three real nodes, beyond the guide in `docs/billing.md`: every kind of limit, tokens, overrides, resets,
 //! notices and the history.
 
-use aws_lc_rs::hmac;
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::json;
 use std::{
     collections::BTreeSet,
@@ -75,9 +73,7 @@ fn with_token(tier: &str, age_s: u64) -> Call {
     let now = now_ms() / 1000;
     let claims =
         json!({ "iss": "app", "aud": "api", "sub": "alice", "iat": now - age_s, "exp": now + 900, "tier": tier });
-    let message = [json!({ "alg": "HS256" }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), message.as_bytes());
-    get("/tiers").header("authorization", &format!("Bearer {message}.{}", URL_SAFE_NO_PAD.encode(tag)))
+    get("/tiers").bearer(&tests::token::hs256(SECRET, claims))
 }
 
 #[test]

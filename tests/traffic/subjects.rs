@@ -2,8 +2,6 @@
 
 mod warnings;
 
-use aws_lc_rs::hmac;
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::json;
 use tests::{
     Cluster, Ctl, Upstream,
@@ -123,9 +121,7 @@ routes: {{ api: {{ paths: [/api], upstream: api, policies: off, limits: [{name}]
 
 fn with_token(issuer: &str, subject: &str) -> Call {
     let claims = json!({ "iss": issuer, "aud": "api", "sub": subject, "exp": now_ms() / 1000 + 900, "org": "7" });
-    let message = [json!({ "alg": "HS256" }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), message.as_bytes());
-    get("/api").header("authorization", &format!("Bearer {message}.{}", URL_SAFE_NO_PAD.encode(tag)))
+    get("/api").bearer(&tests::token::hs256(SECRET, claims))
 }
 
 #[test]

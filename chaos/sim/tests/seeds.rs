@@ -58,8 +58,9 @@ macro_rules! finds {
         fn $name() {
             let mut seeds = $first..$first + SEEDS_TO_FIND;
             let mutation = Some(Mutation::$mutation);
-            let found = seeds.any(|seed| run(Scenario::$scenario, seed, mutation).verdict.is_err());
-            assert!(found, "no seed shows {}", Mutation::$mutation.as_str());
+            let found = seeds.find(|seed| run(Scenario::$scenario, *seed, mutation).verdict.is_err());
+            let Some(seed) = found else { panic!("no seed shows {}", Mutation::$mutation.as_str()) };
+            println!("found by seed {seed}");
         })+
 
         #[test]

@@ -14,6 +14,7 @@ fn a_cluster_lives_through_some_months() {
     if programs::installed("faketime").is_none() {
         return;
     }
+    tests::calendar::avoid_midnight();
     let mut life = Command::new(env!("CARGO_BIN_EXE_chaos"));
     life.args(["life", "--seed", "5", "--steps", "20", "--without", "timing,move-vote", "--quorate"]);
     let output = life.arg(programs::quorate()).output().expect("chaos runs");

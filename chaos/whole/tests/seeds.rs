@@ -3,21 +3,10 @@
 
 #![allow(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::{
-    process::{Command, Output},
-    sync::RwLock,
-};
-
-/// Held exclusively by the test that needs an idle machine.
-static MACHINE: RwLock<()> = RwLock::new(());
+use std::process::{Command, Output};
 
 /// Runs the simulator, and returns whether it succeeded and its output.
 fn whole(arguments: &[&str]) -> (bool, String) {
-    let _shared = MACHINE.read();
-    simulate(arguments)
-}
-
-fn simulate(arguments: &[&str]) -> (bool, String) {
     let Output { status, stdout, stderr } = Command::new(env!("CARGO_BIN_EXE_whole")).args(arguments).output().unwrap();
     let said = format!("{}{}", String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
     (status.success(), said)
@@ -106,17 +95,9 @@ fn a_leader_with_a_low_disk_hands_over_to_a_voter_with_room() {
 
 #[test]
 fn a_seed_says_it_all() {
-    // On a busy machine, two simultaneous events can swap order: see docs/internals/testing.md.
-    let _alone = MACHINE.write();
-    let mut runs = Vec::new();
-    let is_repeated = (0..6).any(|_| {
-        let run = simulate(&["--seed", "11"]);
-        assert!(run.1.contains("trace"), "{}", run.1);
-        let is_known = runs.contains(&run);
-        runs.push(run);
-        is_known
-    });
-    assert!(is_repeated, "six runs were all different: {runs:?}");
+    let [first, second] = [(); 2].map(|()| whole(&["--seed", "11"]));
+    assert!(first.1.contains("trace"), "{}", first.1);
+    assert_eq!(first, second);
 }
 
 /// One test per bug, with the texts of which its report must contain one. The search starts at a seed that exposed

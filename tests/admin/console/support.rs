@@ -36,7 +36,12 @@ impl Company {
     fn start() -> Self {
         let (upstream, folder) = (Upstream::echo(), tempfile::tempdir().unwrap());
         let arguments = ["--nodes", "1", "--no-echo"].map(str::to_owned).into();
-        let dev = Dev::start_with(DevOptions { config: Some("routes: {}".to_owned()), arguments, data_dir: None });
+        let dev = Dev::start_with(DevOptions {
+            config: Some("routes: {}".to_owned()),
+            arguments,
+            data_dir: None,
+            begins_minute: false,
+        });
         let team = |name: &str| format!("  {name}: {{ hosts: [{name}.test], targets: [127.0.0.0/8] }}\n");
         dev.ctl().apply(&format!("teams:\n{}{}", team("shop"), team("zebra")));
         dev.ctl().json(["cluster", "settings", "set", "--name", "production"]);
@@ -57,7 +62,7 @@ impl Company {
     }
 
     fn key(&self, consumer: &str) -> String {
-        text(&self.dev.ctl().json(["keys", "create", "--consumer", consumer]), "key").to_owned()
+        self.dev.ctl().key(consumer)
     }
 
     /// The status of an order, once the cluster has confirmed the limit.

@@ -107,6 +107,35 @@ fn an_outage_or_a_revocation_is_not_blamed_on_the_change() {
 }
 
 #[test]
+fn no_rollback_readmits_a_caller_that_a_policy_singles_out() {
+    let secret = "a_secret_of_more_than_thirty_two_bytes";
+    let cluster = Cluster::start_with(1, &[("APP_SECRET", secret)]);
+    let file = |policies: &str| {
+        format!(
+            "issuers: {{ id: {{ issuer: id, audiences: [api], shared_secret: 'env:APP_SECRET' }} }}
+routes: {{ api: {{ paths: [/], respond: {{ status: 200 }}, authenticate: [token] }} }}
+policies: {{ {} }}",
+            policies.replace("ALL", "permit(principal, action, resource)")
+        )
+    };
+    let expires = tests::admin::now_ms() / 1000 + 900;
+    let claims = serde_json::json!({ "iss": "id", "aud": "api", "sub": "ann", "exp": expires });
+    let call = get("/").bearer(&tests::token::hs256(secret, claims));
+    for (policies, time, verdict) in [
+        // The failures of a claim cannot be told from others. Restoring `all` would undo the new policy.
+        (r#"most: 'ALL unless { context.claims.sub == "ann" };'"#, "1min", "not_rolled_back"),
+        (r#"all: 'ALL;', barred: 'forbid(principal == Subject::"id/ann", action, resource);'"#, "3s", ""),
+        (r#"all: 'ALL when { principal != Subject::"id/ann" };'"#, "3s", ""),
+    ] {
+        cluster.ctl().run_file("apply", &file("all: 'ALL;'"), &["--prune"]).done();
+        let _load = traffic(cluster.node(1), std::slice::from_ref(&call));
+        let ran = cluster.ctl().run_file("apply", &file(policies), &["--prune", "--watch", time]);
+        assert_eq!(cluster.node(1).client().send(call.clone()).status, 403, "{policies}: {ran}");
+        assert_says(&ran, i32::from(!verdict.is_empty()), verdict);
+    }
+}
+
+#[test]
 fn a_watch_without_a_verdict_says_why_and_leaves_the_change() {
     let cluster = Cluster::start(1);
     let (ctl, file) = (cluster.ctl(), |path: &str| routes("http://127.0.0.1:9", &["orders"]).replace("/orders", path));

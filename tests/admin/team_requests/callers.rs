@@ -2,11 +2,7 @@
 
 use super::{Company, SECRET, shop};
 use crate::traffic::https;
-use aws_lc_rs::hmac;
-use base64::{
-    Engine,
-    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
-};
+use base64::{Engine, engine::general_purpose::STANDARD};
 use tests::{
     Client, Cluster, Upstream,
     client::{Call, call, get},
@@ -21,9 +17,7 @@ use tests::{
 fn token(issuer: &str, subject: &str) -> String {
     let expires = tests::admin::now_ms() / 1000 + 900;
     let claims = json!({ "iss": issuer, "aud": "api", "sub": subject, "exp": expires });
-    let message = [json!({ "alg": "HS256" }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), message.as_bytes());
-    format!("{message}.{}", URL_SAFE_NO_PAD.encode(tag))
+    tests::token::hs256(SECRET, claims)
 }
 
 fn bearer(call: Call, token: &str) -> Call {
@@ -116,6 +110,71 @@ fn a_team_cannot_shadow_the_tokens_of_others() {
 }
 
 #[test]
+fn a_caller_depends_neither_on_a_guest_nor_on_earlier_requests() {
+    let company = Company::on(Cluster::start_with(1, &[("QUORATE_GATEWAY_WORKERS", "1")]));
+    company.ctl.apply("teams: { bank: { hosts: [bank.test], uses: [secret/app] } }");
+    for (name, claim) in [("a-guest", "id"), ("z-guest", "id"), ("visitor", "other")] {
+        company.ctl.run_file("apply", &issuer(name, claim), &["--owner", "bank"]).done();
+    }
+    ["own", "second"].into_iter().for_each(|name| company.as_shop(&issuer(name, "id")));
+    company.shop_route("cart", "authenticate: [token], policies: off, accept_teams: [bank]");
+    company.shop_route("second", "authenticate: ['token:second'], policies: off");
+    company.route("guests", "authenticate: [token], policies: off, accept_teams: [bank]");
+    let subject = |path: &str, token: &str| {
+        assert_eq!(company.status(shop(path).bearer(token)), 200, "{path}");
+        company.upstream.seen().pop().unwrap().headers["x-quorate-subject"].clone()
+    };
+    let (token, of_guest) = (token("id", "ann"), token("other", "ann"));
+    let routes = [("/cart", "own/ann"), ("/second", "second/ann"), ("/guests", "a-guest/ann")];
+    for (path, expected) in routes.iter().flat_map(|first| routes.iter().flat_map(move |second| [first, second])) {
+        assert_eq!(subject(path, &token), expected, "{path}");
+    }
+    assert_eq!(subject("/cart", &of_guest), "visitor/ann");
+}
+
+#[test]
+fn a_disabled_consumer_does_not_return_through_a_team() {
+    let company = Company::start();
+    company.ctl.apply(&issuer("corp", "corp"));
+    company.route("orders", "authenticate: [token], policies: off");
+    let (consumer, team) = ("consumers: { gone: {} }", "teams: { partners: { hosts: [partners.test] } }");
+    company.ctl.run_file("apply", consumer, &["--owner", "partners"]).done();
+    company.ctl.json(["consumers", "disable", "gone"]);
+    let status = || company.status(get("/orders").bearer(&token("corp", "gone")));
+    for (file, options) in [(team, &[][..]), (consumer, &["--owner", "shop", "--take-over"])] {
+        let ran = company.ctl.run_file("apply", file, options);
+        assert!(status() == 401 && ran.stderr.contains("keep it under an owner that is not a team"), "{ran}");
+    }
+    company.ctl.run_file("apply", consumer, &["--owner", "former", "--take-over"]).done();
+    company.ctl.apply(team);
+    assert_eq!(status(), 401);
+}
+
+#[test]
+fn only_a_suspension_from_outside_the_team_reaches_the_routes_of_others() {
+    let company = Company::start();
+    company.ctl.apply(&issuer("corp", "corp"));
+    company.route("orders", "authenticate: [token], policies: off");
+    company.as_shop("consumers: { taken: {} }");
+    let context = company.cluster.node(1).directory.join("shop.toml");
+    company.ctl.json([
+        "operators",
+        "create",
+        "ci",
+        "--role",
+        "operator",
+        "--team",
+        "shop",
+        "--out",
+        context.to_str().unwrap(),
+    ]);
+    for (ctl, name, status) in [(&tests::Ctl::new(context), "taken", 200), (&company.ctl, "buyer", 429)] {
+        ctl.json(["suspensions", "add", "--consumer", name, "--for", "1h"]);
+        assert_eq!(company.status(get("/orders").bearer(&token("corp", name))), status, "{name}");
+    }
+}
+
+#[test]
 fn the_introspection_endpoint_of_a_team_gets_no_tokens_of_other_routes() {
     let company = Company::start();
     let active = json!({ "active": true, "token_type": "Bearer", "sub": "ann" });
@@ -196,6 +255,13 @@ fn a_team_cannot_take_over_a_client_certificate() {
         .as_shop(&format!("consumers: {{ buyer: {{ certificates: ['sha256:{}'] }} }}", openssl.fingerprint("client")));
     assert_eq!(["/shared", "/orders"].map(status), [200, 401]);
     company.logs("other-team-certificate");
+
+    company.ctl.apply("teams: { bank: { hosts: [bank.test] } }");
+    let of_bank = "consumers: { partner: { certificates: ['cn:client'] } }
+routes: { bank: { hosts: [bank.test], paths: [/], respond: { status: 200 }, authenticate: [client_certificate], accept_teams: [shop] } }
+policies: { partner: 'permit(principal == Consumer::\"partner\", action, resource);' }";
+    company.ctl.run_file("apply", of_bank, &["--owner", "bank"]).done();
+    Client::new(&address).tls_with_certificate(&chain, &own).send(get("/").host("bank.test")).ok();
 
     company.ctl.apply("consumers: { acme: { certificates: ['dns:till.test'] } }");
     assert_eq!(["/shared", "/orders"].map(status), [200, 200]);

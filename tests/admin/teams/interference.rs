@@ -8,9 +8,10 @@ mod masks;
 mod script;
 mod world;
 
+use crate::dated::DatedCluster;
 use script::{Command, Expectation, Script};
 use std::{collections::BTreeSet, ops::Range, thread, time::Instant};
-use tests::{Cluster, json::Value, json_api::METHODS};
+use tests::{json::Value, json_api::METHODS};
 use world::{Servers, World};
 
 /// Enough seeds to take each line of `commands.txt` once.
@@ -35,8 +36,10 @@ struct Tally {
 
 #[test]
 fn a_team_neither_affects_others_nor_learns_about_them() {
-    let (script, servers, seeds) = (Script::read(), Servers::start(), seeds());
-    let clusters = [("a", Cluster::first("")), ("b", Cluster::first_beside(""))];
+    // The worlds count on monthly quotas, and many seeds take hours.
+    let dated = [("a", DatedCluster::start(1)), ("b", DatedCluster::start(1))];
+    let (script, servers, seeds) = (Script::read(), Servers::start(dated[0].1.now_ms()), seeds());
+    let clusters = dated.map(|(name, dated)| (name, dated.cluster));
     let mut worlds = thread::scope(|scope| {
         let (script, servers) = (&script, &servers);
         let building = clusters.map(|(name, cluster)| scope.spawn(move || World::new(cluster, name, script, servers)));

@@ -1,8 +1,6 @@
 //! A WebSocket has its own rules for cookies and tokens, and some proxies do not say that a request is one.
 
 use super::{DECIDED, DecisionScene, PROXIED};
-use aws_lc_rs::hmac;
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use tests::{admin::now_ms, client::get, json::json};
 
 const SECRET: &str = "the shared secret of the issuer in this test";
@@ -43,8 +41,6 @@ routes:
   socket-decided: {{ hosts: [{DECIDED}], decide_only: true, {fields} }}"
         ));
         let claims = json!({ "iss": "app", "aud": "api", "sub": "user", "exp": now_ms() / 1000 + 900 });
-        let signed = [json!({ "alg": "HS256" }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), signed.as_bytes());
-        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(tag))
+        tests::token::hs256(SECRET, claims)
     }
 }

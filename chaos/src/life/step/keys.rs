@@ -9,9 +9,8 @@ use crate::life::{
     probe::Promise,
     traffic::{Bill, Credential},
 };
-use aws_lc_rs::hmac;
-use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
-use serde_json::{Value, json};
+use data_encoding::HEXLOWER;
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::{
     fs,
@@ -252,10 +251,7 @@ pub fn revoke_token(life: &mut Life) -> anyhow::Result<()> {
     let claims = json!({
         "iss": "https://id.test", "aud": "shop", "sub": subject, "jti": subject, "iat": issued, "exp": issued + 86_400,
     });
-    let encode = |part: &Value| BASE64URL_NOPAD.encode(part.to_string().as_bytes());
-    let signed = format!("{}.{}", encode(&json!({"alg": "HS256"})), encode(&claims));
-    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, TOKEN_SECRET.as_bytes()), signed.as_bytes());
-    let token = Credential::Token(format!("{signed}.{}", BASE64URL_NOPAD.encode(signature.as_ref())));
+    let token = Credential::Token(tests::token::hs256(TOKEN_SECRET, claims));
     life.expect(&token, 200, "a new token")?;
     let by = if life.random.chance(500) { "--subject" } else { "--jti" };
     let reply = life.write(&format!("tokens revoke --issuer corp {by} {subject}"))?;

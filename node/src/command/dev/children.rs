@@ -182,6 +182,9 @@ impl Children {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("QUORATE_")) {
             command.env_remove(name);
         }
+        if let Some(file) = crate::faults::file() {
+            command.arg("--unsafe-test-faults").arg(file);
+        }
         if let Some((verb, rest)) = arguments.split_first() {
             command.arg(verb).arg("--config").arg(&folder.settings).args(rest);
         }

@@ -1,10 +1,7 @@
 //! Kong's and APISIX's plugins, and OpenAPI's security requirements and references, on a running node.
 
 use super::{migrate, one_node};
-use aws_lc_rs::{
-    hmac,
-    signature::{Ed25519KeyPair, KeyPair},
-};
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::{
     Engine,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
@@ -28,18 +25,12 @@ use tests::{
 const SECRET: &str = "tulip is a short secret";
 const PASSWORD: &str = "ada's own tulip password";
 
-fn token(algorithm: &str, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
-    let parts = [&json!({ "alg": algorithm }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-    format!("Bearer {parts}.{}", URL_SAFE_NO_PAD.encode(sign(parts.as_bytes())))
-}
-
 fn shared_token(secret: &str, claims: &Value) -> String {
-    let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
-    token("HS256", claims, |data| hmac::sign(&key, data).as_ref().to_vec())
+    format!("Bearer {}", tests::token::hs256(secret, claims))
 }
 
 fn signed_token(key: &Ed25519KeyPair, claims: &Value) -> String {
-    token("EdDSA", claims, |data| key.sign(data).as_ref().to_vec())
+    format!("Bearer {}", tests::token::signed("EdDSA", claims, |data| key.sign(data).as_ref().to_vec()))
 }
 
 #[expect(clippy::disallowed_methods, reason = "a real node compares the expiry with its own clock")]

@@ -4,11 +4,8 @@ use super::{
     masks::Masks,
     script::{Command, Expectation, Script},
 };
-use aws_lc_rs::{digest, hmac};
-use base64::{
-    Engine as _,
-    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
-};
+use aws_lc_rs::digest;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rcgen::{CertificateParams, KeyPair};
 use std::{
     collections::BTreeMap,
@@ -22,7 +19,6 @@ use std::{
 use tempfile::TempDir;
 use tests::{
     Cluster, Upstream,
-    admin::now_ms,
     client::call,
     eventually,
     json::{Value, json},
@@ -67,7 +63,8 @@ pub struct Transcript {
 }
 
 impl Servers {
-    pub fn start() -> Self {
+    /// `now_ms` is the date of the clusters.
+    pub fn start(now_ms: u64) -> Self {
         let strays = Arc::new(Mutex::new(Vec::new()));
         let upstream = |last: u8, is_for_others: bool| {
             let (strays, count) = (Arc::clone(&strays), AtomicU64::new(0));
@@ -103,8 +100,8 @@ impl Servers {
             ("mixed_chain", chain(&["shop.test", "bank.test"])),
             ("shared_chain", chain(&["api.test"])),
             ("wide_chain", chain(&["*.shop.test"])),
-            ("issued", (now_ms() / 1000 - 60).to_string()),
-            ("expires", (now_ms() / 1000 + 86_400).to_string()),
+            ("issued", (now_ms / 1000 - 60).to_string()),
+            ("expires", (now_ms / 1000 + 86_400).to_string()),
         ];
         let variables = variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         Self { _upstreams: upstreams, unused, strays, variables, _folder: folder }
@@ -307,9 +304,7 @@ fn with_functions(mut line: String) -> String {
                 }
                 _ => {
                     let (secret, claims) = argument.split_once(' ').unwrap();
-                    let signed = [r#"{"alg":"HS256"}"#, claims].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
-                    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), signed.as_bytes());
-                    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(tag))
+                    tests::token::hs256(secret, claims)
                 }
             };
             line.replace_range(start..=end, &value);
