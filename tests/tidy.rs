@@ -11,6 +11,7 @@ use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 /// Over this, look for the missing noun.
@@ -167,6 +168,47 @@ fn every_test_file_is_compiled() {
     let tests = sources.iter().filter(|(_, text)| text.contains("#[test]") || text.contains("#[tokio::test"));
     let orphans: Vec<&PathBuf> = tests.map(|(path, _)| path).filter(|path| !is_declared(path)).collect();
     assert!(orphans.is_empty(), "no module list names these files, so their tests never run: {orphans:#?}");
+}
+
+#[test]
+fn no_library_has_documentation_tests() {
+    let read = |folder: &str| fs::read_to_string(root().join(folder).join("Cargo.toml")).expect("a manifest");
+    let workspace: toml::Table = read("").parse().expect("TOML");
+    for member in workspace["workspace"]["members"].as_array().expect("a list").iter().filter_map(toml::Value::as_str) {
+        let is_library = root().join(member).join("src/lib.rs").exists() || read(member).contains("[lib]");
+        assert!(
+            !is_library || read(member).contains("doctest = false"),
+            "cargo-nextest would not run those of {member}"
+        );
+    }
+}
+
+#[test]
+fn the_packaged_build_optimises_every_crate() {
+    let manifest: toml::Table =
+        fs::read_to_string(root().join("Cargo.toml")).expect("a manifest").parse().expect("TOML");
+    for name in manifest["profile"]["release"]["package"].as_table().expect("a table").keys() {
+        let level = manifest["profile"]["dist"]["package"].get(name).and_then(|row| row["opt-level"].as_integer());
+        assert_eq!(level, Some(3), "add {name} to [profile.dist.package]");
+    }
+}
+
+#[test]
+fn both_programs_share_their_compiled_dependencies() {
+    let [node, cli] = ["quorate", "quoratectl"].map(|program| {
+        let tree = "tree --offline --edges normal,build --prefix none --format {p}|{f} --package".split(' ');
+        let output =
+            Command::new(env!("CARGO")).args(tree).arg(program).current_dir(root()).output().expect("cargo runs");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).replace(" (*)", "")
+    });
+    for line in cli.lines() {
+        let same: Vec<&str> = node.lines().filter(|other| other.split('|').next() == line.split('|').next()).collect();
+        assert!(
+            same.is_empty() || same.contains(&line),
+            "add the difference to node/shared-features: {line}, {same:?}"
+        );
+    }
 }
 
 /// A reason cannot be a literal, because of its type. The macros of `metrics` accept any text.
