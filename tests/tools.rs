@@ -1,6 +1,7 @@
 //! Quorate beside other programs: load balancers, monitoring, packaging and third-party suites.
 
 mod ansible;
+mod check;
 mod decisions;
 mod imported_proxies;
 mod load_balancer;

@@ -24,11 +24,14 @@ if [ ${#missing[@]} != 0 ]; then
     apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 fi
 
-for driver in identity_provider browser mcp; do
-  npm ci --prefix "../$driver" --ignore-scripts --no-audit --no-fund --loglevel=error
+# Each list is recorded after its installation, so an interrupted or outdated one is repeated.
+for driver in ../identity_provider ../browser ../mcp ../../.ci; do
+  if ! cmp --silent <(cat "$driver"/package{,-lock}.json) "$driver/node_modules/.installed"; then
+    npm ci --prefix "$driver" --ignore-scripts --no-audit --no-fund --loglevel=error
+    cat "$driver"/package{,-lock}.json >"$driver/node_modules/.installed"
+  fi
 done
 
-# Each list is recorded after its installation, so an interrupted or outdated one is repeated.
 if ! cmp --silent <(packages pypi) "$tools/pypi.txt" || [ ! -x "$tools/bin/python3" ]; then
   python3 -m venv "$tools"
   packages pypi | xargs "$tools/bin/pip" install --quiet --disable-pip-version-check

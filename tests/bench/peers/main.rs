@@ -77,6 +77,9 @@ fn main() {
 
 /// The `cargo test` mode: checks that the installed peers accept their generated configurations.
 fn check(arguments: &[String]) {
+    if arguments.iter().any(|argument| argument == "--ignored") {
+        return;
+    }
     if arguments.iter().any(|argument| argument == "--list") {
         println!("configurations: test");
         return;

@@ -1,0 +1,87 @@
+"""Selects the tests of .ci/quick.
+
+Reads the changed paths from standard input, and prints a filterset for cargo-nextest. Standard error says what it
+leaves out.
+"""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+BLACK_BOX = "binary_id(=tests::cluster)"
+# Programs whose tests take minutes, each with the folders whose change selects all of them.
+LONG = {
+    BLACK_BOX: (),
+    "(package(=chaos) & kind(test))": ("chaos/src", "chaos/tests"),
+    "package(=whole)": ("chaos/whole",),
+}
+# The rules of the tree, and the life test's lists of what it covers.
+ALWAYS = ["binary_id(=tests::tidy)", "(package(=chaos) & test(/^life::every_/))"]
+PAGES = {"docs::generated", "docs::documented"}
+# Requests and commands through real nodes, which show that the parts are wired together.
+WIRING = {"traffic::request_flow", "traffic::ops", "admin::admin_flow", "admin::resources", "admin::first_steps"}
+WHOLE_SEEDS = "(package(=whole) & test(=every_promise_holds_over_the_fixed_seeds))"
+OF_ALL_CRATES = {"Cargo.toml", "Cargo.lock", ".ci/rustc", "deploy/commit.rs"}
+
+
+def crates() -> dict[Path, str]:
+    """The names of the workspace's crates, by their folders."""
+    command = ["cargo", "metadata", "--no-deps", "--format-version", "1"]
+    metadata = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
+    root = metadata["workspace_root"]
+    return {Path(one["manifest_path"]).parent.relative_to(root): one["name"] for one in metadata["packages"]}
+
+
+def black_box_modules() -> dict[Path, str]:
+    """The modules of the black-box tests, by their files."""
+    areas = [path for path in Path("tests").glob("*.rs") if path.with_suffix("").is_dir()]
+    files = areas + [path for area in areas for path in area.with_suffix("").rglob("*.rs")]
+    return {path: "::".join(path.with_suffix("").parts[1:]) for path in files}
+
+
+def modules_for(path: Path, modules: dict[Path, str]) -> set[str]:
+    """The black-box modules that contain a file, or that name a page or script."""
+    for holder in [path, *(parent.with_suffix(".rs") for parent in path.parents if parent.name)]:
+        if holder in modules and "#[test]" in holder.read_text():
+            return {modules[holder]}
+    if path.suffix == ".rs" or path.name.startswith("Cargo."):
+        # Helpers without tests serve the modules below them, or else those beside them.
+        shared = path if path.with_suffix("").is_dir() else Path(f"{path.parent}.rs")
+        return {modules[shared]} if path in modules and "fn " in path.read_text() else set()
+    # A script in between, such as the one that follows the installation guide, counts for the tests that start it.
+    scripts = [script.name for script in Path("tests/packages").glob("*.py") if names(script, path)]
+    return {name for file, name in modules.items() if any(names(file, Path(one)) for one in [str(path), *scripts])}
+
+
+def names(file: Path, path: Path) -> bool:
+    """Whether a string in the file ends with the path's name, or names its folder below `deploy`."""
+    text = file.read_text()
+    folder = "/".join(path.parts[:2])
+    return f'"{path.name}"' in text or f'/{path.name}"' in text or (path.parts[0] == "deploy" and folder in text)
+
+
+def main() -> None:
+    paths = [Path(line) for line in sys.stdin.read().splitlines() if line]
+    folders, modules = crates(), black_box_modules()
+    owners = (next((folders[parent] for parent in path.parents if parent in folders), "") for path in paths)
+    changed = set(folders.values()) if OF_ALL_CRATES & set(map(str, paths)) else set(owners) - {""}
+
+    def touches(*places: str) -> bool:
+        return any(path.is_relative_to(place) for path in paths for place in places)
+
+    selected = PAGES.union(WIRING if changed else (), *(modules_for(path, modules) for path in paths))
+    if missing := selected - set(modules.values()):
+        sys.exit(f"{sys.argv[0]} names test modules that do not exist: {', '.join(sorted(missing))}")
+    left_out = [tests for tests, places in LONG.items() if not touches(*places)]
+    sets = [*ALWAYS, f"({BLACK_BOX} & test(/^({'|'.join(sorted(selected))})::/))"]
+    sets += [f"(rdeps(={crate}) - ({' | '.join(left_out)}))" for crate in sorted(changed)]
+    sets += [WHOLE_SEEDS] if touches("raft", "storage", "proto") else []
+    print(" | ".join(sets))
+    print(f"Changed crates, tested with their dependents: {', '.join(sorted(changed)) or 'none'}", file=sys.stderr)
+    print(f"Black-box modules: {', '.join(sorted(selected))}", file=sys.stderr)
+    print(f"Left to .ci/run: the supply chain, other crates, and the rest of {', '.join(left_out)}", file=sys.stderr)
+
+
+if __name__ == "__main__":
+    main()
