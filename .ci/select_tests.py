@@ -4,7 +4,9 @@ Reads the changed paths from standard input, and prints a filterset for cargo-ne
 leaves out.
 """
 
+import functools
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -22,7 +24,31 @@ PAGES = {"docs::generated", "docs::documented"}
 # Requests and commands through real nodes, which show that the parts are wired together.
 WIRING = {"traffic::request_flow", "traffic::ops", "admin::admin_flow", "admin::resources", "admin::first_steps"}
 WHOLE_SEEDS = "(package(=whole) & test(=every_promise_holds_over_the_fixed_seeds))"
+# What tests run or read without naming each file, with the text by which their modules are found.
+FIXTURES = {
+    "tests/browser": "browser",
+    "tests/dated.rs": "dated::",
+    "tests/identity_provider": "identity_provider",
+    "tests/mcp": "client.mjs",
+    "tests/packages": "packages",
+    "tests/releases": "releases",
+    "tests/shared.rs": "shared::",
+    "tests/suites": "suites",
+}
 OF_ALL_CRATES = {"Cargo.toml", "Cargo.lock", ".ci/rustc", "deploy/commit.rs"}
+
+
+@functools.cache
+def read(path: Path) -> str:
+    return path.read_text()
+
+
+def readers(paths: list[Path]) -> list[Path]:
+    """The sources of other crates than `tests` that have one of these paths at the end of a string."""
+    patterns = "".join(f'{path}"\n' for path in paths if path.parts[0] in ("deploy", "docs"))
+    command = ["git", "grep", "--untracked", "-lF", "-f", "-", "--", "*.rs", ":!tests"]
+    found = patterns and subprocess.run(command, input=patterns, stdout=subprocess.PIPE, text=True, check=False).stdout
+    return [Path(line) for line in found.splitlines()]
 
 
 def crates() -> dict[Path, str]:
@@ -42,13 +68,15 @@ def black_box_modules() -> dict[Path, str]:
 
 def modules_for(path: Path, modules: dict[Path, str]) -> set[str]:
     """The black-box modules that contain a file, or that name a page or script."""
+    if word := next((word for place, word in FIXTURES.items() if path.is_relative_to(place)), None):
+        return {name for file, name in modules.items() if word in re.sub(r"//.*|mod \w+;", "", read(file))}
     for holder in [path, *(parent.with_suffix(".rs") for parent in path.parents if parent.name)]:
-        if holder in modules and "#[test]" in holder.read_text():
+        if holder in modules and "#[test]" in read(holder):
             return {modules[holder]}
     if path.suffix == ".rs" or path.name.startswith("Cargo."):
         # Helpers without tests serve the modules below them, or else those beside them.
         shared = path if path.with_suffix("").is_dir() else Path(f"{path.parent}.rs")
-        return {modules[shared]} if path in modules and "fn " in path.read_text() else set()
+        return {modules[shared]} if path in modules and "fn " in read(path) else set()
     # A script in between, such as the one that follows the installation guide, counts for the tests that start it.
     scripts = [script.name for script in Path("tests/packages").glob("*.py") if names(script, path)]
     return {name for file, name in modules.items() if any(names(file, Path(one)) for one in [str(path), *scripts])}
@@ -56,7 +84,7 @@ def modules_for(path: Path, modules: dict[Path, str]) -> set[str]:
 
 def names(file: Path, path: Path) -> bool:
     """Whether a string in the file ends with the path's name, or names its folder below `deploy`."""
-    text = file.read_text()
+    text = read(file)
     folder = "/".join(path.parts[:2])
     return f'"{path.name}"' in text or f'/{path.name}"' in text or (path.parts[0] == "deploy" and folder in text)
 
@@ -64,7 +92,8 @@ def names(file: Path, path: Path) -> bool:
 def main() -> None:
     paths = [Path(line) for line in sys.stdin.read().splitlines() if line]
     folders, modules = crates(), black_box_modules()
-    owners = (next((folders[parent] for parent in path.parents if parent in folders), "") for path in paths)
+    sources = paths + readers(paths)
+    owners = (next((folders[parent] for parent in path.parents if parent in folders), "") for path in sources)
     changed = set(folders.values()) if OF_ALL_CRATES & set(map(str, paths)) else set(owners) - {""}
 
     def touches(*places: str) -> bool:

@@ -15,11 +15,12 @@ step() {
   [ -z "$current" ] || printf '\n== %s (%s s)\n' "$current" "$SECONDS"
 }
 
+# A run has passed only if its last step has ended. After a signal, `$?` would be 0 here.
 summary() {
-  local status=$? last=$current
+  local last=$current
   step ''
   printf '%s\n' '' 'wall s  CPU s  step' "${timings[@]}"
-  if [ $status = 0 ]; then echo "Passed in $SECONDS s."; else echo "FAILED after $SECONDS s, in the step '$last'."; fi
+  if [ -z "$last" ]; then echo "Passed in $SECONDS s."; else echo "FAILED after $SECONDS s, in the step '$last'."; fi
 }
 trap summary EXIT
 
@@ -52,4 +53,5 @@ lint_and_test() {
   ln -sf "$tools/cargo-nextest" "$CARGO_TARGET_DIR/runner"
   PATH=$CARGO_TARGET_DIR/runner:$PATH QUORATE_BIN_DIR=$CARGO_TARGET_DIR/debug QUORATE_TESTS_REQUIRE_ALL=1 \
     cargo nextest run --workspace --tests "$@"
+  step ''
 }

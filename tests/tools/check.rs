@@ -16,7 +16,7 @@ impl Repository {
         programs::installed("git").and(programs::installed("rsync"))?;
         let repository = Self(tempfile::tempdir().unwrap());
         fs::create_dir_all(repository.0.path().join("first/.ci")).unwrap();
-        for script in [".ci/warm", ".ci/rustc"] {
+        for script in [".ci/warm", ".ci/rustc", ".ci/steps.sh"] {
             fs::copy(root().join(script), repository.0.path().join("first").join(script)).unwrap();
         }
         repository.done(
@@ -58,6 +58,8 @@ fn the_kept_build_follows_the_content_of_the_checkout() {
         ("git revert --no-edit HEAD >&2; touch -d 2020-01-01 src/word", "old", true),
         ("cd ../second; touch -d 2020-01-01 src/word", "new", true),
         ("find ../kept/target -exec touch -d tomorrow {} +", "old", true),
+        ("printf one >src/a; printf old >src/b; ln -sf a src/word", "one", true),
+        ("ln -sf b src/word", "old", true),
         (".ci/warm --clean true", "old", true),
         (r#"sed -i 's/exec "$@"/& --cfg other/' .ci/rustc"#, "other", true),
     ] {
@@ -86,18 +88,53 @@ fn a_folder_with_other_files_is_not_used_for_the_copy() {
 
 #[test]
 fn the_quick_check_selects_the_tests_of_a_change() {
-    let Some(_) = programs::installed("python3") else { return };
+    let Some(_) = programs::installed("python3").and(programs::installed("git")) else { return };
     for (path, selected, left_out) in [
         ("node/gateway/src/lib.rs", "rdeps(=gateway)", "rdeps(=quorate)"),
         ("raft/session/src/deleted.rs", "every_promise_holds", "rdeps(=raft)"),
         ("tests/admin/teams/interference/commands.txt", "admin::teams::interference", "docs::tours"),
         ("docs/mcp.md", "docs::tours", "rdeps"),
         ("docs/install.md", "tools::packages", "rdeps"),
+        ("docs/policies.md", "rdeps(=access)", "rdeps(=raft)"),
         ("Cargo.lock", "rdeps(=units)", "docs::tours"),
     ] {
         let script = format!("echo {path} | python3 .ci/select_tests.py");
         let output = Command::new("sh").args(["-c", &script]).current_dir(root()).output().unwrap();
         let filter = String::from_utf8_lossy(&output.stdout);
         assert!(filter.contains(selected) && !filter.contains(left_out), "{path}: {output:?}");
+    }
+}
+
+#[test]
+fn every_file_of_the_black_box_tests_selects_a_module() {
+    let Some(python) = programs::installed("python3") else { return };
+    let script = "
+import os
+from select_tests import *
+modules = black_box_modules()
+for folder, below, files in os.walk('tests'):
+    below[:] = set(below) - {'bench', 'harness', 'prerequisites', 'node_modules', '__pycache__'}
+    for path in (Path(folder, name) for name in files if name not in ('Cargo.toml', 'tidy.rs')):
+        if (path.suffix != '.rs' or 'fn ' in read(path)) and not modules_for(path, modules):
+            print(path)";
+    let output =
+        Command::new(python).args(["-Bc", script]).env("PYTHONPATH", ".ci").current_dir(root()).output().unwrap();
+    assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
+}
+
+#[test]
+fn a_killed_check_neither_passes_nor_frees_the_copy() {
+    let Some(repository) = Repository::create() else { return };
+    for signal in ["TERM", "HUP", "KILL"] {
+        let killed = repository.run(&format!(". .ci/steps.sh; step tests; kill -{signal} $$"));
+        let said = String::from_utf8_lossy(&killed.stdout);
+        assert!(said.contains("== tests") && !said.contains("Passed"), "{signal}: {said}");
+        let script = format!(
+            "rm -f ../began ../ends; mkfifo ../began ../ends
+            .ci/warm sh -c 'echo >../../began; read line <../../ends' &
+            read line <../began; kill -{signal} $!; wait $! || true
+            flock --nonblock ../kept/lock printf free || printf held; echo >../ends"
+        );
+        assert_eq!(repository.done(&script).0, "held", "{signal}");
     }
 }

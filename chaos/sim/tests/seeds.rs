@@ -52,6 +52,7 @@ fn a_seed_says_it_all() {
 
 /// One test per bug, so that they run in parallel and the summary names any bug that goes undetected. To keep it short,
 /// the search starts at a seed that exposed the bug when the test was written; any later seed is accepted too.
+/// If a test has become slow, start it at the seed that it prints.
 macro_rules! finds {
     ($($name:ident: $mutation:ident by $scenario:ident from $first:literal,)+) => {
         $(#[test]
@@ -85,7 +86,7 @@ finds! {
     finds_spend_what_came_later: SpendWhatCameLater by StoppedWorkers from 1,
     finds_lease_from_reply: LeaseFromReply by Chance from 120,
     finds_allowance_from_reply: AllowanceFromReply by LateAnswers from 37,
-    finds_cached_clock: CachedClock by Chance from 60,
+    finds_cached_clock: CachedClock by Chance from 191,
     finds_tick_jumps_forward: TickJumpsForward by Chance from 1,
     finds_tick_unscaled: TickUnscaled by Chance from 12,
     finds_delta_reports: DeltaReports by Chance from 1,
@@ -98,7 +99,7 @@ finds! {
     finds_bucket_keeps_share_rate: BucketKeepsShareRate by Shares from 3,
     finds_bucket_keeps_share_room: BucketKeepsShareRoom by Shares from 1,
     finds_share_beyond_room: ShareBeyondRoom by Shares from 1,
-    finds_unknown_close_returns: UnknownCloseReturns by Shares from 11,
+    finds_unknown_close_returns: UnknownCloseReturns by Shares from 81,
     finds_old_request_disowns: OldRequestDisowns by Shares from 15,
     finds_session_decides: SessionDecides by DeadRequests from 3,
     finds_any_process_disowns: AnyProcessDisowns by DeadRequests from 3,
@@ -129,8 +130,8 @@ finds! {
     finds_debt_dropped: DebtDropped by Costs from 1,
     finds_late_close_by_another_process: LateCloseByAnotherProcess by Quotas from 1,
     finds_late_close_counted_twice: LateCloseCountedTwice by Quotas from 1,
-    finds_late_close_into_next_window: LateCloseIntoNextWindow by Quotas from 12,
-    finds_late_close_after_reset: LateCloseAfterReset by Quotas from 41,
+    finds_late_close_into_next_window: LateCloseIntoNextWindow by Quotas from 176,
+    finds_late_close_after_reset: LateCloseAfterReset by Quotas from 70,
     finds_late_close_while_spendable: LateCloseWhileSpendable by Quotas from 1,
     finds_asking_erases_unconfirmed: AskingErasesUnconfirmed by Quotas from 1,
     finds_close_ignores_reservations: CloseIgnoresReservations by Quotas from 1,
