@@ -36,9 +36,9 @@ impl Marked {
             Reply { status, headers, body: body.to_string().into(), ..Reply::default() }
         });
         let (cluster, url) = (Cluster::start_with(1, &[("APP_SECRET", SECRET)]), upstream.url());
-        cluster
-            .ctl()
-            .apply(&format!("{ISSUER}\nupstreams: {{ up: {{ targets: ['{url}'] }} }}\nconsumers: {{ acme: {{}} }}"));
+        cluster.ctl().apply(&format!(
+            "{ISSUER}\nupstreams: {{ up: {{ targets: ['{url}'] }} }}\nconsumers: {{ acme: {{ roles: [hr] }} }}"
+        ));
         Self { key: cluster.ctl().key("acme"), cluster, upstream, response }
     }
 
@@ -136,6 +136,10 @@ fn the_action_of_a_mask_admits_no_request() {
     assert_eq!(site.send(get("/people").key(&site.key)).json()["ssn"], MARKER);
     assert_eq!(["/admin", "/listed", "/any"].map(|path| status("SEE-SSN", path)), [403, 200, 200]);
     assert_eq!(site.send(call("SEE-SSN", "/admin")).status, 401);
+    site.cluster.ctl().apply("teams: { bank: { hosts: [bank.test], uses: [upstream/up] } }");
+    let of_team = "routes: { bank: { hosts: [bank.test], paths: [/], upstream: up, mask: [{ fields: [a], unless_permitted: VERSION-CONTROL }] } }";
+    site.cluster.ctl().run_file("apply", of_team, &["--owner", "bank"]).done();
+    assert_eq!(site.send(call("VERSION-CONTROL", "/").host("bank.test").key(&site.key)).status, 403);
     assert_eq!(status("VERSION-CONTROL", "/admin"), 200);
 }
 
@@ -143,13 +147,18 @@ fn the_action_of_a_mask_admits_no_request() {
 fn no_header_rule_lets_a_shared_cache_store_unmasked_values() {
     let site = Marked::start();
     for place in ["response", "always"] {
-        for (exemption, header, expected) in
-            [("unless_permitted: SEE-SSN", "cache-control", "private"), ("unless_roles: [hr]", "vary", "x-api-key")]
-        {
+        for (option, header, expected) in [
+            ("mask: [{ fields: [ssn], unless_permitted: SEE-SSN }]", "cache-control", "private"),
+            ("mask: [{ fields: [ssn], unless_roles: [hr] }]", "vary", "x-api-key"),
+            ("match: { role: hr }", "vary", "x-api-key"),
+        ] {
             let rules = format!("headers: {{ {place}: {{ set: {{ Cache-Control: public, Vary: Accept }} }} }}");
-            site.route("people", &format!("policies: off, mask: [{{ fields: [ssn], {exemption} }}], {rules}"));
+            site.route("people", &format!("policies: off, {option}, {rules}"));
             let response = site.send(get("/people").key(&site.key)).ok();
-            assert!(response.headers.get_all(header).iter().any(|value| value == expected), "{place}: {response}");
+            assert!(
+                response.headers.get_all(header).iter().any(|value| value.to_str().unwrap().contains(expected)),
+                "{place}: {response}"
+            );
         }
     }
 }

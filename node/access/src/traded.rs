@@ -171,6 +171,8 @@ fn sources(identity: &Identity, issuer: &IssuerSettings) -> Option<Vec<Value>> {
             if !names_consumers(issuer) {
                 members.insert("roles".to_owned(), json!(consumer.roles));
             }
+        } else if let Some(named) = identity.token().and_then(|known| known.token.consumer.as_deref()) {
+            members.insert("names".to_owned(), json!(named));
         }
         // A token that itself came from an exchange also passes on its own sources.
         sources.extend(earlier.into_iter().flatten().cloned());

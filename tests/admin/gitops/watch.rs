@@ -121,13 +121,22 @@ policies: {{ {} }}",
     let expires = tests::admin::now_ms() / 1000 + 900;
     let claims = serde_json::json!({ "iss": "id", "aud": "api", "sub": "ann", "exp": expires });
     let call = get("/").bearer(&tests::token::hs256(secret, claims));
+    // A moved `permit` singles out no caller. Its route has another name, so its failures are no baseline for the others.
+    let office = r#"'ALL when { context.client.isInRange(ip("192.0.2.0/24")) };'"#;
+    cluster.ctl().apply(&file(&format!("all: 'ALL;', office: {office}")).replace("api: {", "first: {"));
+    let load = traffic(cluster.node(1), std::slice::from_ref(&call));
+    let mistaken = file(&format!("all: 'ALL when {{ context.path == \"/typo\" }};', moved: {office}"))
+        .replace("api: {", "first: {");
+    assert_says(&typed(&cluster.ctl(), "apply --prune --watch 1min", &mistaken), 1, "and was rolled back");
+    drop(load);
+
     for (policies, time, verdict) in [
         // The failures of a claim cannot be told from others. Restoring `all` would undo the new policy.
         (r#"most: 'ALL unless { context.claims.sub == "ann" };'"#, "1min", "not_rolled_back"),
         (r#"all: 'ALL;', barred: 'forbid(principal == Subject::"id/ann", action, resource);'"#, "3s", ""),
         (r#"all: 'ALL when { principal != Subject::"id/ann" };'"#, "3s", ""),
     ] {
-        cluster.ctl().run_file("apply", &file("all: 'ALL;'"), &["--prune"]).done();
+        cluster.ctl().run_file("apply", &file("all: 'ALL;'"), &["--prune", "--yes"]).done();
         let _load = traffic(cluster.node(1), std::slice::from_ref(&call));
         let ran = cluster.ctl().run_file("apply", &file(policies), &["--prune", "--watch", time]);
         assert_eq!(cluster.node(1).client().send(call.clone()).status, 403, "{policies}: {ran}");

@@ -38,6 +38,18 @@ fn consumer(company: &Company, call: Call) -> Option<String> {
     name.filter(|name| !name.contains('/'))
 }
 
+/// The token that the route `/token` gives for a credential.
+fn exchanged(company: &Company, kind: &str, credential: &str) -> String {
+    let form = format!(
+        "grant_type=urn:ietf:params:oauth:grant-type:token-exchange&subject_token={credential}&subject_token_type={kind}"
+    );
+    eventually("the cluster signs a token", || {
+        let request = call("POST", "/token").header("content-type", "application/x-www-form-urlencoded");
+        let answer = company.cluster.node(1).client().send(request.body(form.clone()));
+        if answer.status == 200 { Ok(text(&answer.json(), "access_token").to_owned()) } else { Err(answer.status) }
+    })
+}
+
 #[test]
 fn keys_and_passwords_of_a_team_are_accepted_only_where_it_is() {
     let company = Company::start();
@@ -156,6 +168,10 @@ fn only_a_suspension_from_outside_the_team_reaches_the_routes_of_others() {
     company.ctl.apply(&issuer("corp", "corp"));
     company.route("orders", "authenticate: [token], policies: off");
     company.as_shop("consumers: { taken: {} }");
+    company.ctl.apply(
+        "issuers: { gateway: { issuer: 'https://gateway.test', audiences: [api], jwks_url: cluster } }
+routes: { token: { paths: [/token], exchange: { issuer: gateway }, authenticate: [token], policies: off } }",
+    );
     let context = company.cluster.node(1).directory.join("shop.toml");
     company.ctl.json([
         "operators",
@@ -169,8 +185,10 @@ fn only_a_suspension_from_outside_the_team_reaches_the_routes_of_others() {
         context.to_str().unwrap(),
     ]);
     for (ctl, name, status) in [(&tests::Ctl::new(context), "taken", 200), (&company.ctl, "buyer", 429)] {
+        let original = token("corp", name);
+        let tokens = [exchanged(&company, "urn:ietf:params:oauth:token-type:access_token", &original), original];
         ctl.json(["suspensions", "add", "--consumer", name, "--for", "1h"]);
-        assert_eq!(company.status(get("/orders").bearer(&token("corp", name))), status, "{name}");
+        assert_eq!(tokens.map(|token| company.status(get("/orders").bearer(&token))), [status; 2], "{name}");
     }
 }
 
@@ -201,14 +219,7 @@ routes: { token: { paths: [/token], methods: [POST], exchange: { issuer: gateway
     company.route("orders", "authenticate: ['token:gateway'], policies: off");
     company.route("shared", "authenticate: ['token:gateway'], policies: off, accept_teams: [shop]");
     let statuses = |kind: &str, credential: &str| {
-        let form = format!(
-            "grant_type=urn:ietf:params:oauth:grant-type:token-exchange&subject_token={credential}&subject_token_type={kind}"
-        );
-        let token = eventually("the cluster signs a token", || {
-            let request = call("POST", "/token").header("content-type", "application/x-www-form-urlencoded");
-            let answer = company.cluster.node(1).client().send(request.body(form.clone()));
-            if answer.status == 200 { Ok(text(&answer.json(), "access_token").to_owned()) } else { Err(answer.status) }
-        });
+        let token = exchanged(&company, kind, credential);
         ["/shared", "/orders"].map(|path| company.status(bearer(get(path), &token)))
     };
     let key = "urn:quorate:token-type:api-key";

@@ -101,6 +101,7 @@ fn an_open_base_route_forwards_no_credential_of_its_groups() {
     for (fields, request) in [
         ("authenticate: ['api_key in query:key']", call("POST", &format!("/mcp?key={}", site.key))),
         ("key_headers: [X-Key]", post().header("x-key", &site.key)),
+        ("authenticate: ['token in query:t']", call("POST", &format!("/mcp?t={token}")).bearer(&token)),
         ("authenticate: [token]", post().bearer(&token)),
         ("authenticate: ['token in X-Token']", post().header("x-token", &token)),
     ] {

@@ -77,7 +77,8 @@ impl CredentialRef {
     /// A team's issuer names only that team's consumers, so its tokens have none.
     pub(crate) fn hidden_consumer(&self, registry: &Registry) -> Option<&Name> {
         let Self::Token { known, names_consumer: false } = self.each().first()? else { return None };
-        known.consumer.as_ref().filter(|_| registry.team_of_document(Kind::Issuer, &known.token.issuer).is_none())
+        let named = known.origin.as_ref().map_or(&known.consumer, |origin| &origin.named).as_ref()?;
+        registry.team_of_document(Kind::Issuer, known.counted_issuer()?).is_none().then_some(named)
     }
 
     /// Whether a route accepts every team that this credential comes from.

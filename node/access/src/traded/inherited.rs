@@ -19,6 +19,8 @@ const NOT_INHERITED: [&str; 5] = ["nbf", "roles", "scope", "scp", COUNTED_CLAIMS
 pub(crate) struct ExchangeOrigin {
     pub(crate) key: Option<KeyId>,
     pub(crate) consumer: Option<Name>,
+    /// The consumer that the credential named without standing for it.
+    pub(crate) named: Option<Name>,
     /// The issuer, if the credential is a token.
     pub(crate) issuer: Option<Name>,
     /// `corp/alice`, if the credential is a token with a subject.
@@ -35,6 +37,7 @@ impl ExchangeOrigin {
         Some(Box::new(Self {
             key: text("key").and_then(|id| id.parse().ok()),
             consumer: text("consumer").and_then(|name| Name::new(name).ok()),
+            named: text("names").and_then(|name| Name::new(name).ok()),
             issuer: text("issuer").and_then(|name| Name::new(name).ok()),
             subject: text("issuer").zip(text("sub")).map(|(issuer, subject)| format!("{issuer}/{subject}").into()),
             refused_from: sources.iter().filter_map(|source| source.get("until")?.as_u64()).min().map(Wall),

@@ -395,21 +395,18 @@ impl CacheFetch {
             revision: question.revision,
         };
         let is_outdated = fetching.as_ref().is_some_and(FetchGuard::is_outdated);
-        // Otherwise a response that cannot be stored, such as a 403, would leave the stale one in use.
         let is_temporary = answer.status().is_server_error()
             || matches!(answer.status(), StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
-        let withdraw = || {
-            if let Some(stale) = stale.as_ref().filter(|_| !is_temporary) {
-                cache.store.write().withdraw(&question.place(stale), stale);
-            }
-        };
-        if let Some(stale) = stale.as_ref().filter(|_| answer.status() == StatusCode::NOT_MODIFIED) {
+        let replaced = stale.clone().filter(|_| !is_temporary).map(|response| ReplacedResponse {
+            shared: Arc::clone(&worker.shared),
+            key: question.place(&response),
+            response,
+        });
+        if let Some(stale) = stale.filter(|_| answer.status() == StatusCode::NOT_MODIFIED) {
             let (response, is_storable) = stale.renewed(&question.rules, fetched);
             let is_stored = is_storable && !is_outdated;
             if is_stored {
                 cache.insert(question.place(&response), question.route.as_str(), response.clone(), fetching.as_ref());
-            } else {
-                withdraw();
             }
             if let Some(fetching) = fetching {
                 fetching.tell(if is_stored { FetchProgress::Stored } else { FetchProgress::NotStored });
@@ -430,7 +427,6 @@ impl CacheFetch {
         let response = match stored {
             Ok(response) => response,
             Err(reason) => {
-                withdraw();
                 // A server error says nothing about whether later responses are cacheable.
                 if !answer.status().is_server_error() {
                     cache.pass(question.own, now_ms);
@@ -459,8 +455,28 @@ impl CacheFetch {
         }
         let (body, source) = filling::pipe(incoming, held, bytes_max, question.holds_place);
         let key = question.place(&response);
-        tokio::spawn(store(Arc::clone(&worker.shared), source, key, question, response.clone(), fetching));
+        tokio::spawn(store(Arc::clone(&worker.shared), source, key, question, response.clone(), fetching, replaced));
         StoreResult::Stored(Box::new(response), Box::new(Response::from_parts(head, ResponseContent::stream(body))))
+    }
+}
+
+/// A stale response that the upstream has replaced. It is withdrawn however the fetch ends, because the new response may be
+/// stored under another key or, like a 403, not at all.
+struct ReplacedResponse {
+    shared: Arc<Shared>,
+    key: CacheKey,
+    response: Arc<CachedResponse>,
+}
+
+impl ReplacedResponse {
+    fn withdraw(&self) {
+        self.shared.cache.store.write().withdraw(&self.key, &self.response);
+    }
+}
+
+impl Drop for ReplacedResponse {
+    fn drop(&mut self) {
+        self.withdraw();
     }
 }
 
@@ -475,16 +491,18 @@ enum StoreResult {
 }
 
 /// Reads a response to its end and stores it.
-pub(crate) async fn store(
+async fn store(
     shared: Arc<Shared>,
     source: filling::FillSource,
     key: CacheKey,
     question: CacheFillContext,
     response: CachedResponse,
     fetching: Option<FetchGuard>,
+    replaced: Option<ReplacedResponse>,
 ) {
     let now_ms = || shared.clock.time().wall.0;
     let too_long = || {
+        replaced.iter().for_each(ReplacedResponse::withdraw);
         shared.cache.pass(question.own, now_ms());
         if let Some(fetching) = &fetching {
             fetching.tell(FetchProgress::NotStored);

@@ -61,8 +61,9 @@ pub(crate) struct KeptHeaders {
     pub(crate) request_id: Option<HeaderValue>,
     /// The `Authorization` for a token from the query or a cookie.
     pub(crate) token: Option<HeaderValue>,
-    /// The accepted credential from the query or a cookie, which the client may have repeated in a header.
-    pub(crate) accepted: Option<HeaderValue>,
+    /// The accepted credential from the query or a cookie, and those for `other_groups`,
+    /// which the client may have repeated in a header.
+    pub(crate) outside: Vec<HeaderValue>,
     /// The groups of an MCP server that identify callers in another way. Its clients send their credential with every
     /// message.
     pub(crate) other_groups: Vec<Arc<CompiledRoute>>,
@@ -78,7 +79,7 @@ impl KeptHeaders {
         (registry, compiled): (&Registry, &Compiled),
         forwards_token: bool,
     ) {
-        for accepted in self.accepted.iter().chain(&self.token) {
+        for accepted in self.outside.iter().chain(&self.token) {
             for name in
                 route.key_headers.iter().map(|place| &place.name).chain(&[header::AUTHORIZATION, access::API_KEY])
             {

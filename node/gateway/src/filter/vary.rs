@@ -42,7 +42,12 @@ pub(crate) fn complete(
 pub(crate) fn before_rules(route: &CompiledRoute, headers: &HeaderMap) -> Option<HeaderMap> {
     let is_changed = route.masks.is_some()
         || route.headers().response.0.iter().any(|(name, _)| covers(name.as_str(), &header::VARY));
-    is_changed.then(|| headers.get_all(header::VARY).iter().map(|value| (header::VARY, value.clone())).collect())
+    is_changed.then(|| copy(headers))
+}
+
+/// A copy of a response's `Vary`.
+pub(crate) fn copy(headers: &HeaderMap) -> HeaderMap {
+    headers.get_all(header::VARY).iter().map(|value| (header::VARY, value.clone())).collect()
 }
 
 fn items(headers: &HeaderMap, list: HeaderName) -> impl Iterator<Item = &[u8]> {

@@ -47,9 +47,6 @@ pub(super) fn route<'s>(
     if let Some(place) = access.identity.as_ref().and_then(|caller| caller.token_place(route, access.credential)) {
         kept.token = context.facts.access_request(target, &parts.headers).as_header(place, "Bearer ");
     }
-    if let CredentialLocation::Outside(place) = access.credential {
-        kept.accepted = context.facts.access_request(target, &parts.headers).as_header(place, "");
-    }
     // Behind any other base route, all groups identify callers alike.
     let base = context.facts.mcp.as_ref().and_then(|mcp| compiled.route_named(&mcp.base_name));
     if let Some(base) = base.filter(|base| base.authenticate.is_open()) {
@@ -58,9 +55,13 @@ pub(super) fn route<'s>(
             groups.filter(|(index, _)| *index != route.index).filter_map(|(index, _)| compiled.routes.get(index));
         kept.other_groups = others.filter(|group| !group.authenticate.is_open()).cloned().collect();
     }
+    let accepted = if let CredentialLocation::Outside(place) = access.credential { Some(place) } else { None };
+    let of_groups = || kept.other_groups.iter().flat_map(|group| group.authenticate.places());
+    let value = |place| context.facts.access_request(target, &parts.headers).as_header(place, "");
+    kept.outside = of_groups().chain(accepted).filter_map(value).collect();
     let mut places = compiled.caller_places(&target.host, &target.path);
     places.extend(route.authenticate.places());
-    places.extend(kept.other_groups.iter().flat_map(|group| group.authenticate.places()));
+    places.extend(of_groups());
     remove_parameters(&places, &mut parts.uri).ok_or(Rejection::new(ProblemType::BadRequest, Reason::Path))?;
     let mut routed = RoutedRequest::new(context, access, target, parts)?;
     CredentialPlace::remove_cookies(&places, &mut parts.headers);

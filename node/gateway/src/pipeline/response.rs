@@ -31,6 +31,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, Version, header, request::Parts};
 use http_body::Body as _;
 use reasons::Reason;
+use resources::compile::CompiledRoute;
 use std::{pin::pin, sync::Arc};
 use strict_http::http1::is_named;
 
@@ -270,10 +271,8 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
         headers::add_key_expiry_header(response.headers_mut(), end);
     }
     if is_changed && let Some(route) = context.record.route() {
-        let always = &route.headers().always;
-        filter::apply_rules(always, always, response.headers_mut());
-        if let Some(state) = context.record.snapshot.plan.route_states.get(route.index).filter(|_| !always.is_empty()) {
-            state.filters.restore_vary(response.body().content.origin, response.headers_mut());
+        if !route.headers().always.is_empty() {
+            apply_always(&context, route, response);
         }
         if is_personal {
             // Last, so that no rule lets a shared cache store a login cookie.
@@ -301,6 +300,25 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
         grpc::note_status(&mut context, response.headers());
     }
     response.body_mut().carry(context);
+}
+
+/// Applies the rules for every response. They can replace `Vary` and `Cache-Control`, so this says again what the response
+/// depends on.
+#[inline(never)]
+fn apply_always(context: &RequestContext, route: &CompiledRoute, response: &mut Response<ResponseBody>) {
+    let (always, origin) = (&route.headers().always, response.body().content.origin);
+    let headers = response.headers_mut();
+    let earlier = vary::copy(headers);
+    filter::apply_rules(always, always, headers);
+    if let Some(state) = context.record.snapshot.plan.route_states.get(route.index) {
+        state.filters.restore_vary(origin, headers);
+        vary::complete(route, &state.caller_headers.computed, Some(&earlier), headers);
+    }
+    if let Some(of_routing) = &context.facts.vary
+        && !headers.get_all(header::VARY).iter().any(|value| value == of_routing)
+    {
+        headers.append(header::VARY, of_routing.clone());
+    }
 }
 
 /// Keeps only the length of the body of a response to `HEAD`. HTTP/2 clients treat the body itself as a protocol

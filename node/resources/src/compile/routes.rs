@@ -20,8 +20,8 @@ pub struct RouteFeatures {
     cors: usize,
     exchanges: usize,
     masked: OrdMap<Name, Arc<CompiledRoute>>,
-    /// The actions in `unless_permitted`, each with the number of its uses.
-    mask_actions: OrdMap<String, usize>,
+    /// The actions in `unless_permitted` by their route's team, each with the number of its uses.
+    mask_actions: OrdMap<(Option<Name>, String), usize>,
     /// The headers that can carry a credential, each with the number of its uses.
     credential_headers: OrdMap<String, usize>,
     /// The same for query parameters and cookies.
@@ -163,10 +163,14 @@ impl RouteFeatures {
         self.masked.values()
     }
 
-    /// Whether a mask of any route asks policies about an action with this name, which `route` does not list as a method.
+    /// Whether a mask asks policies about an action with this name, which `route` does not list as a method. A team's masks
+    /// count only on its own routes, or it could close a method of others.
     #[must_use]
     pub fn is_mask_action(&self, route: &CompiledRoute, method: &Method) -> bool {
-        self.mask_actions.contains_key(method.as_str()) && !route.source.1.methods.contains(method)
+        let has = |team: Option<Name>| self.mask_actions.contains_key(&(team, method.to_string()));
+        method.as_str().contains('-')
+            && (has(None) || has(route.team.clone()))
+            && !route.source.1.methods.contains(method)
     }
 
     /// The headers in which any route without a team accepts a key or a token.
@@ -198,7 +202,7 @@ impl RouteFeatures {
         self.cors = step(self.cors, usize::from(route.cors.is_some()));
         self.exchanges = step(self.exchanges, usize::from(matches!(route.destination(), Destination::Exchange(_))));
         for action in route.mask_settings().iter().filter_map(|mask| mask.unless_permitted.as_ref()) {
-            count_use(&mut self.mask_actions, action.clone(), step);
+            count_use(&mut self.mask_actions, (route.team.clone(), action.clone()), step);
         }
         // A team must not change how the credentials of other routes are told apart.
         if route.team.is_some() {

@@ -26,10 +26,7 @@ impl RollbackDraft {
         let created = if let Removal::These(created) = &self.removal { Some(created) } else { None };
         let undone = self.file.resources.keys().chain(created.into_iter().flatten());
         let policies = undone.filter(|(kind, _)| *kind == ResourceKind::Document(Kind::Policy));
-        let exclusions: BTreeMap<&Name, Exclusions> = policies
-            .map(|id| (&id.1, Exclusions::since(&id.1, self.file.resources.get(id), registry)))
-            .filter(|(_, found)| !found.callers.is_empty())
-            .collect();
+        let exclusions = Exclusions::of_all(policies.map(|id| (&id.1, self.file.resources.get(id).cloned())), registry);
         // A `forbid` holds whatever else is restored, but any restored `permit` could replace a narrowed one.
         let keeps_all_policies = exclusions.values().any(|found| found.narrows_permit);
         let excluding: BTreeSet<Name> = exclusions.into_keys().cloned().collect();
@@ -68,10 +65,8 @@ impl RollbackDraft {
 #[must_use]
 pub fn excluded_callers(change: &ReplacedResources, registry: &Registry) -> BTreeSet<NamedCaller> {
     let policies = change.documents.iter().filter(|(kind, ..)| *kind == Kind::Policy);
-    let callers = policies.flat_map(|(kind, name, earlier)| {
-        Exclusions::since(name, read(*kind, name, earlier.as_ref()).as_ref(), registry).callers
-    });
-    callers.collect()
+    let earlier = policies.map(|(kind, name, earlier)| (name, read(*kind, name, earlier.as_ref())));
+    Exclusions::of_all(earlier, registry).into_values().flat_map(|found| found.callers).collect()
 }
 
 /// Whether an issuer is deleted, or may no longer trust a key that it trusted.
@@ -101,13 +96,30 @@ struct Exclusions {
 }
 
 impl Exclusions {
-    fn since(name: &Name, earlier: Option<&Resource>, registry: &Registry) -> Self {
-        let current = read(Kind::Policy, name, registry.document(Kind::Policy, name));
-        let [before, after] = [earlier, current.as_ref()].map(|policy| match policy {
-            Some(Resource::Policy(text)) => Policy::read(name, text).map(|it| it.named_callers()).unwrap_or_default(),
-            _ => Vec::new(),
+    /// Those of each policy that has any, compared with its `earlier` text. A `permit` that has only moved to another
+    /// policy excludes no caller. A moved `forbid` does, because restoring only its new policy would lose it.
+    fn of_all<'n>(
+        earlier: impl Iterator<Item = (&'n Name, Option<Resource>)>,
+        registry: &Registry,
+    ) -> BTreeMap<&'n Name, Self> {
+        let (mut policies, mut added) = (Vec::new(), BTreeMap::<String, i64>::new());
+        for (name, earlier) in earlier {
+            let current = read(Kind::Policy, name, registry.document(Kind::Policy, name));
+            let versions = [(earlier, -1), (current, 1)].map(|(policy, step)| {
+                let Some(Resource::Policy(text)) = policy else { return Vec::new() };
+                let statements = Policy::read(name, &text).map(|it| it.named_callers()).unwrap_or_default();
+                statements.iter().for_each(|statement| *added.entry(statement.form.clone()).or_default() += step);
+                statements
+            });
+            policies.push((name, versions));
+        }
+        let found = policies.into_iter().map(|(name, [mut before, mut after])| {
+            for statements in [&mut before, &mut after] {
+                statements.retain(|statement| !statement.permits || added.get(&statement.form) != Some(&0));
+            }
+            (name, Self::between(&before, &after, registry))
         });
-        Self::between(&before, &after, registry)
+        found.filter(|(_, found)| !found.callers.is_empty()).collect()
     }
 
     /// A caller is excluded if a new or edited `forbid` names it, or if it is named less often in its favour or more often
