@@ -62,7 +62,7 @@ impl Marked {
     fn cache(&self, request: &Call) {
         eventually("the response is cached", || {
             let response = self.send(request.clone());
-            response.header("cache-status").is_some_and(|it| it.contains("hit")).then_some(()).ok_or(response)
+            response.header("cache-status").is_some_and(|it| it.contains("hit")).then_some(()).ok_or(response.status)
         });
     }
 

@@ -400,7 +400,7 @@ impl CacheFetch {
         let replaced = stale.clone().filter(|_| !is_temporary).map(|response| ReplacedResponse {
             shared: Arc::clone(&worker.shared),
             key: question.place(&response),
-            response,
+            response: Some(response),
         });
         if let Some(stale) = stale.filter(|_| answer.status() == StatusCode::NOT_MODIFIED) {
             let (response, is_storable) = stale.renewed(&question.rules, fetched);
@@ -460,23 +460,20 @@ impl CacheFetch {
     }
 }
 
-/// A stale response that the upstream has replaced. It is withdrawn however the fetch ends, because the new response may be
+/// A stale response that the upstream has replaced. It is withdrawn when the fetch ends, because the new one may be
 /// stored under another key or, like a 403, not at all.
 struct ReplacedResponse {
     shared: Arc<Shared>,
     key: CacheKey,
-    response: Arc<CachedResponse>,
-}
-
-impl ReplacedResponse {
-    fn withdraw(&self) {
-        self.shared.cache.store.write().withdraw(&self.key, &self.response);
-    }
+    /// `None` if the new response broke off, which is what `stale_if_error` is for.
+    response: Option<Arc<CachedResponse>>,
 }
 
 impl Drop for ReplacedResponse {
     fn drop(&mut self) {
-        self.withdraw();
+        if let Some(response) = &self.response {
+            self.shared.cache.store.write().withdraw(&self.key, response);
+        }
     }
 }
 
@@ -498,17 +495,20 @@ async fn store(
     question: CacheFillContext,
     response: CachedResponse,
     fetching: Option<FetchGuard>,
-    replaced: Option<ReplacedResponse>,
+    mut replaced: Option<ReplacedResponse>,
 ) {
     let now_ms = || shared.clock.time().wall.0;
     let too_long = || {
-        replaced.iter().for_each(ReplacedResponse::withdraw);
+        drop(replaced.take());
         shared.cache.pass(question.own, now_ms());
         if let Some(fetching) = &fetching {
             fetching.tell(FetchProgress::NotStored);
         }
     };
     let body = source.read(too_long).await;
+    if let (None, Some(replaced)) = (&body, &mut replaced) {
+        replaced.response = None;
+    }
     let is_outdated = fetching.as_ref().is_some_and(FetchGuard::is_outdated);
     if let Some(body) = body.filter(|_| !is_outdated) {
         shared.cache.insert(key, question.route.as_str(), response.with_body(body), fetching.as_ref());

@@ -14,7 +14,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::Semaphore;
+use tokio::{net::TcpStream, sync::Semaphore};
 
 /// An upstream that responds with the request's sequence number and consumer. The request header `X-Say` lists the
 /// response headers: `cache-control: max-age=60 | vary: x-a`. Each request waits for one of the permits.
@@ -73,6 +73,15 @@ fn answer(number: usize, request: &Request<Incoming>) -> Response<AnyBody> {
     let knows = request.headers().get("if-none-match").is_some_and(|tag| tag == "\"a\"");
     if knows && field("x-say").contains("304") {
         return response.status(304).body(full("")).unwrap();
+    }
+    if let Ok(mebibytes) = field("x-break-after").parse::<usize>() {
+        let pieces = [Ok(Frame::data(Bytes::from(vec![b' '; (mebibytes << 20) + 1]))), Err("broken".into())];
+        // The pause lets the server send the first piece.
+        let pieces = futures::StreamExt::then(futures::stream::iter(pieces), |piece| async {
+            tokio::task::yield_now().await;
+            piece
+        });
+        return response.body(StreamBody::new(pieces).boxed()).unwrap();
     }
     let who = field("x-quorate-consumer");
     response.body(full(format!("{{\"n\":{number},\"who\":\"{who}\",\"card\":\"4711\"}}"))).unwrap()
@@ -404,4 +413,35 @@ async fn a_write_invalidates_an_uncoalesced_fetch_in_flight() {
     permits.add_permits(1);
     assert_eq!(soon("a response", early).await.unwrap(), 1);
     assert_eq!(number(at, "/open/a", "", &[]).await, 3);
+}
+
+#[tokio::test]
+async fn a_stale_response_outlasts_only_failed_fetches() {
+    let upstream = Counting::start().await;
+    let mut cluster = upstream
+        .cluster("  r: { paths: [/r], upstream: u, policies: off, cache: { ttl: 30s, stale_if_error: 1h } }")
+        .await;
+    let (ann, bob) =
+        (cluster.create_key("ann", None, &[]).await.text(), cluster.create_key("bob", None, &[]).await.text());
+    let at = cluster.address();
+    let endings = [
+        (("x-say", "status: 429"), true),
+        (("x-break-after", "0"), true),
+        (("x-say", "status: 403"), false),
+        (("x-say", "status: 404 | cache-control: max-age=60"), false),
+        (("x-say", "status: 304 | cache-control: no-store"), false),
+        // Too long to store, whatever follows.
+        (("x-break-after", "40"), false),
+    ];
+    for (row, (ending, is_kept)) in endings.into_iter().enumerate() {
+        // One connection keeps the requests on one worker, and so in order with its fetches.
+        let (path, mut client) = (format!("/r?{row}"), Client::http2(TcpStream::connect(at).await.unwrap()).await);
+        client.ask(asks(&path, &ann, &[PUBLIC])).await;
+        cluster.clock.wall_ms.fetch_add(120_000, SeqCst);
+        if let Ok(response) = client.send(asks(&path, &ann, &[ending])).await {
+            let _ = soon("the body's end", response.into_body().collect()).await;
+        }
+        let reply = client.ask(asks(&path, &bob, &[("x-say", "status: 500")])).await;
+        assert_eq!(reply.status, if is_kept { 200 } else { 500 }, "{ending:?}");
+    }
 }
