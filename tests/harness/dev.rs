@@ -3,6 +3,7 @@
 use crate::{
     client::Client,
     ctl::Ctl,
+    free_port::free_ports,
     json::Value,
     permit::Permit,
     process::{self, Process},
@@ -19,6 +20,9 @@ use std::{
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
+
+/// Five ports for each of nine nodes, and two for the echo upstream.
+const PORTS_MAX: u16 = 47;
 
 /// A running `quorate dev`.
 #[derive(Debug)]
@@ -111,6 +115,10 @@ impl Dev {
         let ready_file = directory.path().join("ready.json");
         let mut command = Self::command(&options, directory.path());
         command.arg("--ready-file").arg(&ready_file);
+        // Its own random choice could meet that of another test. A folder that is used again keeps its ports.
+        if !command.get_args().any(|argument| argument == "--data-dir") {
+            command.args(["--base-port", &free_ports(PORTS_MAX).to_string()]);
+        }
         // Keep its temporary files inside our directory, so that they are removed with it.
         command.env("TMPDIR", directory.path());
         let mut process = Process::start(command, &directory.path().join("dev"));
