@@ -24,7 +24,8 @@ pub async fn run(session: &Session, verb: CaVerb) -> Result<CommandOutput, Failu
             let call = async |channel| CaClient::new(channel).status(CaStatusRequest {}).await;
             let reply = session.client.read(call).await?;
             let tables = tables(&reply);
-            Ok(CommandOutput::new(CaStatusData::from(reply), tables))
+            Ok(CommandOutput::new(CaStatusData::from(reply), tables)
+                .with_node_names(&crate::members::names(session).await))
         }
         CaVerb::Export { out } => export(session, out.as_deref()).await,
         CaVerb::Rotate { finish: false, .. } => rotate(session, RotationStep::Begin).await,
@@ -111,7 +112,7 @@ async fn rotate(session: &Session, step: RotationStep) -> Result<CommandOutput, 
     }
     people.push(Block::Text(written.sentence()));
     let data = Data { status: status.into(), context_updated: updated, written };
-    Ok(CommandOutput::new(data, people).with_notices(notices))
+    Ok(CommandOutput::new(data, people).with_node_names(&crate::members::names(session).await).with_notices(notices))
 }
 
 #[derive(Serialize)]

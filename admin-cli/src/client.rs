@@ -6,14 +6,14 @@ mod problem;
 mod proof;
 pub mod transport;
 
-pub use problem::{NO_MAJORITY, failure as refused};
+pub use problem::{NO_MAJORITY, NOT_VOUCHED, failure as refused};
 pub use proof::{Voters, sha256};
 
 use crate::context::{Context, StoredAuthorities, keep_voters};
 use crate::duration;
 use crate::exit::{Exit, Failure};
 use crate::request::WriteId;
-use problem::{CallOutcome, NOT_VOUCHED};
+use problem::CallOutcome;
 use proto::admin::cluster_client::ClusterClient;
 use proto::admin::{GetSettingsRequest, ProveMembershipRequest, WriteOptions};
 use std::cell::{Cell, RefCell};
@@ -466,8 +466,8 @@ impl AdminClient {
                 Exit::Unreachable,
                 NOT_VOUCHED,
                 format!(
-                    "no voter that the context knows vouches for the responding nodes, \
-                     so the request was not sent{told}"
+                    "the request was not sent: a second voter that this context knows must confirm that the responding \
+                     node is a member, and none did{told}"
                 ),
                 "if a node was removed, take it out of the endpoints; if the cluster has replaced all voters that the \
                  context knew, or has only one left, run quoratectl cluster trust",

@@ -16,7 +16,7 @@ use proto::admin::{
     ClockRequest, FinalizeUpgradeRequest, GetSettingsRequest, HealthProblem, NodeStatus, PutSettingsRequest,
     StatusRequest, TransferLeaderRequest,
 };
-use proto::{TEAMS_LEVEL, UPKEEP_LEVEL, admin::cluster_client::ClusterClient};
+use proto::{TEAMS_LEVEL, UPKEEP_LEVEL, admin::cluster_client::ClusterClient, health::HealthCode};
 use serde::Serialize;
 
 /// Larger than the cluster's limit, so that users see the cluster's error message.
@@ -117,13 +117,17 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         .nodes
         .iter()
         .map(|node| {
+            // Without a leader, a node knows only its own progress.
+            let known = |number: u64| {
+                if reply.leader == 0 && node.authority_ms.is_none() { "-".to_owned() } else { number.to_string() }
+            };
             vec![
                 node.id.to_string(),
                 node.name.clone(),
-                node.role.clone(),
+                members::role(&node.role, &node.standing).to_owned(),
                 if node.reachable { "yes" } else { "no" }.into(),
-                node.applied.to_string(),
-                node.lag.to_string(),
+                known(node.applied),
+                known(node.lag),
                 node.authority_ms.map_or("-".into(), |ms| format!("{ms}ms")),
                 node.clock_offset_ms.map_or("-".into(), signed_ms),
                 node.version.clone(),
@@ -131,14 +135,17 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
             ]
         })
         .collect();
-    let mut columns =
-        vec!["NODE", "NAME", "ROLE", "REACHABLE", "APPLIED", "LAG", "LEASE", "CLOCK", "VERSION", "ADDRESS"];
+    let mut columns = vec!["ID", "NAME", "ROLE", "REACHABLE", "APPLIED", "LAG", "LEASE", "CLOCK", "VERSION", "ADDRESS"];
     if reply.nodes.iter().any(|node| !node.zone.is_empty()) {
         columns.push("ZONE");
         rows.iter_mut().zip(&reply.nodes).for_each(|(row, node)| row.push(node.zone.clone()));
     }
     notices.extend(members::zone_with_most_votes(reply.nodes.iter().map(|node| (&*node.role, &*node.zone))));
-    if reply.leader == 0 {
+    let mut problems = health.as_ref().map(|health| health.problems.clone()).unwrap_or_default();
+    if problems.iter().any(|problem| problem.kind() == Some(HealthCode::NoLeader)) {
+        // The table and that problem name the nodes that are down.
+        problems.retain(|problem| problem.kind() != Some(HealthCode::NodeDown));
+    } else if reply.leader == 0 {
         notices.push(
             "warning: there is no leader: nothing can be changed until a majority of voters agrees on one; if node \
              addresses have changed, list the new ones in the setting cluster.peers of each node and restart it"
@@ -150,7 +157,7 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
     }
     notices.extend(upgrade_waits_for(&reply.nodes));
     let mut pairs = vec![
-        ("leader", if reply.leader == 0 { "none".into() } else { reply.leader.to_string() }),
+        ("leader", if reply.leader == 0 { "none".into() } else { whatif::name(&reply.nodes, reply.leader) }),
         ("term", reply.term.to_string()),
         ("revision", reply.revision.to_string()),
         ("feature level", reply.feature_level.to_string()),
@@ -162,9 +169,9 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         pairs.insert(0, ("name", reply.name.clone()));
     }
     let spares: Vec<&str> = reply.nodes.iter().filter(|node| node.spare).map(|node| node.name.as_str()).collect();
-    pairs.extend((!spares.is_empty()).then(|| ("spares", spares.join(", "))));
+    pairs.extend((!spares.is_empty()).then(|| ("ready spares", spares.join(", "))));
     let mut blocks = vec![Block::Pairs(pairs), Block::Table(columns, rows, "no nodes")];
-    blocks.extend(health.as_ref().and_then(|health| health::block(&health.problems)));
+    blocks.extend(health::block(&problems));
     let data = StatusData {
         leader: Some(reply.leader).filter(|leader| *leader != 0),
         term: reply.term,
@@ -201,7 +208,7 @@ async fn transfer_leader(session: &Session, to: u64) -> Result<CommandOutput, Fa
     // A transfer to the same leader is idempotent, so this needs no request id.
     let call = async |channel| ClusterClient::new(channel).transfer_leader(TransferLeaderRequest { to }).await;
     let reply = session.client.read(call).await?;
-    let text = format!("Node {} leads, in term {}.", reply.leader, reply.term);
+    let text = format!("The leader is {}, in term {}.", members::name(reply.leader, &reply.leader_name), reply.term);
     Ok(CommandOutput::new(reply, vec![Block::Text(text)]))
 }
 
@@ -220,7 +227,7 @@ async fn clock(session: &Session) -> Result<CommandOutput, Failure> {
     let rows = reply
         .nodes
         .iter()
-        .map(|node| vec![node.node.to_string(), node.offset_ms.map_or("unknown".into(), signed_ms)])
+        .map(|node| vec![members::name(node.node, &node.name), node.offset_ms.map_or("unknown".into(), signed_ms)])
         .collect();
     let data = Data { tick_us: reply.tick_us, wall, wall_ms: reply.wall_ms, nodes: reply.nodes };
     Ok(CommandOutput::new(data, vec![Block::Pairs(pairs), Block::Table(vec!["NODE", "OFFSET"], rows, "no nodes")]))

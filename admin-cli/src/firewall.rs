@@ -38,17 +38,14 @@ fn answer(reply: FirewallRulesReply) -> CommandOutput {
             _ => "active",
         };
         let known = |text: String| if node.unreachable { "-".to_owned() } else { text };
-        vec![node.node.to_string(), known(node.rules.to_string()), known(node.digest.clone()), state.to_owned()]
+        vec![node.name.clone(), known(node.rules.to_string()), known(node.digest.clone()), state.to_owned()]
     });
     let table = Block::Table(vec!["NODE", "RULES", "DIGEST", "STATE"], rows.collect(), "no nodes");
     let mut notices: Vec<String> = nodes
         .iter()
         .filter(|node| !node.problem.is_empty())
         .map(|node| {
-            format!(
-                "node {}: the new rules cannot be read, so the previous rules stay active: {}",
-                node.node, node.problem
-            )
+            format!("{}: the new rules cannot be read, so the previous rules stay active: {}", node.name, node.problem)
         })
         .collect();
     let digests: BTreeSet<&str> = nodes.iter().filter(|node| !node.unreachable).map(|node| &*node.digest).collect();

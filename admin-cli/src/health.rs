@@ -1,6 +1,7 @@
 //! `quoratectl cluster health`, and the problems in `cluster status`. A node judges the cluster. This file only adds the
 //! verdict for the case that no node does.
 
+use crate::client::NOT_VOUCHED;
 use crate::exit::{Exit, Failure};
 use crate::render::{Block, CommandOutput};
 use crate::renewal;
@@ -11,11 +12,20 @@ use tonic::{Response, Status, transport::Channel};
 
 /// Prints the verdict, and fails unless it is `ok`.
 pub async fn run(session: &Session) -> Result<CommandOutput, Failure> {
-    let health = verdict(session).await.unwrap_or_else(|failure| {
-        let Failure { message, hint, .. } = failure.redacted();
+    let verdict = verdict(session).await.map_err(Failure::redacted);
+    // A node has responded, so the fault may be the context's alone.
+    let unwelcome =
+        verdict.as_ref().err().filter(|it| it.exit == Exit::NotPermitted || it.kind == NOT_VOUCHED).cloned();
+    let mut health = verdict.unwrap_or_else(|Failure { message, hint, .. }| {
         let problem = HealthCode::NoResponse.problem("", message);
         HealthReply::of(vec![if hint.is_empty() { problem } else { HealthProblem { remedy: hint, ..problem } }])
     });
+    if let Some(failure) = unwelcome {
+        "unknown".clone_into(&mut health.state);
+        let text = "The cluster's health is unknown, because this context cannot ask for it.".to_owned();
+        session.printer.answer(&CommandOutput::new(health, vec![Block::Text(text)]))?;
+        return Err(failure);
+    }
     let blocks = [Block::Text(format!("The cluster is {}.", health.state))].into_iter().chain(block(&health.problems));
     let output = CommandOutput::new(health.clone(), blocks.collect());
     let Some(worst) = health.problems.first() else { return Ok(output) };
@@ -40,10 +50,11 @@ pub async fn ask(session: &Session, is_unproved: bool) -> Result<Option<HealthRe
     Ok(None)
 }
 
-/// The problems for people; `None` if there are none.
+/// The problems for people, with each remedy once; `None` if there are none.
 pub fn block(problems: &[HealthProblem]) -> Option<Block> {
-    let lines = problems.iter().map(|HealthProblem { code, severity, message, remedy, .. }| {
-        format!("{severity} ({code}): {message}\n  remedy: {remedy}\n")
+    let lines = problems.chunk_by(|one, next| one.remedy == next.remedy).flat_map(|alike| {
+        let line = |one: &HealthProblem| format!("{} ({}): {}\n", one.severity, one.code, one.message);
+        alike.iter().map(line).chain(alike.first().map(|one| format!("  remedy: {}\n", one.remedy)))
     });
     (!problems.is_empty()).then(|| Block::Text(lines.collect()))
 }

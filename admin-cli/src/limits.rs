@@ -160,9 +160,10 @@ async fn grant(session: &Session, asked: LimitGrant) -> Result<CommandOutput, Fa
             LimitsClient::new(channel).grant(GrantLimitRequest { write: Some(write), ..request.clone() }).await
         })
         .await?;
-    let once = if request.id.is_empty() { "" } else { " Its ID counts once." };
+    let id = if request.id.is_empty() { String::new() } else { format!(" The ID {} counts once.", request.id) };
     let what = if request.credit { "credit" } else { "grant" };
-    Ok(Written::from(result).answer(format!("The {what} of {amount} more of {} is recorded.{once}", request.name)))
+    Ok(Written::from(result)
+        .answer(format!("The subject has a {what} of {amount} under the limit {}.{id}", request.name)))
 }
 
 async fn take_back(session: &Session, asked: LimitTakeBack) -> Result<CommandOutput, Failure> {
@@ -212,7 +213,7 @@ async fn bucket(session: &Session, asked: LimitUsage) -> Result<LimitUsageReques
 async fn usage(session: &Session, asked: LimitUsage) -> Result<CommandOutput, Failure> {
     let request = bucket(session, asked).await?;
     let reply = session.client.read(async |channel| resources(channel).limit_usage(request.clone()).await).await?;
-    Ok(answer(reply))
+    Ok(answer(reply).with_node_names(&crate::members::names(session).await))
 }
 
 fn answer(reply: LimitUsageReply) -> CommandOutput {

@@ -4,7 +4,7 @@ use crate::command_line::{LosingVote, MemberArg, MembersVerb, NewJoinToken, Repl
 use crate::exit::{Exit, Failure};
 use crate::join_tokens;
 use crate::moment;
-use crate::render::{Block, CommandOutput};
+use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::cluster_client::ClusterClient;
@@ -54,13 +54,13 @@ async fn replace(session: &Session, replace: &Replace) -> Result<CommandOutput, 
         return Err(Failure::new(Exit::Refused, "not_found", message, "quoratectl cluster join-token"));
     };
     if node.reachable && node.role != "leaving" {
-        let message = format!("node {} ({}) is responding: a running node cannot be replaced", node.id, node.name);
+        let message = format!("{} is responding: a running node cannot be replaced", node.name);
         return Err(Failure::new(Exit::Refused, "running", message, "to replace it, stop it first"));
     }
     if session.asks() {
         session.confirm(&format!("Replace {}? It must not be started again.", described(session, wanted).await?))?;
     }
-    let learner = node.role == "learner";
+    let learner = role(&node.role, &node.standing) == "learner";
     let token = join_tokens::create(session, &NewJoinToken { learner, nodes: None, expires: replace.expires }).await?;
     let written = if node.role == "leaving" {
         None
@@ -72,10 +72,9 @@ async fn replace(session: &Session, replace: &Replace) -> Result<CommandOutput, 
     let votes = |node: &&NodeStatus| node.reachable && matches!(node.role.as_str(), "leader" | "voter");
     let peers: Vec<String> = nodes.iter().filter(votes).map(|node| node.address.clone()).collect();
     let text = format!(
-        "Node {id} ({name}) is removed. On the new machine, with name = \"{name}\" in its settings and an empty data \
+        "The node {name} is removed. On the new machine, with name = \"{name}\" in its settings and an empty data \
          directory:\n\n  quorate join --config /etc/quorate/node.toml --peer {peers} --token {token}\n\nThe token is \
          valid for one node, until {until}. It is not shown again.",
-        id = node.id,
         name = node.name,
         peers = peers.join(","),
         token = token.token,
@@ -107,6 +106,26 @@ pub fn zone_with_most_votes<'a>(nodes: impl Iterator<Item = (&'a str, &'a str)>)
     })
 }
 
+/// A node's name. An older release sends only its id.
+pub fn name(id: u64, name: &str) -> String {
+    if name.is_empty() { format!("node {id}") } else { name.to_owned() }
+}
+
+/// The members' names by id, for output to people. Empty if the operator may not list them.
+pub async fn names(session: &Session) -> BTreeMap<u64, String> {
+    if session.printer.format() != Format::Table {
+        return BTreeMap::new();
+    }
+    let list = async |channel| MembersClient::new(channel).list(ListMembersRequest {}).await;
+    let members = session.client.read(list).await.unwrap_or_default().members;
+    members.into_iter().map(|member| (member.id, member.name)).collect()
+}
+
+/// The one word for a member in output to people. The API's role `learner` covers spares too.
+pub fn role<'r>(role: &'r str, standing: &str) -> &'r str {
+    if role == "learner" && standing == "eligible" { "spare" } else { role }
+}
+
 /// Resolves a node's name or id to its id.
 pub async fn number(session: &Session, node: &str) -> Result<u64, Failure> {
     if let Ok(number) = node.parse() {
@@ -128,7 +147,10 @@ async fn described(session: &Session, member: &str) -> Result<String, Failure> {
         || format!("node {member}"),
         |node| {
             let state = if node.reachable { "running" } else { "not reachable" };
-            format!("node {} ({}, {}, {}, {state})", node.id, node.name, node.address, node.role)
+            let has_spare = nodes.iter().any(|other| other.reachable && role(&other.role, &other.standing) == "spare");
+            let leaves_gap = node.reachable && matches!(node.role.as_str(), "leader" | "voter") && !has_spare;
+            let advice = if leaves_gap { "; no spare can take its vote, so join its replacement first" } else { "" };
+            format!("{} ({}, {}, {state}{advice})", node.name, node.address, role(&node.role, &node.standing))
         },
     ))
 }
@@ -166,8 +188,7 @@ async fn list(session: &Session) -> Result<CommandOutput, Failure> {
             vec![
                 member.id.to_string(),
                 member.name.clone(),
-                member.role.clone(),
-                member.standing.clone(),
+                role(&member.role, &member.standing).to_owned(),
                 member.address.clone(),
                 member.gateway_address.clone(),
                 member.zone.clone(),
@@ -176,7 +197,7 @@ async fn list(session: &Session) -> Result<CommandOutput, Failure> {
             ]
         })
         .collect();
-    let columns = vec!["NODE", "NAME", "ROLE", "STANDING", "ADDRESS", "GATEWAY", "ZONE", "VERSION", "JOINED"];
+    let columns = vec!["ID", "NAME", "ROLE", "ADDRESS", "GATEWAY", "ZONE", "VERSION", "JOINED"];
     let warning = zone_with_most_votes(reply.members.iter().map(|member| (&*member.role, &*member.zone)));
     let data: Vec<MemberData> = reply
         .members

@@ -94,6 +94,20 @@ impl CommandOutput {
         self
     }
 
+    /// Replaces the ids in the tables' column `NODE` with these names.
+    pub fn with_node_names(mut self, names: &std::collections::BTreeMap<u64, String>) -> Self {
+        for block in &mut self.people {
+            let Block::Table(columns, rows, _) = block else { continue };
+            let at = columns.iter().position(|column| *column == "NODE");
+            for cell in rows.iter_mut().filter_map(|row| row.get_mut(at?)) {
+                if let Some(name) = cell.parse().ok().and_then(|id| names.get(&id)) {
+                    cell.clone_from(name);
+                }
+            }
+        }
+        self
+    }
+
     /// The text that goes to standard output.
     pub fn text(&self, format: Format) -> Result<String, Failure> {
         let mut text = match format {

@@ -72,8 +72,9 @@ fn answer(reply: &UpstreamHealthReply, name: Option<&str>) -> CommandOutput {
         }));
         seen.sort_by_key(|seen| seen.node);
     }
+    let names = reply.nodes.iter().map(|node| (node.node, crate::members::name(node.node, &node.name))).collect();
     let rows = targets.iter().map(|((upstream, target), seen)| {
-        vec![(*upstream).to_owned(), (*target).to_owned(), state(seen), reasons(seen)]
+        vec![(*upstream).to_owned(), (*target).to_owned(), state(seen), reasons(seen, &names)]
     });
     let table = Block::Table(vec!["UPSTREAM", "TARGET", "STATE", "SEEN BY"], rows.collect(), "no targets");
     let mut blocks = vec![table];
@@ -86,7 +87,7 @@ fn answer(reply: &UpstreamHealthReply, name: Option<&str>) -> CommandOutput {
         .into_iter()
         .map(|((upstream, target), nodes)| TargetData { upstream: upstream.into(), target: target.into(), nodes })
         .collect();
-    CommandOutput::new(data, blocks)
+    CommandOutput::new(data, blocks).with_node_names(&names)
 }
 
 /// One table row per node for each upstream with a concurrency limit.
@@ -127,14 +128,13 @@ fn state(seen: &[SeenData]) -> String {
     }
 }
 
-/// `node 1, node 2: connect-refused for 12 s, node 3: no response`
-fn reasons(seen: &[SeenData]) -> String {
-    let each = seen.iter().map(|seen| match (&seen.reason, seen.for_ms) {
-        (Some(reason), Some(ms)) => {
-            format!("node {}: {reason} for {} s", seen.node, Duration::from_millis(ms).as_secs())
-        }
-        _ if seen.state == "well" => format!("node {}", seen.node),
-        _ => format!("node {}: no response", seen.node),
+/// `node1, node2: connect-refused for 12 s, node3: no response`
+fn reasons(seen: &[SeenData], names: &BTreeMap<u64, String>) -> String {
+    let named = seen.iter().filter_map(|seen| Some((names.get(&seen.node)?, seen)));
+    let each = named.map(|(name, seen)| match (&seen.reason, seen.for_ms) {
+        (Some(reason), Some(ms)) => format!("{name}: {reason} for {} s", Duration::from_millis(ms).as_secs()),
+        _ if seen.state == "well" => name.clone(),
+        _ => format!("{name}: no response"),
     });
     each.collect::<Vec<String>>().join(", ")
 }

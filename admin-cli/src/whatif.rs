@@ -44,7 +44,7 @@ pub async fn run(session: &Session, lose: Vec<String>) -> Result<CommandOutput, 
     let nodes = session.client.read(status).await?.nodes;
     let pairs = sentences(&reply, &nodes);
     let rows = reply.limits.iter().map(row).collect();
-    let columns = vec!["LIMIT", "BUCKETS", "TOKENS", "MAX PER BUCKET", "MISSING"];
+    let columns = vec!["LIMIT", "BUCKETS", "TOKENS", "MAX PER BUCKET", "UNAVAILABLE"];
     let table = Block::Table(columns, rows, "No limit loses tokens: these nodes hold no allowances.");
     let mut notices = Vec::new();
     if reply.better_leader != 0 {
@@ -127,7 +127,7 @@ fn row(lost: &LostTokens) -> Vec<String> {
         lost.tokens.to_string(),
         format!("{} of {}", lost.of_one_bucket, lost.limit_value),
         match (lost.quota, lost.in_flight) {
-            (true, _) => format!("for {missing}, the rest of the window"),
+            (true, _) => format!("until the window ends, within {missing}"),
             (_, true) => format!("for about {missing}, then these places return"),
             _ => format!("for {missing}"),
         },
@@ -139,13 +139,14 @@ fn about(ms: u64) -> String {
     let step = match ms {
         ..10_000 => 100,
         10_000..600_000 => 1_000,
-        600_000..36_000_000 => 60_000,
+        600_000..7_200_000 => 60_000,
         _ => 3_600_000,
     };
     duration::text(ms.div_ceil(step) * step)
 }
 
-fn name(nodes: &[NodeStatus], id: u64) -> String {
+/// A node's name, or its id if it is not listed.
+pub fn name(nodes: &[NodeStatus], id: u64) -> String {
     nodes.iter().find(|node| node.id == id).map_or_else(|| id.to_string(), |node| node.name.clone())
 }
 

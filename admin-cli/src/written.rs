@@ -45,10 +45,11 @@ impl Written {
             let nodes = if applied == 1 { "the only node".into() } else { format!("all {applied} nodes") };
             return format!("{revision}, enforced by {nodes} {took}.");
         }
-        let without = match self.fence.iter().filter(|node| node.state == "expired").count() {
-            0 => String::new(),
-            1 => "; one without a lease admits nothing until it has caught up".to_owned(),
-            more => format!("; {more} without a lease admit nothing until they have caught up"),
+        let expired: Vec<String> = self.fence.iter().filter(|node| node.state == "expired").map(name).collect();
+        let without = match expired.as_slice() {
+            [] => String::new(),
+            [one] => format!("; {one} did not confirm it, and serves no request until it has it"),
+            several => format!("; {} did not confirm it, and serve no request until they have it", several.join(", ")),
         };
         format!("{revision}, enforced by {applied} of {} nodes{without} {took}.", self.fence.len())
     }
@@ -67,9 +68,9 @@ impl Written {
                     "serving_isolated" => {
                         "is cut off, and may still serve routes with `when_isolated: serve` using the previous state"
                     }
-                    other => return Some(format!("warning: node {} responded with `{other}`", node.node)),
+                    other => return Some(format!("warning: {} responded with `{other}`", name(node))),
                 };
-                Some(format!("warning: node {} {what}", node.node))
+                Some(format!("warning: {} {what}", name(node)))
             })
             .chain(self.notices.iter().map(|notice| format!("warning: {notice}")))
             .collect()
@@ -77,7 +78,7 @@ impl Written {
 
     /// A table of each node's confirmation state.
     pub fn table(&self) -> Block {
-        let rows = self.fence.iter().map(|node| vec![node.node.to_string(), node.state.clone()]).collect();
+        let rows = self.fence.iter().map(|node| vec![name(node), node.state.clone()]).collect();
         Block::Table(vec!["NODE", "STATE"], rows, "")
     }
 
@@ -87,6 +88,10 @@ impl Written {
         let notices = self.notices();
         CommandOutput::new(self, people).with_notices(notices)
     }
+}
+
+fn name(node: &FenceNode) -> String {
+    crate::members::name(node.node, &node.name)
 }
 
 impl From<WriteResult> for Written {
@@ -102,8 +107,10 @@ mod tests {
     use proto::admin;
 
     fn written(states: &[&str]) -> Written {
-        let fence =
-            (1..).zip(states).map(|(node, state)| admin::FenceNode { node, state: (*state).to_owned() }).collect();
+        let fence = (1..)
+            .zip(states)
+            .map(|(node, state)| admin::FenceNode { node, state: (*state).to_owned(), name: String::new() })
+            .collect();
         WriteResult { revision: 7, fence, elapsed_ms: 3, ..WriteResult::default() }.into()
     }
 
@@ -114,7 +121,7 @@ mod tests {
         assert_eq!(written(&["applied", "pending"]).sentence(), "Revision 7, enforced by 1 of 2 nodes (3 ms).");
         assert_eq!(
             written(&["applied", "expired", "pending"]).sentence(),
-            "Revision 7, enforced by 1 of 3 nodes; one without a lease admits nothing until it has caught up (3 ms)."
+            "Revision 7, enforced by 1 of 3 nodes; node 2 did not confirm it, and serves no request until it has it (3 ms)."
         );
     }
 

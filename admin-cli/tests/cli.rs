@@ -247,7 +247,7 @@ async fn json_output_has_the_promised_fields() {
     assert_eq!(created["key"], "qk_k1_secret");
     assert_eq!(created["expires_at"], Value::Null);
     assert_eq!(created["revision"], 12);
-    assert_eq!(created["fence"][2], serde_json::json!({"node": 3, "state": "pending"}));
+    assert_eq!(created["fence"][2], serde_json::json!({"node": 3, "state": "pending", "name": "node-3"}));
     assert_eq!(created["elapsed_ms"], 4);
     let created = bench.run("keys create --consumer acme --expires 1d -o json").await.json();
     assert_eq!(created["expires_at"], "2026-01-02T00:00:00Z");
@@ -456,7 +456,7 @@ async fn a_removed_node_that_still_listens_receives_no_commands() {
     for line in ["keys revoke k1 --yes", "explain GET /orders --key qk_k1_secret", "cluster status"] {
         let ran = bench.run(line).await;
         assert_eq!(ran.code, 3, "{line}: {}", ran.stderr);
-        assert!(ran.stderr.contains("vouches") && ran.stderr.contains("cluster trust"), "{line}: {}", ran.stderr);
+        assert!(ran.stderr.contains("must confirm") && ran.stderr.contains("cluster trust"), "{line}: {}", ran.stderr);
     }
     assert!(removed.calls().is_empty(), "{:?}", removed.calls());
 

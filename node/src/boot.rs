@@ -7,7 +7,6 @@ mod departure;
 mod expiry;
 mod gateway_settings;
 mod locked_out;
-mod moved;
 mod publishing;
 mod signals;
 mod systemd;
@@ -195,8 +194,9 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     let unknown_key = issuers.unknown_key();
     let _jobs = job::start(&settings, &prepared.identity, &registrar, issuers, &local);
     let keys = MemberKeys::told(&prepared.identity.peers, prepared.identity.peers_revision);
-    let finding = moved::find(settings.peers.clone(), raft.clone(), prepared.trust.clone(), keys);
-    tasks.add(tokio::spawn(finding));
+    let (named, searching, identify) =
+        (settings.peers.clone(), raft.clone(), pki::dial::identifier(prepared.trust.clone(), keys, raft.timing().dial));
+    tasks.add(tokio::spawn(async move { searching.search(&named, &identify).await }));
 
     let traces = telemetry.as_ref().and_then(Telemetry::traces);
     let beginning = begin_serving(&settings, &prepared, &registrar, &publishing, unknown_key, traces);
@@ -479,6 +479,7 @@ pub(crate) fn routes(
     let (services, uses) = (raft.services(), KeyUseReader::new(local.clone()));
     let routes = Routes::new(services.raft)
         .add_service(services.leader)
+        .add_service(services.contact)
         .add_service(EnrolService::server(registrar.clone()))
         .add_service(issuers.server())
         .add_service(NodeHealthServer::new(local.clone()))

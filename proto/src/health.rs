@@ -58,13 +58,13 @@ macro_rules! problems {
 
 problems! {
     NoResponse: "no_response", Critical, "No node responds",
-        "`quoratectl` reached no node, or none accepted its certificate.",
+        "`quoratectl` reached no node. If nodes respond, but the context is not valid for them, the state is `unknown`.",
         "check that the nodes run, that their cluster port can be reached, and that the context is valid";
     NoLeader: "no_leader", Critical, "No leader: read only",
         "The node that was asked reaches no leader.",
         "start the missing voters, or repair the network between them; if their addresses have changed, list the new ones in `cluster.peers`";
     WritesBlocked: "writes_blocked", Critical, "Admin writes are rejected",
-        "The disk of the leader, or of half of the voters, is low. No key can be revoked.",
+        "The disk of the leader, or of half of the voters, is low. Only [revocations and changes of members](operate.md#data-directory-and-disk-space) are accepted.",
         "free up space on these disks, or enlarge them";
     StatesDiffer: "states_differ", Critical, "A node's state differs",
         "A node holds another state than the others after the same log entry.",
@@ -84,6 +84,9 @@ problems! {
     ResourcesUnreadable: "resources_unreadable", Critical, "A node cannot read resources",
         "A node's release cannot read some resources, so it rejects the requests that need them.",
         "upgrade the node to the release of the others";
+    AddressUnreachable: "address_unreachable", Warning, "A node cannot be dialed",
+        "A node runs, but other nodes cannot connect to the address that it advertises.",
+        "correct `cluster.advertise` on the node and restart it, or open its cluster port in the firewall";
     NodeDown: "node_down", Warning, "A node is down",
         "A member does not report to the leader.",
         "start the node or repair its network; if it is lost, remove it with `quoratectl members remove`";
@@ -93,6 +96,9 @@ problems! {
     NoFailureTolerance: "no_failure_tolerance", Warning, "No failure tolerance",
         "A voter is down or behind, and one more failure would stop the cluster.",
         "bring the voter back, or replace it";
+    TooFewVoters: "too_few_voters", Warning, "Too few voters",
+        "Fewer members may vote than the setting `voters` asks for. With the default of 3, this counts once a second node has joined.",
+        "join another node, promote a learner with `quoratectl members promote`, or lower the setting with `quoratectl cluster settings set --voters N`";
     NoReport: "no_report", Warning, "A node's health is unknown",
         "A node reports to the leader, but does not respond to the node that was asked.",
         "check the node's load, its advertised address, and the network between the two nodes";
@@ -104,7 +110,7 @@ problems! {
         "free up space or enlarge the disk; never delete files under `data_dir`";
     MembershipStuck: "membership_stuck", Warning, "A membership change is stuck",
         "A removal or a change of voters cannot finish, or a node does not get the vote that the cluster needs.",
-        "bring back the voters that are down, or add or promote a node; the leader's log has the details";
+        "bring back the voters that are down, or add or promote a node; one that has restarted must first run for 30 s";
     VoteMoved: "vote_moved", Warning, "A vote has moved to a spare",
         "A voter was down for longer than the voter timeout, and a spare took its vote.",
         "repair or remove the former voter, and keep a spare";
@@ -125,7 +131,7 @@ problems! {
         "give the certificate a valid chain and its matching key on every node; a node that restarts before then may not serve it";
     CertificateOrderFailed: "certificate_order_failed", Warning, "A certificate could not be ordered",
         "The last order of a certificate from an ACME CA failed.",
-        "check that the certificate's domains lead to the gateway on port 80";
+        "check that the certificate's domains lead to the gateway on port 80; the leader then orders it again after a pause";
     CertificateExpiring: "certificate_expiring", Warning, "A certificate expires soon",
         "A served certificate expires within 14 days. One that is ordered or comes from files must also be in the last sixth of its lifetime.",
         "apply a new certificate, or replace the node's files and reload the node";
@@ -155,7 +161,7 @@ problems! {
         "repair the webhook, or configure it under `[key_notices]` on every node that may vote";
     StatesNotCompared: "states_not_compared", Warning, "States are not compared",
         "The leader's comparison of states is three minutes late, or a running node has missed three of them.",
-        "check the load and the log of the node, and restart it if the problem stays";
+        "first repair low disks and nodes that do not respond; otherwise check the node's load and log, and restart it";
 }
 
 impl HealthSeverity {

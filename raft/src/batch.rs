@@ -12,7 +12,7 @@ pub(crate) use acquires::ACQUIRE_BYTES_MAX;
 
 use crate::{
     adapt::engine::{Engine, RaftStatus, WriteError, WriteOutcome},
-    disk::Disk,
+    disk::{Disk, is_urgent},
     session::leader_state::LeaderState,
 };
 use acquires::{AcquireQueue, QueuedAcquire};
@@ -181,14 +181,11 @@ pub(crate) async fn run(
             continue;
         };
         // Checked for every entry, because the disk can fill up between any two. Acquires, which traffic depends on,
-        // continue until the disk is completely full.
+        // and urgent commands continue until the disk is completely full.
         let low = disk.check();
-        let gathered = if low {
-            decline(gathered.into_iter().map(|pending| pending.answer), BatchError::DiskFull);
-            Vec::new()
-        } else {
-            gathered
-        };
+        let fits = |pending: &PendingProposal| !low || (is_urgent(&pending.proposal.command) && !disk.is_short());
+        let (gathered, declined): (Vec<_>, Vec<_>) = gathered.into_iter().partition(fits);
+        decline(declined.into_iter().map(|pending| pending.answer), BatchError::DiskFull);
         if low && disk.is_short() {
             decline(asked.take().into_iter().map(|asking| asking.answer), BatchError::DiskFull);
             continue;

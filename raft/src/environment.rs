@@ -31,6 +31,17 @@ pub struct SimulatedEnvironment {
     pub pause: DiskPause,
     /// The free space that the disk reports.
     pub free_bytes: Arc<AtomicU64>,
+    /// A bug that the simulation must find.
+    pub bug: Option<SimulatedBug>,
+}
+
+/// A bug in the leader's own decisions, which a simulation cannot inject from outside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SimulatedBug {
+    /// A node gets a vote even if it has just restarted, or the majority then depends on it.
+    PromotesAtOnce,
+    /// The voters change without a roll call.
+    SkipsRollCall,
 }
 
 impl fmt::Debug for SimulatedEnvironment {
@@ -40,6 +51,13 @@ impl fmt::Debug for SimulatedEnvironment {
 }
 
 impl Environment {
+    pub(crate) const fn bug(&self) -> Option<SimulatedBug> {
+        match self {
+            Self::System => None,
+            Self::Simulated(simulated) => simulated.bug,
+        }
+    }
+
     /// Where blocking work runs.
     pub(crate) fn blocking(&self) -> Blocking {
         match self {

@@ -8,7 +8,9 @@ use crate::{
     handle::{CommittedWrite, Fence, ProposeError, ReadError, TransferError, Usage},
     lead::{Committed, LeaderError, TransferFailure},
     node::Node,
+    peers::Link,
     session::date::DateAcceptance,
+    start::DialError,
     status::{FenceState, Observation},
 };
 use allowances::inject_bug;
@@ -336,7 +338,7 @@ impl Node {
             // No timeout needed: the leader's own work is bounded, and it notices when its leadership ends.
             return self.ask_here(question).await.map_or(ForwardAttempt::Elsewhere, ForwardAttempt::Done);
         }
-        let link = match self.peers.link(leader).await {
+        let link = match self.link_to_leader(leader).await {
             Ok(link) => link,
             Err(error) => {
                 tracing::debug!(leader, %error, "the leader is not reachable");
@@ -368,6 +370,20 @@ impl Node {
             () = another => ForwardAttempt::Lost,
             () = tokio::time::sleep_until(deadline + GRACE) => ForwardAttempt::Lost,
         }
+    }
+
+    /// The channel to the leader. A dial that gets no response ends when another node leads.
+    pub(crate) async fn link_to_leader(&self, leader: NodeId) -> Result<Link, DialError> {
+        tokio::select! {
+        biased;
+        link = self.peers.link(leader) => link,
+        () = self.succeeded(leader) => Err(DialError("the leader has changed".to_owned())),
+        }
+    }
+
+    /// Resolves when this leader has a successor, or Raft has stopped.
+    pub(crate) async fn succeeded(&self, leader: NodeId) {
+        let _: Result<_, _> = self.watch_leader().wait_for(|now| now.is_some_and(|now| now != leader)).await.map(drop);
     }
 
     /// Waits for a new leader, or for the retry delay.
@@ -491,7 +507,7 @@ impl Node {
     }
 }
 
-fn millis(duration: Duration) -> u32 {
+pub(crate) fn millis(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 

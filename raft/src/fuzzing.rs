@@ -128,6 +128,8 @@ pub fn reports(reports: Vec<Report>) {
             not_after_ms: report.certificate_not_after_ms,
             endorsed_at: report.endorsed_at,
             disk_low: report.disk_low,
+            disk_full: report.disk_full,
+            has_just_restarted: report.has_just_restarted,
             leaving: report.leaving,
         };
         table.report(node, now_us, said);

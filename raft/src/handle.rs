@@ -3,13 +3,15 @@
 
 use crate::{
     adapt::server::RaftService,
+    contact::{search::search, server::ContactService},
     digest::Digest,
     electorate::AuthenticatedNode,
     holdings::Holdings,
     majority::NoMajority,
     node::Node,
+    roll_call::RollCall,
     session::{date::DateAcceptance, server::LeaderService},
-    start::{Endorsed, PeerIdentity, Start, StartError},
+    start::{Endorsed, Identify, PeerIdentity, Start, StartError},
     status::{FenceState, LocalStatus, Observation},
     timing::Timing,
 };
@@ -25,7 +27,7 @@ use machine::{
     history::{PastRegistry, ResourceHistory},
     member::{MemberSpec, NodeId},
 };
-use proto::peer::{leader_server::LeaderServer, raft_server::RaftServer};
+use proto::peer::{contact_server::ContactServer, leader_server::LeaderServer, raft_server::RaftServer};
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 use tonic::Status;
@@ -169,6 +171,8 @@ pub struct Services {
     pub raft: RaftServer<RaftService>,
     /// Requests from nodes to the leader.
     pub leader: LeaderServer<LeaderService>,
+    /// Greetings between members.
+    pub contact: ContactServer<ContactService>,
 }
 
 /// A handle to a running member. Clones refer to the same member.
@@ -336,10 +340,24 @@ impl Handle {
         Box::pin(self.node.observe())
     }
 
+    /// Waits until each member that may vote has reported to the leader since this call, or counts as unreachable.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub fn roll_call(&self) -> BoxFuture<'_, Result<RollCall, ReadError>> {
+        self.node.roll_call()
+    }
+
     /// The voters, according to this node's log.
     #[must_use]
     pub fn voters(&self) -> BTreeSet<NodeId> {
         self.node.raft_status().voters.clone()
+    }
+
+    /// The sets of voters of which each must have a majority: two during a change of voters, otherwise one.
+    #[must_use]
+    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        self.node.raft_status().voter_sets.clone()
     }
 
     /// Resolves within about two election timeouts when this node reaches too few voters to elect a leader. Never
@@ -435,11 +453,22 @@ impl Handle {
         Box::pin(self.node.failed())
     }
 
-    /// Records that a member has been authenticated at this address. It is dialed there until the registry has a new
-    /// address for it. Returns whether this differs from the address known so far.
+    /// Looks for the other members, and tells them this node's address, whenever it has no lease or its address is not
+    /// registered. `named` are further addresses at which members may be. Call it once the cluster port serves. Never resolves.
+    pub fn search<'a>(&'a self, named: &'a [String], identify: &'a Identify) -> BoxFuture<'a, ()> {
+        Box::pin(search(&self.node, named, identify))
+    }
+
+    /// The address that a running member advertises, if this node knows that it cannot be dialed there.
     #[must_use]
-    pub fn found_peer(&self, node: NodeId, address: &str) -> bool {
-        self.node.peers.found(node, address)
+    pub fn unreachable_address(&self, node: NodeId) -> Option<String> {
+        self.node.peers.unreachable_address(node)
+    }
+
+    /// A member's name, or `node N` if this node does not know it.
+    #[must_use]
+    pub fn name_of(&self, node: NodeId) -> String {
+        self.node.name_of(node)
     }
 
     /// Reports a change in this node's description (a new address, a new release) to the cluster.

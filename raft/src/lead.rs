@@ -97,7 +97,7 @@ impl Node {
         if self.step_down_if_disk_low().await {
             return Err(LeaderError::NotLeader);
         }
-        if self.disks_full(&leader_state) {
+        if !self.has_room(&leader_state, &proposal.command, bytes) {
             return Err(LeaderError::DiskFull);
         }
         if self.ends_own_vote(&proposal.command)
@@ -206,12 +206,13 @@ impl Node {
         leader_state.rounds.join(self.timing.round_gap(), prepare).await
     }
 
-    /// Whether this node's disk is nearly full, or so many voters' disks are that the remaining voters are not a
-    /// majority.
-    fn disks_full(&self, leader_state: &LeaderState) -> bool {
-        let voters = self.raft_status().voters.clone();
-        let full = |node: &NodeId| has_low_disk(leader_state, *node);
-        self.disk_low() || voters.iter().filter(|node| full(node)).count() * 2 >= voters.len().max(1)
+    /// Whether this node and a majority of the voters have disk space for a command.
+    fn has_room(&self, leader_state: &LeaderState, command: &Command, bytes: usize) -> bool {
+        let status = self.raft_status();
+        let said: Vec<_> = status.voters.iter().filter_map(|voter| Some(leader_state.heard(*voter)?.said)).collect();
+        let is_half = |count: usize| count * 2 >= status.voters.len().max(1);
+        let is_low = self.disk_low() || is_half(said.iter().filter(|said| said.disk_low).count());
+        !is_half(said.iter().filter(|said| said.disk_full).count()) && self.disk.admits(is_low, command, bytes)
     }
 
     /// The index that a read must have applied; `None` if no majority confirms this node's leadership.
@@ -230,7 +231,13 @@ impl Node {
         let view = self.view();
         let nodes: BTreeSet<NodeId> = view.registry.members.keys().chain(standing.peers.keys()).copied().collect();
         let voter = |node: &NodeId| standing.voters.contains(node);
-        let members = nodes.iter().map(|node| observe(&leader_state, *node, voter(node), at)).collect();
+        let members = nodes
+            .iter()
+            .map(|node| Observed {
+                unreachable_address: self.peers.unreachable_address(*node).unwrap_or_default(),
+                ..observe(&leader_state, *node, voter(node), at)
+            })
+            .collect();
         Some(Observation {
             leader: self.id,
             term: standing.term,
@@ -254,7 +261,7 @@ impl Node {
         if to == self.id {
             return Ok(to);
         }
-        tracing::info!(to, "handing over leadership");
+        tracing::info!(to, name = self.name_of(to), "handing over leadership");
         self.engine.transfer(to).await.map_err(|_| TransferFailure::NotLeader)?;
         let mut standing = self.watch_raft_status();
         let led_by_another = standing.wait_for(|now| now.leader.is_some_and(|leader| leader != self.id));
@@ -270,15 +277,18 @@ impl Node {
         if to == self.id {
             return Ok(());
         }
+        let name = self.name_of(to);
         if !standing.voters.contains(&to) {
-            return Err(format!("node {to} has no vote"));
+            return Err(format!("{name} has no vote"));
         }
-        if !leader_state.with_table(|table, now_us| table.reachable(to, now_us)) {
-            return Err(format!("node {to} is not reachable"));
+        if !leader_state.with_table(|table, now_us| table.reachable(to, now_us))
+            || !self.engine.is_followed_by(to, self.timing.silence)
+        {
+            return Err(format!("{name} is not reachable"));
         }
         let behind = standing.last_index.saturating_sub(self.engine.matched(to));
         if behind > CAUGHT_UP_LAG_MAX {
-            return Err(format!("node {to} is {behind} log entries behind"));
+            return Err(format!("{name} is {behind} log entries behind"));
         }
         Ok(())
     }
@@ -331,6 +341,11 @@ impl Node {
         handed.inspect_err(|kept| tracing::warn!(?kept, "leadership could not be handed over")).is_ok()
     }
 
+    /// Whether a voter would keep the leadership, and not hand it over because of its disk or its clock.
+    pub(crate) fn would_stay(&self, leader_state: &LeaderState, node: NodeId) -> bool {
+        !has_low_disk(leader_state, node) && !self.is_off(leader_state, node)
+    }
+
     /// The best voter to take over leadership.
     pub(crate) fn heir(&self, leader_state: &LeaderState) -> Option<NodeId> {
         let standing = self.raft_status();
@@ -372,5 +387,6 @@ fn observe(leader_state: &Arc<LeaderState>, node: NodeId, voter: bool, at: At) -
         silent_ms: Some(silent_us / 1000),
         authority_ms,
         disk_low: heard.said.disk_low,
+        unreachable_address: String::new(),
     }
 }

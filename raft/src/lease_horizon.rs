@@ -255,6 +255,7 @@ mod tests {
     fn open(disk: &SimulatedDisk, profile: Profile) -> (Arc<LeaseHorizon>, Arc<SetClock>) {
         let folders = Folders { log: "/d/log".into(), checkpoint: "/d/c".into(), snapshots: "/d/s".into() };
         let environment = SimulatedEnvironment {
+            bug: None,
             files: Arc::new(disk.clone()),
             pause: Arc::new(|| Duration::ZERO),
             free_bytes: Arc::default(),

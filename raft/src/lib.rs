@@ -22,6 +22,7 @@
 //! remembers.
 //!
 //! **Membership** is decided by commands in the replicated state. `membership` makes Raft's own membership follow.
+//! `contact` finds members that have moved, and keeps leadership on a voter that the others can dial.
 //!
 //! **Time** is always passed in. The caller supplies the clocks ([`Clock`]). The cluster's shared time is part of the
 //! leader's state, which ends with its leadership.
@@ -36,6 +37,7 @@ mod backup;
 mod batch;
 mod bugs;
 pub mod codec;
+mod contact;
 mod digest;
 mod disk;
 mod electorate;
@@ -56,6 +58,7 @@ mod node;
 mod offline;
 mod peers;
 mod publish;
+mod roll_call;
 mod session;
 mod start;
 mod state_store;
@@ -67,8 +70,9 @@ mod types;
 pub use ::session::date::{ClusterDate, DateStep};
 pub use adapt::{STOPPED_LOG_TARGETS, server::RaftService, vote_guard::SURVEY_HEADER};
 pub use codec::first_layout::FirstLayoutInitialize;
+pub use contact::server::ContactService;
 pub use digest::Digest;
-pub use environment::{DiskPause, Environment, SimulatedEnvironment};
+pub use environment::{DiskPause, Environment, SimulatedBug, SimulatedEnvironment};
 pub use handle::{
     AuditPage, Backup, CommittedWrite, Fence, Handle, ProposeError, ReadError, Services, TransferError, Usage,
 };
@@ -79,9 +83,10 @@ pub use majority::NoMajority;
 pub use migration::Migration;
 pub use node::remedy::rejoin_remedy;
 pub use offline::Recovered;
+pub use roll_call::RollCall;
 pub use session::{date::DateAcceptance, server::LeaderService};
 pub use start::{
-    Dial, DialError, Endorsed, Folders, PeerIdentity, Publish, ShownCertificate, Start, StartError, start,
+    Dial, DialError, Endorsed, Folders, Identify, PeerIdentity, Publish, ShownCertificate, Start, StartError, start,
 };
 pub use status::{FenceState, LocalStatus, Observation, Observed, RaftRole, SessionStatus};
 pub use timing::{Maintenance, Profile, Timing};

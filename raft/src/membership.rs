@@ -2,15 +2,19 @@
 //! proposes the registry changes that follow. [`plan`], a pure function, decides the next step. The loop only executes
 //! it and plans again.
 //!
-//! No step gives up the quorum: a majority of the resulting voters must be reachable. A removal that would break this
-//! rule waits, with a logged warning, until more nodes are up or the operator decides otherwise.
+//! No step gives up the quorum: a majority of the resulting voters must have reported since the step was first planned.
+//! A removal that would break this rule waits, with a logged warning, until more nodes are up or the operator decides
+//! otherwise. A promotion waits if the cluster would be worse off should the new voter fail.
 
 mod takeover;
 
-use crate::{adapt::engine::ChangeError, lead::CAUGHT_UP_LAG_MAX, node::Node, session::leader_state::LeaderState};
+use crate::{
+    adapt::engine::ChangeError, environment::SimulatedBug, lead::CAUGHT_UP_LAG_MAX, node::Node,
+    session::leader_state::LeaderState,
+};
 use machine::{
     Actor, Command, Outcome, Registry,
-    member::{MemberSpec, MemberStanding, NodeId},
+    member::{Member, MemberSpec, MemberStanding, NodeId},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,6 +23,8 @@ use std::{
 };
 use takeover::Steadiness;
 
+/// How long a node must run after a restart, and a spare be reachable, before a majority may rely on it.
+pub(crate) const STEADY: Duration = Duration::from_secs(30);
 /// Planning interval. The loop polls instead of reacting to entries: most entries do not concern membership, and
 /// members go silent or catch up without any entry.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -61,6 +67,8 @@ struct ClusterView {
     reachable: BTreeSet<NodeId>,
     /// Members whose disk is low. Writes are rejected once half of the voters are among them.
     low_disks: BTreeSet<NodeId>,
+    /// Members that have just restarted, and may be in a crash loop.
+    restarted: BTreeSet<NodeId>,
     /// Members that have been reachable, with free disk space, for long enough to be a spare.
     steady: BTreeSet<NodeId>,
     /// Members with a current endorsement, which lagging followers would accept as leader.
@@ -70,6 +78,7 @@ struct ClusterView {
     over: BTreeSet<NodeId>,
     /// Members whose self-reported spec differs from the registry.
     respecified: Vec<(NodeId, MemberSpec)>,
+    bug: Option<SimulatedBug>,
 }
 
 impl ClusterView {
@@ -84,6 +93,15 @@ impl ClusterView {
     fn is_able(&self, id: NodeId) -> bool {
         let has_caught_up = self.behind.get(&id).is_some_and(|lack| *lack <= CAUGHT_UP_LAG_MAX);
         self.reachable.contains(&id) && has_caught_up && !self.low_disks.contains(&id)
+    }
+
+    /// Whether these voters keep a majority if those that are new or have just restarted fail.
+    fn is_dependable(&self, voters: &BTreeSet<NodeId>) -> bool {
+        voters.iter().filter(|id| self.is_proven(**id)).count() * 2 > voters.len()
+    }
+
+    fn is_proven(&self, id: NodeId) -> bool {
+        self.voters.contains(&id) && self.reachable.contains(&id) && !self.restarted.contains(&id)
     }
 
     /// For a removed leader, the voter that was removed or demoted last, if that was later. A node that has applied
@@ -127,6 +145,24 @@ enum Step {
     Hold(&'static str),
 }
 
+impl Step {
+    fn describe(&self, node: &Node) -> String {
+        let names = |ids: &BTreeSet<NodeId>| ids.iter().map(|id| node.name_of(*id)).collect::<Vec<_>>().join(", ");
+        match self {
+            Self::Settle => "finish the change of voters".to_owned(),
+            Self::Follow(id) => format!("send the log to {}", node.name_of(*id)),
+            Self::Vote(voters) => format!("set the voters to {}", names(voters)),
+            Self::MoveVote { from, to } => format!("move the vote of {} to {}", node.name_of(*from), node.name_of(*to)),
+            Self::LetGo(ids) => format!("stop sending the log to {}", names(ids)),
+            Self::HandOver(id) => format!("hand leadership to {}", node.name_of(*id)),
+            Self::Propose(_, Command::ForgetMember { id }) => format!("forget {}", node.name_of(*id)),
+            Self::Propose(_, Command::SetStanding { id, .. }) => format!("remove the silent {}", node.name_of(*id)),
+            Self::Propose(id, _) => format!("record the addresses and release of {}", node.name_of(*id)),
+            Self::Hold(why) => (*why).to_owned(),
+        }
+    }
+}
+
 /// Reconciles Raft's membership with the registry until Raft stops.
 pub(crate) async fn follow(node: Arc<Node>) {
     let mut leader_states = node.watch_leader_state();
@@ -135,7 +171,17 @@ pub(crate) async fn follow(node: Arc<Node>) {
         let leader_state: Option<Arc<LeaderState>> = leader_states.borrow_and_update().clone();
         let (leads, mut pause) = (leader_state.is_some(), CHECK_INTERVAL);
         if let Some(leader_state) = leader_state {
-            let cluster = cluster(&node, &leader_state, &mut steadiness);
+            let mut cluster = look(&node, &leader_state, &mut steadiness);
+            if matches!(plan(&cluster), Some(Step::Vote(_) | Step::MoveVote { .. }))
+                && node.bug != Some(SimulatedBug::SkipsRollCall)
+            {
+                let present = node.roll_call().await.map(|call| call.present).unwrap_or_default();
+                if leader_states.has_changed().is_ok_and(|has_changed| has_changed) {
+                    continue;
+                }
+                cluster = look(&node, &leader_state, &mut steadiness);
+                cluster.reachable.retain(|id| present.contains(id));
+            }
             match plan(&cluster) {
                 Some(Step::Hold(why)) => {
                     if node.hold(why) != why {
@@ -144,7 +190,7 @@ pub(crate) async fn follow(node: Arc<Node>) {
                 }
                 Some(step) => {
                     node.hold("");
-                    tracing::info!(?step, "changing the membership");
+                    tracing::info!(step = step.describe(&node), "changing the membership");
                     match take(&node, &leader_state, &cluster, step).await {
                         Ok(()) => pause = SETTLE,
                         Err(error) => {
@@ -163,7 +209,7 @@ pub(crate) async fn follow(node: Arc<Node>) {
     }
 }
 
-fn cluster(node: &Node, leader_state: &LeaderState, steadiness: &mut Steadiness) -> ClusterView {
+fn look(node: &Node, leader_state: &LeaderState, steadiness: &mut Steadiness) -> ClusterView {
     let standing = node.raft_status();
     let registry = &node.view().registry;
     let members: BTreeSet<NodeId> = registry.members.keys().chain(standing.peers.keys()).copied().collect();
@@ -176,6 +222,8 @@ fn cluster(node: &Node, leader_state: &LeaderState, steadiness: &mut Steadiness)
     let is_low = |id: &NodeId| leader_state.heard(*id).is_some_and(|heard| heard.said.disk_low);
     let low_disks: BTreeSet<NodeId> = members.iter().copied().filter(is_low).collect();
     let steady = steadiness.observe(reachable.difference(&low_disks).copied(), tokio::time::Instant::now());
+    let has_restarted =
+        |id: &NodeId| *id != node.id && leader_state.heard(*id).is_some_and(|heard| heard.said.has_just_restarted);
     let is_endorsed = |id: &NodeId| {
         let heard = leader_state.heard(*id);
         let since = registry.members.get(id).map_or(u64::MAX, |member| member.revision);
@@ -203,15 +251,27 @@ fn cluster(node: &Node, leader_state: &LeaderState, steadiness: &mut Steadiness)
         reachable,
         low_disks,
         steady,
+        restarted: members.iter().copied().filter(has_restarted).collect(),
+        bug: node.bug,
         endorsed: members.iter().copied().filter(is_endorsed).collect(),
         silent_ms,
         over: members.iter().copied().filter(|id| leader_state.is_over(*id)).collect(),
         respecified: members
             .iter()
-            .filter_map(|id| Some((*id, leader_state.spec(*id)?)))
+            .filter_map(|id| Some((*id, checked_spec(node, leader_state, registry.members.get(id)?)?)))
             .filter(|(id, spec)| differs(registry, *id, spec))
             .collect(),
     }
+}
+
+/// What a member reports of itself, with a new address only once it has been dialed there.
+fn checked_spec(node: &Node, leader_state: &LeaderState, member: &Member) -> Option<MemberSpec> {
+    let spec = leader_state.spec(member.id)?;
+    Some(if node.peers.is_found(member.id, &spec.address) {
+        spec
+    } else {
+        MemberSpec { address: member.address.clone(), ..spec }
+    })
 }
 
 fn differs(registry: &Registry, id: NodeId, spec: &MemberSpec) -> bool {
@@ -268,9 +328,7 @@ fn voters(cluster: &ClusterView) -> Option<Step> {
     let leaves = |id: &NodeId| cluster.wanted.get(id).is_none_or(|is| *is == MemberStanding::Leaving);
 
     let keep: Vec<NodeId> = cluster.voters.iter().copied().filter(|id| cluster.is_eligible(*id)).collect();
-    let fresh = cluster.fresh();
-    let voters = spread(cluster, &fresh, choose(cluster, &fresh, choose(cluster, &keep, BTreeSet::new())));
-
+    let voters = promote(cluster, choose(cluster, &keep, BTreeSet::new(), cluster.voters_wanted));
     if voters == cluster.voters {
         let let_go: BTreeSet<_> =
             cluster.known.iter().copied().filter(|id| leaves(id) && !cluster.voters.contains(id)).collect();
@@ -293,13 +351,40 @@ fn voters(cluster: &ClusterView) -> Option<Step> {
     Some(change(cluster, voters.into_iter().chain([cluster.me]).collect()))
 }
 
+/// Adds new voters to those that stay.
+fn promote(cluster: &ClusterView, staying: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let (fresh, wanted) = (cluster.fresh(), cluster.voters_wanted);
+    if cluster.bug == Some(SimulatedBug::PromotesAtOnce) {
+        return choose(cluster, &fresh, staying, wanted);
+    }
+    let steady: Vec<NodeId> = fresh.iter().copied().filter(|id| !cluster.restarted.contains(id)).collect();
+    let mut voters = choose(cluster, &steady, staying.clone(), wanted);
+    // One voter cannot become two without relying on the second. But no new voter may make up for one that is down.
+    if !cluster.is_dependable(&voters) && !staying.iter().all(|id| cluster.is_proven(*id)) {
+        voters = choose(cluster, &steady, staying, wanted.min(cluster.voters.len() | 1));
+    }
+    // One more than an even number does not raise the quorum, so any node may have that vote.
+    if voters.intersection(&cluster.reachable).count() * 2 > voters.len() {
+        let odd = wanted.min(voters.len() | 1);
+        voters = choose(cluster, &fresh, voters, odd);
+    }
+    spread(cluster, &steady, voters)
+}
+
 /// Adds candidates until there are enough voters. Prefers the leader, then reachable nodes with disk space, then nodes whose zone has
 /// the fewest voters.
-fn choose(cluster: &ClusterView, candidates: &[NodeId], mut chosen: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    while chosen.len() < cluster.voters_wanted {
+fn choose(
+    cluster: &ClusterView,
+    candidates: &[NodeId],
+    mut chosen: BTreeSet<NodeId>,
+    count: usize,
+) -> BTreeSet<NodeId> {
+    while chosen.len() < count {
         let left = candidates.iter().copied().filter(|id| !chosen.contains(id));
         let is_unfit = |id: &NodeId| !cluster.reachable.contains(id) || cluster.low_disks.contains(id);
-        let rank = |id: &NodeId| (*id != cluster.me, is_unfit(id), in_zone_of(cluster, &chosen, *id), *id);
+        let rank = |id: &NodeId| {
+            (*id != cluster.me, is_unfit(id), in_zone_of(cluster, &chosen, *id), cluster.restarted.contains(id), *id)
+        };
         let Some(next) = left.min_by_key(rank) else { break };
         chosen.insert(next);
     }
@@ -376,7 +461,12 @@ async fn take(node: &Node, leader_state: &LeaderState, cluster: &ClusterView, st
         Step::MoveVote { from, to } => {
             // The record comes first: without it, the learner expiry could remove the former voter.
             propose(node, leader_state, cluster, cluster.me, Command::MoveVote { from, to }).await?;
-            tracing::warn!(from, to, "a spare takes the vote of a silent voter: repair or remove that node");
+            tracing::warn!(
+                from,
+                to,
+                name = node.name_of(from),
+                "a spare takes the vote of a silent voter: repair or remove that node"
+            );
             node.engine.set_voters(takeover::voters_after(cluster, from, to)).await
         }
         Step::Propose(actor, command) => propose(node, leader_state, cluster, actor, command).await,

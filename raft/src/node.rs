@@ -17,9 +17,11 @@ use crate::{
     },
     applied::AppliedState,
     batch::{self, Batcher},
+    contact::{handover, server::ContactService},
     digest::{Digest, Marks},
     disk::Disk,
     electorate::Electorate,
+    environment::SimulatedBug,
     handle::{AuditPage, Fence, ProposeError, Services},
     lead::LeaseGrant,
     lease_horizon::LeaseHorizon,
@@ -74,6 +76,9 @@ pub(crate) struct Node {
     pub(crate) id: NodeId,
     /// Identifies this process among the node's restarts.
     pub(crate) incarnation: Incarnation,
+    /// When this process started, unless it is the first with this data.
+    restarted_at: Option<Instant>,
+    pub(crate) bug: Option<SimulatedBug>,
     pub(crate) timing: Timing,
     pub(crate) maintenance: Maintenance,
     pub(crate) clock: Arc<dyn Clock>,
@@ -147,6 +152,7 @@ impl Node {
         let opened = environment.blocking().run(move || open(&opened, &on, expect_data)).await;
         let opened = opened.map_err(|error| StartError::Disk(error.to_string()))??;
         let Opened { log, stepping, state_store, applied } = opened;
+        let was_used = log.has_vote();
         let (of, on, own, by) = (folders.clone(), environment.clone(), timing.clone(), Arc::clone(&clock));
         let horizon = environment.blocking().run(move || LeaseHorizon::open(&of, &on, &own, by)).await;
         let horizon = Arc::new(horizon.and_then(|opened| opened).map_err(|error| StartError::Disk(error.to_string()))?);
@@ -191,6 +197,8 @@ impl Node {
         let node = Arc::new(Self {
             id: node,
             incarnation,
+            restarted_at: was_used.then(Instant::now),
+            bug: environment.bug(),
             timing,
             maintenance,
             clock,
@@ -269,6 +277,7 @@ impl Node {
         tasks.spawn(report::report(Arc::clone(self)));
         tasks.spawn(refresher::ask(Arc::clone(self)));
         tasks.spawn(membership::follow(Arc::clone(self)));
+        tasks.spawn(handover::follow(Arc::clone(self)));
         tasks.spawn(tenancies::follow(Arc::clone(self)));
         tasks.spawn(date::follow(Arc::clone(self)));
         tasks.spawn(maintenance::keep(Arc::clone(self)));
@@ -417,6 +426,15 @@ impl Node {
         }
     }
 
+    /// See [`crate::Handle::name_of`].
+    pub(crate) fn name_of(&self, node: NodeId) -> String {
+        self.view().registry.members.get(&node).map_or_else(|| format!("node {node}"), |member| member.name.to_string())
+    }
+
+    pub(crate) fn has_just_restarted(&self) -> bool {
+        self.restarted_at.is_some_and(|at| at.elapsed() < membership::STEADY)
+    }
+
     /// See [`crate::Handle::is_of_pool`].
     pub(crate) fn is_of_pool(&self) -> bool {
         self.view().registry.members.get(&self.id).is_some_and(|member| member.pool.is_some())
@@ -532,7 +550,11 @@ impl Node {
             (Arc::clone(&self.horizon), Arc::clone(&self.vote_guard), Arc::clone(&self.lost_entries));
         let raft =
             RaftService::new(self.engine.raft(), state_store, disk, electorate, horizon, vote_guard, lost_entries);
-        Services { raft: raft.server(), leader: LeaderService::new(self).server() }
+        Services {
+            raft: raft.server(),
+            leader: LeaderService::new(self).server(),
+            contact: ContactService::server(self),
+        }
     }
 
     pub(crate) fn audit(&self, from: u64, limit: usize) -> AuditPage {

@@ -8,7 +8,7 @@ use futures::{
 };
 use machine::member::NodeId;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -23,6 +23,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
 /// Maximum backoff, so a peer that comes back is found within this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// An address counts as unreachable for this many dial timeouts after a failed check. Its node greets again sooner.
+const VERDICT_DIALS: u32 = 5;
 
 /// The channels to all peers.
 pub(crate) struct Peers {
@@ -37,6 +39,8 @@ pub(crate) struct Peers {
 struct PeersState {
     addresses: PeerAddresses,
     lines: BTreeMap<NodeId, PeerChannel>,
+    /// The advertised addresses at which running nodes could not be dialed, and when that was last tried.
+    unreachable: BTreeMap<NodeId, (String, Instant)>,
 }
 
 /// Peer addresses, by source.
@@ -51,7 +55,11 @@ struct PeerAddresses {
 
 impl PeerAddresses {
     fn of(&self, node: NodeId) -> Option<&String> {
-        [&self.found, &self.registry, &self.membership, &self.told].into_iter().find_map(|map| map.get(&node))
+        self.sources().find_map(|map| map.get(&node))
+    }
+
+    fn sources(&self) -> impl Iterator<Item = &BTreeMap<NodeId, String>> {
+        [&self.found, &self.registry, &self.membership, &self.told].into_iter()
     }
 }
 
@@ -85,7 +93,7 @@ impl Link {
 impl Peers {
     pub(crate) fn new(dial: Dial, patience: Duration, told: Vec<(NodeId, String)>) -> Self {
         let addresses = PeerAddresses { told: told.into_iter().collect(), ..PeerAddresses::default() };
-        let inner = Mutex::new(PeersState { addresses, lines: BTreeMap::new() });
+        let inner = Mutex::new(PeersState { addresses, ..PeersState::default() });
         Self { dial, patience, inner, is_removal_logged: AtomicBool::new(false) }
     }
 
@@ -110,14 +118,64 @@ impl Peers {
     }
 
     /// Records that a peer has been authenticated at this address. It is used until the peer's registry address
-    /// changes. Returns whether this differs from the address known so far.
-    pub(crate) fn found(&self, node: NodeId, address: &str) -> bool {
-        let addresses = &mut self.lock().addresses;
-        if addresses.of(node).is_some_and(|known| known == address) {
-            return false;
+    /// changes.
+    pub(crate) fn found(&self, node: NodeId, address: &str) {
+        self.lock().addresses.found.insert(node, address.to_owned());
+    }
+
+    /// Whether a node was last authenticated at this address.
+    pub(crate) fn is_found(&self, node: NodeId, address: &str) -> bool {
+        self.lock().addresses.found.get(&node).is_some_and(|found| found == address)
+    }
+
+    /// Records whether a running node could be dialed at the address that it advertises.
+    pub(crate) fn judge(&self, node: NodeId, advertised: &str, is_there: bool) {
+        let mut inner = self.lock();
+        inner.unreachable.retain(|other, (_, at)| *other != node && at.elapsed() < self.patience * VERDICT_DIALS);
+        if is_there {
+            inner.addresses.found.insert(node, advertised.to_owned());
+        } else {
+            inner.unreachable.insert(node, (advertised.to_owned(), Instant::now()));
         }
-        addresses.found.insert(node, address.to_owned());
-        true
+    }
+
+    /// The address that a running node advertises, if it could not be dialed there just now.
+    pub(crate) fn unreachable_address(&self, node: NodeId) -> Option<String> {
+        let (address, at) = self.lock().unreachable.get(&node).cloned()?;
+        (at.elapsed() < self.patience * VERDICT_DIALS).then_some(address)
+    }
+
+    /// The address at which a peer is dialed.
+    pub(crate) fn address(&self, node: NodeId) -> Option<String> {
+        self.lock().addresses.of(node).cloned()
+    }
+
+    /// The current and earlier addresses of these nodes.
+    pub(crate) fn addresses_of(&self, nodes: &BTreeSet<NodeId>) -> Vec<String> {
+        let inner = self.lock();
+        let all = inner.addresses.sources().flatten().filter(|(node, _)| nodes.contains(node));
+        all.map(|(_, address)| address).collect::<BTreeSet<_>>().into_iter().cloned().collect()
+    }
+
+    /// The nodes with an address.
+    pub(crate) fn known(&self) -> Vec<NodeId> {
+        self.lock().addresses.sources().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>().into_iter().copied().collect()
+    }
+
+    /// Opens a connection that is not shared, regardless of the backoff.
+    pub(crate) fn dial_once(&self, node: NodeId, address: &str) -> BoxFuture<'static, Result<Channel, DialError>> {
+        (self.dial)(node, address.to_owned())
+    }
+
+    /// Dials a peer at this address, regardless of the backoff. If it is there, later calls use the new channel.
+    pub(crate) async fn verify(&self, node: NodeId, address: &str) -> Option<Channel> {
+        let channel = self.dial_once(node, address).await.ok()?;
+        let mut inner = self.lock();
+        inner.addresses.found.insert(node, address.to_owned());
+        let number = inner.lines.get(&node).map_or(0, |line| line.number.wrapping_add(1));
+        let dialing = Some(std::future::ready(Ok(channel.clone())).boxed().shared());
+        inner.lines.insert(node, PeerChannel { number, dialing, ..PeerChannel::to(address) });
+        Some(channel)
     }
 
     /// Updates the addresses from Raft's membership.
@@ -277,11 +335,11 @@ mod tests {
         assert!(peers.link(7).await.is_err(), "no address of node 7 is known");
 
         // The address at which a peer was found is used until its address in the registry changes.
-        assert!(peers.found(2, "found"));
-        assert!(!peers.found(2, "found"));
+        peers.found(2, "found");
+        assert!(peers.is_found(2, "found"));
         assert!(peers.link(2).await.is_err());
         peers.set_registry(BTreeMap::from([(2, "moved".to_owned()), (3, "three".to_owned())]));
-        assert!(!peers.found(2, "found"), "the registry has not changed for it");
+        assert!(peers.is_found(2, "found"));
         peers.set_registry(BTreeMap::from([(2, "written".to_owned())]));
         assert!(peers.link(2).await.is_err());
         assert_eq!(addresses.lock().unwrap()[3..], ["found", "written"]);

@@ -18,6 +18,9 @@ use tonic::transport::Channel;
 /// Dials the node with this id at this address (`host:port`), and verifies that the peer is that node.
 pub type Dial = Arc<dyn Fn(NodeId, String) -> BoxFuture<'static, Result<Channel, DialError>> + Send + Sync>;
 
+/// Finds out which member responds at this address.
+pub type Identify = Arc<dyn Fn(String) -> BoxFuture<'static, Result<NodeId, DialError>> + Send + Sync>;
+
 /// Publishes a new View. When the future resolves, every worker of this node enforces it. Called in order; a View may
 /// be skipped if a newer one exists.
 pub type Publish = Arc<dyn Fn(Arc<View>) -> BoxFuture<'static, ()> + Send + Sync>;

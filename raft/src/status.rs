@@ -109,6 +109,8 @@ pub struct Observed {
     pub authority_ms: Option<u64>,
     /// Whether its disk was low at its last report.
     pub disk_low: bool,
+    /// The address that it advertises, if it runs and cannot be dialed there; otherwise empty.
+    pub unreachable_address: String,
 }
 
 /// Whether a node enforces a write.

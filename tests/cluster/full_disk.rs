@@ -108,6 +108,34 @@ fn a_leader_with_a_low_disk_hands_over_so_that_a_key_can_be_revoked() {
     assert_ne!(cluster.leader(), 1);
 }
 
+#[test]
+fn access_can_be_withdrawn_while_most_disks_are_low() {
+    let upstream = Upstream::echo();
+    let mut cluster = Cluster::start(3);
+    cluster.apply_example(&upstream.url());
+    let ctl = cluster.ctl();
+    let keys = [(); 3].map(|()| ctl.json(["keys", "create", "--consumer", "acme"]));
+    // Two low disks leave a leader with room, and three do not.
+    for (low, key) in [(2..=3, &keys[0]), (1..=1, &keys[1])] {
+        for place in low {
+            super::health::restart(&mut cluster, place, &[("QUORATE_DISK_FREE_MIN", "1000000GiB")]);
+            cluster.node_mut(place).wait_ready();
+        }
+        eventually("a write is rejected with the names of the nodes", || {
+            let ran = ctl.run_json(["keys", "create", "--consumer", "acme"]);
+            if ran.stderr.contains("disk_full") && ran.stderr.contains("n2, n3") { Ok(()) } else { Err(ran) }
+        });
+        ctl.json(["keys", "revoke", text(key, "id")]);
+        for node in &cluster.nodes {
+            assert_eq!(node.client().send(get("/guarded/x").key(text(key, "key"))).status, 401);
+        }
+    }
+    ctl.json(["consumers", "disable", "acme"]);
+    assert_eq!(cluster.node(2).client().send(get("/guarded/x").key(text(&keys[2], "key"))).status, 401);
+    assert_eq!(ctl.run_json(["consumers", "enable", "acme"]).refused(1)["type"], "disk_full");
+    ctl.json(["members", "demote", "n3"]);
+}
+
 /// A follower with a full disk stops appending log entries but keeps running. The other nodes make progress, and the
 /// follower catches up once space is freed.
 #[test]
@@ -150,7 +178,7 @@ fn a_follower_with_a_full_disk_keeps_running_and_catches_up_later() {
 
 /// Restarts the node with its data on a 240 MiB tmpfs in a private mount namespace, which ends with the process.
 /// Returns the path through which the test can write a filler file on that tmpfs.
-fn on_a_small_disk(node: &mut Node) -> PathBuf {
+pub(super) fn on_a_small_disk(node: &mut Node) -> PathBuf {
     if node.process.is_some() {
         node.stop();
     }
@@ -167,14 +195,14 @@ fn on_a_small_disk(node: &mut Node) -> PathBuf {
     seen.join(data.strip_prefix("/").unwrap()).join("filler")
 }
 
-fn can_mount() -> bool {
+pub(super) fn can_mount() -> bool {
     let mut command = Command::new("unshare");
     command.args(["--mount", "true"]).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
 }
 
 /// Appends to `file` until the file system has at most `leave` bytes free.
-fn fill(file: &Path, leave: u64) {
+pub(super) fn fill(file: &Path, leave: u64) {
     let mut file =
         fs::File::options().create(true).append(true).open(file).expect("the node's file system is accessible");
     let piece = vec![0_u8; 64 * 1024];

@@ -7,12 +7,11 @@ use tests::{
     client::get,
     ctl::Ctl,
     eventually,
-    free_port::free_port,
     json::{Value, find, list, number, text},
 };
 
 /// Also checks the exit code.
-fn health(ctl: &Ctl) -> Value {
+pub(super) fn health(ctl: &Ctl) -> Value {
     let ran = ctl.run_json(["cluster", "health"]);
     let health: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran}"));
     assert_eq!(ran.code, i32::from(health["state"] != "ok"), "{ran}");
@@ -20,7 +19,7 @@ fn health(ctl: &Ctl) -> Value {
 }
 
 /// Waits for this state and exactly these problems, each as `code node`.
-fn becomes(ctl: &Ctl, state: &str, problems: &[&str]) -> Value {
+pub(super) fn becomes(ctl: &Ctl, state: &str, problems: &[&str]) -> Value {
     eventually(&format!("the cluster is {state} with {problems:?}"), || {
         let health = health(ctl);
         let found = list(&health, "problems").iter().map(|one| format!("{} {}", text(one, "code"), text(one, "node")));
@@ -37,7 +36,7 @@ fn exports(cluster: &Cluster, line: &str) {
     });
 }
 
-fn restart(cluster: &mut Cluster, place: usize, environment: &[(&'static str, &str)]) {
+pub(super) fn restart(cluster: &mut Cluster, place: usize, environment: &[(&'static str, &str)]) {
     let node = cluster.node_mut(place);
     if node.process.is_some() {
         node.kill();
@@ -73,7 +72,7 @@ fn faults_of_nodes_are_named_until_they_heal() {
 }
 
 #[test]
-fn a_cluster_that_cannot_revoke_or_sign_is_failing() {
+fn a_cluster_that_cannot_write_or_sign_is_failing() {
     let mut cluster = Cluster::start(1);
     let ctl = cluster.ctl();
     assert_eq!(health(&ctl), serde_json::json!({ "state": "ok", "problems": [] }));
@@ -92,29 +91,30 @@ fn a_cluster_that_cannot_revoke_or_sign_is_failing() {
 }
 
 #[test]
-fn failing_backups_and_unserved_certificates_are_reported_until_they_are_repaired() {
-    let folder = tempfile::tempdir().unwrap();
-    let (backups, key_file) = (folder.path().join("backups"), folder.path().join("key.pem"));
-    let cluster = Cluster::start_with(
-        1,
-        &[
-            ("QUORATE_BACKUP_FOLDER", backups.to_str().unwrap()),
-            ("QUORATE_GATEWAY_SECRET_FILES", folder.path().to_str().unwrap()),
-            ("QUORATE_GATEWAY_TLS_BIND", &format!("127.0.0.1:{}", free_port())),
-        ],
-    );
-    let ctl = cluster.ctl();
-    let [right, wrong] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap());
-    fs::write(&key_file, wrong.signing_key.serialize_pem()).unwrap();
-    let site = serde_json::json!({ "chain": right.cert.pem(), "key": format!("file:{}", key_file.display()) });
-    ctl.apply(&serde_json::json!({ "certificates": { "site": site } }).to_string());
-    becomes(&ctl, "degraded", &["certificate_not_served n1", "backup_failing n1"]);
-    let listed = ctl.run(["certificates", "list"]);
-    assert!(listed.stdout.contains("not served by n1"), "{listed}");
+fn a_context_that_is_no_longer_valid_says_nothing_about_the_cluster() {
+    let cluster = Cluster::start(1);
+    let file = cluster.node(1).directory.join("viewer.toml");
+    cluster.ctl().json(["operators", "create", "monitor", "--role", "viewer", "--out", file.to_str().unwrap()]);
+    cluster.ctl().json(["operators", "revoke", "monitor"]);
+    let ran = Ctl::new(file).run_json(["cluster", "health"]);
+    let health: Value = serde_json::from_str(&ran.stdout).unwrap();
+    assert_eq!((ran.code, text(&health, "state"), text(&health["problems"][0], "code")), (4, "unknown", "no_response"));
+}
 
-    fs::create_dir(&backups).unwrap();
-    fs::write(&key_file, right.signing_key.serialize_pem()).unwrap();
-    becomes(&ctl, "ok", &[]);
+#[test]
+fn without_a_leader_the_status_names_the_voters_and_gives_one_remedy() {
+    let mut cluster = Cluster::start(4);
+    (1..=2).for_each(|place| cluster.node_mut(place).kill());
+    let shown = eventually("the survivor has no leader", || {
+        let ran = cluster.ctl_at(3).run(["cluster", "status"]);
+        if ran.stdout.contains("no_leader") { Ok(ran.stdout) } else { Err(ran) }
+    });
+    let rows: Vec<Vec<&str>> = shown.lines().map(|line| line.split_whitespace().take(5).collect()).collect();
+    assert!(
+        rows.contains(&vec!["4", "n4", "spare", "yes", "-"]) && rows.contains(&vec!["1", "n1", "voter", "no", "-"]),
+        "{shown}"
+    );
+    assert_eq!(shown.matches("remedy:").count(), 1, "{shown}");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn a_busy_path_that_loses_its_route_is_warned_of_and_reported() {
     call("/idle/x", 404);
     let revision = number(&applied, "revision");
     call("/v1/orders", 404);
-    let lost = becomes(&ctl, "failing", &["route_lost"]);
+    let lost = becomes(&ctl, "failing", &["route_lost", "too_few_voters"]);
     let message = text(find(list(&lost, "problems"), "code", "route_lost").unwrap(), "message");
     assert!(message.starts_with(&format!("revision {revision} took GET /v1/{{*rest}} from the route api")), "{lost}");
     exports(&cluster, &format!("quorate_route_lost_revision {revision}"));

@@ -22,13 +22,13 @@ const SECRET: &str = "a_secret_of_more_than_thirty_two_bytes";
 const AHEAD_MS: u64 = 5 * 365 * 24 * 60 * 60 * 1000;
 
 /// Sets the clock offset in the node's fault injection file.
-fn tell(node: &Node, utc_offset_ms: u64) {
+pub(super) fn tell(node: &Node, utc_offset_ms: u64) {
     let file = node.directory.join("faults.toml");
     fs::write(file.with_extension("new"), format!("utc_offset_ms = {utc_offset_ms}\n")).unwrap();
     fs::rename(file.with_extension("new"), file).unwrap();
 }
 
-fn run(node: &mut Node) {
+pub(super) fn run(node: &mut Node) {
     let file = node.directory.join("faults.toml");
     node.run_with(|command| {
         command.arg("--unsafe-test-faults").arg(file);
@@ -69,12 +69,12 @@ fn a_node_with_a_wrong_date_reconnects_once_the_date_is_corrected() {
     assert!(text(&made, "token").starts_with("qj_"));
 }
 
-fn tell_all(cluster: &Cluster, utc_offset_ms: u64) {
+pub(super) fn tell_all(cluster: &Cluster, utc_offset_ms: u64) {
     cluster.nodes.iter().for_each(|node| tell(node, utc_offset_ms));
 }
 
 /// Kills all nodes, and starts them with this clock offset.
-fn restart_all(cluster: &mut Cluster, utc_offset_ms: u64) {
+pub(super) fn restart_all(cluster: &mut Cluster, utc_offset_ms: u64) {
     cluster.nodes.iter_mut().for_each(Node::kill);
     tell_all(cluster, utc_offset_ms);
     cluster.nodes.iter_mut().for_each(run);
@@ -251,7 +251,7 @@ fn a_voter_that_was_paused_beyond_its_certificate_reconnects() {
 }
 
 #[test]
-fn an_acceptance_that_a_low_disk_rejects_leaves_the_date() {
+fn a_step_can_be_accepted_on_a_low_disk() {
     let mut cluster = Cluster::first("");
     cluster.node_mut(1).environment.push(("QUORATE_DISK_FREE_MIN", "1000000GiB".to_owned()));
     restart_all(&mut cluster, 0);
@@ -260,6 +260,7 @@ fn an_acceptance_that_a_low_disk_rejects_leaves_the_date() {
         let health = cluster.ctl().run_json(["cluster", "health"]);
         if health.stdout.contains("date_pending") { Ok(()) } else { Err(health) }
     });
-    assert_eq!(cluster.ctl().run_json(["cluster", "accept-date", "--yes"]).refused(1)["type"], "disk_full");
-    assert_eq!(days_ahead(&cluster), 0);
+    cluster.ctl().json(["cluster", "accept-date", "--yes"]);
+    assert_eq!(days_ahead(&cluster), 2);
+    assert!(cluster.ctl().run(["audit"]).stdout.contains("date-accepted"));
 }

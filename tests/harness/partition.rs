@@ -19,7 +19,10 @@ pub struct Links {
 #[derive(Clone, Debug)]
 struct CutNode {
     cluster: String,
-    process: u32,
+    /// Its process, if its own connections are cut too.
+    process: Option<u32>,
+    /// Whether only new connections are cut.
+    spares_open: bool,
 }
 
 impl Links {
@@ -41,7 +44,16 @@ impl Links {
     /// Cuts a running node off from the others. Its connections stay open and silent.
     pub fn cut(&self, node: &Node) {
         let process = node.process.as_ref().expect("it runs").pid();
-        self.cut.send_replace(Some(CutNode { cluster: node.cluster.clone(), process }));
+        self.cut.send_replace(Some(CutNode {
+            cluster: node.cluster.clone(),
+            process: Some(process),
+            spares_open: false,
+        }));
+    }
+
+    /// Closes a node's port, as a firewall does. The node still connects to the others.
+    pub fn close(&self, node: &Node, spares_open: bool) {
+        self.cut.send_replace(Some(CutNode { cluster: node.cluster.clone(), process: None, spares_open }));
     }
 
     /// Ends the partition, and closes the connections that it has silenced.
@@ -57,10 +69,13 @@ async fn carry(mut near: TcpStream, target: String, mut cut: watch::Receiver<Opt
     far.set_nodelay(true)?;
     let copy = tokio::io::copy_bidirectional(&mut near, &mut far);
     tokio::pin!(copy);
+    let mut is_open = false;
     loop {
-        let node = cut.borrow_and_update().clone();
+        let node = cut.borrow_and_update().clone().filter(|node| !(is_open && node.spares_open));
+        is_open = true;
         if let Some(node) = node
-            && (node.cluster == target || spawn_blocking(move || has_connection(node.process, ports)).await?)
+            && (node.cluster == target
+                || spawn_blocking(move || node.process.is_some_and(|process| has_connection(process, ports))).await?)
         {
             return cut.changed().await.map_err(io::Error::other);
         }

@@ -124,7 +124,7 @@ fn node_picture(node: &NodeStatus, counted: &CounterInterval<'_>) -> NodePicture
     NodePicture {
         id: node.id,
         name: node.name.clone(),
-        role: node.role.clone(),
+        role: crate::members::role(&node.role, &node.standing).to_owned(),
         reachable: node.reachable,
         lag: node.lag,
         authority_ms: node.authority_ms,

@@ -25,6 +25,7 @@ impl Cluster for Node {
             zone: String::new(),
             feature_level_max: if id == 3 { 1 } else { 2 },
             spare: false,
+            standing: "eligible".into(),
         };
         Ok(Response::new(StatusReply {
             leader: 1,
@@ -92,7 +93,11 @@ impl Cluster for Node {
     async fn transfer_leader(&self, request: Request<TransferLeaderRequest>) -> Answer<TransferLeaderReply> {
         let request = request.into_inner();
         self.gate("cluster.transfer_leader", None, &request).await?;
-        Ok(Response::new(TransferLeaderReply { leader: request.to.max(1), term: 5 }))
+        Ok(Response::new(TransferLeaderReply {
+            leader: request.to.max(1),
+            term: 5,
+            leader_name: format!("node-{}", request.to.max(1)),
+        }))
     }
 
     async fn create_join_token(&self, request: Request<CreateJoinTokenRequest>) -> Answer<CreateJoinTokenReply> {
@@ -123,7 +128,10 @@ impl Cluster for Node {
 
     async fn clock(&self, request: Request<ClockRequest>) -> Answer<ClockReply> {
         self.gate("cluster.clock", None, &request.into_inner()).await?;
-        let nodes = vec![NodeClock { node: 1, offset_ms: Some(2) }, NodeClock { node: 2, offset_ms: None }];
+        let nodes = vec![
+            NodeClock { node: 1, offset_ms: Some(2), name: "node-1".into() },
+            NodeClock { node: 2, offset_ms: None, name: String::new() },
+        ];
         Ok(Response::new(ClockReply { tick_us: 5_000_000, wall_ms: NOW_MS, nodes }))
     }
 

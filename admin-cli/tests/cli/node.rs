@@ -173,7 +173,10 @@ impl Node {
         let write = write.as_ref().ok_or_else(|| Status::invalid_argument("no write options"))?;
         self.gate(method, Some(write), request).await?;
         let states: &[&str] = if write.no_wait { &[] } else { &["applied", "expired", "pending"] };
-        let fence = (1..).zip(states).map(|(node, state)| FenceNode { node, state: (*state).into() }).collect();
+        let fence = (1..)
+            .zip(states)
+            .map(|(node, state)| FenceNode { node, state: (*state).into(), name: format!("node-{node}") })
+            .collect();
         Ok(WriteResult { revision: 12, fence, elapsed_ms: 4, ..WriteResult::default() })
     }
 }

@@ -115,6 +115,8 @@ pub const fn method(method: Method) -> Option<Row> {
         | Method::RaftSnapshot
         | Method::LeaderSession
         | Method::LeaderDepart
+        | Method::ContactGreet
+        | Method::ContactReach
         | Method::LeaderReadIndex
         | Method::LeaderObserve
         | Method::EnrolRenew

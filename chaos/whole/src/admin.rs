@@ -20,7 +20,11 @@ use machine::{
     resource::Change,
 };
 use raft::{Fence, FenceState, Handle, ProposeError};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 /// Converts a constant that is known to be a valid name.
 pub(super) fn name(text: &str) -> Name {
@@ -89,6 +93,12 @@ pub(super) async fn found(seat: &Arc<Seat>, handle: &Handle) {
         Outcome::Done { revision } => revision,
         other => return seat.cluster.record.violated(format!("the first resources were not taken: {other:?}")),
     };
+    let creation = request(&seat.cluster, handle);
+    while let Some(actor) = operator()
+        && handle.propose(creation, actor, create_key(DOOMED, [0xd0; 32]), Fence::None).await.is_err()
+    {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     let record = &seat.cluster.record;
     for consumer in SWITCHED {
         record.event(What::Admin(Admin {
@@ -149,6 +159,38 @@ pub(super) async fn work(seat: Arc<Seat>, handle: Handle) {
     }
 }
 
+/// The key that only [`revoke`] revokes.
+const DOOMED: KeyId = KeyId([0xd0; 10]);
+
+/// Revokes a key, and retries until every member enforces that or has no lease.
+pub(super) async fn revoke(seat: &Seat, handle: &Handle) {
+    let cluster = &seat.cluster;
+    while let Some(actor) = operator() {
+        let command = Command::RevokeKey { id: DOOMED, precondition: Precondition::Any };
+        let fence = Fence::Within(cluster.lease * 4);
+        if let Ok(written) = handle.propose(request(cluster, handle), actor, command, fence).await
+            && matches!(written.outcome, Outcome::Done { .. })
+            && written.fence.iter().all(|(_, state)| *state != FenceState::Pending)
+        {
+            let write = Acknowledged { index: written.index, at_us: now_us(), fenced: true };
+            cluster.record.note(|known| known.acknowledged.push(write));
+            return cluster.has_revoked.store(true, Ordering::Relaxed);
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+fn create_key(id: KeyId, hash: [u8; 32]) -> Command {
+    Command::CreateKey {
+        id,
+        consumer: name("acme"),
+        label: None,
+        scopes: BTreeSet::new(),
+        hash: SecretHash(hash),
+        not_after: None,
+    }
+}
+
 /// The next operation: either a retry of one whose outcome is unknown, or a new one.
 fn next(seat: &Arc<Seat>, handle: &Handle) -> Option<Pending> {
     let cluster = &seat.cluster;
@@ -176,14 +218,7 @@ fn next(seat: &Arc<Seat>, handle: &Handle) -> Option<Pending> {
             }));
             let mut hash = [9; 32];
             hash[..8].copy_from_slice(&(key as u64).to_be_bytes());
-            let command = Command::CreateKey {
-                id: KeyId(bytes),
-                consumer: name("acme"),
-                label: None,
-                scopes: BTreeSet::new(),
-                hash: SecretHash(hash),
-                not_after: None,
-            };
+            let command = create_key(KeyId(bytes), hash);
             let operation = Operation::Create { object: format!("key/k{key}"), value: "good".into() };
             pending(command, operation, Some(key))
         }

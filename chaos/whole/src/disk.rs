@@ -52,12 +52,17 @@ impl Disk {
             Some(Mutation::SyncLeftOut) => Arc::new(Lying(files)),
             _ => Arc::new(files),
         };
+        let bug = match self.mutation {
+            Some(Mutation::PromotedAtOnce) => Some(raft::SimulatedBug::PromotesAtOnce),
+            Some(Mutation::RollCallSkipped) => Some(raft::SimulatedBug::SkipsRollCall),
+            _ => None,
+        };
         let (random, slowest_us) = (Arc::clone(&self.random), Arc::clone(&self.slowest_us));
         let pause: DiskPause = Arc::new(move || {
             let most = slowest_us.load(Ordering::Relaxed);
             Duration::from_micros(lock(&random).between(most / 10, most))
         });
-        Environment::Simulated(Stands { files, pause, free_bytes: Arc::clone(&self.free_bytes) })
+        Environment::Simulated(Stands { bug, files, pause, free_bytes: Arc::clone(&self.free_bytes) })
     }
 
     /// Sets the maximum write latency from now on.

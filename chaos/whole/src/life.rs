@@ -2,7 +2,7 @@
 //! ordered to.
 
 use super::{
-    admin, charged,
+    address, admin, charged,
     clock::now_us,
     gateway::Gateway,
     network, old_disk,
@@ -56,7 +56,7 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
         spec: spec(&seat, level_of(&seat, incarnation)),
         folders: Folders { log: folder("log"), checkpoint: folder("checkpoint"), snapshots: folder("snapshots") },
         expect_data: false,
-        peers: (1..=3).map(|node| (node, network::address(node))).collect(),
+        peers: told_peers(&seat),
         dial: network::dial(&seat, timing.dial),
         timing,
         maintenance: UPKEEP,
@@ -76,6 +76,7 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
     };
     old_disk::judge_start(&seat);
     tokio::spawn(network::serve(listener, handle.services(), Arc::clone(&seat)));
+    tokio::spawn(network::search(Arc::clone(&seat), handle.clone()));
     gateway.begin(&handle);
     for _ in 0..WORKERS {
         tokio::spawn(Arc::clone(&gateway).work());
@@ -118,7 +119,21 @@ async fn carry_out(seat: &Arc<Seat>, handle: &Handle, order: Order) {
     match order {
         Order::Stop => {}
         Order::Transfer(to) => drop(handle.transfer_leader(Some(to)).await),
-        Order::Stand(id, standing) => drop(ask(seat, handle, Command::SetStanding { id, standing }).await),
+        Order::Stand(id, standing) => {
+            lock(&seat.cluster.demotions).push(id);
+            if ask(seat, handle, Command::SetStanding { id, standing }).await.is_some() {
+                let mut demotions = lock(&seat.cluster.demotions);
+                if let Some(at) = demotions.iter().position(|other| *other == id) {
+                    demotions.remove(at);
+                }
+            }
+        }
+        Order::Voters(voters) => {
+            let settings = Settings { voters, ..handle.view().registry.settings.clone() };
+            ask(seat, handle, Command::PutSettings { settings, precondition: machine::command::Precondition::Any })
+                .await;
+        }
+        Order::Revoke => admin::revoke(seat, handle).await,
         Order::ShortenVoterTimeout => {
             let command = Command::PutSettingsWithTimeout {
                 settings: handle.view().registry.settings.clone(),
@@ -181,8 +196,17 @@ async fn ask(seat: &Arc<Seat>, handle: &Handle, command: Command) -> Option<Outc
 /// The maximum feature level of the release that a node runs in this incarnation: see [`super::plan::Plan::first_level`].
 /// Nodes that join later run the new release.
 fn level_of(seat: &Seat, incarnation: u64) -> u32 {
-    let is_founder = seat.id == 1 || lock(&seat.cluster.founders).iter().any(|founder| founder.id == seat.id);
-    if is_founder && incarnation == 1 { seat.cluster.first_level } else { machine::FEATURE_LEVEL_MAX }
+    if is_founder(seat) && incarnation == 1 { seat.cluster.first_level } else { machine::FEATURE_LEVEL_MAX }
+}
+
+fn is_founder(seat: &Seat) -> bool {
+    seat.id == 1 || lock(&seat.cluster.founders).iter().any(|founder| founder.id == seat.id)
+}
+
+/// The peers in the response to a node's join.
+fn told_peers(seat: &Seat) -> Vec<(u64, String)> {
+    let at = |peer: &Seat| if is_founder(seat) { address::first(peer.id) } else { lock(&peer.port).listens.clone() };
+    lock(&seat.cluster.seats).iter().take(3).map(|peer| (peer.id, at(peer))).collect()
 }
 
 fn spec(seat: &Seat, feature_level_max: u32) -> MemberSpec {
@@ -190,7 +214,7 @@ fn spec(seat: &Seat, feature_level_max: u32) -> MemberSpec {
     let region = shape.region(usize::try_from(id - 1).unwrap_or(0));
     MemberSpec {
         name: admin::name(&format!("n{id}")),
-        address: network::address(id),
+        address: lock(&seat.port).advertises.clone(),
         gateway_address: String::new(),
         gateway_tls_address: String::new(),
         ops_address: String::new(),
@@ -256,6 +280,10 @@ async fn observe(seat: Arc<Seat>, handle: Handle, incarnation: u64) {
         applied = local.applied;
         seat.applied.store(applied, Ordering::Relaxed);
         seat.leads.store(local.role == RaftRole::Leader, Ordering::Relaxed);
+        seat.has_lease.store(local.authority_ms > 0, Ordering::Relaxed);
+        if let voter_sets @ [_, ..] = handle.voter_sets().as_slice() {
+            *lock(&seat.voter_sets) = voter_sets.to_vec();
+        }
         if local.role == RaftRole::Leader {
             record.leads(seat.id, local.term);
         }

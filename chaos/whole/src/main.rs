@@ -11,6 +11,7 @@
 //! applied to the history.
 #![allow(clippy::print_stdout, reason = "a command line tool")]
 
+mod address;
 mod admin;
 mod charged;
 mod check;

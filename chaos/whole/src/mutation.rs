@@ -8,6 +8,14 @@ sim::bugs! {
     OldDisk = "old-disk",
     /// A node that starts from an older disk cannot learn where the other voters' logs end.
     SurveyUnanswered = "survey-unanswered",
+    /// A leader cannot ask the voters whom they reach, so it stays although the others cannot dial it.
+    UnreachableLeaderStays = "unreachable-leader-stays",
+    /// A node without a lease waits until a leader dials it.
+    MovedNodeWaits = "moved-node-waits",
+    /// The leader gives a vote to any node that reports, even in a crash loop.
+    PromotedAtOnce = "promoted-at-once",
+    /// The leader changes the voters on the evidence of reports from before the plan.
+    RollCallSkipped = "roll-call-skipped",
     /// Workers admit requests without checking the lease.
     LeaseIgnored = "lease-ignored",
     /// A worker takes its View before it checks the lease.
@@ -30,4 +38,14 @@ sim::bugs! {
     StreamOutlivesTheLease = "stream-outlives-the-lease",
     /// A stream ends at the instant at which its node's lease expires.
     StreamEndsWithTheLease = "stream-ends-with-the-lease",
+}
+
+impl Mutation {
+    /// Whether the bug stops service. It needs no plan of its own.
+    pub(super) const fn is_of_liveness(self) -> bool {
+        matches!(
+            self,
+            Self::UnreachableLeaderStays | Self::MovedNodeWaits | Self::PromotedAtOnce | Self::RollCallSkipped
+        )
+    }
 }

@@ -2,12 +2,12 @@
 //! randomness, so a node's claimed identity is trusted.
 
 use super::{
-    Mutation,
+    Mutation, address,
     seat::{Cluster, Seat, lock},
 };
 use futures::{FutureExt as _, Stream, stream};
 use hyper_util::rt::TokioIo;
-use raft::{Dial, DialError, Endorsed, PeerIdentity, Services};
+use raft::{Dial, DialError, Endorsed, Identify, PeerIdentity, Services};
 use std::{
     io,
     pin::Pin,
@@ -24,7 +24,7 @@ use tonic::{
     service::InterceptorLayer,
     transport::{Endpoint, Server, server::Connected},
 };
-use tower::util::MapResponseLayer;
+use tower::util::{MapRequestLayer, MapResponseLayer};
 use turmoil::net::{TcpListener, TcpStream};
 
 /// The port of the cluster listener.
@@ -35,19 +35,14 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 const STREAM_WINDOW: u32 = 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
-/// A node's cluster listener address.
-pub fn address(node: u64) -> String {
-    format!("n{node}:{PORT}")
-}
-
 /// The dialer that a node uses to connect to its peers.
-pub fn dial(seat: &Seat, patience: Duration) -> Dial {
-    let (from, sent) = (seat.id, Arc::clone(&seat.sent));
-    Arc::new(move |_, address| {
-        let sent = Arc::clone(&sent);
+pub fn dial(seat: &Arc<Seat>, patience: Duration) -> Dial {
+    let seat = Arc::clone(seat);
+    Arc::new(move |node, address| {
+        let seat = Arc::clone(&seat);
         async move {
             let endpoint = Endpoint::from_shared(format!("http://{address}"))
-                .and_then(|endpoint| endpoint.user_agent(from.to_string()))
+                .and_then(|endpoint| endpoint.user_agent(seat.id.to_string()))
                 .map_err(|error| DialError(error.to_string()))?
                 .connect_timeout(patience)
                 .http2_keep_alive_interval(KEEPALIVE)
@@ -56,9 +51,12 @@ pub fn dial(seat: &Seat, patience: Duration) -> Dial {
                 .initial_stream_window_size(STREAM_WINDOW)
                 .initial_connection_window_size(CONNECTION_WINDOW);
             let connector = tower::service_fn(move |_| {
-                let (address, sent) = (address.clone(), Arc::clone(&sent));
+                let (address, seat) = (address.clone(), Arc::clone(&seat));
                 async move {
-                    TcpStream::connect(address.as_str()).await.map(|stream| TokioIo::new(CountedStream(stream, sent)))
+                    match connect(&seat, &address).await? {
+                        (found, stream) if found == node => Ok(TokioIo::new(stream)),
+                        (found, _) => Err(io::Error::other(format!("node {found} responded"))),
+                    }
                 }
             });
             endpoint.connect_with_connector(connector).await.map_err(|error| DialError(error.to_string()))
@@ -67,9 +65,33 @@ pub fn dial(seat: &Seat, patience: Duration) -> Dial {
     })
 }
 
+/// Looks for the other members for as long as the process lives.
+pub async fn search(seat: Arc<Seat>, handle: raft::Handle) {
+    let cluster = Arc::clone(&seat.cluster);
+    let named: Vec<String> = (1..=cluster.eligible).filter(|_| cluster.names_peers).map(address::name).collect();
+    let identify: Identify = Arc::new(move |address| {
+        let seat = Arc::clone(&seat);
+        async move { connect(&seat, &address).await.map(|(node, _)| node).map_err(|error| DialError(error.to_string())) }.boxed()
+    });
+    if !cluster.is(Mutation::MovedNodeWaits) {
+        handle.search(&named, &identify).await;
+    }
+}
+
+/// Connects to an address, and returns the node there, as a TLS handshake would.
+async fn connect(seat: &Seat, address: &str) -> io::Result<(u64, CountedStream)> {
+    let peer = address::accepting(&seat.cluster, seat.id, address).await?;
+    let stream = TcpStream::connect((peer.name(), PORT)).await?;
+    Ok((
+        peer.id,
+        CountedStream(stream, Arc::clone(&seat.sent), Some(Outgoing { from: seat.id, peer, has_lost: false })),
+    ))
+}
+
 /// Serves a node's cluster port for as long as the process lives.
 pub async fn serve(listener: TcpListener, services: Services, seat: Arc<Seat>) -> Result<(), tonic::transport::Error> {
     let cluster = Arc::clone(&seat.cluster);
+    let hides_reach = cluster.is(Mutation::UnreachableLeaderStays);
     Server::builder()
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -77,10 +99,20 @@ pub async fn serve(listener: TcpListener, services: Services, seat: Arc<Seat>) -
         .http2_keepalive_timeout(Some(KEEPALIVE))
         .layer(InterceptorLayer::new(move |request| proved(&cluster, request)))
         .layer(MapResponseLayer::new(dated))
+        .layer(MapRequestLayer::new(move |request| if hides_reach { without_reach(request) } else { request }))
         .add_service(services.raft)
         .add_service(services.leader)
+        .add_service(services.contact)
         .serve_with_incoming(incoming(listener, &seat.sent))
         .await
+}
+
+/// Turns a call of `Contact.Reach` into one of an unknown method.
+fn without_reach<B>(mut request: tonic::codegen::http::Request<B>) -> tonic::codegen::http::Request<B> {
+    if request.uri().path().ends_with("/Reach") {
+        *request.uri_mut() = tonic::codegen::http::Uri::from_static("/unknown");
+    }
+    request
 }
 
 /// Sets a fixed `Date` header. Otherwise hyper adds the real date, so response lengths would depend on how long the run
@@ -115,13 +147,21 @@ fn proved(cluster: &Cluster, mut request: Request<()>) -> Result<Request<()>, St
 
 fn incoming(listener: TcpListener, sent: &Arc<AtomicU64>) -> impl Stream<Item = io::Result<CountedStream>> + use<> {
     stream::unfold((listener, Arc::clone(sent)), async |(listener, sent)| {
-        let accepted = listener.accept().await.map(|(stream, _)| CountedStream(stream, Arc::clone(&sent)));
+        let accepted = listener.accept().await.map(|(stream, _)| CountedStream(stream, Arc::clone(&sent), None));
         Some((accepted, (listener, sent)))
     })
 }
 
 /// A connection that counts its writes.
-struct CountedStream(TcpStream, Arc<AtomicU64>);
+struct CountedStream(TcpStream, Arc<AtomicU64>, Option<Outgoing>);
+
+/// The dialing side of a connection, whose writes pass the peer's firewall.
+struct Outgoing {
+    from: u64,
+    peer: Arc<Seat>,
+    /// Whether a write was dropped.
+    has_lost: bool,
+}
 
 impl Connected for CountedStream {
     type ConnectInfo = ();
@@ -137,6 +177,16 @@ impl AsyncRead for CountedStream {
 
 impl AsyncWrite for CountedStream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if let Some(outgoing) = &mut self.2 {
+            match lock(&outgoing.peer.port).rule_for(outgoing.from).filter(|rule| !rule.spares_open) {
+                Some(rule) if rule.is_silent => {
+                    outgoing.has_lost = true;
+                    return Poll::Ready(Ok(bytes.len()));
+                }
+                None if !outgoing.has_lost => {}
+                _ => return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
+            }
+        }
         let written = Pin::new(&mut self.0).poll_write(context, bytes);
         self.1.fetch_add(u64::from(written.is_ready()), Ordering::Relaxed);
         written

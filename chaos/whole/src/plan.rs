@@ -1,5 +1,6 @@
 //! The plan derived from a seed: the number of nodes, network and disk behaviour, and the fault schedule.
 
+mod contact;
 mod date_step;
 mod low_disk;
 mod mixed;
@@ -7,7 +8,12 @@ mod old_disk;
 mod removals;
 mod takeover;
 
-use super::{Mutation, record::Figures, shape::Shape};
+use super::{
+    Mutation,
+    address::{Firewall, Move},
+    record::Figures,
+    shape::Shape,
+};
 use machine::{FEATURE_LEVEL_MAX, cap::MEMBERS_MAX, feature::older_levels, member::MemberStanding};
 use raft::{Profile, Timing};
 use sim::random::Random;
@@ -52,6 +58,11 @@ pub(super) struct Plan {
     /// Whether a partition holds messages back, like TCP retransmission, instead of losing them.
     pub(super) holds: bool,
     pub(super) random_order: bool,
+    /// Whether a majority must serve before the other faults heal.
+    pub(super) checks_liveness: bool,
+    /// Whether every node has all others in `cluster.peers`. Otherwise only one move takes place, because nodes that
+    /// have all moved cannot find each other.
+    pub(super) names_peers: bool,
     /// Per node: the rate error in parts per million, and the wall clock error in milliseconds.
     pub(super) clocks: Vec<(i64, i64)>,
     /// Per node: the timing of its first process.
@@ -74,6 +85,14 @@ pub(super) enum Action {
     Join(Vec<(usize, usize)>),
     /// Sets the maximum latency of these links in milliseconds, on top of the distance between regions.
     Latency(Vec<(usize, usize)>, u64),
+    /// Sets or removes the rule against the node's incoming connections.
+    Firewall(usize, Option<Firewall>),
+    /// Kills the process, changes its address, and starts it after this many milliseconds.
+    Move(usize, Move, u64),
+    /// Restarts the node with the right address, if it advertises a wrong one.
+    Readdress(usize),
+    /// Makes every process of the node crash soon after its start, or ends that.
+    CrashLoop(usize, bool),
     /// Kills the process.
     Kill(usize),
     /// Kills the leader's process.
@@ -128,6 +147,9 @@ impl Action {
             Self::CutOneWay(_) => |figures| &mut figures.one_way_cuts,
             Self::Latency(_, most_ms) if *most_ms >= SLOW_MS => |figures| &mut figures.slow_links,
             Self::Kill(_) | Self::KillLeader => |figures| &mut figures.kills,
+            Self::Firewall(_, Some(_)) => |figures| &mut figures.firewalls,
+            Self::Move(..) => |figures| &mut figures.moves,
+            Self::CrashLoop(_, true) => |figures| &mut figures.crash_loops,
             Self::Restore(_) => |figures| &mut figures.old_disks,
             Self::LowDisk(_, true) => |figures| &mut figures.low_disks,
             Self::Power(..) => |figures| &mut figures.power_cuts,
@@ -144,6 +166,9 @@ impl Action {
             Self::Pause(..) => |figures| &mut figures.pauses,
             Self::Join(_)
             | Self::Start(_)
+            | Self::Firewall(..)
+            | Self::Readdress(_)
+            | Self::CrashLoop(..)
             | Self::Image(_)
             | Self::LowDisk(..)
             | Self::ExpectLeader(_)
@@ -184,6 +209,8 @@ impl Plan {
             idle_us: *random.pick(&[40_000, 80_000]).unwrap_or(&60_000),
             holds: random.chance(500),
             random_order: random.chance(500),
+            checks_liveness: shape.is_hostile() && mutation.is_none(),
+            names_peers: seed % 11 < 4,
             clocks,
             profiles: (0..founders + spares).map(|_| profile.unwrap_or_default()).collect(),
             timing: Timing::of(profile.unwrap_or(Profile::Wan)),
@@ -228,6 +255,9 @@ impl Plan {
         }
         if seed % 5 == 3 && shape.is_hostile() && mutation.is_none() {
             plan.fill_some_disks(&mut random);
+        }
+        if plan.checks_liveness {
+            plan.disturb_contact(&mut random);
         }
         plan.work_ms *= stretch;
         for (_, action) in &mut plan.actions {

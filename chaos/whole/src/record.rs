@@ -99,6 +99,14 @@ figures! {
     cuts,
     /// One-way partitions.
     one_way_cuts,
+    /// Rules against a node's incoming connections.
+    firewalls,
+    /// Addresses that were changed, mistyped or exchanged.
+    moves,
+    /// Processes that began to crash again and again.
+    crash_loops,
+    /// Voters that kept their faults while a majority had to serve.
+    left_faulty,
     /// Links made slow.
     slow_links,
     /// Processes killed.

@@ -3,6 +3,7 @@
 
 use super::{
     Mutation,
+    address::Port,
     clock::{NodeClock, now_us},
     disk::Disk,
     record::Record,
@@ -13,7 +14,7 @@ use machine::{Command, RequestId, key::KeyId, member::MemberStanding};
 use raft::Profile;
 use sim::random::Random;
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -53,6 +54,10 @@ pub(super) enum Order {
     Stand(u64, MemberStanding),
     /// Sets the shortest voter timeout.
     ShortenVoterTimeout,
+    /// Sets the number of voters.
+    Voters(u8),
+    /// Revokes a key, and retries until that is acknowledged.
+    Revoke,
     /// Raises the feature level.
     FinalizeUpgrade,
     /// Admits this seat's node, as a learner if the flag is set.
@@ -100,6 +105,12 @@ pub(super) struct Cluster {
     pub(super) founders: Mutex<Vec<Arc<Seat>>>,
     /// All seats.
     pub(super) seats: Mutex<Vec<Arc<Seat>>>,
+    /// The members whose demotion or removal may still take effect.
+    pub(super) demotions: Mutex<Vec<u64>>,
+    /// Whether the revocation of [`Order::Revoke`] was acknowledged.
+    pub(super) has_revoked: AtomicBool,
+    /// See [`super::plan::Plan::names_peers`].
+    pub(super) names_peers: bool,
     /// The intended number of voters.
     pub(super) voters: u8,
     /// See [`super::plan::Plan::eligible`].
@@ -151,6 +162,11 @@ pub(super) struct Seat {
     /// The last applied index that it reported.
     pub(super) applied: AtomicU64,
     pub(super) leads: AtomicBool,
+    /// Whether its lease was valid at its last status.
+    pub(super) has_lease: AtomicBool,
+    /// The sets of voters in its log.
+    pub(super) voter_sets: Mutex<Vec<BTreeSet<u64>>>,
+    pub(super) port: Mutex<Port>,
     /// The number of its writes to the network. Each carries one message, or several that were ready together.
     pub(super) sent: Arc<AtomicU64>,
     pub(super) orders: Mutex<VecDeque<Order>>,

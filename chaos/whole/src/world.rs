@@ -1,7 +1,12 @@
 //! The harness: creates the cluster, executes the plan, heals all faults, and waits for recovery.
 
+mod contact;
+mod liveness;
+
 use super::{
-    Mutation, charged, check,
+    Mutation,
+    address::Port,
+    charged, check,
     clock::{NodeClock, now_us},
     disk::Disk,
     life,
@@ -57,6 +62,10 @@ pub(super) struct World<'a> {
     seats: Vec<Arc<Seat>>,
     /// The nodes that are down, with their restart times.
     down: BTreeMap<usize, Option<u64>>,
+    /// The nodes in a crash loop, with the time of the next crash.
+    crashing: BTreeMap<usize, u64>,
+    /// Whether a node has left its first address.
+    has_moved: bool,
     random: Random,
     now_ms: u64,
     tick_ms: u64,
@@ -65,7 +74,7 @@ pub(super) struct World<'a> {
 impl World<'_> {
     /// Creates the initial world.
     pub(super) fn new(seed: u64, mutation: Option<Mutation>, shape: Shape) -> Self {
-        let plan = Plan::of(seed, mutation, shape);
+        let plan = Plan::of(seed, mutation.filter(|mutation| !mutation.is_of_liveness()), shape);
         let tick_ms = if plan.founders > FINE_NODES_MAX { COARSE_TICK_MS } else { TICK_MS };
         let mut builder = turmoil::Builder::new();
         builder
@@ -92,6 +101,9 @@ impl World<'_> {
             requests: AtomicU64::new(1),
             founders: Mutex::default(),
             seats: Mutex::default(),
+            demotions: Mutex::default(),
+            has_revoked: AtomicBool::new(false),
+            names_peers: plan.names_peers,
             voters: plan.voters,
             eligible: plan.eligible,
             crowd: plan.crowd,
@@ -116,6 +128,9 @@ impl World<'_> {
                 served: AtomicBool::new(false),
                 applied: AtomicU64::new(0),
                 leads: AtomicBool::new(false),
+                has_lease: AtomicBool::new(false),
+                voter_sets: Mutex::default(),
+                port: Mutex::new(Port::of(id)),
                 sent: Arc::default(),
                 orders: Mutex::default(),
                 ordered: Notify::new(),
@@ -128,7 +143,18 @@ impl World<'_> {
         let founders = usize::try_from(plan.founders).unwrap_or(3);
         *lock(&cluster.founders) = seats.iter().take(founders).skip(1).map(Arc::clone).collect();
         *lock(&cluster.seats) = seats.clone();
-        Self { plan, sim, cluster, seats, down: BTreeMap::new(), random, now_ms: 0, tick_ms }
+        Self {
+            plan,
+            sim,
+            cluster,
+            seats,
+            down: BTreeMap::new(),
+            crashing: BTreeMap::new(),
+            has_moved: false,
+            random,
+            now_ms: 0,
+            tick_ms,
+        }
     }
 
     /// Runs the simulation to its end.
@@ -179,7 +205,10 @@ impl World<'_> {
         if self.plan.shape.is_set() {
             self.measure_work(before);
         }
-        self.heal();
+        if self.plan.checks_liveness {
+            self.check_liveness()?;
+        }
+        self.heal(&(0..self.seats.len()).collect::<Vec<_>>());
         self.phase(Phase::Recover);
         self.cluster.record.event(What::Healed);
         self.until("every node to serve again", |world| {
@@ -290,6 +319,7 @@ impl World<'_> {
         self.now_ms += self.tick_ms;
         if self.now_ms.is_multiple_of(LOOK_MS) {
             self.look_after();
+            self.crash_again();
             if self.cluster.record.note(|known| known.is_broken()) {
                 return Err("a promise is broken: there is nothing to wait for".to_owned());
             }
@@ -323,13 +353,14 @@ impl World<'_> {
     fn state(&self) -> String {
         let state = self.seats.iter().map(|seat| {
             format!(
-                "n{}: admitted {} gone {} served {} applied {} leads {}",
+                "n{}: admitted {} gone {} served {} applied {} leads {} lease {}",
                 seat.id,
                 seat.is_admitted(),
                 seat.is_gone(),
                 seat.served.load(Ordering::Relaxed),
                 seat.applied.load(Ordering::Relaxed),
-                seat.leads.load(Ordering::Relaxed)
+                seat.leads.load(Ordering::Relaxed),
+                seat.has_lease.load(Ordering::Relaxed)
             )
         });
         state.collect::<Vec<_>>().join("; ")
@@ -345,6 +376,7 @@ impl World<'_> {
                 self.cluster.record.note(|known| known.figures.ended += 1);
                 seat.disk.killed();
                 seat.leads.store(false, Ordering::Relaxed);
+                seat.has_lease.store(false, Ordering::Relaxed);
                 let again_ms = self.now_ms + self.random.between(50, 1_000);
                 self.down.insert(at, Some(again_ms));
             }
@@ -371,6 +403,7 @@ impl World<'_> {
         fate(&seat.disk);
         self.sim.crash(seat.name());
         seat.leads.store(false, Ordering::Relaxed);
+        seat.has_lease.store(false, Ordering::Relaxed);
         self.down.insert(at, None);
         true
     }
@@ -411,6 +444,11 @@ impl World<'_> {
                 }
                 !pairs.is_empty()
             }
+            Action::Firewall(at, rule) => self.to(at, |seat| lock(&seat.port).firewall = rule),
+            Action::Move(at, kind, down_ms) => self.relocate(at, kind, down_ms),
+            Action::Readdress(at) => self.readdress(at),
+            Action::CrashLoop(at, true) => self.crashing.insert(at, self.now_ms).is_none(),
+            Action::CrashLoop(at, false) => self.crashing.remove(&at).is_some(),
             Action::Kill(at) | Action::Restore(at) => self.end(at, Disk::killed),
             Action::KillLeader => {
                 let leader = self.seats.iter().position(|seat| seat.leads.load(Ordering::Relaxed));
@@ -505,13 +543,17 @@ impl World<'_> {
         (0..self.seats.len()).flat_map(|b| (0..b).map(move |a| (a, b))).collect()
     }
 
-    /// Heals every fault.
-    fn heal(&mut self) {
-        let all = self.all_links();
+    /// Heals every fault of these nodes, and of the links between them.
+    fn heal(&mut self, nodes: &[usize]) {
+        let mut all = self.all_links();
+        all.retain(|(a, b)| nodes.contains(a) && nodes.contains(b));
         let most_ms = self.plan.latency_ms;
         self.act(Action::Latency(all.clone(), most_ms));
         self.act(Action::Join(all));
-        for at in 0..self.seats.len() {
+        for at in nodes.iter().copied() {
+            for repair in [Action::Firewall(at, None), Action::CrashLoop(at, false), Action::Readdress(at)] {
+                self.carry_out(repair);
+            }
             self.start(at);
             self.act(Action::Disk(at, self.plan.disk_us));
             self.act(Action::Date(at, 0));

@@ -145,7 +145,7 @@ impl Admin {
             .await
             .into_iter()
             .filter(|(_, holds)| !holds)
-            .map(|(node, _)| node.to_string())
+            .map(|(node, _)| self.raft().name_of(node))
             .collect();
         if without.is_empty() {
             return Ok(());
@@ -153,7 +153,7 @@ impl Admin {
         Err(Problem::new(
             Code::Unavailable,
             "authority_key",
-            format!("the new CA's key did not reach node {}", without.join(", ")),
+            format!("the new CA's key did not reach {}", without.join(", ")),
         )
         .hint("the new CA is trusted but does not sign yet: rotate again to continue"))
     }
@@ -174,14 +174,14 @@ impl Admin {
                     .find(|observed| observed.node == member.id)
                     .is_none_or(|observed| observed.certificate_authority_sha256 != active)
             })
-            .map(|member| format!("{} ({})", member.id, member.name))
+            .map(|member| member.name.to_string())
             .collect();
         if behind.is_empty() {
             return Ok(());
         }
         Err(Problem::refused(
             "authority_in_use",
-            format!("not yet known to have a certificate from the new CA: node {}", behind.join(", ")),
+            format!("not yet known to have a certificate from the new CA: {}", behind.join(", ")),
         )
         .hint("nodes renew within a minute; remove a permanently lost node first, or use --force"))
     }

@@ -51,7 +51,7 @@ impl Cluster for Admin {
         };
         let silent = if observation.is_none() { self.raft().silent_peers().await } else { Vec::new() };
         let registry = &view.registry;
-        let local = self.raft().local();
+        let (local, voters) = (self.raft().local(), self.raft().voters());
         let staying = registry.members.values().filter(|member| !member.is_leaving());
         let level_max = staying.map(|member| member.feature_level_max).min().unwrap_or(0);
         Ok(Response::new(StatusReply {
@@ -71,7 +71,9 @@ impl Cluster for Admin {
                         spare: spares(registry, observation).any(|id| id == member.id),
                         ..observed_status(member, observation)
                     },
-                    None => leaderless_status(member, &local, !silent.contains(&member.id)),
+                    None => {
+                        leaderless_status(member, &local, voters.contains(&member.id), !silent.contains(&member.id))
+                    }
                 })
                 .collect(),
             admins_end_ms: admins_end(registry).filter(|_| !is_of_team).map_or(0, |end| end.0),
@@ -93,7 +95,7 @@ impl Cluster for Admin {
         let to = request.into_inner().to;
         let leader = self.led(self.raft().transfer_leader((to != 0).then_some(to))).await?;
         let term = self.raft().observe().await.map_or_else(|_| self.raft().local().term, |observed| observed.term);
-        Ok(Response::new(TransferLeaderReply { leader, term }))
+        Ok(Response::new(TransferLeaderReply { leader, term, leader_name: self.raft().name_of(leader) }))
     }
 
     async fn create_join_token(
@@ -163,7 +165,11 @@ impl Cluster for Admin {
             nodes: observation
                 .members
                 .iter()
-                .map(|member| NodeClock { node: member.node, offset_ms: member.clock_offset_ms })
+                .map(|member| NodeClock {
+                    node: member.node,
+                    offset_ms: member.clock_offset_ms,
+                    name: self.raft().name_of(member.node),
+                })
                 .collect(),
         }))
     }
@@ -188,7 +194,6 @@ impl Cluster for Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let mut write = Write::new(request.write.clone())?;
-        let leaves_one_voter = request.voters == Some(1) && self.raft().voters().len() > 1;
         if !request.voter_timeout_ms.is_none_or(Takeover::accepts) {
             return Err(Problem::invalid("voter_timeout: write a duration from 30s to 1y, or 0s for never").into());
         }
@@ -198,9 +203,10 @@ impl Cluster for Admin {
         if let Some(Some(text)) = &rules {
             self.check_rules_text(&caller, text).await?;
         }
-        if request.voters.is_some() {
-            self.hear_members().await?;
-        }
+        let voter_notices = match request.voters {
+            Some(voters) => self.voter_notices(voters).await?,
+            None => Vec::new(),
+        };
         for attempt in 0..ATTEMPTS_MAX {
             let view = self.read().await?;
             let present = &view.registry.settings;
@@ -240,7 +246,7 @@ impl Cluster for Admin {
                 }
                 written => {
                     let mut result = written?.result();
-                    result.notices.extend(leaves_one_voter.then(|| super::members::ONE_VOTER_LEFT.to_owned()));
+                    result.notices.extend(voter_notices);
                     return Ok(Response::new(result));
                 }
             }
@@ -315,13 +321,13 @@ fn observed_status(member: &Arc<Member>, observation: &Observation) -> NodeStatu
         zone: member.zone.clone().unwrap_or_default(),
         feature_level_max: member.feature_level_max,
         spare: false,
+        standing: super::members::standing(member.standing).to_owned(),
     }
 }
 
 /// A member's status as seen by a node that cannot reach a leader.
-fn leaderless_status(member: &Arc<Member>, local: &raft::LocalStatus, reachable: bool) -> NodeStatus {
+fn leaderless_status(member: &Arc<Member>, local: &raft::LocalStatus, voter: bool, reachable: bool) -> NodeStatus {
     let is_self = member.id == local.node;
-    let voter = if is_self { local.voter } else { member.standing == MemberStanding::Eligible };
     NodeStatus {
         id: member.id,
         name: member.name.to_string(),
@@ -336,6 +342,7 @@ fn leaderless_status(member: &Arc<Member>, local: &raft::LocalStatus, reachable:
         zone: member.zone.clone().unwrap_or_default(),
         feature_level_max: member.feature_level_max,
         spare: false,
+        standing: super::members::standing(member.standing).to_owned(),
     }
 }
 

@@ -25,7 +25,7 @@ impl Dates for Admin {
         let mut write = Write::new(request.write)?;
         // No command carries this admin's name to the replicated state, which would check the role again.
         caller.check(&self.read().await?.registry, self.raft().date().presumed(), Role::Admin)?;
-        // The acceptance cannot be undone, so whatever rejects writes, such as a low disk, must do so before it.
+        // The acceptance cannot be undone, so whatever rejects writes, such as a full disk, must do so before it.
         write.request.issued = self.raft().date().at.wall;
         self.write(&caller, &write.step("check"), Command::ImportKeys(Vec::new())).await?;
         let accepted = self.led(self.raft().accept_date(caller.name.clone(), request.step_ms)).await?;

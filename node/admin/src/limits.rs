@@ -65,7 +65,12 @@ impl Limits for Admin {
         let asked = LimitUsageRequest { name, subject, overflow, rule_only: false };
         self.check_limit_subject(&caller, &asked.name, &asked.subject, asked.overflow).await?;
         let command = self.adjust_command(&asked, |_| grant_action(amount, id, credit)).await?;
-        Ok(Response::new(self.write(&caller, &write, command).await?.result()))
+        let (before, is_retry) = (self.raft().view().registry.revision, self.is_retry(&write));
+        let mut result = self.write(&caller, &write, command).await?.result();
+        if result.revision <= before && !is_retry {
+            result.notices.push("nothing was added, because this ID was granted before".to_owned());
+        }
+        Ok(Response::new(result))
     }
 
     async fn take_back(&self, request: Request<TakeBackGrantRequest>) -> Result<Response<WriteResult>, Status> {

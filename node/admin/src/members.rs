@@ -14,16 +14,15 @@ use pki::{
 use proto::admin::{
     ListMembersReply, ListMembersRequest, MemberInfo, MemberRequest, WriteResult, members_server::Members,
 };
-use raft::{Observation, Observed};
+use raft::{Observed, RollCall};
 use std::{collections::BTreeSet, time::Duration};
-use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 /// How long a removal waits for further holders of the CA key when this node is one. A dead voter must not delay it.
 const FURTHER_HOLDERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A context accepts a node only if another voter that it knows vouches for it.
-pub(super) const ONE_VOTER_LEFT: &str =
+const ONE_VOTER_LEFT: &str =
     "one voter is left, and no other can vouch for it: run `quoratectl cluster trust` with each context";
 
 #[tonic::async_trait]
@@ -77,6 +76,8 @@ impl Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let write = Write::new(request.write)?;
+        let is_checked = standing != MemberStanding::Eligible && !request.force;
+        let call = if is_checked { Some(self.led(self.raft().roll_call()).await?) } else { None };
         let view = self.read().await?;
         if self.is_retry(&write) {
             let done = self.first_outcome(&caller, &write).await?;
@@ -90,9 +91,8 @@ impl Admin {
             let object = machine::outcome::ObjectKind::Member;
             return Err(machine::ProposalRejection::Conflict { object, expected, actual: member.revision }.into());
         }
-        self.hear_members().await?;
-        if standing != MemberStanding::Eligible && !request.force {
-            self.check_loss_of_vote(&view.registry, id).await?;
+        if let Some(call) = &call {
+            check_quorum(&view.registry, call, id)?;
         }
         let mut notices = Vec::new();
         let mut command = Command::SetStanding { id, standing };
@@ -107,36 +107,32 @@ impl Admin {
         {
             notices.push(ONE_VOTER_LEFT.to_owned());
         }
+        if standing != MemberStanding::Eligible
+            && view.registry.members.get(&id).is_some_and(|it| it.standing == MemberStanding::Eligible)
+        {
+            let shortage = voter_shortage(eligible(&view, id).len(), view.registry.settings.voters);
+            notices
+                .extend(shortage.map(|notice| format!("{notice}; a replacement that joins first leaves no such gap")));
+        }
         let done = self.write(&caller, &write, command).await?;
         Ok(Response::new(WriteResult { notices, ..done.result() }))
     }
 
-    /// Waits until each member has reported since this call, or counts as unreachable. The leader chooses voters among
-    /// the reachable members, and a node that has just died is one of them for a few seconds.
-    pub(super) async fn hear_members(&self) -> Result<(), Problem> {
-        let (began, timing) = (Instant::now(), self.raft().timing());
-        while began.elapsed() < timing.silence {
-            let waited_ms = began.elapsed().as_millis();
-            let observation = self.led(self.raft().observe()).await?;
-            let mut others = observation.members.iter().filter(|it| it.reachable && it.node != observation.leader);
-            if others.all(|member| member.silent_ms.is_some_and(|silent| u128::from(silent) < waited_ms)) {
-                break;
-            }
-            tokio::time::sleep(timing.report / 4).await;
-        }
-        Ok(())
-    }
-
-    /// Runs [`check_quorum`] until it passes, or the voters that have not reported since this call count as unreachable.
-    async fn check_loss_of_vote(&self, registry: &Registry, id: NodeId) -> Result<(), Problem> {
-        let (began, timing) = (Instant::now(), self.raft().timing());
-        loop {
-            let waited = began.elapsed();
-            match check_quorum(registry, &self.led(self.raft().observe()).await?, id, waited) {
-                Err(_) if waited < timing.silence => tokio::time::sleep(timing.report / 4).await,
-                checked => return checked,
-            }
-        }
+    /// The warnings for a new number of voters.
+    pub(super) async fn voter_notices(&self, wanted: u32) -> Result<Vec<String>, Problem> {
+        let call = self.led(self.raft().roll_call()).await?;
+        let (view, voters, wanted) =
+            (self.read().await?, self.raft().voters().len(), u8::try_from(wanted).unwrap_or(u8::MAX));
+        let eligible = || view.registry.members.values().filter(|member| member.standing == MemberStanding::Eligible);
+        let down: Vec<&str> =
+            eligible().filter(|it| !call.present.contains(&it.id)).map(|it| it.name.as_str()).collect();
+        let waits = usize::from(wanted) > voters && !down.is_empty();
+        let notices = [
+            (wanted == 1 && voters > 1).then(|| ONE_VOTER_LEFT.to_owned()),
+            voter_shortage(eligible().count(), wanted),
+            waits.then(|| format!("new votes may wait until these nodes run again: {}", down.join(", "))),
+        ];
+        Ok(notices.into_iter().flatten().collect())
     }
 
     /// The voters that keep the CA key if the member `id` is removed. They fetch it now if necessary, while that member
@@ -166,8 +162,11 @@ impl Admin {
         }
         let hint = "wait until `quoratectl cluster status` shows another running voter; a cluster that is set to one \
                     voter needs `quoratectl cluster settings set --voters 3` for that";
-        Err(Problem::refused("last_key_holder", format!("node {id} is the only voter that holds the CA key"))
-            .hint(hint))
+        Err(Problem::refused(
+            "last_key_holder",
+            format!("{} is the only voter that holds the CA key", self.raft().name_of(id)),
+        )
+        .hint(hint))
     }
 
     /// Has all voters fetch a CA key, and returns those that confirm that they hold it.
@@ -191,10 +190,11 @@ impl Admin {
         let Some(member) = registry.members.get(&id) else { return Vec::new() };
         let mut notices =
             vec![format!("take {} out of the endpoints of scripts and read-only context files", member.address)];
+        let name = &member.name;
         let had_key = self.raft().voters().contains(&id) || member.standing == MemberStanding::Eligible;
         if had_key && !self.registrar.signed_outside {
             notices.push(format!(
-                "node {id} may have held the key of the cluster's CA: if an outsider may have had access to the node \
+                "{name} may have held the key of the cluster's CA: if an outsider may have had access to the node \
                  or its disk, replace the CA with `quoratectl ca rotate`, and then `quoratectl ca rotate --finish`"
             ));
         }
@@ -215,20 +215,26 @@ impl Admin {
     }
 }
 
+/// The warning that fewer members may vote than the setting asks for.
+fn voter_shortage(eligible: usize, wanted: u8) -> Option<String> {
+    let risk = if eligible < 3 { ", and it stops if one of them fails" } else { "" };
+    (eligible < usize::from(wanted)).then(|| {
+        format!("the cluster has only {eligible} of {wanted} voters{risk}: join another node, or promote a learner")
+    })
+}
+
 /// Rejects taking the vote of a running voter while another is down, if the cluster then has no majority, or survives no
 /// further failure although it does now. A node that could take the vote does not count: the change needs this voter.
-///
-/// Another voter counts as running only if it has reported `within` this time: one that has just died is still reachable.
-fn check_quorum(registry: &Registry, observation: &Observation, id: NodeId, within: Duration) -> Result<(), Problem> {
+fn check_quorum(registry: &Registry, call: &RollCall, id: NodeId) -> Result<(), Problem> {
     let stays = |node| registry.members.get(&node).filter(|member| member.standing == MemberStanding::Eligible);
     let is_running = |member: &Observed| match member.node {
         // Writes need more than half of the voters to have space, just as they need them to run.
         _ if member.disk_low => false,
-        node if node == observation.leader => true,
+
         node if node == id => member.reachable,
-        _ => member.reachable && member.silent_ms.is_some_and(|silent| u128::from(silent) < within.as_millis()),
+        node => call.present.contains(&node),
     };
-    let voters = observation.members.iter().filter(|member| member.voter);
+    let voters = call.observation.members.iter().filter(|member| member.voter);
     let voters = voters.filter_map(|member| Some((stays(member.node)?, is_running(member))));
     let (running, down): (Vec<_>, Vec<_>) = voters.partition(|(_, is_running)| *is_running);
     let Some((member, _)) = running.iter().find(|(member, _)| member.id == id) else { return Ok(()) };
@@ -266,7 +272,7 @@ pub(super) fn find(registry: &Registry, text: &str) -> Result<NodeId, Problem> {
 }
 
 /// A member's standing, as named in the admin API.
-const fn standing(standing: MemberStanding) -> &'static str {
+pub(super) const fn standing(standing: MemberStanding) -> &'static str {
     match standing {
         MemberStanding::Eligible => "eligible",
         MemberStanding::Learner => "learner",

@@ -1,13 +1,13 @@
 //! Performs writes: the client's request id, precondition and fence, and the result that the client gets.
 
 use super::{Admin, CallingOperator, pasted};
-use machine::{Actor, Command, RequestId, View, Wall, command::Precondition};
+use machine::{Actor, Command, Outcome, ProposalRejection, RequestId, View, Wall, command::Precondition};
 use pki::{
     problem::{Problem, done},
     sha256,
 };
 use proto::admin::{FenceNode, WriteOptions, WriteResult};
-use raft::{CommittedWrite, Fence, FenceState};
+use raft::{Fence, FenceState, ProposeError};
 
 use std::{sync::Arc, time::Duration};
 
@@ -85,7 +85,8 @@ pub(super) struct CompletedWrite {
     pub revision: u64,
     /// The index of the write's log entry.
     pub index: u64,
-    written: CommittedWrite,
+    fence: Vec<FenceNode>,
+    elapsed_ms: u64,
     /// Empty if the cluster has no name.
     cluster_name: String,
     /// The step of the date that was pending.
@@ -97,13 +98,8 @@ impl CompletedWrite {
     pub(super) fn result(&self) -> WriteResult {
         WriteResult {
             revision: self.revision,
-            fence: self
-                .written
-                .fence
-                .iter()
-                .map(|(node, state)| FenceNode { node: *node, state: fence_state(*state).to_owned() })
-                .collect(),
-            elapsed_ms: self.written.elapsed_ms,
+            fence: self.fence.clone(),
+            elapsed_ms: self.elapsed_ms,
             notices: self.step.map(super::dates::notice).into_iter().collect(),
             cluster_name: self.cluster_name.clone(),
         }
@@ -129,23 +125,73 @@ impl Admin {
         self.check_command_rules(caller, write, &before.registry, &command).await?;
         let mut written = tokio::select! {
             biased;
-            written = self.raft().propose(write.request, actor, command, write.fence) => written?,
-            _ = self.raft().majority_lost() => return Err(Problem::from(raft::ProposeError::Unknown)),
+            written = self.raft().propose(write.request, actor, command, write.fence) => match written {
+                Err(ProposeError::DiskFull) => return Err(self.disks_are_low().await),
+                written => written?,
+            },
+            _ = self.raft().majority_lost() => return Err(Problem::from(ProposeError::Unknown)),
         };
         if written.fence.iter().any(|(_, state)| *state == FenceState::Expired) {
             // A node without a lease serves whatever its own state allows. That can be the state before or after this
             // write.
-            let states = [before, self.raft().view()];
+            let states = [Arc::clone(&before), self.raft().view()];
             if states.iter().any(|view| resources::serves_isolated(&view.registry)) {
                 let expired = written.fence.iter_mut().filter(|(_, state)| *state == FenceState::Expired);
                 expired.for_each(|(_, state)| *state = FenceState::ServingIsolated);
             }
         }
         caller.check_outcome(&self.raft().view().registry, &written.outcome)?;
-        let revision = done(written.outcome.clone(), self.raft().time().wall)?;
+        let revision = done(written.outcome.clone(), self.raft().time().wall)
+            .map_err(|problem| self.with_name(problem, &written.outcome))?;
+        let after = self.raft().view();
+        let name =
+            |node| [&after, &before].iter().find_map(|view| Some(view.registry.members.get(node)?.name.to_string()));
+        let fence = written.fence.iter().map(|(node, state)| FenceNode {
+            node: *node,
+            state: fence_state(*state).to_owned(),
+            name: name(node).unwrap_or_default(),
+        });
         let cluster_name =
             self.raft().view().registry.profile.name.as_ref().map(ToString::to_string).unwrap_or_default();
-        Ok(CompletedWrite { revision, index: written.index, written, cluster_name, step: self.raft().pending_date() })
+        Ok(CompletedWrite {
+            revision,
+            index: written.index,
+            fence: fence.collect(),
+            elapsed_ms: written.elapsed_ms,
+            cluster_name,
+            step: self.raft().pending_date(),
+        })
+    }
+
+    /// The error for a write that found too little disk space, with the voters that lack it.
+    async fn disks_are_low(&self) -> Problem {
+        let members = self.led(self.raft().observe()).await.map(|observation| observation.members).unwrap_or_default();
+        let low: Vec<String> = members
+            .iter()
+            .filter(|member| member.voter && member.disk_low)
+            .map(|member| self.raft().name_of(member.node))
+            .collect();
+        let problem = Problem::from(ProposeError::DiskFull);
+        if low.is_empty() {
+            return problem;
+        }
+        problem.message(format!("nothing was changed, because the disk is nearly full on {}", low.join(", "))).hint(
+            "free up space there; until a disk is completely full, revocations and changes of members use a reserve",
+        )
+    }
+
+    /// Names the member that a rejection is about. The replicated outcome has only its id.
+    fn with_name(&self, problem: Problem, outcome: &Outcome) -> Problem {
+        use ProposalRejection::{FeatureLevel, KeyHoldersLeft, LastEligible, MemberLeaving};
+        match outcome {
+            Outcome::Refused(
+                rejection @ (FeatureLevel { node: id, .. }
+                | KeyHoldersLeft { id }
+                | LastEligible { id }
+                | MemberLeaving { id }),
+            ) => problem.message(rejection.to_string().replacen(&format!("node {id}"), &self.raft().name_of(*id), 1)),
+            _ => problem,
+        }
     }
 
     /// Whether an earlier attempt of this write has an outcome. Call this after reading the state and before checking

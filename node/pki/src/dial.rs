@@ -12,7 +12,7 @@ use crate::{
 use futures::{FutureExt, future::BoxFuture};
 use hyper_util::rt::TokioIo;
 use machine::{Registry, member::NodeId};
-use raft::{Dial, DialError};
+use raft::{Dial, DialError, Identify};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use std::{
@@ -55,6 +55,17 @@ pub fn dialer(trust: Trust, keys: MemberKeys, timeout: Duration) -> Dial {
                 member: Some(member.clone()),
             };
             channel(address, node_server_name(id), timeout, credentials).await.map_err(DialError)
+        })
+    })
+}
+
+/// Finds out which member is at an address: see [`identify`].
+#[must_use]
+pub fn identifier(trust: Trust, keys: MemberKeys, timeout: Duration) -> Identify {
+    Arc::new(move |address| {
+        let (trust, keys) = (trust.clone(), keys.clone());
+        Box::pin(async move {
+            identify(&address, &trust, &keys, timeout).await.map_err(|error| DialError(error.to_string()))
         })
     })
 }

@@ -349,10 +349,10 @@ impl Registrar {
                     Ok(authority) => return Ok(self.hold(authority)?),
                     Err(error) => {
                         tracing::warn!(node = member.id, %error, "the CA key that a member sent is rejected");
-                        why = format!("node {}: {error}", member.id);
+                        why = format!("{}: {error}", member.name);
                     }
                 },
-                Err(status) => why = format!("node {}: {}", member.id, status.message()),
+                Err(status) => why = format!("{}: {}", member.name, status.message()),
             }
         }
         Err(SignError::Unreachable(why))
@@ -423,8 +423,8 @@ impl Registrar {
                 Ok(Err(status)) if status.code() == tonic::Code::InvalidArgument => {
                     return Err(SignError::Request(status.message().to_owned()));
                 }
-                Ok(Err(status)) => why = format!("node {}: {}", member.id, status.message()),
-                Err(_) => why = format!("node {} did not respond in time", member.id),
+                Ok(Err(status)) => why = format!("{}: {}", member.name, status.message()),
+                Err(_) => why = format!("{} did not respond in time", member.name),
             }
         }
         Err(SignError::Unreachable(why))

@@ -284,7 +284,8 @@ fn refuse_at_learner(view: &View, node: NodeId) -> Result<(), Problem> {
 
 fn ask_voters(view: &View, node: NodeId) -> Problem {
     let voters: Vec<String> = eligible(view, node).iter().map(|member| member.address.clone()).collect();
-    Problem::new(Code::Unavailable, "learner", format!("node {node} has no vote and cannot make changes"))
+    let name = view.registry.members.get(&node).map_or("this node", |member| member.name.as_str());
+    Problem::new(Code::Unavailable, "learner", format!("{name} has no vote and cannot make changes"))
         .hint(format!("use a voter: {}", voters.join(", ")))
         .ask(voters)
 }

@@ -191,6 +191,16 @@ impl Engine {
         metrics.replication.as_ref().and_then(|matched| *matched.get(&peer)?).map_or(0, |matched| matched.index())
     }
 
+    /// On a leader: whether a peer has accepted a message that was sent within this time.
+    pub(crate) fn is_followed_by(&self, peer: NodeId, within: Duration) -> bool {
+        self.followers.last_accepted(peer).is_some_and(|at| at.elapsed() <= within)
+    }
+
+    /// Sets whether this node starts elections. It votes in any case.
+    pub(crate) fn allow_elections(&self, is_allowed: bool) {
+        self.raft.runtime_config().elect(is_allowed);
+    }
+
     /// The learners whose heartbeats are held back.
     pub(crate) const fn quiet(&self) -> &QuietLearners {
         &self.followers.quiet

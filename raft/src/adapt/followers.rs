@@ -67,6 +67,11 @@ impl Followers {
         });
     }
 
+    /// The creation time of the newest request that a peer has accepted.
+    pub(super) fn last_accepted(&self, peer: NodeId) -> Option<Instant> {
+        self.accepted.borrow().get(&peer).copied()
+    }
+
     /// Resolves when a majority of each set of voters, counting `node` itself, has accepted a request created at or
     /// after `since`.
     pub(crate) async fn confirm(&self, node: NodeId, voters: &[BTreeSet<NodeId>], since: Instant) {

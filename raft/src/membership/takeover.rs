@@ -3,16 +3,13 @@
 //! INVARIANT: the number of voters never changes (`a_vote_moves_in_one_change_and_the_count_stays`). One joint change
 //! swaps one voter. Promoting first would raise the quorum while a voter is dead, and demoting first would lower it.
 
-use super::{ClusterView, Step, in_zone_of};
+use super::{ClusterView, STEADY, Step, in_zone_of};
 use machine::member::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 use tokio::time::Instant;
-
-/// How long a spare must have been reachable. A node that comes and goes would be a poor voter.
-const SPARE_STEADY: Duration = Duration::from_secs(30);
 
 /// The longest gap between two observations that still counts as continuous. After a longer one, this node was paused or
 /// did not lead, and knows nothing about the time in between.
@@ -26,13 +23,13 @@ pub(super) struct Steadiness {
 }
 
 impl Steadiness {
-    /// Records the members that are fit now. Returns those that have been so for [`SPARE_STEADY`].
+    /// Records the members that are fit now. Returns those that have been so for [`STEADY`].
     pub(super) fn observe(&mut self, fit: impl Iterator<Item = NodeId>, now: Instant) -> BTreeSet<NodeId> {
         if self.last.replace(now).is_some_and(|last| now.duration_since(last) > GAP_MAX) {
             self.since.clear();
         }
         self.since = fit.map(|id| (id, self.since.get(&id).copied().unwrap_or(now))).collect();
-        self.since.iter().filter(|(_, since)| now.duration_since(**since) >= SPARE_STEADY).map(|(id, _)| *id).collect()
+        self.since.iter().filter(|(_, since)| now.duration_since(**since) >= STEADY).map(|(id, _)| *id).collect()
     }
 }
 
@@ -46,7 +43,8 @@ pub(super) fn plan(cluster: &ClusterView) -> Option<Step> {
         return None;
     }
     let staying: BTreeSet<NodeId> = cluster.voters.iter().copied().filter(|id| *id != from).collect();
-    let spares = cluster.fresh().into_iter().filter(|id| cluster.steady.contains(id));
+    let spares =
+        cluster.fresh().into_iter().filter(|id| cluster.steady.contains(id) && !cluster.restarted.contains(id));
     let to = spares.min_by_key(|id| (in_zone_of(cluster, &staying, *id), *id))?;
     Some(Step::MoveVote { from, to })
 }

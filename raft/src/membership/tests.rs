@@ -243,3 +243,23 @@ fn a_node_with_a_low_disk_gets_no_vote_and_loses_its_vote_first() {
     cluster.voters = [1, 2, 3, 4, 5].into();
     assert_eq!(plan(&cluster), vote([1, 3, 4]));
 }
+
+#[test]
+fn no_new_voter_makes_up_for_one_that_is_down() {
+    let mut cluster = ClusterView { voters_wanted: 5, reachable: [1, 2].into(), ..three() };
+    newcomer(&mut cluster, 4, MemberStanding::Eligible);
+    assert_eq!(plan(&cluster), None);
+    cluster.reachable.insert(3);
+    cluster.restarted.insert(3);
+    assert_eq!(plan(&cluster), None, "node 3 may be in a crash loop");
+    cluster.restarted.clear();
+    assert_eq!(plan(&cluster), vote([1, 2, 3, 4]));
+}
+
+#[test]
+fn a_node_that_has_just_restarted_gets_only_a_vote_that_keeps_the_quorum() {
+    let mut cluster = ClusterView { voters: [1].into(), restarted: [2, 3].into(), ..three() };
+    assert_eq!(plan(&cluster), None);
+    cluster.voters.insert(2);
+    assert_eq!(plan(&cluster), vote([1, 2, 3]));
+}

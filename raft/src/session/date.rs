@@ -8,19 +8,15 @@ use crate::{codec, lead::LeaderError, node::Node, session::leader_state::LeaderS
 use ::session::date::{ClusterDate, DateStep, STEP_FOLLOWED_MAX_MS};
 use machine::{Actor, At, Command, Name, Outcome, Proposal, Registry, View, Wall, command::Precondition};
 use std::{sync::Arc, time::Duration};
-use tokio::time::Instant;
 
 /// The note that is not empty while a step is pending.
-const PENDING_NOTE: &str = "date-step";
+pub(crate) const PENDING_NOTE: &str = "date-step";
 
 /// The note that names the last admin who accepted a step. Writing it leaves the audit entry.
-const ACCEPTED_NOTE: &str = "date-accepted";
+pub(crate) const ACCEPTED_NOTE: &str = "date-accepted";
 
 /// Delay before a note is written again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// How often an acceptance checks whether the voters have reported.
-const REPORT_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The outcome of an admin's request to accept the voters' date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,8 +106,14 @@ impl Node {
         expected_ms: Option<u64>,
     ) -> Result<DateAcceptance, LeaderError> {
         let leader_state = self.leader_state().ok_or(LeaderError::NotLeader)?;
-        self.hear_voters(&leader_state).await?;
-        let acceptance = leader_state.accept_date(&self.raft_status().voters, expected_ms);
+        // A step just before the call must be known.
+        let (call, voters) = (self.roll_call().await.map_err(|_| LeaderError::NotLeader)?, &self.raft_status().voters);
+        if call.observation.term != leader_state.leader_term.term
+            || voters.intersection(&call.present).count() * 2 <= voters.len()
+        {
+            return Err(LeaderError::NotLeader);
+        }
+        let acceptance = leader_state.accept_date(voters, expected_ms);
         if acceptance.accepted_ms > 0 {
             tracing::info!(%operator, ahead_s = acceptance.accepted_ms / 1000, "an admin has confirmed the new date");
             let text = format!("operator={operator} ahead_ms={} wall_ms={}", acceptance.accepted_ms, acceptance.wall.0);
@@ -121,27 +123,6 @@ impl Node {
             }
         }
         Ok(acceptance)
-    }
-
-    /// Waits until every reachable voter has reported again, so that a step just before the call is known.
-    async fn hear_voters(&self, leader_state: &LeaderState) -> Result<(), LeaderError> {
-        let deadline = Instant::now() + self.timing.silence * 2;
-        // A report that arrives earlier may have been sent before the call.
-        tokio::time::sleep(self.timing.report / 4).await;
-        let began_us = self.clock.boot_us();
-        while Instant::now() < deadline {
-            let voters = self.raft_status().voters.clone();
-            let have_reported = leader_state.with_table(|table, now_us| {
-                let reachable = || voters.iter().filter(|voter| table.reachable(**voter, now_us));
-                reachable().count() * 2 > voters.len()
-                    && reachable().all(|voter| table.heard(*voter).is_some_and(|heard| heard.at_us >= began_us))
-            });
-            if have_reported {
-                return Ok(());
-            }
-            tokio::time::sleep(REPORT_CHECK_INTERVAL).await;
-        }
-        Err(LeaderError::NotLeader)
     }
 
     /// Makes the note say whether a step is pending.

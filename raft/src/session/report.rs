@@ -205,7 +205,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
     if *stopping.borrow() {
         stopping.mark_changed();
     }
-    let link = match node.peers.link(leader).await {
+    let link = match node.link_to_leader(leader).await {
         Ok(link) => link,
         Err(error) => return SessionEnd::Broken(error.to_string()),
     };
@@ -226,7 +226,11 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
         return SessionEnd::Moved;
     }
     let open = tokio::time::timeout(node.timing.silence, client.session(ReceiverStream::new(reports)));
-    let mut advice = match open.await {
+    let opened = tokio::select! {
+    opened = open => opened,
+    () = node.succeeded(leader) => return SessionEnd::Moved,
+    };
+    let mut advice = match opened {
         Ok(Ok(advice)) => advice.into_inner(),
         Ok(Err(status)) => {
             node.peers.blame(&link, &status);
@@ -353,6 +357,8 @@ fn said(node: &Node) -> MemberReport {
         not_after_ms: certificate.not_after_ms,
         endorsed_at: certificate.endorsed_at,
         disk_low: node.disk.check(),
+        disk_full: node.disk.is_short(),
+        has_just_restarted: node.has_just_restarted(),
         leaving: node.is_stopping(),
     }
 }
@@ -374,6 +380,8 @@ fn message(node: &Node, sequence: u64, with_spec: bool) -> Report {
         certificate_not_after_ms: said.not_after_ms,
         endorsed_at: said.endorsed_at,
         disk_low: said.disk_low,
+        disk_full: said.disk_full,
+        has_just_restarted: said.has_just_restarted,
         leaving: said.leaving,
         sequence,
         process: node.incarnation,

@@ -337,6 +337,8 @@ impl MemberSession {
             not_after_ms: report.certificate_not_after_ms,
             endorsed_at: report.endorsed_at,
             disk_low: report.disk_low,
+            disk_full: report.disk_full,
+            has_just_restarted: report.has_just_restarted,
             leaving: report.leaving,
         };
         let renews = !said.leaving && self.renewals.is_due(node.timing.report);
@@ -434,6 +436,7 @@ impl From<Observed> for peer::Observed {
             silent_ms: observed.silent_ms,
             authority_ms: observed.authority_ms,
             disk_low: observed.disk_low,
+            unreachable_address: observed.unreachable_address,
         }
     }
 }
@@ -451,6 +454,7 @@ impl From<peer::Observed> for Observed {
             silent_ms: observed.silent_ms,
             authority_ms: observed.authority_ms,
             disk_low: observed.disk_low,
+            unreachable_address: observed.unreachable_address,
         }
     }
 }

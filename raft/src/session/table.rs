@@ -28,6 +28,10 @@ pub(crate) struct MemberReport {
     pub(crate) endorsed_at: u64,
     /// Whether its free disk space is below its low watermark.
     pub(crate) disk_low: bool,
+    /// Whether its disk is completely full.
+    pub(crate) disk_full: bool,
+    /// Whether it has restarted so recently that it may be in a crash loop.
+    pub(crate) has_just_restarted: bool,
     /// Whether it is stopping and has given up its lease, so that fences need not wait for it.
     pub(crate) leaving: bool,
 }

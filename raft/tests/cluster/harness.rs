@@ -249,6 +249,7 @@ impl Cluster {
                 .layer(InterceptorLayer::new(move |request| proved(&links, request)))
                 .add_service(services.raft)
                 .add_service(services.leader)
+                .add_service(services.contact)
                 .serve_with_incoming_shutdown(TcpIncoming::from(listener).with_nodelay(Some(true)), stopped.map(drop))
                 .await
                 .unwrap();

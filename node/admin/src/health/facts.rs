@@ -29,6 +29,10 @@ pub(super) struct HealthFacts {
     pub nodes: Vec<NodeFacts>,
     pub has_leader: bool,
     pub voters_wanted: usize,
+    /// The number of members that may vote.
+    pub eligible: usize,
+    /// Whether a node has joined the first one.
+    pub has_grown: bool,
     /// Why the leader holds a membership change back; empty if it does not.
     pub membership_held: String,
     pub is_changing_voters: bool,
@@ -59,6 +63,8 @@ pub(super) struct NodeFacts {
     pub joined_ms: u64,
     /// Whether it reports to the leader or, if there is none, responds to this node.
     pub is_reachable: bool,
+    /// The address that it advertises, if it runs and cannot be dialed there.
+    pub unreachable_address: Option<String>,
     /// The log entries that it did not enforce in time.
     pub entries_behind: u64,
     pub clock_offset_ms: Option<i64>,
@@ -102,9 +108,20 @@ impl HealthFacts {
     ) -> Self {
         let (raft, registry) = (registrar.raft(), &view.registry);
         let (now, voters) = (now(view, raft), raft.voters());
+        let unreachable_address = |id: NodeId| match settled {
+            Some(settled) => settled
+                .observation
+                .members
+                .iter()
+                .find(|one| one.node == id)
+                .map(|one| one.unreachable_address.clone())
+                .filter(|address| !address.is_empty()),
+            None => raft.unreachable_address(id),
+        };
         let nodes = registry.members.values().map(|member| NodeFacts {
             is_reachable: !silent.contains(&member.id),
             report: reports.remove(&member.id),
+            unreachable_address: unreachable_address(member.id),
             ..NodeFacts::of(registry, member, voters.contains(&member.id), settled)
         });
         let operators = || registry.operators.values().filter(|operator| operator.revoked_at.is_none());
@@ -134,6 +151,8 @@ impl HealthFacts {
             nodes: nodes.filter(|node| !node.is_leaving || node.role >= NodeRole::Voter).collect(),
             has_leader: settled.is_some(),
             voters_wanted: usize::from(registry.settings.voters),
+            eligible: registry.members.values().filter(|member| member.standing == MemberStanding::Eligible).count(),
+            has_grown: registry.next_member > 2,
             membership_held: settled.map(|settled| settled.observation.held.clone()).unwrap_or_default(),
             is_changing_voters: settled.is_some_and(|settled| !settled.observation.settled),
             authority: AuthorityFacts::of(registry, registrar.signed_outside),

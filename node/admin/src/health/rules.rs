@@ -1,13 +1,13 @@
 //! Finds the problems in the facts. This is the only place that judges the cluster's health, and it is pure.
 //!
-//! INVARIANT: without a problem, a key can be revoked, and a node can join and serve. A cluster that was built small is
-//! not a problem: only a loss is. `every_code_has_facts_that_cause_it` watches that no row of the table is unused.
+//! INVARIANT: without a problem, a key can be revoked, and a node can join and serve.
+//! `every_code_has_facts_that_cause_it` watches that no row of the table is unused.
 
 #[cfg(test)]
 mod tests;
 
 use super::facts::{HealthFacts, NodeFacts, NodeRole};
-use machine::cap::MEMBERS_MAX;
+use machine::{cap::MEMBERS_MAX, settings::Settings};
 use pki::{certificate::Validity, outside::time};
 use proto::{
     admin::HealthProblem,
@@ -100,6 +100,14 @@ fn membership(facts: &HealthFacts, found: &mut FoundProblems) {
     } else if let Some(NodeFacts { name, .. }) = waiting.filter(|_| lacks_voters) {
         found.add(Code::MembershipStuck, name, format!("the cluster needs another voter, and {name} has no vote yet"));
     }
+    let is_first_node = !facts.has_grown && facts.voters_wanted == usize::from(Settings::default().voters);
+    if !is_first_node && facts.eligible < facts.voters_wanted {
+        let message = format!(
+            "the cluster is set to {} voters, but only {} of its members may vote",
+            facts.voters_wanted, facts.eligible
+        );
+        found.add(Code::TooFewVoters, "", message);
+    }
     if facts.nodes.len() >= MEMBERS_MAX {
         found.add(Code::ClusterFull, "", format!("the cluster has its maximum of {MEMBERS_MAX} members"));
     }
@@ -111,6 +119,13 @@ fn membership(facts: &HealthFacts, found: &mut FoundProblems) {
 fn nodes(facts: &HealthFacts, found: &mut FoundProblems) {
     for node in facts.nodes.iter().filter(|node| !node.is_leaving) {
         let name = &node.name;
+        if let Some(address) = &node.unreachable_address {
+            found.add(Code::AddressUnreachable, name, format!("{name} runs, but cannot be dialed at {address}"));
+            // Its silence and its lag have this cause.
+            if node.report.is_none() {
+                continue;
+            }
+        }
         if !node.is_reachable {
             let whom = if facts.has_leader { "the leader" } else { &facts.here };
             let has_expired = node.certificate_end_ms.is_some_and(|end_ms| end_ms <= facts.now_ms);
@@ -139,7 +154,10 @@ fn nodes(facts: &HealthFacts, found: &mut FoundProblems) {
         }
         let Some(NodeHealthReport { secrets_unreadable: secrets, resources_unreadable: resources, .. }) = node.report
         else {
-            found.add(Code::NoReport, name, format!("{name} does not respond to {}", facts.here));
+            // Without a leader, a node that is being removed gets no reports, and this one has just responded.
+            if facts.has_leader {
+                found.add(Code::NoReport, name, format!("{name} does not respond to {}", facts.here));
+            }
             continue;
         };
         if secrets > 0 {
@@ -159,7 +177,7 @@ fn disks(facts: &HealthFacts, found: &mut FoundProblems) {
     let voters: Vec<&str> = low.iter().filter(|node| node.role >= NodeRole::Voter).map(|node| &*node.name).collect();
     let is_half = !voters.is_empty() && voters.len() * 2 >= facts.voters().count();
     if is_half || low.iter().any(|node| node.role == NodeRole::Leader) {
-        let message = format!("admin writes are rejected, because disk space is low on {}", list(&voters));
+        let message = format!("most admin writes are rejected, because disk space is low on {}", list(&voters));
         found.add(Code::WritesBlocked, only(&voters), message);
     }
 }

@@ -116,7 +116,13 @@ fn row(node: &NodeStatus, leader: u64) -> Vec<Html> {
         (false, true) => badge("bad", "Unreachable, delays writes"),
         (false, false) => badge("bad", "Unreachable"),
     };
-    let role = if node.id == leader { badge("leader", "Leader") } else { html!("{}", capital(&node.role)) };
+    let role = if node.id == leader {
+        badge("leader", "Leader")
+    } else if node.role == "learner" && node.standing == "eligible" {
+        html!("Spare")
+    } else {
+        html!("{}", capital(&node.role))
+    };
     let behind = match (node.reachable, node.lag) {
         (false, _) => html!("unknown"),
         (true, 0..=LAG_USUAL) => html!("up to date"),

@@ -91,8 +91,8 @@ impl Registrar {
             async move {
                 match tokio::time::timeout(PATIENCE, asked).await {
                     Ok(Ok(certificates)) => Ok(certificates),
-                    Ok(Err(status)) => Err(format!("node {}: {}", other.id, status.message())),
-                    Err(_) => Err(format!("node {} did not respond in time", other.id)),
+                    Ok(Err(status)) => Err(format!("{}: {}", other.name, status.message())),
+                    Err(_) => Err(format!("{} did not respond in time", other.name)),
                 }
             }
         });

@@ -69,7 +69,7 @@ impl Registrar {
         }
         // This node may be able to vouch for a voter whose address the client lacks.
         let others = self.voters(view).iter().map(|voter| voter.address.clone()).collect();
-        Err(Problem::new(Code::Unavailable, "not_vouched", format!("no voter vouches for this node: {why}"))
+        Err(Problem::new(Code::Unavailable, "not_vouched", format!("no other voter confirms this node: {why}"))
             .ask(others))
     }
 

@@ -132,6 +132,8 @@ pub const fn team_scope(method: Method) -> TeamScope {
         | Method::RaftSnapshot
         | Method::LeaderSession
         | Method::LeaderDepart
+        | Method::ContactGreet
+        | Method::ContactReach
         | Method::LeaderReadIndex
         | Method::LeaderObserve
         | Method::LeaderPropose

@@ -26,6 +26,8 @@ fn healthy(count: usize) -> HealthFacts {
         nodes: (1..=count).map(node).collect(),
         has_leader: true,
         voters_wanted: 3,
+        eligible: count,
+        has_grown: count > 1,
         admins_end_ms: Some(NOW_MS + 30 * DAY_MS),
         ..HealthFacts::default()
     }
@@ -86,6 +88,8 @@ fn every_code_has_facts_that_cause_it() {
             Code::ResourcesUnreadable => ("n2", |it| report(it, 2).resources_unreadable = 1),
             Code::NodeDown | Code::NoFailureTolerance => ("n3", |it| stop(it, 3)),
             Code::NodeBehind => ("n3", |it| it.nodes[2].entries_behind = 1),
+            Code::TooFewVoters => ("", |it| it.voters_wanted = 5),
+            Code::AddressUnreachable => ("n3", |it| it.nodes[2].unreachable_address = Some("typo:7400".into())),
             Code::NoReport => ("n3", |it| it.nodes[2].report = None),
             Code::DiskLow => ("n2", |it| report(it, 2).disk_low = true),
             Code::MembershipStuck => ("n3", |it| it.nodes[2].role = NodeRole::Eligible),
@@ -116,7 +120,9 @@ fn every_code_has_facts_that_cause_it() {
 
 #[test]
 fn small_clusters_and_changes_in_progress_are_ok() {
-    (1..=5).for_each(|count| assert_eq!(after(count, |_| {}), [""; 0]));
+    for count in [1, 3, 4, 5] {
+        assert_eq!(after(count, |_| {}), [""; 0]);
+    }
     let harmless: [fn(&mut HealthFacts); 8] = [
         |it| (it.nodes[2].role, it.nodes[2].joined_ms, it.is_changing_voters) = (NodeRole::Eligible, NOW_MS, true),
         |it| (it.authority.retiring_since_ms, it.nodes[2].has_other_authority) = (Some(NOW_MS), true),
@@ -154,7 +160,7 @@ fn the_settings_of_leader_jobs_are_not_compared_on_learners() {
 #[test]
 fn low_disks_block_writes_on_half_of_the_voters() {
     assert_eq!(after(3, |it| report(it, 2).disk_low = true), ["disk_low n2"]);
-    assert_eq!(after(2, |it| report(it, 2).disk_low = true), ["writes_blocked n2", "disk_low n2"]);
+    assert_eq!(after(2, |it| report(it, 2).disk_low = true), ["writes_blocked n2", "too_few_voters", "disk_low n2"]);
 }
 
 #[test]
