@@ -10,6 +10,8 @@ mod node_keys;
 mod old_disk;
 mod outages;
 mod outside_authority;
+mod reachability;
+mod remedies;
 mod restart;
 mod rotations;
 mod scale;

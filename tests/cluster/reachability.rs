@@ -1,0 +1,82 @@
+//! A majority serves beside a node that cannot be dialed, and nodes find each other at new addresses.
+
+use super::health::{becomes, restart};
+use tests::{
+    Cluster,
+    client::get,
+    eventually,
+    free_port::free_port,
+    json::{find, list, text},
+    partition::Links,
+};
+
+fn registered_address(cluster: &Cluster, name: &str) -> String {
+    text(find(list(&cluster.status(), "nodes"), "name", name).unwrap(), "address").to_owned()
+}
+
+#[test]
+fn a_leader_behind_a_closed_port_hands_over() {
+    let links = Links::default();
+    let cluster = Cluster::start_changed(3, |node| links.attach(node));
+    cluster
+        .ctl()
+        .apply("consumers: { acme: {} }\nroutes: { a: { paths: [/a], respond: { body: ok }, policies: off } }");
+    let key = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
+    let leader = cluster.leader();
+    links.close(cluster.node(leader), false);
+
+    let ctl = cluster.ctl_at(leader % 3 + 1);
+    ctl.json_soon(&["keys", "revoke", text(&key, "id")]);
+    for place in 1..=3 {
+        let status = cluster.node(place).client().send(get("/a").key(text(&key, "key"))).status;
+        assert_eq!(status, if place == leader { 503 } else { 401 });
+    }
+    becomes(&ctl, "degraded", &[&format!("address_unreachable n{leader}"), &format!("no_failure_tolerance n{leader}")]);
+    links.heal();
+    becomes(&ctl, "ok", &[]);
+}
+
+#[test]
+fn a_mistyped_address_is_named_and_not_registered() {
+    let mut cluster = Cluster::start(3);
+    let typo = format!("127.0.0.1:{}", free_port());
+    restart(&mut cluster, 3, &[("QUORATE_CLUSTER_ADVERTISE", &typo)]);
+    cluster.node_mut(3).wait_ready();
+    becomes(&cluster.ctl(), "degraded", &["address_unreachable n3"]);
+    cluster.ctl().json_soon(&["cluster", "transfer-leader", "n3"]);
+    eventually("the node logs its address", || {
+        let log = cluster.node(3).process.as_ref().unwrap().stderr();
+        if log.lines().any(|line| line.contains("cluster.advertise") && line.contains(&typo)) {
+            Ok(())
+        } else {
+            Err(log)
+        }
+    });
+    becomes(&cluster.ctl(), "degraded", &["address_unreachable n3"]);
+    assert_eq!(registered_address(&cluster, "n3"), cluster.node(3).cluster);
+}
+
+#[test]
+fn a_node_that_missed_an_election_returns_at_a_new_address() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    cluster.node_mut(leader).kill();
+    cluster.ctl().json_soon(&["consumers", "create", "acme"]);
+    let node = cluster.node_mut(leader);
+    node.renumber();
+    node.run();
+    node.wait_ready();
+    becomes(&cluster.ctl(), "ok", &[]);
+    assert_eq!(registered_address(&cluster, &format!("n{leader}")), cluster.node(leader).cluster);
+}
+
+#[test]
+fn two_voters_exchange_their_addresses_while_the_third_is_down() {
+    let mut cluster = Cluster::start(3);
+    (1..=3).for_each(|place| cluster.node_mut(place).kill());
+    for place in 1..=2 {
+        let other = cluster.node(3 - place).cluster.clone();
+        restart(&mut cluster, place, &[("QUORATE_CLUSTER_BIND", &other)]);
+    }
+    becomes(&cluster.ctl(), "degraded", &["node_down n3", "no_failure_tolerance n3"]);
+}
