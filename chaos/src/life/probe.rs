@@ -114,11 +114,42 @@ pub(super) fn all(life: &mut Life, is_last: bool) -> anyhow::Result<()> {
     }
     if is_settled && life.site.meets(HEALTH) && life.site.older.is_none() {
         life.quietly(keys::tend)?;
-        wait_for_health(life, "health is ok", |health| health["state"] == "ok")?;
+        follow_remedies(life)?;
     } else if rolling::has_mixed_timing(life) && life.site.meets(HEALTH) {
         health_mentions(life, "timing")?;
     }
     Ok(())
+}
+
+/// Does what the remedies say about the problems that time brings, until health is `ok`.
+fn follow_remedies(life: &mut Life) -> anyhow::Result<()> {
+    life.under(Promise::TruthfulHealth, |life| {
+        life.until("health is ok", |life| {
+            let health = health(life)?;
+            for problem in list(&health["problems"]) {
+                let Some(line) = remedy(life, problem) else { continue };
+                life.journal.note(format!("the remedy of {}: {line}", problem["code"]));
+                life.ask(&line)?;
+            }
+            if health["state"] == "ok" { Ok(()) } else { Err(health.to_string()) }
+        })
+    })
+}
+
+/// The command in a problem's remedy, with its arguments. Any other problem must end by itself once the faults have.
+fn remedy(life: &mut Life, problem: &Value) -> Option<String> {
+    let command = problem["remedy"].as_str()?.split('`').find_map(|part| part.strip_prefix("quoratectl "))?;
+    match problem["code"].as_str()? {
+        "operator_expiring" => {
+            let name = problem["message"].as_str()?.split(' ').skip_while(|word| *word != "operator").nth(1)?;
+            Some(format!("{command} {name} --out files/{}.toml", life.fresh("reissued")))
+        }
+        "admin_access_expiring" => {
+            let name = life.fresh("heir");
+            Some(format!("{} --out files/{name}.toml", command.replace("NAME", &name)))
+        }
+        _ => None,
+    }
 }
 
 /// An admin revokes a key that every node knows, and no node admits it afterwards.

@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::{
     collections::BTreeSet,
     fs,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
@@ -39,6 +39,10 @@ pub enum Fault {
     Paused,
     /// It reaches no other node. Clients and operators still reach it.
     Cut,
+    /// Other nodes cannot connect to it. It still connects to them.
+    ClosedPort,
+    /// It advertises an address that leads nowhere.
+    WrongAddress,
     LowDisk,
     FullDisk,
     /// Its clock is ahead by this many milliseconds.
@@ -238,6 +242,24 @@ impl Site {
         Ok(fs::write(machine.folder.join("node.toml"), settings)?)
     }
 
+    /// Gives two stopped nodes each other's addresses, by exchanging their disks.
+    pub fn exchange(&mut self, one: usize, other: usize) -> anyhow::Result<()> {
+        let [first, second] = self.machines.get_disjoint_mut([one, other])?;
+        let mut settings = Vec::new();
+        for (from, to) in [(&*first, &*second), (&*second, &*first)] {
+            let text = fs::read_to_string(from.folder.join("node.toml"))?;
+            settings.push((
+                to.folder.join("node.toml"),
+                text.replacen(&format!("{:?}", from.name), &format!("{:?}", to.name), 1),
+            ));
+        }
+        settings.into_iter().try_for_each(|(file, text)| fs::write(file, text))?;
+        std::mem::swap(&mut first.name, &mut second.name);
+        std::mem::swap(&mut first.folder, &mut second.folder);
+        std::mem::swap(&mut first.has_copy, &mut second.has_copy);
+        Ok(())
+    }
+
     /// Kills a machine's node, deletes its data, and frees the machine.
     pub fn vacate(&mut self, place: usize) -> anyhow::Result<()> {
         self.machines[place].kill();
@@ -272,6 +294,9 @@ impl Site {
                 .replace("{cluster_port}", &port(&machine.cluster))
                 .replace("{free_port}", &free_port().to_string());
             command.env(variable, value);
+        }
+        if machine.fault == Some(Fault::WrongAddress) {
+            command.env("QUORATE_CLUSTER_ADVERTISE", format!("{host}:{}", free_port()));
         }
         command
     }
@@ -351,6 +376,14 @@ impl Site {
                 );
                 bridge.filter(place, "cut", &chains)?;
             }
+            Fault::ClosedPort => {
+                let address: SocketAddr = self.machines[place].cluster.parse()?;
+                self.network.bridge().map_err(anyhow::Error::msg)?.close_port(place, "cut", address.port())?;
+            }
+            Fault::WrongAddress => {
+                self.machines[place].kill();
+                self.start(place, "");
+            }
             Fault::LowDisk => self.fill(place, LOW_DISK_BYTES)?,
             Fault::FullDisk => self.fill(place, 0)?,
             Fault::WrongClock(_) => self.write_clock(place)?,
@@ -378,7 +411,10 @@ impl Site {
         match self.machines[place].fault.take() {
             None | Some(Fault::Killed) => {}
             Some(Fault::Paused) => self.machines[place].signal(Signal::CONT),
-            Some(Fault::Cut) => self.network.bridge().map_err(anyhow::Error::msg)?.unfilter(place, "cut")?,
+            Some(Fault::WrongAddress) => self.machines[place].kill(),
+            Some(Fault::Cut | Fault::ClosedPort) => {
+                self.network.bridge().map_err(anyhow::Error::msg)?.unfilter(place, "cut")?
+            }
             Some(Fault::LowDisk | Fault::FullDisk) => fs::remove_file(self.machines[place].folder.join("disk/filler"))?,
             Some(Fault::WrongClock(_)) => self.write_clock(place)?,
         }

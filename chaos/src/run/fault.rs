@@ -4,6 +4,7 @@
 mod clock;
 mod cut;
 pub(crate) mod disk;
+mod firewall;
 mod kill;
 mod loss;
 pub(super) mod member;
@@ -87,6 +88,7 @@ pub const ALL: &[Kind] = &[
     Kind { name: "cut-ring", make: cut::ring },
     Kind { name: "cut-leader", make: cut::leader },
     Kind { name: "cut-clients", make: cut::clients },
+    Kind { name: "firewall-leader", make: firewall::leader },
     Kind { name: "loss", make: loss::packets },
     Kind { name: "slow", make: slow::links },
     Kind { name: "calendar-seconds", make: clock::seconds },

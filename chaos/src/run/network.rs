@@ -208,6 +208,15 @@ impl Bridge {
         self.nft(place, &["-f", "-"], &format!("table inet {table} {{\n{chains}\n}}\n")).map(drop)
     }
 
+    /// Drops what other nodes send to a node's port, in the named table.
+    ///
+    /// # Errors
+    /// If `nft` fails.
+    pub fn close_port(&self, place: usize, table: &str, port: u16) -> anyhow::Result<()> {
+        let rule = format!("ip saddr != {} tcp dport {port} counter drop", self.own());
+        self.filter(place, table, &format!("chain into {{ type filter hook input priority 0; {rule}; }}"))
+    }
+
     /// Deletes a table.
     ///
     /// # Errors

@@ -28,6 +28,39 @@ pub fn cut(life: &mut Life) -> anyhow::Result<()> {
     strike(life, Fault::Cut).map(drop)
 }
 
+pub fn close_port(life: &mut Life) -> anyhow::Result<()> {
+    strike(life, Fault::ClosedPort).map(drop)
+}
+
+pub fn wrong_address(life: &mut Life) -> anyhow::Result<()> {
+    strike(life, Fault::WrongAddress).map(drop)
+}
+
+/// A node dies, often as the leader, and returns at new addresses.
+pub fn return_elsewhere(life: &mut Life) -> anyhow::Result<()> {
+    let Some(place) = strike(life, Fault::Killed)? else { return Ok(()) };
+    life.site.renumber(place)?;
+    heal(life)
+}
+
+pub fn exchange_addresses(life: &mut Life) -> anyhow::Result<()> {
+    heal(life)?;
+    let pair = [life.any_healthy()?, life.any_healthy()?];
+    if pair[0] == pair[1] {
+        return Ok(());
+    }
+    life.journal.note(format!("{} and {} exchange their addresses", life.name(pair[0]), life.name(pair[1])));
+    for place in pair {
+        life.site.machines[place].kill();
+    }
+    life.site.exchange(pair[0], pair[1])?;
+    for place in pair {
+        life.site.start(place, "");
+    }
+    pair.into_iter().try_for_each(|place| life.wait_serving(place))?;
+    probe::can_revoke(life)
+}
+
 pub fn fill_disk(life: &mut Life) -> anyhow::Result<()> {
     let fault = if life.random.chance(600) { Fault::LowDisk } else { Fault::FullDisk };
     strike(life, fault).map(drop)

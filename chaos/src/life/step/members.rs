@@ -260,10 +260,10 @@ pub fn trust(life: &Life, places: &[usize]) -> Result<(), String> {
     output(&ran.map_err(|error| format!("{error:#}"))?).map(drop)
 }
 
-/// A voter dies while there is a spare, which takes its vote.
-pub fn move_vote(life: &mut Life) -> anyhow::Result<()> {
+/// Brings the cluster to three voters and a spare, and kills a voter. Returns the voters, and the dead one.
+fn lose_a_voter(life: &mut Life, settings: &str) -> anyhow::Result<(Vec<usize>, usize)> {
     faults::heal(life)?;
-    life.write("cluster settings set --voters 3 --voter-timeout 30s")?;
+    life.write(&format!("cluster settings set --voters 3 {settings}"))?;
     tend(life)?;
     if life.site.members().len() == VOTERS {
         add(life, "")?;
@@ -272,9 +272,32 @@ pub fn move_vote(life: &mut Life) -> anyhow::Result<()> {
         let voters = voting(life, &life.ask("members list")?);
         if voters.len() == VOTERS { Ok(voters) } else { Err(format!("{} do", voters.len())) }
     })?;
-    let Some(dead) = life.pick(&before) else { return Ok(()) };
+    let dead = life.pick(&before).unwrap_or_default();
     life.journal.note(format!("{}: Killed", life.name(dead)));
     life.site.harm(dead, Fault::Killed)?;
+    Ok((before, dead))
+}
+
+/// A voter is down and the operator asks for five, while the spares crash whenever they have caught up.
+pub fn crash_loop(life: &mut Life) -> anyhow::Result<()> {
+    let (voters, _) = lose_a_voter(life, "")?;
+    let mut spares = life.site.healthy();
+    spares.retain(|place| !voters.contains(place));
+    life.write("cluster settings set --voters 5")?;
+    for _ in 0..2 {
+        life.journal.note("the spares crash");
+        for place in &spares {
+            life.site.machines[*place].kill();
+        }
+        life.under(Promise::NoSurprise, probe::can_revoke)?;
+        spares.iter().try_for_each(|place| life.restart(*place))?;
+    }
+    life.write("cluster settings set --voters 3").map(drop)
+}
+
+/// A voter dies while there is a spare, which takes its vote.
+pub fn move_vote(life: &mut Life) -> anyhow::Result<()> {
+    let (_, dead) = lose_a_voter(life, "--voter-timeout 30s")?;
     life.patience += VOTE_MOVES_AFTER;
     let moved = life.until("a spare takes the vote", |life| {
         let members = life.ask("members list")?;
