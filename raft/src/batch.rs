@@ -12,8 +12,9 @@ pub(crate) use acquires::ACQUIRE_BYTES_MAX;
 
 use crate::{
     adapt::engine::{Engine, RaftStatus, WriteError, WriteOutcome},
+    applied::AppliedState,
     disk::{Disk, is_urgent},
-    session::leader_state::LeaderState,
+    session::leader_state::{LeaderState, Recalls},
 };
 use acquires::{AcquireQueue, QueuedAcquire};
 use futures::{StreamExt, future::BoxFuture, stream::FuturesOrdered};
@@ -144,6 +145,7 @@ pub(crate) async fn run(
     BatchReceiver { mut queue, asked }: BatchReceiver,
     leader_state: watch::Receiver<Option<Arc<LeaderState>>>,
     raft_status: watch::Receiver<Arc<RaftStatus>>,
+    applied: watch::Receiver<Arc<AppliedState>>,
     terms: Terms,
     disk: Arc<Disk>,
 ) {
@@ -195,7 +197,7 @@ pub(crate) async fn run(
         let asking = if serves { asked.take() } else { Vec::new() };
         let acquires = !asking.is_empty();
         let began = Instant::now();
-        if let Some(written) = append(&engine, &leads, &raft_status, terms, gathered, asking).await {
+        if let Some(written) = append(&engine, &leads, &raft_status, applied.clone(), terms, gathered, asking).await {
             if acquires {
                 // Where commits are fast, the unsynchronized requests of many nodes would otherwise get one entry each.
                 let pause_us = ::session::pacing::entry_pause_us(raft_status.borrow().peers.len());
@@ -239,6 +241,7 @@ async fn append(
     engine: &Engine,
     leads: &Arc<LeaderState>,
     raft_status: &watch::Receiver<Arc<RaftStatus>>,
+    applied: watch::Receiver<Arc<AppliedState>>,
     terms: Terms,
     gathered: Vec<PendingProposal>,
     asking: Vec<QueuedAcquire>,
@@ -264,15 +267,17 @@ async fn append(
     // The timestamp is taken after the last proposal and the last report have arrived. Entries are appended in
     // timestamp order.
     let voters = raft_status.borrow().voters.clone();
-    let entry = Entry { at: leads.time(&voters), terms, proposals, acquires };
+    let entry = Arc::new(Entry { at: leads.time(&voters), terms, proposals, acquires });
     let began = Instant::now();
-    let written = engine.write(leads.leader_term, entry).await;
+    let written = engine.write(leads.leader_term, Arc::clone(&entry)).await;
     let leads = Arc::clone(leads);
     Some(Box::pin(async move {
         let served = !askers.is_empty();
         let mut written = written.await;
         if let Ok(done) = &mut written {
-            leads.recall(std::mem::take(&mut done.recalls));
+            let applied = Arc::clone(&applied.borrow());
+            let allowances = leads.review(&entry, &applied.state, &mut done.answers);
+            leads.recall(Recalls { shares: std::mem::take(&mut done.recalls), allowances });
         }
         answer(answers, askers, written);
         metrics::histogram!(metric_names::RAFT_COMMIT_SECONDS).record(began.elapsed().as_secs_f64());

@@ -35,13 +35,15 @@ pub struct SimulatedEnvironment {
     pub bug: Option<SimulatedBug>,
 }
 
-/// A bug in the leader's own decisions, which a simulation cannot inject from outside.
+/// A bug in a node's own decisions, which a simulation cannot inject from outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SimulatedBug {
     /// A node gets a vote even if it has just restarted, or the majority then depends on it.
     PromotesAtOnce,
     /// The voters change without a roll call.
     SkipsRollCall,
+    /// A node keeps the allowances that the leader recalls.
+    KeepsRecalledAllowances,
 }
 
 impl fmt::Debug for SimulatedEnvironment {

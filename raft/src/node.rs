@@ -49,7 +49,7 @@ use allowances::{AllowanceCaps, Allowances, Clock, inject_bug};
 use imbl::OrdMap;
 use machine::{
     Actor, At, Command, Outcome, ProposalRejection, RequestId, View, Wall,
-    allowance::{AcquireReply, Recall},
+    allowance::AcquireReply,
     bucket::Incarnation,
     command::Initialize,
     history::PastRegistry,
@@ -270,6 +270,7 @@ impl Node {
             intake,
             self.leader_state.subscribe(),
             self.engine.watch(),
+            self.applied.clone(),
             terms,
             Arc::clone(&self.disk),
         ));
@@ -370,9 +371,12 @@ impl Node {
         deliver(answer);
     }
 
-    /// Handles the leader's recall of standing shares.
-    pub(crate) fn recalled(&self, recalls: &[Recall]) {
-        self.allowances.recall(recalls, self.clock.boot_us());
+    /// Handles the leader's recalls.
+    pub(crate) fn recalled(&self, recalls: &leader_state::Recalls) {
+        self.allowances.recall(&recalls.shares, self.clock.boot_us());
+        if self.bug != Some(SimulatedBug::KeepsRecalledAllowances) {
+            self.allowances.recall_allowances(&recalls.allowances, self.clock.boot_us());
+        }
     }
 
     /// Records a lease grant. `sent_us` must have been read before the report that requested it was sent.

@@ -41,7 +41,7 @@ async fn end(node: &Node, leader_state: &LeaderState, over: &[(NodeId, u32)]) {
     let proposals = over.iter().map(propose).collect();
     let entry = Entry { at, terms: node.timing.terms(), proposals, acquires: Vec::new() };
     // A failure is retried for as long as this node is the leader. The command is idempotent.
-    match node.engine.write(leader_state.leader_term, entry).await.await {
+    match node.engine.write(leader_state.leader_term, entry.into()).await.await {
         Ok(_) => tracing::info!(?over, "the leases of these nodes have expired: their tenancies were ended"),
         Err(error) => tracing::debug!(?error, "the end of tenancies was not written"),
     }

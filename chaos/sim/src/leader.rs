@@ -13,6 +13,7 @@ use machine::{
 };
 use session::{
     clock::ClusterClock,
+    denials::{DenialReview, ReviewedEntry},
     lease_table::{LeaseTable, PendingFence},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -23,6 +24,7 @@ pub(super) struct Leading {
     /// Set once the first entry of this term is applied.
     pub(super) clock: Option<ClusterClock>,
     pub(super) leases: LeaseTable,
+    denials: DenialReview,
     pub(super) utc: BTreeMap<NodeId, (u64, u64)>,
     pub(super) unconfirmed: Vec<(u64, NodeId, Packet)>,
     pub(super) acquires: Vec<(NodeId, Acquire)>,
@@ -56,6 +58,7 @@ impl Node {
             elected_us: now_us,
             clock: None,
             leases,
+            denials: DenialReview::new(LEASE_US),
             utc: BTreeMap::new(),
             unconfirmed: Vec::new(),
             acquires: Vec::new(),
@@ -113,7 +116,7 @@ impl Node {
         &mut self,
         number: usize,
         payload: &Payload,
-        served: Served,
+        mut served: Served,
         context: &mut Context<'_>,
     ) {
         let now_us = self.now(context);
@@ -133,11 +136,15 @@ impl Node {
             }
             Payload::Acquires { acquires, .. } => {
                 leading.in_flight = leading.in_flight.filter(|in_flight| *in_flight != number);
+                let is_gone = &|node, process| !members.contains(&node) || leading.leases.is_replaced(node, process);
+                let entry = ReviewedEntry { acquires, wall: last.wall, buckets: &self.replica.buckets, is_gone };
+                let allowances = leading.denials.review(&entry, &mut served.answers, now_us);
                 for (acquire, answer) in acquires.iter().zip(served.answers) {
                     let process = acquire.incarnation;
                     context.out.push((acquire.node, Packet::Answered { request: acquire.request, process, answer }));
                 }
                 if context.mutation != Some(Mutation::NoRecalls) {
+                    context.out.extend(allowances.into_iter().map(|it| (it.node, Packet::AllowanceRecalled(it))));
                     let mut recalls: BTreeMap<NodeId, Vec<Recall>> = BTreeMap::new();
                     for recall in served.recalls {
                         recalls.entry(recall.node).or_default().push(recall);

@@ -54,6 +54,8 @@ pub enum Packet {
     Granted { sequence: u64, process: u64, ttl_us: u64, read_index: u64 },
     /// Shares that the leader recalls.
     Recalled(Vec<Recall>),
+    /// An allowance of a quota that the leader recalls.
+    AllowanceRecalled(Recall),
     /// The reply to an acquire.
     Answered { request: u64, process: u64, answer: AcquireReply },
 }
@@ -386,6 +388,10 @@ impl Node {
                 self.lease_keeper.granted(&self.lease, from_us, ttl_us, read_index);
             }
             Packet::Recalled(recalls) => self.recalled(recalls, context),
+            Packet::AllowanceRecalled(recall) => {
+                self.ledger.recall_allowances(&[recall], now_us);
+                self.ask(context);
+            }
             Packet::Answered { request, process, answer } => {
                 if process == self.process {
                     self.answered(request, answer, context);

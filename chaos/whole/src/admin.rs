@@ -133,7 +133,7 @@ pub(super) async fn found(seat: &Arc<Seat>, handle: &Handle) {
     }
 }
 
-fn put(limit: &str, rule: Rule) -> Change {
+pub(super) fn put(limit: &str, rule: Rule) -> Change {
     Change::PutLimit { name: name(limit), bytes: format!("{rule:?}").into_bytes().into(), rule }
 }
 

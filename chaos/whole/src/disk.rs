@@ -55,6 +55,7 @@ impl Disk {
         let bug = match self.mutation {
             Some(Mutation::PromotedAtOnce) => Some(raft::SimulatedBug::PromotesAtOnce),
             Some(Mutation::RollCallSkipped) => Some(raft::SimulatedBug::SkipsRollCall),
+            Some(Mutation::RecalledAllowanceKept) => Some(raft::SimulatedBug::KeepsRecalledAllowances),
             _ => None,
         };
         let (random, slowest_us) = (Arc::clone(&self.random), Arc::clone(&self.slowest_us));

@@ -4,6 +4,7 @@
 use super::{
     address, admin, charged,
     clock::now_us,
+    customer,
     gateway::Gateway,
     network, old_disk,
     seat::{Order, Phase, Seat, lock},
@@ -134,6 +135,8 @@ async fn carry_out(seat: &Arc<Seat>, handle: &Handle, order: Order) {
                 .await;
         }
         Order::Revoke => admin::revoke(seat, handle).await,
+        Order::Sell(quota) => customer::sell(seat, handle, quota).await,
+        Order::Call(call) => customer::call(seat, handle, call).await,
         Order::ShortenVoterTimeout => {
             let command = Command::PutSettingsWithTimeout {
                 settings: handle.view().registry.settings.clone(),

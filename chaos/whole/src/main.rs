@@ -16,6 +16,7 @@ mod admin;
 mod charged;
 mod check;
 mod clock;
+mod customer;
 mod disk;
 mod gateway;
 mod life;

@@ -16,6 +16,8 @@ sim::bugs! {
     PromotedAtOnce = "promoted-at-once",
     /// The leader changes the voters on the evidence of reports from before the plan.
     RollCallSkipped = "roll-call-skipped",
+    /// A node keeps tokens of a quota that a request on another node waits for.
+    RecalledAllowanceKept = "recalled-allowance-kept",
     /// Workers admit requests without checking the lease.
     LeaseIgnored = "lease-ignored",
     /// A worker takes its View before it checks the lease.
@@ -45,7 +47,11 @@ impl Mutation {
     pub(super) const fn is_of_liveness(self) -> bool {
         matches!(
             self,
-            Self::UnreachableLeaderStays | Self::MovedNodeWaits | Self::PromotedAtOnce | Self::RollCallSkipped
+            Self::UnreachableLeaderStays
+                | Self::MovedNodeWaits
+                | Self::PromotedAtOnce
+                | Self::RollCallSkipped
+                | Self::RecalledAllowanceKept
         )
     }
 }

@@ -5,6 +5,7 @@ use super::{
     Mutation,
     address::Port,
     clock::{NodeClock, now_us},
+    customer::{CallOutcome, PlannedCall},
     disk::Disk,
     record::Record,
     shape::Shape,
@@ -58,6 +59,10 @@ pub(super) enum Order {
     Voters(u8),
     /// Revokes a key, and retries until that is acknowledged.
     Revoke,
+    /// Creates the customer's quota.
+    Sell(machine::limit::Quota),
+    /// Makes a call of the customer.
+    Call(PlannedCall),
     /// Raises the feature level.
     FinalizeUpgrade,
     /// Admits this seat's node, as a learner if the flag is set.
@@ -109,6 +114,8 @@ pub(super) struct Cluster {
     pub(super) demotions: Mutex<Vec<u64>>,
     /// Whether the revocation of [`Order::Revoke`] was acknowledged.
     pub(super) has_revoked: AtomicBool,
+    /// The outcome of the last [`Order::Sell`] or [`Order::Call`], until the harness takes it.
+    pub(super) last_call: Mutex<Option<CallOutcome>>,
     /// See [`super::plan::Plan::names_peers`].
     pub(super) names_peers: bool,
     /// The intended number of voters.

@@ -1,6 +1,7 @@
 //! The harness: creates the cluster, executes the plan, heals all faults, and waits for recovery.
 
 mod contact;
+mod customer;
 mod liveness;
 
 use super::{
@@ -103,6 +104,7 @@ impl World<'_> {
             seats: Mutex::default(),
             demotions: Mutex::default(),
             has_revoked: AtomicBool::new(false),
+            last_call: Mutex::default(),
             names_peers: plan.names_peers,
             voters: plan.voters,
             eligible: plan.eligible,
@@ -229,9 +231,10 @@ impl World<'_> {
         loop {
             match self.cluster.record.note(|known| charged::use_is_reported(known)) {
                 Err(_) if self.now_ms < reported_ms => self.wait(LOOK_MS)?,
-                verdict => return verdict,
+                verdict => break verdict?,
             }
         }
+        if self.plan.checks_liveness { self.check_customer() } else { Ok(()) }
     }
 
     /// The number of messages that each node has sent.

@@ -388,6 +388,12 @@ impl Allowances {
         self.wanted.notify_one();
     }
 
+    /// Returns the tokens of quotas that requests on other nodes are waiting for.
+    pub fn recall_allowances(&self, recalls: &[Recall], now_us: u64) {
+        lock(&self.inner).ledger.recall_allowances(recalls, now_us);
+        self.wanted.notify_one();
+    }
+
     /// Clears the cached denials of limits that have changed, so that the new rules apply from now on. Closes standing
     /// shares granted under the old rules.
     pub fn limits_changed(&self, before: &OrdMap<Name, Limit>, now: &OrdMap<Name, Limit>) {

@@ -98,6 +98,13 @@ impl LeaseTable {
         granted_us.is_none_or(|granted_us| now_us >= granted_us.saturating_add(self.wait_us))
     }
 
+    /// Whether another process of the node has held a lease since the last lease of this one expired.
+    #[must_use]
+    pub fn is_replaced(&self, node: NodeId, process: Incarnation) -> bool {
+        let mut of_node = self.processes.range((node, 0)..=(node, Incarnation::MAX));
+        !self.processes.contains_key(&(node, process)) && of_node.next().is_some()
+    }
+
     /// Records the log index that a member reports enforcing.
     pub fn report(&mut self, node: NodeId, enforced: u64) {
         let member = self.members.entry(node).or_default();

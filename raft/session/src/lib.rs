@@ -2,6 +2,7 @@
 //!
 //! - [`clock`]: the cluster's clocks, as the leader keeps them.
 //! - [`date`]: large steps of the date, which the clocks do not follow at once.
+//! - [`denials`]: the leader denies a quota only after other nodes have returned what they hold.
 //! - [`lease_table`]: which leases the leader has granted, and when a write is enforced everywhere.
 //! - [`lease`]: a node's right to admit requests.
 //! - [`ledger`]: a node's allowances, spent with an atomic decrement.
@@ -13,6 +14,7 @@
 
 pub mod clock;
 pub mod date;
+pub mod denials;
 pub mod lease;
 pub mod lease_table;
 pub mod ledger;

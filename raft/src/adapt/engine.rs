@@ -219,11 +219,11 @@ impl Engine {
     pub(crate) async fn write(
         &self,
         leader_term: LeaderTerm,
-        entry: machine::Entry,
+        entry: Arc<machine::Entry>,
     ) -> BoxFuture<'static, WriteOutcome> {
         let (responder, answer) = ProgressResponder::complete_only();
         let leader = LeaderId { term: leader_term.term, node_id: leader_term.node };
-        let request = self.raft.write(EntryBatch(Arc::new(entry))).with_leader(leader.to_committed());
+        let request = self.raft.write(EntryBatch(entry)).with_leader(leader.to_committed());
         if request.responder(responder).await.is_err() {
             return Box::pin(async { Err(WriteError::Stopped) });
         }

@@ -18,12 +18,13 @@ use crate::{
 use ::session::{
     clock::ClusterClock,
     date::ClusterDate,
+    denials::{DenialReview, ReviewedEntry},
     lease_table::{Fenced, LeaseTable},
 };
 use allowances::Clock;
 use machine::{
-    At, RequestId, Wall,
-    allowance::{Recall, Tenancies},
+    At, Entry, RequestId, State, Wall,
+    allowance::{AcquireReply, Recall, Tenancies},
     bucket::Incarnation,
     member::{MemberSpec, NodeId},
 };
@@ -69,7 +70,22 @@ pub(crate) struct LeaderState {
     news: watch::Sender<()>,
     requests: AtomicU64,
     sessions: AtomicU64,
-    recalls: broadcast::Sender<Arc<[Recall]>>,
+    recalls: broadcast::Sender<Arc<Recalls>>,
+    denials: Mutex<DenialReview>,
+}
+
+/// What the leader asks nodes to return.
+#[derive(Default)]
+pub(crate) struct Recalls {
+    /// Standing shares and places.
+    pub(crate) shares: Vec<Recall>,
+    pub(crate) allowances: Vec<Recall>,
+}
+
+impl Recalls {
+    const fn is_empty(&self) -> bool {
+        self.shares.is_empty() && self.allowances.is_empty()
+    }
 }
 
 struct LeaderTables {
@@ -131,6 +147,7 @@ impl LeaderState {
             requests: AtomicU64::new(0),
             sessions: AtomicU64::new(0),
             recalls: broadcast::Sender::new(RECALLS_MAX),
+            denials: Mutex::new(DenialReview::new(timing.lease_us())),
         }
     }
 
@@ -278,8 +295,17 @@ impl LeaderState {
         ending.iter().map(|(node, number)| (*node, *number)).collect()
     }
 
-    /// Recalls standing shares from nodes, over their current sessions.
-    pub(crate) fn recall(&self, recalls: Vec<Recall>) {
+    /// Reviews the denials among the `answers` to an entry that `state` includes. Returns the allowances to recall.
+    pub(crate) fn review(&self, entry: &Entry, state: &State, answers: &mut [AcquireReply]) -> Vec<Recall> {
+        let is_gone = &|node, process| {
+            !state.registry.members.contains_key(&node) || lock(&self.inner).leases.is_replaced(node, process)
+        };
+        let entry = ReviewedEntry { acquires: &entry.acquires, wall: state.at.wall, buckets: &state.buckets, is_gone };
+        lock(&self.denials).review(&entry, answers, self.clock.boot_us())
+    }
+
+    /// Sends recalls to nodes, over their current sessions.
+    pub(crate) fn recall(&self, recalls: Recalls) {
         if !recalls.is_empty() {
             // Fails if there is no session: then there is no node to ask.
             let _: Result<_, _> = self.recalls.send(recalls.into());
@@ -287,7 +313,7 @@ impl LeaderState {
     }
 
     /// Subscribes to future recalls.
-    pub(crate) fn recalls(&self) -> broadcast::Receiver<Arc<[Recall]>> {
+    pub(crate) fn recalls(&self) -> broadcast::Receiver<Arc<Recalls>> {
         self.recalls.subscribe()
     }
 
@@ -358,11 +384,12 @@ impl LeaderState {
 }
 
 /// Waits for the next recalls addressed to `node`. Never resolves once the leadership has ended.
-pub(crate) async fn recalled(recalls: &mut broadcast::Receiver<Arc<[Recall]>>, node: NodeId) -> Vec<Recall> {
+pub(crate) async fn recalled(recalls: &mut broadcast::Receiver<Arc<Recalls>>, node: NodeId) -> Recalls {
     loop {
         match recalls.recv().await {
             Ok(all) => {
-                let of_node: Vec<Recall> = all.iter().filter(|recall| recall.node == node).cloned().collect();
+                let select = |all: &[Recall]| all.iter().filter(|recall| recall.node == node).cloned().collect();
+                let of_node = Recalls { shares: select(&all.shares), allowances: select(&all.allowances) };
                 if !of_node.is_empty() {
                     return of_node;
                 }

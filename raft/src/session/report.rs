@@ -11,7 +11,7 @@ use crate::{
     lead::LeaseGrant,
     node::Node,
     session::{
-        leader_state::{LeaderState, SessionId, recalled},
+        leader_state::{LeaderState, Recalls, SessionId, recalled},
         refresher::PendingRequest,
         renewals::Renewals,
         schedule::ReportSchedule,
@@ -21,11 +21,7 @@ use crate::{
 };
 use ::session::date::{ClusterDate, DateStep};
 use allowances::inject_bug;
-use machine::{
-    At, Tick, Wall,
-    allowance::{AcquireReply, Recall},
-    member::NodeId,
-};
+use machine::{At, Tick, Wall, allowance::AcquireReply, member::NodeId};
 use proto::peer::{Advice, Report, leader_client::LeaderClient};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::Instant};
@@ -178,7 +174,13 @@ async fn serve_here(node: &Arc<Node>) {
     }
 }
 
-/// Closes this node's own recalled standing shares while it is the leader.
+fn recalls_of(said: &Advice) -> Result<Recalls, CodecError> {
+    let allowances =
+        if said.allowance_recalls.is_empty() { Vec::new() } else { codec::decode(&said.allowance_recalls)? };
+    Ok(Recalls { shares: codec::decode(&said.recalls)?, allowances })
+}
+
+/// Handles this node's own recalls while it is the leader.
 async fn recall_here(node: &Arc<Node>) {
     let mut leader_states = node.watch_leader_state();
     loop {
@@ -265,7 +267,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
                     Ok(answer) => node.answered(said.request, &answer),
                     Err(error) => return SessionEnd::Broken(format!("the leader's response: {error}")),
                 },
-                Ok(Some(said)) if !said.recalls.is_empty() => match codec::decode::<Vec<Recall>>(&said.recalls) {
+                Ok(Some(said)) if !said.recalls.is_empty() => match recalls_of(&said) {
                     Ok(recalls) => node.recalled(&recalls),
                     Err(error) => return SessionEnd::Broken(format!("the leader's allowance recalls: {error}")),
                 },

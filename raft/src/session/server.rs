@@ -10,7 +10,7 @@ use crate::{
     lead::{Committed, LeaderError, TransferFailure},
     node::Node,
     session::{
-        leader_state::{LeaderState, SessionId, recalled},
+        leader_state::{LeaderState, Recalls, SessionId, recalled},
         progress::ReportedProgress,
         renewals::Renewals,
         table::MemberReport,
@@ -25,7 +25,7 @@ use futures::{
 };
 use machine::{
     Actor, Feature, Name, Proposal,
-    allowance::{Acquire, Recall},
+    allowance::Acquire,
     member::{MemberSpec, NodeId},
 };
 use proto::peer::{
@@ -266,8 +266,8 @@ struct MemberSession {
     advice: Option<PendingReply>,
     /// The pending reply to the last allowance request.
     answer: Option<PendingReply>,
-    /// Recalls of standing shares, for all nodes.
-    recalls: broadcast::Receiver<Arc<[Recall]>>,
+    /// The recalls for all nodes.
+    recalls: broadcast::Receiver<Arc<Recalls>>,
 }
 
 impl MemberSession {
@@ -296,8 +296,8 @@ impl MemberSession {
                     return answer.map(Some);
                 }
                 recalls = recalled(&mut self.recalls, self.proved.node) => {
-                    let recalls = encode(&recalls)?;
-                    return Ok(Some(Advice { recalls, ..Advice::default() }));
+                    let (recalls, allowance_recalls) = (encode(&recalls.shares)?, encode(&recalls.allowances)?);
+                    return Ok(Some(Advice { recalls, allowance_recalls, ..Advice::default() }));
                 }
                 report = self.reports.message() => report?,
                 () = &mut over => return Err(Status::failed_precondition("this node is no longer the leader")),

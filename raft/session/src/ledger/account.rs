@@ -178,6 +178,7 @@ impl Account {
             self.checked_us = now_us;
             self.checked_spent = spent;
         }
+        self.answer_recall(now_us, pace);
         self.check_quota(now_us, pace);
         if holdings.iter().any(|holding| holding.deadline_us <= now_us) {
             // A quota takes back unspent tokens if its window is still open. A token bucket has counted them as spent.
@@ -362,6 +363,9 @@ impl Account {
     pub(super) fn ahead(&self, now_us: u64, pace: RefreshSettings) -> u64 {
         let wanted = self.demanded(pace.renew_us.saturating_add(pace.election_us)).max(1);
         if self.demand == 0 || self.slot.used_up_until_us(wanted) > now_us || !self.slot.standing.load().is_empty() {
+            return 0;
+        }
+        if self.quota.as_ref().is_some_and(|quota| now_us < quota.scarce_until_us) {
             return 0;
         }
         // Back off after getting nothing, or the node would ask in every cycle.

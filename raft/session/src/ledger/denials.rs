@@ -1,6 +1,7 @@
 //! Which requests a denial of the cluster applies to.
 
-use machine::allowance::{BucketId, Want};
+use crate::denials::MAY_FIT;
+use machine::allowance::{BucketId, Grant, Want};
 use std::collections::BTreeMap;
 
 /// The costs that one request has asked of a bucket. A denial does not say which of them was denied.
@@ -8,27 +9,30 @@ use std::collections::BTreeMap;
 pub(super) struct AskedCosts {
     /// The lowest, including the cost of 1 with which tokens are requested in advance.
     lowest: u64,
-    /// The lowest and the highest of waiting requests. Only these are denied.
-    waiting: Option<(u64, u64)>,
+    /// The highest of waiting requests. Only these are denied.
+    highest: Option<u64>,
+    /// The highest that may still fit, if the leader has named it.
+    may_fit: Option<u64>,
 }
 
 impl AskedCosts {
-    pub(super) fn of(wants: &[Want]) -> BTreeMap<&BucketId, Self> {
+    pub(super) fn of<'a>(wants: &'a [Want], grants: &[Grant]) -> BTreeMap<&'a BucketId, Self> {
+        let named = grants.iter().filter(|grant| grant.allowance == MAY_FIT);
+        let named: BTreeMap<&BucketId, u64> = named.map(|grant| (&grant.bucket, grant.left)).collect();
         let mut costs = BTreeMap::new();
         for (want, part) in wants.iter().flat_map(|want| want.parts.iter().map(move |part| (want, part))) {
-            let asked = costs.entry(&part.bucket).or_insert(Self { lowest: part.cost, waiting: None });
+            let may_fit = named.get(&part.bucket).copied();
+            let asked = costs.entry(&part.bucket).or_insert(Self { lowest: part.cost, highest: None, may_fit });
             asked.lowest = asked.lowest.min(part.cost);
-            if want.waiting > 0 {
-                let (low, high) = asked.waiting.unwrap_or((part.cost, part.cost));
-                asked.waiting = Some((low.min(part.cost), high.max(part.cost)));
-            }
+            asked.highest = asked.highest.max((want.waiting > 0).then_some(part.cost));
         }
         costs
     }
 
     /// The cost from which requests are rejected locally. A rate's denial is short, but a quota's lasts for its window,
-    /// and must spare the costs that may still fit. If the reply `has_tokens`, that is all but the highest.
-    pub(super) fn denied(self, is_quota: bool, has_tokens: bool) -> u64 {
-        self.waiting.filter(|_| is_quota).map_or(self.lowest, |(low, high)| if has_tokens { high } else { low })
+    /// and must spare the costs that may still fit.
+    pub(super) fn denied(self, is_quota: bool) -> u64 {
+        let too_high = self.may_fit.map_or(u64::MAX, |cost| cost.saturating_add(1));
+        self.highest.filter(|_| is_quota).map_or(self.lowest, |highest| highest.min(too_high))
     }
 }

@@ -1,4 +1,4 @@
-//! The cluster's recalls of standing shares and of places.
+//! The cluster's recalls of standing shares, of places and of the allowances of quotas.
 
 use super::Ledger;
 use machine::{allowance::Recall, bucket::Spent};
@@ -17,6 +17,17 @@ impl Ledger {
             }
         }
         self.answer_recalls(now_us);
+    }
+
+    /// Handles the leader's recall of allowances: see [`crate::denials`]. They are closed when the next request is
+    /// assembled, so tokens that are still on their way first serve the requests that waited for them.
+    pub fn recall_allowances(&mut self, recalls: &[Recall], now_us: u64) {
+        for recall in recalls {
+            let Some(account) = self.account_mut(&recall.bucket) else { continue };
+            account.note_recall();
+            let number = account.slot.number;
+            self.schedule_check(number, now_us);
+        }
     }
 
     /// Closes recalled shares, including any that the node does not hold because they never arrived or were lost. A

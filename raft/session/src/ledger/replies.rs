@@ -70,7 +70,11 @@ impl Ledger {
             }
             granted.push(number);
         }
-        let costs = if answer.denied.is_empty() { BTreeMap::new() } else { AskedCosts::of(&under_way.acquire.wants) };
+        let costs = if answer.denied.is_empty() {
+            BTreeMap::new()
+        } else {
+            AskedCosts::of(&under_way.acquire.wants, &answer.grants)
+        };
         for denied in &answer.denied {
             let asked = costs.get(&denied.bucket).copied().unwrap_or_default();
             if let Some(account) = self.account_mut(&denied.bucket)
@@ -80,7 +84,7 @@ impl Ledger {
                 // Counted from a late reply, a quota's denial would outlast its window.
                 let late_us = if account.is_quota() { now_us.saturating_sub(under_way.sent_us) } else { 0 };
                 let due_us = denied.due_us.saturating_sub(late_us).max(denied.due_us.min(DENIAL_MIN_US));
-                let cost = asked.denied(account.is_quota(), account.received > 0);
+                let cost = asked.denied(account.is_quota());
                 account.slot.refuse(cost, now_us.saturating_add(due_us));
             }
         }

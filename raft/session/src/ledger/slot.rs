@@ -585,8 +585,20 @@ impl Holding {
     pub(super) fn settle(&self, tokens: u64, spent: u64) {
         self.spent.fetch_add(spent, Ordering::AcqRel);
         let returned = i64::try_from(tokens.saturating_sub(spent)).unwrap_or(0);
-        self.remaining.fetch_add(returned, Ordering::AcqRel);
+        let is_closed = self.remaining.fetch_add(returned, Ordering::AcqRel) < 0;
         self.reserved.fetch_sub(tokens, Ordering::AcqRel);
+        if is_closed && returned > 0 {
+            self.announce_return();
+        }
+    }
+
+    /// Tokens that return to a closed holding of a quota end its denial, and are reported at once.
+    #[cold]
+    fn announce_return(&self) {
+        if let Some(slot) = self.slot.upgrade().filter(|slot| slot.check_requests.get().is_some()) {
+            slot.refused_until_us.store(0, Ordering::Release);
+            slot.request_check();
+        }
     }
 
     /// Spends up to `tokens` of the available tokens, as a request would, and returns how many.

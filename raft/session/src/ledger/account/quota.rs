@@ -42,6 +42,10 @@ pub(super) struct QuotaAccount {
     top_up_us: Option<u64>,
     report_us: u64,
     is_report_due: bool,
+    /// Another node waits for the tokens that this one holds.
+    is_recalled: bool,
+    /// Until this time nothing is requested in advance, because it would be recalled again.
+    pub(super) scarce_until_us: u64,
     /// Unacknowledged reports: at most one charge, and the ranges of abandoned requests.
     pending: Vec<QuotaReport>,
 }
@@ -57,6 +61,19 @@ impl Account {
 
     pub(in crate::ledger) const fn is_quota(&self) -> bool {
         self.quota.is_some()
+    }
+
+    pub(in crate::ledger) fn note_recall(&mut self) {
+        self.quota.iter_mut().for_each(|quota| quota.is_recalled = true);
+    }
+
+    /// Returns all tokens of a recalled quota, and reports again what calls in flight keep.
+    pub(super) fn answer_recall(&mut self, now_us: u64, pace: RefreshSettings) {
+        let Some(quota) = self.quota.as_mut().filter(|quota| quota.is_recalled) else { return };
+        (quota.is_recalled, quota.scarce_until_us) = (false, now_us.saturating_add(pace.renew_us));
+        self.close(|_| true);
+        self.recall(now_us);
+        self.in_flight.iter_mut().for_each(|closed| closed.is_known = false);
     }
 
     /// Measures recent use, closes a share that is idle, expiring or too large, and plans the next report and top-up.
@@ -194,7 +211,7 @@ impl Account {
     /// When the quota next needs a check; `None` if nothing is planned.
     pub(super) fn next_quota_check_us(&self, pace: RefreshSettings) -> Option<u64> {
         let quota = self.quota.as_ref()?;
-        if quota.has_news() || self.slot.owed() > 0 {
+        if quota.has_news() || quota.is_recalled || self.slot.owed() > 0 {
             return Some(0);
         }
         let ends_us = self.slot.standing.load().iter().map(|it| it.deadline_us.saturating_sub(pace.return_us)).min();
