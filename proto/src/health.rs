@@ -98,7 +98,7 @@ problems! {
         "bring the voter back, or replace it";
     TooFewVoters: "too_few_voters", Warning, "Too few voters",
         "Fewer members may vote than the setting `voters` asks for. With the default of 3, this counts once a second node has joined.",
-        "join another node, promote a learner with `quoratectl members promote`, or lower the setting with `quoratectl cluster settings set --voters N`";
+        "join another node, promote a learner with `quoratectl members promote`, or lower the setting to an odd number with `quoratectl cluster settings set --voters N`";
     NoReport: "no_report", Warning, "A node's health is unknown",
         "A node reports to the leader, but does not respond to the node that was asked.",
         "check the node's load, its advertised address, and the network between the two nodes";

@@ -39,6 +39,9 @@ pub(crate) fn is_urgent(command: &Command) -> bool {
         | Command::Suspend(_)
         | Command::LogInOperator { .. }
         | Command::LogInTeamOperator(_)
+        | Command::CreateJoinToken(_)
+        | Command::CreatePoolToken { .. }
+        | Command::AdmitMember { .. }
         | Command::SetStanding { .. }
         | Command::RemoveMember { .. }
         | Command::ForgetMember { .. }
@@ -98,8 +101,12 @@ impl Disk {
             self.urgent_bytes.store(0, Ordering::Relaxed);
             return true;
         }
+        // Clients can cause these, and must not use up what revocations need.
+        let is_routine =
+            matches!(command, Command::Suspend(_) | Command::LogInOperator { .. } | Command::LogInTeamOperator(_));
+        let most = if is_routine { URGENT_BYTES_MAX / 2 } else { URGENT_BYTES_MAX };
         let add = |used: usize| {
-            Some(used.saturating_add(bytes).saturating_add(ENTRY_OVERHEAD_BYTES)).filter(|sum| *sum <= URGENT_BYTES_MAX)
+            Some(used.saturating_add(bytes).saturating_add(ENTRY_OVERHEAD_BYTES)).filter(|sum| *sum <= most)
         };
         is_urgent(command) && self.urgent_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }

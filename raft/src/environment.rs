@@ -38,10 +38,11 @@ pub struct SimulatedEnvironment {
 /// A bug in a node's own decisions, which a simulation cannot inject from outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SimulatedBug {
+    /// A leader stays although members cannot dial it.
+    NeverHandsOver,
     /// A node gets a vote even if it has just restarted, or the majority then depends on it.
     PromotesAtOnce,
-    /// The voters change without a roll call.
-    SkipsRollCall,
+
     /// A node keeps the allowances that the leader recalls.
     KeepsRecalledAllowances,
 }

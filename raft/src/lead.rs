@@ -234,7 +234,7 @@ impl Node {
         let members = nodes
             .iter()
             .map(|node| Observed {
-                unreachable_address: self.peers.unreachable_address(*node).unwrap_or_default(),
+                unreachable_address: self.wrong_address(&leader_state, *node).unwrap_or_default(),
                 ..observe(&leader_state, *node, voter(node), at)
             })
             .collect();

@@ -172,15 +172,22 @@ pub(crate) async fn follow(node: Arc<Node>) {
         let (leads, mut pause) = (leader_state.is_some(), CHECK_INTERVAL);
         if let Some(leader_state) = leader_state {
             let mut cluster = look(&node, &leader_state, &mut steadiness);
-            if matches!(plan(&cluster), Some(Step::Vote(_) | Step::MoveVote { .. }))
-                && node.bug != Some(SimulatedBug::SkipsRollCall)
-            {
-                let present = node.roll_call().await.map(|call| call.present).unwrap_or_default();
+            if matches!(plan(&cluster), Some(Step::Vote(_) | Step::MoveVote { .. })) {
+                // A report proves only that a member can dial the leader, and an idle learner gets no heartbeats.
+                let (call, undialable) = tokio::join!(node.roll_call(), node.undialable(cluster.fresh()));
+                let mut present = call.map(|call| call.present).unwrap_or_default();
+                for id in undialable.iter().filter(|id| present.remove(id)) {
+                    node.peers.judge(*id, &node.peers.address(*id).unwrap_or_default(), false);
+                }
+                let tried: BTreeSet<NodeId> = cluster.fresh().into_iter().chain(cluster.voters).collect();
+                if !undialable.is_empty() {
+                    pause = PAUSE;
+                }
                 if leader_states.has_changed().is_ok_and(|has_changed| has_changed) {
                     continue;
                 }
                 cluster = look(&node, &leader_state, &mut steadiness);
-                cluster.reachable.retain(|id| present.contains(id));
+                cluster.reachable.retain(|id| present.contains(id) && tried.contains(id));
             }
             match plan(&cluster) {
                 Some(Step::Hold(why)) => {
@@ -465,6 +472,7 @@ async fn take(node: &Node, leader_state: &LeaderState, cluster: &ClusterView, st
                 from,
                 to,
                 name = node.name_of(from),
+                spare = node.name_of(to),
                 "a spare takes the vote of a silent voter: repair or remove that node"
             );
             node.engine.set_voters(takeover::voters_after(cluster, from, to)).await

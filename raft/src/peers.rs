@@ -141,8 +141,13 @@ impl Peers {
 
     /// The address that a running node advertises, if it could not be dialed there just now.
     pub(crate) fn unreachable_address(&self, node: NodeId) -> Option<String> {
+        self.failed_dial(node).map(|(address, _)| address)
+    }
+
+    /// Like [`Self::unreachable_address`], with the time since.
+    pub(crate) fn failed_dial(&self, node: NodeId) -> Option<(String, Duration)> {
         let (address, at) = self.lock().unreachable.get(&node).cloned()?;
-        (at.elapsed() < self.patience * VERDICT_DIALS).then_some(address)
+        (at.elapsed() < self.patience * VERDICT_DIALS).then(|| (address, at.elapsed()))
     }
 
     /// The address at which a peer is dialed.

@@ -133,6 +133,7 @@ fn access_can_be_withdrawn_while_most_disks_are_low() {
     ctl.json(["consumers", "disable", "acme"]);
     assert_eq!(cluster.node(2).client().send(get("/guarded/x").key(text(&keys[2], "key"))).status, 401);
     assert_eq!(ctl.run_json(["consumers", "enable", "acme"]).refused(1)["type"], "disk_full");
+    cluster.add(&[]);
     ctl.json(["members", "demote", "n3"]);
 }
 

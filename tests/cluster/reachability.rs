@@ -80,3 +80,36 @@ fn two_voters_exchange_their_addresses_while_the_third_is_down() {
     }
     becomes(&cluster.ctl(), "degraded", &["node_down n3", "no_failure_tolerance n3"]);
 }
+
+#[test]
+fn a_first_node_learns_of_its_wrong_address_from_the_second() {
+    let mut cluster = Cluster::start(1);
+    let typo = format!("127.0.0.1:{}", free_port());
+    restart(&mut cluster, 1, &[("QUORATE_CLUSTER_ADVERTISE", &typo)]);
+    cluster.node_mut(1).wait_ready();
+    eventually("it is registered", || if registered_address(&cluster, "n1") == typo { Ok(()) } else { Err("not yet") });
+    cluster.add(&[]);
+    becomes(&cluster.ctl(), "degraded", &["address_unreachable n1", "too_few_voters"]);
+    restart(&mut cluster, 1, &[]);
+    becomes(&cluster.ctl(), "degraded", &["too_few_voters"]);
+}
+
+/// The vote of a restarted node becomes due without a write, which would show that the log does not reach it.
+#[test]
+fn a_node_that_the_leader_cannot_dial_gets_no_vote() {
+    let links = Links::default();
+    let mut cluster = Cluster::start_changed(2, |node| links.attach(node));
+    let (leader, other) = (cluster.leader(), 3 - cluster.leader());
+    let ctl = cluster.ctl_at(leader);
+    ctl.json(["cluster", "settings", "set", "--voters", "1"]);
+    cluster.wait_until_voting(1);
+    cluster.node_mut(other).kill();
+    cluster.node_mut(other).run();
+    cluster.node_mut(other).wait_ready();
+    ctl.json(["cluster", "settings", "set", "--voters", "3"]);
+    links.close(cluster.node(other), true);
+    becomes(&ctl, "degraded", &[&format!("address_unreachable n{other}"), "too_few_voters"]);
+    cluster.wait_until_voting(1);
+    links.heal();
+    cluster.wait_until_voting(2);
+}

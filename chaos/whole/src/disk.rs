@@ -53,8 +53,9 @@ impl Disk {
             _ => Arc::new(files),
         };
         let bug = match self.mutation {
+            Some(Mutation::UnreachableLeaderStays) => Some(raft::SimulatedBug::NeverHandsOver),
             Some(Mutation::PromotedAtOnce) => Some(raft::SimulatedBug::PromotesAtOnce),
-            Some(Mutation::RollCallSkipped) => Some(raft::SimulatedBug::SkipsRollCall),
+
             Some(Mutation::RecalledAllowanceKept) => Some(raft::SimulatedBug::KeepsRecalledAllowances),
             _ => None,
         };

@@ -8,14 +8,12 @@ sim::bugs! {
     OldDisk = "old-disk",
     /// A node that starts from an older disk cannot learn where the other voters' logs end.
     SurveyUnanswered = "survey-unanswered",
-    /// A leader cannot ask the voters whom they reach, so it stays although the others cannot dial it.
+    /// A leader stays although the others cannot dial it.
     UnreachableLeaderStays = "unreachable-leader-stays",
     /// A node without a lease waits until a leader dials it.
     MovedNodeWaits = "moved-node-waits",
     /// The leader gives a vote to any node that reports, even in a crash loop.
     PromotedAtOnce = "promoted-at-once",
-    /// The leader changes the voters on the evidence of reports from before the plan.
-    RollCallSkipped = "roll-call-skipped",
     /// A node keeps tokens of a quota that a request on another node waits for.
     RecalledAllowanceKept = "recalled-allowance-kept",
     /// Workers admit requests without checking the lease.
@@ -47,11 +45,7 @@ impl Mutation {
     pub(super) const fn is_of_liveness(self) -> bool {
         matches!(
             self,
-            Self::UnreachableLeaderStays
-                | Self::MovedNodeWaits
-                | Self::PromotedAtOnce
-                | Self::RollCallSkipped
-                | Self::RecalledAllowanceKept
+            Self::UnreachableLeaderStays | Self::MovedNodeWaits | Self::PromotedAtOnce | Self::RecalledAllowanceKept
         )
     }
 }

@@ -24,7 +24,7 @@ use tonic::{
     service::InterceptorLayer,
     transport::{Endpoint, Server, server::Connected},
 };
-use tower::util::{MapRequestLayer, MapResponseLayer};
+use tower::util::MapResponseLayer;
 use turmoil::net::{TcpListener, TcpStream};
 
 /// The port of the cluster listener.
@@ -91,7 +91,7 @@ async fn connect(seat: &Seat, address: &str) -> io::Result<(u64, CountedStream)>
 /// Serves a node's cluster port for as long as the process lives.
 pub async fn serve(listener: TcpListener, services: Services, seat: Arc<Seat>) -> Result<(), tonic::transport::Error> {
     let cluster = Arc::clone(&seat.cluster);
-    let hides_reach = cluster.is(Mutation::UnreachableLeaderStays);
+    let has_greetings = seat.id > cluster.old_nodes;
     Server::builder()
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -99,20 +99,11 @@ pub async fn serve(listener: TcpListener, services: Services, seat: Arc<Seat>) -
         .http2_keepalive_timeout(Some(KEEPALIVE))
         .layer(InterceptorLayer::new(move |request| proved(&cluster, request)))
         .layer(MapResponseLayer::new(dated))
-        .layer(MapRequestLayer::new(move |request| if hides_reach { without_reach(request) } else { request }))
         .add_service(services.raft)
         .add_service(services.leader)
-        .add_service(services.contact)
+        .add_optional_service(has_greetings.then_some(services.contact))
         .serve_with_incoming(incoming(listener, &seat.sent))
         .await
-}
-
-/// Turns a call of `Contact.Reach` into one of an unknown method.
-fn without_reach<B>(mut request: tonic::codegen::http::Request<B>) -> tonic::codegen::http::Request<B> {
-    if request.uri().path().ends_with("/Reach") {
-        *request.uri_mut() = tonic::codegen::http::Uri::from_static("/unknown");
-    }
-    request
 }
 
 /// Sets a fixed `Date` header. Otherwise hyper adds the real date, so response lengths would depend on how long the run

@@ -219,7 +219,9 @@ impl Admin {
 fn voter_shortage(eligible: usize, wanted: u8) -> Option<String> {
     let risk = if eligible < 3 { ", and it stops if one of them fails" } else { "" };
     (eligible < usize::from(wanted)).then(|| {
-        format!("the cluster has only {eligible} of {wanted} voters{risk}: join another node, or promote a learner")
+        format!(
+            "the cluster can have only {eligible} of {wanted} voters{risk}: join another node, or promote a learner"
+        )
     })
 }
 
@@ -239,6 +241,8 @@ fn check_quorum(registry: &Registry, call: &RollCall, id: NodeId) -> Result<(), 
     let (running, down): (Vec<_>, Vec<_>) = voters.partition(|(_, is_running)| *is_running);
     let Some((member, _)) = running.iter().find(|(member, _)| member.id == id) else { return Ok(()) };
     let Some(consequence) = loss(running.len(), down.len()) else { return Ok(()) };
+    let is_disk_alone = down.iter().all(|(member, _)| call.present.contains(&member.id));
+    let consequence = if is_disk_alone { "too few voters have free disk space" } else { consequence };
     let down = down.iter().map(|(member, _)| member.name.as_str()).collect::<Vec<_>>().join(", ");
     let message =
         format!("nothing was changed: {} is a running voter, and without it and {down} {consequence}", member.name);

@@ -4,8 +4,8 @@
 //! is down, and nothing happens. Otherwise all count their contacts, and a voter with more than the leader takes over.
 //! Voters count before other members. Each handover raises that count, so the handovers end.
 
-use super::{Reached, search::check_new_addresses};
-use crate::{forward::millis, node::Node, session::leader_state::LeaderState};
+use super::{Reached, UNCONFIRMED, search::check_new_addresses};
+use crate::{environment::SimulatedBug, forward::millis, node::Node, session::leader_state::LeaderState};
 use futures::future::join_all;
 use machine::member::NodeId;
 use proto::peer::{ReachRequest, contact_client::ContactClient};
@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, sleep, timeout};
+use tonic::Code;
 
 /// The pause after a handover that gained no voter. It doubles up to the maximum, so that a learner that avoids each
 /// leader cannot keep leadership moving.
@@ -50,6 +51,9 @@ pub(crate) async fn follow(node: Arc<Node>) {
         };
         let Some((heir, gains_voters)) = found else { continue };
         if !gains_voters {
+            if rests_until.elapsed() > REST.1 {
+                rest = REST.0;
+            }
             (rests_until, rest) = (Instant::now() + rest, (rest * 2).min(REST.1));
         }
         tracing::warn!(
@@ -80,7 +84,7 @@ async fn find_heir(node: &Node, leader_state: &LeaderState, rests_until: Instant
         let members: BTreeSet<NodeId> = status.peers.keys().copied().filter(counts).collect();
         let served = || members.iter().copied().filter(|id| is_served(node, leader_state, *id, committed)).collect();
         let missed: BTreeSet<NodeId> = &members - &served();
-        if missed.is_empty() {
+        if missed.is_empty() || node.bug == Some(SimulatedBug::NeverHandsOver) {
             continue;
         }
         pause = node.timing.silence / 2;
@@ -89,14 +93,22 @@ async fn find_heir(node: &Node, leader_state: &LeaderState, rests_until: Instant
         // it counts only if the same process is reached twice.
         let is_urgent = !count(&served()).is_majority;
         let first = if is_urgent { BTreeMap::new() } else { ask_voters(node, &missed).await };
-        if !is_urgent && first.values().all(Reached::is_empty) {
+        if !is_urgent && first.values().flat_map(Reached::values).all(|process| *process == UNCONFIRMED) {
             continue;
         }
         let (own, others) = tokio::join!(node.reach(&missed, node.timing.election_max), ask_voters(node, &members));
-        let own = count(&(&served() | &own.into_keys().collect()));
+        // A member without greetings is taken to be unable to dial this node once its lease has run out.
+        let is_recent = |id: NodeId| {
+            Duration::from_micros(leader_state.with_table(|table, now_us| table.silent_us(id, now_us)))
+                < node.timing.silence
+        };
+        let own = own.into_iter().filter(|(id, process)| *process != UNCONFIRMED || is_recent(*id));
+        let own = count(&(&served() | &own.map(|(id, _)| id).collect()));
         let heirs = others.into_iter().filter(|(voter, _)| !own.is_majority || node.would_stay(leader_state, *voter));
         let heirs = heirs.map(|(voter, mut reached)| {
-            let earlier = |id: &NodeId| first.get(&voter).and_then(|first| first.get(id)).copied();
+            let earlier = |id: &NodeId| {
+                first.get(&voter).and_then(|first| first.get(id)).copied().filter(|it| *it != UNCONFIRMED)
+            };
             reached.retain(|id, process| {
                 members.contains(id) && (!own.is_majority || !missed.contains(id) || earlier(id) == Some(*process))
             });
@@ -123,14 +135,22 @@ fn is_served(node: &Node, leader_state: &LeaderState, member: NodeId, committed:
 /// Which of these members each voter reaches. Only voters that follow this leader are asked, as no other can take over.
 async fn ask_voters(node: &Node, members: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Reached> {
     let within = node.timing.election_max;
-    let ask = |voter: NodeId| async move {
-        let request = ReachRequest { nodes: members.iter().copied().collect(), timeout_ms: millis(within) };
-        let reply = ContactClient::new(node.peers.link(voter).await.ok()?.channel).reach(request).await.ok()?;
-        Some((voter, reply.into_inner().reached.iter().map(|one| (one.node, one.process)).collect()))
-    };
     let mut voters = node.raft_status().voters.clone();
     voters.retain(|voter| node.is_eligible(*voter) && node.engine.is_followed_by(*voter, node.timing.silence / 2));
-    let asked = join_all(voters.into_iter().map(|voter| timeout(within * 4, ask(voter))));
+    let voters = &voters;
+    let ask = |voter: NodeId| async move {
+        let request = ReachRequest { nodes: members.iter().copied().collect(), timeout_ms: millis(within) };
+        match ContactClient::new(node.peers.link(voter).await.ok()?.channel).reach(request).await {
+            Ok(reply) => Some((voter, reply.into_inner().reached.iter().map(|one| (one.node, one.process)).collect())),
+            // Its release cannot tell. It is likely to reach the voters that this node can dial.
+            Err(status) if status.code() == Code::Unimplemented => Some((
+                voter,
+                voters.intersection(members).filter(|id| **id != node.id).map(|id| (*id, UNCONFIRMED)).collect(),
+            )),
+            Err(_) => None,
+        }
+    };
+    let asked = join_all(voters.iter().map(|voter| timeout(within * 4, ask(*voter))).collect::<Vec<_>>());
     asked.await.into_iter().flatten().flatten().collect()
 }
 

@@ -5,7 +5,7 @@
 //! name, at those in its settings, and at all that voters had before. A responding node is identified by its certificate
 //! and its registered key, never by its address.
 
-use super::server::dial_back;
+use super::{UNCONFIRMED, server::dial_back};
 use crate::{node::Node, session::leader_state::LeaderState, start::Identify, status::SessionStatus};
 use futures::future::join_all;
 use machine::member::NodeId;
@@ -26,20 +26,27 @@ const REMINDER: Duration = Duration::from_secs(60);
 
 /// See [`crate::Handle::search`].
 pub(crate) async fn search(node: &Node, named: &[String], identify: &Identify) {
-    let (mut began, mut advice_at) = (Instant::now(), PATIENCE);
+    let (mut began, mut advice_at, mut was_greeted) = (Instant::now(), PATIENCE, false);
     loop {
         sleep(node.timing.election_min).await;
         let (local, advertised) = (node.local(), node.spec().address);
         let is_registered = node.view().registry.members.get(&node.id).is_none_or(|own| own.address == advertised);
-        if (local.authority_ms > 0 && is_registered) || local.session == SessionStatus::Removed || node.is_stopping() {
+        // The address of a first node is registered before any other can check it.
+        let is_first = local.voter && node.raft_status().voters.len() == 1 && node.view().registry.members.len() > 1;
+        let is_doubted = (is_first && !was_greeted) || node.peers.unreachable_address(node.id).is_some();
+        if (local.authority_ms > 0 && is_registered && !is_doubted)
+            || local.session == SessionStatus::Removed
+            || node.is_stopping()
+        {
             (began, advice_at) = (Instant::now(), PATIENCE);
             continue;
         }
         // A short timeout finds most nodes sooner, and a slow network needs the long one.
-        let is_urgent = began.elapsed() < PATIENCE;
+        let is_urgent = began.elapsed() < PATIENCE && !(local.authority_ms > 0 && is_registered);
         let within = if is_urgent { node.timing.election_max } else { node.timing.dial };
         let greeted = acquaintances(node);
         let replies = introduce(node, &greeted, within).await;
+        was_greeted |= !replies.is_empty();
         let missing: BTreeSet<NodeId> = greeted.into_iter().filter(|id| !replies.contains_key(id)).collect();
         let hints = replies.values().flat_map(|reply| &reply.voters).filter(|voter| !replies.contains_key(&voter.node));
         let hints = hints.filter(|voter| voter.node != node.id).map(|voter| voter.address.clone());
@@ -79,7 +86,11 @@ pub(super) async fn check_new_addresses(node: &Node, leader_state: &LeaderState)
 async fn check_address(node: &Node, member: NodeId, address: String) {
     if member != node.id {
         dial_back(node, member, address, node.timing.dial).await;
-    } else if introduce(node, &acquaintances(node), node.timing.dial).await.is_empty() {
+    } else if introduce(node, &acquaintances(node), node.timing.dial)
+        .await
+        .values()
+        .all(|reply| reply.process == UNCONFIRMED)
+    {
         // No member can check the address, and new ones need it.
         node.peers.found(member, &address);
     }
@@ -100,7 +111,7 @@ fn acquaintances(node: &Node) -> BTreeSet<NodeId> {
 /// Greets these members, and records whether any could dial this node's advertised address.
 async fn introduce(node: &Node, members: &BTreeSet<NodeId>, within: Duration) -> BTreeMap<NodeId, GreetReply> {
     let (advertised, replies) = (node.spec().address, node.greet(members, within).await);
-    if !replies.is_empty() {
+    if replies.values().any(|reply| reply.process != UNCONFIRMED) {
         node.peers.judge(node.id, &advertised, replies.values().any(|reply| reply.reached_at == advertised));
     }
     replies

@@ -33,7 +33,7 @@ impl World<'_> {
         self.until("a leader", |world| world.members().any(|seat| seat.leads.load(Ordering::Relaxed)))?;
         let leader = self.members().position(|seat| seat.leads.load(Ordering::Relaxed)).ok_or("there is no leader")?;
         let began = self.ask_member(leader, Order::Sell(Quota { amount, window }))?.ended;
-        let end = window.end(began);
+        let (end, began_ms) = (window.end(began), self.now_ms);
         if window.start(began).plus_ms(SLACK_MS) > began {
             self.wait(SLACK_MS)?;
         } else if end.0 - began.0 < LAST_MS.0 {
@@ -49,13 +49,15 @@ impl World<'_> {
             if left_ms < SLACK_MS || rejections == REJECTIONS_MAX {
                 break;
             }
+            // After a wrong date, the cluster may still be correcting its time.
+            let slack_ms = SLACK_MS + left_ms / 50 + began.plus_ms(self.now_ms - began_ms).0.abs_diff(ended.0);
             let state = format!("a call that reserves {}, with {used} of {amount} used", call.reserves);
             match (verdict, used + call.reserves <= amount) {
                 (Ok(()), true) => used += call.costs,
                 (Ok(()), false) => return Err(format!("G1: {state}, is admitted")),
                 (Err(None), _) => return Err(format!("G5: {state}, gets no decision")),
                 (Err(Some(_)), true) => return Err(format!("G6: {state}, is rejected")),
-                (Err(Some(retry_ms)), false) if retry_ms.abs_diff(left_ms) > SLACK_MS + left_ms / 50 => {
+                (Err(Some(retry_ms)), false) if retry_ms.abs_diff(left_ms) > slack_ms => {
                     return Err(format!("G6: {state}, is told to wait {retry_ms} ms instead of {left_ms}"));
                 }
                 (Err(Some(_)), false) => {

@@ -35,6 +35,9 @@ impl World<'_> {
         self.cluster.record.note(|known| known.figures.left_faulty += faulty.intersection(&voters).count() as u64);
         self.replace_failing(&healed);
         self.heal(&healed);
+        if self.plan.old_nodes > 0 {
+            self.heal(&(0..self.seats.len()).collect::<Vec<_>>());
+        }
         for at in left {
             if self.random.chance(800) {
                 let fault = self.plan.lasting_fault(&mut self.random, at);

@@ -138,7 +138,8 @@ fn nodes(facts: &HealthFacts, found: &mut FoundProblems) {
             continue;
         }
         if node.entries_behind > 0 {
-            found.add(Code::NodeBehind, name, format!("{name} stays {} log entries behind", node.entries_behind));
+            let entries = if node.entries_behind == 1 { "entry" } else { "entries" };
+            found.add(Code::NodeBehind, name, format!("{name} stays {} log {entries} behind", node.entries_behind));
         } else if facts.has_leader && node.report.as_ref().is_some_and(|report| report.rejects_requests) {
             found.add(Code::NodeBehind, name, format!("{name} is not ready, and rejects requests"));
         }

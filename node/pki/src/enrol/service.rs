@@ -165,7 +165,8 @@ impl EnrolService {
             public_key: member.public_key.clone().into(),
         };
         let peers = eligible(&view, id).iter().map(peer).collect();
-        tracing::info!(node = id, "a node has been admitted");
+        let name = view.registry.members.get(&id).map(|member| member.name.as_str());
+        tracing::info!(node = id, name, "a node has been admitted");
         let answer = JoinAnswer {
             node: id,
             cluster: self.registrar.cluster.to_vec().into(),
@@ -260,7 +261,8 @@ impl Enrol for EnrolService {
         let view = self.registrar.raft().read().await.map_err(Problem::from)?;
         let is_registered = view.registry.authorities.contains_key(&sha256);
         let authority = self.registrar.held(&sha256).map_err(internal)?.filter(|_| is_registered).ok_or_else(no_key)?;
-        tracing::info!(node = id, authority = %hex::encode(sha256), "sending the CA key to a voter");
+        let name = view.registry.members.get(&id).map(|member| member.name.as_str());
+        tracing::info!(node = id, name, authority = %hex::encode(sha256), "sending the CA key to a voter");
         Ok(Response::new(AuthorityKeyReply { key_pem: authority.key_pem().to_string() }))
     }
 
