@@ -1,5 +1,6 @@
 //! Requests through real nodes: protocols, filters, limits and upstreams.
 
+mod combined;
 mod connection_floods;
 mod costs;
 mod firewall;

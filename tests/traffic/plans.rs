@@ -58,11 +58,8 @@ fn send(cluster: &Cluster, place: usize, call: &Call) -> Answer {
 /// Each node admits one more request, and then rejects one. Every node has then cached a denial.
 fn spend_three(cluster: &Cluster, call: &Call) -> Answer {
     for place in 1..=3 {
-        // Another node may hold the last tokens for a moment.
-        eventually("a request is admitted", || match send(cluster, place, call) {
-            answer if answer.status == 200 => Ok(()),
-            answer => Err(answer.to_string()),
-        });
+        let answer = send(cluster, place, call);
+        assert_eq!(answer.status, 200, "{answer}");
     }
     let mut rejected: Vec<Answer> = (1..=3).map(|place| send(cluster, place, call)).collect();
     rejected.iter().for_each(|answer| assert_eq!(answer.status, 429, "{answer}"));

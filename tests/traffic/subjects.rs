@@ -1,5 +1,6 @@
 //! Whose use a request is, and how much of it is admitted: organisations, issuers, overflow buckets, overage and credit.
 
+mod exact;
 mod warnings;
 
 use serde_json::json;
@@ -69,9 +70,9 @@ routes: {{ api: {{ paths: [/api], upstream: api, policies: off, limits: [{name}]
     /// Sends `count` requests, which must be admitted, to one node after the other. Returns the last response.
     fn spend(&self, call: &Call, count: usize) -> Answer {
         let admit = |sent: usize| {
-            // Another node may hold the last tokens for a moment.
             eventually("a request is admitted", || {
                 let answer = self.cluster.node(sent % self.nodes + 1).client().send(call.clone());
+                assert_ne!(answer.status, 429, "{answer}");
                 if answer.status == 200 { Ok(answer) } else { Err(answer.to_string()) }
             })
         };

@@ -25,13 +25,40 @@ pub(crate) fn find(
     now: &dyn Fn() -> Wall,
 ) -> Result<(usize, Option<Unidentified>), Rejection> {
     let (compiled, target, inputs) = (rules.compiled, request.target, request.inputs());
-    // Many routes on one path must not verify the same signature many times.
-    let mut known: Vec<(&CompiledRoute, Option<Identity>)> = Vec::new();
-    let (mut pending, mut invalid, mut missing) = (None, None, None);
-    let found = compiled.table.find_by(&target.host, &target.path, request.method, |tried| {
-        let outcome = tried.check_request(&target.path, &inputs);
+    let mut trials = CallerTrials::default();
+    let found = compiled
+        .table
+        .find_by(&target.host, &target.path, request.method, |tried| trials.check(rules, request, now, tried, &inputs));
+    match trials.failure(compiled, request, &found) {
+        Some((index, error)) => Ok((index, Some(error))),
+        None => Ok((target::route_of(found, target, Some(&inputs))?, None)),
+    }
+}
+
+/// The attempts to identify one request's caller, for the routes or the groups of tools that test it.
+#[derive(Default)]
+pub(crate) struct CallerTrials<'c> {
+    /// Many routes on one path must not verify the same signature many times.
+    known: Vec<(&'c CompiledRoute, Option<Identity>)>,
+    pending: Option<(usize, Unidentified)>,
+    invalid: Option<(usize, Unidentified)>,
+    missing: Option<(usize, Unidentified)>,
+}
+
+impl<'c> CallerTrials<'c> {
+    /// Tests a route's conditions, on the caller that this route identifies.
+    pub(crate) fn check(
+        &mut self,
+        rules: &Rules<'c>,
+        request: &AccessRequest<'_>,
+        now: &dyn Fn() -> Wall,
+        tried: &'c ConditionalPath,
+        inputs: &ConditionInputs<'_>,
+    ) -> ConditionOutcome<'c> {
+        let Self { known, pending, invalid, missing } = self;
+        let outcome = tried.check_request(&request.target.path, inputs);
         let is_open = tried.conditions().read_caller() && !matches!(outcome, ConditionOutcome::Unmet(_));
-        let Some(route) = compiled.routes.get(tried.route).filter(|_| is_open) else { return outcome };
+        let Some(route) = rules.compiled.routes.get(tried.route).filter(|_| is_open) else { return outcome };
         if !known.iter().any(|(other, _)| identifies_alike(route, other)) {
             match try_identify(rules, route, request, now) {
                 Ok(identity) => known.push((route, identity)),
@@ -40,7 +67,7 @@ pub(crate) fn find(
                     return outcome;
                 }
                 Err(error) => {
-                    let failed = if identify::presents_nothing(route, request) { &mut missing } else { &mut invalid };
+                    let failed = if identify::presents_nothing(route, request) { &mut *missing } else { &mut *invalid };
                     failed.get_or_insert((tried.route, error));
                     known.push((route, None));
                 }
@@ -48,17 +75,26 @@ pub(crate) fn find(
         }
         let identity = known.iter().find(|(other, _)| identifies_alike(route, other)).and_then(|(_, it)| it.as_ref());
         tried.conditions().unmet_by(identity.map(facts).as_ref()).map_or(outcome, ConditionOutcome::Unmet)
-    });
-    let is_anonymous =
-        |route: &CompiledRoute| route.authenticate.admits_anonymous() && identify::presents_nothing(route, request);
-    let failed = match found {
-        RouteMatch::Nothing => invalid.or(missing),
-        RouteMatch::Route(index) => invalid.filter(|_| compiled.routes.get(index).is_some_and(|it| is_anonymous(it))),
-        RouteMatch::OtherMethods(_) | RouteMatch::Ambiguous(_) => None,
-    };
-    match pending.or(failed) {
-        Some((index, error)) => Ok((index, Some(error))),
-        None => Ok((target::route_of(found, target, Some(&inputs))?, None)),
+    }
+
+    /// The route whose error takes the place of what was `found`: see [`find`].
+    pub(crate) fn failure(
+        self,
+        compiled: &Compiled,
+        request: &AccessRequest<'_>,
+        found: &RouteMatch<'_>,
+    ) -> Option<(usize, Unidentified)> {
+        let Self { pending, invalid, missing, .. } = self;
+        let is_anonymous =
+            |route: &CompiledRoute| route.authenticate.admits_anonymous() && identify::presents_nothing(route, request);
+        let failed = match found {
+            RouteMatch::Nothing => invalid.or(missing),
+            RouteMatch::Route(index) => {
+                invalid.filter(|_| compiled.routes.get(*index).is_some_and(|it| is_anonymous(it)))
+            }
+            RouteMatch::OtherMethods(_) | RouteMatch::Ambiguous(_) => None,
+        };
+        pending.or(failed)
     }
 }
 

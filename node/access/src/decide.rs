@@ -159,6 +159,12 @@ impl<'r> AccessRequest<'r> {
         })
     }
 
+    /// The scheme that the client used, to this gateway or to a trusted proxy.
+    #[inline]
+    pub(crate) fn client_scheme(&self) -> &'r str {
+        if self.is_trusted { self.inputs().scheme() } else { self.scheme }
+    }
+
     pub(crate) fn inputs(&self) -> ConditionInputs<'r> {
         ConditionInputs {
             headers: Some(self.headers),
@@ -273,7 +279,7 @@ pub(crate) fn decide_on<'s>(
         method: request.method,
         host: &request.target.host,
         path: &request.target.path,
-        scheme: request.scheme,
+        scheme: request.client_scheme(),
         client: request.client,
     };
     let (is_permitted, policy) =

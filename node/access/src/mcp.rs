@@ -3,6 +3,7 @@
 
 use crate::{
     authorize::active_masks,
+    by_caller::CallerTrials,
     decide::{Access, AccessRequest, Denied, Rules, Stage, decide_on},
     identify::{Identity, KnownToken, Unidentified},
     problem::{ProblemType, Rejection},
@@ -14,7 +15,10 @@ use parking_lot::Mutex;
 use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
-    route::{conditions::ConditionOutcome, mcp::OTHER_TOOLS},
+    route::{
+        conditions::{ConditionInputs, ConditionOutcome, ConditionalPath},
+        mcp::OTHER_TOOLS,
+    },
     table::RouteMatch,
 };
 use tokens::TokenError;
@@ -60,6 +64,15 @@ impl AccessRequest<'_> {
     /// # Errors
     /// If no route serves the tool.
     pub fn serving_route(&self, compiled: &Compiled, found: usize) -> Result<usize, Rejection> {
+        self.serving_route_by(compiled, found, |tried, inputs| self.check(compiled, tried, &self.target.path, inputs))
+    }
+
+    fn serving_route_by<'c>(
+        &self,
+        compiled: &'c Compiled,
+        found: usize,
+        mut check: impl FnMut(&'c ConditionalPath, &ConditionInputs<'_>) -> ConditionOutcome<'c>,
+    ) -> Result<usize, Rejection> {
         let mcp_of = |index: usize| compiled.routes.get(index).and_then(|route| route.mcp());
         let Some(tool) = self.mcp.and_then(|message| message.tool.as_deref()).filter(|_| mcp_of(found).is_some())
         else {
@@ -72,7 +85,7 @@ impl AccessRequest<'_> {
         let wanted = if listed.any(|listed| is_read_alike(listed, tool)) { tool } else { OTHER_TOOLS };
         let inputs = self.inputs();
         for (index, conditional) in groups().filter(|(index, _)| lists(*index, wanted)) {
-            match conditional.map(|tried| self.check(compiled, tried, &self.target.path, &inputs)) {
+            match conditional.map(|tried| check(tried, &inputs)) {
                 None | Some(ConditionOutcome::Met) => return Ok(index),
                 Some(ConditionOutcome::Unmet(_)) => {}
                 Some(ConditionOutcome::Ambiguous(condition)) => {
@@ -113,14 +126,29 @@ pub(crate) fn decide<'s>(
     // INVARIANT: the group identifies this caller too, so its decision can replace that of the base route:
     // `apply_checks_the_routes_of_a_server`.
     let caller = access.identity;
-    let group = match request.of_caller(caller.as_ref()).serving_route(compiled, base.index) {
-        Ok(index) => compiled.routes.get(index).map_or(base, |group| &**group),
+    let found = if base.authenticate.is_open() {
+        let mut trials = CallerTrials::default();
+        let found = request
+            .serving_route_by(compiled, base.index, |tried, inputs| trials.check(rules, request, now, tried, inputs));
+        match trials.failure(
+            compiled,
+            request,
+            &found.as_ref().map_or(RouteMatch::Nothing, |index| RouteMatch::Route(*index)),
+        ) {
+            Some((index, error)) => Ok((index, Some(error))),
+            None => found.map(|index| (index, None)),
+        }
+    } else {
+        request.of_caller(caller.as_ref()).serving_route(compiled, base.index).map(|index| (index, None))
+    };
+    let (group, unidentified) = match found {
+        Ok((index, unidentified)) => (compiled.routes.get(index).map_or(base, |group| &**group), unidentified),
         Err(rejection) => return Err(denied(base, caller, rejection)),
     };
     if group.cors.is_some() && !allows_origin(group, request) {
         return Err(denied(group, caller, FOREIGN_ORIGIN));
     }
-    for_server(compiled, base, group, decide_on(rules, request, now, (group, base.index), None))
+    for_server(compiled, base, group, decide_on(rules, request, now, (group, base.index), unidentified))
 }
 
 /// Applies the `resource` and `scopes` of a server to the decision on one of its routes.

@@ -114,6 +114,12 @@ impl ModelCall {
         Decimal::whole(self.output.tokens(default_max)).times(output).plus(prompt).rounded_up()
     }
 
+    /// Whether the call runs no model, so that it costs nothing whatever its response says.
+    #[must_use]
+    pub const fn is_free(&self) -> bool {
+        self.is_free
+    }
+
     /// The cost of the call, or `None` if its response gives no basis for one. `is_complete` says whether the
     /// response was read to its end, and `is_success` whether its status is below 300.
     #[must_use]

@@ -229,6 +229,9 @@ async fn fetch(
     if routed.is_grpc(context) {
         grpc::open_stream(context);
     }
+    if let Some(target) = routed.cache_target.as_ref().filter(|_| !parts.method.is_safe()) {
+        context.open_write = Some(Box::new(target.url(&target.path, parts.uri.query())));
+    }
     let is_timeout_shortened;
     let mut answered = {
         let mut request = outgoing.request(context, routed, pool, parts, (body, affinity));

@@ -14,7 +14,7 @@ use machine::{
     cap::RECALLS_PER_ENTRY_MAX,
     member::NodeId,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Marks the empty grant whose `left` is the highest cost that a denial in the same reply does not apply to. Nodes that
 /// do not know the mark ignore it.
@@ -92,6 +92,8 @@ impl DenialReview {
         for part in acquire.wants.iter().filter(|want| want.waiting > 0).flat_map(|want| &want.parts) {
             costs.entry(&part.bucket).or_default().push(part.cost);
         }
+        let ahead = acquire.wants.iter().filter(|want| want.ahead > 0).flat_map(|want| &want.parts);
+        let ahead: BTreeSet<&BucketId> = ahead.map(|part| &part.bucket).collect();
         answer.denied.retain_mut(|denied| {
             let id = &denied.bucket;
             let Some(bucket) = entry.buckets.buckets.get(id).filter(|bucket| is_reviewed(bucket)) else { return true };
@@ -101,7 +103,9 @@ impl DenialReview {
             if may_fit < cost {
                 denied.due_us = bucket.window_end().0.saturating_sub(entry.wall.0).max(1).saturating_mul(1_000);
             } else if cost <= bucket.rule().burst() {
-                let awaited = self.awaited(id, bucket, acquire, now_us);
+                // The node may itself have got tokens in advance that are too few for its waiting request.
+                let has_idle = cost > 1 && ahead.contains(id);
+                let awaited = self.awaited(id, bucket, (acquire.node, has_idle), now_us);
                 may_fit = awaited.iter().map(|(_, it)| it.left()).fold(bucket.available(), u64::saturating_add);
                 if may_fit >= cost {
                     let recall = |(share, it): (_, &Allowance)| Recall { node: it.node, bucket: id.clone(), share };
@@ -121,21 +125,25 @@ impl DenialReview {
         }
     }
 
-    /// Begins or continues a round, and returns the allowances of other nodes that may still give tokens back.
+    /// Begins or continues a round, and returns the allowances that may still give tokens back.
     fn awaited<'b>(
         &mut self,
         id: &BucketId,
         bucket: &'b Bucket,
-        asker: &Acquire,
+        (asker, has_idle): (NodeId, bool),
         now_us: u64,
     ) -> Vec<(AllowanceId, &'b Allowance)> {
         let newest = bucket.allowances().iter().last().map_or(0, |(id, _)| id);
         let begun = DenialRound { began_us: now_us, asked_us: now_us, newest, holds: BTreeMap::new() };
-        let round = self.rounds.entry(id.clone()).or_default().entry(asker.node).or_insert(begun);
+        let round = self.rounds.entry(id.clone()).or_default().entry(asker).or_insert(begun);
         round.asked_us = now_us;
         let is_awaited = |(id, it): &(AllowanceId, &Allowance)| {
             let has_replied = round.holds.get(id).is_some_and(|holds| *holds >= HOLDS_NEEDED);
-            it.node != asker.node && !it.expired && it.left() > 0 && !has_replied && !self.silent.contains_key(id)
+            (it.node != asker || has_idle)
+                && !it.expired
+                && it.left() > 0
+                && !has_replied
+                && !self.silent.contains_key(id)
         };
         let mut awaited: Vec<_> = bucket.allowances().iter().filter(is_awaited).collect();
         if now_us.saturating_sub(round.began_us) >= self.patience_us {

@@ -459,7 +459,7 @@ impl Ledger {
             if slot.refused_us(*cost, now_us).is_some() {
                 return None;
             }
-            if slot.used_up_until_us(*cost) <= now_us {
+            if *cost > 0 && slot.used_up_until_us(*cost) <= now_us {
                 parts.push(Part { bucket: slot.id().clone(), cost: slot.needed(*cost) });
             }
         }

@@ -84,6 +84,11 @@ pub(crate) struct CacheTarget {
 }
 
 impl CacheTarget {
+    /// A URL on the same host.
+    pub(crate) fn url(&self, path: &str, query: Option<&str>) -> OutdatedUrl {
+        OutdatedUrl { host: self.host.to_string(), path: path.to_owned(), query: query.map(str::to_owned) }
+    }
+
     pub(crate) fn new(shared: &Shared, target: &RequestTarget<'_>, uri: &Uri) -> Self {
         let path = cache::folded_path(&target.path);
         let digest = shared.cache.keys.target(&target.host, &path, uri.query());
@@ -541,20 +546,14 @@ pub(crate) fn written(
     let (status, headers) = answered.map_or((StatusCode::OK, None), |answer| (answer.status(), Some(answer.headers())));
     let empty = HeaderMap::new();
     let Some(named) = invalidated_by(method, status, &target.host, asked, headers.unwrap_or(&empty)) else { return };
-    let url = |path: &str, query: Option<&str>| OutdatedUrl {
-        host: target.host.to_string(),
-        path: path.to_owned(),
-        query: query.map(str::to_owned),
-    };
-    let own = url(&target.path, uri.query());
+    let own = target.url(&target.path, uri.query());
     let named = named.iter().filter_map(|changed| {
         let canonical = path::canonical(&changed.path).ok()?;
         compiled
             .may_affect(route, &target.host, &canonical.path)
-            .then(|| url(&canonical.path, changed.query.as_deref()))
+            .then(|| target.url(&canonical.path, changed.query.as_deref()))
     });
     for url in std::iter::once(own).chain(named) {
-        cache.outdate_url(&url);
-        cache.invalidations.put(url);
+        cache.outdate_everywhere(url);
     }
 }

@@ -53,7 +53,7 @@ pub(crate) struct Metering<'c> {
 pub(crate) struct CallCost {
     /// Index into the route's enforced limits.
     pub(crate) place: usize,
-    /// The tokens to reserve.
+    /// The tokens to reserve; 0 only if the call is free.
     pub(crate) tokens: u64,
     /// The reservation, from when the limit grants it until it is settled.
     pub(crate) held: Option<HeldCost>,
@@ -133,9 +133,10 @@ pub(crate) fn note(
             (None, Some(model)) if cost.told.preset.is_some() => model.reservation(cost)?,
             (None, _) => cost.reservation(headers, scanner, length)?,
         };
+        let is_free = call.model.as_ref().is_some_and(|model| cost.told.preset.is_some() && model.call.is_free());
         call.costs.push(CallCost {
             place: cost.place,
-            tokens: tokens.max(1),
+            tokens: if is_free { 0 } else { tokens.max(1) },
             held: None,
             is_fixed: false,
             used: None,

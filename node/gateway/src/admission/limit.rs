@@ -164,7 +164,10 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
     let (worker, limits) = (attempt.worker, attempt.limits);
     let was_asked = !matches!(spent, ChargeResult::Unfit { .. });
     let is_full = matches!(spent, ChargeResult::UsedUp { .. } | ChargeResult::Busy { why: NoPlace::Full, .. });
-    let retry_us = if let ChargeResult::UsedUp { retry_us, .. } = spent { Some(retry_us) } else { None };
+    let retry_us = match spent {
+        ChargeResult::UsedUp { place, retry_us } => rejected::useful_wait_us(attempt, place, retry_us),
+        _ => None,
+    };
     let (place, rejection) = match spent {
         ChargeResult::Admitted => (0, Rejection::new(ProblemType::LimitUnavailable, Reason::Admitted)),
         ChargeResult::Unfit { place, cost } => {
@@ -172,10 +175,10 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
             let rejection = metered::unfit(limits, &limited.amounts, place, cost);
             (place, rejected::mark_spent_quota(attempt, place, None, rejection))
         }
-        ChargeResult::UsedUp { place, retry_us } => {
+        ChargeResult::UsedUp { place, .. } => {
             limits.meter(place, |meter| &meter.refused);
             let rejection = rejected::used_up(attempt, place, retry_us);
-            (place, rejected::mark_spent_quota(attempt, place, Some(retry_us), rejection))
+            (place, rejected::mark_spent_quota(attempt, place, retry_us, rejection))
         }
         ChargeResult::Dry(parts) => {
             let place = limits.dry(&parts, worker.shared.clock.boot_us());

@@ -244,9 +244,8 @@ impl AccessRecord {
         }
         self.limited.free_places();
         if !self.limited.quotas.is_empty() {
-            // The client has left. If it was only waiting for an upstream to take the request, that is no use.
-            let is_free = !self.was_sent && self.is_admitted();
-            self.limited.quotas.settle(is_free, worker, now_us);
+            // The client has left. A request that no upstream has got is no use.
+            self.limited.quotas.settle(!self.was_sent, worker, now_us);
         }
         let reached = self.call.is_some() && cost::may_have_reached(self);
         if let Some(mut call) = self.metering() {

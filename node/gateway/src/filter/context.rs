@@ -35,6 +35,11 @@ impl<'c> FilterContext<'c> {
         &self.request.facts.method
     }
 
+    /// The query as it arrived, with its credentials.
+    pub(super) fn arrived_query(&self) -> Option<&str> {
+        self.request.facts.uri.query()
+    }
+
     /// The normalized path that the client requested.
     pub(super) fn path(&self) -> &str {
         self.request.facts.path()

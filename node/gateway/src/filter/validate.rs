@@ -75,7 +75,9 @@ fn body_schema(
         // Requests with these methods are meaningless without a body.
         RequestRules::Body(_) if [Method::POST, Method::PUT, Method::PATCH].contains(&parts.method) => Err(no_body()),
         RequestRules::Body(_) => Ok(None),
-        RequestRules::Api(api) => described(api, validation.base_path.as_deref(), cx.path(), parts, has_body),
+        RequestRules::Api(api) => {
+            described(api, validation.base_path.as_deref(), (cx.path(), cx.arrived_query()), parts, has_body)
+        }
     }
 }
 
@@ -83,7 +85,7 @@ fn body_schema(
 fn described(
     api: &ApiRules,
     base_path: Option<&str>,
-    path: &str,
+    (path, arrived_query): (&str, Option<&str>),
     parts: &Parts,
     has_body: bool,
 ) -> Result<Option<Arc<BodySchema>>, Rejection> {
@@ -111,8 +113,13 @@ fn described(
         let is_forwarded = !dropped.iter().any(|one| one.as_str() == name);
         parts.headers.get_all(name).iter().filter(move |_| is_forwarded).map(HeaderValue::as_bytes)
     };
+    // The API may list the credential that was taken out of the query. No violation may quote it.
+    let arrived = || arrived_query.filter(|query| Some(*query) != parts.uri.query());
     request
         .check_parameters(parts.uri.query().unwrap_or_default(), fields)
+        .or_else(|violations| {
+            arrived().and_then(|query| request.check_parameters(query, fields).ok()).ok_or(violations)
+        })
         .map_err(|violations| rejection(ProblemType::InvalidParameter, Reason::Parameter, &violations))?;
     if is_respelled.get() {
         let detail = "a header differs from one of the API only in its punctuation: use the API's spelling";
@@ -221,7 +228,7 @@ mod tests {
             request = request.header(*name, value.as_bytes());
         }
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        described(&api, None, "/x", &parts, true).err().map(|fault| fault.reason.code())
+        described(&api, None, ("/x", None), &parts, true).err().map(|fault| fault.reason.code())
     }
 
     #[test]

@@ -76,6 +76,7 @@ pub(crate) fn of_upstream(
         routed.map_urls(context, answer.headers_mut());
     }
     if let Some(target) = routed.cache_target.as_ref().filter(|_| !parts.method.is_safe()) {
+        context.open_write = None;
         caching::written(context, routed.access.route, &parts.method, target, &parts.uri, answered.as_ref().ok());
     }
     let mut answer = match answered {

@@ -16,6 +16,7 @@ use crate::{
     io::memory,
     message::encode::NegotiatedCoding,
     request::connection::Connection,
+    state::cache::invalidations::OutdatedUrl,
 };
 use access::{FieldsSeen, problem::Rejection};
 use http::{HeaderMap, header, request::Parts};
@@ -50,6 +51,8 @@ pub(crate) struct RequestContext {
     pub(crate) response_rules: Option<HeaderChanges>,
     /// The headers for the client from an authorization service that admitted the request, such as a renewed cookie.
     pub(crate) from_service: Option<Box<HeaderMap>>,
+    /// The URL of a write that the upstream may apply even if the client leaves before its response.
+    pub(crate) open_write: Option<Box<OutdatedUrl>>,
 }
 
 impl RequestContext {
@@ -108,6 +111,7 @@ impl RequestContext {
             leaves_unread: false,
             response_rules: None,
             from_service: None,
+            open_write: None,
             connection,
             stream,
         })
@@ -175,6 +179,12 @@ impl Drop for RequestContext {
             } else if self.connection.is_abandoned() || self.stream.as_deref().is_some_and(Stream::is_abandoned) {
                 self.record.reason = Some(Reason::ClientStalled);
             }
+        }
+        if self.open_write.is_some() && self.record.was_sent {
+            self.open_write
+                .take()
+                .into_iter()
+                .for_each(|url| self.connection.worker.shared.cache.outdate_everywhere(*url));
         }
         record::record(self, now_us);
     }

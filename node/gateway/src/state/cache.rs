@@ -126,6 +126,12 @@ impl NodeCache {
         self.invalidate(self.keys.target(host, path, query.as_deref()));
     }
 
+    /// Like [`Self::outdate_url`], and tells the other nodes.
+    pub(crate) fn outdate_everywhere(&self, url: OutdatedUrl) {
+        self.outdate_url(&url);
+        self.invalidations.put(url);
+    }
+
     fn invalidate(&self, target: TargetDigest) {
         self.outdate(target);
         let removed = self.store.write().invalidate(target);

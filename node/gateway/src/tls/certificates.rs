@@ -124,11 +124,12 @@ impl Sources {
         let (mut entries, ended): (Vec<_>, Vec<_>) = kept.partition(|certificate| certificate.is_valid_at(now.0));
         let first_file = (!self.files.shown.is_empty()).then_some(entries.len());
         entries.extend(self.files.shown.iter().cloned());
+        let valid = entries.len();
         entries.extend(ended);
         let of_teams = || self.kept.values().filter(|kept| kept.is_of_team).flat_map(|kept| &kept.certificate);
         let first_general = || entries.iter().position(|entry| !of_teams().any(|other| Arc::ptr_eq(entry, other)));
         let otherwise = first_file.or_else(first_general).unwrap_or(entries.len());
-        CertificatesByName::new(entries, otherwise)
+        CertificatesByName::new(entries, otherwise).preferring(valid)
     }
 }
 

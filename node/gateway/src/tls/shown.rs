@@ -67,9 +67,17 @@ impl CertificatesByName {
         Self { entries, by_name, by_domain, otherwise }
     }
 
+    /// Lets a wildcard among the first `valid` entries take the names of the later ones.
+    pub(super) fn preferring(mut self, valid: usize) -> Self {
+        let wildcard = |name: &str| self.by_domain.get(name.split_once('.')?.1).filter(|index| **index < valid);
+        self.by_name.retain(|name, index| *index < valid || wildcard(name).is_none());
+        self
+    }
+
     /// Whether these are the same certificates in the same order.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         self.otherwise == other.otherwise
+            && self.by_name == other.by_name
             && self.entries.len() == other.entries.len()
             && self.entries.iter().zip(&other.entries).all(|(one, another)| Arc::ptr_eq(one, another))
     }

@@ -78,6 +78,8 @@ pub struct CallerAmount {
     /// The position of the caller's plan, if the limit lists it: see [`CompiledLimit::plan_name`].
     pub plan: Option<u16>,
     has_unlimited_overage: bool,
+    /// Whether the caller has only grants and credit, so that a new window brings it nothing.
+    pub is_prepaid: bool,
 }
 
 impl CallerAmount {
@@ -97,7 +99,13 @@ impl CompiledLimit {
     /// The limit's own amount, without its overage.
     #[inline]
     pub const fn own_amount(&self) -> CallerAmount {
-        CallerAmount { rule: self.rule, source: AmountSource::Default, plan: None, has_unlimited_overage: false }
+        CallerAmount {
+            rule: self.rule,
+            source: AmountSource::Default,
+            plan: None,
+            has_unlimited_overage: false,
+            is_prepaid: self.rule.burst() == 0,
+        }
     }
 
     /// The amount for a caller. `adjusted` is the adjustment of its subject, with the cluster's time.
@@ -119,6 +127,7 @@ impl CompiledLimit {
             };
             if let Some((place, plan)) = found {
                 (amount.rule, amount.source, amount.plan) = (plan.rule, AmountSource::Plan, Some(place));
+                amount.is_prepaid = plan.rule.burst() == 0;
             }
             overage = found.map_or(plans.overage, |(_, plan)| plan.overage);
             day = attribute(&plans.day_attribute).and_then(|day| parse_day(day));
@@ -126,6 +135,7 @@ impl CompiledLimit {
         if let Some((adjustment, now)) = adjusted {
             if let Some(rule) = adjustment.override_at(now) {
                 (amount.rule, amount.source) = (rule, AmountSource::Override);
+                amount.is_prepaid &= rule.burst() == 0;
             }
             // Only the cluster deducts credit. A node's bucket would get it again in every window.
             let credit = if self.scope == Scope::Cluster { adjustment.credit } else { 0 };
@@ -133,6 +143,7 @@ impl CompiledLimit {
         }
         if overage.tokens() > 0 {
             (amount.rule, amount.has_unlimited_overage) = (amount.rule.plus(overage.tokens()), overage.is_unlimited());
+            amount.is_prepaid = false;
         }
         day.map_or(amount, |day| CallerAmount { rule: amount.rule.starting_on(day), ..amount })
     }

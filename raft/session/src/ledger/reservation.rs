@@ -37,6 +37,8 @@ pub struct Reservation {
 pub(super) enum ReservationSource {
     Allowance(Arc<Holding>),
     Share(Arc<LocalShare>, Arc<Slot>),
+    /// A reservation of no tokens needs neither.
+    Nothing(Arc<Slot>),
 }
 
 /// A call's reservations, one per limit, in the order requested.
@@ -51,6 +53,9 @@ pub fn reserve(parts: &[(Arc<Slot>, u64)], now_us: u64) -> Result<Reservations, 
     for (slot, tokens) in parts {
         match Reservation::of(slot, *tokens, now_us) {
             Some(reservation) => reservations.push(reservation),
+            None if *tokens == 0 => {
+                reservations.push(Reservation { origin: ReservationSource::Nothing(Arc::clone(slot)), tokens: 0 })
+            }
             None => {
                 for reservation in reservations {
                     reservation.settle(0, now_us);
@@ -112,6 +117,7 @@ impl Reservation {
                 holding.settle(tokens, spent);
             }
             ReservationSource::Share(share, _) => share.settle(tokens, spent, now_us),
+            ReservationSource::Nothing(_) => {}
         }
         let owed = cost.saturating_sub(tokens);
         if owed > 0
@@ -134,7 +140,7 @@ impl Reservation {
     pub fn allowance(&self) -> Option<AllowanceId> {
         match &self.origin {
             ReservationSource::Allowance(holding) => Some(holding.allowance),
-            ReservationSource::Share(..) => None,
+            ReservationSource::Share(..) | ReservationSource::Nothing(_) => None,
         }
     }
 
@@ -144,6 +150,7 @@ impl Reservation {
         match &self.origin {
             ReservationSource::Allowance(it) => it.standing.map(|(tenancy, _)| (it.allowance, tenancy)),
             ReservationSource::Share(share, _) => Some((share.id, share.tenancy)),
+            ReservationSource::Nothing(_) => None,
         }
     }
 
@@ -152,7 +159,7 @@ impl Reservation {
     pub fn slot(&self) -> Option<Arc<Slot>> {
         match &self.origin {
             ReservationSource::Allowance(holding) => holding.slot.upgrade(),
-            ReservationSource::Share(_, slot) => Some(Arc::clone(slot)),
+            ReservationSource::Share(_, slot) | ReservationSource::Nothing(slot) => Some(Arc::clone(slot)),
         }
     }
 }

@@ -110,8 +110,8 @@ fn reserve_single(
         return None;
     };
     let (cost, limited) = (record.call.as_mut()?.first()?, &mut record.limited);
-    let tokens =
-        Some(cost.tokens).filter(|tokens| *tokens <= limited.amounts.at(0, &limit.node.compiled).rule.burst())?;
+    let tokens = Some(cost.tokens.max(1))
+        .filter(|tokens| *tokens <= limited.amounts.at(0, &limit.node.compiled).rule.burst())?;
     let mut subject = worker.scratch.lock();
     subject::encode(&limit.node.compiled.per, traits, &mut subject);
     let (reservation, left, now_us) = limit.slots.with(&subject, |(slot, _)| {
@@ -158,7 +158,8 @@ fn reserve_each(
         let tokens = cost_at(call, place);
         let Some(locals) = &limit.node.locals else {
             match limit.slots.find(&subject).or_else(|| limit.fetch(worker, &subject)) {
-                Some(slot) => parts.push((slot, tokens)),
+                // A free call asks for a token too, from which the node learns what is left.
+                Some(slot) => parts.push((slot, tokens.max(1))),
                 None => {
                     drop(subject);
                     call.give_back(worker);
@@ -193,12 +194,19 @@ fn reserve_each(
     // Read the clock only now: an older reading could let an expired allowance be spent.
     let now_us = worker.shared.clock.boot_us();
     let reserved = if parts.is_empty() { Ok(Reservations::new()) } else { allowances::reserve(&parts, now_us) };
-    if matches!(reserved, Err(TokenResult::Dry)) {
+    if matches!(reserved, Err(TokenResult::Dry)) || (reserved.is_err() && waive_free_parts(call, limits, &mut parts)) {
         return ReserveAttempt::Waits(parts);
     }
     record.limited.admitted_us = if parts.is_empty() || reserved.is_err() { 0 } else { now_us };
     let reserved = reserved.map(|all| all.into_iter().map(HeldCost::Cluster).collect()).map_err(NoTokens::Cluster);
     ReserveAttempt::Decided(decide(record, worker, limits, traits, &parts, (reserved, now_us)))
+}
+
+/// Lets a call do without the limits for which it is free. Returns whether that has changed any part.
+#[cold]
+fn waive_free_parts(call: &MeteredCall, limits: &RouteLimits, parts: &mut [SlotCharge]) -> bool {
+    let free = limits.shared.iter().zip(parts).filter(|(place, _)| call.reserved(**place) == Some(0));
+    free.map(|(_, (_, tokens))| std::mem::take(tokens)).sum::<u64>() > 0
 }
 
 /// Waits for the tokens of a call.
@@ -208,9 +216,17 @@ pub(crate) async fn wait(
     record: &mut AccessRecord,
     access: &AuthorizedRequest<'_>,
     traits: &SubjectInputs<'_>,
-    parts: SlotCharges,
+    mut parts: SlotCharges,
 ) -> Result<(), Rejection> {
-    let reserved = waiting::wait(worker, facts, record, access, traits, &parts).await.inspect_err(|_| {
+    let reserved = loop {
+        let reserved = waiting::wait(worker, facts, record, access, traits, &parts).await;
+        let is_denied =
+            matches!(reserved, Ok(Err(NoTokens::Cluster(TokenResult::Refused { .. }) | NoTokens::Local(_))));
+        if !(is_denied && record.call.as_ref().is_some_and(|call| waive_free_parts(call, access.limits, &mut parts))) {
+            break reserved;
+        }
+    };
+    let reserved = reserved.inspect_err(|_| {
         record.limited.statuses.clear();
         record.call.iter_mut().for_each(|call| call.give_back(worker));
     })?;

@@ -10,26 +10,40 @@ use reasons::Reason;
 use resources::{document::Per, subject};
 use std::slice;
 
+/// Up to this wait, running calls may return what a prepaid caller needs.
+const RETURN_US: u64 = 1_000_000;
+
+/// The wait to name for the enforced limit at `place`; `None` if waiting brings nothing back.
+pub(super) fn useful_wait_us(attempt: &Attempt<'_>, place: usize, retry_us: u64) -> Option<u64> {
+    let amount = attempt.amounts.at(place, &attempt.limits.enforced.get(place)?.node.compiled);
+    let is_futile = amount.is_prepaid
+        && matches!(amount.rule, Rule::Quota(_))
+        && (retry_us > RETURN_US || amount.rule.burst() == 0);
+    (!is_futile).then_some(retry_us)
+}
+
 /// The rejection by the enforced limit at `place`, which admits the request in `retry_us`. A quota says when that is.
-pub(super) fn used_up(attempt: &Attempt<'_>, place: usize, retry_us: u64) -> Rejection {
+pub(super) fn used_up(attempt: &Attempt<'_>, place: usize, retry_us: Option<u64>) -> Rejection {
     let limits = attempt.limits;
-    let rejection = Rejection::new(ProblemType::RateLimited, Reason::UsedUp).retrying_after(fields::seconds(retry_us));
+    let rejection =
+        Rejection::new(ProblemType::RateLimited, Reason::UsedUp).retrying_after(retry_us.map_or(0, fields::seconds));
     if !limits.enforced.get(place).is_some_and(|limit| matches!(limit.node.compiled.rule, Rule::Quota(_))) {
         return rejection;
     }
+    // A cheaper request may still be admitted.
+    let has_costs = limits.cost > 1 || limits.told.is_some();
+    let state = if has_costs { "has too little left for this request" } else { "is used up" };
+    let Some(retry_us) = retry_us else { return rejection.without_retry().telling(format!("the credit {state}")) };
     // A window ends on a full second, which the conversion between clocks misses by a few milliseconds.
     let second = attempt.worker.shared.clock.time().wall.plus_ms(retry_us / 1000 + 500).0 / 1000;
     let Some(until) = i64::try_from(second).ok().and_then(|second| Timestamp::from_second(second).ok()) else {
         return rejection;
     };
-    // A cheaper request may still be admitted.
-    let has_costs = limits.cost > 1 || limits.told.is_some();
-    let state = if has_costs { "has too little left for this request" } else { "is used up" };
     rejection.telling(format!("the quota {state} until {until}"))
 }
 
 /// Marks a rejection if the enforced limit at `place` is a quota that cannot admit the request soon. `retry_us` is `None`
-/// if the request costs more than the whole limit.
+/// if no wait would help.
 pub(super) fn mark_spent_quota(
     attempt: &Attempt<'_>,
     place: usize,

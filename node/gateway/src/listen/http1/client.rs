@@ -32,6 +32,8 @@ const LINGER: Duration = Duration::from_secs(2);
 /// Bounds of the read size for bodies. The size doubles whenever a read fills the buffer.
 const ROOM_BYTES_MIN: usize = 8 * 1024;
 const ROOM_BYTES_MAX: usize = 128 * 1024;
+/// How much of further requests is read while one is being handled.
+const PIPELINED_BYTES_MAX: usize = 32 * 1024;
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
 pub(super) struct Http1Client<S> {
@@ -177,10 +179,10 @@ impl<S: ClientTransport> Http1Client<S> {
                 *rest = RemainingUpload::Nothing;
                 Poll::Ready(Ok(()))
             }
-            // A pipelined request is handled later. Nothing more is read until then.
-            RemainingUpload::Nothing if !self.wire.come.is_empty() => Poll::Pending,
+            // A pipelined request is handled later. Only reading past it shows whether the client is still there.
+            RemainingUpload::Nothing if self.wire.come.len() >= PIPELINED_BYTES_MAX => Poll::Pending,
             RemainingUpload::Nothing => match ready!(self.wire.poll_more(cx)) {
-                Ok(true) => Poll::Pending,
+                Ok(true) => Poll::Ready(Ok(())),
                 Ok(false) | Err(_) => Poll::Ready(Err(ClientGone)),
             },
             RemainingUpload::Body(body) => {
