@@ -51,7 +51,8 @@ struct FindingData {
 
 /// Runs the audit on the cluster. Fails if any finding is an error or if findings were omitted.
 pub async fn run(session: &Session, audit: AuditPolicy) -> Result<(), Failure> {
-    let files = if audit.files.is_empty() { Vec::new() } else { resource_file::read(&audit.files)? };
+    let (files, variables) = resource_file::read(session, &audit.files, &audit.variables).await?;
+    let (fill_variables, variables) = (variables.is_some(), variables.unwrap_or_default());
     let (rules, rules_name) = match &audit.rules {
         Some(path) => file::read_text(path, RULES_BYTES_MAX)?,
         None => (String::new(), String::new()),
@@ -60,12 +61,15 @@ pub async fn run(session: &Session, audit: AuditPolicy) -> Result<(), Failure> {
         return Err(Failure::usage(format!("{rules_name} contains no rules"), "see docs/compliance.md for examples"));
     }
     session.client.restart();
-    let request = AuditPolicyRequest { files, rules, rules_name };
+    let request = AuditPolicyRequest { files, rules, rules_name, variables, fill_variables };
     let ask = async |channel| {
         let client = AuditClient::new(channel).max_decoding_message_size(crate::client::ANSWER_BYTES_MAX);
         client.clone().policy(request.clone()).await
     };
     let reply = session.client.read(ask).await?;
+    if fill_variables && !reply.knows_variables {
+        return Err(resource_file::ignored_variables());
+    }
     let notices = resource_file::warnings(&reply.warnings);
     let report = ComplianceReport::from(reply);
     let (errors, omitted) = (report.errors, report.omitted);

@@ -13,7 +13,7 @@ mod suspensions;
 mod usage;
 
 pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
-pub use files::{Apply, Diff, OwnerArgs, ResourceFiles, Validate};
+pub use files::{Apply, Diff, OwnerArgs, ResourceFiles, Validate, VariableArgs};
 pub use history::{HistoryQuery, Rollback};
 pub use keys::{KeysVerb, RenewKeys, RotateKey};
 pub use limits::{InFlightAmount, LimitGrant, LimitOverride, LimitReport, LimitTakeBack, LimitUsage, LimitsVerb};
@@ -411,6 +411,8 @@ pub struct PoliciesTest {
     /// Test as if these resource files were applied.
     #[arg(short, long, value_name = "FILE|FOLDER", num_args = 1..)]
     pub resources: Vec<PathBuf>,
+    #[command(flatten)]
+    pub variables: VariableArgs,
 }
 
 /// `suspensions`.
@@ -518,6 +520,8 @@ pub struct AuditPolicy {
     /// Check the configuration as if these resource files were applied.
     #[arg(short, long = "file", value_name = "FILE|FOLDER", num_args = 1..)]
     pub files: Vec<PathBuf>,
+    #[command(flatten)]
+    pub variables: VariableArgs,
     /// File of Cedar rules to use instead of the built-in rules, or `-` for standard input.
     #[arg(long, value_name = "FILE")]
     pub rules: Option<PathBuf>,

@@ -123,7 +123,8 @@ impl Context {
         // The parser's own error quotes the line, which may hold the key.
         let file: ContextFile = toml::from_str(text).map_err(|error| {
             let line = error.span().map_or(0, |span| text.get(..span.start).map_or(0, |s| s.matches('\n').count() + 1));
-            Failure::usage(format!("{name}:{line}: {}", error.message()), "a context is a TOML file")
+            let note = units::text::lookalike_at(text, line);
+            Failure::usage(format!("{name}:{line}: {}{note}", error.message()), "a context is a TOML file")
         })?;
         if file.endpoints.is_empty() {
             return Err(Failure::usage(format!("{name} has no endpoints"), "add endpoints = [\"host:port\"]"));

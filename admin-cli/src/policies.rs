@@ -90,10 +90,15 @@ fn get() -> String {
 pub async fn test(session: &Session, test: PoliciesTest) -> Result<(), Failure> {
     let (text, name) = file::read_text(&test.cases, CASES_BYTES_MAX)?;
     let cases = read(&text, &name)?;
-    let files = if test.resources.is_empty() { Vec::new() } else { resource_file::read(&test.resources)? };
+    let (files, variables) = resource_file::read(session, &test.resources, &test.variables).await?;
+    let (fill_variables, variables) = (variables.is_some(), variables.unwrap_or_default());
     session.client.restart();
-    let request = TestPoliciesRequest { files, cases: cases.iter().map(Case::request).collect() };
+    let request =
+        TestPoliciesRequest { files, variables, fill_variables, cases: cases.iter().map(Case::request).collect() };
     let reply = session.client.read(async |channel| resources(channel).test_policies(request.clone()).await).await?;
+    if fill_variables && !reply.knows_variables {
+        return Err(resource_file::ignored_variables());
+    }
     if reply.results.len() != cases.len() {
         return Err(Failure::malformed("result for each case"));
     }

@@ -303,7 +303,13 @@ fn laid_out(table: &Table) -> String {
 /// Replaces characters that would move a terminal's cursor, change its colours or reorder text. Names and messages are
 /// untrusted input.
 fn harmless(text: &str) -> String {
-    text.chars().map(|c| if is_deceptive(c) { char::REPLACEMENT_CHARACTER } else { c }).collect()
+    // Persian, Indic scripts and emoji are spelled with joiners. After ASCII, one could only hide a difference.
+    let is_spelling =
+        |before: char, c: char| matches!(c, '\u{200c}' | '\u{200d}') && !before.is_ascii() && !is_deceptive(before);
+    let letters = [' '].into_iter().chain(text.chars()).zip(text.chars());
+    letters
+        .map(|(before, c)| if is_deceptive(c) && !is_spelling(before, c) { char::REPLACEMENT_CHARACTER } else { c })
+        .collect()
 }
 
 /// Makes text safe for one line of a terminal or a report.

@@ -2,11 +2,11 @@
 //! them as text.
 
 mod attached;
-mod folder;
+
 mod markdown;
 mod watch;
 
-use crate::command_line::{Apply, Diff, OwnerArgs, ResourceFiles, Validate};
+use crate::command_line::{Apply, Diff, OwnerArgs, ResourceFiles, Validate, VariableArgs};
 use crate::exit::{Exit, Failure};
 use crate::file;
 use crate::history::history;
@@ -188,7 +188,7 @@ async fn request(
     owner: &OwnerArgs,
     prune: bool,
 ) -> Result<ApplyRequest, Failure> {
-    let (files, variables) = read_with_variables(session, files).await?;
+    let (files, variables) = read(session, &files.files, &files.variables).await?;
     if owner.owner.is_some() {
         // A node of an older release would ignore the owner, and prune the resources of all teams.
         crate::cluster::check_level(session, proto::OWNERS_LEVEL).await?;
@@ -199,13 +199,17 @@ async fn request(
 }
 
 /// Reads files, and their variables if any option names some. The cluster fills them in.
-async fn read_with_variables(
+pub async fn read(
     session: &Session,
-    files: &ResourceFiles,
+    files: &[PathBuf],
+    options: &VariableArgs,
 ) -> Result<(Vec<admin::ResourceFile>, Option<Vec<FileVariable>>), Failure> {
-    let variables = FileVariables::from_options(&files.variable_files, &files.variables)
+    let variables = FileVariables::from_options(&options.variable_files, &options.variables)
         .map_err(|message| Failure::usage(message, ""))?;
-    let files = read_filling(&files.files, variables.as_ref())?;
+    if files.is_empty() && variables.is_some() {
+        return Err(Failure::usage("variables fill resource files, and none is given", ""));
+    }
+    let files = read_filling(files, variables.as_ref())?;
     session.client.restart();
     let Some(variables) = variables else { return Ok((files, None)) };
     // A node of an older release would store `${NAME}` as text.
@@ -262,7 +266,7 @@ pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOu
         resources: u32,
         warnings: Vec<Place>,
     }
-    let (files, variables) = read_with_variables(session, &validate.files).await?;
+    let (files, variables) = read(session, &validate.files.files, &validate.files.variables).await?;
     let checked = match files.as_slice() {
         [only] => only.name.clone(),
         several => format!("{} files", several.len()),
@@ -276,16 +280,17 @@ pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOu
     Ok(CommandOutput::new(data, vec![Block::Text(text)]).with_notices(warnings(&reply.warnings)))
 }
 
-/// Reads the given files and the resource files in the given folders.
-pub fn read(files: &[PathBuf]) -> Result<Vec<admin::ResourceFile>, Failure> {
-    read_filling(files, None)
+/// The failure for a node that has checked files without their variables.
+pub fn ignored_variables() -> Failure {
+    let message = "the node's release cannot fill variables for this command";
+    Failure::new(Exit::Refused, "unimplemented", message, "ask a node of a newer release with --endpoint")
 }
 
 /// `variables` fill the paths of attached files.
 fn read_filling(files: &[PathBuf], variables: Option<&FileVariables>) -> Result<Vec<admin::ResourceFile>, Failure> {
     let mut left = FILES_BYTES_MAX;
     let mut read = Vec::new();
-    for path in folder::files(files)? {
+    for path in units::folder::files(files, variables).map_err(|message| Failure::usage(message, ""))? {
         let (text, name) = file::read_text(&path, left)?;
         left = left.saturating_sub(text.len() as u64);
         let attached = attached::read(&path, &text, variables, &mut left)?;
@@ -297,8 +302,9 @@ fn read_filling(files: &[PathBuf], variables: Option<&FileVariables>) -> Result<
 /// Formats the files and their variables as arguments, without the values.
 fn arguments(files: &ResourceFiles) -> String {
     let paths = files.files.iter().map(|path| format!(" -f {}", path.display()));
-    let variable_files = files.variable_files.iter().map(|path| format!(" --var-file {}", path.display()));
-    let names = files.variables.iter().filter_map(|pair| Some(format!(" --var {}=…", pair.split_once('=')?.0)));
+    let variable_files = files.variables.variable_files.iter().map(|path| format!(" --var-file {}", path.display()));
+    let names =
+        files.variables.variables.iter().filter_map(|pair| Some(format!(" --var {}=…", pair.split_once('=')?.0)));
     paths.chain(variable_files).chain(names).collect()
 }
 

@@ -1,5 +1,6 @@
 //! Changes through Git: previews, variables, messages, enforced rules and contexts. `watch` has `apply --watch`.
 
+mod files;
 mod watch;
 
 use std::{fs, process::Command};

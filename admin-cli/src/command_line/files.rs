@@ -15,6 +15,13 @@ pub struct ResourceFiles {
     /// one.
     #[arg(short, long = "file", value_name = "FILE|FOLDER", required = true)]
     pub files: Vec<PathBuf>,
+    #[command(flatten)]
+    pub variables: VariableArgs,
+}
+
+/// The variables of resource files.
+#[derive(Args, Debug)]
+pub struct VariableArgs {
     /// Fill ${NAME} in the values of the files. Repeat it for several variables.
     #[arg(long = "var", value_name = "NAME=VALUE")]
     pub variables: Vec<String>,

@@ -17,7 +17,7 @@ pub async fn run(session: &Session, consumer: String) -> Result<CommandOutput, F
     let (mut lines, mut passwords, mut rotating) = (Vec::new(), 0_u32, 0_u32);
     loop {
         let page = session.client.read(async |channel| keys(channel).export(request.clone()).await).await?;
-        lines.extend(page.keys.into_iter().map(line));
+        lines.extend(page.keys.into_iter().map(|key| units::text::escaped(&line(key)).into_owned()));
         (passwords, rotating) = (passwords.saturating_add(page.passwords), rotating.saturating_add(page.rotating));
         if page.next.is_empty() || page.next == request.after {
             break;

@@ -123,6 +123,12 @@ fn partly(failure: Failure, done: usize, total: usize) -> Failure {
 
 /// Parses either format. JSON lines are recognized by a leading brace.
 fn parse(text: &str, file: &str) -> Result<Vec<Row>, Failure> {
+    if text.trim_start().starts_with('[') {
+        return Err(Failure::usage(
+            format!("{file} is a JSON array"),
+            "write one object on each line, as `jq -c '.[]'` does",
+        ));
+    }
     let mut places = Vec::new();
     let found = if text.trim_start().starts_with('{') {
         parse_json_lines(text, &mut places)

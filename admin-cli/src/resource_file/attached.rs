@@ -5,22 +5,8 @@
 use crate::exit::Failure;
 use crate::file;
 use proto::admin::AttachedFile;
-use serde::Deserialize;
-use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use units::variables::{FileVariables, VARIABLES_BYTES_MAX};
-
-/// The sections of a resource file that can reference other files.
-#[derive(Deserialize)]
-struct FileReferences {
-    #[serde(default)]
-    schemas: BTreeMap<String, Value>,
-    #[serde(default)]
-    apis: BTreeMap<String, Value>,
-    #[serde(default)]
-    certificates: BTreeMap<String, Value>,
-}
+use units::variables::FileVariables;
 
 /// Reads all files that a resource file references, up to `left` bytes in total.
 pub fn read(
@@ -31,35 +17,12 @@ pub fn read(
 ) -> Result<Vec<AttachedFile>, Failure> {
     let folder = resource_file.parent().unwrap_or(Path::new(""));
     let mut files = Vec::new();
-    let mut filled_left = VARIABLES_BYTES_MAX;
-    for path in named(text) {
-        // The cluster reports an unknown variable, with its position.
-        let Ok(path) = variables.map_or_else(|| Ok(path.clone()), |it| it.fill(&path, &mut filled_left)) else {
-            continue;
-        };
+    for path in units::folder::references(text, variables) {
         let (text, name) = file::read_text(&folder.join(&path), *left)?;
         *left = left.saturating_sub(text.len() as u64);
         files.push(AttachedFile { path, name, text });
     }
     Ok(files)
-}
-
-/// The referenced paths. Empty if the text does not parse: the cluster reports that error.
-fn named(text: &str) -> BTreeSet<String> {
-    // Most files reference none, and parsing a large file is slow.
-    if !text.contains("file") || !["schemas", "apis", "certificates"].iter().any(|section| text.contains(section)) {
-        return BTreeSet::new();
-    }
-    let options = serde_saphyr::options! { strict_booleans: true, budget: None };
-    let Ok(naming) = serde_saphyr::from_str_with_options::<FileReferences>(text, options) else {
-        return BTreeSet::new();
-    };
-    let file = |schema: &Value| match schema.as_object() {
-        Some(fields) if fields.len() == 1 => fields.get("file")?.as_str().map(str::to_owned),
-        _ => None,
-    };
-    let chains = naming.certificates.values().filter_map(|certificate| certificate.get("chain"));
-    naming.schemas.values().chain(naming.apis.values()).chain(chains).filter_map(file).collect()
 }
 
 #[cfg(test)]

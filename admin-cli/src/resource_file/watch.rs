@@ -27,6 +27,8 @@ const LEAD_IN_MAX: Duration = Duration::from_secs(2);
 /// The bounds of the time between two counts, which is a twentieth of the watch.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The traffic after a partial rollback is counted for as long as the failures took to show, up to this time.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(20);
 /// Maximum routes that a message names.
 const NAMED_MAX: usize = 3;
 
@@ -41,6 +43,8 @@ pub struct TrafficWatch {
     /// The last five minutes, the last minute and the lead-in.
     before: [CountsByRoute; 3],
     ledger: OutcomeLedger,
+    /// What was being watched when the traffic broke.
+    broken: Option<(WatchRequest, Vec<TouchedRoute>)>,
 }
 
 /// How a watch ended.
@@ -95,7 +99,7 @@ impl TrafficWatch {
         let before = [recent, latest, ledger.sums()];
         ledger.restart();
         session.client.restart();
-        Ok(Self { time, revision: reply.revision, before, ledger })
+        Ok(Self { time, revision: reply.revision, before, ledger, broken: None })
     }
 
     /// Watches an applied change, and rolls it back if it has to. Returns the result, notices, and how the command fails.
@@ -106,7 +110,7 @@ impl TrafficWatch {
         interruption: impl Future<Output = Failure>,
     ) -> (WatchData, Vec<String>, Option<Failure>) {
         let revision = applied.result.as_ref().map_or(0, |result| result.revision);
-        let mut notes = BTreeSet::new();
+        let (mut notes, began) = (BTreeSet::new(), Instant::now());
         // Without a change, the revision is that of another write.
         let end = if applied.changes.is_empty() && !(applied.is_repeated && revision > self.revision) {
             WatchEnd::NothingTouched
@@ -117,7 +121,17 @@ impl TrafficWatch {
                 end = self.count(session, revision, &mut notes) => end,
             }
         };
-        let (data, failure) = conclude(session, revision, self.time, end).await;
+        let (mut data, mut failure) = conclude(session, revision, self.time, end).await;
+        let is_partial = |rollback: &WatchRollback| (1..applied.changes.len()).contains(&rollback.changes.len());
+        if data.rollback.as_ref().is_some_and(is_partial)
+            && let Some(why) = self.still_broken(session, began.elapsed()).await
+        {
+            data.verdict = "not_rolled_back";
+            data.message = format!(
+                "revision {revision} broke traffic, and undoing all but its changes of access did NOT help: {why}"
+            );
+            failure = Some(Failure::new(Exit::Refused, data.verdict, data.message.clone(), "apply corrected files"));
+        }
         let data = WatchData { notes: notes.into_iter().collect(), is_failure: failure.is_some(), ..data };
         let mut notices: Vec<String> = data.notes.iter().map(|note| format!("note: {note}")).collect();
         if let Some(rollback) = &data.rollback {
@@ -152,10 +166,11 @@ impl TrafficWatch {
                     notes
                         .extend(silent.map(|node| format!("the node {} did not always report its traffic", node.node)));
                     self.ledger.add(&reply);
-                    let verdict = judge(&self.watched(&touched));
+                    let verdict = judge(&self.watched(&touched, &self.ledger.sums()));
                     // A second count lets an outage show on the routes that it is compared with.
                     let is_broken = matches!(verdict, TrafficVerdict::Broken(_));
                     if (is_broken && was_broken) || (!is_broken && is_last) {
+                        self.broken = is_broken.then_some((request, touched));
                         return WatchEnd::Judged(verdict);
                     }
                     was_broken = is_broken;
@@ -168,14 +183,31 @@ impl TrafficWatch {
         }
     }
 
-    fn watched(&self, touched: &[TouchedRoute]) -> Vec<WatchedRoute> {
-        let after = self.ledger.sums();
+    /// The routes that still fail after a rollback, counted for `time`. `None` if there are none, or no counts.
+    async fn still_broken(&mut self, session: &Session, time: Duration) -> Option<String> {
+        let (request, touched) = self.broken.take()?;
+        // Requests from before the rollback are still ending.
+        sleep(PAUSE_MIN).await;
+        self.ledger.add(&ask(session, request.clone()).await.ok()?);
+        let earlier = self.ledger.sums();
+        sleep(time.min(CONFIRMATION_MAX)).await;
+        self.ledger.add(&ask(session, request).await.ok()?);
+        let mut since = self.ledger.sums();
+        for (route, counts) in &mut since {
+            let earlier = pooled(&earlier, [route]);
+            counts.0.iter_mut().for_each(|(cause, requests)| *requests = requests.saturating_sub(earlier.of(cause)));
+        }
+        let TrafficVerdict::Broken(regressions) = judge(&self.watched(&touched, &since)) else { return None };
+        Some(some_of(regressions.iter().map(Regression::sentence).collect(), "; "))
+    }
+
+    fn watched(&self, touched: &[TouchedRoute], after: &CountsByRoute) -> Vec<WatchedRoute> {
         let watched = touched.iter().map(|TouchedRoute { route, causes, predecessors, controls }| WatchedRoute {
             name: route.clone(),
             causes: causes.clone(),
             before: self.before.iter().map(|all| pooled(all, predecessors.iter().chain([route]))).collect(),
-            after: pooled(&after, [route]),
-            controls: pooled(&after, controls),
+            after: pooled(after, [route]),
+            controls: pooled(after, controls),
         });
         watched.collect()
     }

@@ -586,6 +586,7 @@ impl Resources for Node {
             ..ExplainReply::default()
         };
         Ok(Response::new(TestPoliciesReply {
+            knows_variables: true,
             results: request.cases.iter().map(decide).collect(),
             warnings: Vec::new(),
         }))

@@ -8,7 +8,7 @@ use super::{Admin, CallingOperator, cluster::now};
 use machine::{Name, ProposalRejection, View, Wall, resource::Change};
 use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{AuditPolicyReply, AuditPolicyRequest, BrokenRule, Place};
-use resources::compliance::{self, ComplianceRules, PolicyTextError};
+use resources::compliance::{self, PolicyTextError};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +29,8 @@ impl Admin {
         }
         let view = self.read().await?;
         let now = now(&view, self.raft());
-        let (changes, remarks) = self.changes_by(caller, &view, request.files).await?;
+        let (changes, remarks) =
+            self.changes_by(caller, &view, request.files, (request.variables, request.fill_variables)).await?;
         let (name, text) = match request.rules.as_str() {
             "" => ("the shipped rules".to_owned(), compliance::SHIPPED_RULES.to_owned()),
             text => (request.rules_name, text.to_owned()),
@@ -50,7 +51,7 @@ fn judge(
     (name, text): (&str, &str),
     abandoned: &CancellationToken,
 ) -> Result<AuditPolicyReply, Problem> {
-    let rules = ComplianceRules::read(text).map_err(|errors| wrong(name, text, &errors))?;
+    let rules = compliance::checked_rules(text).map_err(|errors| wrong(name, text, &errors))?;
     let registry =
         view.registry.preview(changes, view.at.tick).map_err(|refusal: ProposalRejection| Problem::from(refusal))?;
     let registry = match team {
@@ -97,6 +98,7 @@ fn judge(
         findings,
         findings_count: count,
         warnings: Vec::new(),
+        knows_variables: true,
     })
 }
 
@@ -106,7 +108,12 @@ fn wrong(name: &str, text: &str, errors: &[PolicyTextError]) -> Problem {
         let before = error.offset.and_then(|offset| text.get(..offset)).unwrap_or_default();
         let line = u32::try_from(before.matches('\n').count()).unwrap_or(0).saturating_add(1);
         let line = if error.offset.is_some() { line } else { 0 };
-        Place { file: name.to_owned(), line, message: error.message.clone(), ..Place::default() }
+        Place {
+            file: name.to_owned(),
+            line,
+            message: error.message.clone() + &units::text::lookalike_at(text, line as usize),
+            ..Place::default()
+        }
     };
     Problem::invalid(format!("{name} cannot be read")).places(errors.iter().take(PLACES_MAX).map(place).collect())
 }

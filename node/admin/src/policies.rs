@@ -36,13 +36,18 @@ impl Admin {
         let requests = read_cases(&request.cases)?;
         let view = self.read().await?;
         let now = now(&view, self.raft());
-        let (changes, remarks) = self.changes_by(caller, &view, request.files).await?;
+        let (changes, remarks) =
+            self.changes_by(caller, &view, request.files, (request.variables, request.fill_variables)).await?;
         let team = caller.team.clone();
         let decide = move |abandoned: &CancellationToken| {
             let registry = view.registry.preview(&changes, view.at.tick)?;
             decide(&registry, team.as_ref(), now, &requests, abandoned)
         };
-        Ok(TestPoliciesReply { results: self.jobs.run(caller, decide).await??, warnings: remarks })
+        Ok(TestPoliciesReply {
+            results: self.jobs.run(caller, decide).await??,
+            warnings: remarks,
+            knows_variables: true,
+        })
     }
 
     /// Computes which consumers gain or lose access to which routes through a change.

@@ -356,11 +356,12 @@ impl Admin {
         caller: &CallingOperator,
         view: &Arc<View>,
         files: Vec<ResourceFile>,
+        (values, fills): (Vec<FileVariable>, bool),
     ) -> Result<(Vec<Change>, Vec<Place>), Problem> {
         if files.is_empty() {
             return Ok((Vec::new(), Vec::new()));
         }
-        let file = self.parse(caller, files, None).await?;
+        let file = self.parse(caller, files, variables(values, fills)?).await?;
         let plan = self.plan(caller, view, &file, &Removal::Nothing, &OwnerClaim::Keep).await?;
         Ok((plan.changes, warnings(plan.warnings)))
     }
@@ -424,6 +425,7 @@ impl Admin {
         if let Some(needed) = needed.max().filter(|needed| *needed > level) {
             return Err(ProposalRejection::NeedsFeatureLevel { needed }.into());
         }
+        plan.warnings.extend(file.unfilled.iter().cloned());
         if !self.settings.webhook {
             plan.warnings.extend(resources::webhook::needing_limits(file));
         }

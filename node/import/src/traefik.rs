@@ -50,7 +50,11 @@ struct RouterRules {
 /// # Errors
 /// If the text is not a dynamic Traefik configuration.
 pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
-    let tree = if draft.file.ends_with(".toml") { toml_tree(&draft.file, text) } else { tree::read(&draft.file, text) };
+    let tree = if draft.file.to_ascii_lowercase().ends_with(".toml") {
+        toml_tree(&draft.file, text)
+    } else {
+        tree::read(&draft.file, text)
+    };
     let tree = tree.map_err(|place| vec![place])?;
     let budget = std::rc::Rc::clone(&draft.budget);
     let root = Lookup::root(&tree, &budget);
@@ -138,7 +142,8 @@ fn toml_tree(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
     let table: serde_json::Value = toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let line = u32::try_from(before.matches('\n').count()).unwrap_or(u32::MAX).saturating_add(1);
-        mistake(file, line, error.message())
+        let note = units::text::lookalike_at(text, line as usize);
+        mistake(file, line, format!("{}{note}", error.message()))
     })?;
     Ok(tree::from_json(table))
 }

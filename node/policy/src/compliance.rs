@@ -1,6 +1,8 @@
 //! Compliance rules for a configuration, written in Cedar. Each `forbid` describes a violation in terms of a resource
 //! and its attributes. The `resources` crate defines those attributes.
 
+mod names;
+
 use super::{PolicyTextError, READING_STACK_BYTES, STACK_BYTES, evaluate::expression, fault, gather, nesting};
 use cedar_policy::{
     Authorizer, Context, Effect, Entities, Entity, EntityId, EntityTypeName, EntityUid, PolicySet, Request,

@@ -21,6 +21,42 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The default rules, used when a team supplies none.
 pub const SHIPPED_RULES: &str = include_str!("compliance/rules.cedar");
 
+/// The types that rules see, each with its attributes.
+const AUDITED_KINDS: [(&str, &[&str]); 5] = [
+    (
+        "Route",
+        &[
+            "open",
+            "anonymous",
+            "credential_in_query",
+            "policies",
+            "hosts",
+            "paths",
+            "methods",
+            "upstreams",
+            "limits",
+            "anonymous_limits",
+            "masks",
+            "validated",
+            "attributes",
+        ],
+    ),
+    ("Upstream", &["targets", "plain", "health", "credentials"]),
+    ("Issuer", &["plain"]),
+    ("Consumer", &["roles", "enabled", "keys", "certificates", "attributes"]),
+    ("Key", &["consumer", "label", "scopes", "ends", "days_left", "age_days"]),
+];
+
+/// Parses the rules that an operator sends. Stored rules are not held to their names, so that they stay in force.
+///
+/// # Errors
+/// The errors in the text, and the rules that name a type or an attribute that does not exist.
+pub fn checked_rules(text: &str) -> Result<ComplianceRules, Vec<PolicyTextError>> {
+    let rules = ComplianceRules::read(text)?;
+    let errors = rules.unknown_names(&AUDITED_KINDS);
+    if errors.is_empty() { Ok(rules) } else { Err(errors) }
+}
+
 /// Returns all resources that rules can check, ordered by kind and name, and the documents that this release cannot
 /// read.
 #[must_use]
@@ -41,6 +77,9 @@ pub fn audited(registry: &Registry, now: Wall) -> (Vec<AuditedResource>, Vec<Str
 
 fn audited_as(kind: &'static str, name: &str, attributes: Value) -> AuditedResource {
     let attributes = if let Value::Object(attributes) = attributes { attributes } else { Map::new() };
+    let are_listed =
+        |listed: &[&str]| listed.len() == attributes.len() && listed.iter().all(|it| attributes.contains_key(*it));
+    debug_assert!(AUDITED_KINDS.iter().any(|(of, listed)| *of == kind && are_listed(listed)), "{kind} is outdated");
     AuditedResource { kind, name: name.to_owned(), attributes }
 }
 

@@ -43,6 +43,13 @@ impl LostRequests {
     /// `None` if `table` has a route for all requests of `route`.
     #[must_use]
     pub fn of(route: &Route, table: &RouteTable) -> Option<Self> {
+        Self::without(route, table, &BTreeSet::new())
+    }
+
+    /// Like [`Self::of`], but a request that goes to one of the routes at the indexes `foreign` is lost too.
+    #[must_use]
+    pub fn without(route: &Route, table: &RouteTable, foreign: &BTreeSet<usize>) -> Option<Self> {
+        let is_lost = |found: Option<usize>| found.is_none_or(|index| foreign.contains(&index));
         let hosts: Vec<String> =
             route.hosts.iter().map(ToString::to_string).chain(route.hosts.is_empty().then(String::new)).collect();
         let any = METHODS;
@@ -50,7 +57,11 @@ impl LostRequests {
         let requests = route.paths.iter().flat_map(|path| methods.iter().map(move |method| (path, method)));
         let mut lost = requests
             .filter_map(|(path, method)| {
-                Some((hosts.iter().find(|host| !is_routed(table, route, host, path, method))?, path, method))
+                Some((
+                    hosts.iter().find(|host| look_up(table, route, host, path, method).into_iter().any(is_lost))?,
+                    path,
+                    method,
+                ))
             })
             .peekable();
         let example = lost.peek().map(|(host, path, method)| format!("{method} {host}{path}"))?;
@@ -87,7 +98,8 @@ pub fn stored_route(name: &Name, document: &Document) -> Option<Route> {
 }
 
 /// The indexes of the routes of `table` that take requests of `route`.
-fn takers(table: &RouteTable, route: &Route) -> BTreeSet<usize> {
+#[must_use]
+pub fn takers(table: &RouteTable, route: &Route) -> BTreeSet<usize> {
     let hosts = route.hosts.iter().map(ToString::to_string).chain(route.hosts.is_empty().then(String::new));
     let (any, mut found) = (METHODS, BTreeSet::new());
     let methods = if route.methods.is_empty() { any.as_slice() } else { &route.methods };
@@ -96,10 +108,6 @@ fn takers(table: &RouteTable, route: &Route) -> BTreeSet<usize> {
         found.extend(requests.flat_map(|(path, method)| look_up(table, route, &host, path, method)).flatten());
     }
     found
-}
-
-fn is_routed(table: &RouteTable, route: &Route, host: &str, path: &PathPattern, method: &Method) -> bool {
-    look_up(table, route, host, path, method).iter().all(Option::is_some)
 }
 
 /// No literal equals `*.domain` or `{p}`, so a made-up request matches only its own pattern and less specific ones.

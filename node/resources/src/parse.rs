@@ -38,6 +38,8 @@ pub struct ResourceFile {
     sources: Vec<SourceFile>,
     /// The index of the first source of each resource.
     source_of: BTreeMap<(ResourceKind, Name), usize>,
+    /// Warnings about variables that stay text.
+    pub unfilled: Vec<Diagnostic>,
 }
 
 /// One of the files.
@@ -86,7 +88,7 @@ fn parse_filled<'a>(
 ) -> Result<ResourceFile, Vec<Diagnostic>> {
     let mut filler = variables.map(VariableFiller::new);
     let (resources, owners, source_of) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-    let mut resource_set = ResourceFile { resources, owners, sources: Vec::new(), source_of };
+    let mut resource_set = ResourceFile { resources, owners, sources: Vec::new(), source_of, unfilled: Vec::new() };
     let mut wrong = Vec::new();
     let mut budget = WorkBudget::default();
     let attached_bytes = Cell::new(0);
@@ -105,6 +107,11 @@ fn parse_filled<'a>(
             break;
         }
         crate::kind::consumer::quote_whole_numbers(&mut root, text);
+        if text.contains("${") && resource_set.unfilled.len() < PLACES_MAX {
+            let mut warnings = DocumentReader::new(name);
+            variables::note_unfilled(&mut warnings, &root, &Path::Root, variables.is_some());
+            resource_set.unfilled.append(&mut warnings.places);
+        }
         let attached = |path: &str| -> Result<AttachedFile, String> {
             // Each resource that names a file gets a copy of it.
             if attached_bytes.get() > TEXT_BYTES_MAX {
@@ -192,7 +199,7 @@ impl ResourceFile {
         owners: BTreeMap<(ResourceKind, Name), Name>,
     ) -> Self {
         let sources = vec![SourceFile { name, text: Arc::from(""), positions: HashMap::new() }];
-        Self { resources, owners, sources, source_of: BTreeMap::new() }
+        Self { resources, owners, sources, source_of: BTreeMap::new(), unfilled: Vec::new() }
     }
 
     /// The number of resources.

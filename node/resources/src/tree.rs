@@ -34,7 +34,7 @@ pub struct Position {
     pub line: u32,
     /// Starts at 1.
     pub column: u32,
-    /// Bytes from the beginning of the text, if known.
+    /// Bytes from the beginning of the text, if known. For an alias, those to the value that it stands for.
     pub offset: Option<usize>,
 }
 
@@ -269,6 +269,11 @@ impl<'de> Deserialize<'de> for Value {
     }
 }
 
+fn node(spanned: Spanned<Value>) -> YamlNode {
+    let position = Position { offset: position(spanned.defined).offset, ..position(spanned.referenced) };
+    YamlNode { position, value: spanned.value }
+}
+
 struct ValueVisitor;
 
 impl<'de> Visitor<'de> for ValueVisitor {
@@ -316,7 +321,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         let mut list = Vec::new();
         while let Some(item) = items.next_element::<Spanned<Value>>()? {
-            list.push(YamlNode { position: position(item.referenced), value: item.value });
+            list.push(node(item));
         }
         Ok(Value::List(list))
     }
@@ -325,11 +330,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
         // Keys are read as strings. Read as numbers, `007` would become `7` and `1.10` would become `1.1`.
         while let Some(key) = entries.next_key::<Spanned<String>>()? {
             let value = entries.next_value::<Spanned<Value>>()?;
-            map.push(TreeEntry {
-                key: key.value,
-                key_position: position(key.referenced),
-                value: YamlNode { position: position(value.referenced), value: value.value },
-            });
+            map.push(TreeEntry { key: key.value, key_position: position(key.referenced), value: node(value) });
         }
         Ok(Value::Map(map))
     }

@@ -67,7 +67,7 @@ pub fn check_all(
     variables: Option<&FileVariables>,
     clock: SystemClock,
 ) -> Result<Checked, FileErrors> {
-    let paths = units::folder::files(paths).map_err(|message| FileErrors(vec![message]))?;
+    let paths = units::folder::files(paths, variables).map_err(|message| FileErrors(vec![message]))?;
     if let ([file], None) = (paths.as_slice(), variables) {
         return check(file, clock);
     }
@@ -87,7 +87,7 @@ pub fn check_all(
 /// Decides by the file extension if it is known, otherwise by whether the text parses as TOML. A resource file never
 /// does.
 fn is_toml(file: &Path, text: &str) -> bool {
-    match file.extension().and_then(|extension| extension.to_str()) {
+    match file.extension().and_then(|extension| extension.to_str()).map(str::to_ascii_lowercase).as_deref() {
         Some("toml") => true,
         Some("yaml" | "yml" | "json") => false,
         _ => text.parse::<toml::Table>().is_ok(),
@@ -143,7 +143,13 @@ fn check_resources(files: &[(&Path, String)], variables: Option<&FileVariables>)
     Ok(Checked::Resources {
         files: files.len(),
         count: resources.len(),
-        warnings: resources.unpermitted_routes().iter().chain(&resources.guard_warnings()).map(line).collect(),
+        warnings: resources
+            .unpermitted_routes()
+            .iter()
+            .chain(&resources.guard_warnings())
+            .chain(&resources.unfilled)
+            .map(line)
+            .collect(),
     })
 }
 

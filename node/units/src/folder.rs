@@ -1,6 +1,17 @@
 //! Expands command-line paths into files. A folder expands recursively to its resource files, sorted by name.
 
-use std::path::{Path, PathBuf};
+mod references;
+
+pub use references::references;
+
+use crate::{text_file, variables::FileVariables};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+
+/// Maximum size of all files of a command, equal to the cluster's limit.
+const TOGETHER_MIB_MAX: u64 = 64;
 
 /// Maximum files per command, equal to the cluster's limit.
 const FILES_MAX: usize = 1_000;
@@ -9,11 +20,12 @@ const DEPTH_MAX: usize = 16;
 /// Extensions of the resource files in a folder. A file named explicitly may have any name.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// Expands the paths into files. `-` is passed through.
+/// Expands the paths into files. `-` is passed through. A folder's file that another one names, such as a schema, is
+/// left out.
 ///
 /// # Errors
-/// A folder cannot be read, has no resource files, or has too many.
-pub fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
+/// A folder cannot be read, has no resource files, or has too many or too large ones.
+pub fn files(paths: &[PathBuf], variables: Option<&FileVariables>) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     for path in paths {
         if !path.is_dir() {
@@ -27,7 +39,26 @@ pub fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
             return Err(format!("{} contains no resource files (*.yaml, *.yml, *.json)", path.display()));
         }
     }
+    let bytes: u64 = files.iter().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
+    if files.len() > 1 && bytes > TOGETHER_MIB_MAX << 20 {
+        return Err(format!(
+            "the files have {bytes} bytes together (maximum {TOGETHER_MIB_MAX} MiB): apply them in parts"
+        ));
+    }
+    if files != paths {
+        let named: BTreeSet<PathBuf> = files.iter().flat_map(|file| named_by(file, variables)).collect();
+        files.retain(|file| paths.contains(file) || !file.canonicalize().is_ok_and(|file| named.contains(&file)));
+    }
     Ok(files)
+}
+
+/// The other files that a file names. Its own errors are reported when it is read as a resource file.
+fn named_by(file: &Path, variables: Option<&FileVariables>) -> Vec<PathBuf> {
+    // A pipe can be read only once.
+    let text = file.is_file().then(|| text_file::open(file, TOGETHER_MIB_MAX << 20).ok()).flatten().unwrap_or_default();
+    let (folder, own) = (file.parent().unwrap_or(Path::new("")), file.canonicalize().ok());
+    let named = references(&text, variables).into_iter().filter_map(|path| folder.join(path).canonicalize().ok());
+    named.filter(|path| Some(path) != own.as_ref()).collect()
 }
 
 fn add_folder(folder: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<(), String> {
@@ -43,9 +74,16 @@ fn add_folder(folder: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<(
         if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with('.')) {
             continue;
         }
-        if path.is_dir() {
+        // The link may stand for a folder that is not checked out, whose resources --prune would delete.
+        let target = path
+            .metadata()
+            .map_err(|error| format!("{} cannot be read: {error}; repair or remove it", path.display()))?;
+        if target.is_dir() {
             add_folder(&path, depth - 1, files)?;
-        } else if path.extension().is_some_and(|extension| EXTENSIONS.iter().any(|known| extension == *known)) {
+        } else if path
+            .extension()
+            .is_some_and(|extension| EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known)))
+        {
             if files.len() == FILES_MAX {
                 return Err(format!("{} contains more than {FILES_MAX} files", folder.display()));
             }

@@ -67,6 +67,30 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
     out.into()
 }
 
+/// Names the first character of a line that word processors and web pages put in place of a space or a quotation mark.
+/// The text continues an error message.
+#[must_use]
+pub fn lookalike_note(line: &str) -> Option<String> {
+    let mut letters = (1_usize..).zip(line.split(" #").next().unwrap_or_default().chars());
+    letters.find_map(|(column, letter)| {
+        let (name, remedy) = match letter {
+            '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", "replace it with an ordinary space"),
+            '\u{2000}'..='\u{200a}' | '\u{3000}' => ("a typographic space", "replace it with an ordinary space"),
+            '\u{200b}' | '\u{2060}' => ("an invisible character", "remove it"),
+            '\u{feff}' if column > 1 => ("an invisible character", "remove it"),
+            '\u{2018}' | '\u{2019}' | '\u{201c}'..='\u{201e}' => ("a curly quotation mark", "use a straight one"),
+            _ => return None,
+        };
+        Some(format!(" (column {column} has {name}, U+{:04X}: {remedy})", u32::from(letter)))
+    })
+}
+
+/// The [`lookalike_note`] of a line of `text`, counted from 1. Empty if it has none.
+#[must_use]
+pub fn lookalike_at(text: &str, line: usize) -> String {
+    line.checked_sub(1).and_then(|index| lookalike_note(text.lines().nth(index)?)).unwrap_or_default()
+}
+
 /// Whether a header or query parameter of this name probably holds a secret.
 #[must_use]
 pub fn is_secret_name(name: &str) -> bool {

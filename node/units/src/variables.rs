@@ -3,7 +3,7 @@
 //!
 //! Errors never quote a value or a line: a file of variables may also hold secrets.
 
-use crate::text_file;
+use crate::{text::lookalike_at, text_file};
 use std::{collections::BTreeMap, path::PathBuf};
 
 /// Maximum size of a file of variables, and of all values together. Enough for several certificate chains.
@@ -108,7 +108,7 @@ fn read_file(text: &str) -> Result<BTreeMap<String, String>, (usize, String)> {
         if line.is_empty() || line.starts_with('#') || line == "---" {
             continue;
         }
-        let (name, value) = read_line(line).map_err(|message| (number, message))?;
+        let (name, value) = read_line(line).map_err(|message| (number, message + &lookalike_at(text, number)))?;
         if values.insert(name.to_owned(), value.clone()).is_some_and(|earlier| earlier != value) {
             return Err((number, format!("{name} is set twice: remove one of the lines")));
         }
@@ -124,9 +124,30 @@ fn read_line(line: &str) -> Result<(&str, String), String> {
     let (name, rest) = line.split_at(line.find(|c| !is_of_name(c)).unwrap_or(line.len()));
     let rest = rest.trim_start();
     let value = rest.strip_prefix('=').or_else(|| rest.strip_prefix(": ")).filter(|_| is_name(name));
-    let value = value.ok_or_else(|| format!("write NAME=VALUE: {NAME_RULE}"))?;
+    let value = value.ok_or_else(|| match rest {
+        ":" => "the line has no value: write NAME= for an empty one; names cannot be nested".to_owned(),
+        _ if line.starts_with('{') => "JSON is not read here: write NAME=VALUE on each line".to_owned(),
+        _ if line.starts_with('[') => "a section is not read here: use one file for each".to_owned(),
+        _ => format!("write NAME=VALUE: {NAME_RULE}"),
+    })?;
+    if rest.starts_with(':') && is_yaml_syntax(value.trim_start()) {
+        return Err(format!(
+            "the value of {name} has an anchor, an alias, a block or an escape of YAML, which are not read here: write {name}=TEXT"
+        ));
+    }
     let value = read_value(value).map_err(|message| format!("the value of {name} {message}"))?;
     Ok((name, value))
+}
+
+/// Whether YAML gives a value another meaning than its text.
+fn is_yaml_syntax(value: &str) -> bool {
+    let word = value.split_whitespace().next().unwrap_or_default();
+    let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| is_of_name(c) || c == '-');
+    let has_escape =
+        || value.split(r"\\").flat_map(|part| part.split('\\').skip(1)).any(|it| it.starts_with(['n', 't', 'u', 'x']));
+    word.strip_prefix(['&', '*']).is_some_and(is_label)
+        || matches!(word, "|" | "|-" | "|+" | ">" | ">-" | ">+")
+        || (value.starts_with('"') && has_escape())
 }
 
 fn read_value(text: &str) -> Result<String, &'static str> {

@@ -11,7 +11,7 @@ use std::{
 };
 use tests::{
     Cluster, Ctl, Ran, Upstream,
-    client::{Call, get},
+    client::{Call, call, get},
     cluster::Node,
     eventually,
     json::number,
@@ -189,4 +189,57 @@ fn a_watch_continues_after_its_leader_dies() {
         load = Some(traffic(cluster.node(survivor), &[get("/orders")]));
     });
     assert_says(&ran, 1, "and was rolled back");
+}
+
+/// A watch that has to end with `said`. Returns the status of `request` afterwards.
+fn watched(cluster: &Cluster, ctl: &Ctl, request: &Call, file: &str, said: &str) -> u16 {
+    let _load = traffic(cluster.node(1), std::slice::from_ref(request));
+    assert_says(&typed(ctl, "apply --watch 20s", file), 1, said);
+    cluster.node(1).client().send(request.clone()).status
+}
+
+#[test]
+fn a_rollback_keeps_policies_with_the_consumers_that_they_were_written_for() {
+    let cluster = Cluster::start(1);
+    let file = |role: &str, permitted: &str, path: &str| {
+        format!("consumers: {{ a: {{ roles: [{role}] }}, b: {{ roles: [staff] }} }}
+policies: {{ a: 'permit(principal in Role::\"{role}\", action, resource);', b: 'permit(principal in Role::\"{permitted}\", action, resource);' }}
+routes: {{ a: {{ paths: [{path}], respond: {{ status: 200 }} }}, b: {{ paths: [/b], respond: {{ status: 200 }} }} }}")
+    };
+    let ctl = cluster.ctl();
+    ctl.apply(&file("buyer", "staff", "/a"));
+    let (a, b) = (get("/a").key(&key(&ctl, "a")), get("/b").key(&key(&ctl, "b")));
+    assert_eq!(watched(&cluster, &ctl, &a, &file("customer", "staff", "/typo"), "and was rolled back"), 200);
+    assert_eq!(watched(&cluster, &ctl, &b, &file("client", "typo", "/moved"), "did NOT help"), 403);
+}
+
+#[test]
+fn a_teams_typo_is_found_beside_a_default_route() {
+    let cluster = Cluster::start(1);
+    cluster.ctl().apply(
+        "teams: { shop: { hosts: [shop.test] } }
+routes: { default: { paths: ['/{*rest}'], respond: { status: 404 }, authenticate: [none], policies: off } }",
+    );
+    let ctl = operator(&cluster, "deploy", "--role operator --team shop");
+    let file = "routes: { a: { hosts: [shop.test], paths: [/v1], respond: { status: 200 }, authenticate: [none], policies: off } }";
+    ctl.apply(file);
+    assert_eq!(
+        watched(&cluster, &ctl, &get("/v1").host("shop.test"), &file.replace("v1", "vl"), "and was rolled back"),
+        200
+    );
+}
+
+#[test]
+fn a_mistyped_tool_is_rolled_back() {
+    let (cluster, echo) = (Cluster::start(1), Upstream::echo());
+    let file = routes(&echo.url(), &["base", "group"])
+        .replace("[/base]", "[/mcp], authenticate: [none], mcp: {}")
+        .replace("[/group]", "[/mcp], authenticate: [none], mcp: { tools: [search] }");
+    cluster.ctl().apply(&file);
+    let body = r#"{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":"search"}}"#;
+    let search = call("POST", "/mcp").header("content-type", "application/json").body(body);
+    assert_eq!(
+        watched(&cluster, &cluster.ctl(), &search, &file.replace("search", "serach"), "and was rolled back"),
+        200
+    );
 }

@@ -24,8 +24,9 @@ impl Admin {
             return Err(Problem::invalid(format!("the rules are too long: the maximum is {RULES_BYTES_MAX} bytes")));
         }
         let text = text.to_owned();
-        let read =
-            move |_: &_| ComplianceRules::read(&text).map(drop).map_err(|errors| wrong(RULES_NAME, &text, &errors));
+        let read = move |_: &_| {
+            resources::compliance::checked_rules(&text).map(drop).map_err(|errors| wrong(RULES_NAME, &text, &errors))
+        };
         self.jobs.run(caller, read).await?
     }
 

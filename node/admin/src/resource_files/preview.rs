@@ -1,9 +1,9 @@
 //! The response to a dry run: the plan, who gains or loses access, and what would make the cluster reject the change.
 
-use super::{reply, warnings};
+use super::{divide, reply, warnings};
 use crate::{Admin, CallingOperator};
 use access::{AccessDifference, AccessImpact};
-use machine::{Name, View, resource::Change};
+use machine::{Actor, Command, Name, Outcome, Proposal, RequestId, View, operator::Role, resource::Change};
 use pki::problem::Problem;
 use proto::admin::{AccessChange, ApplyReply, Place, WriteResult};
 use resources::{ChangePlan, Diagnostic, ResourceFile, ResourceKind, compliance::enforced::AddedViolation};
@@ -17,6 +17,7 @@ impl Admin {
         plan: ChangePlan,
         compare_access: bool,
     ) -> Result<ApplyReply, Problem> {
+        self.rehearse(caller, &view, &plan.changes).await?;
         let result = WriteResult { revision: view.registry.revision, ..WriteResult::default() };
         let violations = self.violations_by(caller, &view, &plan.changes).await?.into_iter();
         let violations = warnings(violations.filter(|one| one.is_error).map(|one| violation(None, one)).collect());
@@ -40,6 +41,35 @@ impl Admin {
         let mut preview = ApplyReply { access, access_notes: impact.notes, violations, ..reply(Some(plan), result) };
         preview.warnings.splice(..0, first);
         Ok(preview)
+    }
+
+    /// Applies the changes to a copy of the state, so that a preview fails for what only the state machine checks.
+    async fn rehearse(&self, caller: &CallingOperator, view: &View, changes: &[Change]) -> Result<(), Problem> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let (mut state, index, at) = (self.raft().state(), view.index.saturating_add(1), self.raft().time());
+        state.registry = view.registry.clone();
+        // A viewer sees what would happen to an operator of its team.
+        if let Some(operator) = state.registry.operators.get_mut(&caller.name) {
+            Arc::make_mut(operator).role = caller.role.max(Role::Operator);
+        }
+        state.staged = Default::default();
+        let (stage, validated_against) = (0, view.registry.plan_revision());
+        let staged =
+            (0..).zip(divide(changes.to_vec())).map(|(part, changes)| Command::StageChanges { stage, part, changes });
+        let mut commands: Vec<Command> = staged.collect();
+        let parts = u32::try_from(commands.len()).unwrap_or(u32::MAX);
+        commands.push(Command::ApplyStaged { validated_against, stage, parts });
+        let actor = Actor::Operator(caller.name.clone());
+        let apply = move |(random, command)| {
+            let proposal = Proposal { request: RequestId { issued: at.wall, random }, actor: actor.clone(), command };
+            match state.apply(index, at, &proposal).outcome {
+                Outcome::Refused(rejection) => Err(rejection.into()),
+                Outcome::Done { .. } | Outcome::Admitted { .. } => Ok(()),
+            }
+        };
+        self.jobs.run(caller, move |_: &_| (0..).zip(commands).try_for_each(apply)).await?
     }
 }
 

@@ -28,7 +28,13 @@ impl RollbackDraft {
         let policies = undone.filter(|(kind, _)| *kind == ResourceKind::Document(Kind::Policy));
         let exclusions = Exclusions::of_all(policies.map(|id| (&id.1, self.file.resources.get(id).cloned())), registry);
         // A `forbid` holds whatever else is restored, but any restored `permit` could replace a narrowed one.
-        let keeps_all_policies = exclusions.values().any(|found| found.narrows_permit);
+        let narrows_permit = exclusions.values().any(|found| found.narrows_permit);
+        // Consumers are kept, and the earlier policies were not written for their new roles and attributes.
+        let is_edited = |((_, name), earlier): (&(ResourceKind, Name), &Resource)| {
+            matches!((earlier, registry.consumers.get(name).map(|it| it.spec())), (Resource::Consumer(old), Some(new))
+                if (&old.roles, &old.attributes) != (&new.roles, &new.attributes))
+        };
+        let keeps_all_policies = narrows_permit || self.file.resources.iter().any(is_edited);
         let excluding: BTreeSet<Name> = exclusions.into_keys().cloned().collect();
         let is_kept = |(kind, name): &(ResourceKind, Name), earlier: Option<&Resource>| match kind {
             ResourceKind::Consumer | ResourceKind::Document(Kind::Team) => true,

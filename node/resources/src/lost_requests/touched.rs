@@ -6,7 +6,10 @@ use super::{
     revocations::{read, revokes_tokens},
     takers,
 };
-use crate::compile::{Compiled, CompiledRoute};
+use crate::{
+    compile::{Compiled, CompiledRoute},
+    route::mcp::OTHER_TOOLS,
+};
 use imbl::ordmap::DiffItem;
 use machine::{Name, Registry, history::ResourceHistory, resource::Kind};
 use serde_json::Value;
@@ -107,10 +110,12 @@ pub fn exposed_routes(before: (&Registry, &Compiled), after: (&Registry, &Compil
     let mut moves = Vec::new();
     for (name, [old, new]) in recompiled(before.1, after.1, !change.issuers.is_empty()) {
         let mut exposure = match (old, new) {
-            (Some(old), Some(new)) => change.exposure(old, new),
+            (Some(old), Some(new)) => change.exposure(before.1, old, new),
             _ => RouteExposure::default(),
         };
-        if let Some(old) = old.filter(|old| is_narrowed(&old.source.1, new.map(|new| &*new.source.1))) {
+        if let Some(old) =
+            old.filter(|old| is_narrowed(&old.source.1, new.map(|new| &*new.source.1)) || renames_tool(old, new))
+        {
             exposure.causes.insert(FailureCause::NoRoute);
             moves.extend(others(after.1, old).into_iter().map(|heir| (name.clone(), heir)));
         }
@@ -132,6 +137,15 @@ pub fn exposed_routes(before: (&Registry, &Compiled), after: (&Registry, &Compil
         heir.steady_upstreams.clear();
     }
     exposed
+}
+
+/// Whether a group of an MCP server lists a tool in place of another, whose calls then end on the base route. A tool
+/// that is only taken away is closed on purpose.
+fn renames_tool(old: &CompiledRoute, new: Option<&CompiledRoute>) -> bool {
+    let Some((old, new)) = old.mcp().zip(new.and_then(CompiledRoute::mcp)) else { return false };
+    !old.lists(OTHER_TOOLS)
+        && !old.tools.iter().all(|tool| new.lists(tool))
+        && !new.tools.iter().all(|tool| old.lists(tool))
 }
 
 /// For each upstream, the routes that use it.
@@ -190,7 +204,7 @@ impl<'r> DocumentChange<'r> {
         Self { documents, policies, issuers }
     }
 
-    fn exposure(&self, old: &CompiledRoute, new: &CompiledRoute) -> RouteExposure {
+    fn exposure(&self, before: &Compiled, old: &CompiledRoute, new: &CompiledRoute) -> RouteExposure {
         use FailureCause::{Forbidden, Invalid, Limited, NoRoute, Token, Unauthenticated, Unreachable, Upstream};
         let mut causes: BTreeSet<FailureCause> = BTreeSet::new();
         if self.documents.contains(&(Kind::Route, &new.name)) {
@@ -209,7 +223,10 @@ impl<'r> DocumentChange<'r> {
         }
         let has_changed =
             |route: &CompiledRoute| route.policies.as_ref().is_some_and(|it| it.are_of_any(&self.policies));
-        let has_other_issuer = self.issuers.iter().any(|issuer| old.authenticate.takes_tokens_of(issuer));
+        let has_other_issuer = self
+            .issuers
+            .iter()
+            .any(|issuer| old.authenticate.takes_tokens_of(issuer) && before.accepts_issuer(old, issuer));
         let [old_upstreams, upstreams] =
             [old, new].map(|route| Vec::from_iter(route.source.1.upstreams().map(|(name, _)| name.clone())));
         for (applies, more) in [

@@ -120,6 +120,49 @@ impl<'v> VariableFiller<'v> {
     }
 }
 
+/// Warns about each `${NAME}` in upper case that stays text: in a key, or in a value unless the file `is_filled`.
+pub(super) fn note_unfilled(warnings: &mut DocumentReader<'_>, node: &YamlNode, path: &Path<'_>, is_filled: bool) {
+    match &node.value {
+        _ if warnings.places.len() >= PLACES_MAX => {}
+        Value::Map(entries) => {
+            for entry in entries {
+                let path = Path::Key(path, &entry.key);
+                if let Some(name) = variable_in(&entry.key) {
+                    warnings.wrong(
+                        entry.key_position,
+                        &path,
+                        format!("the variable {name} stays text: keys are not filled"),
+                    );
+                }
+                note_unfilled(warnings, &entry.value, &path, is_filled);
+            }
+        }
+        Value::List(items) => {
+            for (index, item) in items.iter().enumerate() {
+                note_unfilled(warnings, item, &Path::Item(path, index), is_filled);
+            }
+        }
+        Value::Text(text) if !is_filled => {
+            if let Some(name) = variable_in(text) {
+                warnings.wrong(
+                    node.position,
+                    path,
+                    format!("the variable {name} stays text: set it with --var or --var-file"),
+                );
+            }
+        }
+        _ => {}
+    }
+}
+
+fn variable_in(text: &str) -> Option<&str> {
+    let is_name = |name: &&str| {
+        name.starts_with(|c: char| c.is_ascii_uppercase())
+            && name.bytes().all(|it| matches!(it, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
+    };
+    text.split("${").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0)).find(is_name)
+}
+
 /// A field that wants text rejects a retyped value for its type. The trial's error says what is really wrong.
 pub(super) fn restore_messages(places: &mut [Diagnostic], retyped: &[Diagnostic]) {
     let first: HashMap<_, _> = retyped.iter().map(|place| ((place.line, place.column), &place.message)).collect();
@@ -148,8 +191,10 @@ fn adds_syntax(written: &str, filled: &str) -> bool {
 
 /// The number or boolean that a text spells exactly.
 fn scalar(text: &str) -> Option<Value> {
-    if let Ok(truth) = text.parse() {
-        return Some(Value::Bool(truth));
+    match text {
+        "true" | "True" | "TRUE" => return Some(Value::Bool(true)),
+        "false" | "False" | "FALSE" => return Some(Value::Bool(false)),
+        _ => {}
     }
     let number: serde_json::Number = text.parse().ok()?;
     Some(number.as_i64().map_or_else(|| Value::Number(text.to_owned()), Value::Integer))

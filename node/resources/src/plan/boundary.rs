@@ -131,11 +131,14 @@ impl PlannedTeams<'_> {
             faults.push((String::new(), format!("{name} is a built-in owner: choose another name")));
         }
         let others = areas.iter().take_while(|_| is_written(name)).filter(|(other, _)| **other != name);
-        // Of two teams in the file, the later one is reported.
+        // Of two teams in the file, the later one is reported, with the first team that it overlaps.
         for (other, theirs) in others.filter(|(other, _)| !is_written(other) || **other < name) {
             for (field, area) in areas.get(name).into_iter().flatten() {
                 let overlap = theirs.iter().find(|(_, theirs)| theirs.overlaps(area));
                 faults.extend(overlap.map(|(_, it)| (field.clone(), format!("overlaps {it} of the team {other}"))));
+            }
+            if !faults.is_empty() {
+                break;
             }
         }
         for (index, item) in team.uses.iter().enumerate() {

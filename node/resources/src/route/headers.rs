@@ -247,7 +247,7 @@ impl DocumentReader<'_> {
             reader.list(node, path, |reader, node, path| reader.parsed(node, path, name_of))
         });
         for (name, action) in if_absent.chain(removed.into_iter().flatten().map(|name| (name, HeaderAction::Remove))) {
-            if changes.iter().any(|(there, _)| *there == name) {
+            if changes.len() <= CHANGES_MAX && changes.iter().any(|(there, _)| *there == name) {
                 self.wrong(node.position, path, format!("duplicate header {name:?}"));
             }
             changes.push((name, action));

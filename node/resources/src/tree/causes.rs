@@ -1,24 +1,7 @@
 //! Causes of errors that a parser's message does not name: characters that only look like syntax, and comments in JSON.
 
 use crate::Diagnostic;
-
-/// Names the first character of a line that word processors and web pages put in place of a space or a quotation mark.
-/// The text continues an error message.
-#[must_use]
-pub fn lookalike_note(line: &str) -> Option<String> {
-    let mut letters = (1_usize..).zip(line.split(" #").next().unwrap_or_default().chars());
-    letters.find_map(|(column, letter)| {
-        let (name, remedy) = match letter {
-            '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", "replace it with an ordinary space"),
-            '\u{2000}'..='\u{200a}' | '\u{3000}' => ("a typographic space", "replace it with an ordinary space"),
-            '\u{200b}' | '\u{2060}' => ("an invisible character", "remove it"),
-            '\u{feff}' if column > 1 => ("an invisible character", "remove it"),
-            '\u{2018}' | '\u{2019}' | '\u{201c}'..='\u{201e}' => ("a curly quotation mark", "use a straight one"),
-            _ => return None,
-        };
-        Some(format!(" (column {column} has {name}, U+{:04X}: {remedy})", u32::from(letter)))
-    })
-}
+pub use units::text::lookalike_note;
 
 /// Adds a [`lookalike_note`] to the first error of each line that has one. The errors must be sorted by line.
 pub(crate) fn note_lookalikes(errors: &mut [Diagnostic], text: &str) {

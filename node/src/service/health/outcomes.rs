@@ -10,7 +10,9 @@ use machine::{Name, history::ResourceHistory, resource::Kind};
 use policy::NamedCaller;
 use proto::admin::{CauseCount, NodeOutcomes, RouteOutcomes};
 use reasons::Reason;
-use resources::lost_requests::{LostRequests, revocations::excluded_callers, stored_route, touched::FailureCause};
+use resources::lost_requests::{
+    LostRequests, revocations::excluded_callers, stored_route, takers, touched::FailureCause,
+};
 use std::{
     cell::LazyCell,
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -160,7 +162,14 @@ fn cause_of(reason: Reason) -> Option<FailureCause> {
         ("Keys, passwords and certificates", "no-credential" | "several-credentials" | "mistyped-key") => {
             Unauthenticated
         }
-        (_, "not-permitted" | "not-permitted-as-read" | "guarded-as-read" | "forward-auth-denied") => Forbidden,
+        (
+            _,
+            "not-permitted"
+            | "not-permitted-as-read"
+            | "guarded-as-read"
+            | "mcp-tool-not-listed"
+            | "forward-auth-denied",
+        ) => Forbidden,
         (_, "used-up" | "no-place" | "over-the-limit") => Limited,
         (_, "forward-auth-status" | "forward-auth-timeout" | "forward-auth-unreachable") => Unreachable,
         (_, "requests-of-upstream" | "upstream-saturated") => Unreachable,
@@ -215,15 +224,29 @@ fn since_revision(gateway: &GatewayHandle, history: &ResourceHistory, revision: 
         counts.entry(route.to_string()).or_default().insert(Some(cause), unintended.get(&key).copied().unwrap_or(0));
     }
 
-    failures.retain(|(_, one)| matches!(one.reason, Reason::NoMatch | Reason::OtherMethods));
+    // A team does not see the routes without a team, such as a default route. Requests that fail there are lost to it.
+    let has_team = |route: &Name| view.registry.team_of_document(Kind::Route, route).is_some();
+    let is_unrouted = |one: &RequestFailure| matches!(one.reason, Reason::NoMatch | Reason::OtherMethods);
+    failures.retain(|(_, one)| {
+        is_unrouted(one) || (compiled.has_teams() && one.route.as_ref().is_some_and(|it| !has_team(it)))
+    });
     failures.truncate(UNROUTED_MAX);
     let former = change.documents.iter().filter(|(kind, ..)| *kind == Kind::Route && !failures.is_empty());
     let losses = former.filter_map(|(_, name, document)| {
         let document = document.as_ref()?;
-        Some((name, document.revision, LostRequests::of(&stored_route(name, document)?, &compiled.table)?))
+        let route = stored_route(name, document)?;
+        let mut foreign = if has_team(name) { takers(&compiled.table, &route) } else { BTreeSet::new() };
+        foreign.retain(|index| compiled.routes.get(*index).is_some_and(|taker| !has_team(&taker.name)));
+        Some((name, document.revision, LostRequests::without(&route, &compiled.table, &foreign)?, foreign))
     });
-    for (name, written_in, lost) in losses.take(LOSSES_MAX) {
-        let times = failures.iter().filter(|(_, one)| lost.include(&one.method, &one.path)).map(|(at_ms, _)| *at_ms);
+    for (name, written_in, lost, foreign) in losses.take(LOSSES_MAX) {
+        let is_taken = |one: &RequestFailure| {
+            foreign.iter().any(|index| compiled.routes.get(*index).map(|it| &it.name) == one.route.as_ref())
+        };
+        let times = failures
+            .iter()
+            .filter(|(_, one)| (is_unrouted(one) || is_taken(one)) && lost.include(&one.method, &one.path))
+            .map(|(at_ms, _)| *at_ms);
         let written_ms = history.changes.get(&written_in).map_or(0, |written| written.at.0);
         let times: Vec<u64> = times.filter(|at_ms| *at_ms > written_ms).collect();
         let requests = beyond_background(&times, change.at.0, lost.is_ambiguous);
