@@ -213,6 +213,8 @@ fn a_node_that_may_vote_again_keeps_the_ca_key_but_a_demoted_node_deletes_it() {
         let names: Vec<String> = learners.map(|member| text(member, "name").to_owned()).collect();
         if names.len() == 2 { Ok(names) } else { Err(members.to_string()) }
     });
+    // The votes may have gone between the two commands above.
+    cluster.ctl().run(["cluster", "trust", "--yes"]);
     let holds = |name: &str| cluster.nodes.iter().find(|node| node.name == name).unwrap().has_authority_key();
     cluster.ctl().json_soon(&["members", "demote", &learners[0]]);
     eventually("the demoted node deletes the key", || if holds(&learners[0]) { Err("it is there") } else { Ok(()) });

@@ -98,11 +98,10 @@ fn a_first_node_learns_of_its_wrong_address_from_the_second() {
 #[test]
 fn a_node_that_the_leader_cannot_dial_gets_no_vote() {
     let links = Links::default();
-    let mut cluster = Cluster::start_changed(2, |node| links.attach(node));
-    let (leader, other) = (cluster.leader(), 3 - cluster.leader());
-    let ctl = cluster.ctl_at(leader);
+    let mut cluster = Cluster::start_changed(1, |node| links.attach(node));
+    let (ctl, other) = (cluster.ctl(), 2);
     ctl.json(["cluster", "settings", "set", "--voters", "1"]);
-    cluster.wait_until_voting(1);
+    cluster.add_changed(&[], |node| links.attach(node));
     cluster.node_mut(other).kill();
     cluster.node_mut(other).run();
     cluster.node_mut(other).wait_ready();

@@ -116,7 +116,8 @@ impl Cluster {
         self.add_changed(arguments, |_| {})
     }
 
-    fn add_changed(&mut self, arguments: &[&str], change: impl Fn(&mut Node)) -> u64 {
+    /// Like `add`, with a change of the node before it joins.
+    pub fn add_changed(&mut self, arguments: &[&str], change: impl Fn(&mut Node)) -> u64 {
         let mut node = self.prepare(&format!("n{}", self.nodes.len() + 1));
         change(&mut node);
         let token = self.token();

@@ -111,20 +111,24 @@ impl TrafficWatch {
     ) -> (WatchData, Vec<String>, Option<Failure>) {
         let revision = applied.result.as_ref().map_or(0, |result| result.revision);
         let (mut notes, began) = (BTreeSet::new(), Instant::now());
+        let mut interruption = std::pin::pin!(interruption);
         // Without a change, the revision is that of another write.
         let end = if applied.changes.is_empty() && !(applied.is_repeated && revision > self.revision) {
             WatchEnd::NothingTouched
         } else {
             tokio::select! {
                 biased;
-                failure = interruption => WatchEnd::Unfinished(failure),
+                failure = &mut interruption => WatchEnd::Unfinished(failure),
                 end = self.count(session, revision, &mut notes) => end,
             }
         };
         let (mut data, mut failure) = conclude(session, revision, self.time, end).await;
         let is_partial = |rollback: &WatchRollback| (1..applied.changes.len()).contains(&rollback.changes.len());
         if data.rollback.as_ref().is_some_and(is_partial)
-            && let Some(why) = self.still_broken(session, began.elapsed()).await
+            && let Some(why) = tokio::select! {
+                why = self.still_broken(session, began.elapsed()) => why,
+                _ = interruption => None,
+            }
         {
             data.verdict = "not_rolled_back";
             data.message = format!(
@@ -294,7 +298,7 @@ async fn roll_back(session: &Session, revision: u64, regressions: Vec<Regression
         }
         Ok((false, _)) => {
             let hint = format!("`quoratectl rollback {revision} --dry-run` shows who would regain access");
-            ("not_rolled_back", stays("all that is left of it withdraws access"), hint)
+            ("not_rolled_back", stays("undoing it could give access back"), hint)
         }
         Err(failure) => ("not_rolled_back", stays(&failure.message), failure.hint.clone()),
     };

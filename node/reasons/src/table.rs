@@ -519,7 +519,7 @@ reasons! {
         GrpcError: "grpc-error", "200",
             "The upstream ended the gRPC call with a status other than `OK`.",
             "Search the upstream's log for the request id.";
-        FixedError: "fixed-error", "5xx",
+        FixedError: "fixed-error", "404, 5xx",
             "The route's `respond` sets this status.", "Change the route, if it should serve again.";
         ClientLeft: "client-left", "499, -",
             "The client disconnected before the response was complete.",

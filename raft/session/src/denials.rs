@@ -100,9 +100,10 @@ impl DenialReview {
             let unmet = costs.get(id).into_iter().flatten().filter(|cost| **cost > bucket.available());
             let Some(&cost) = unmet.min() else { return true };
             let mut may_fit = tokens(bucket, |it| !(it.expired && (entry.is_gone)(it.node, it.incarnation)));
-            if may_fit < cost {
+            // A node that does not know the mark applies the denial to its lowest cost.
+            if costs.get(id).into_iter().flatten().all(|cost| may_fit < *cost) {
                 denied.due_us = bucket.window_end().0.saturating_sub(entry.wall.0).max(1).saturating_mul(1_000);
-            } else if cost <= bucket.rule().burst() {
+            } else if cost <= may_fit.min(bucket.rule().burst()) {
                 // The node may itself have got tokens in advance that are too few for its waiting request.
                 let has_idle = cost > 1 && ahead.contains(id);
                 let awaited = self.awaited(id, bucket, (acquire.node, has_idle), now_us);

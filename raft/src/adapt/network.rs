@@ -67,6 +67,9 @@ const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
 /// Delay before the next append after a peer could not be reached.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 
+/// A channel is dropped after this many heartbeats in a row have timed out on it, each after an election timeout.
+const UNANSWERED_MAX: u32 = 5;
+
 /// Creates the clients for all peers.
 pub(crate) struct Network {
     pub(crate) node: NodeId,
@@ -102,6 +105,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             stall: self.stall,
             is_for_heartbeats: false,
             heartbeats: Mutex::new(None),
+            unanswered: Mutex::new(None),
         }
     }
 
@@ -126,6 +130,8 @@ pub(crate) struct PeerClient {
     is_for_heartbeats: bool,
     /// The stream of the last heartbeat and the channel that it runs on, while it can carry another one.
     heartbeats: Mutex<Option<(HeartbeatStream, Link)>>,
+    /// The channel on which the last heartbeats got no response, and their number.
+    unanswered: Mutex<Option<(Link, u32)>>,
 }
 
 type RpcFailure = RPCError<TypeConfig>;
@@ -234,14 +240,28 @@ impl PeerClient {
     ) -> Result<AppendResult<TypeConfig>, RpcFailure> {
         let previous = lock(&self.heartbeats).take();
         let (client, link) = self.link().await?;
+        self.count_heartbeat(&link)?;
         let stream = match previous {
             Some((stream, on)) if on.is_same(&link) => stream,
             _ => HeartbeatStream::new(client, self.metadata()),
         };
         let exchanged = stream.exchange(&request, self.target, &self.followers).await;
+        *lock(&self.unanswered) = None;
         let (result, reusable) = exchanged.map_err(|end| self.stream_failure(&link, end))?;
         *lock(&self.heartbeats) = reusable.map(|stream| (stream, link));
         self.check_result(result)
+    }
+
+    /// Drops a channel whose heartbeats get no response. If they still arrive, they keep the peer from voting for a
+    /// leader that can hear it.
+    fn count_heartbeat(&self, link: &Link) -> Result<(), RpcFailure> {
+        let mut unanswered = lock(&self.unanswered);
+        let count = unanswered.take().filter(|(on, _)| on.is_same(link)).map_or(0, |(_, count)| count);
+        if count >= UNANSWERED_MAX {
+            return Err(self.stream_failure(link, StreamFailure::Silent));
+        }
+        *unanswered = Some((link.clone(), count + 1));
+        Ok(())
     }
 
     async fn send_snapshot(&self, vote: Vote, held: &CurrentSnapshot) -> Result<Vote, RpcFailure> {

@@ -75,8 +75,8 @@ async fn a_disk_below_its_watermark_refuses_writes_and_serves_reads() {
     cluster.maintenance = Maintenance { disk_low_bytes: u64::MAX, ..cluster.maintenance };
     cluster.start(1).await;
     until("the disk to be looked at", async || cluster.node(1).local().disk_low.then_some(())).await;
-    let (_, command) = token();
-    let error = cluster.node(1).propose(request(), operator(), command, Fence::None).await.unwrap_err();
+    let error =
+        cluster.node(1).propose(request(), operator(), machine::Command::Nothing, Fence::None).await.unwrap_err();
     assert_eq!(error, ProposeError::DiskFull);
     until("a read", async || cluster.node(1).read().await.ok()).await;
 }

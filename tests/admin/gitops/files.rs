@@ -13,7 +13,10 @@ fn every_command_reads_a_folder_and_its_variables_alike() {
     };
     save("a.yaml", "schemas: { order: { file: './${SCHEMA}.json' } }");
     save("order.json", r#"{ "type": "object" }"#);
-    save("B.YAML", "routes: { b: { paths: [/b], respond: { status: 200 }, keep_request_id: '${KEEP}' } }");
+    save(
+        "B.YAML",
+        "upstreams: { up: { targets: ['http://127.0.0.1:9'] } }\nroutes: { b: { paths: [/b], upstream: up, keep_request_id: '${KEEP}' } }",
+    );
     let cases = save(".cases.yaml", "cases: [{ url: /b, expect: deny }]");
     let rules = save("rules.cedar", "forbid(principal, action, resource is Issuer);");
     let (audit, test) = (format!("audit policy --rules {rules} -f"), format!("policies test -f {cases} -r"));
@@ -54,7 +57,7 @@ fn what_can_have_no_effect_is_named() {
     for (command, file, warning) in [
         ("validate", "consumers: { a: { region: '${REGION}' } }".to_owned(), "REGION stays text"),
         ("validate --var FLAG=a", route("match: { query: { '${FLAG}': a } }"), "keys are not filled"),
-        ("validate", sets("param:di"), "has no such parameter"),
+        ("validate", sets("consumer").replace("respond", "authenticate: [none], respond"), "identifies no caller"),
         ("validate", sets("claim:org"), "takes no token"),
     ] {
         assert_says(&typed(&cluster.ctl(), command, &file), 0, warning);

@@ -243,3 +243,20 @@ fn a_mistyped_tool_is_rolled_back() {
         200
     );
 }
+
+#[test]
+fn no_rollback_restores_a_route_without_its_forbid() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    let file = "consumers: { a: { plan: v1 } }\nroutes: { a: { paths: [/v1], respond: { status: 200 } } }
+policies: { all: 'permit(principal, action, resource);' }";
+    ctl.apply(file);
+    ctl.apply(
+        r#"routes: { closed: { paths: [/closed], respond: { status: 200 } } }
+policies: { closed: 'forbid(principal, action, resource == Route::"closed");' }"#,
+    );
+    let key = key(&ctl, "a");
+    let _load = traffic(cluster.node(1), &[get("/v1").key(&key)]);
+    assert_says(&typed(&ctl, "apply --prune --yes --watch 20s", &file.replace("v1", "v2")), 1, "NOT rolled back");
+    assert_eq!(cluster.node(1).client().send(get("/closed").key(&key)).status, 404);
+}

@@ -60,10 +60,11 @@ fn spent_credit_names_a_time_only_if_the_plan_has_a_quota() {
 fn a_free_call_needs_no_balance_but_counts_under_other_limits() {
     let more = "routes: { llm: { paths: ['/v1/{*rest}'], upstream: api, policies: off, limits: [bill, calls], \
                 cost: [{ limit: bill, preset: openai }] } }\nlimits: { calls: { quota: 3/month, per: consumer } }";
-    for scope in ["cluster", "node"] {
-        let shop = Shop::start(1, &format!("quota: 0/month, per: consumer, scope: {scope}"));
+    for (amount, scope) in [(0, "cluster"), (1, "cluster"), (1, "node")] {
+        let shop = Shop::start(1, &format!("quota: {amount}/month, per: consumer, scope: {scope}"));
         shop.ctl.apply(more);
         let key = shop.key("acme", &[]);
+        assert_eq!((0..3).position(|_| send(&shop, 0, &get("/api").key(&key)).status == 429), Some(amount));
         let chat = call("POST", "/v1/chat/completions").body(r#"{"model":"m","max_tokens":1,"messages":[]}"#).key(&key);
         assert_eq!(send(&shop, 0, &chat).status, 429);
         assert_eq!([(); 4].map(|()| send(&shop, 0, &get("/v1/models").key(&key)).status), [200, 200, 200, 429]);

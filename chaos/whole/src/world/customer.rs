@@ -44,6 +44,8 @@ impl World<'_> {
         for _ in 0..CALLS_MAX {
             member += usize::from(self.random.chance(moves));
             let call = self.plan_call(is_metered, amount - used);
+            // The gateway itself rejects a call beyond the whole quota.
+            let call = PlannedCall { reserves: call.reserves.min(amount), ..call };
             let CallOutcome { ended, verdict } = self.ask_member(member, Order::Call(call))?;
             let left_ms = end.0.saturating_sub(ended.0);
             if left_ms < SLACK_MS || rejections == REJECTIONS_MAX {

@@ -85,7 +85,7 @@ fn reason(context: &RequestContext) -> Option<Reason> {
     let is_fixed = || record.route().is_some_and(|route| matches!(route.destination(), Destination::Respond(_)));
     match record.reason {
         Some(Reason::Preflight) => None,
-        None if record.status >= 500 && is_fixed() => Some(Reason::FixedError),
+        None if (record.status >= 500 || record.status == 404) && is_fixed() => Some(Reason::FixedError),
         None if record.grpc_status != 0 => Some(Reason::GrpcError),
         None if record.status >= 500 => Some(Reason::UpstreamError),
         None if !record.finished => Some(Reason::ClientLeft),

@@ -26,6 +26,7 @@ impl RollbackDraft {
         let created = if let Removal::These(created) = &self.removal { Some(created) } else { None };
         let undone = self.file.resources.keys().chain(created.into_iter().flatten());
         let policies = undone.filter(|(kind, _)| *kind == ResourceKind::Document(Kind::Policy));
+        let has_policies = policies.clone().next().is_some();
         let exclusions = Exclusions::of_all(policies.map(|id| (&id.1, self.file.resources.get(id).cloned())), registry);
         // A `forbid` holds whatever else is restored, but any restored `permit` could replace a narrowed one.
         let narrows_permit = exclusions.values().any(|found| found.narrows_permit);
@@ -36,7 +37,16 @@ impl RollbackDraft {
         };
         let keeps_all_policies = narrows_permit || self.file.resources.iter().any(is_edited);
         let excluding: BTreeSet<Name> = exclusions.into_keys().cloned().collect();
+        // The policies that are kept may lack the `forbid` for a deleted route, or for a route's earlier attributes.
+        let is_unguarded = |((_, name), earlier): (&(ResourceKind, Name), &Resource)| {
+            let Resource::Route(old) = earlier else { return false };
+            let current = read(Kind::Route, name, registry.document(Kind::Route, name));
+            is_judged(old) && !matches!(current, Some(Resource::Route(new)) if new.attributes == old.attributes)
+        };
+        let keeps_a_policy = (has_policies && keeps_all_policies) || !excluding.is_empty();
+        let keeps_everything = keeps_a_policy && self.file.resources.iter().any(is_unguarded);
         let is_kept = |(kind, name): &(ResourceKind, Name), earlier: Option<&Resource>| match kind {
+            _ if keeps_everything => true,
             ResourceKind::Consumer | ResourceKind::Document(Kind::Team) => true,
             ResourceKind::Document(Kind::Policy) => keeps_all_policies || excluding.contains(name),
             ResourceKind::Document(Kind::Issuer) => {

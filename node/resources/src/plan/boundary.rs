@@ -26,6 +26,8 @@ use std::{
 const LISTED_MAX: usize = 8;
 /// Owners that the cluster and its tools assign themselves.
 const RESERVED: [&str; 2] = [machine::owner::API, super::ownership::TERRAFORM];
+/// The search for the overlaps of one team ends after this many.
+const OVERLAPS_MAX: usize = 2;
 
 /// The hosts and prefixes of each team, each with its field.
 type TeamAreas<'a> = BTreeMap<&'a Name, Vec<(String, TeamPrefix)>>;
@@ -131,13 +133,13 @@ impl PlannedTeams<'_> {
             faults.push((String::new(), format!("{name} is a built-in owner: choose another name")));
         }
         let others = areas.iter().take_while(|_| is_written(name)).filter(|(other, _)| **other != name);
-        // Of two teams in the file, the later one is reported, with the first team that it overlaps.
+        // Of two teams in the file, the later one is reported.
         for (other, theirs) in others.filter(|(other, _)| !is_written(other) || **other < name) {
             for (field, area) in areas.get(name).into_iter().flatten() {
                 let overlap = theirs.iter().find(|(_, theirs)| theirs.overlaps(area));
                 faults.extend(overlap.map(|(_, it)| (field.clone(), format!("overlaps {it} of the team {other}"))));
             }
-            if !faults.is_empty() {
+            if faults.len() >= OVERLAPS_MAX {
                 break;
             }
         }

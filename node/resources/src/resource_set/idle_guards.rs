@@ -123,13 +123,9 @@ fn lack(variable: &RequestVariable, route: &Route) -> Option<&'static str> {
             (!route.authenticate.identifies()).then_some("identifies no caller")
         }
         Is::Subject | Is::Claim(_) => (!route.authenticate.takes_tokens()).then_some("takes no token"),
-        Is::PathParameter(name) => route
-            .paths
-            .iter()
-            .flat_map(|path| path.parameters())
-            .all(|one| one != name)
-            .then_some("has no such parameter"),
-        Is::Ip
+        // A parameter that no path has is an error.
+        Is::PathParameter(_)
+        | Is::Ip
         | Is::Scheme
         | Is::Host
         | Is::Port

@@ -162,14 +162,8 @@ fn cause_of(reason: Reason) -> Option<FailureCause> {
         ("Keys, passwords and certificates", "no-credential" | "several-credentials" | "mistyped-key") => {
             Unauthenticated
         }
-        (
-            _,
-            "not-permitted"
-            | "not-permitted-as-read"
-            | "guarded-as-read"
-            | "mcp-tool-not-listed"
-            | "forward-auth-denied",
-        ) => Forbidden,
+        (_, "not-permitted" | "not-permitted-as-read" | "guarded-as-read" | "forward-auth-denied") => Forbidden,
+        (_, "mcp-tool-not-listed") => FailureCause::NoRoute,
         (_, "used-up" | "no-place" | "over-the-limit") => Limited,
         (_, "forward-auth-status" | "forward-auth-timeout" | "forward-auth-unreachable") => Unreachable,
         (_, "requests-of-upstream" | "upstream-saturated") => Unreachable,

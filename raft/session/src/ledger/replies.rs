@@ -84,7 +84,7 @@ impl Ledger {
                 // Counted from a late reply, a quota's denial would outlast its window.
                 let late_us = if account.is_quota() { now_us.saturating_sub(under_way.sent_us) } else { 0 };
                 let due_us = denied.due_us.saturating_sub(late_us).max(denied.due_us.min(DENIAL_MIN_US));
-                let cost = asked.denied(account.is_quota());
+                let cost = asked.denied(account.is_quota(), account.received > 0);
                 account.slot.refuse(cost, now_us.saturating_add(due_us));
             }
         }

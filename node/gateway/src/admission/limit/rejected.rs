@@ -10,15 +10,12 @@ use reasons::Reason;
 use resources::{document::Per, subject};
 use std::slice;
 
-/// Up to this wait, running calls may return what a prepaid caller needs.
-const RETURN_US: u64 = 1_000_000;
-
 /// The wait to name for the enforced limit at `place`; `None` if waiting brings nothing back.
 pub(super) fn useful_wait_us(attempt: &Attempt<'_>, place: usize, retry_us: u64) -> Option<u64> {
     let amount = attempt.amounts.at(place, &attempt.limits.enforced.get(place)?.node.compiled);
     let is_futile = amount.is_prepaid
         && matches!(amount.rule, Rule::Quota(_))
-        && (retry_us > RETURN_US || amount.rule.burst() == 0);
+        && (retry_us > ASK_LATE_US || amount.rule.burst() == 0);
     (!is_futile).then_some(retry_us)
 }
 
