@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 use tokio::time::timeout;
-use tonic::Code;
+use tonic::{Code, Status};
 
 /// The members with which a node has connections in both directions, and their processes.
 type Reached = BTreeMap<NodeId, Incarnation>;
@@ -40,7 +40,7 @@ impl Node {
             let channel = self.peers.verify(node, &self.peers.address(node)?).await?;
             match ContactClient::new(channel).greet(request.clone()).await {
                 Ok(reply) => Some((node, reply.into_inner())),
-                Err(status) => (status.code() == Code::Unimplemented)
+                Err(status) => is_unknown_method(&status)
                     .then(|| (node, GreetReply { process: UNCONFIRMED, ..GreetReply::default() })),
             }
         };
@@ -80,4 +80,9 @@ impl Node {
             .map(|(node, reply)| (node, reply.process))
             .collect()
     }
+}
+
+/// Whether a peer's release lacks the method. The cluster port denies what it does not know.
+fn is_unknown_method(status: &Status) -> bool {
+    matches!(status.code(), Code::Unimplemented | Code::PermissionDenied)
 }

@@ -375,9 +375,9 @@ impl Node {
     /// The channel to the leader. A dial that gets no response ends when another node leads.
     pub(crate) async fn link_to_leader(&self, leader: NodeId) -> Result<Link, DialError> {
         tokio::select! {
-        biased;
-        link = self.peers.link(leader) => link,
-        () = self.succeeded(leader) => Err(DialError("the leader has changed".to_owned())),
+            biased;
+            link = self.peers.link(leader) => link,
+            () = self.succeeded(leader) => Err(DialError("the leader has changed".to_owned())),
         }
     }
 

@@ -38,13 +38,15 @@ pub const fn access(method: Method) -> MethodAccess {
         // An identity provider authenticates the caller.
         Method::LoginsBegin | Method::LoginsFinish => MethodAccess::Anyone,
 
-        Method::RaftAppend | Method::RaftVote | Method::RaftTransferLeader | Method::RaftSnapshot| Method::ContactReach => {
-            MethodAccess::Leader
-        }
+        Method::RaftAppend
+        | Method::RaftVote
+        | Method::RaftTransferLeader
+        | Method::RaftSnapshot
+        | Method::ContactReach => MethodAccess::Leader,
         // A departing node may retry when it is already marked as leaving.
         Method::LeaderSession | Method::LeaderDepart => MethodAccess::Session,
-// A majority may need the vote of a leaving node that has moved.
-Method::ContactGreet => MethodAccess::Session,
+        // A majority may need the vote of a leaving node that has moved.
+        Method::ContactGreet => MethodAccess::Session,
         // Learners too: a demoted voter deletes its copy of the CA key once it has confirmed that others hold it.
         Method::LeaderReadIndex
         | Method::LeaderObserve

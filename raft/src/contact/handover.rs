@@ -4,7 +4,7 @@
 //! is down, and nothing happens. Otherwise all count their contacts, and a voter with more than the leader takes over.
 //! Voters count before other members. Each handover raises that count, so the handovers end.
 
-use super::{Reached, UNCONFIRMED, search::check_new_addresses};
+use super::{Reached, UNCONFIRMED, is_unknown_method, search::check_new_addresses};
 use crate::{environment::SimulatedBug, forward::millis, node::Node, session::leader_state::LeaderState};
 use futures::future::join_all;
 use machine::member::NodeId;
@@ -16,7 +16,6 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Code;
 
 /// The pause after a handover that gained no voter. It doubles up to the maximum, so that a learner that avoids each
 /// leader cannot keep leadership moving.
@@ -41,13 +40,13 @@ pub(crate) async fn follow(node: Arc<Node>) {
         let watch = async {
             let Some(leader_state) = &leader_state else { return pending().await };
             tokio::select! {
-            found = find_heir(&node, leader_state, rests_until) => Some(found),
-            () = check_new_addresses(&node, leader_state) => None,
+                found = find_heir(&node, leader_state, rests_until) => Some(found),
+                () = check_new_addresses(&node, leader_state) => None,
             }
         };
         let found = tokio::select! {
-        found = watch => found,
-        changed = leader_states.changed() => if changed.is_err() { return } else { None },
+            found = watch => found,
+            changed = leader_states.changed() => if changed.is_err() { return } else { None },
         };
         let Some((heir, gains_voters)) = found else { continue };
         if !gains_voters {
@@ -143,7 +142,7 @@ async fn ask_voters(node: &Node, members: &BTreeSet<NodeId>) -> BTreeMap<NodeId,
         match ContactClient::new(node.peers.link(voter).await.ok()?.channel).reach(request).await {
             Ok(reply) => Some((voter, reply.into_inner().reached.iter().map(|one| (one.node, one.process)).collect())),
             // Its release cannot tell. It is likely to reach the voters that this node can dial.
-            Err(status) if status.code() == Code::Unimplemented => Some((
+            Err(status) if is_unknown_method(&status) => Some((
                 voter,
                 voters.intersection(members).filter(|id| **id != node.id).map(|id| (*id, UNCONFIRMED)).collect(),
             )),

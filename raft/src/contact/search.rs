@@ -146,9 +146,9 @@ async fn probe(
 fn advise(node: &Node, missing: &BTreeSet<NodeId>, found: &BTreeMap<String, Result<NodeId, String>>) {
     if let Some(address) = node.peers.unreachable_address(node.id) {
         tracing::error!(
-        %address,
-        "the other nodes cannot connect to this node at the address that it advertises: correct the setting \
-                     cluster.advertise and restart it, or open that port in the firewall"
+            %address,
+            "the other nodes cannot connect to this node at the address that it advertises: correct the setting \
+             cluster.advertise and restart it, or open that port in the firewall"
         );
         return;
     }

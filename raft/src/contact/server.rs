@@ -88,8 +88,8 @@ pub(super) async fn dial_back(node: &Node, member: NodeId, advertised: String, w
     }
     .shared();
     let is_there = tokio::select! {
-    dialed = timeout(within, node.peers.verify(member, &advertised)) => matches!(dialed, Ok(Some(_))),
-    never = at_earlier.clone().then(|_| pending()) => never,
+        dialed = timeout(within, node.peers.verify(member, &advertised)) => matches!(dialed, Ok(Some(_))),
+        never = at_earlier.clone().then(|_| pending()) => never,
     };
     node.peers.judge(member, &advertised, is_there);
     if is_there { Some(advertised) } else { at_earlier.await }

@@ -229,8 +229,8 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
     }
     let open = tokio::time::timeout(node.timing.silence, client.session(ReceiverStream::new(reports)));
     let opened = tokio::select! {
-    opened = open => opened,
-    () = node.succeeded(leader) => return SessionEnd::Moved,
+        opened = open => opened,
+        () = node.succeeded(leader) => return SessionEnd::Moved,
     };
     let mut advice = match opened {
         Ok(Ok(advice)) => advice.into_inner(),

@@ -11,6 +11,7 @@ use tests::{
     eventually,
     json::{number, text},
     load::Load,
+    partition::Links,
     releases::Release,
     streams::{Backend, PIECES, Talker},
     witness::Witness,
@@ -34,6 +35,31 @@ fn leadership_is_transferred_between_releases_in_both_directions() {
         assert_eq!(cluster.leader(), target);
         assert_eq!(number(&cluster.status(), "term"), term + 1, "the first election must succeed");
         cluster.ctl().apply(&format!("consumers: {{ after-{term}: {{}} }}"));
+    }
+}
+
+#[test]
+#[ignore = "builds the release before, which takes minutes"]
+fn a_leader_behind_a_closed_port_hands_over_beside_older_voters() {
+    let older = Release::last().quorate();
+    for upgraded in [1, 2] {
+        let links = Links::default();
+        let mut cluster = Cluster::start_changed(3, |node| {
+            node.program.clone_from(&older);
+            links.attach(node);
+        });
+        for place in 1..=upgraded {
+            let node = cluster.node_mut(place);
+            node.stop();
+            node.program = tests::programs::quorate().into();
+            node.run();
+            node.wait_ready();
+        }
+        cluster.ctl().json_soon(&["cluster", "transfer-leader", "1"]);
+        links.close(cluster.node(1), false);
+        cluster.ctl_at(3).json_soon(&["consumers", "create", "acme"]);
+        cluster.node_mut(2).wait_ready();
+        cluster.node_mut(3).wait_ready();
     }
 }
 
