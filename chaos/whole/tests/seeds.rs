@@ -22,10 +22,10 @@ fn every_promise_holds_over_the_fixed_seeds() {
 
 /// Seed 740: the leader kept using an abandoned stream for a node that came back, so the node got nothing after its
 /// snapshot. Seed 1163: a call was denied for the tokens that its own node got in advance. Seed 2687: the heartbeats of a
-/// leader that heard no response kept a voter from voting.
+/// leader that heard no response kept a voter from voting. Seed 3493: so did those of one that never committed.
 #[test]
 fn the_seeds_that_found_defects_are_green() {
-    for seed in ["740", "1163", "2687"] {
+    for seed in ["740", "1163", "2687", "3493"] {
         let (held, said) = whole(&["--first", seed, "--seeds", "1", "--jobs", "1"]);
         assert!(held, "{said}");
     }
@@ -81,10 +81,10 @@ fn three_regions_survive_their_leader() {
     assert!(said.contains("requests that failed: 0 without a lease, 0 without tokens"), "{said}");
 }
 
-/// Seed 19 restores a follower. Seed 21 restores the leader while a voter lags, which fails without the survey.
+/// Seed 19 restores a follower. Seed 22 restores the leader while a voter lags, which fails without the survey.
 #[test]
 fn a_node_with_an_older_disk_catches_up_or_stops() {
-    for (seed, stopped) in [("19", 1), ("21", 0)] {
+    for (seed, stopped) in [("19", 1), ("22", 0)] {
         let (held, said) = whole(&["--old-disk", "--seed", seed]);
         assert!(held && said.contains(&format!(" old_disks=1 stopped_disks={stopped} ")), "{said}");
     }
@@ -126,13 +126,13 @@ macro_rules! finds {
 finds! {
     finds_a_sync_left_out: "sync-left-out" from "1" as "does not start",
     finds_an_old_disk: "old-disk" from "1" as "different states at index",
-    finds_a_vote_without_a_survey: "survey-unanswered" from "21" as "has failed" | "different states at index",
+    finds_a_vote_without_a_survey: "survey-unanswered" from "22" as "has failed" | "different states at index",
     finds_a_leader_that_cannot_be_dialed: "unreachable-leader-stays" from "4" as "G5",
     finds_a_moved_node_that_waits: "moved-node-waits" from "1" as "G5" | "every node to serve again",
     finds_a_vote_for_a_crash_loop: "promoted-at-once" from "58" as "G5",
     finds_a_rejection_beside_idle_tokens: "recalled-allowance-kept" from "2" as "G6",
     finds_a_lease_that_is_ignored: "lease-ignored" from "14" as "G2",
-    finds_a_view_taken_before_the_lease: "view-before-lease" from "15" as "G2",
+    finds_a_view_taken_before_the_lease: "view-before-lease" from "17" as "G2",
     finds_a_fence_that_ends_early: "enforced-early" from "14" as "G2",
     finds_an_allowance_used_again_after_a_restart: "allowance-reused-after-restart" from "2" as "G1",
     finds_a_request_charged_twice: "charged-twice" from "11" as "G6",

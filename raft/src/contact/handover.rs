@@ -38,7 +38,7 @@ pub(crate) async fn follow(node: Arc<Node>) {
     loop {
         let leader_state: Option<Arc<LeaderState>> = leader_states.borrow_and_update().clone();
         let watch = async {
-            let Some(leader_state) = &leader_state else { return pending().await };
+            let Some(leader_state) = &leader_state else { return Some((find_early_heir(&node).await, true)) };
             tokio::select! {
                 found = find_heir(&node, leader_state, rests_until) => Some(found),
                 () = check_new_addresses(&node, leader_state) => None,
@@ -68,6 +68,24 @@ pub(crate) async fn follow(node: Arc<Node>) {
         }
         node.engine.allow_elections(true);
     }
+}
+
+/// Resolves with a follower once this node has won an election, but has lost its majority before its first commit. Its
+/// heartbeats would keep that follower from voting for another.
+async fn find_early_heir(node: &Node) -> NodeId {
+    let mut leaders = node.watch_leader();
+    while leaders.wait_for(|leader| *leader == Some(node.id)).await.is_ok() {
+        sleep(node.timing.silence).await;
+        let status = node.raft_status();
+        let mut following = status.voters.clone();
+        following.retain(|id| *id == node.id || node.engine.is_followed_by(*id, node.timing.silence));
+        let is_stuck = status.leader == Some(node.id) && !Following::of(&status.voter_sets, &following).is_majority;
+        let heirs = following.into_iter().filter(|id| is_stuck && *id != node.id && node.is_eligible(*id));
+        if let Some(heir) = heirs.max_by_key(|id| node.engine.matched(*id)) {
+            return heir;
+        }
+    }
+    pending().await
 }
 
 /// Resolves with a voter that would serve more members, and whether voters are among them.

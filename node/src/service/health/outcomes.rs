@@ -269,7 +269,7 @@ mod tests {
     #[test]
     fn every_cause_has_a_reason_and_no_revocation_has_a_cause() {
         let causes: BTreeSet<FailureCause> = Reason::ALL.iter().copied().filter_map(cause_of).collect();
-        assert_eq!(causes.len(), FailureCause::ALL.len() - 1, "all but no-route");
+        assert_eq!(causes.len(), FailureCause::ALL.len());
         for code in
             ["revoked-key", "unknown-key", "disabled-consumer", "revoked-token", "suspended-consumer", "no-lease"]
         {
