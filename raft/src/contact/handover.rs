@@ -88,7 +88,7 @@ async fn find_early_heir(node: &Node) -> NodeId {
     pending().await
 }
 
-/// Resolves with a voter that would serve more members, and whether voters are among them.
+/// Resolves with a voter that would serve more members, and whether it gains voters for good.
 async fn find_heir(node: &Node, leader_state: &LeaderState, rests_until: Instant) -> (NodeId, bool) {
     // The members need this long to find a new leader, and a dead one need not be dialed more often.
     let mut pause = node.timing.silence / 2;
@@ -121,7 +121,13 @@ async fn find_heir(node: &Node, leader_state: &LeaderState, rests_until: Instant
         };
         let own = own.into_iter().filter(|(id, process)| *process != UNCONFIRMED || is_recent(*id));
         let own = count(&(&served() | &own.map(|(id, _)| id).collect()));
-        let heirs = others.into_iter().filter(|(voter, _)| !own.is_majority || node.would_stay(leader_state, *voter));
+        // Of two clocks that disagree, this node's may be the wrong one. A voter that hears more of them can tell.
+        let may_try = |voter: NodeId| {
+            Instant::now() >= rests_until && leader_state.heard(voter).is_some_and(|heard| !heard.said.disk_low)
+        };
+        let heirs = others
+            .into_iter()
+            .filter(|(voter, _)| !own.is_majority || node.would_stay(leader_state, *voter) || may_try(*voter));
         let heirs = heirs.map(|(voter, mut reached)| {
             let earlier = |id: &NodeId| {
                 first.get(&voter).and_then(|first| first.get(id)).copied().filter(|it| *it != UNCONFIRMED)
@@ -134,7 +140,7 @@ async fn find_heir(node: &Node, leader_state: &LeaderState, rests_until: Instant
             (count(&reached.into_keys().chain([voter]).chain(this).collect()), node.engine.matched(voter), voter)
         });
         if let Some((best, _, heir)) = heirs.max().filter(|(best, ..)| best.is_majority && *best > own) {
-            return (heir, !own.is_majority || best.voters > own.voters);
+            return (heir, !own.is_majority || (best.voters > own.voters && node.would_stay(leader_state, heir)));
         }
     }
 }
