@@ -272,6 +272,7 @@ impl Known {
     }
 
     fn trace(&mut self, what: std::fmt::Arguments<'_>) {
+        tracing::trace!("{what}");
         let mut hash = Fnv(self.hash ^ now_us());
         let _: Result<(), _> = hash.write_fmt(what);
         self.hash = hash.0;

@@ -209,8 +209,7 @@ impl Allowances {
     }
 
     /// Waits for tokens of all `parts`. Returns once they are spent for the caller ([`TokenResult::Admitted`]) or
-    /// denied, or on timeout or a full queue ([`TokenResult::Dry`]). Each combination of limits is served in arrival
-    /// order.
+    /// denied, or on timeout or a full queue ([`TokenResult::Dry`]). Requests are served in arrival order.
     pub async fn wait(&self, parts: &[(Arc<Slot>, u64)], within: Duration) -> TokenResult {
         match self.wait_for(parts, within, false).await {
             Err(verdict) => verdict,
@@ -444,26 +443,30 @@ impl Allowances {
 }
 
 impl AllowancesState {
-    /// Serves waiting requests while tokens last.
+    /// Serves waiting requests in arrival order while tokens last. Queues can share a bucket, so the order holds across
+    /// them: otherwise the same queue would get a scarce bucket's tokens every time.
     fn serve(&mut self, now_us: u64) {
         let Self { ledger, queues, waiting, .. } = self;
-        queues.retain(|_, queue| {
-            while !queue.waiters.is_empty() {
-                let taken = take(&queue.parts, queue.reserves, now_us);
-                if matches!(taken, Err(TokenResult::Dry)) {
-                    break;
-                }
-                let Some(waiter) = queue.waiters.pop_front() else { break };
-                ledger.done_waiting(&queue.parts);
-                *waiting = waiting.saturating_sub(1);
-                // If the waiter has just gone, its spent tokens are lost, as for any cancelled request. Tokens that it
-                // only reserved are returned.
-                if let Err(Ok(reservations)) = waiter.verdict.send(taken) {
-                    give_back(reservations, now_us);
-                }
+        let mut by_arrival: BTreeMap<u64, &mut WaitQueue> =
+            queues.values_mut().filter_map(|queue| Some((queue.waiters.front()?.number, queue))).collect();
+        while let Some((_, queue)) = by_arrival.pop_first() {
+            let taken = take(&queue.parts, queue.reserves, now_us);
+            if matches!(taken, Err(TokenResult::Dry)) {
+                continue;
             }
-            !queue.waiters.is_empty()
-        });
+            let Some(waiter) = queue.waiters.pop_front() else { continue };
+            ledger.done_waiting(&queue.parts);
+            *waiting = waiting.saturating_sub(1);
+            // If the waiter has just gone, its spent tokens are lost, as for any cancelled request. Tokens that it
+            // only reserved are returned.
+            if let Err(Ok(reservations)) = waiter.verdict.send(taken) {
+                give_back(reservations, now_us);
+            }
+            if let Some(next) = queue.waiters.front() {
+                by_arrival.insert(next.number, queue);
+            }
+        }
+        queues.retain(|_, queue| !queue.waiters.is_empty());
     }
 
     fn left(&mut self, parts: &[(Arc<Slot>, u64)]) {

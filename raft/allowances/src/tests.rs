@@ -90,6 +90,19 @@ async fn waiters_are_served_in_order_and_the_rest_rejected_at_once() {
 }
 
 #[tokio::test]
+async fn queues_that_share_a_bucket_are_served_in_arrival_order() {
+    let (allowances, _) = with(AllowanceCaps::default());
+    let slot = allowances.slot(&id("l"), 100).unwrap();
+    let calls = [2, 1, 2, 1, 1].map(|cost| vec![(Arc::clone(&slot), cost)]);
+    let mut waits: Vec<_> = calls.iter().map(|parts| allowances.wait(parts, LONG).boxed()).collect();
+    assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()));
+    let asked = allowances.collect(0).unwrap();
+    assert!(allowances.accept(asked.request, &granted("l", 5, 3), 0));
+    let served: Vec<_> = waits.iter_mut().map(|wait| wait.now_or_never().is_some()).collect();
+    assert_eq!(served, [true, true, false, false, false]);
+}
+
+#[tokio::test]
 async fn a_timed_out_or_cancelled_wait_is_no_longer_counted() {
     let (allowances, clock) = with(AllowanceCaps::default());
     let parts = one(&allowances, "l");
