@@ -63,7 +63,8 @@ impl PolicyOutlook {
         // For a set of only `forbid`s, the reported policies are those that apply.
         let open = if certain.allowed { decided(&self.may_forbid) } else { decided(&self.may_permit) };
         match (certain.allowed, open.policies.is_empty()) {
-            (_, false) => (Outlook::Depends, open.policies),
+            (false, false) => (Outlook::Depends, [open.policies, decided(&self.may_forbid).policies].concat()),
+            (true, false) => (Outlook::Depends, open.policies),
             (true, true) => (Outlook::Allowed, certain.policies),
             (false, true) => (Outlook::Denied, Vec::new()),
         }
@@ -141,6 +142,7 @@ forbid(principal in Role::\"guest\", action, resource) when { context.path like 
             ("a", vec!["writer"], "POST", Outlook::Depends, vec!["p#2"]),
             ("a", vec!["reader", "writer"], "GET", Outlook::Allowed, vec!["p#1"]),
             ("a", vec!["reader", "guest"], "GET", Outlook::Depends, vec!["p#4"]),
+            ("a", vec!["writer", "guest"], "GET", Outlook::Depends, vec!["p#2", "p#4"]),
             ("a", vec!["guest"], "GET", Outlook::Denied, vec![]),
             ("evil", vec!["reader", "writer"], "GET", Outlook::Denied, vec!["p#3"]),
         ] {
