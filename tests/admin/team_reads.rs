@@ -85,13 +85,14 @@ fn a_team_reads_its_own_audit_entries_without_digests() {
     admin.json(["keys", "revoke", text(&teams.shop_key, "id"), "--yes"]);
     let entries = shop.json(["audit"]);
     let actions: Vec<&str> = list(&entries, "").iter().map(|entry| text(entry, "action")).collect();
-    assert_eq!(actions, ["secret.set", "resources.apply", "key.create", "key.revoke"]);
+    assert_eq!(actions, ["operator.create", "secret.set", "resources.apply", "key.create", "key.revoke"]);
     assert!(list(&entries, "").iter().all(|entry| entry["digest"].is_null() && entry["team"] == "shop"), "{entries}");
 
+    let mut reader = teams.json_operator();
     // The newest entries of the cluster are those of the other team.
     teams.hidden.json(["consumers", "create", "hidden-late"]);
-    let (_, last) = teams.json_operator().call("audit/read", &json!({ "last": 1 }));
-    assert_eq!(list(&last, "").iter().map(|entry| text(entry, "action")).collect::<Vec<_>>(), ["key.revoke"]);
+    let (_, last) = reader.call("audit/read", &json!({ "last": 1 }));
+    assert_eq!(list(&last, "").iter().map(|entry| text(entry, "action")).collect::<Vec<_>>(), ["operator.create"]);
 
     assert!(text(&shop.run_json(["audit", "verify"]).refused(4), "message").contains("only its own audit entries"));
     let export = teams.folder.path().join("audit.json");

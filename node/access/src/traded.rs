@@ -267,6 +267,8 @@ mod tests {
     fn issuer(name: &str) -> TrustedIssuer {
         let url = format!("https://{name}.test");
         let settings = IssuerSettings::new(Name::new(name).unwrap(), &url, vec!["api".to_owned()]);
+        let settings =
+            IssuerSettings { consumer: Some(ClaimPath::new("app")), is_cluster: name == "gateway", ..settings };
         TrustedIssuer { settings, keys: KeySet::default() }
     }
 
@@ -340,6 +342,23 @@ mod tests {
         view.registry.consumers.insert(name.clone(), acme(false));
         assert!(token.renewed(&view, NOW).is_none(), "disabled");
         assert!(token.renewed(&trusting(), NOW).is_none(), "deleted");
+    }
+
+    #[test]
+    fn requests_of_a_subject_end_when_the_consumer_that_it_names_is_barred() {
+        let [name, team] = ["acme", "shop"].map(|text| Name::new(text).unwrap());
+        let mut view = trusting();
+        let (registry, (roles, attributes, certificates)) = (&mut view.registry, Default::default());
+        let acme = Consumer { name: name.clone(), roles, attributes, certificates, enabled: false, revision: 1 };
+        registry.feature_level = machine::FEATURE_LEVEL_MAX;
+        registry.consumers.insert(name.clone(), Arc::new(acme));
+        registry.documents.insert((Kind::Team, team.clone()), Document { bytes: [].into(), revision: 1 });
+        registry.owners.insert(machine::owner::Ownable::Consumer(name.clone()), team.clone());
+        let first = bearer("corp", json!({ "sub": "ann", "app": "acme" }));
+        let callers = [exchanged(&exchanged(&first, "1"), "2"), first];
+        assert!(callers.iter().all(|it| it.credential.renewed(&view, NOW).is_none()));
+        view.registry.team_items.insert(machine::team::TeamItem::Disabled(name), team);
+        assert!(callers.iter().all(|it| it.credential.renewed(&view, NOW).is_some()), "only its team disabled it");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! failed orders are stored as notes, which are public. The leader writes this state and every node reads it.
 
 use crate::document::AcmeChallenge;
-use machine::{Name, Registry};
+use machine::{Name, Registry, resource::Kind};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
@@ -131,10 +131,14 @@ pub fn challenge_answers(registry: &Registry) -> Vec<ChallengeResponse> {
     noted(registry, CHALLENGES_NOTE)
 }
 
-/// The failed orders, keyed by certificate name.
+/// The failed orders, keyed by certificate name. Those of an earlier document of that name are left out.
 #[must_use]
 pub fn failed_orders(registry: &Registry) -> BTreeMap<Name, FailedOrder> {
-    noted(registry, FAILURES_NOTE)
+    let mut failed: BTreeMap<Name, FailedOrder> = noted(registry, FAILURES_NOTE);
+    failed.retain(|name, order| {
+        registry.document(Kind::Certificate, name).is_some_and(|it| it.revision == order.revision)
+    });
+    failed
 }
 
 /// The latest issuance of each certificate, keyed by its name.
@@ -152,6 +156,19 @@ fn noted<T: Default + DeserializeOwned>(registry: &Registry, name: &str) -> T {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use machine::{note::StoredNote, resource::Document};
+
+    #[test]
+    fn a_certificate_does_not_have_the_failure_of_an_earlier_one() {
+        let mut registry = Registry::default();
+        let bytes = br#"{"www":{"revision":3,"failures":1,"retry_at_ms":9,"error":"rejected"}}"#.as_slice().into();
+        registry.notes.insert(Name::new(FAILURES_NOTE).unwrap(), StoredNote { bytes, revision: 4 }.into());
+        for (revision, failures) in [(3, 1), (6, 0)] {
+            let document = Document { bytes: [].into(), revision };
+            registry.documents.insert((Kind::Certificate, Name::new("www").unwrap()), document);
+            assert_eq!(failed_orders(&registry).len(), failures);
+        }
+    }
 
     #[test]
     fn a_stored_certificate_round_trips_and_truncation_is_rejected() {

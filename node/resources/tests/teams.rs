@@ -182,3 +182,49 @@ fn an_mcp_route_counts_only_the_audiences_of_issuers_that_it_accepts() {
         assert_eq!(warnings.iter().any(|one| one.message.contains("among its `audiences`")), warns, "{text}");
     }
 }
+
+fn warnings_with(planned: Result<ChangePlan, PlanError>, words: &str) -> Vec<String> {
+    planned.unwrap().warnings.iter().map(ToString::to_string).filter(|text| text.contains(words)).collect()
+}
+
+#[test]
+fn issuers_of_one_rank_that_fit_one_token_get_a_warning() {
+    let issuer = |name: &str, host: &str| {
+        format!("issuers: {{ {name}: {{ issuer: id, audiences: [a], jwks_url: 'https://{host}/keys' }} }}")
+    };
+    let route = |fields: &str| format!("routes: {{ r: {{ {ROUTE}, {fields} }} }}");
+    let ties = |planned| warnings_with(planned, "the first by name");
+    let (of_shop, guests) = (issuer("second", "10.1.0.1"), route("authenticate: [token], accept_teams: [shop, bank]"));
+    let one = applied(&platform(), &issuer("hidden", "10.2.0.1"), Some("bank"));
+    let both = applied(&one, &of_shop, Some("shop"));
+    assert!(ties(as_admin(&both, &guests, None))[0].contains(r#"tries "hidden" before "second""#));
+    assert!(ties(as_shop(&both, &route("authenticate: [token], accept_teams: [bank]"))).is_empty());
+    assert!(ties(as_admin(&both, &guests.replace("[token]", "['token:second', 'token:hidden']"), None)).is_empty());
+    assert!(!ties(as_shop(&applied(&one, &guests, None), &of_shop))[0].contains("hidden"));
+
+    let without_teams = Registry { feature_level: FEATURE_LEVEL_MAX, ..Registry::default() };
+    let one = applied(&without_teams, &format!("{of_shop}\n{}", route("authenticate: [token]")), None);
+    assert_eq!(ties(as_admin(&one, &issuer("third", "id.example"), None)).len(), 1);
+}
+
+#[test]
+fn moving_a_limit_warns_that_its_records_move_too() {
+    let limit = "limits: { plan: { quota: 5/day, per: consumer } }";
+    let registry = applied(&platform(), limit, Some("shop"));
+    let warnings = |owner| warnings_with(as_admin(&registry, limit, owner), "pass from the team shop to").len();
+    assert_eq!([Some("shop"), Some("bank"), None].map(warnings), [0, 1, 1]);
+}
+
+#[test]
+fn a_disabled_consumer_enters_a_team_only_if_the_cluster_can_bar_it() {
+    let consumer = "consumers: { gone: {} }";
+    let issuer = "issuers: { corp: { issuer: 'https://id.example', audiences: [a], consumer: sub } }";
+    let mut registry = applied(&platform(), &format!("{consumer}\n{issuer}"), None);
+    Arc::make_mut(registry.consumers.get_mut("gone").unwrap()).enabled = false;
+    let mut moved = applied(&registry, consumer, Some("shop"));
+    assert!(moved.is_barred(&name("gone")));
+    moved.team_items.insert(TeamItem::Disabled(name("gone")), name("shop"));
+    assert_eq!(warnings_with(as_admin(&moved, consumer, Some("bank")), "rejected on every route").len(), 1);
+    registry.feature_level = machine::Feature::BarredConsumers.level() - 1;
+    assert!(outside(as_admin(&registry, consumer, Some("shop"))).1.contains("finalize-upgrade"));
+}

@@ -125,10 +125,11 @@ pub fn restore(
         let operator = Actor::Operator(first.operator.clone());
         let restore = Restore { first, quotas_are_spent: wish.quotas == QuotaRestore::Exhaust };
         apply(&mut restored, clock, Actor::Bootstrap, Command::Restore(Box::new(restore)))?;
-        for revocation in revocations.into_iter().chain(erasures::commands(&backup.registry, survivors)) {
+        for revocation in revocations {
             let revocation = rebased(revocation, &restored.state.registry);
             apply(&mut restored, clock, operator.clone(), revocation)?;
         }
+        revocations::confine_disabled(&mut restored.state.registry, &backup.registry, survivors);
         quotas::install(&plan.quotas, &mut restored.state);
         Ok(restored.become_only_member(&directory.folders(), number, &settings.cluster.advertise)?)
     })?;

@@ -206,7 +206,7 @@ impl CertificateOrders {
                 self.unfinished.insert(due.name.clone(), order);
             }
         }
-        if self.exists(&due.name) {
+        if self.is_wanted(&due.name, due.revision) {
             self.note_outcome(due, outcome).await;
         }
     }
@@ -214,8 +214,11 @@ impl CertificateOrders {
     fn authority(&self, name: &Name, order: &CertificateOrder, team: Option<&OrderingTeam>) -> AcmeDirectory {
         let (job, name, first) = (self.job.clone(), name.clone(), team.map(|team| team.targets.clone()));
         // The order stays confined if its certificate is deleted: the team's CA still chooses the URLs.
+        let began = job.registrar.raft().view().registry.revision;
         let client = move || {
-            let current = TeamTargets::of(&job.registrar.raft().view().registry, Kind::Certificate, &name);
+            let view = job.registrar.raft().view();
+            let current = TeamTargets::of(&view.registry, Kind::Certificate, &name)
+                .filter(|_| !view.registry.was_created_after(Kind::Certificate, &name, began));
             job.client.within(current.or_else(|| first.clone()))
         };
         AcmeDirectory::new(Arc::new(client), order, self.now_ms())
@@ -225,9 +228,10 @@ impl CertificateOrders {
         self.job.registrar.raft().time().wall.0
     }
 
-    /// Whether the certificate's document exists. It may be deleted during an order.
-    fn exists(&self, name: &Name) -> bool {
-        self.job.registrar.raft().view().registry.document(Kind::Certificate, name).is_some()
+    /// Whether the certificate that was ordered at this revision still exists. During an order it may be deleted, and
+    /// another may take its name.
+    fn is_wanted(&self, name: &Name, revision: u64) -> bool {
+        self.job.registrar.raft().view().registry.is_same_certificate(name, revision)
     }
 
     /// The first certificate that is missing, differs from its document, or is due for renewal.
@@ -251,7 +255,7 @@ impl CertificateOrders {
         self.known.retain(|name, _| registry.document(Kind::Certificate, name).is_some());
         let (mut has_asked, mut next_ms) = (false, u64::MAX);
         for (name, document) in registry.documents_of(Kind::Certificate) {
-            let last = failed.get(name).filter(|last| last.revision == document.revision);
+            let last = failed.get(name);
             if let Some(last) = last.filter(|last| !last.is_held && now_ms < last.retry_at_ms) {
                 next_ms = next_ms.min(last.retry_at_ms);
                 continue;
@@ -374,11 +378,11 @@ impl CertificateOrders {
         let record = issued.new_record(&due.order, due.revision, due.early, now_ms);
         self.records.insert(due.name.clone(), record.clone());
         // The CA has counted this certificate, so it is stored even if another node leads by now.
-        let (writer, name) = (Self::new(self.job.clone()), due.name.clone());
+        let (writer, name, revision) = (Self::new(self.job.clone()), due.name.clone(), due.revision);
         uncancelled(async move {
             // The record comes first, so that a leader that sees the certificate also sees its record.
             writer.note_issuance(&name, record).await;
-            writer.store(&name, &certificate).await.map_err(OrderError::new)
+            writer.store(&name, revision, &certificate).await.map_err(OrderError::new)
         })
         .await
     }
@@ -420,26 +424,29 @@ impl CertificateOrders {
         let binding =
             binding.transpose().map_err(|error| OrderError::new(format!("external_account.hmac_key: {error}")))?;
         let (account, credentials) = authority.register(order, binding.as_ref()).await?;
-        self.seal(secret, &credentials).await.map_err(|error| failed(&error))?;
+        let command = self.sealed(secret, &credentials).await.map_err(|error| failed(&error))?;
+        self.propose(command, Fence::None).await.map_err(|error| failed(&error))?;
         tracing::info!(directory = order.directory(), "registered an ACME account for the cluster");
         Ok(account)
     }
 
     /// Stores an issued certificate, unless its document was deleted during the order.
-    async fn store(&self, name: &Name, issued: &IssuedCertificate) -> Result<(), String> {
-        // The private key must not outlive its certificate.
-        if !self.exists(name) {
+    async fn store(&self, name: &Name, revision: u64, issued: &IssuedCertificate) -> Result<(), String> {
+        let secret = secret::of_certificate(name).ok_or("the certificate's name is too long")?;
+        let command = self.sealed(secret, &issued.to_secret()).await?;
+        // The private key must not outlive its certificate. Sealing can wait for other nodes, so this check follows it.
+        if !self.is_wanted(name, revision) {
             return Err("the certificate was deleted during the order".to_owned());
         }
-        let secret = secret::of_certificate(name).ok_or("the certificate's name is too long")?;
-        self.seal(secret, &issued.to_secret()).await
+        self.propose(command, Fence::None).await
     }
 
     /// Records an issuance. If that fails, the certificate is stored all the same, because the CA has counted it.
     async fn note_issuance(&self, name: &Name, record: IssuanceRecord) {
-        let mut records = acme::issuances(&self.job.registrar.raft().view().registry);
+        let view = self.job.registrar.raft().view();
+        let mut records = acme::issuances(&view.registry);
         records.insert(name.clone(), record);
-        records.retain(|name, _| self.exists(name));
+        records.retain(|name, _| view.registry.document(Kind::Certificate, name).is_some());
         if let Err(error) = self.note(ISSUANCES_NOTE, &issuance::newest(records), Fence::None).await {
             tracing::warn!(certificate = %name, %error, "the issuance of a certificate could not be recorded");
         }
@@ -493,7 +500,6 @@ impl CertificateOrders {
             return;
         }
         if let Some(failure) = failure {
-            failed.retain(|name, _| view.registry.document(Kind::Certificate, name).is_some());
             while failed.len() >= FAILURES_MAX {
                 // Evict the entry with the earliest retry time.
                 let first = failed.iter().min_by_key(|(_, failed)| failed.retry_at_ms).map(|(name, _)| name.clone());
@@ -535,12 +541,12 @@ impl CertificateOrders {
         key.open(name, &secret.sealed)
     }
 
-    async fn seal(&self, name: Name, value: &[u8]) -> Result<(), String> {
+    /// The command that stores a secret.
+    async fn sealed(&self, name: Name, value: &[u8]) -> Result<Command, String> {
         let view = self.job.registrar.raft().view();
         let key = self.job.registrar.key_to_seal_with(&view).await.map_err(|error| error.to_string())?;
         let sealed = key.seal(&name, value).map_err(|error| error.to_string())?;
-        let command = Command::SetSecret { name, key: key.id(), sealed, precondition: Precondition::Any };
-        self.propose(command, Fence::None).await
+        Ok(Command::SetSecret { name, key: key.id(), sealed, precondition: Precondition::Any })
     }
 
     /// Proposes a command with this node as the actor.
@@ -554,11 +560,7 @@ fn show_failures(registry: &Registry, shown: &BTreeSet<Name>) -> BTreeSet<Name> 
     let show = |name: &Name, failures: u32| {
         gauge!(metric_names::CERTIFICATE_ORDER_FAILURES, "certificate" => name.to_string()).set(failures);
     };
-    let mut failed = acme::failed_orders(registry);
-    let is_current = |name: &Name, failed: &FailedOrder| {
-        registry.document(Kind::Certificate, name).is_some_and(|document| document.revision == failed.revision)
-    };
-    failed.retain(|name, failed| is_current(name, failed));
+    let failed = acme::failed_orders(registry);
     let ended = shown.iter().filter(|name| !failed.contains_key(*name));
     ended.for_each(|name| show(name, 0));
     failed.iter().for_each(|(name, failed)| show(name, failed.failures));

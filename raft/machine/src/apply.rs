@@ -111,6 +111,9 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
         Command::EraseConsumer { name, precondition } => {
             consumer::erase::delete(&mut registry, &state.history, (name, team.as_ref()), *precondition)
         }
+        Command::SetConsumerEnabled { name, enabled, precondition } => {
+            consumer::set_enabled(&mut registry, (name, team.as_ref()), *enabled, *precondition)
+        }
         Command::Suspend(wanted) => match &proposal.actor {
             Actor::Operator(by) => manual_suspension::begin(&mut registry, state.at.wall, by, wanted),
             Actor::Node(_) | Actor::Bootstrap => Err(ProposalRejection::NotPermitted { needed: Role::Operator }),
@@ -136,6 +139,8 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
             let before = std::mem::replace(&mut state.registry, registry);
             state.keep_replaced(&before);
             adjustment::forget_deleted_consumers(&mut state.registry, &before);
+            state.forget_rejections(&before);
+            team::upgrade::follow(state, &before);
             match &proposal.command {
                 Command::ForgetMember { id } => state.buckets.forget(*id, state.at.tick),
                 // Absent buckets count as full, or as used up if the limit's `spent_until` says so.
@@ -201,9 +206,6 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::Initialize(first) => cluster::initialize(registry, now, first),
         Command::ApplyResources { validated_against, changes } => {
             resource::apply(registry, at.tick, *validated_against, changes)
-        }
-        Command::SetConsumerEnabled { name, enabled, precondition } => {
-            consumer::set_enabled(registry, name, *enabled, *precondition)
         }
         Command::CreateKey { id, consumer, label, scopes, hash, not_after } => {
             let (id, hash, not_after, origin) = (*id, *hash, *not_after, KeyOrigin::Issued);
@@ -284,6 +286,7 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         | Command::ForgetNotices(_)
         | Command::CorrectUsage(_)
         | Command::ClosePeriods
+        | Command::SetConsumerEnabled { .. }
         | Command::EraseConsumer { .. }
         | Command::Suspend(_)
         | Command::RecordKeyUses(_)
@@ -401,6 +404,7 @@ impl State {
             token::forget_ended(&mut self.registry, self.at.wall, SWEEP_PER_ENTRY_MAX);
             manual_suspension::forget_ended(&mut self.registry, self.at.wall);
             team::sweep(self);
+            self.registry.lifetimes.sweep(self.history.oldest());
         }
     }
 }

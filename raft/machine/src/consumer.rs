@@ -15,6 +15,8 @@ use crate::{
     outcome::{Field, ObjectKind, ProposalRejection},
     owner::{self, Ownable},
     registry::Registry,
+    suspension::Suspended,
+    team::TeamItem,
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -231,25 +233,36 @@ pub(crate) fn delete(registry: &mut Registry, name: &Name) -> Result<(), Proposa
     lifecycle::delete_all(registry, name);
     registry.owners.remove(&Ownable::Consumer(name.clone()));
     registry.manual_suspensions.remove(&crate::manual_suspension::SuspensionTarget::Consumer(name.clone()));
+    registry.team_items.remove(&TeamItem::Disabled(name.clone()));
+    if registry.has(Feature::Lifetimes) {
+        registry.end_suspension(&Suspended::Consumer(name.clone()));
+        registry.lifetimes.end_consumer(name, registry.revision);
+    }
     Ok(())
 }
 
-/// Enables or disables a consumer.
+/// Enables or disables a consumer. `team` is that of the operator.
 pub(crate) fn set_enabled(
     registry: &mut Registry,
-    name: &Name,
+    (name, team): (&Name, Option<&Name>),
     enabled: bool,
     precondition: Precondition,
 ) -> Result<Effect, ProposalRejection> {
     let consumer =
         registry.consumers.get(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
     precondition.check(ObjectKind::Consumer, consumer.revision)?;
-    if consumer.enabled == enabled {
+    let item = TeamItem::Disabled(name.clone());
+    let overrules_team = team.is_none() && registry.team_items.contains_key(&item);
+    if consumer.enabled == enabled && !overrules_team {
         return Ok(Effect::Unchanged);
     }
     let from = consumer.revision;
     let changed = Consumer { enabled, revision: registry.revision, ..Consumer::clone(consumer) };
     registry.resources_revision = registry.revision;
     registry.consumers.insert(changed.name.clone(), Arc::new(changed));
+    match team.filter(|_| !enabled && registry.has(Feature::BarredConsumers)) {
+        Some(team) => registry.team_items.insert(item, team.clone()),
+        None => registry.team_items.remove(&item),
+    };
     Ok(Effect::changed(name, Some(from)))
 }

@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: Some("1e71800"), version: "0.8.0", level: 20 };
+const CURRENT: Release = Release { commit: None, version: "0.9.0", level: 21 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 14] = [
+pub const RELEASES: [Release; 15] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -36,6 +36,7 @@ pub const RELEASES: [Release; 14] = [
     Release { commit: Some("6412cee"), version: "0.5.0", level: 17 },
     Release { commit: Some("36aaf52"), version: "0.6.0", level: 18 },
     Release { commit: Some("c7c14c6"), version: "0.7.0", level: 19 },
+    Release { commit: Some("1e71800"), version: "0.8.0", level: 20 },
     CURRENT,
 ];
 
@@ -159,6 +160,18 @@ features! {
     Decisions: 20, "[Decisions for another proxy](decisions.md)";
     McpRoutes: 20, "[MCP tools as routes](mcp.md)";
     LastUse: 20, "The [last use of keys](leaving.md) across restarts", "Each node knows only its own since it started.";
+    BarredConsumers: 21, "A team's consumer that others [disabled](teams.md#disabled-consumers) is rejected on every route",
+        "Its tokens pass as subjects on routes that do not accept the team. A disabled consumer that an issuer without a \
+         team can name cannot enter a team.";
+    Lifetimes: 21, "A limit, consumer or certificate starts without the state of a deleted one of its name",
+        "A limit can continue the earlier buckets, and a consumer an automatic suspension. An edit of a certificate \
+         discards its running ACME order.";
+    CertificateTeams: 21, "The key that the cluster keeps for a [certificate](certificates.md) belongs to that certificate's team",
+        "After an admin has renewed a team's certificate, a node that starts during the team's next renewal does not serve it.";
+    TeamRollbacks: 21, "A [rollback](history.md) returns a deleted team's secrets, sign-ups and usage records",
+        "The team returns without them.";
+    WholeTeamAudit: 21, "A [team's audit log](teams.md#operators) has what others did to its usage records, tokens, issuer keys and operators",
+        "Only operators without a team read these entries.";
 }
 
 impl Feature {
@@ -196,8 +209,8 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 6] =
-        [("0.3.0", 15), ("0.4.0", 16), ("0.5.0", 17), ("0.6.0", 18), ("0.7.0", 19), ("0.8.0", 20)];
+    const PUBLISHED: [(&str, u32); 7] =
+        [("0.3.0", 15), ("0.4.0", 16), ("0.5.0", 17), ("0.6.0", 18), ("0.7.0", 19), ("0.8.0", 20), ("0.9.0", 21)];
 
     #[test]
     fn a_new_level_needs_a_new_version() {

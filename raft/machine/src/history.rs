@@ -100,6 +100,11 @@ impl ResourceHistory {
         self.changes.get_min().map(|(_, change)| change.at)
     }
 
+    /// The revision of the oldest change that is kept.
+    pub(crate) fn oldest(&self) -> u64 {
+        self.changes.get_min().map_or(u64::MAX, |(revision, _)| *revision)
+    }
+
     pub(crate) fn add(&mut self, revision: u64, change: ReplacedResources) -> bool {
         self.bytes = self.bytes.saturating_add(change.bytes());
         self.changes.insert(revision, Arc::new(change)).is_none()

@@ -78,6 +78,7 @@ pub(crate) fn find_broken_record(state: &State) -> Result<(), BrokenInvariant> {
     notes(registry)?;
     owners(registry)?;
     teams(state)?;
+    rule("creations and deletions fit the resources", registry.lifetimes.fits(registry), &"")?;
     staged(state)?;
     buckets(state)
 }
@@ -371,10 +372,17 @@ fn teams(state: &State) -> Result<(), BrokenInvariant> {
     for (item, team) in &registry.team_items {
         let is_there = match item {
             TeamItem::Operator(name) => registry.operators.get(name).is_some_and(|it| it.role.fits_team()),
-            TeamItem::Secret(name) => registry.secrets.contains_key(name),
+            // Below this level, deleting a certificate leaves the item of its key behind.
+            TeamItem::Secret(name) if crate::secret::certificate_of(name).is_some() => {
+                !registry.has(Feature::CertificateTeams)
+            }
+            TeamItem::Secret(name) | TeamItem::FormerSecret(name, _) => registry.secrets.contains_key(name),
+            TeamItem::Disabled(name) => registry.consumers.get(name).is_some_and(|it| !it.enabled),
             TeamItem::SignUp(name) => registry.owner_of_consumer(name) == Some(team),
             TeamItem::FormerSignUp(revision, _) => *revision <= registry.revision,
-            TeamItem::DeletedLimit(name) => registry.document(Kind::Limit, name).is_none(),
+            TeamItem::DeletedLimit(name) | TeamItem::FormerLimit(name, _) => {
+                registry.document(Kind::Limit, name).is_none()
+            }
         };
         rule("what a team has exists, and fits a team", is_there, team)?;
     }

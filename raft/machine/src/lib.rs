@@ -26,6 +26,7 @@ pub mod invariant;
 pub mod isolation;
 pub mod key;
 pub mod key_set;
+pub mod lifetime;
 pub mod limit;
 pub mod limit_terms;
 pub mod manual_suspension;

@@ -121,6 +121,8 @@ pub struct SubjectLimit {
     pub(crate) outlasts_edits: bool,
     pub(crate) thresholds: u128,
     pub(crate) windows_kept: u8,
+    /// Whether the stored bucket is that of a deleted limit of the same name.
+    pub(crate) has_leftover: bool,
 }
 
 /// The limits under which buckets are served: a [`Registry`], or bare rules that are the same for all subjects.
@@ -140,6 +142,11 @@ pub trait LimitSource {
 
     /// Whether the ledger keeps the use, and the usage history no longer does.
     fn has_ledger(&self) -> bool {
+        false
+    }
+
+    /// Whether a bucket of this generation was left by a deleted limit whose name is in use again.
+    fn is_leftover(&self, _limit: &Name, _generation: u64) -> bool {
         false
     }
 
@@ -188,6 +195,10 @@ impl LimitSource for Registry {
 
     fn has_ledger(&self) -> bool {
         self.has(Feature::UsageLedger)
+    }
+
+    fn is_leftover(&self, limit: &Name, generation: u64) -> bool {
+        [Kind::Limit, Kind::Suspension].into_iter().any(|kind| self.was_created_after(kind, limit, generation))
     }
 
     fn consumer_name(&self, subject: &[u8]) -> Option<&Name> {
@@ -266,6 +277,7 @@ impl SubjectLimit {
             outlasts_edits: false,
             thresholds: 0,
             windows_kept: WINDOWS_KEPT,
+            has_leftover: false,
         }
     }
 
@@ -331,6 +343,16 @@ impl ConsumerPart {
     #[must_use]
     pub fn is_shared(&self, subject: &[u8]) -> bool {
         matches!(self, Self::Attribute(..)) && !self.text(subject).is_some_and(|text| text.starts_with(OWN_PART_PREFIX))
+    }
+
+    /// The consumer that a subject names, if it is that consumer's alone.
+    #[must_use]
+    pub fn named<'s>(&self, subject: &'s [u8]) -> Option<&'s str> {
+        match self {
+            Self::Name(_) => self.text(subject),
+            Self::Key(_) => None,
+            Self::Attribute(..) => self.text(subject)?.strip_prefix(OWN_PART_PREFIX),
+        }
     }
 
     fn text<'s>(&self, subject: &'s [u8]) -> Option<&'s str> {

@@ -116,6 +116,10 @@ pub enum RecordKey {
     KeyUse(KeyId),
     /// The [`Record::Day`] from which the uses of keys are known.
     KeyUsesSince,
+    /// The [`Record::Revision`] that created a document.
+    Created(Kind, Name),
+    /// The [`Record::Revision`] that deleted a consumer.
+    DeletedConsumer(u64, Name),
 }
 
 /// A record. Indexes are not stored; they are rebuilt from the records.
@@ -207,6 +211,8 @@ pub enum Record {
     AuditNote(crate::audit::AuditNote),
     /// A day, counted from 1970.
     Day(u32),
+    /// A revision of the cluster.
+    Revision(u64),
 }
 
 /// The scalars of the state.
@@ -295,6 +301,7 @@ impl State {
             .chain(registry.profile_record().map(|record| (RecordKey::Profile, record)))
             .chain(self.audit_notes.iter().map(crate::audit::note::record))
             .chain(self.key_uses.records())
+            .chain(registry.lifetimes.records())
     }
 
     /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
@@ -365,6 +372,7 @@ impl State {
         }
         add_differences(each, &earlier.audit_notes, &self.audit_notes, crate::audit::note::record);
         self.key_uses.changes_since(&earlier.key_uses, each);
+        now.lifetimes.changes_since(&then.lifetimes, each);
     }
 
     /// Builds a state from records in any order.
@@ -489,6 +497,7 @@ impl State {
                 }
                 (RecordKey::KeyUse(id), Record::Day(day)) => state.key_uses.days.insert(id, day).is_none(),
                 (RecordKey::KeyUsesSince, Record::Day(day)) => state.key_uses.since.replace(day).is_none(),
+                (key, Record::Revision(it)) => state.registry.lifetimes.add(key, it).ok_or(MISFILED)?,
                 _ => return Err(MISFILED),
             };
             if !is_new {

@@ -115,6 +115,8 @@ pub struct Registry {
     pub profile: crate::profile::ClusterProfile,
     /// The revision of the last change of the enforced rules.
     pub rules_revision: u64,
+    /// What tells a resource from an earlier one of its name.
+    pub lifetimes: crate::lifetime::ResourceLifetimes,
 }
 
 /// An index entry for a key. It holds a digest of the indexed value. Digests can collide, so a caller must verify the

@@ -1,6 +1,6 @@
 //! Named documents: routes, upstreams, policies and everything else that the data plane interprets. The core stores
 //! them as bytes with a revision. Their typed form lives in the node, so a new option never touches consensus.
-//! The one exception is [`crate::limit_terms`].
+//! The exceptions are [`crate::limit_terms`], and the `iss` of an issuer for a [team](crate::team)'s audit log.
 
 use crate::{
     Feature,
@@ -412,6 +412,13 @@ fn put(registry: &mut Registry, kind: Kind, name: &Name, bytes: &Arc<[u8]>) -> R
     }
     match registry.document(kind, name) {
         Some(document) if document.bytes == *bytes => return Ok(false),
+        None if registry.has(Feature::Lifetimes) => {
+            registry.lifetimes.begin(kind, name, registry.revision);
+            if kind == Kind::Certificate {
+                // The leader may have stored a key just after an earlier certificate was deleted.
+                secret::forget_certificate(registry, name);
+            }
+        }
         Some(_) | None => {}
     }
     let document = Document { bytes: Arc::clone(bytes), revision: registry.revision };
@@ -426,6 +433,7 @@ fn delete(registry: &mut Registry, kind: Kind, name: &Name) -> Result<(), Propos
     let missing = || ProposalRejection::not_found(ObjectKind::Document(kind), name);
     registry.documents.remove(&(kind, name.clone())).ok_or_else(missing)?;
     registry.owners.remove(&Ownable::Document(kind, name.clone()));
+    registry.lifetimes.end(kind, name);
     match kind {
         Kind::Limit => crate::plan::forget_limit(registry, name),
         Kind::Suspension => {
@@ -439,8 +447,8 @@ fn delete(registry: &mut Registry, kind: Kind, name: &Name) -> Result<(), Propos
             registry.split_returns.remove(name);
         }
         // The private key must not outlive its certificate.
-        Kind::Certificate => drop(secret::of_certificate(name).and_then(|secret| registry.secrets.remove(&secret))),
-        Kind::Team => crate::team::forget(registry, name),
+        Kind::Certificate => secret::forget_certificate(registry, name),
+        Kind::Team => crate::team::deletion::forget(registry, name),
         Kind::Defaults | Kind::Upstream | Kind::Policy | Kind::Schema | Kind::Api => {}
     }
     Ok(())

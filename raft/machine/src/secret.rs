@@ -21,6 +21,9 @@ pub type SealingKeyId = [u8; 16];
 /// matters. `apply` treats it like any other secret.
 pub const SEALING_KEY_MARKER: &str = "cluster.sealing-key";
 
+/// How the names of the secrets of certificates begin.
+const CERTIFICATE_PREFIX: &str = "cluster.certificate.";
+
 /// A secret, as stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSecret {
@@ -39,7 +42,18 @@ pub struct StoredSecret {
 /// secret, and it is deleted with the certificate's document. `None` if the name would be too long.
 #[must_use]
 pub fn of_certificate(certificate: &Name) -> Option<Name> {
-    Name::new(&format!("cluster.certificate.{certificate}")).ok()
+    Name::new(&format!("{CERTIFICATE_PREFIX}{certificate}")).ok()
+}
+
+/// The reverse of [`of_certificate`].
+#[must_use]
+pub fn certificate_of(secret: &Name) -> Option<Name> {
+    Name::new(secret.as_str().strip_prefix(CERTIFICATE_PREFIX)?).ok()
+}
+
+/// Deletes the secret of a certificate, if it has one.
+pub(crate) fn forget_certificate(registry: &mut Registry, certificate: &Name) {
+    of_certificate(certificate).and_then(|secret| registry.secrets.remove(&secret));
 }
 
 /// Stores a secret, replacing the previous one. This always counts as a change, because sealing the same value gives a
@@ -81,6 +95,7 @@ pub(crate) fn delete(
     }
     registry.secrets.remove(name);
     registry.team_items.remove(&crate::team::TeamItem::Secret(name.clone()));
+    crate::team::deletion::release(registry, crate::team::TeamItem::FormerSecret, name);
     registry.resources_revision = registry.revision;
     Ok(Effect::changed(name, Some(before)))
 }

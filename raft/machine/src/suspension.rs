@@ -5,7 +5,8 @@
 //! is empty, and no other node holds a token. Neither a rejection nor a suspension needs its own log entry.
 
 use crate::{
-    allowance::{Acquire, AcquireReply, DeniedBucket},
+    Feature,
+    allowance::{Acquire, AcquireReply, BucketId, DeniedBucket},
     apply::Effect,
     audit::AuditEntry,
     bucket::Bucket,
@@ -153,7 +154,7 @@ impl Registry {
     }
 
     /// Removes a suspension. Returns whether there was one.
-    fn end_suspension(&mut self, who: &Suspended) -> bool {
+    pub(crate) fn end_suspension(&mut self, who: &Suspended) -> bool {
         let ended = self.suspensions.remove(who);
         if let Some(ended) = &ended {
             self.suspensions_by_end.remove(&(ended.until, who.clone()));
@@ -225,6 +226,31 @@ impl State {
                 let is_used_up = self.buckets.buckets.get(id).is_some_and(|bucket| !is_held(bucket, acquires));
                 if let (true, Some(who)) = (is_used_up, Suspended::of_bucket(&id.subject)) {
                     self.begin_suspension(acquire.node, &id.limit, rule, &who);
+                }
+            }
+        }
+    }
+
+    /// Clears what the rules have counted against the consumers that a change has deleted.
+    pub(crate) fn forget_rejections(&mut self, before: &Registry) {
+        let (registry, buckets) = (&self.registry, &mut self.buckets.buckets);
+        if !registry.has(Feature::Lifetimes) || registry.suspension_rules.is_empty() {
+            return;
+        }
+        let deleted = registry.consumers_deleted_since(before).into_iter();
+        let subjects: Vec<_> = deleted.map(|name| Suspended::Consumer(name).bucket_subject()).collect();
+        let Some((first, last)) = subjects.first().zip(subjects.last()) else { return };
+        for (rule, limit) in registry.suspension_rules.keys().filter_map(|rule| registry.limits.get_key_value(rule)) {
+            let id = |subject: &Arc<[u8]>| BucketId { limit: rule.clone(), subject: Arc::clone(subject) };
+            // Each bucket is visited at most once, however many rules and consumers there are.
+            let counted = buckets.range(id(first)..=id(last)).map(|(id, _)| id);
+            let counted: Vec<BucketId> =
+                counted.filter(|id| subjects.binary_search(&id.subject).is_ok()).cloned().collect();
+            for id in counted {
+                // A standing share must stay recorded, or it could not be recalled.
+                if let Some(mut bucket) = buckets.remove(&id).filter(|bucket| !bucket.shares().is_empty()) {
+                    Arc::make_mut(&mut bucket).start_afresh(limit, self.at);
+                    buckets.insert(id, bucket);
                 }
             }
         }

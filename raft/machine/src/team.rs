@@ -5,6 +5,13 @@
 //! by the node that plans the change. That holds at the change's place in the log, because a change of the territory
 //! raises [`Registry::resources_revision`], which makes every earlier plan conflict.
 
+mod audit;
+pub(crate) mod deletion;
+pub(crate) mod upgrade;
+
+pub use audit::PastTeams;
+pub(crate) use audit::concerned;
+
 use crate::{
     Feature,
     apply::Effect,
@@ -20,6 +27,7 @@ use crate::{
     registry::Registry,
     resource::{Change, Kind},
     revocation::Revoked,
+    secret,
     state::State,
     time::Wall,
 };
@@ -40,9 +48,14 @@ pub enum TeamItem {
     SignUp(Name),
     /// A sign-up that was deleted or taken over in this revision. Kept while that revision can be rolled back.
     FormerSignUp(u64, Name),
-    /// A limit that it has deleted, and whose usage records are still kept. INVARIANT: this is the last variant, so that
-    /// the sweep finds these at the end of the map.
+    /// A limit that it has deleted, and whose usage records are still kept.
     DeletedLimit(Name),
+    /// A [`Self::DeletedLimit`] of a team that was deleted in this revision. Only with [`Feature::TeamRollbacks`].
+    FormerLimit(Name, u64),
+    /// A secret of a team that was deleted in this revision. Only with [`Feature::TeamRollbacks`].
+    FormerSecret(Name, u64),
+    /// A consumer that only the team's own operators have disabled. Only with [`Feature::BarredConsumers`].
+    Disabled(Name),
 }
 
 /// An operator of a team, as a command creates it.
@@ -131,7 +144,27 @@ impl Registry {
     /// The team of a secret, if it has one.
     #[must_use]
     pub fn team_of_secret(&self, name: &Name) -> Option<&Name> {
-        self.team_items.get(&TeamItem::Secret(name.clone()))
+        match self.certificate_owning(name) {
+            Some(certificate) => self.team_of_document(Kind::Certificate, &certificate),
+            None => self.team_items.get(&TeamItem::Secret(name.clone())),
+        }
+    }
+
+    /// The certificate whose team a secret has, whichever operator or node wrote it.
+    fn certificate_owning(&self, secret: &Name) -> Option<Name> {
+        secret::certificate_of(secret).filter(|_| self.has(Feature::CertificateTeams))
+    }
+
+    /// Whether a consumer is disabled, and not only by its own team. Tokens that name it are then rejected even on the
+    /// routes that do not accept the team. A team must not have that reach, because it can take the name of any caller.
+    #[must_use]
+    pub fn is_barred(&self, name: &Name) -> bool {
+        self.has(Feature::BarredConsumers)
+            && self.consumers.get(name).is_some_and(|consumer| !consumer.enabled)
+            && self
+                .team_items
+                .get(&TeamItem::Disabled(name.clone()))
+                .is_none_or(|by| self.team_of_consumer(name) != Some(by))
     }
 
     /// The team of a limit, or of the usage records that a deleted limit has left.
@@ -229,13 +262,18 @@ pub(crate) fn confine(
     changes: &[&Change],
 ) -> Result<(), ProposalRejection> {
     let before = &state.registry;
+    let undone = changes.iter().find_map(|change| match change {
+        Change::MarkRollback { revision } => Some(*revision),
+        _ => None,
+    });
+    undone.into_iter().for_each(|revision| deletion::undo(after, revision));
     follow_limits(state, after, changes)?;
     let changed = changes.iter().filter_map(|change| match change.resource()? {
         Ownable::Consumer(name) => Some(name),
         Ownable::Document(..) => None,
     });
     let consumers: Vec<Name> = changed.chain(command.consumer(before).cloned()).collect();
-    follow_sign_ups(before, after, &consumers, changes);
+    follow_sign_ups(before, after, &consumers, undone);
     let mut resources = changes.iter().filter_map(|change| change.resource());
     let Some(team) = before.team_of_actor(actor) else {
         let is_admin = |name: &Name| before.operators.get(name).is_some_and(|operator| operator.role == Role::Admin);
@@ -264,18 +302,16 @@ pub(crate) fn confine(
             owner::set(after, &Ownable::Consumer(name.clone()), Some(team))?;
             after.team_items.insert(TeamItem::SignUp(after.shared_consumer_name(name)), team.clone());
         }
-        Command::SetSecret { name, .. } => drop(after.team_items.insert(TeamItem::Secret(name.clone()), team.clone())),
+        Command::SetSecret { name, .. } if after.certificate_owning(name).is_none() => {
+            after.team_items.insert(TeamItem::Secret(name.clone()), team.clone());
+        }
         _ => {}
     }
     Ok(())
 }
 
 /// A consumer is a sign-up only while its team has it, and again if its deletion or take-over is rolled back.
-fn follow_sign_ups(before: &Registry, after: &mut Registry, consumers: &[Name], changes: &[&Change]) {
-    let undone = changes.iter().find_map(|change| match change {
-        Change::MarkRollback { revision } => Some(*revision),
-        _ => None,
-    });
+fn follow_sign_ups(before: &Registry, after: &mut Registry, consumers: &[Name], undone: Option<u64>) {
     for name in consumers.iter().take_while(|_| !before.team_items.is_empty()) {
         let (item, owner) = (TeamItem::SignUp(name.clone()), after.owner_of_consumer(name).cloned());
         let former = undone.and_then(|revision| after.team_items.get(&TeamItem::FormerSignUp(revision, name.clone())));
@@ -294,16 +330,21 @@ fn follow_sign_ups(before: &Registry, after: &mut Registry, consumers: &[Name], 
 /// that took the name would read them.
 fn follow_limits(state: &State, after: &mut Registry, changes: &[&Change]) -> Result<(), ProposalRejection> {
     let before = &state.registry;
-    if !before.has_teams() && !after.has_teams() {
+    if !before.has_teams() && !after.has_teams() && !after.has(Feature::TeamRollbacks) {
         return Ok(());
     }
+    // With the items that a rollback has just returned.
+    let items = after.team_items.clone();
     for resource in changes.iter().filter_map(|change| change.resource()) {
         let Ownable::Document(Kind::Limit, name) = &resource else { continue };
-        let (item, had) = (TeamItem::DeletedLimit(name.clone()), before.team_of_limit(name));
+        let item = TeamItem::DeletedLimit(name.clone());
+        let had = before.team_of_limit(name).or_else(|| items.get(&item));
         match (before.has_resource(&resource), after.has_resource(&resource)) {
             (true, false) => {
                 if let Some(team) = had.filter(|team| after.is_team(team)) {
                     after.team_items.insert(item, team.clone());
+                } else if let Some(team) = had.filter(|_| after.has(Feature::TeamRollbacks)) {
+                    after.team_items.insert(TeamItem::FormerLimit(name.clone(), after.revision), team.clone());
                 }
             }
             (false, true) => {
@@ -312,6 +353,7 @@ fn follow_limits(state: &State, after: &mut Registry, changes: &[&Change]) -> Re
                     return Err(ProposalRejection::LimitHasRecords { name: name.clone() });
                 }
                 after.team_items.remove(&item);
+                deletion::release(after, TeamItem::FormerLimit, name);
             }
             _ => {}
         }
@@ -321,51 +363,21 @@ fn follow_limits(state: &State, after: &mut Registry, changes: &[&Change]) -> Re
 
 /// Forgets the former sign-ups that have left the history, and the deleted limits whose records have expired.
 pub(crate) fn sweep(state: &mut State) {
-    let oldest = state.history.changes.get_min().map_or(u64::MAX, |(revision, _)| *revision);
+    let oldest = state.history.oldest();
     let past = TeamItem::FormerSignUp(0, Name::least())..TeamItem::FormerSignUp(oldest, Name::least());
     let past = state.registry.team_items.range(past).take(FORGOTTEN_PER_SWEEP_MAX).map(|(item, _)| item.clone());
     for item in past.collect::<Vec<TeamItem>>() {
         state.registry.team_items.remove(&item);
     }
-    let deleted = state.registry.team_items.range(TeamItem::DeletedLimit(Name::least())..).map(|(item, _)| item);
-    let is_gone =
-        |item: &&TeamItem| matches!(item, TeamItem::DeletedLimit(name) if !state.buckets.ledger.knows_limit(name));
+    let limits = TeamItem::DeletedLimit(Name::least())..TeamItem::FormerSecret(Name::least(), 0);
+    let deleted = state.registry.team_items.range(limits).map(|(item, _)| item);
+    let is_gone = |item: &&TeamItem| match item {
+        TeamItem::DeletedLimit(name) | TeamItem::FormerLimit(name, _) => !state.buckets.ledger.knows_limit(name),
+        _ => false,
+    };
     for item in deleted.filter(is_gone).cloned().collect::<Vec<TeamItem>>() {
         state.registry.team_items.remove(&item);
     }
-}
-
-/// The team that may read the audit entries of a change: that of its actor, or the one that has all that it changed.
-pub(crate) fn concerned(before: &Registry, after: &Registry, proposal: &Proposal, changes: &[&Change]) -> Option<Name> {
-    if let Some(team) = before.team_of_actor(&proposal.actor) {
-        return Some(team.clone());
-    }
-    if !before.has_teams() {
-        return None;
-    }
-    let of = |resource: Ownable| {
-        let versions = [before, after].into_iter().filter(|registry| registry.has_resource(&resource));
-        one_team(versions.map(|registry| registry.team_of(&resource)))
-    };
-    let team = match &proposal.command {
-        Command::ApplyResources { .. } | Command::ApplyStaged { .. } => {
-            one_team(changes.iter().filter_map(|change| change.resource()).map(of))
-        }
-        Command::ImportKeys(keys) => one_team(keys.iter().map(|key| after.team_of_consumer(&key.consumer))),
-        Command::SetSecret { name, .. } | Command::DeleteSecret { name, .. } => before.team_of_secret(name),
-        Command::PurgeCache { route, .. } | Command::ReturnSplit { route, .. } => {
-            after.team_of_document(Kind::Route, route)
-        }
-        Command::ForgiveUnconfirmed { bucket, .. } => after.team_of_document(Kind::Limit, &bucket.limit),
-        Command::AdjustLimit(wanted) => after.team_of_document(Kind::Limit, &wanted.bucket.limit),
-        command => of(Ownable::Consumer(command.consumer(before)?.clone())),
-    };
-    team.cloned()
-}
-
-fn one_team<'r>(mut teams: impl Iterator<Item = Option<&'r Name>>) -> Option<&'r Name> {
-    let first = teams.next()??;
-    teams.all(|team| team == Some(first)).then_some(first)
 }
 
 /// Creates an operator of a team, or records the login of one.
@@ -422,14 +434,6 @@ fn join(registry: &mut Registry, operator: &Name, role: Role, team: &Name) -> Re
 /// Rejects a role that an operator of a team cannot have.
 pub(crate) fn check_role(role: Role, team: &Name) -> Result<(), ProposalRejection> {
     if role.fits_team() { Ok(()) } else { Err(ProposalRejection::RoleInTeam { team: team.clone() }) }
-}
-
-/// Takes a deleted team's secrets and sign-ups from it, so that a later team of that name does not get them.
-pub(crate) fn forget(registry: &mut Registry, team: &Name) {
-    let items = registry.team_items.iter().filter(|(item, of)| *of == team && !matches!(item, TeamItem::Operator(_)));
-    for item in items.map(|(item, _)| item.clone()).collect::<Vec<TeamItem>>() {
-        registry.team_items.remove(&item);
-    }
 }
 
 pub(crate) fn record((item, team): (&TeamItem, &Name)) -> (RecordKey, Record) {

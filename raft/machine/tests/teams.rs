@@ -1,6 +1,8 @@
 //! Teams, erasure, manual suspensions, the cluster's profile and the last use of keys.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
+mod identities;
+
 use crate::{
     owners::{create, delete, file, key, put, run, upgrade},
     property::first::START,

@@ -1,6 +1,8 @@
 //! Records, cursors, corrections and credit, one step at a time. `chaos/sim/tests/ledger.rs` has the races.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
+mod namesakes;
+
 use crate::{
     property::first::first,
     restore::{at_level, name},
@@ -482,7 +484,7 @@ fn a_restore_keeps_ids_and_cursors_or_says_that_it_has_lost_records() {
     assert_eq!(backup.rows(ReportedWindow::All), [(1, true), (6, false)]);
     assert_eq!(shop.state.usage_records(Some(backup.cursor()), None, 9), Err(CursorError::Foreign));
 
-    with_survivor.state.take_ledger(&shop.state);
+    with_survivor.state.take_ledger(&shop.state, &[].into());
     with_survivor.restore(9);
     with_survivor.credit(20, "later");
     assert_eq!((with_survivor.records(), with_survivor.state.credit_left(&acme())), (shop.records(), 16));

@@ -37,7 +37,8 @@ fn an_operator_follows_its_current_team() {
     let mut follow = follow.spawn().unwrap();
     let (mut lines, mut line) = (BufReader::new(follow.stdout.take().unwrap()), String::new());
     lines.read_line(&mut line).unwrap();
-    assert!(line.contains("acme"), "{line}");
+    lines.read_line(&mut line).unwrap();
+    assert!(line.contains("ada as operator of shop") && line.contains("acme"), "{line}");
     admin.json(["operators", "update", "ada", "--team", HIDDEN]);
     assert_eq!(follow.wait().unwrap().code(), Some(4));
     ada.run_json(["consumers", "get", "acme"]).refused(4);

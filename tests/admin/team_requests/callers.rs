@@ -116,9 +116,6 @@ fn a_team_cannot_shadow_the_tokens_of_others() {
     assert_eq!(company.status(bearer(get("/orders"), &of_team)), 401);
     company.logs("other-team-token");
     assert_eq!(consumer(&company, bearer(get("/shared"), &token("own", "acme"))), None);
-
-    company.ctl.json(["consumers", "disable", "buyer"]);
-    assert_eq!(company.status(bearer(get("/orders"), &of_corp)), 200);
 }
 
 #[test]
@@ -154,16 +151,13 @@ fn a_disabled_consumer_does_not_return_through_a_team() {
     company.ctl.json(["consumers", "disable", "gone"]);
     let status = || company.status(get("/orders").bearer(&token("corp", "gone")));
     for (file, options) in [(team, &[][..]), (consumer, &["--owner", "shop", "--take-over"])] {
-        let ran = company.ctl.run_file("apply", file, options);
-        assert!(status() == 401 && ran.stderr.contains("keep it under an owner that is not a team"), "{ran}");
+        company.ctl.run_file("apply", file, options).done();
+        assert_eq!(status(), 401);
     }
-    company.ctl.run_file("apply", consumer, &["--owner", "former", "--take-over"]).done();
-    company.ctl.apply(team);
-    assert_eq!(status(), 401);
 }
 
 #[test]
-fn only_a_suspension_from_outside_the_team_reaches_the_routes_of_others() {
+fn only_an_operator_outside_the_team_disables_or_suspends_on_the_routes_of_others() {
     let company = Company::start();
     company.ctl.apply(&issuer("corp", "corp"));
     company.route("orders", "authenticate: [token], policies: off");
@@ -184,7 +178,15 @@ routes: { token: { paths: [/token], exchange: { issuer: gateway }, authenticate:
         "--out",
         context.to_str().unwrap(),
     ]);
-    for (ctl, name, status) in [(&tests::Ctl::new(context), "taken", 200), (&company.ctl, "buyer", 429)] {
+    let (of_team, original) = (tests::Ctl::new(context), token("corp", "buyer"));
+    let tokens = [exchanged(&company, "urn:ietf:params:oauth:token-type:access_token", &original), original];
+    for (ctl, verb, status) in
+        [(&of_team, "disable", 200), (&company.ctl, "disable", 401), (&company.ctl, "enable", 200)]
+    {
+        ctl.json(["consumers", verb, "buyer"]);
+        assert_eq!(tokens.each_ref().map(|token| company.status(get("/orders").bearer(token))), [status; 2]);
+    }
+    for (ctl, name, status) in [(&of_team, "taken", 200), (&company.ctl, "buyer", 429)] {
         let original = token("corp", name);
         let tokens = [exchanged(&company, "urn:ietf:params:oauth:token-type:access_token", &original), original];
         ctl.json(["suspensions", "add", "--consumer", name, "--for", "1h"]);

@@ -125,3 +125,21 @@ fn an_account_is_bound_to_an_external_one_and_orders_a_profile() {
     assert!(exported.contains("secret:right") && exported.contains("profile: classic"), "{exported}");
     assert!(!exported.contains(&key) && !log.contains(&key) && !log.contains("not a key!"));
 }
+
+#[test]
+fn a_running_order_is_not_stored_for_a_namesake() {
+    let plain = Balancer::default();
+    let Some(pebble) = AcmeAuthority::start(plain.start(), free_port(), LIFE) else { return };
+    let (authority, cluster) = (FaultyAuthority::start(&pebble), Cluster::start(1));
+    // The balancer holds the CA's challenge until the certificate has been replaced.
+    apply(&cluster, "www", &authority.order(&["shop.test"]));
+    wait_for_order(&authority, "shop.test", 1);
+    cluster.ctl().json(["certificates", "delete", "www", "--yes"]);
+    let mut failing = authority.order(&["bank.test"]);
+    failing["profile"] = json!("brief");
+    apply(&cluster, "www", &failing);
+    plain.to(Some(&cluster.node(1).gateway));
+    wait_for(&cluster, "www", "problem", "use classic or shortlived");
+    let secrets = cluster.ctl().json(["secrets", "list"]).to_string();
+    assert!(secrets.contains("cluster.acme-account.") && !secrets.contains("cluster.certificate.www"), "{secrets}");
+}

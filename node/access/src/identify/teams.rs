@@ -74,11 +74,9 @@ pub(super) fn explain_token(
 
 impl CredentialRef {
     /// The consumer that a token names without standing for it, as on a route that does not accept the consumer's team.
-    /// A team's issuer names only that team's consumers, so its tokens have none.
     pub(crate) fn hidden_consumer(&self, registry: &Registry) -> Option<&Name> {
         let Self::Token { known, names_consumer: false } = self.each().first()? else { return None };
-        let named = known.origin.as_ref().map_or(&known.consumer, |origin| &origin.named).as_ref()?;
-        registry.team_of_document(Kind::Issuer, known.counted_issuer()?).is_none().then_some(named)
+        known.named_everywhere(registry)
     }
 
     /// Whether a route accepts every team that this credential comes from.
@@ -104,6 +102,21 @@ impl CredentialRef {
 }
 
 impl KnownToken {
+    /// The consumer that the token, or the one that was exchanged for it, names on every route. A team's issuer names only
+    /// that team's consumers, so its tokens have none.
+    fn named_everywhere(&self, registry: &Registry) -> Option<&Name> {
+        let named = self.origin.as_ref().map_or(&self.consumer, |origin| &origin.named).as_ref()?;
+        registry.team_of_document(Kind::Issuer, self.counted_issuer()?).is_none().then_some(named)
+    }
+
+    /// Whether the token must not pass as a subject, because it names a [barred](Registry::is_barred) consumer.
+    #[inline]
+    pub(super) fn is_barred(&self, registry: &Registry) -> bool {
+        // Without teams, only an exchange can hide a consumer.
+        (self.origin.is_some() || (self.consumer.is_some() && registry.has_teams()))
+            && self.named_everywhere(registry).is_some_and(|name| registry.is_barred(name))
+    }
+
     /// The consumer that the token names, unless teams forbid it to stand for that consumer on this route.
     #[inline]
     pub(super) fn consumer_on(&self, compiled: &Compiled, route: &CompiledRoute) -> Option<&Name> {

@@ -259,7 +259,7 @@ fn caller(view: &View, known: &KnownToken, consumer: Option<&Name>) -> Result<Ca
     match consumer.and_then(|name| view.registry.consumers.get(name)) {
         Some(consumer) if consumer.enabled => Ok(Caller::Consumer(Arc::clone(consumer))),
         Some(_) => Err(Reason::DisabledConsumer.into()),
-        None if known.token.needs_consumer => Err(Reason::DisabledConsumer.into()),
+        None if known.token.needs_consumer || known.is_barred(&view.registry) => Err(Reason::DisabledConsumer.into()),
         None => {
             let subject = known.subject.as_ref().ok_or(TokenError::ClaimMissing("sub"))?;
             Ok(Caller::Subject(Arc::clone(subject)))

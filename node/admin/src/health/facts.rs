@@ -138,10 +138,7 @@ impl HealthFacts {
         let former_voters = registry.takeover.former_voters.iter().filter(|id| is_gone(id) && !voters.contains(id));
         let former_voters =
             former_voters.filter_map(|id| registry.members.get(id)).filter(|member| !member.is_leaving());
-        let mut failed_orders = resources::acme::failed_orders(registry);
-        failed_orders.retain(|name, order| {
-            registry.document(Kind::Certificate, name).is_some_and(|it| it.revision == order.revision)
-        });
+        let failed_orders = resources::acme::failed_orders(registry);
         Self {
             now_ms: now.0,
             here: registry

@@ -1,5 +1,7 @@
 //! The running data plane: its threads and listeners, the publication of views, and shutdown.
 
+mod namesakes;
+
 use super::{health_checks, maintenance, name_lookups};
 use crate::{
     action::token_exchange,
@@ -297,6 +299,7 @@ impl GatewayHandle {
             if !registry.split_returns.ptr_eq(&of_before.split_returns) {
                 splits::export_returns_metric(registry);
             }
+            let deleted = running.forget_replaced(&before, registry);
             // A request loads this after it has begun, so every request that begins after the store is decided by the
             // new view. Only earlier requests whose credential is no longer valid have to be waited for.
             let firewall = before.firewall.clone();
@@ -306,6 +309,7 @@ impl GatewayHandle {
             if may_end {
                 running.cancel_revoked().await;
             }
+            running.forget_consumers(&before.limits, of_before, &deleted);
         })
     }
 

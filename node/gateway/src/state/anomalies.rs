@@ -61,6 +61,11 @@ enum Anomaly {
 }
 
 impl SeenCallers {
+    /// Drops the requests of deleted consumers.
+    pub(crate) fn forget(&mut self, is_deleted: impl Fn(&Suspended) -> bool) {
+        self.0.retain(|caller, _| !is_deleted(caller));
+    }
+
     /// Records a request.
     pub(crate) fn note(&mut self, caller: Suspended, client: IpAddr) {
         let seen = self.0.entry(caller).or_default();
@@ -73,6 +78,11 @@ impl SeenCallers {
 }
 
 impl Habits {
+    /// Drops the baselines of deleted consumers.
+    pub(crate) fn forget(&mut self, is_deleted: impl Fn(&Suspended) -> bool) {
+        self.0.retain(|caller, _| !is_deleted(caller));
+    }
+
     /// Merges a worker's observations and returns the anomalies. A caller has none until it has been tracked for
     /// `after_us`.
     fn learn(&mut self, seen: SeenCallers, now_us: u64, after_us: u64) -> Vec<(Suspended, Anomaly)> {
@@ -199,6 +209,16 @@ mod tests {
         assert_eq!(learn(&mut habits, "203.0.113.9", 1, DAY_US), [new()]);
         assert_eq!(learn(&mut habits, "203.0.113.9", 1, DAY_US), []);
         assert_eq!(network("2001:db8:1:2::3".parse().unwrap()), "2001:db8:1::".parse::<IpAddr>().unwrap());
+    }
+
+    #[test]
+    fn a_namesake_of_a_deleted_caller_learns_its_own_habits() {
+        for (is_deleted, anomalies) in [(false, 1), (true, 0)] {
+            let mut habits = Habits::default();
+            learn(&mut habits, "192.0.2.1", 1, 0);
+            habits.forget(|_| is_deleted);
+            assert_eq!(learn(&mut habits, "203.0.113.9", 1, DAY_US).len(), anomalies);
+        }
     }
 
     #[test]

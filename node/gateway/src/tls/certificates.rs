@@ -42,6 +42,8 @@ struct LastGoodCertificate {
     problem: Option<String>,
     /// Whether a team has it. It is then never the default.
     is_of_team: bool,
+    /// The cluster revision at the last check.
+    revision: u64,
 }
 
 impl ListenerCertificates {
@@ -81,7 +83,9 @@ impl ListenerCertificates {
         let mut sources = self.sources.lock();
         let mut before = std::mem::take(&mut sources.kept);
         for (name, document) in documents {
-            let mut kept = before.remove(name).unwrap_or_default();
+            let own =
+                before.remove(name).filter(|it| !registry.was_created_after(Kind::Certificate, name, it.revision));
+            let mut kept = LastGoodCertificate { revision: registry.revision, ..own.unwrap_or_default() };
             kept.check(name, document, registry, source, now);
             kept.is_of_team = registry.team_of_document(Kind::Certificate, name).is_some();
             if kept.is_of_team {

@@ -9,7 +9,10 @@ use access::credential::Credential;
 use allowances::{AllowanceCaps, Lease};
 use gateway::{AccessLogTarget, GatewayHandle, GatewayOptions};
 use http::{Request, Response};
-use machine::View;
+use machine::{
+    View,
+    resource::{Change, Kind},
+};
 use std::{
     net::SocketAddr,
     sync::{
@@ -245,6 +248,30 @@ async fn a_request_rejected_before_the_limit_stage_spends_nothing() {
         }
     }
     assert_eq!(scene.ask(3, "/a").await, 2);
+}
+
+#[tokio::test]
+async fn a_namesake_starts_with_a_full_node_quota_even_if_the_node_missed_the_deletion() {
+    let limit = "  here: { quota: 2/day, per: consumer, scope: node }";
+    let mut scene = Scene::new(limit, "  a: { paths: [/a], upstream: u, policies: off, limits: [here] }").await;
+    let name = |text| machine::Name::new(text).unwrap();
+    let consumer = |text| Change::DeleteConsumer { name: name(text) };
+    assert_eq!(scene.ask(3, "/a").await, 2);
+    for (deletion, is_seen, admitted) in [
+        (consumer("beta"), true, 0),
+        (consumer("acme"), true, 2),
+        (consumer("acme"), false, 2),
+        (Change::DeleteDocument { kind: Kind::Limit, name: name("here") }, false, 2),
+    ] {
+        let state = &mut scene.cluster.state;
+        state.registry = state.registry.preview(&[deletion], state.at.tick).unwrap();
+        if is_seen {
+            scene.cluster.publish().await;
+        }
+        scene.apply(&format!("consumers: {{ acme: {{}} }}\nlimits:\n{limit}")).await;
+        scene.key = scene.cluster.create_key("acme", None, &[]).await;
+        assert_eq!(scene.ask(3, "/a").await, admitted);
+    }
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use crate::{
     resource_set::{ResourceSet, secrets_of},
     team::TeamTargets,
 };
-use machine::{Name, plan::ConsumerPart, resource::Kind};
+use machine::{Feature, Name, plan::ConsumerPart, resource::Kind};
 use policy::{Policy, PolicyReference};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -95,7 +95,8 @@ impl PlannedTeams<'_> {
         faults
     }
 
-    /// A warning for each policy, issuer and consumer that leaves its team, and with it that team's bounds.
+    /// A warning for each policy, issuer and consumer that leaves its team, and with it that team's bounds. Also
+    /// one for each move that takes more along than the resource.
     pub(super) fn warnings(&self) -> Vec<Diagnostic> {
         let PlannedOwners { registry, file, .. } = self.owners;
         let warning = |(kind, name): &(ResourceKind, Name)| {
@@ -108,7 +109,42 @@ impl PlannedTeams<'_> {
             };
             Some(file.place(*kind, name, "", None, format!("leaves the team {team}, and then {reach}")))
         };
-        file.resources.keys().filter_map(warning).collect()
+        let moved = |(kind, name): &(ResourceKind, Name)| {
+            Some(file.place(*kind, name, "", None, self.side_effect(*kind, name)?))
+        };
+        file.resources.keys().flat_map(|id| [warning(id), moved(id)]).flatten().collect()
+    }
+
+    /// What else changes if a limit or a consumer gets another team.
+    fn side_effect(&self, kind: ResourceKind, name: &Name) -> Option<String> {
+        let registry = self.owners.registry;
+        let to = || self.team_of(kind, name).map(|(team, _)| team);
+        match kind {
+            ResourceKind::Document(Kind::Limit) => {
+                let (from, to) = (registry.team_of_limit(name), to());
+                let moves = match registry.document(Kind::Limit, name) {
+                    Some(_) => owner_of(registry, kind, name) != self.owners.after(kind, name),
+                    // The cluster does not let a team take the name of another's records.
+                    None => to.is_none(),
+                };
+                let [old, new] =
+                    [from, to].map(|team| team.map_or("no team".to_owned(), |it| format!("the team {it}")));
+                (moves && from != to).then(|| {
+                    format!(
+                        "any past usage records of this name pass from {old} to {new}: \
+                         to keep them apart, give the limit a new name"
+                    )
+                })
+            }
+            ResourceKind::Consumer if registry.has(Feature::BarredConsumers) => {
+                let is_disabled = !registry.consumers.get(name)?.enabled && !registry.is_barred(name);
+                let team = registry.team_of_consumer(name).filter(|team| is_disabled && to() != Some(*team))?;
+                Some(format!(
+                    "was disabled by the team {team}: outside it, tokens that name it are rejected on every route"
+                ))
+            }
+            ResourceKind::Consumer | ResourceKind::Document(_) => None,
+        }
     }
 
     fn team_of<'s>(&'s self, kind: ResourceKind, name: &Name) -> Option<(&'s Name, &'s TeamDocument)> {
@@ -164,13 +200,15 @@ impl PlannedTeams<'_> {
     }
 
     /// Outside its team's routes a consumer counts as absent, and a token that names it stands for its subject. So a
-    /// disabled consumer that enters a team would have its tokens admitted again.
+    /// disabled consumer that enters a team would have its tokens admitted again, below [`Feature::BarredConsumers`].
     fn readmitted_consumers(&self) -> Vec<Diagnostic> {
         let PlannedOwners { registry, file, .. } = self.owners;
         let is_shared = |name: &Name| self.team_of(ResourceKind::Document(Kind::Issuer), name).is_none();
         // An exchanged token is checked against the credential behind it.
         let names_consumers = |issuer: &Issuer| issuer.consumer.is_some() && !issuer.has_own_keys();
-        if !self.after.issuers().any(|(name, issuer)| names_consumers(issuer) && is_shared(name)) {
+        if registry.has(Feature::BarredConsumers)
+            || !self.after.issuers().any(|(name, issuer)| names_consumers(issuer) && is_shared(name))
+        {
             return Vec::new();
         }
         let new_teams = self.after.teams().filter(|(team, _)| !registry.is_team(team));
@@ -185,7 +223,7 @@ impl PlannedTeams<'_> {
             let (team, _) = self.team_of(ResourceKind::Consumer, name)?;
             let message = format!(
                 "is disabled, but in the team {team} the routes of others would admit its tokens again as subjects: \
-                 keep it under an owner that is not a team, or revoke its tokens and delete it"
+                 run `quoratectl cluster finalize-upgrade` first, or keep it under an owner that is not a team"
             );
             (registry.team_of_consumer(name) != Some(team))
                 .then(|| file.place(ResourceKind::Consumer, name, "", None, message))

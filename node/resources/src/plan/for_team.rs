@@ -1,7 +1,7 @@
 //! Plans the files of a team's operator. What the operator is told follows from the team's own data, except that a name
 //! is taken.
 
-use super::{PlanError, Removal, boundary, plan_indexed, plan_with};
+use super::{PlanError, Removal, boundary, plan_indexed, plan_with, rival_issuers::TIED_ISSUERS};
 use crate::{
     ChangePlan, Diagnostic, OwnerClaim, ResourceFile, ResourceKind,
     document::Resource,
@@ -47,7 +47,14 @@ pub fn plan_for_team(
         (Ok(whole), Ok(own)) => {
             // A policy of the whole cluster can permit requests to the team's route.
             let applies = |one: &Diagnostic| !one.message.starts_with(NO_PERMIT) || whole.warnings.contains(one);
-            let warnings = own.warnings.into_iter().filter(applies).collect();
+            let mut warnings: Vec<Diagnostic> = own.warnings.into_iter().filter(applies).collect();
+            let is_tie = |one: &&Diagnostic| one.message.starts_with(TIED_ISSUERS);
+            for tie in whole.warnings.iter().filter(is_tie) {
+                if !warnings.iter().filter(is_tie).any(|own| own.field == tie.field) {
+                    let message = format!("{TIED_ISSUERS}: `quoratectl diff` shows an admin the details");
+                    warnings.push(Diagnostic { message, ..tie.clone() });
+                }
+            }
             Ok(ChangePlan { warnings, ..whole })
         }
         (_, Err(error)) => Err(error),

@@ -88,6 +88,7 @@ fn scalars_of(registry: &Registry) -> Registry {
         notes: _,
         canary: _,
         allowed_roles: _,
+        lifetimes: _,
     } = registry;
     Registry {
         cluster: *cluster,

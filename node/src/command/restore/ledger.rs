@@ -39,7 +39,7 @@ pub(super) fn take_over(state: &mut State, survivors: &[Survivor]) -> RestoredLe
     let mut buckets: BTreeSet<BucketId> = with_credit(state).collect();
     let mut newer: Vec<&Survivor> = survivors.iter().filter(|survivor| !survivor.is_stale).collect();
     newer.sort_by_key(|survivor| Reverse((survivor.state.at.wall, survivor.state.at.tick)));
-    let taken = newer.iter().position(|survivor| state.take_ledger(&survivor.state));
+    let taken = newer.iter().position(|survivor| state.take_ledger(&survivor.state, &survivor.deleted));
     let (ignored, rest) = newer.split_at(taken.unwrap_or(newer.len()));
     let source = rest.first();
     let later = source.map(|survivor| &survivor.state);
@@ -49,10 +49,13 @@ pub(super) fn take_over(state: &mut State, survivors: &[Survivor]) -> RestoredLe
         surviving: later.map(|later| later.credit_left(&bucket)),
         bucket,
     });
+    let is_doubtful = |credit: &DoubtfulCredit| {
+        credit.surviving != Some(credit.restored) || source.is_some_and(|it| it.is_of_namesake(&credit.bucket))
+    };
     RestoredLedger {
         source: source.map(|survivor| survivor.folder.clone()),
         ignored: ignored.iter().map(|survivor| survivor.folder.clone()).collect(),
-        doubtful: balances.filter(|credit| credit.surviving != Some(credit.restored)).collect(),
+        doubtful: balances.filter(is_doubtful).collect(),
     }
 }
 

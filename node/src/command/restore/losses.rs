@@ -54,7 +54,7 @@ pub(super) fn lost_changes(backup: &Registry, survivors: &[Survivor], first_oper
     for survivor in survivors {
         lost.extend(Comparison { backup, later: &survivor.state.registry, survivor, now }.all(first_operator));
     }
-    for name in erasures::erased(backup, survivors) {
+    for name in erasures::erased(backup, survivors).into_iter().map(|(name, _)| name) {
         if !backup.has(Feature::Erasure) {
             lost.insert(format!("erasure/{name} (its attributes are back: erase it again after the upgrade)"));
         } else if survivors
@@ -141,6 +141,7 @@ impl Comparison<'_> {
             resources_revision: _,
             settings_revision: _,
             rules_revision: _,
+            lifetimes: _,
             keys_by_consumer: _,
             keys_by_hash: _,
             keys_by_user: _,

@@ -90,6 +90,10 @@ pub(super) fn plan(
         let newer = survivors.iter().filter(|survivor| !survivor.is_stale).map(|survivor| &survivor.state);
         let states: Vec<&State> = newer.filter(|state| counts_alike(state)).chain([backup.1]).collect();
         let plans = backup.1.registry.limit_plans.get(name);
+        let mut counts = if start == QuotaRestore::Continue { counts(state, name, now) } else { Vec::new() };
+        if let Some(survivor) = survivors.iter().find(|survivor| survivor.folder == source) {
+            counts.retain(|count| !survivor.is_of_namesake(&count.bucket));
+        }
         Some(RestoredQuota {
             name: name.clone(),
             rule: document.rule_text(),
@@ -100,7 +104,7 @@ pub(super) fn plan(
             start,
             source: source.to_owned(),
             counted_at: state.at.wall,
-            counts: if start == QuotaRestore::Continue { counts(state, name, now) } else { Vec::new() },
+            counts,
             source_state: state.clone(),
         })
     };

@@ -1,6 +1,6 @@
 //! The commands that keep credentials rejected which a backup accepts, but a surviving data directory does not.
 
-use super::survivor::Survivor;
+use super::{erasures, survivor::Survivor};
 use machine::{
     Command, Feature, Name, Registry, State, Wall,
     cap::{CLOCK_SKEW_MAX_MS, CONSUMERS_MAX, KEYS_MAX, OPERATORS_MAX},
@@ -10,6 +10,7 @@ use machine::{
     operator::{Operator, Role},
     owner::Ownable,
     resource::{Change, Kind},
+    team::TeamItem,
 };
 use resources::{SIGNING_SECRET, document::OWN_KEYS};
 use std::{
@@ -24,7 +25,7 @@ pub(super) struct BlockingRecords<T> {
     pub(super) left_out: Vec<T>,
 }
 
-/// The commands that revoke or disable credentials which the backup accepts but a survivor rejects.
+/// The commands that revoke, disable or erase credentials which the backup accepts but a survivor rejects.
 /// `first_operator` is left out: the restore replaces the operator of that name, with all its certificates.
 /// Each command must be [`super::rebased`] before it is applied.
 pub(super) fn revocations(backup: &State, survivors: &[Survivor], first_operator: &Name) -> Vec<Command> {
@@ -39,7 +40,11 @@ pub(super) fn revocations(backup: &State, survivors: &[Survivor], first_operator
             Some(known) => !known.enabled && survivor.is_news(known.revision),
             None => survivor.has_seen(consumer.revision),
         };
-        consumer.enabled && survivors.iter().any(is_gone)
+        let is_overruled = || {
+            registry.team_items.contains_key(&TeamItem::Disabled(consumer.name.clone()))
+                && is_barred(&consumer.name, survivors)
+        };
+        if consumer.enabled { survivors.iter().any(is_gone) } else { is_overruled() }
     });
     let tokens_and_certificates = survivors
         .iter()
@@ -61,9 +66,10 @@ pub(super) fn revocations(backup: &State, survivors: &[Survivor], first_operator
         operator.name != *first_operator && operator.revoked_at.is_none() && survivors.iter().any(is_gone)
     });
     let (any, key) = (Precondition::Any, |id: KeyId| Command::RevokeKey { id, precondition: Precondition::Any });
-    // Operators first: a revoked one can no longer be changed.
-    let narrowed = super::operators::narrowed(registry, survivors, first_operator).into_iter();
-    narrowed
+    // Operators first: a revoked one can no longer be changed, and one that joined a team is no provisioner.
+    withdrawn_roles(registry, survivors, first_operator)
+        .into_iter()
+        .chain(super::operators::narrowed(registry, survivors, first_operator))
         .chain(keys.map(|one| key(one.id)))
         .chain(consumers.map(|one| Command::SetConsumerEnabled {
             name: one.name.clone(),
@@ -75,11 +81,38 @@ pub(super) fn revocations(backup: &State, survivors: &[Survivor], first_operator
         .chain(removed_certificates(registry, survivors))
         .chain(revoked_logins(registry, survivors, first_operator))
         .chain(revoked_imports(registry, survivors))
-        .chain(disabled_consumers(registry, survivors))
-        .chain(withdrawn_roles(registry, survivors, first_operator))
         .chain(taken_from_provisioners(registry, survivors))
         .chain(replaced_signing_keys(registry, survivors))
+        .chain(erasures::commands(backup, survivors))
+        // After the erasures, which can free their names.
+        .chain(disabled_consumers(registry, survivors))
         .collect()
+}
+
+/// Follows the commands of [`revocations`], which an admin proposes. A consumer that was only deleted, or disabled by its
+/// own team, must not be [barred](Registry::is_barred) by that: the team may have taken the name of another's caller.
+pub(super) fn confine_disabled(restored: &mut Registry, backup: &Registry, survivors: &[Survivor]) {
+    if !restored.has(Feature::BarredConsumers) {
+        return;
+    }
+    let created: BTreeMap<_, _> = blocked_consumers(backup, survivors).kept.into_iter().collect();
+    for name in restored.consumers.values().filter(|one| !one.enabled).map(|one| &one.name) {
+        let team = match backup.consumers.get(name).filter(|_| !created.contains_key(name)) {
+            Some(old) => backup.team_of_consumer(name).filter(|_| old.enabled),
+            None => survivors.iter().rev().find_map(|survivor| survivor.state.registry.team_of_consumer(name)),
+        };
+        if let Some(team) = team.filter(|_| !is_barred(name, survivors)) {
+            restored.team_items.insert(TeamItem::Disabled(name.clone()), team.clone());
+        }
+    }
+}
+
+/// Whether a survivor has barred a consumer after the backup.
+fn is_barred(name: &Name, survivors: &[Survivor]) -> bool {
+    survivors.iter().any(|survivor| {
+        let later = &survivor.state.registry;
+        later.is_barred(name) && later.consumers.get(name).is_some_and(|known| survivor.is_news(known.revision))
+    })
 }
 
 /// The commands that take client certificates off the consumers from which a survivor has taken them.
@@ -137,16 +170,21 @@ pub(super) fn blocked_imports<'s>(backup: &Registry, survivors: &'s [Survivor]) 
 }
 
 /// The disabled consumers that the backup lacks, each with its owner. A token that names a missing consumer is accepted
-/// as a subject, and a file would create the consumer enabled.
+/// as a subject, and a file would create the consumer enabled. The namesake of an erased consumer counts too.
 pub(super) fn blocked_consumers<'s>(
     backup: &Registry,
     survivors: &'s [Survivor],
 ) -> BlockingRecords<(&'s Name, Option<&'s Name>)> {
+    let erased = erasures::erased(backup, survivors).into_iter().filter(|_| backup.has(Feature::Erasure));
+    let erased: BTreeSet<Name> = erased.map(|(name, _)| name).collect();
     let mut disabled = BTreeMap::new();
     for survivor in survivors {
         let later = &survivor.state.registry;
+        let is_free = |name: &Name| {
+            !backup.consumers.contains_key(name) || (erased.contains(name) && survivor.deleted.contains_key(name))
+        };
         for one in later.consumers.values() {
-            if !one.enabled && survivor.is_news(one.revision) && !backup.consumers.contains_key(&one.name) {
+            if !one.enabled && survivor.is_news(one.revision) && is_free(&one.name) {
                 disabled.insert(&one.name, later.owner_of_consumer(&one.name));
             }
         }

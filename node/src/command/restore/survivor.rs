@@ -4,10 +4,10 @@
 //! the same numbers for different changes. The audit logs show where two states part.
 
 use crate::{command::init::InitError, directory::recovered};
-use machine::{State, audit::AuditEntry};
+use machine::{Name, State, Wall, allowance::BucketId, audit::AuditEntry};
 use pki::{outside::time, sealing::SealingKeys, store::Store};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt::Display,
     io,
     path::{Path, PathBuf},
@@ -35,6 +35,8 @@ pub(super) struct Survivor {
     shared: u64,
     /// Whether it ends before the backup, and so cannot show what was revoked afterwards.
     pub(super) is_stale: bool,
+    /// When it deleted consumers of the backup. A consumer that it has under such a name is another one.
+    pub(super) deleted: BTreeMap<Name, Wall>,
 }
 
 impl Survivor {
@@ -42,7 +44,8 @@ impl Survivor {
     pub(super) fn new(folder: PathBuf, state: State, backup: &State) -> Option<Self> {
         let shared = shared_revision(&state, backup)?;
         let is_behind = state.registry.revision == shared && shared < backup.registry.revision;
-        Some(Self { is_stale: is_behind || state.at.wall < backup.at.wall, folder, state, shared })
+        let deleted = deletions(&state, backup, shared);
+        Some(Self { is_stale: is_behind || state.at.wall < backup.at.wall, folder, state, shared, deleted })
     }
 
     /// Whether the survivor has applied the backup's change with this revision.
@@ -50,10 +53,40 @@ impl Survivor {
         revision <= self.shared
     }
 
+    /// Whether a bucket here belongs to a namesake of one of the backup's consumers.
+    pub(super) fn is_of_namesake(&self, id: &BucketId) -> bool {
+        let registry = &self.state.registry;
+        let named = registry.terms_of(&id.limit).consumer_part.as_ref().and_then(|part| part.named(&id.subject));
+        named.is_some_and(|name| self.deleted.contains_key(name) && registry.consumers.contains_key(name))
+    }
+
     /// Whether the backup lacks the survivor's change with this revision.
     pub(super) const fn is_news(&self, revision: u64) -> bool {
         revision > self.shared
     }
+}
+
+/// The consumers that an audit entry deletes or erases.
+pub(super) fn deleted_consumers(entry: &AuditEntry) -> impl Iterator<Item = &str> {
+    let can_delete = matches!(entry.action.as_str(), "resources.apply" | "consumer.delete" | "consumer.erase");
+    entry.subject.split(", ").filter_map(move |item| item.strip_prefix("-consumer/").filter(|_| can_delete))
+}
+
+/// See [`Survivor::deleted`]. The audit log and the history are both bounded, and either can reach further back.
+fn deletions(state: &State, backup: &State, shared: u64) -> BTreeMap<Name, Wall> {
+    let consumers = &backup.registry.consumers;
+    let entries = state.audit.values().filter(|entry| entry.to_revision > shared);
+    let audited = entries.flat_map(|entry| deleted_consumers(entry).map(|name| (name, entry.at)));
+    let recreated = state.history.changes.range(shared.saturating_add(1)..).flat_map(|(_, change)| {
+        let created = change.consumers.iter().filter(|(_, before)| before.is_none());
+        let again = created.filter(|(name, _)| consumers.get(name).is_some_and(|it| it.revision <= shared));
+        again.map(|(name, _)| (name.as_str(), change.at))
+    });
+    let mut deleted = BTreeMap::new();
+    for (consumer, at) in audited.chain(recreated).filter_map(|(name, at)| Some((consumers.get(name)?, at))) {
+        deleted.entry(consumer.name.clone()).or_insert(at);
+    }
+    deleted
 }
 
 /// Reads these data directories, and those directly inside them.

@@ -109,8 +109,12 @@ fn related(backup: &State, survivors: &[State]) -> Vec<Survivor> {
 fn restored_as(seed: u8, backup: &State, survivors: &[State]) -> State {
     let restore = Restore { first: first(seed), quotas_are_spent: false };
     let state = after_by(backup, Actor::Bootstrap, Command::Restore(Box::new(restore)));
-    let commands = revocations::revocations(backup, &related(backup, survivors), &name("admin"));
-    commands.into_iter().fold(state, |state, command| after(&state, rebased(command, &state.registry)))
+    let survivors = related(backup, survivors);
+    let commands = revocations::revocations(backup, &survivors, &name("admin")).into_iter();
+
+    let mut state = commands.fold(state, |state, command| after(&state, rebased(command, &state.registry)));
+    revocations::confine_disabled(&mut state.registry, &backup.registry, &survivors);
+    state
 }
 
 fn restored(backup: &State, survivor: State) -> Registry {
@@ -307,5 +311,6 @@ fn created_and_rotated_keys_are_lost_unless_they_were_revoked() {
     assert_eq!(lost(&cluster(), &[created(), revoked]), 0);
 }
 
+mod namesakes;
 mod narrowed;
 mod quota_counts;

@@ -250,7 +250,7 @@ impl<'a> Allocator<'a> {
         }
     }
 
-    fn fetch(&mut self, Buckets { buckets, ledger, .. }: &Buckets, limits: &impl LimitSource, now: Wall, most: usize) {
+    fn fetch(&mut self, all @ Buckets { buckets, .. }: &Buckets, limits: &impl LimitSource, now: Wall, most: usize) {
         let mut room = most.saturating_sub(buckets.len());
         let mut limit: Option<(Name, Limit)> = None;
         for entry in &mut self.entries {
@@ -261,9 +261,8 @@ impl<'a> Allocator<'a> {
             }
             entry.tallies = self.tallies && limit.as_ref().is_some_and(|(_, it)| matches!(it.rule, Rule::Quota(_)));
             entry.bucket = buckets.get(entry.id).map(Arc::clone);
-            let token = TokenPlan::newest(entry.bucket.as_ref().and_then(|it| it.token_plan()), entry.token_plan);
-            entry.limit = limit.as_ref().map(|(_, limit)| limits.tailor(*limit, entry.id, now, token));
-            entry.limit.iter_mut().for_each(|subject| ledger.adapt(entry.id, entry.bucket.as_deref(), subject, now));
+            let stored = (entry.id, entry.bucket.as_deref());
+            entry.limit = limit.as_ref().map(|(_, limit)| all.tailor((limits, *limit), now, stored, entry.token_plan));
             entry.was_there = entry.bucket.is_some();
             if entry.is_wanted && !entry.was_there && entry.limit.is_some() {
                 entry.is_over_bucket_cap = room == 0;

@@ -4,11 +4,11 @@ use super::{BucketId, Buckets};
 use crate::{
     Feature,
     apply::Effect,
-    bucket::Bucket,
+    bucket::{Bucket, Limit},
     cap::BUCKETS_MAX,
     limit::Window,
     outcome::{ObjectKind, ProposalRejection},
-    plan::{LimitSource, SubjectLimit},
+    plan::{LimitSource, SubjectLimit, TokenPlan},
     registry::Registry,
     resource::Kind,
     time::{At, Wall},
@@ -86,9 +86,26 @@ impl Buckets {
         id: &BucketId,
         bucket: Option<&Bucket>,
     ) -> Option<SubjectLimit> {
-        let mut subject = limits.subject_limit(id, now, bucket.and_then(Bucket::token_plan))?;
+        Some(self.tailor((limits, *limits.rules().get(&id.limit)?), now, (id, bucket), None))
+    }
+
+    /// `limit` as it applies to the subject of a stored or absent bucket. `token` is the plan that requests name.
+    #[inline]
+    pub(super) fn tailor(
+        &self,
+        (limits, limit): (&impl LimitSource, Limit),
+        now: Wall,
+        (id, bucket): (&BucketId, Option<&Bucket>),
+        token: Option<TokenPlan>,
+    ) -> SubjectLimit {
+        let has_leftover = bucket
+            .map(Bucket::generation)
+            .is_some_and(|of| of != limit.generation && limits.is_leftover(&id.limit, of));
+        let bucket = bucket.filter(|_| !has_leftover);
+        let mut subject = limits.tailor(limit, id, now, TokenPlan::newest(bucket.and_then(Bucket::token_plan), token));
+        subject.has_leftover = has_leftover;
         self.ledger.adapt(id, bucket, &mut subject, now);
-        Some(subject)
+        subject
     }
 
     /// Clears the counts of a subject whose consumer was deleted, or has been replaced by a namesake.

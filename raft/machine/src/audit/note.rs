@@ -37,7 +37,7 @@ impl State {
             _ => None,
         });
         let note = AuditNote {
-            team: team::concerned(before, &self.registry, proposal, changes),
+            team: team::concerned(before, self, proposal, changes),
             consumer: proposal.command.consumer(before).map(|name| self.registry.shared_consumer_name(name)),
             message: match &proposal.command {
                 Command::Suspend(wanted) if !wanted.reason.is_empty() => Some(wanted.reason.as_str().into()),

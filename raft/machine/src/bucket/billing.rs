@@ -104,6 +104,9 @@ impl Bucket {
         tenancies: &Tenancies,
         tallies: bool,
     ) -> Option<WindowUsage> {
+        if subject.has_leftover {
+            self.start_afresh(&subject.limit, at);
+        }
         let (old, new) = (self.rule(), subject.limit.rule);
         let mut closed = None;
         if let (true, Rule::Quota(quota)) = (subject.keeps_usage, old) {

@@ -10,7 +10,7 @@
 //! INVARIANT: `used <= admitted <= used + held + unconfirmed + forgiven`, apart from overruns that no node has reported
 //! yet (checked after every entry by the simulation).
 
-use super::{Allowance, AllowanceId, Bucket, Incarnation, Limit, Terms};
+use super::{Allowance, AllowanceId, Bucket, Incarnation, Limit, Meter, Terms};
 use crate::{
     Feature,
     allowance::{Acquire, Tenancies},
@@ -226,6 +226,21 @@ impl Bucket {
             (tally.written_off, tally.forgiven, tally.charged, tally.carried) = (0, 0, 0, carried);
             tally.first_id = self.allowances.iter().last().map_or(0, |(id, _)| id.saturating_add(1));
             tally.receipts.retain(|receipt| receipt.at.plus_ms(RECEIPT_MS) > at.wall);
+        });
+    }
+
+    /// Starts the bucket of a deleted limit or consumer again, under `limit`. It is full, apart from what nodes hold.
+    ///
+    /// INVARIANT: this precedes step 2. An allowance that has expired since the bucket was stored may have been spent
+    /// under the new limit (`a_recreated_limit_counts_only_the_tokens_that_nodes_still_hold`).
+    pub(crate) fn start_afresh(&mut self, limit: &Limit, at: At) {
+        self.allowances.retain(|allowance| !allowance.expired);
+        (self.meter, self.generation, self.billing) = (Meter::full(limit.rule, at), limit.generation, None);
+        self.meter.take(self.held());
+        self.begin_tally();
+        edit_tally(&mut self.tally, |tally| {
+            let QuotaTally { standing, receipts, .. } = std::mem::take(tally);
+            *tally = QuotaTally { standing, receipts, ..QuotaTally::default() };
         });
     }
 

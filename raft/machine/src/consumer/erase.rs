@@ -52,6 +52,14 @@ pub(crate) fn scrub(history: &mut ResourceHistory, name: &Name, team: Option<&Na
     }
 }
 
+impl ResourceHistory {
+    /// Whether an operator of `team`, or one without a team, could erase a past version of this deleted consumer.
+    #[must_use]
+    pub fn has_erasable(&self, name: &Name, team: Option<&Name>) -> bool {
+        !revisions(self, name, team).is_empty()
+    }
+}
+
 /// The changes that replaced a version of a deleted consumer.
 fn revisions(history: &ResourceHistory, name: &Name, team: Option<&Name>) -> Vec<u64> {
     let (resource, mut owner, mut found) = (Ownable::Consumer(name.clone()), None, Vec::new());

@@ -6,7 +6,7 @@
 use super::{
     Bookkeeper, first_of,
     keeper::kept_ms_of,
-    period::{PeriodEnd, WindowCounts},
+    period::{PeriodEnd, UsageAccount, WindowCounts},
 };
 use crate::{
     Feature,
@@ -14,10 +14,16 @@ use crate::{
     name::Name,
     plan::{ConsumerPart, attribute_part},
     registry::Registry,
+    resource::Kind,
     state::State,
+    team::{TeamItem, deletion},
+    time::Wall,
 };
 use imbl::ordmap::DiffItem;
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// For this time after an edit that shortens the life of a limit's records, new ones get the longer life. An edit that is
 /// a mistake is undone by then, and the use in between is still there for the next invoice.
@@ -91,10 +97,7 @@ impl Bookkeeper<'_> {
                 let is_named = matches!(keeper.registry.terms_of(&id.limit).consumer_part, Some(ConsumerPart::Name(_)));
                 let is_own = account.consumer() == Some(name) || (account.periods.is_empty() && is_named);
                 if is_own {
-                    for period in &mut account.periods {
-                        period.end(period.until().min(keeper.at.wall), PeriodEnd::Deletion);
-                    }
-                    account.month_end = Default::default();
+                    account.end_with_consumer(keeper.at.wall);
                 }
                 is_own
             });
@@ -185,11 +188,23 @@ impl Bookkeeper<'_> {
     }
 }
 
+impl UsageAccount {
+    /// Ends all periods, because their consumer no longer exists.
+    fn end_with_consumer(&mut self, now: Wall) {
+        for period in &mut self.periods {
+            period.end(period.until().min(now), PeriodEnd::Deletion);
+        }
+        self.month_end = Wall::default();
+    }
+}
+
 impl State {
     /// For a restore: takes over the ledger of a later state of the same cluster, with its balances and
     /// orders of credit. Call it before the restore is applied. Returns `false`, and changes nothing, if that ledger does not
     /// continue this one.
-    pub fn take_ledger(&mut self, later: &Self) -> bool {
+    ///
+    /// `deleted` says when the later state deleted consumers of this one. What their namesakes have is not theirs.
+    pub fn take_ledger(&mut self, later: &Self, deleted: &BTreeMap<Name, Wall>) -> bool {
         let (own, theirs) = (&self.buckets.ledger, &later.buckets.ledger);
         let has_ledger = |state: &Self| state.registry.has(Feature::UsageLedger);
         let continues = later.registry.cluster == self.registry.cluster
@@ -200,7 +215,11 @@ impl State {
         let first = own.counters.next_record;
         let with_credit = self.registry.adjustments.iter().filter(|(_, it)| it.credit > 0).map(|(id, _)| id);
         let mut with_credit: BTreeSet<BucketId> = with_credit.collect();
-        for (id, adjustment) in later.registry.adjustments.iter() {
+        let consumers = self.registry.consumers.clone();
+        let is_lost = |name: &Name| deleted.contains_key(name) || !consumers.contains_key(name);
+        for (id, adjustment) in
+            later.registry.adjustments.iter().filter(|(_, it)| !it.consumer.as_ref().is_some_and(is_lost))
+        {
             let (revision, registry) = (self.registry.revision, &mut self.registry);
             let unit = registry.limit_terms.get(&id.limit).map(|terms| &terms.unit);
             if unit == Some(&later.registry.terms_of(&id.limit).unit)
@@ -213,15 +232,17 @@ impl State {
         for id in with_credit {
             // Credit that is taken is in a new record or in an open period, or was in one at the backup.
             let taken = |figures: super::UsageFigures| figures.credit_used.saturating_add(figures.credit_estimated);
-            let undeducted = |ledger: &super::UsageLedger| {
-                ledger.accounts.get(&id).map_or(0, |account| {
-                    let unwritten: i64 = account.periods.iter().map(|period| taken(period.unwritten)).sum();
-                    unwritten.saturating_sub(super::record::figure(account.credit_taken()))
-                })
+            let consumer = self.registry.adjustments.get(&id.limit, &id.subject).and_then(|it| it.consumer.as_ref());
+            let end = consumer.and_then(|name| deleted.get(name)).copied().unwrap_or(Wall(u64::MAX));
+            let undeducted = |ledger: &super::UsageLedger, end: Wall| -> i64 {
+                let periods = ledger.accounts.get(&id).into_iter().flat_map(|account| &account.periods);
+                let periods = periods.filter(|period| period.until() <= end);
+                periods.map(|it| taken(it.unwritten).saturating_sub(super::record::figure(it.counts.credit))).sum()
             };
-            let recorded: i64 =
-                theirs.records.of(&id).filter(|it| it.number >= first).map(|it| taken(it.figures)).sum();
-            let spent = recorded.saturating_add(undeducted(theirs)).saturating_sub(undeducted(own));
+            let records = theirs.records.of(&id).filter(|it| it.number >= first && it.until <= end);
+            let recorded: i64 = records.map(|it| taken(it.figures)).sum();
+            let spent =
+                recorded.saturating_add(undeducted(theirs, end)).saturating_sub(undeducted(own, Wall(u64::MAX)));
             self.registry.adjustments.spend_credit(&id, super::record::tokens(spent), self.at.wall);
         }
         let clusters = theirs.counters.earlier_clusters.iter().copied();
@@ -230,7 +251,37 @@ impl State {
         self.buckets.ledger = theirs.clone();
         self.buckets.ledger.counters.earlier_clusters = clusters;
         self.buckets.usage.histories.clear();
+        for (id, before) in theirs.accounts.iter().filter(|(_, it)| it.consumer().is_some_and(is_lost)) {
+            let mut account = UsageAccount::clone(before);
+            account.end_with_consumer(later.at.wall);
+            // The balance that this was taken from is not restored.
+            account.periods.iter_mut().for_each(|period| period.counts.credit = 0);
+            self.buckets.ledger.put(id, Some(before), Some(account.into()));
+        }
+        self.take_teams_of_records(&later.registry);
         true
+    }
+
+    /// Gives the records of the limits that this state lacks to the teams that have them in `later`.
+    fn take_teams_of_records(&mut self, later: &Registry) {
+        let deleted = later.team_items.keys().filter_map(|item| match item {
+            TeamItem::DeletedLimit(name) => Some(name),
+            _ => None,
+        });
+        let registry = &mut self.registry;
+        for name in later.documents_of(Kind::Limit).map(|(name, _)| name).chain(deleted) {
+            if registry.has(Feature::Teams)
+                && registry.document(Kind::Limit, name).is_none()
+                && self.buckets.ledger.knows_limit(name)
+            {
+                deletion::release(registry, TeamItem::FormerLimit, name);
+                let item = TeamItem::DeletedLimit(name.clone());
+                match later.team_of_limit(name) {
+                    Some(team) => registry.team_items.insert(item, team.clone()),
+                    None => registry.team_items.remove(&item),
+                };
+            }
+        }
     }
 
     /// For a restore that resets a quota: its windows count from 0 again. Their use stays in the ledger.

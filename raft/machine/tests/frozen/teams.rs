@@ -9,7 +9,7 @@ use machine::{
     manual_suspension::{ManualSuspension, NewSuspension, SuspensionTarget},
     operator::{OperatorCertificate, Role},
     profile::ClusterProfile,
-    resource::Change,
+    resource::{Change, Kind},
     settings::Settings,
     team::{TeamItem, TeamOperator},
 };
@@ -58,6 +58,9 @@ pub(super) fn items() -> Vec<TeamItem> {
         TeamItem::SignUp,
         |name| TeamItem::FormerSignUp(103, name),
         TeamItem::DeletedLimit,
+        |name| TeamItem::FormerLimit(name, 121),
+        |name| TeamItem::FormerSecret(name, 122),
+        TeamItem::Disabled,
     ]
     .map(|item: fn(Name) -> TeamItem| item(name("a")))
     .into()
@@ -75,6 +78,8 @@ pub(super) fn record_keys() -> Vec<RecordKey> {
         RecordKey::AuditNote(114),
         RecordKey::KeyUse(KeyId([115; 10])),
         RecordKey::KeyUsesSince,
+        RecordKey::Created(Kind::Limit, name("plan")),
+        RecordKey::DeletedConsumer(123, name("acme")),
     ]
 }
 
@@ -93,5 +98,6 @@ pub(super) fn records() -> Vec<Record> {
         Record::Profile(profile(), 119),
         Record::AuditNote(note),
         Record::Day(20_120),
+        Record::Revision(124),
     ]
 }

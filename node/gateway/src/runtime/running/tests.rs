@@ -107,6 +107,7 @@ async fn admit(worker: &Worker, path: &str, host: u8) -> Result<u64, ProblemType
         exchange: None,
         mcp: None,
         scheme: "https",
+        client_scheme: "https",
         certificate: None,
         is_trusted: false,
         vary: None,

@@ -2,7 +2,7 @@
 //! log entries or by a snapshot.
 
 use super::RequestFailure;
-use machine::{Actor, Name, State, Wall, audit::AuditEntry};
+use machine::{Name, State, Wall, audit::AuditEntry, team::PastTeams};
 use std::collections::HashMap;
 
 /// How long an erasure is remembered, for the consumer's requests that were in flight. Those end within seconds.
@@ -10,12 +10,9 @@ const REMEMBERED_MS: u64 = 10 * 60 * 1000;
 
 /// The consumer that an audit entry erases, if it is an erasure, and the team to whose consumers it was confined.
 #[must_use]
-pub fn erased_consumer<'s>(state: &'s State, entry: &AuditEntry) -> Option<(Name, Option<&'s Name>)> {
+pub fn erased_consumer<'s>(teams: &PastTeams<'s>, entry: &'s AuditEntry) -> Option<(Name, Option<&'s Name>)> {
     let name = entry.subject.strip_prefix("-consumer/").filter(|_| entry.action == "consumer.erase")?;
-    let Actor::Operator(by) = &entry.actor else { return None };
-    // The note has the operator's team at the time. For an operator without a team it has the consumer's instead.
-    let noted = state.audit_notes.get(&entry.to_revision).and_then(|note| note.team.as_ref());
-    Some((Name::new(name).ok()?, state.registry.team_of_operator(by).and(noted)))
+    Some((Name::new(name).ok()?, teams.of_actor(entry)))
 }
 
 /// The recent erasures that one record has seen.
@@ -36,11 +33,12 @@ pub(super) struct SeenErasure {
 
 /// The erasures in the audit log, from the entry with this number.
 pub(super) fn read(state: &State, from: u64) -> Vec<(Name, SeenErasure)> {
-    let erasure = |entry: &AuditEntry| {
-        let (name, team) = erased_consumer(state, entry)?;
+    let teams = PastTeams::of(state);
+    let erasures = state.audit.range(from..).filter_map(|(_, entry)| {
+        let (name, team) = erased_consumer(&teams, entry)?;
         Some((name, SeenErasure { revision: entry.to_revision, team: team.cloned(), seen_at: state.at.wall }))
-    };
-    state.audit.range(from..).filter_map(|(_, entry)| erasure(entry)).collect()
+    });
+    erasures.collect()
 }
 
 /// Whether the request's consumer may have been erased in entries that the audit log has dropped.

@@ -222,10 +222,15 @@ impl NodeLimits {
         Self(limits.iter().map(|limit| (limit.name.clone(), share(limit))).collect())
     }
 
+    /// The buckets of each limit with `scope: node`.
+    pub(crate) fn locals(&self) -> impl Iterator<Item = (&Name, &LocalBuckets)> {
+        self.0.iter().filter_map(|(name, limit)| Some((name, limit.locals.as_deref()?)))
+    }
+
     /// Drops the node buckets that have refilled, in one shard of each limit per call.
     pub(crate) fn sweep(&self, worker: &Worker) {
         let now = now(worker, None);
-        self.0.values().filter_map(|limit| limit.locals.as_ref()).for_each(|locals| locals.sweep(now));
+        self.locals().for_each(|(_, locals)| locals.sweep(now));
     }
 }
 

@@ -98,6 +98,13 @@ impl LocalBucket {
         }
     }
 
+    /// Forgets all use. Open reservations still count, because they will be settled.
+    pub(crate) fn restart(&mut self) {
+        self.owed = 0;
+        self.meter.give_back(u64::MAX, 0);
+        self.meter.take(self.reserved);
+    }
+
     /// The remaining tokens at `now`.
     pub(crate) fn left(&mut self, now: Now) -> RemainingTokens {
         self.advance(now);

@@ -137,6 +137,19 @@ impl LocalBuckets {
         shard.buckets.get_mut(subject).map_or_else(|| LocalBucket::full(rule, now).left(now), |bucket| bucket.left(now))
     }
 
+    /// Forgets the use of some subjects. The overflow bucket has the subject `None`.
+    pub(crate) fn restart(&self, is_meant: impl Fn(Option<&[u8]>) -> bool) {
+        for shard in &self.shards {
+            let mut shard = shard.lock();
+            shard
+                .buckets
+                .iter_mut()
+                .filter(|(subject, _)| is_meant(Some(subject)))
+                .for_each(|(_, bucket)| bucket.restart());
+        }
+        self.overflow.lock().iter_mut().filter(|_| is_meant(None)).for_each(LocalBucket::restart);
+    }
+
     /// Drops the buckets that have refilled from the next shard. 16 calls cover all shards.
     pub(crate) fn sweep(&self, now: Now) {
         let turn = self.next_sweep.fetch_add(1, Ordering::Relaxed) % SHARDS;

@@ -10,12 +10,12 @@ use machine::{
     usage::ReportedWindow,
 };
 
-fn bucket() -> BucketId {
+pub(super) fn bucket() -> BucketId {
     BucketId { limit: name("plan"), subject: b"acme".as_slice().into() }
 }
 
 /// The state a millisecond later, with this hourly quota, of which `used` and 1 unconfirmed token are gone.
-fn with_use(state: &State, amount: u64, per: &str, used: u64) -> State {
+pub(super) fn with_use(state: &State, amount: u64, per: &str, used: u64) -> State {
     let bytes = format!(r#"{{"quota":"{amount}/hour","per":"{per}"}}"#).into_bytes().into();
     let rule = Rule::Quota(Quota { amount, window: Window::Hour });
     let mut state = changed(state, Change::PutLimit { name: name("plan"), bytes, rule });
@@ -28,7 +28,7 @@ fn with_use(state: &State, amount: u64, per: &str, used: u64) -> State {
     state
 }
 
-fn available(wanted: QuotaRestore, backup: &State, survivors: &[State], later_ms: u64) -> u64 {
+pub(super) fn available(wanted: QuotaRestore, backup: &State, survivors: &[State], later_ms: u64) -> u64 {
     let mut state = restored_as(2, backup, survivors);
     state.at.wall = START.plus_ms(later_ms);
     let plan = quotas::plan(wanted, (Path::new("backup"), backup), &related(backup, survivors), state.at.wall);

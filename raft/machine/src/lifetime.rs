@@ -1,0 +1,111 @@
+//! Tells a resource from an earlier one of the same name. Kept with [`crate::Feature::Lifetimes`].
+//!
+//! Buckets, ACME orders and the counts of a node are filed under names, and outlast a deletion. A reader of the registry
+//! can also skip the states between a deletion and the next creation. So a limit or certificate has the revision that
+//! created it. Consumers are too many for that: their deletions are listed instead, as far back as the history reaches.
+
+use crate::{
+    Feature,
+    name::Name,
+    record::{ChangeSink, Record, RecordKey, add_differences},
+    registry::Registry,
+    resource::Kind,
+};
+use imbl::{OrdMap, ordmap::DiffItem};
+use std::collections::BTreeSet;
+
+/// Deletions that one sweep forgets. It runs once a minute.
+const FORGOTTEN_PER_SWEEP_MAX: usize = 10_000;
+
+/// When resources were created and deleted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ResourceLifetimes {
+    /// The revision that created each limit, suspension rule and certificate.
+    created: OrdMap<(Kind, Name), u64>,
+    /// The deleted consumers, by the revision that deleted them.
+    deleted: OrdMap<(u64, Name), ()>,
+}
+
+impl Registry {
+    /// Whether a limit, suspension rule or certificate is known to have been created after this revision.
+    #[must_use]
+    pub fn was_created_after(&self, kind: Kind, name: &Name, revision: u64) -> bool {
+        self.lifetimes.created.get(&(kind, name.clone())).is_some_and(|created| *created > revision)
+    }
+
+    /// Whether a certificate is certainly the one that had its name at this revision. It may have been edited.
+    #[must_use]
+    pub fn is_same_certificate(&self, name: &Name, revision: u64) -> bool {
+        let is_edited = || self.has(Feature::Lifetimes) && !self.was_created_after(Kind::Certificate, name, revision);
+        self.document(Kind::Certificate, name).is_some_and(|document| document.revision <= revision || is_edited())
+    }
+
+    /// The consumers that were deleted since `earlier`. Some of the names may be in use again.
+    #[must_use]
+    pub fn consumers_deleted_since(&self, earlier: &Self) -> BTreeSet<Name> {
+        let missing = earlier.consumers.diff(&self.consumers).filter_map(|difference| match difference {
+            DiffItem::Remove(name, _) => Some(name),
+            DiffItem::Add(..) | DiffItem::Update { .. } => None,
+        });
+        let listed = self.lifetimes.deleted.range((earlier.revision.saturating_add(1), Name::least())..);
+        missing.chain(listed.map(|((_, name), ())| name)).cloned().collect()
+    }
+}
+
+impl ResourceLifetimes {
+    pub(crate) fn begin(&mut self, kind: Kind, name: &Name, revision: u64) {
+        if matches!(kind, Kind::Limit | Kind::Suspension | Kind::Certificate) {
+            self.created.insert((kind, name.clone()), revision);
+        }
+    }
+
+    pub(crate) fn end(&mut self, kind: Kind, name: &Name) {
+        self.created.remove(&(kind, name.clone()));
+    }
+
+    pub(crate) fn end_consumer(&mut self, name: &Name, revision: u64) {
+        self.deleted.insert((revision, name.clone()), ());
+    }
+
+    /// Forgets deletions before the revision `oldest`.
+    pub(crate) fn sweep(&mut self, oldest: u64) {
+        let past = self.deleted.keys().take_while(|(revision, _)| *revision < oldest).take(FORGOTTEN_PER_SWEEP_MAX);
+        for key in past.cloned().collect::<Vec<_>>() {
+            self.deleted.remove(&key);
+        }
+    }
+
+    /// Whether each creation has its document, and nothing is newer than the registry.
+    pub(crate) fn fits(&self, registry: &Registry) -> bool {
+        self.created.iter().all(|(key, created)| registry.documents.get(key).is_some_and(|it| *created <= it.revision))
+            && self.deleted.get_max().is_none_or(|((revision, _), ())| *revision <= registry.revision)
+    }
+
+    pub(crate) fn records(&self) -> impl Iterator<Item = (RecordKey, Record)> {
+        self.created.iter().map(creation).chain(self.deleted.iter().map(deletion))
+    }
+
+    pub(crate) fn changes_since(&self, earlier: &Self, each: ChangeSink<'_>) {
+        add_differences(each, &earlier.created, &self.created, creation);
+        add_differences(each, &earlier.deleted, &self.deleted, deletion);
+    }
+
+    /// Adds a [`Record::Revision`]. Returns whether it was new, or `None` if it does not fit its key.
+    pub(crate) fn add(&mut self, key: RecordKey, revision: u64) -> Option<bool> {
+        match key {
+            RecordKey::Created(kind, name) => Some(self.created.insert((kind, name), revision).is_none()),
+            RecordKey::DeletedConsumer(at, name) if at == revision => {
+                Some(self.deleted.insert((at, name), ()).is_none())
+            }
+            _ => None,
+        }
+    }
+}
+
+fn creation(((kind, name), revision): (&(Kind, Name), &u64)) -> (RecordKey, Record) {
+    (RecordKey::Created(*kind, name.clone()), Record::Revision(*revision))
+}
+
+fn deletion(((revision, name), ()): (&(u64, Name), &())) -> (RecordKey, Record) {
+    (RecordKey::DeletedConsumer(*revision, name.clone()), Record::Revision(*revision))
+}

@@ -1,0 +1,129 @@
+//! Counts, credit and records stay with their limit, consumer and team, through deletions and restores.
+
+use super::*;
+use machine::{limit::Rate, owner::Ownable, resource::Kind, suspension::Suspended};
+
+const LEVEL: u32 = Feature::Lifetimes.level();
+const RATE: Rule = Rule::Rate(Rate { tokens: 1, period_us: HOUR_MS * 1_000, burst: 10 });
+const QUOTA: Rule = Rule::Quota(Quota { amount: 10, window: Window::Day });
+
+fn limit(rule: Rule) -> Change {
+    Change::PutLimit { name: name("bill"), bytes: br#"{"per":"consumer"}"#.as_slice().into(), rule }
+}
+
+fn deletion(kind: Kind, text: &str) -> Change {
+    Change::DeleteDocument { kind, name: name(text) }
+}
+
+fn team() -> Change {
+    Change::PutDocument { kind: Kind::Team, name: name("shop"), bytes: b"{}".as_slice().into() }
+}
+
+fn of_team() -> Change {
+    Change::SetOwner { resource: Ownable::Document(Kind::Limit, name("bill")), owner: Some(name("shop")) }
+}
+
+fn file(shop: &mut Shop, changes: Vec<Change>) -> Option<ProposalRejection> {
+    shop.propose(Actor::Operator(name("root")), crate::owners::file(&shop.state, changes))
+}
+
+#[test]
+fn a_recreated_limit_counts_only_the_tokens_that_nodes_still_hold() {
+    for (old, new) in [(RATE, RATE), (RATE, QUOTA), (QUOTA, RATE), (QUOTA, QUOTA)] {
+        // The held tokens are still out, have expired, or come back unspent.
+        for (level, pause_ms, returns, left) in
+            [(LEVEL, 0, false, 7), (LEVEL, 3_000, false, 7), (LEVEL, 0, true, 10), (LEVEL - 1, 0, false, 1)]
+        {
+            let mut shop = Shop::at_level(level, 10, Window::Day, "");
+            shop.change(limit(old));
+            assert_eq!(shop.spend(6), 6);
+            let held = shop.hold(3).unwrap();
+            shop.change(deletion(Kind::Limit, "bill"));
+            shop.change(limit(new));
+            shop.pass(pause_ms);
+            if returns {
+                shop.report(Spent { spent: 0, ..held });
+            }
+            assert_eq!((shop.spend(99), shop.spend(99)), (left, 0), "{old:?} {new:?} {level} {pause_ms} {returns}");
+            shop.change(limit(old));
+            assert_eq!(shop.spend(99), 0, "an edit keeps the count");
+        }
+    }
+}
+
+#[test]
+fn an_automatic_suspension_and_its_count_end_with_their_consumer() {
+    for level in [LEVEL - 1, LEVEL] {
+        let mut shop = Shop::at_level(level, 10, Window::Day, "");
+        shop.change(Change::PutSuspension { name: name("rule"), bytes: [].into(), rule: RATE, lasts_ms: HOUR_MS });
+        let reject = |shop: &mut Shop, consumer: &str, waiting| {
+            let who = Suspended::Consumer(name(consumer));
+            let bucket = BucketId { limit: name("rule"), subject: who.bucket_subject() };
+            let want = Want { parts: vec![Part { bucket, cost: 1 }], waiting, ahead: 0 };
+            let is_denied = !shop.ask(Vec::new(), vec![want]).answers[0].denied.is_empty();
+            [is_denied, shop.state.registry.suspension(&who).is_some()]
+        };
+        assert_eq!([reject(&mut shop, "acme", 11), reject(&mut shop, "other", 11)], [[true; 2]; 2]);
+        shop.change(Change::DeleteConsumer { name: name("acme") });
+        shop.put_consumer("acme", &[]);
+        assert_eq!([reject(&mut shop, "acme", 10), reject(&mut shop, "other", 1)], [[level < LEVEL; 2], [true; 2]]);
+    }
+}
+
+#[test]
+fn a_restore_leaves_the_records_of_a_newer_limit_with_its_team() {
+    let mut shop = Shop::at_level(Feature::Teams.level(), 10, Window::Day, "");
+    assert_eq!(file(&mut shop, vec![deletion(Kind::Limit, "bill"), team()]), None);
+    let mut backup = shop.clone();
+    assert_eq!(file(&mut shop, vec![limit(QUOTA), of_team()]), None);
+    shop.spend(1);
+    assert!(backup.state.take_ledger(&shop.state, &[].into()));
+    backup.restore(9);
+    assert_eq!(backup.state.registry.team_of_limit(&name("bill")), Some(&name("shop")));
+    assert_eq!(file(&mut backup, vec![limit(QUOTA), of_team()]), None);
+}
+
+#[test]
+fn a_restore_charges_a_consumer_only_the_credit_that_it_spent_itself() {
+    for pause_ms in [1, DAY_MS] {
+        let mut shop = Shop::at_level(LEVEL, 0, Window::Day, "");
+        shop.credit(10, "first");
+        shop.spend(1);
+        let mut backup = shop.clone();
+        shop.spend(2);
+        shop.pass(1_000);
+        shop.change(Change::DeleteConsumer { name: name("acme") });
+        let deleted = [(name("acme"), shop.at.wall)].into();
+        shop.put_consumer("acme", &[]);
+        shop.credit(500, "second");
+        shop.spend(4);
+        shop.pass(pause_ms);
+        backup.at = shop.at;
+        assert!(backup.state.take_ledger(&shop.state, &deleted));
+        backup.restore(9);
+        assert_eq!((backup.state.credit_left(&acme()), backup.figures()), (7, vec![(3, 3, 0), (4, 4, 0)]));
+        assert_eq!(backup.spend(99), 7);
+    }
+}
+
+#[test]
+fn the_records_of_a_deleted_team_return_only_with_a_rollback() {
+    for is_one_change in [false, true] {
+        let mut shop = Shop::at_level(LEVEL, 10, Window::Day, "");
+        assert_eq!(file(&mut shop, vec![team(), of_team()]), None);
+        shop.spend(1);
+        shop.pass(DAY_MS);
+        assert_eq!(shop.correct(0, 5, "ticket"), None);
+        assert_eq!(shop.state.audit_notes[&shop.state.registry.revision].team, Some(name("shop")));
+        for changes in
+            [deletion(Kind::Limit, "bill"), deletion(Kind::Team, "shop")].chunks(1 + usize::from(is_one_change))
+        {
+            assert_eq!(file(&mut shop, changes.to_vec()), None);
+        }
+        let mark = Change::MarkRollback { revision: shop.state.registry.revision };
+        shop.pass(HOUR_MS);
+        let taken = ProposalRejection::LimitHasRecords { name: name("bill") };
+        assert_eq!(file(&mut shop, vec![team(), limit(QUOTA), of_team()]), Some(taken));
+        assert_eq!(file(&mut shop, vec![mark, team(), limit(QUOTA), of_team()]), None);
+    }
+}
