@@ -422,6 +422,11 @@ impl AdminClient {
         }
     }
 
+    /// What a dry run takes from the options of a write.
+    pub fn precondition(&self) -> Option<WriteOptions> {
+        self.wishes.if_revision.map(|revision| WriteOptions { if_revision: Some(revision), ..WriteOptions::default() })
+    }
+
     fn remaining(&self) -> Duration {
         self.deadline.get().saturating_duration_since(Instant::now())
     }

@@ -99,10 +99,11 @@ pub async fn rollback(session: &Session, rollback: Rollback) -> Result<CommandOu
     // The user agrees to the preview at this revision. At a later one, other consumers can gain or lose access.
     let mut shown_revision = None;
     if dry_run || session.asks() {
-        let request = RollbackRequest { dry_run: true, ..request.clone() };
+        let write = session.client.precondition();
+        let request = RollbackRequest { write, deletions_agreed, dry_run: true, ..request.clone() };
         let planned = session.client.read(async |channel| history(channel).rollback(request.clone()).await).await?;
         if dry_run {
-            return resource_file::shown(planned);
+            return resource_file::previewed(session, planned);
         }
         shown_revision = planned.result.as_ref().map(|result| result.revision);
         deletions_agreed = count(planned.changes.iter().filter(|change| change.action == "delete").count());

@@ -119,8 +119,10 @@ pub async fn test(session: &Session, test: PoliciesTest) -> Result<(), Failure> 
 
 fn read(text: &str, name: &str) -> Result<Vec<Case>, Failure> {
     let file: CaseFile = serde_saphyr::from_str(text).map_err(|error| {
+        let line = error.location().and_then(|at| usize::try_from(at.line()).ok());
+        let note = units::text::lookalike_at(text, line.unwrap_or(0));
         Failure::usage(
-            format!("{name}: {}", error.without_snippet()),
+            format!("{name}: {}{note}", error.without_snippet()),
             "docs/policies.md describes the fields of a case",
         )
     })?;

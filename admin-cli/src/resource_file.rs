@@ -61,9 +61,7 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
         crate::cluster::check_level(session, proto::TEAMS_LEVEL).await?;
     }
     if apply.dry_run {
-        let mut reply = compare(session, request).await?;
-        let refusal = refusal(&mut reply);
-        return ended(session, shown(reply)?, refusal);
+        return previewed(session, compare(session, request).await?);
     }
     let mut deletions_agreed = if session.yes { u64::MAX } else { 0 };
     // The user agrees to the deletions at this revision. At a later one, the same files can delete other resources.
@@ -105,6 +103,12 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
         _ => applied_and_watched(reply, Some(data))?,
     };
     ended(session, output, failure)
+}
+
+/// The output of `--dry-run`, which fails if the change violates the cluster's rules.
+pub fn previewed(session: &Session, mut reply: ApplyReply) -> Result<CommandOutput, Failure> {
+    let refusal = refusal(&mut reply);
+    ended(session, shown(reply)?, refusal)
 }
 
 /// Returns an output, or prints it before a failure.
@@ -173,7 +177,7 @@ pub async fn diff(session: &Session, diff: Diff) -> Result<(), Failure> {
 }
 
 /// The failure for a dry run whose change violates the cluster's rules. It takes their lines from the warnings.
-fn refusal(reply: &mut ApplyReply) -> Option<Failure> {
+pub fn refusal(reply: &mut ApplyReply) -> Option<Failure> {
     reply.warnings.retain(|warning| !reply.violations.contains(warning));
     let message = "the cluster would reject this change, because it violates enforced rules";
     let hint = "correct the files, or ask an admin to change the rules";
@@ -310,7 +314,8 @@ fn arguments(files: &ResourceFiles) -> String {
 
 /// Plans a request without applying it, and reports which consumers gain or lose access.
 async fn compare(session: &Session, request: ApplyRequest) -> Result<ApplyReply, Failure> {
-    ask(session, ApplyRequest { dry_run: true, compare_access: true, ..request }).await
+    let (write, deletions_agreed) = (session.client.precondition(), if session.yes { u64::MAX } else { 0 });
+    ask(session, ApplyRequest { write, deletions_agreed, dry_run: true, compare_access: true, ..request }).await
 }
 
 async fn ask(session: &Session, request: ApplyRequest) -> Result<ApplyReply, Failure> {

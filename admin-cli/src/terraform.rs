@@ -141,9 +141,6 @@ impl Provider {
                 let read = self.read(&kind, &state, &private).await;
                 read.unwrap_or_else(|failure| refused(state, private, failure))
             }
-            ProviderRequest::Plan { proposed: Value::Nil, private, .. } => {
-                ProviderResponse::state(Value::Nil).keep(private)
-            }
             ProviderRequest::Plan { kind, prior, proposed, private } => {
                 let planned = self.plan(&kind, &prior, proposed, &private).await;
                 planned.unwrap_or_else(|failure| refused(prior, private, failure))
@@ -210,6 +207,15 @@ impl Provider {
         proposed: Value,
         private: &[u8],
     ) -> Result<ProviderResponse, Failure> {
+        if proposed.is_nil() {
+            let deleted = match ResourceType::of(kind)? {
+                ResourceType::Document(kind) => vec![kind.resource(prior)],
+                ResourceType::Set => set::names(&set::held(prior)),
+                _ => Vec::new(),
+            };
+            self.plan_deletion(deleted).await?;
+            return Ok(ProviderResponse::state(Value::Nil).keep(private));
+        }
         match ResourceType::of(kind)? {
             ResourceType::Document(kind) => self.plan_document(kind, prior, proposed, private).await,
             ResourceType::Set => set::plan(self.session()?, prior, proposed).await,

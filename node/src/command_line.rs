@@ -130,9 +130,15 @@ pub struct Dev {
     /// First port of the consecutive range to use. 0 picks free ports.
     #[arg(long, default_value_t = 0, value_name = "PORT")]
     pub base_port: u16,
-    /// Resource file to apply instead of the example configuration.
-    #[arg(long, value_name = "FILE")]
+    /// Resource file, or folder of resource files, to apply instead of the example configuration.
+    #[arg(long, value_name = "FILE|FOLDER")]
     pub config: Option<PathBuf>,
+    /// Fill ${NAME} in the values of resource files. Repeat it for several variables.
+    #[arg(long = "var", value_name = "NAME=VALUE")]
+    pub variables: Vec<String>,
+    /// Read variables from a file with NAME=VALUE on each line. --var and later files override it.
+    #[arg(long = "var-file", value_name = "FILE")]
+    pub variable_files: Vec<PathBuf>,
     /// Proxy all paths to this API instead of the echo server, and require an API key for them. The example's /open
     /// needs no key.
     #[arg(long, value_name = "URL")]

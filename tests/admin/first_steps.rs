@@ -122,6 +122,40 @@ fn watch_follows_the_file_and_survives_broken_saves() {
 }
 
 #[test]
+fn watch_follows_a_folder_and_its_variables() {
+    let folder = tempfile::tempdir().unwrap();
+    let save = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
+    let route = |name: &str| {
+        format!(
+            "routes: {{ {name}: {{ paths: ['/${{BASE}}/{name}'], respond: {{ status: '${{STATUS}}' }}, policies: off }} }}"
+        )
+    };
+    save("A.YAML", &route("a"));
+    save("schemas.yaml", "schemas: { order: { file: order.json } }");
+    save("order.json", r#"{"type":"object"}"#);
+    save("dev.env", "STATUS=200");
+    let top = folder.path().to_str().unwrap();
+    let mut dev = start(&[
+        "--nodes",
+        "1",
+        "--watch",
+        "--config",
+        top,
+        "--var",
+        "BASE=v1",
+        "--var-file",
+        &format!("{top}/dev.env"),
+    ]);
+    save("b.yaml", &route("b"));
+    wait_for_output(&mut dev, "create route b");
+    save("dev.env", "STATUS=202");
+    wait_for_output(&mut dev, "update route b");
+    fs::remove_file(folder.path().join("A.YAML")).unwrap();
+    wait_for_output(&mut dev, "delete route a");
+    assert_eq!(["/v1/a", "/v1/b"].map(|path| dev.client(1).send(get(path).key(dev.key())).status), [404, 202]);
+}
+
+#[test]
 fn a_second_start_takes_changed_options_and_keeps_the_rest() {
     let (first, second) = (Upstream::echo(), Upstream::echo());
     let folder = tempfile::tempdir().unwrap();

@@ -127,6 +127,51 @@ consumers: { buyer: { roles: [reader] } }";
 }
 
 #[test]
+fn a_preview_announces_gains_without_a_key_and_restrictions_of_other_owners() {
+    let cluster = Cluster::start_with(1, &[("APP_SECRET", "a_secret_of_more_than_thirty_two_bytes")]);
+    let ctl = cluster.ctl();
+    let file = "teams: { shop: { hosts: [shop.test] } }
+defaults: { when_isolated: serve, on_revoke: finish, body_bytes_max: 1MiB }
+issuers: { id: { issuer: id, audiences: [api], shared_secret: 'env:APP_SECRET', consumer: azp } }
+consumers: { gone: {}, ann: {} }
+policies: { p: 'permit(principal in Role::\"a\", action, resource);' }
+routes:
+  api: { paths: [/api/x], respond: { status: 200 }, authenticate: [token] }
+  rest: { paths: ['/api/{*rest}'], respond: { status: 200 }, policies: off }";
+    ctl.apply(file);
+    ctl.json(["consumers", "disable", "gone"]);
+    let of_shop =
+        "consumers: { buyer: {} }\nissuers: { own: { issuer: own, audiences: [api], shared_secret: 'secret:own' } }";
+    let shop = operator(&cluster, "deploy", "--role operator --team shop");
+    assert_eq!(shop.run_with_input(["secrets", "set", "own"], &"s".repeat(40)).code, 0);
+    shop.apply(&format!(
+        "{of_shop}\nroutes: {{ idle: {{ hosts: [shop.test], paths: [/], respond: {{ status: 200 }} }} }}"
+    ));
+    let restricted = "follow this default: idle, with 0";
+    for (from, to, said) in [
+        ("gone: {}, ", "", "tokens that name the disabled consumer gone may gain"),
+        ("ann: {}", "ann: { certificates: ['dns:a.test'] }", "gains the access of the consumer ann"),
+        ("[api]", "[api, app]", "tokens of id may gain every route"),
+        ("Role::\"a", "Role::\"b", "tokens of id may gain the route api"),
+        ("[token]", "[token], accept_teams: [shop]", "tokens of id, own may gain the route api"),
+        ("[token]", "[token, api_key]", "with `api_key` may gain the route api"),
+        ("/api/x", "/x", "requests move from api to rest"),
+        ("1MiB", "1KiB", restricted),
+        (", body_bytes_max: 1MiB", "", restricted),
+        ("serve", "deny", restricted),
+        ("serve", "serve, isolated_max: 1min", restricted),
+        ("finish", "cut", restricted),
+    ] {
+        assert_says(&typed(&ctl, "diff --prune", &file.replace(from, to)), 0, said);
+    }
+    let moved = typed(&ctl, "diff --take-over", of_shop);
+    assert_says(&moved, 0, "buyer gains rest");
+    assert_says(&moved, 0, "tokens of own may gain the route api");
+    let wider = typed(&ctl, "diff", &file.replace("1MiB", "2MiB"));
+    assert!(!wider.stderr.contains("gain") && !wider.stderr.contains("this default"), "{wider}");
+}
+
+#[test]
 fn variables_fill_values_and_add_no_structure() {
     let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
     let (ctl, at) = (cluster.ctl(), |name: &str| folder.path().join(name).display().to_string());
@@ -194,6 +239,13 @@ fn the_cluster_rejects_only_writes_that_add_a_violation() {
     assert_says(&typed(&ctl, "apply", &open(&old).replace("/old", "/older")), 0, " of production, enforced");
     let closed = number(&ctl.apply(&old), "revision");
     assert_says(&run(&format!("rollback {closed}")), 1, "violates the rule closed");
+    assert_says(&run(&format!("rollback {closed} --dry-run")), 1, "violates the rule closed");
+    let pasted = format!("consumers: {{ {}: {{}} }}", text(&endless, "key"));
+    for verb in ["diff", "apply --dry-run", "apply"] {
+        assert_says(&typed(&ctl, verb, &pasted), 1, "would be stored as plain text");
+        assert_eq!(typed(&ctl, &format!("{verb} --if-revision 1"), &old).code, 5);
+    }
+    assert_says(&typed(&ctl, "diff --prune", "{}"), 0, "these deletions need --yes");
 
     assert_says(&run("consumers create eve --role root"), 1, "the consumer eve violates the rule root");
     assert_says(&run("keys create --consumer acme"), 1, "the key of acme violates the rule life");

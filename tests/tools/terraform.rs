@@ -463,4 +463,20 @@ fn terraform_manages_plans_and_overrides() {
     terraform.apply();
     assert!(rule("burst").is_null());
     assert_eq!(ctl.json(["limits", "usage", "monthly", "--subject", "acme"])["rule"], "11/month");
+
+    // A plan fails for credit and for enforced rules, before anything is destroyed.
+    terraform.set("quota", "unlimited");
+    ctl.json(["limits", "grant", "monthly", "--subject", "acme", "--amount", "7", "--credit", "--id", "paid"]);
+    let rule_text = r#"@id("closed") forbid(principal, action, resource == Route::"other");"#;
+    assert_eq!(ctl.run_with_input("cluster settings set --enforce-rules -".split(' '), rule_text).code, 0);
+    for (from, to, option, error) in [
+        ("", "", "-destroy", "7 of credit left"),
+        ("keep_windows = 24", "unit = \"cents\"", "-refresh=true", "7 of credit left"),
+        ("name = \"acme\"", "name = \"renamed\"", "-refresh=true", "7 of credit left"),
+        ("usage\"", "other\"", "-refresh=true", "rule closed"),
+    ] {
+        fs::write(&main, configuration.replace(from, to)).unwrap();
+        let (is_done, told) = terraform.try_run(&["plan", "-no-color", option]);
+        assert!(!is_done && told.contains(error), "{to}: {told}");
+    }
 }

@@ -182,10 +182,10 @@ fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     set(&first.2);
     upload(&first.1);
     everywhere("shop.test", &first.0);
-    // A chain for another key is previewed with a warning, and not applied.
+    // A chain for another key fails its preview, and is not applied.
     let early = format!("certificates: {{ shop: {{ key: \"secret:shop\", chain: {} }} }}", serde_json::json!(second.1));
     let mismatch = "the secret shop does not match the first certificate";
-    assert!(ctl.run_file("diff", &early, &[]).done()["warnings"].to_string().contains(mismatch));
+    assert!(ctl.run_file("diff", &early, &[]).refused(1).to_string().contains(mismatch));
     assert!(ctl.run_file("apply", &early, &[]).refused(1).to_string().contains(mismatch));
     // While the new key does not match the certificate, the old pair stays in use.
     let stored = ctl.run_with_input(["secrets", "set", "shop"], &second.2);

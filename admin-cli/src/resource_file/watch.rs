@@ -27,7 +27,7 @@ const LEAD_IN_MAX: Duration = Duration::from_secs(2);
 /// The bounds of the time between two counts, which is a twentieth of the watch.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// The traffic after a partial rollback is counted for as long as the failures took to show, up to this time.
+/// The traffic after a rollback is counted for as long as the failures took to show, up to this time.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(20);
 /// Maximum routes that a message names.
 const NAMED_MAX: usize = 3;
@@ -123,18 +123,41 @@ impl TrafficWatch {
             }
         };
         let (mut data, mut failure) = conclude(session, revision, self.time, end).await;
-        let is_partial = |rollback: &WatchRollback| (1..applied.changes.len()).contains(&rollback.changes.len());
-        if data.rollback.as_ref().is_some_and(is_partial)
-            && let Some(why) = tokio::select! {
-                why = self.still_broken(session, began.elapsed()) => why,
-                _ = interruption => None,
+        let time = began.elapsed();
+        // The failures of the routing half can hide those of the access half, which then needs a second rollback.
+        while data.verdict == "rolled_back" {
+            let afterwards = tokio::select! {
+                verdict = self.recovery(session, &data.regressions, time) => verdict,
+                _ = &mut interruption => None,
+            };
+            let is_partial =
+                data.rollback.as_ref().is_some_and(|it| (1..applied.changes.len()).contains(&it.changes.len()));
+            match afterwards {
+                Some(TrafficVerdict::Broken(left)) if is_partial => {
+                    let why = sentences(&left);
+                    let second =
+                        roll_back(session, revision, left).await.0.rollback.filter(|it| !it.changes.is_empty());
+                    if let Some(mut second) = second {
+                        second.changes.splice(..0, data.rollback.take().into_iter().flat_map(|first| first.changes));
+                        data.rollback = Some(second);
+                        continue;
+                    }
+                    data.verdict = "not_rolled_back";
+                    data.message = format!(
+                        "revision {revision} broke traffic, and undoing all but its changes of access did NOT help: {why}"
+                    );
+                    failure =
+                        Some(Failure::new(Exit::Refused, data.verdict, data.message.clone(), "apply corrected files"));
+                }
+                other => notes.extend([match other {
+                    Some(TrafficVerdict::Broken(left)) => {
+                        format!("traffic still fails without the change: {}", sentences(&left))
+                    }
+                    Some(TrafficVerdict::Unharmed { .. }) => "traffic has recovered".to_owned(),
+                    _ => "too few requests were counted to confirm that traffic has recovered".to_owned(),
+                }]),
             }
-        {
-            data.verdict = "not_rolled_back";
-            data.message = format!(
-                "revision {revision} broke traffic, and undoing all but its changes of access did NOT help: {why}"
-            );
-            failure = Some(Failure::new(Exit::Refused, data.verdict, data.message.clone(), "apply corrected files"));
+            break;
         }
         let data = WatchData { notes: notes.into_iter().collect(), is_failure: failure.is_some(), ..data };
         let mut notices: Vec<String> = data.notes.iter().map(|note| format!("note: {note}")).collect();
@@ -187,9 +210,9 @@ impl TrafficWatch {
         }
     }
 
-    /// The routes that still fail after a rollback, counted for `time`. `None` if there are none, or no counts.
-    async fn still_broken(&mut self, session: &Session, time: Duration) -> Option<String> {
-        let (request, touched) = self.broken.take()?;
+    /// Judges the traffic after a rollback, counted for `time`. `None` if the cluster does not respond.
+    async fn recovery(&mut self, session: &Session, failed: &[Regression], time: Duration) -> Option<TrafficVerdict> {
+        let (request, mut touched) = self.broken.clone()?;
         // Requests from before the rollback are still ending.
         sleep(PAUSE_MIN).await;
         self.ledger.add(&ask(session, request.clone()).await.ok()?);
@@ -201,8 +224,15 @@ impl TrafficWatch {
             let earlier = pooled(&earlier, [route]);
             counts.0.iter_mut().for_each(|(cause, requests)| *requests = requests.saturating_sub(earlier.of(cause)));
         }
-        let TrafficVerdict::Broken(regressions) = judge(&self.watched(&touched, &since)) else { return None };
-        Some(some_of(regressions.iter().map(Regression::sentence).collect(), "; "))
+        if let broken @ TrafficVerdict::Broken(_) = judge(&self.watched(&touched, &since)) {
+            return Some(broken);
+        }
+        // Only the routes that failed can show a recovery, and those that have their requests back.
+        let failed = touched.iter().filter(|one| failed.iter().any(|it| it.route == one.route));
+        let names: BTreeSet<String> =
+            failed.flat_map(|one| one.predecessors.iter().chain([&one.route])).cloned().collect();
+        touched.retain(|one| names.contains(&one.route));
+        Some(judge(&self.watched(&touched, &since)))
     }
 
     fn watched(&self, touched: &[TouchedRoute], after: &CountsByRoute) -> Vec<WatchedRoute> {
@@ -276,9 +306,11 @@ async fn conclude(session: &Session, revision: u64, time: Duration, end: WatchEn
 }
 
 async fn roll_back(session: &Session, revision: u64, regressions: Vec<Regression>) -> (WatchData, Option<Failure>) {
-    let why = some_of(regressions.iter().map(Regression::sentence).collect(), "; ");
+    let why = sentences(&regressions);
+    let broken = regressions.iter().map(|one| (one.route.clone(), vec![one.cause.clone()]));
+    let broken = broken.map(|(route, causes)| TouchedRoute { route, causes, ..TouchedRoute::default() }).collect();
     let message = format!("apply --watch: {why}");
-    let request = RollbackRequest { revision, keep_revocations: true, message, ..RollbackRequest::default() };
+    let request = RollbackRequest { revision, keep_revocations: true, broken, message, ..RollbackRequest::default() };
     session.client.restart();
     let call = async |channel, write: WriteOptions| {
         // `--if-revision` was meant for the change itself.
@@ -323,6 +355,10 @@ pub fn interruption() -> impl Future<Output = Failure> {
         }
         Failure::local("the watch was interrupted")
     }
+}
+
+fn sentences(regressions: &[Regression]) -> String {
+    some_of(regressions.iter().map(Regression::sentence).collect(), "; ")
 }
 
 fn some_of(mut texts: Vec<String>, separator: &str) -> String {

@@ -6,7 +6,8 @@ use crate::exit::Failure;
 use crate::resources::resources;
 use crate::session::Session;
 use proto::admin::{
-    ApplyReply, ApplyRequest, DeleteResourceRequest, GetResourceRequest, ResourceFile, ResourceInfo, WriteOptions,
+    ApplyReply, ApplyRequest, DeleteResourceRequest, GetResourceRequest, ResourceFile, ResourceInfo, ResourceName,
+    WriteOptions,
 };
 use serde_json::{Map, Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +68,11 @@ const NAME: Attribute = Attribute {
 };
 
 impl DocumentKind {
+    /// The name of a state's resource in the admin API.
+    pub fn resource(&self, state: &Value) -> ResourceName {
+        ResourceName { kind: self.kind.to_owned(), name: self.name(state) }
+    }
+
     fn name(&self, state: &Value) -> String {
         if self.kind == DEFAULTS { DEFAULTS.to_owned() } else { text(state, "name").to_owned() }
     }
@@ -146,7 +152,8 @@ fn substitute_pending_secrets(spec: &mut Json, secrets: &BTreeSet<String>) {
 
 /// Sends an apply request for [`OWNER`]: as a read for a dry run, otherwise as a write.
 pub async fn ask(session: &Session, request: &ApplyRequest) -> Result<ApplyReply, Failure> {
-    let request = ApplyRequest { owner: OWNER.to_owned(), owner_is_optional: true, ..request.clone() };
+    let request =
+        ApplyRequest { owner: OWNER.to_owned(), owner_is_optional: true, check_credit: true, ..request.clone() };
     let call = async |channel, write: Option<WriteOptions>| {
         resources(channel).apply(ApplyRequest { write, ..request.clone() }).await
     };
@@ -154,7 +161,7 @@ pub async fn ask(session: &Session, request: &ApplyRequest) -> Result<ApplyReply
         let mut reply = session.client.read(async |channel| call(channel, None).await).await?;
         // A resource without an owner gets one with its next change. Until then its plan stays empty.
         reply.changes.retain(|change| change.action != "adopt");
-        return Ok(reply);
+        return crate::resource_file::refusal(&mut reply).map_or(Ok(reply), Err);
     }
     session.client.write("terraform plan", async |channel, write| call(channel, Some(write)).await).await
 }
@@ -195,6 +202,20 @@ pub async fn read(
 }
 
 impl Provider {
+    /// Fails for a deletion that the cluster will reject, before Terraform has destroyed what depends on the resource.
+    pub(super) async fn plan_deletion(&self, delete: Vec<ResourceName>) -> Result<(), Failure> {
+        if delete.is_empty() {
+            return Ok(());
+        }
+        let request =
+            ApplyRequest { files: vec![file(std::iter::empty())], delete, dry_run: true, ..ApplyRequest::default() };
+        match ask(self.session()?, &request).await {
+            Err(failure) if failure.kind == "deletes_credit" || failure.kind == "owned" => Err(failure),
+            // The same run may remove the references to the resource.
+            _ => Ok(()),
+        }
+    }
+
     /// Plans a change with a dry run on the cluster that includes everything planned so far in this run.
     pub(super) async fn plan_document(
         &self,
@@ -205,6 +226,9 @@ impl Provider {
     ) -> Result<ProviderResponse, Failure> {
         let is_renamed = !prior.is_nil() && get(prior, "name") != get(&proposed, "name");
         let replace = if is_renamed { vec!["name"] } else { Vec::new() };
+        if is_renamed {
+            self.plan_deletion(vec![kind.resource(prior)]).await?;
+        }
         if !is_known(&proposed) || prior == &proposed {
             return Ok(ProviderResponse { replace, ..ProviderResponse::state(proposed).keep(private) });
         }

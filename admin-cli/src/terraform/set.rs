@@ -35,10 +35,17 @@ pub const ATTRIBUTES: &[Attribute] = &[
 /// Resources by kind and name: `route.orders`.
 type ResourcesByName = BTreeMap<String, String>;
 
-fn held(state: &Value) -> ResourcesByName {
+/// The resources in a state.
+pub fn held(state: &Value) -> ResourcesByName {
     let entries = get(state, "resources").as_map().map(Vec::as_slice).unwrap_or_default();
     let text = |value: &Value| value.as_str().map(str::to_owned);
     entries.iter().filter_map(|(key, value)| Some((text(key)?, text(value)?))).collect()
+}
+
+/// Their names in the admin API.
+pub fn names(held: &ResourcesByName) -> Vec<ResourceName> {
+    let parts = held.keys().filter_map(|held| held.split_once('.'));
+    parts.map(|(kind, name)| ResourceName { kind: kind.to_owned(), name: name.to_owned() }).collect()
 }
 
 fn resources_value(held: ResourcesByName) -> Value {
@@ -54,11 +61,7 @@ fn described(reply: &ApplyReply) -> ResourcesByName {
 fn request(state: &Value, before: &ResourcesByName, dry_run: bool) -> ApplyRequest {
     let files = texts(state, "files").into_iter().enumerate();
     let files = files.map(|(place, text)| ResourceFile { name: format!("files[{place}]"), text, attached: Vec::new() });
-    let delete: Vec<ResourceName> = before
-        .keys()
-        .filter_map(|held| held.split_once('.'))
-        .map(|(kind, name)| ResourceName { kind: kind.to_owned(), name: name.to_owned() })
-        .collect();
+    let delete = names(before);
     // Terraform's plan has already shown the deletions.
     let deletions_agreed = u64::try_from(delete.len()).unwrap_or(u64::MAX);
     ApplyRequest {

@@ -6,8 +6,9 @@ use crate::{
     protocol::{
         ApplyReply, ApplyRequest, AttributePath, Block, ConfigureRequest, Diagnostic, DynamicValue, ImportReply,
         ImportRequest, ImportedResource, PlanReply, PlanRequest, ReadReply, ReadRequest, Schema, SchemaReply,
-        SchemaRequest, Step, StopReply, StopRequest, UpgradeReply, UpgradeRequest, ValidateProviderReply,
-        ValidateReply, ValidateRequest, ValidateResourceRequest, provider_server::Provider, step::Selector,
+        SchemaRequest, ServerCapabilities, Step, StopReply, StopRequest, UpgradeReply, UpgradeRequest,
+        ValidateProviderReply, ValidateReply, ValidateRequest, ValidateResourceRequest, provider_server::Provider,
+        step::Selector,
     },
 };
 use rmpv::Value;
@@ -84,6 +85,7 @@ impl Provider for Service {
         Ok(Response::new(SchemaReply {
             provider: Some(schema("", self.schemas.provider)),
             resource_schemas: resources.collect(),
+            server_capabilities: Some(ServerCapabilities { plan_destroy: true }),
             diagnostics: Vec::new(),
         }))
     }

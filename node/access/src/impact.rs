@@ -3,16 +3,22 @@
 
 mod forward_auth;
 mod mcp;
+mod undo;
 mod weakened;
+
+pub use undo::RollbackStates;
 
 use crate::authorize;
 use imbl::ordmap::DiffItem;
 use machine::{Name, Registry, consumer::Consumer, owner::Ownable, resource::Kind};
-use policy::{Outlook, PolicyOutlook, Principal, document_of};
+use policy::{NamedCaller, Outlook, PolicyOutlook, Principal, document_of};
 use resources::{
     compile::{Compiled, CompiledRoute},
-    document::{Authenticate, Method, RequiredCredential, Resource, Route},
-    resource_set,
+    document::{Authenticate, Method, RequiredCredential, Route},
+    lost_requests::{
+        revocations::StatementChange,
+        touched::{changed_keys, moved, recompiled},
+    },
 };
 use std::{
     cell::LazyCell,
@@ -28,8 +34,8 @@ const PAIRS_MAX: usize = 50_000;
 const EVALUATIONS_MAX: usize = 5_000_000;
 /// Maximum differences reported.
 const DIFFERENCES_MAX: usize = 1_000;
-/// Maximum notes about routes whose conditions change.
-const NOTES_MAX: usize = 20;
+/// Maximum notes about routes and issuers; the rest are only counted.
+const NOTES_MAX: usize = 100;
 /// Stands for callers without a credential in a difference.
 const ANONYMOUS: &str = "anonymous";
 /// The methods that are tested on a route that accepts every method.
@@ -126,13 +132,7 @@ impl ComparedScope<'_> {
     fn moves_boundary(self) -> bool {
         let Self { before, after, .. } = self;
         let teams = |registry: &Registry| Vec::from_iter(registry.documents_of(Kind::Team).map(|it| it.0.clone()));
-        let has_moved = |difference: DiffItem<'_, '_, Ownable, Name>| {
-            let (DiffItem::Add(one, _) | DiffItem::Remove(one, _) | DiffItem::Update { old: (one, _), .. }) =
-                difference;
-            before.has_resource(one) && after.has_resource(one)
-        };
-        (before.has_teams() || after.has_teams())
-            && (teams(before) != teams(after) || before.owners.diff(&after.owners).any(has_moved))
+        teams(before) != teams(after) || moved(before, after).next().is_some()
     }
 }
 
@@ -142,36 +142,27 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
     let mut impact = AccessImpact::default();
     let (policies, has_moved) = (changed_policies(before, after), scope.moves_boundary());
     let (changed, step) = changed_consumers(scope, &mut impact.notes);
-    let sample = LazyCell::new(|| sample(scope, step, &changed));
+    let statements = StatementChange::of_policies(before, after);
+    let sample = LazyCell::new(|| sample(scope, step, &changed, &statements));
     let (mut pairs, mut evaluations) = (0, 0);
-    impact.notes.extend(weakened::issuers(before, after).take(NOTES_MAX));
-    let routes = routes(old, &new, has_moved || !changed.is_empty());
-    for (name, (old_route, new_route)) in routes.into_iter().filter(|(name, _)| scope.has(Kind::Route, name)) {
+    let mut routes = recompiled(old, &new, has_moved || !changed.is_empty());
+    routes.retain(|name, _| scope.has(Kind::Route, name));
+    let widened = if statements.widens() { policies.clone() } else { BTreeSet::new() };
+    let of_routes = routes
+        .values()
+        .take_while(|_| !stop())
+        .flat_map(|versions| weakened::of_route(scope, [old, &new], *versions, (&widened, has_moved)));
+    let mut notes = weakened::of_callers(scope, has_moved).into_iter().chain(of_routes);
+    impact.notes.extend(notes.by_ref().take(NOTES_MAX));
+    impact.notes.extend(Some(notes.count()).filter(|more| *more > 0).map(|more| format!("and {more} more such notes")));
+    for (name, [old_route, new_route]) in routes {
         if stop() {
             return impact;
-        }
-        impact.notes.extend(forward_auth::note(old_route, new_route));
-        if impact.notes.len() < NOTES_MAX {
-            impact.notes.extend(mcp::note(old_route, new_route));
-        }
-        let is_edited = |route: &&Arc<CompiledRoute>| new_route.is_none_or(|new| new.revision() != route.revision());
-        if let Some(route) = old_route.filter(|route| is_edited(route) && impact.notes.len() < NOTES_MAX) {
-            impact.notes.extend(new_route.and_then(|new| weakened::credentials(route, new)));
-            impact.notes.extend(weakened::requests(scope, route, old, &new));
         }
         let differs = has_moved || differ(before, after, &policies, name, old_route, new_route);
         let compared = if differs { &*sample } else { &changed };
         let has_anonymous = old_route.into_iter().chain(new_route).any(|route| route.authenticate.may_lack_caller());
         let anonymous = Name::new(ANONYMOUS).ok().filter(|_| differs && has_anonymous);
-        if let (Some(old), Some(new)) = (old_route, new_route)
-            && old.conditions() != new.conditions()
-            && impact.notes.len() < NOTES_MAX
-        {
-            impact.notes.push(format!(
-                "the conditions of the route {name} change, so some requests move to or from other routes: \
-                 check them with `quoratectl policies test`"
-            ));
-        }
         if compared.is_empty() && anonymous.is_none() {
             continue;
         }
@@ -241,38 +232,23 @@ fn changed_consumers<'r>(scope: ComparedScope<'r>, notes: &mut Vec<String>) -> (
     (changed, step)
 }
 
-/// Every `step`-th consumer, and those that changed.
-fn sample<'r>(scope: ComparedScope<'r>, step: usize, changed: &Pairs<'r>) -> Pairs<'r> {
+/// Every `step`-th consumer, and those that change, move to another team or are named in a changed statement.
+fn sample<'r>(scope: ComparedScope<'r>, step: usize, changed: &Pairs<'r>, statements: &StatementChange) -> Pairs<'r> {
     let ComparedScope { before, after, .. } = scope;
+    let mentions = statements.added.iter().chain(&statements.removed).flat_map(|one| &one.mentions);
+    let named =
+        mentions.filter_map(|(one, _)| if let NamedCaller::Consumer(name) = one { Some(name.as_str()) } else { None });
+    let moved = moved(before, after)
+        .filter_map(|one| if let Ownable::Consumer(name) = one { before.consumers.get_key_value(name) } else { None });
+    let chosen = named.filter_map(|name| before.consumers.get_key_value(name)).chain(moved);
     let sampled = before.consumers.iter().filter(|(name, _)| scope.has_consumer(name)).step_by(step);
+    let sampled = sampled.chain(chosen.filter(|(name, _)| scope.has_consumer(name)));
     let sampled = sampled.map(|(name, was)| (name, (Some(&**was), after.consumers.get(name).map(|is| &**is))));
     sampled.chain(changed.iter().map(|(name, pair)| (*name, *pair))).collect()
 }
 
-type Routes<'c> = BTreeMap<&'c Name, (Option<&'c Arc<CompiledRoute>>, Option<&'c Arc<CompiledRoute>>)>;
-
-/// The routes that had to be compiled again, or all routes. `new` is compiled from `old`.
-fn routes<'c>(old: &'c Compiled, new: &'c Compiled, all: bool) -> Routes<'c> {
-    let mut indexes: Vec<usize> = old.routes.differences(&new.routes).collect();
-    if all {
-        indexes.extend(old.routes.iter().map(|route| route.index));
-    }
-    let mut routes = Routes::new();
-    for route in indexes.iter().filter_map(|index| old.routes.get(*index)) {
-        routes.entry(&route.name).or_default().0 = Some(route);
-    }
-    for route in indexes.iter().filter_map(|index| new.routes.get(*index)) {
-        routes.entry(&route.name).or_default().1 = Some(route);
-    }
-    routes
-}
-
-/// The policies whose text is not the same on both sides.
 fn changed_policies<'r>(before: &'r Registry, after: &'r Registry) -> BTreeSet<&'r str> {
-    let changed = before.documents.diff(&after.documents).filter_map(|difference| match difference {
-        DiffItem::Add(key, _) | DiffItem::Remove(key, _) => Some(key),
-        DiffItem::Update { old: (key, was), new: (_, is) } => (was.bytes != is.bytes).then_some(key),
-    });
+    let changed = changed_keys(&before.documents, &after.documents);
     changed.filter(|(kind, _)| *kind == Kind::Policy).map(|(_, name)| name.as_str()).collect()
 }
 
@@ -333,7 +309,7 @@ fn compare(
             (Outlook::Allowed, Outlook::Denied) => &mut difference.loses,
             (Outlook::Allowed | Outlook::Depends, _) if has_other_conditions => &mut difference.depends,
             (Outlook::Depends, Outlook::Depends)
-                if has_same_inputs && !because(&old_policies) && !because(&new_policies) =>
+                if has_same_inputs && old_policies == new_policies && !because(&new_policies) =>
             {
                 continue;
             }
@@ -359,14 +335,12 @@ impl RouteVersion {
     /// Returns `None` if the route is unavailable, so that no request passes.
     pub(crate) fn new(registry: &Registry, route: &Arc<CompiledRoute>) -> Option<Self> {
         route.upstream.as_ref().ok()?;
-        let stored = resource_set::stored(Kind::Route, &route.name, registry.document(Kind::Route, &route.name)?);
-        let Ok(Resource::Route(document)) = stored else { return None };
         let outlook = match &route.policies {
             Some(policies) => Some(PolicyOutlook::new(policies).ok()?),
             None => None,
         };
         let teams = registry.has_teams().then(|| registry.clone());
-        Some(Self { route: Arc::clone(route), document: *document, outlook, teams })
+        Some(Self { route: Arc::clone(route), document: route.written().clone(), outlook, teams })
     }
 
     pub(crate) fn authenticate(&self) -> &Authenticate {
@@ -452,7 +426,7 @@ policies:
   writers: permit(principal in Role::"writer", action, resource == Route::"orders");
 "#;
 
-    fn changed(registry: &Registry, text: &str) -> Registry {
+    pub(super) fn changed(registry: &Registry, text: &str) -> Registry {
         let file = resources::parse("f", text).unwrap();
         let plan = resources::plan(registry, &file, false).unwrap_or_else(|places| panic!("{places:#?}"));
         registry.preview(&plan.changes, Tick(0)).unwrap()
@@ -494,7 +468,11 @@ policies:
             ),
             (
                 "routes: { billing: { paths: [/billing], upstream: u, authenticate: [client_certificate] } }",
-                vec!["acme billing +[] -[GET] ?[] [readers]", "beta billing +[] -[GET] ?[] [readers]"],
+                vec![
+                    "acme billing +[] -[GET] ?[] [readers]",
+                    "beta billing +[] -[GET] ?[] [readers]",
+                    "callers that authenticate with `client_certificate` may gain the route billing",
+                ],
             ),
             (
                 "routes: { new: { paths: [/new], upstream: u, methods: [GET] } }",

@@ -5,7 +5,7 @@ use super::{
     Admin, CallingOperator,
     audit::time_text,
     caller, name, owners,
-    resource_files::{description, object, place, reply, resource_change},
+    resource_files::{check_revision, description, needs_consent, object, place, reply, resource_change},
     write::Write,
 };
 use machine::{Feature, Name, View, audit::AuditEntry, resource::Change};
@@ -89,7 +89,12 @@ impl History for Admin {
         let mut request = request.into_inner();
         if request.dry_run {
             let view = self.read().await?;
-            let plan = self.plan_rollback(&caller, &view, &request).await?;
+            check_revision(&view.registry, request.write.as_ref().and_then(|write| write.if_revision))?;
+            let mut plan = self.plan_rollback(&caller, &view, &request).await?;
+            description(&view.registry, &request.message, &plan.changes)?;
+            if plan.deletions() > request.deletions_agreed && self.check_keeps_keys(&view, &plan).is_err() {
+                plan.warnings.push(needs_consent());
+            }
             return Ok(Response::new(self.preview(&caller, view, plan, true).await?));
         }
         let write = Write::new(request.write.take())?;
@@ -147,15 +152,25 @@ impl Admin {
     ) -> Result<ChangePlan, Problem> {
         let (revision, acting, trail) = (request.revision, owners::owner(&request.owner)?, self.audit_trail(caller));
         owners::check_acting(caller, acting.as_ref())?;
-        let keeps_revocations = request.keep_revocations;
         let draft = move |timeline: Timeline<'_>| {
             let undone_by = |later| undone(trail.entry(later)?);
             timeline
                 .rollback(revision, acting.as_ref(), undone_by)
-                .map(|draft| if keeps_revocations { draft.keeping_revocations(timeline.registry) } else { draft })
                 .map_err(|error| rejected(&trail, timeline, revision, error))
         };
-        let RollbackDraft { file, removal, mut warnings } = self.with_timeline(caller, Arc::clone(view), draft).await?;
+        let draft = self.with_timeline(caller, Arc::clone(view), draft).await?;
+        match request.keep_revocations {
+            true => self.plan_watched_rollback(caller, view, request, draft).await,
+            false => self.plan_draft(caller, view, draft).await,
+        }
+    }
+
+    pub(super) async fn plan_draft(
+        &self,
+        caller: &CallingOperator,
+        view: &Arc<View>,
+        RollbackDraft { file, removal, mut warnings }: RollbackDraft,
+    ) -> Result<ChangePlan, Problem> {
         self.check_targets(&file)?;
         let planned = self.plan(caller, view, &Arc::new(file), &removal, &RollbackDraft::CLAIM).await;
         let mut plan = planned.map_err(|problem| problem.prefix("the rollback is not possible"))?;

@@ -5,6 +5,8 @@
 mod preview;
 mod watch;
 
+pub(super) use preview::{check_revision, needs_consent};
+
 use super::{
     Admin, CallingOperator, NodeCapabilities, caller,
     cluster::crossed,
@@ -61,11 +63,7 @@ impl Resources for Admin {
             Vec::new()
         };
         if request.dry_run {
-            let view = self.read().await?;
-            let claim = owners::claim(&caller, &request, &view.registry)?;
-            let plan = self.plan_apply(&caller, &view, &file, &removal, &claim).await?;
-            description(&view.registry, &request.message, &plan.changes)?;
-            let preview = self.preview(&caller, view, plan, request.compare_access).await?;
+            let preview = self.preview_apply(&caller, request, &file, &removal).await?;
             return Ok(Response::new(ApplyReply { resources, ..preview }));
         }
         let write = Write::new(request.write.take())?;
@@ -267,13 +265,7 @@ impl Admin {
             let (outcome, planned) = if self.is_retry(&write) {
                 (self.first_outcome(caller, &write).await, None)
             } else {
-                let actual = view.registry.resources_revision;
-                // The client may name any revision since the resources last changed: new keys do not matter here.
-                if let Some(expected) = write.if_revision
-                    && !(actual..=view.registry.revision).contains(&expected)
-                {
-                    return Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected, actual }.into());
-                }
+                check_revision(&view.registry, write.if_revision)?;
                 // An earlier revision also rejects changes to consumers that were edited one at a time since then.
                 let against = view.registry.plan_revision().min(write.if_revision.unwrap_or(u64::MAX));
                 let (changes, planned) = plan(Arc::clone(&view)).await?;

@@ -1,12 +1,19 @@
 //! The callers that a policy singles out, and whether it does so for or against them. It reads Cedar's syntax tree, so
 //! the layout and the comments of the text do not matter. Roles and attributes describe groups, and are not listed.
 
-use super::{Policy, READING_STACK_BYTES};
+use super::{Policy, READING_STACK_BYTES, RoutePolicies};
+use cedar_policy::Effect;
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// The attributes that tell one caller from another, each with its variable.
-const IDENTIFYING: [(&str, &str); 4] =
-    [("context", "claims"), ("context", "client"), ("context", "key_id"), ("principal", "subject")];
+const IDENTIFYING: [(&str, &str); 5] = [
+    ("context", "claims"),
+    ("context", "client"),
+    ("context", "key_id"),
+    ("principal", "issuer"),
+    ("principal", "subject"),
+];
 
 /// A caller that a statement singles out.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,17 +22,19 @@ pub enum NamedCaller {
     Consumer(String),
     /// `Subject::"corp/alice"`
     Subject(String),
-    /// The callers that pass this test of a claim, an address or a key, in Cedar's JSON form.
-    Tested(String),
+    /// The callers that pass a test of a claim, an address or a key.
+    Tested,
 }
 
 /// The callers that one statement singles out.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StatementCallers {
     /// Whether the statement is a `permit`.
     pub permits: bool,
     /// The statement in Cedar's JSON form.
-    pub form: String,
+    form: String,
+    /// Whether a condition reads the route, so that it can decide differently on another one.
+    pub reads_route: bool,
     /// Each mention, and whether it is in the caller's favour. One that could be either counts against it.
     pub mentions: Vec<(NamedCaller, bool)>,
 }
@@ -33,21 +42,31 @@ pub struct StatementCallers {
 impl Policy {
     /// The callers that each statement singles out.
     #[must_use]
-    pub fn named_callers(&self) -> Vec<StatementCallers> {
-        let of_statement = |statement: &super::Statement| {
-            let (json, permits) = (statement.cedar.to_json().ok()?, statement.permits());
-            let mut found = StatementCallers { permits, form: json.to_string(), mentions: Vec::new() };
-            found.add_entities(json.get("principal")?, permits);
-            for condition in json.get("conditions")?.as_array()? {
-                found.add_test(condition.get("body")?, Some(permits == (condition.get("kind")? == "when")));
-            }
-            Some(found)
-        };
-        stacker::grow(READING_STACK_BYTES, || self.statements.iter().filter_map(of_statement).collect())
+    pub fn named_callers(&self) -> BTreeSet<StatementCallers> {
+        let all = self.statements.iter().filter_map(|statement| StatementCallers::of(&statement.cedar));
+        stacker::grow(READING_STACK_BYTES, || all.collect())
+    }
+}
+
+impl RoutePolicies {
+    /// The callers that each statement singles out.
+    #[must_use]
+    pub fn named_callers(&self) -> BTreeSet<StatementCallers> {
+        stacker::grow(READING_STACK_BYTES, || self.statements().filter_map(StatementCallers::of).collect())
     }
 }
 
 impl StatementCallers {
+    fn of(statement: &cedar_policy::Policy) -> Option<Self> {
+        let (json, permits) = (statement.to_json().ok()?, statement.effect() == Effect::Permit);
+        let mut found = Self { permits, form: json.to_string(), reads_route: reads_route(&json), mentions: Vec::new() };
+        found.add_entities(json.get("principal")?, permits);
+        for condition in json.get("conditions")?.as_array()? {
+            found.add_test(condition.get("body")?, Some(permits == (condition.get("kind")? == "when")));
+        }
+        Some(found)
+    }
+
     /// `favours` says whether passing the test helps a caller, if that is certain.
     fn add_test(&mut self, test: &Value, favours: Option<bool>) {
         let Some((operator, operands)) = test.as_object().and_then(|fields| fields.iter().next()) else { return };
@@ -63,7 +82,7 @@ impl StatementCallers {
                 let favours = !compares_tests && if operator == "!=" { opposite } else { favours } == Some(true);
                 self.add_entities(operands, favours);
                 if identifies(test) {
-                    self.mentions.push((NamedCaller::Tested(test.to_string()), favours));
+                    self.mentions.push((NamedCaller::Tested, favours));
                 }
             }
         }
@@ -81,6 +100,10 @@ impl StatementCallers {
 
 fn identifies(json: &Value) -> bool {
     super::reach::attribute(json).is_some_and(|read| IDENTIFYING.contains(&read)) || children(json).any(identifies)
+}
+
+fn reads_route(json: &Value) -> bool {
+    json.get("Var").is_some_and(|name| name == "resource") || children(json).any(reads_route)
 }
 
 fn children(json: &Value) -> impl Iterator<Item = &Value> {

@@ -27,6 +27,7 @@ use machine::{
 use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
+    ops::RangeBounds,
     sync::Arc,
 };
 
@@ -140,31 +141,31 @@ impl Timeline<'_> {
     /// The revision is outside the history.
     pub fn export(&self, revision: u64) -> Result<String, UnknownRevision> {
         self.check_kept(revision)?;
-        let mut past = self.registry.clone();
-        for (_, change) in self.newest_first().take_while(|(later, _)| *later > revision) {
-            for (id, value) in values(change) {
-                if value.is_none() {
-                    past.owners.remove(&ownable(id.0, &id.1));
-                }
-                match (id, value) {
-                    ((ResourceKind::Document(kind), name), Some(StoredResource::Document(document))) => {
-                        past.documents.insert((kind, name), document);
-                    }
-                    ((_, name), Some(StoredResource::Consumer(consumer))) => {
-                        drop(past.consumers.insert(name, consumer))
-                    }
-                    ((ResourceKind::Document(kind), name), None) => drop(past.documents.remove(&(kind, name))),
-                    ((ResourceKind::Consumer, name), _) => drop(past.consumers.remove(&name)),
-                }
-            }
-            for (resource, owner) in &change.owners {
-                match owner {
-                    Some(owner) => past.owners.insert(resource.clone(), owner.clone()),
-                    None => past.owners.remove(resource),
-                };
-            }
+        Ok(export::export(&self.without(revision.saturating_add(1)..)))
+    }
+
+    /// The registry with the resources and owners that these revisions replaced. The history must reach back to them.
+    #[must_use]
+    pub fn without(&self, revisions: impl RangeBounds<u64>) -> Registry {
+        fn restore<K: Ord + Clone, V: Clone>(map: &mut imbl::OrdMap<K, V>, key: K, value: Option<&V>) {
+            match value {
+                Some(value) => map.insert(key, value.clone()),
+                None => map.remove(&key),
+            };
         }
-        Ok(export::export(&past))
+        let mut past = self.registry.clone();
+        for (_, change) in self.newest_first().filter(|(revision, _)| revisions.contains(revision)) {
+            for ((kind, name), _) in values(change).filter(|(_, value)| value.is_none()) {
+                past.owners.remove(&ownable(kind, &name));
+            }
+            for (kind, name, document) in &change.documents {
+                restore(&mut past.documents, (*kind, name.clone()), document.as_ref());
+            }
+            change.consumers.iter().for_each(|(name, one)| restore(&mut past.consumers, name.clone(), one.as_ref()));
+            change.limits.iter().for_each(|(name, limit)| restore(&mut past.limits, name.clone(), limit.as_ref()));
+            change.owners.iter().for_each(|(one, owner)| restore(&mut past.owners, one.clone(), owner.as_ref()));
+        }
+        past
     }
 
     fn check_kept(&self, revision: u64) -> Result<(), UnknownRevision> {

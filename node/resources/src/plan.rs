@@ -7,6 +7,7 @@ pub(crate) mod boundary;
 pub(crate) mod counts;
 pub(crate) mod for_team;
 mod ownership;
+mod rival_issuers;
 pub(crate) mod sharing;
 mod taken_requests;
 
@@ -245,6 +246,7 @@ fn plan_with(
     warnings.splice(..0, adjustments::warnings(registry, file, &draft.changes));
     warnings.splice(..0, boundary.iter().flat_map(PlannedTeams::warnings));
     warnings.extend(inert_attributes(file, &resource_set));
+    warnings.extend(rival_issuers::warnings(&owners, &resource_set));
     if owners.are_in_use() {
         let written = PlannedOwners::written_routes(&draft.listing);
         warnings.extend(taken_requests::warnings(&owners, &resource_set, &written));

@@ -113,7 +113,7 @@ pub async fn run(options: &command_line::Dev) -> Result<(), DevError> {
             if options.upstream.is_some() {
                 warn("with --config, --upstream only turns the echo server off: the file names the upstreams");
             }
-            let (versions, source) = ResourceSource::read(file);
+            let (versions, source) = ResourceSource::read(file, options);
             InitialResources::File(versions, Box::new(source?))
         }
         None => InitialResources::Example(ExampleOptions::read(options)?),
@@ -183,7 +183,7 @@ async fn serve(
     if !resumes {
         home.save_layout(&layout)?;
     }
-    let mut configuration = DevConfiguration::new(home, &operator)?;
+    let mut configuration = DevConfiguration::new(home, &operator, options)?;
     let saved_key = home.api_key()?;
     let current = configuration.start(initial, &layout, saved_key.is_none(), options.watch).await?;
     let api_key = match saved_key {
@@ -199,6 +199,9 @@ async fn serve(
     let source = current.as_ref().map(|current| &current.source);
     let key = operator.key(ready::key_id(&api_key)).await?;
     let consumer = key.as_ref().map(|key| key.consumer.clone());
+    let files =
+        options.variable_files.iter().map(|file| format!(" --var-file {}", requests::quoted(&file.to_string_lossy())));
+    let pairs = options.variables.iter().map(|pair| format!(" --var {}", requests::quoted(pair)));
     let guide = ReadyGuide {
         consumer: consumer.unwrap_or_else(|| example::CONSUMER.to_owned()),
         requests: match (source, layout.nodes.first()) {
@@ -210,7 +213,11 @@ async fn serve(
             _ => Some(String::new()),
         },
         file: source.map(|source| source.path.clone()),
-        written: current.as_ref().filter(|current| current.is_shown).map(|current| current.source.message.text.clone()),
+        written: current
+            .as_ref()
+            .filter(|current| current.is_shown)
+            .and_then(|current| Some(current.source.request.files.first()?.text.clone())),
+        variables: files.chain(pairs).collect(),
         is_watched: options.watch,
     };
     let mut ready = ReadyFile::new(home, &layout, children, &api_key);

@@ -26,6 +26,25 @@ const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 /// # Errors
 /// A folder cannot be read, has no resource files, or has too many or too large ones.
 pub fn files(paths: &[PathBuf], variables: Option<&FileVariables>) -> Result<Vec<PathBuf>, String> {
+    let mut files = listed(paths)?;
+    let bytes: u64 = files.iter().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
+    if files.len() > 1 && bytes > TOGETHER_MIB_MAX << 20 {
+        return Err(format!(
+            "the files have {bytes} bytes together (maximum {TOGETHER_MIB_MAX} MiB): apply them in parts"
+        ));
+    }
+    if files != paths {
+        let named: BTreeSet<PathBuf> = files.iter().flat_map(|file| named_by(file, variables)).collect();
+        files.retain(|file| paths.contains(file) || !file.canonicalize().is_ok_and(|file| named.contains(&file)));
+    }
+    Ok(files)
+}
+
+/// Like [`files`], but it reads no file, and so leaves none out.
+///
+/// # Errors
+/// A folder cannot be read, or has no or too many resource files.
+pub fn listed(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     for path in paths {
         if !path.is_dir() {
@@ -38,16 +57,6 @@ pub fn files(paths: &[PathBuf], variables: Option<&FileVariables>) -> Result<Vec
         if files.len() == before {
             return Err(format!("{} contains no resource files (*.yaml, *.yml, *.json)", path.display()));
         }
-    }
-    let bytes: u64 = files.iter().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
-    if files.len() > 1 && bytes > TOGETHER_MIB_MAX << 20 {
-        return Err(format!(
-            "the files have {bytes} bytes together (maximum {TOGETHER_MIB_MAX} MiB): apply them in parts"
-        ));
-    }
-    if files != paths {
-        let named: BTreeSet<PathBuf> = files.iter().flat_map(|file| named_by(file, variables)).collect();
-        files.retain(|file| paths.contains(file) || !file.canonicalize().is_ok_and(|file| named.contains(&file)));
     }
     Ok(files)
 }

@@ -78,7 +78,7 @@ pub fn lookalike_note(line: &str) -> Option<String> {
             '\u{2000}'..='\u{200a}' | '\u{3000}' => ("a typographic space", "replace it with an ordinary space"),
             '\u{200b}' | '\u{2060}' => ("an invisible character", "remove it"),
             '\u{feff}' if column > 1 => ("an invisible character", "remove it"),
-            '\u{2018}' | '\u{2019}' | '\u{201c}'..='\u{201e}' => ("a curly quotation mark", "use a straight one"),
+            '\u{2018}' | '\u{2019}' | '\u{201c}'..='\u{201e}' => ("a curly quote", "use a straight one"),
             _ => return None,
         };
         Some(format!(" (column {column} has {name}, U+{:04X}: {remedy})", u32::from(letter)))

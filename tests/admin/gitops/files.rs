@@ -107,3 +107,39 @@ fn a_preview_fails_for_what_only_the_state_machine_checks() {
     assert_says(&typed(&viewer, "diff", &limit.replace("m:", "other:")), 0, "create limit other");
     assert!(ctl.json(["export"]).get("limits").is_none());
 }
+
+#[test]
+fn a_refusal_names_its_cause_and_stays_small() {
+    let (cluster, top) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let save = |name: &str, text: &str| {
+        fs::write(top.path().join(name), text).unwrap();
+        top.path().join(name).to_str().unwrap().to_owned()
+    };
+    let teams = String::from_iter((0..30).map(|number| format!("t{number}: {{ hosts: [a.test] }}, ")));
+    let names = String::from_iter((0..5_000).map(|number| format!("h{number}: a, ")));
+    let headers = format!(
+        "routes: {{ a: {{ paths: [/], upstream: u, headers: {{ request: {{ set_if_absent: {{ {names} }} }} }} }} }}"
+    );
+    for (ran, cause) in [
+        (tests::Ctl::new(save("context.toml", "operator =\u{a0}\"a\"")).run(["routes", "list"]), "no-break space"),
+        (
+            quorate(&["import", "traefik", &save("dynamic.TOML", "[http.routers.a]\nrule =\u{a0}\"a\"")]),
+            "no-break space",
+        ),
+        (cluster.ctl().run(["keys", "import", &save("keys.json", "[\n{ \"consumer\": \"a\" }\n]")]), "array"),
+        (
+            cluster.ctl().run([
+                "audit",
+                "policy",
+                "--rules",
+                &save("a.cedar", "@id(“a”) forbid(principal, action, resource);"),
+            ]),
+            "curly quote",
+        ),
+        (typed(&cluster.ctl(), "validate", &format!("teams: {{ {teams} }}")), "overlaps"),
+        (typed(&cluster.ctl(), "policies test", "cases:\n  - url: /a\n    expect:\u{a0}deny\n"), "no-break space"),
+        (typed(&cluster.ctl(), "validate", &headers), "maximum"),
+    ] {
+        assert!(ran.code != 0 && ran.stderr.contains(cause) && ran.stderr.lines().count() < 70, "{cause}: {ran}");
+    }
+}

@@ -154,6 +154,13 @@ fn a_watch_without_a_verdict_says_why_and_leaves_the_change() {
         "nothing_to_watch"
     );
 
+    for (other, verdict) in [
+        ("limits: { unused: { rate: 1/s, per: route } }", "nothing_to_watch"),
+        ("suspensions: { s: { after: 1/min, of: [unauthenticated], per: ip, for: 1min } }", "too_little_traffic"),
+    ] {
+        assert_eq!(ctl.run_file("apply", other, &["--watch", "100ms"]).done()["watch"]["verdict"], verdict);
+    }
+
     let ran = apply_while(&ctl, "--watch 1min", &file("/b"), || drop(ctl.apply(&file("/c"))));
     assert_says(&ran, 0, "Stopped watching, because revision");
 
@@ -210,7 +217,11 @@ routes: {{ a: {{ paths: [{path}], respond: {{ status: 200 }} }}, b: {{ paths: [/
     ctl.apply(&file("buyer", "staff", "/a"));
     let (a, b) = (get("/a").key(&key(&ctl, "a")), get("/b").key(&key(&ctl, "b")));
     assert_eq!(watched(&cluster, &ctl, &a, &file("customer", "staff", "/typo"), "and was rolled back"), 200);
-    assert_eq!(watched(&cluster, &ctl, &b, &file("client", "typo", "/moved"), "did NOT help"), 403);
+    assert_eq!(watched(&cluster, &ctl, &b, &file("client", "typo", "/moved"), "NOT rolled back"), 403);
+    // The path is restored, and the mistyped policy stays with the edited consumer.
+    ctl.apply(&file("client", "staff", "/a").replace("routes: { a:", "routes: { c:").replace("[/a]", "[/c]"));
+    let both = file("guest", "typo", "/typo").replace("routes: { a:", "routes: { c:");
+    assert_eq!(watched(&cluster, &ctl, &get("/c").key(&key(&ctl, "b")), &both, "did NOT help"), 403);
 }
 
 #[test]
@@ -259,4 +270,56 @@ policies: { closed: 'forbid(principal, action, resource == Route::"closed");' }"
     let _load = traffic(cluster.node(1), &[get("/v1").key(&key)]);
     assert_says(&typed(&ctl, "apply --prune --yes --watch 20s", &file.replace("v1", "v2")), 1, "NOT rolled back");
     assert_eq!(cluster.node(1).client().send(get("/closed").key(&key)).status, 404);
+}
+
+#[test]
+fn access_is_restored_whole_and_only_if_it_caused_the_failures() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    let file = "consumers: { a: { roles: [staff] }, b: {} }\npolicies: { p: 'permit(principal, action, resource);' }
+routes: { a: { paths: [/v1], respond: { status: 200 } } }";
+    let only = |role: &str| file.replace("principal", &format!("principal in Role::\"{role}\""));
+    ctl.apply(file);
+    let [a, b] = ["a", "b"].map(|name| get("/v1").key(&key(&ctl, name)));
+    assert_eq!(watched(&cluster, &ctl, &a, &only("staff").replace("v1", "vl"), "traffic has recovered"), 200);
+    assert_eq!(cluster.node(1).client().send(b).status, 403);
+
+    ctl.apply(file);
+    assert_eq!(watched(&cluster, &ctl, &a, &only("typo").replace("b: {}", "new: {}"), "and was rolled back"), 200);
+    assert_eq!(
+        typed(&ctl, "diff --prune --exit-code", file).code,
+        0,
+        "the new consumer must not get the earlier permit"
+    );
+
+    // A mistyped path hides a mistyped role. Another route has no earlier failures.
+    let other = |file: &str| file.replace("routes: { a:", "routes: { b:").replace("v1", "v2");
+    ctl.apply(&other(file));
+    let both = other(&only("typo")).replace("v2", "vz");
+    assert_eq!(watched(&cluster, &ctl, &get("/v2").key(&key(&ctl, "a")), &both, "and was rolled back"), 200);
+}
+
+#[test]
+fn another_teams_issuer_does_not_end_a_watch() {
+    let cluster = Cluster::start(1);
+    cluster.ctl().apply("teams: { shop: { hosts: [shop.test] }, bank: { hosts: [bank.test] } }");
+    let [shop, bank] = ["shop", "bank"].map(|team| operator(&cluster, team, &format!("--role operator --team {team}")));
+    let issuer = |name: &str| {
+        format!("issuers: {{ {name}: {{ issuer: id, audiences: [api], shared_secret: 'secret:{name}' }} }}")
+    };
+    for (ctl, name) in [(&shop, "shop"), (&bank, "bank")] {
+        assert_eq!(ctl.run_with_input(["secrets", "set", name], &name.repeat(10)).code, 0);
+        ctl.apply(&issuer(name));
+    }
+    let file = "consumers: { a: {} }
+routes: { a: { hosts: [shop.test], paths: [/v1], respond: { status: 200 }, authenticate: [api_key, token], policies: off } }";
+    shop.apply(file);
+    let calls = [get("/v1").host("shop.test").key(&key(&shop, "a"))];
+    drop(traffic(cluster.node(1), &calls));
+    let mut load = None;
+    let ran = apply_while(&shop, "--watch 20s", &file.replace("v1", "vl"), || {
+        bank.apply(&issuer("bank").replace("[api]", "[api, app]"));
+        load = Some(traffic(cluster.node(1), &calls));
+    });
+    assert_says(&ran, 1, "and was rolled back");
 }

@@ -1,32 +1,151 @@
-//! Notes on protection that a change removes without changing any consumer's decision: a second credential, a path that
-//! falls to an open route, and an issuer whose tokens become a consumer.
+//! Notes on the gains of access that no consumer's decision shows: those of tokens, of other credentials and of other
+//! teams, and requests that move to another route.
 
-use super::ComparedScope;
+use super::{ComparedScope, forward_auth, mcp};
 use machine::{Name, Registry, resource::Kind};
 use resources::{
     compile::{Compiled, CompiledRoute},
-    document::{Issuer, Resource},
-    resource_set,
+    lost_requests::{
+        is_narrowed,
+        revocations::{StatementChange, issuers},
+        takers,
+        touched::changed_keys,
+    },
     table::RouteMatch,
 };
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-/// Tells of a credential that was accepted only together with another, and is now enough.
-pub(super) fn credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
+/// The notes on one route. `widened` has the policies that may permit more, and `has_moved` says whether any resource
+/// enters or leaves a team.
+pub(super) fn of_route(
+    scope: ComparedScope<'_>,
+    [before, after]: [&Compiled; 2],
+    [old, new]: [Option<&Arc<CompiledRoute>>; 2],
+    (widened, has_moved): (&BTreeSet<&str>, bool),
+) -> Vec<String> {
+    let mut notes = Vec::from_iter(forward_auth::note(old, new).into_iter().chain(mcp::note(old, new)));
+    let is_edited = old.map(|route| route.revision()) != new.map(|route| route.revision());
+    if let Some(old) = old.filter(|_| is_edited) {
+        notes.extend(new.and_then(|new| credentials(old, new)));
+        notes.extend(requests(scope, old, before, after).or_else(|| handover(scope, old, new, after, false)));
+    }
+    let Some(new) = new else { return notes };
+    let name = &new.name;
+    if let Some(old) = old.filter(|_| is_edited) {
+        notes.extend(handover(scope, new, Some(old), before, true));
+        if old.conditions() != new.conditions() {
+            notes.push(format!(
+                "the conditions of the route {name} change, so some requests move to or from other routes: \
+                 check them with `quoratectl policies test`"
+            ));
+        }
+    }
+    let teams = new.written().accept_teams.iter().filter(|team| old.is_none_or(|old| !old.accepts_team(Some(team))));
+    notes.extend(teams.map(|team| format!("the callers of the team {team} may gain the route {name}")));
+    if !new.authenticate.takes_tokens() {
+        return notes;
+    }
+    let permits_more = old.is_none_or(|old| {
+        let (was, is) = (old.written(), new.written());
+        let may_differ = has_moved
+            || [old, new].iter().any(|route| route.policies.as_ref().is_some_and(|it| it.are_of_any(widened)));
+        // The teams that a route accepts decide whether a token is a consumer or a subject.
+        !old.accepts_teams_like(new)
+            || is.methods != was.methods
+            || (old.policies.is_some()
+                && ((&is.policies, &is.attributes) != (&was.policies, &was.attributes)
+                    || (may_differ && StatementChange::of_routes(old, new).widens())))
+    });
+    let takes = |state: &Compiled, route: &CompiledRoute, issuer: &Name| {
+        route.authenticate.takes_tokens_of(issuer) && state.accepts_issuer(route, issuer)
+    };
+    let gaining = after.issuers.iter().map(|issuer| &issuer.settings.name).filter(|issuer| {
+        takes(after, new, issuer) && (permits_more || old.is_some_and(|old| !takes(before, old, issuer)))
+    });
+    let named = gaining
+        .map(|issuer| if scope.has(Kind::Issuer, issuer) { issuer.as_str() } else { "issuers outside the team" });
+    let named = Vec::from_iter(BTreeSet::from_iter(named)).join(", ");
+    notes.extend((!named.is_empty()).then(|| format!("tokens of {named} may gain the route {name}")));
+    notes
+}
+
+/// Tells of issuers and consumers whose change lets a credential pass, or pass as another caller.
+pub(super) fn of_callers(scope: ComparedScope<'_>, has_moved: bool) -> Vec<String> {
+    let (ComparedScope { before, after, .. }, mut notes) = (scope, Vec::new());
+    let [old, new] = [before, after].map(|registry| LazyCell::new(move || BTreeMap::from_iter(issuers(registry))));
+    for (_, name) in changed_keys(&before.documents, &after.documents).filter(|key| key.0 == Kind::Issuer) {
+        let (was, is) = (old.get(name), new.get(name));
+        let consumer = is.and_then(|is| is.as_consumer.as_ref());
+        if let Some(consumer) = consumer.filter(|_| consumer != was.and_then(|was| was.as_consumer.as_ref())) {
+            notes.push(format!("every token of the issuer {name} gains the access of the consumer {consumer}"));
+        } else if is.is_some() {
+            notes.push(format!("tokens of {name} may gain every route that accepts this issuer"));
+        } else if was
+            .is_some_and(|was| new.iter().any(|(other, it)| it.issuer == was.issuer && scope.has(Kind::Issuer, other)))
+        {
+            notes.push(format!("tokens of {name} may gain access through another issuer with the same `issuer`"));
+        }
+    }
+    let has_claim = LazyCell::new(|| new.values().any(|issuer| issuer.consumer.is_some()));
+    let all = before.consumers.keys().take_while(|_| has_moved);
+    let moved = all.filter(|name| before.team_of_consumer(name) != after.team_of_consumer(name));
+    for name in BTreeSet::from_iter(changed_keys(&before.consumers, &after.consumers).chain(moved)) {
+        let Some(was) = before.consumers.get(name) else { continue };
+        let (is, state) = (after.consumers.get(name), if was.enabled { "" } else { "disabled " });
+        if (is.is_none() || before.team_of_consumer(name) != after.team_of_consumer(name)) && *has_claim {
+            notes.push(format!("tokens that name the {state}consumer {name} may gain access as subjects"));
+        }
+        let [was, is] = [before, after]
+            .map(|it: &Registry| it.consumers.get(name).map(|one| one.certificates.clone()).unwrap_or_default());
+        notes.extend(
+            is.difference(&was).map(|one| format!("the certificate {one:?} gains the access of the consumer {name}")),
+        );
+        if !was.is_subset(&is) {
+            notes.push(format!(
+                "certificates of the {state}consumer {name} may gain access if another consumer lists them"
+            ));
+        }
+    }
+    notes
+}
+
+/// Tells of requests that `route` has and its other `version` lacks, if another route of that version's `state` has them.
+fn handover(
+    scope: ComparedScope<'_>,
+    route: &CompiledRoute,
+    version: Option<&Arc<CompiledRoute>>,
+    state: &Compiled,
+    is_gain: bool,
+) -> Option<String> {
+    if !is_narrowed(route.written(), version.map(|it| it.written())) {
+        return None;
+    }
+    let mut others = takers(&state.table, route.written()).into_iter().filter_map(|index| state.routes.get(index));
+    let other = others.find(|other| other.name != route.name)?;
+    let other = if scope.has(Kind::Route, &other.name) { other.name.as_str() } else { "a route outside the team" };
+    let (from, to) = if is_gain { (other, route.name.as_str()) } else { (route.name.as_str(), other) };
+    Some(format!("requests move from {from} to {to}, whose callers gain them"))
+}
+
+/// Tells of a credential that was not accepted, or only together with another.
+fn credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
     let before = old.authenticate.methods();
-    let was_part = |method: &&_| before.iter().any(|all| all.each().contains(method)) && !before.contains(method);
-    let alone = new.authenticate.methods().iter().find(was_part)?;
-    Some(format!("the route {} no longer needs two credentials: {alone} is enough", new.name))
+    let added = Vec::from_iter(new.authenticate.methods().iter().filter(|method| !before.contains(method)));
+    if let Some(alone) = added.iter().find(|method| before.iter().any(|all| all.each().contains(method))) {
+        return Some(format!("the route {} no longer needs two credentials: {alone} is enough", new.name));
+    }
+    let added = Vec::from_iter(added.iter().map(|method| format!("`{method}`"))).join(" or ");
+    (!added.is_empty() && !old.authenticate.is_open())
+        .then(|| format!("callers that authenticate with {added} may gain the route {}", new.name))
 }
 
 /// Tells of a request that a protected route took, and an open route takes now. `route` is the route before the change.
-pub(super) fn requests(
-    scope: ComparedScope<'_>,
-    route: &CompiledRoute,
-    old: &Compiled,
-    new: &Compiled,
-) -> Option<String> {
-    let stored = scope.before.document(Kind::Route, &route.name).filter(|_| !route.authenticate.is_open())?;
-    let Ok(Resource::Route(document)) = resource_set::stored(Kind::Route, &route.name, stored) else { return None };
+fn requests(scope: ComparedScope<'_>, route: &CompiledRoute, old: &Compiled, new: &Compiled) -> Option<String> {
+    let document = (!route.authenticate.is_open()).then(|| route.written())?;
     let hosts = document.hosts.iter().map(|host| host.to_string().replace('*', "x"));
     let hosts: Vec<String> = hosts.chain(document.hosts.is_empty().then(String::new)).collect();
     let any = [http::Method::GET, http::Method::POST];
@@ -47,26 +166,7 @@ pub(super) fn requests(
     })
 }
 
-/// Tells of issuers whose tokens begin to stand for a consumer.
-pub(super) fn issuers<'r>(before: &'r Registry, after: &'r Registry) -> impl Iterator<Item = String> {
-    after.documents_of(Kind::Issuer).filter_map(|(name, document)| {
-        if before.document(Kind::Issuer, name).is_some_and(|old| old.bytes == document.bytes) {
-            return None;
-        }
-        let was = issuer(before, name).and_then(|old| old.as_consumer);
-        let consumer = issuer(after, name)?.as_consumer.filter(|consumer| Some(consumer) != was.as_ref())?;
-        Some(format!("every token of the issuer {name} gains the access of the consumer {consumer}"))
-    })
-}
-
 fn route_of<'c>(compiled: &'c Compiled, host: &str, path: &str, method: &http::Method) -> Option<&'c CompiledRoute> {
     let RouteMatch::Route(index) = compiled.table.find(host, path, method) else { return None };
     compiled.routes.get(index).map(|route| &**route)
-}
-
-fn issuer(registry: &Registry, name: &Name) -> Option<Issuer> {
-    match resource_set::stored(Kind::Issuer, name, registry.document(Kind::Issuer, name)?) {
-        Ok(Resource::Issuer(issuer)) => Some(issuer),
-        _ => None,
-    }
 }

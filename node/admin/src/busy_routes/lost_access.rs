@@ -25,7 +25,9 @@ use std::{
     time::Duration,
 };
 
-/// Maximum routes or consumers that a warning names; the rest are only counted.
+/// Maximum routes that the warning about a default names. It has to fit the comment on a pull request.
+const FOLLOWERS_MAX: usize = 200;
+/// Maximum consumers that a warning names; the rest are only counted.
 const NAMED_MAX: usize = 5;
 /// Maximum secrets whose last use is asked for. The consumers of further ones count as active.
 const SECRETS_MAX: usize = 8 * SECRETS_PER_QUESTION_MAX;
@@ -89,7 +91,7 @@ impl Admin {
                 true => "callers without a credential".to_owned(),
                 false => one.consumer.to_string(),
             });
-            warnings.extend(listed(who.collect()).map(|who| {
+            warnings.extend(listed(who.collect(), NAMED_MAX).map(|who| {
                 let busy = format!("{route} had {requests} requests in the last five minutes");
                 (route.clone(), format!("requests of {who} lose their access: {busy}"))
             }));
@@ -121,14 +123,15 @@ impl Admin {
     }
 }
 
-/// Each loss comes with the requests of its route. A default that stops reading keys is told even for idle routes,
-/// unless the files define them: their owners do not see this change.
+/// Each loss comes with the requests of its route. A default is told even for idle routes of other owners, who do not see
+/// this change. One that stops reading keys is told for all routes that the files do not define.
 fn loss_warnings(file: &ResourceFile, losses: impl Iterator<Item = (LostAdmission, u64)>) -> Vec<Diagnostic> {
     let route_kind = ResourceKind::Document(Kind::Route);
     let mut by_default: BTreeMap<(&str, String), Vec<(u64, Name)>> = BTreeMap::new();
     let mut warnings = Vec::new();
-    for (LostAdmission { route, default, requests: which }, requests) in losses {
-        let is_unseen = default == Some("key_headers") && !file.resources.contains_key(&(route_kind, route.clone()));
+    for (LostAdmission { route, default, is_of_other_owner, requests: which }, requests) in losses {
+        let is_unseen = (default.is_some() && is_of_other_owner)
+            || (default == Some("key_headers") && !file.resources.contains_key(&(route_kind, route.clone())));
         match default {
             _ if requests < REQUESTS_MIN && !is_unseen => {}
             Some(field) => by_default.entry((field, which)).or_default().push((requests, route)),
@@ -144,7 +147,8 @@ fn loss_warnings(file: &ResourceFile, losses: impl Iterator<Item = (LostAdmissio
     for ((field, which), mut routes) in by_default {
         routes.sort_by_key(|(requests, _)| Reverse(*requests));
         let requests: u64 = routes.iter().map(|(requests, _)| requests).sum();
-        let routes = listed(routes.iter().map(|(_, name)| name.to_string()).collect()).unwrap_or_default();
+        let routes =
+            listed(routes.iter().map(|(_, name)| name.to_string()).collect(), FOLLOWERS_MAX).unwrap_or_default();
         let message = format!(
             "{which} are rejected on the routes that follow this default: {routes}, with {requests} requests in the \
              last five minutes"
@@ -158,9 +162,9 @@ fn loss_warnings(file: &ResourceFile, losses: impl Iterator<Item = (LostAdmissio
 }
 
 /// `a, b and 7 more`; `None` without any name.
-fn listed(mut names: Vec<String>) -> Option<String> {
-    let more = names.len().saturating_sub(NAMED_MAX);
-    names.truncate(NAMED_MAX);
+fn listed(mut names: Vec<String>, most: usize) -> Option<String> {
+    let more = names.len().saturating_sub(most);
+    names.truncate(most);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     (!names.is_empty()).then(|| format!("{}{more}", names.join(", ")))
 }

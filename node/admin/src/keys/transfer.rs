@@ -78,6 +78,9 @@ impl Admin {
         }
         let existing = u32::try_from(ids.len() - keys.len()).unwrap_or(u32::MAX);
         let result = if request.dry_run {
+            let command = Command::ImportKeys(keys);
+            self.check_command_rules(caller, &write, &view.registry, &command).await?;
+            self.rehearse(caller, &view, vec![command]).await?;
             WriteResult { revision: view.registry.revision, ..WriteResult::default() }
         } else {
             // Write even if no key is new: the fence confirms that every node accepts the keys.

@@ -1,15 +1,52 @@
 //! The response to a dry run: the plan, who gains or loses access, and what would make the cluster reject the change.
 
-use super::{divide, reply, warnings};
-use crate::{Admin, CallingOperator};
+use super::{description, divide, reply, warnings};
+use crate::{Admin, CallingOperator, owners, pasted};
 use access::{AccessDifference, AccessImpact};
-use machine::{Actor, Command, Name, Outcome, Proposal, RequestId, View, operator::Role, resource::Change};
+use machine::{
+    Actor, Command, Name, Outcome, Proposal, ProposalRejection, Registry, RequestId, View, operator::Role,
+    outcome::ObjectKind, resource::Change,
+};
 use pki::problem::Problem;
-use proto::admin::{AccessChange, ApplyReply, Place, WriteResult};
-use resources::{ChangePlan, Diagnostic, ResourceFile, ResourceKind, compliance::enforced::AddedViolation};
+use proto::admin::{AccessChange, ApplyReply, ApplyRequest, Place, WriteResult};
+use resources::{ChangePlan, Diagnostic, Removal, ResourceFile, ResourceKind, compliance::enforced::AddedViolation};
 use std::sync::Arc;
 
 impl Admin {
+    pub(super) async fn preview_apply(
+        &self,
+        caller: &CallingOperator,
+        request: ApplyRequest,
+        file: &Arc<ResourceFile>,
+        removal: &Removal,
+    ) -> Result<ApplyReply, Problem> {
+        let view = self.read().await?;
+        check_revision(&view.registry, request.write.as_ref().and_then(|write| write.if_revision))?;
+        let claim = owners::claim(caller, &request, &view.registry)?;
+        let allows_loss = request.delete_credit || !request.check_credit;
+        // Before the plan: Terraform asks about each deletion alone, while other resources still refer to it.
+        if let Removal::These(named) = removal {
+            let gone = named.iter().filter(|id| !file.resources.contains_key(*id));
+            let own = gone.filter(|(kind, name)| owners::check_team(caller, &view.registry, *kind, name).is_ok());
+            let deletions = own.cloned().map(|(kind, name)| match kind {
+                ResourceKind::Consumer => Change::DeleteConsumer { name },
+                ResourceKind::Document(kind) => Change::DeleteDocument { kind, name },
+            });
+            self.check_credit(caller, &view, &Vec::from_iter(deletions), allows_loss)?;
+        }
+        let mut plan = self.plan_apply(caller, &view, file, removal, &claim).await?;
+        self.check_credit(caller, &view, &plan.changes, allows_loss)?;
+        description(&view.registry, &request.message, &plan.changes)?;
+        // The plan has a warning of its own for credit.
+        let request = ApplyRequest { delete_credit: true, ..request };
+        if plan.deletions() > 0
+            && self.check_consent(caller, &view, &mut plan.clone(), &request, claim.owner()).is_err()
+        {
+            plan.warnings.push(needs_consent());
+        }
+        self.preview(caller, view, plan, request.compare_access).await
+    }
+
     pub(crate) async fn preview(
         &self,
         caller: &CallingOperator,
@@ -17,12 +54,15 @@ impl Admin {
         plan: ChangePlan,
         compare_access: bool,
     ) -> Result<ApplyReply, Problem> {
-        self.rehearse(caller, &view, &plan.changes).await?;
+        // Terraform compares no access. It gets only a warning, because its run can store the key before the chain.
+        if compare_access {
+            self.check_keys(&view.registry, &plan.changes)?;
+        }
+        self.rehearse(caller, &view, commands(&view.registry, &plan.changes)).await?;
         let result = WriteResult { revision: view.registry.revision, ..WriteResult::default() };
         let violations = self.violations_by(caller, &view, &plan.changes).await?.into_iter();
         let violations = warnings(violations.filter(|one| one.is_error).map(|one| violation(None, one)).collect());
         let mut first = violations.clone();
-        // Only a warning, because the key is often stored between the preview and the change.
         let mismatches = self.key_problems(&view.registry, &plan.changes).into_iter();
         first.extend(mismatches.map(|message| Place { message, ..Place::default() }));
         let impact = match compare_access {
@@ -43,34 +83,60 @@ impl Admin {
         Ok(preview)
     }
 
-    /// Applies the changes to a copy of the state, so that a preview fails for what only the state machine checks.
-    async fn rehearse(&self, caller: &CallingOperator, view: &View, changes: &[Change]) -> Result<(), Problem> {
-        if changes.is_empty() {
-            return Ok(());
-        }
+    /// Applies commands to a copy of the state, so that a preview fails for what only the state machine checks.
+    pub(crate) async fn rehearse(
+        &self,
+        caller: &CallingOperator,
+        view: &View,
+        commands: Vec<Command>,
+    ) -> Result<(), Problem> {
+        commands.iter().try_for_each(|command| pasted::check(&view.registry, command))?;
         let (mut state, index, at) = (self.raft().state(), view.index.saturating_add(1), self.raft().time());
         state.registry = view.registry.clone();
         // A viewer sees what would happen to an operator of its team.
-        if let Some(operator) = state.registry.operators.get_mut(&caller.name) {
-            Arc::make_mut(operator).role = caller.role.max(Role::Operator);
+        if let Some(operator) = state.registry.operators.get_mut(&caller.name).filter(|_| caller.role == Role::Viewer) {
+            Arc::make_mut(operator).role = Role::Operator;
         }
         state.staged = Default::default();
-        let (stage, validated_against) = (0, view.registry.plan_revision());
-        let staged =
-            (0..).zip(divide(changes.to_vec())).map(|(part, changes)| Command::StageChanges { stage, part, changes });
-        let mut commands: Vec<Command> = staged.collect();
-        let parts = u32::try_from(commands.len()).unwrap_or(u32::MAX);
-        commands.push(Command::ApplyStaged { validated_against, stage, parts });
         let actor = Actor::Operator(caller.name.clone());
         let apply = move |(random, command)| {
             let proposal = Proposal { request: RequestId { issued: at.wall, random }, actor: actor.clone(), command };
             match state.apply(index, at, &proposal).outcome {
-                Outcome::Refused(rejection) => Err(rejection.into()),
-                Outcome::Done { .. } | Outcome::Admitted { .. } => Ok(()),
+                Outcome::Refused(rejection) => Some(rejection),
+                Outcome::Done { .. } | Outcome::Admitted { .. } => None,
             }
         };
-        self.jobs.run(caller, move |_: &_| (0..).zip(commands).try_for_each(apply)).await?
+        let rejection = self.jobs.run(caller, move |_: &_| (0..).zip(commands).find_map(apply)).await?;
+        let Some(rejection) = rejection else { return Ok(()) };
+        caller.check_outcome(&view.registry, &Outcome::Refused(rejection.clone()))?;
+        Err(rejection.into())
     }
+}
+
+/// The commands with which a write applies these changes.
+fn commands(registry: &Registry, changes: &[Change]) -> Vec<Command> {
+    let (stage, validated_against, divided) = (0, registry.plan_revision(), divide(changes.to_vec()));
+    let parts = u32::try_from(divided.len()).unwrap_or(u32::MAX);
+    if parts <= 1 {
+        return divided.into_iter().map(|changes| Command::ApplyResources { validated_against, changes }).collect();
+    }
+    let staged = (0..).zip(divided).map(|(part, changes)| Command::StageChanges { stage, part, changes });
+    staged.chain([Command::ApplyStaged { validated_against, stage, parts }]).collect()
+}
+
+/// The client may name any revision since the resources last changed: new keys do not matter here.
+pub(crate) fn check_revision(registry: &Registry, expected: Option<u64>) -> Result<(), Problem> {
+    let actual = registry.resources_revision;
+    match expected.filter(|expected| !(actual..=registry.revision).contains(expected)) {
+        Some(expected) => Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected, actual }.into()),
+        None => Ok(()),
+    }
+}
+
+/// Only a warning, because an operator reads the preview in order to give that consent.
+pub(crate) fn needs_consent() -> Diagnostic {
+    let message = "these deletions need --yes, or a confirmation on a terminal".to_owned();
+    Diagnostic { file: String::new(), line: 0, column: 0, field: String::new(), message }
 }
 
 /// A violation at its resource, with its position if there is a file.

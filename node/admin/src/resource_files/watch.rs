@@ -1,9 +1,10 @@
-//! The node's side of `apply --watch`: the routes that a revision can affect, and their requests on every node. It keeps
-//! no state, so any node can continue a watch. `quoratectl` judges the counts.
+//! The node's side of `apply --watch`: the routes that a revision can affect, their requests on every node, and what to
+//! roll back. It keeps no state, so any node can continue a watch. `quoratectl` judges the counts.
 
 use crate::{Admin, CallingOperator, health::DETAIL_TIMEOUT};
+use access::RollbackStates;
 use machine::{
-    Feature, Name, Registry,
+    Feature, Name, Registry, View,
     history::{ReplacedResources, ResourceHistory},
     owner::Ownable,
     resource::Kind,
@@ -11,22 +12,35 @@ use machine::{
 use pki::{ask::ask_members, problem::Problem};
 use prost::Message;
 use proto::{
-    admin::{NodeOutcomes, TouchedRoute, WatchReply, WatchRequest},
+    admin::{NodeOutcomes, RollbackRequest, TouchedRoute, WatchReply, WatchRequest},
     peer::{RouteUseRequest, node_health_client::NodeHealthClient},
 };
 use resources::{
+    ChangePlan, Diagnostic,
     compile::Compiled,
-    lost_requests::touched::{RouteExposure, documents_at, exposed_routes, routes_by_upstream},
+    history::{RollbackDraft, Timeline},
+    lost_requests::touched::{RouteExposure, acts_only_through_routes, exposed_routes, routes_by_upstream},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use tokio_util::sync::CancellationToken;
 
 /// Maximum routes that one touched route is compared with.
 const CONTROLS_MAX: usize = 50;
 /// Enough for a report in which each of the most routes that a cluster can have is busy.
 const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+const ACCESS_STAYS: &str = "its policies, consumers, issuers, teams and suspension rules are not rolled back";
+
+/// A rollback that was tried on a copy of the state.
+struct TriedRollback {
+    plan: ChangePlan,
+    objection: Option<&'static str>,
+    /// The number of broken routes whose failures it can end.
+    explained: usize,
+}
 
 impl Admin {
     pub(super) async fn watch_revision(
@@ -58,6 +72,72 @@ impl Admin {
         }
         reply.nodes.iter_mut().for_each(|node| node.routes.retain(|one| scope.has_route(&one.route)));
         Ok(reply)
+    }
+
+    /// Plans the first rollback that helps and is safe: the routing half if it explains all failures, both halves, and
+    /// the routing half if it explains some. Otherwise the plan is empty.
+    pub(crate) async fn plan_watched_rollback(
+        &self,
+        caller: &CallingOperator,
+        view: &Arc<View>,
+        request: &RollbackRequest,
+        draft: RollbackDraft,
+    ) -> Result<ChangePlan, Problem> {
+        let name = draft.file.name();
+        let kept = |mut plan: ChangePlan, message: String| {
+            plan.warnings
+                .insert(0, Diagnostic { file: name.clone(), line: 0, column: 0, field: String::new(), message });
+            Ok(plan)
+        };
+        let routing = self.try_rollback(caller, view, request, draft.routing_half(), true).await;
+        let whole = self.try_rollback(caller, view, request, draft, false).await;
+        let all = request.broken.len().max(1);
+        match (routing.ok().filter(|it| it.objection.is_none() && !it.plan.changes.is_empty()), whole) {
+            (Some(routing), Ok(whole)) if routing.plan.changes.len() == whole.plan.changes.len() => Ok(routing.plan),
+            (Some(routing), _) if routing.explained == all => {
+                kept(routing.plan, format!("{ACCESS_STAYS}, because the rest explains the failures"))
+            }
+            (_, Ok(TriedRollback { plan, objection: None, .. })) => Ok(plan),
+            (Some(routing), _) => kept(routing.plan, format!("{ACCESS_STAYS}, so that no caller regains access")),
+            (_, Ok(TriedRollback { plan, objection: Some(why), .. })) => {
+                let nothing = ChangePlan { changes: Vec::new(), listing: Vec::new(), warnings: Vec::new(), ..plan };
+                kept(nothing, format!("is not rolled back, because {why}"))
+            }
+            (_, Err(problem)) => Err(problem),
+        }
+    }
+
+    async fn try_rollback(
+        &self,
+        caller: &CallingOperator,
+        view: &Arc<View>,
+        request: &RollbackRequest,
+        draft: RollbackDraft,
+        keeps_access: bool,
+    ) -> Result<TriedRollback, Problem> {
+        let plan = self.plan_draft(caller, view, draft).await?;
+        let (view, history, latest) = (Arc::clone(view), self.raft().history(), Arc::clone(&self.latest));
+        let (revision, broken) = (request.revision, request.broken.clone());
+        let judge = move |abandoned: &CancellationToken| {
+            let now = &view.registry;
+            let before = Timeline { registry: now, history: &history }.without(revision..=revision);
+            let states = RollbackStates::new(
+                [before, now.clone(), now.preview(&plan.changes, view.at.tick)?],
+                &latest.compiled(now),
+            );
+            let undone = states.undone();
+            let explained = broken.iter().filter(|one| {
+                let mut causes = undone.get(one.route.as_str()).into_iter().flat_map(|exposure| &exposure.causes);
+                causes.any(|cause| one.causes.iter().any(|seen| seen == cause.as_str()))
+            });
+            let explained = explained.count();
+            let objection = match explained {
+                0 if !broken.is_empty() => Some("that would not end the failures"),
+                _ => states.objection(keeps_access, &|| abandoned.is_cancelled()),
+            };
+            Ok(TriedRollback { plan, objection, explained })
+        };
+        self.jobs.run(caller, judge).await?
     }
 
     async fn outcomes(&self, routes: Vec<String>, watched_revision: u64) -> Vec<NodeOutcomes> {
@@ -105,7 +185,8 @@ impl WatchScope {
     /// The reply without its counts. `compiled` is of the current registry.
     fn compare(&self, history: &ResourceHistory, compiled: &Compiled, revision: u64, checked: u64) -> WatchReply {
         let now = &self.registry;
-        let known = documents_at(now, history, checked.max(revision));
+        let timeline = Timeline { registry: now, history };
+        let known = timeline.without(checked.max(revision).saturating_add(1)..);
         let known_compiled = Compiled::new(&known, compiled);
         let later = exposed_routes((&known, &known_compiled), (now, compiled)).into_keys();
         let mut reply = WatchReply {
@@ -115,9 +196,14 @@ impl WatchScope {
             ..WatchReply::default()
         };
         if checked == 0 {
-            let before = documents_at(now, history, revision.saturating_sub(1));
-            let exposed =
+            let before = timeline.without(revision..);
+            let mut exposed =
                 exposed_routes((&before, &Compiled::new(&before, &known_compiled)), (&known, &known_compiled));
+            // Without proof that no request can fail, the verdict has to come from traffic.
+            if exposed.is_empty() && !acts_only_through_routes(&before, &known) {
+                exposed
+                    .extend(known_compiled.routes.iter().map(|route| (route.name.clone(), RouteExposure::default())));
+            }
             reply.touched = self.touched(&exposed, &known_compiled);
         }
         reply

@@ -9,10 +9,10 @@ use crate::{
 };
 use machine::{
     Name, Registry,
+    owner::Ownable,
     resource::{Change, Kind},
 };
 use std::collections::BTreeMap;
-use units::Span;
 
 /// Maximum consumers that a warning names; the rest are only counted.
 const NAMED_MAX: usize = 3;
@@ -24,6 +24,8 @@ pub struct LostAdmission {
     pub route: Name,
     /// The field of the defaults that causes it; `None` if the route itself changes.
     pub default: Option<&'static str>,
+    /// Whether the route has another owner than the defaults, and so does not see the change.
+    pub is_of_other_owner: bool,
     /// Which requests: `requests with a key in x-api-key`.
     pub requests: String,
 }
@@ -50,11 +52,28 @@ pub fn lost_admissions(
     (before, old): (&Registry, &Compiled),
     (after, new): (&Registry, &Compiled),
 ) -> Vec<LostAdmission> {
-    let (was, is) = (defaults(before), defaults(after));
+    // Every field is named, so that a new one does not compile until it is decided whether it restricts a route.
+    #[rustfmt::skip]
+    let Defaults {
+        body_bytes_max, response_timeout, isolated_max, allowance_wait,
+        // Compared on the compiled routes.
+        key_headers: _, when_isolated: _, on_revoke: _,
+        // These reject no request.
+        unusual_callers: _, errors: _,
+    } = defaults(after);
+    let was = defaults(before);
+    let owner =
+        |registry: &Registry, kind, name: &Name| registry.owners.get(&Ownable::Document(kind, name.clone())).cloned();
+    let of_defaults =
+        |registry: &Registry| Some(owner(registry, Kind::Defaults, registry.documents_of(Kind::Defaults).next()?.0));
+    let author = of_defaults(after).or_else(|| of_defaults(before)).flatten();
     let mut losses = Vec::new();
     for (name, versions) in recompiled(old, new, false) {
         let [Some(old), Some(new)] = versions else { continue };
-        let mut lose = |default, requests| losses.push(LostAdmission { route: name.clone(), default, requests });
+        let is_of_other_owner = owner(after, Kind::Route, name) != author;
+        let mut lose = |default, requests| {
+            losses.push(LostAdmission { route: name.clone(), default, is_of_other_owner, requests })
+        };
         let (old_document, document) = (&old.source.1, &new.source.1);
         let inherits = old_document.key_headers.is_empty() && document.key_headers.is_empty();
         let lost_headers = old.key_headers.iter().filter(|header| !new.key_headers.contains(header));
@@ -71,17 +90,38 @@ pub fn lost_admissions(
         for method in old_methods.iter().filter(|old| !is_kept(old) && !new.authenticate.is_open()) {
             lose(None, format!("requests that authenticate with `{method}`"));
         }
-        if let Some(most) = is.body_bytes_max.filter(|most| was.body_bytes_max.is_none_or(|was| *most < was))
-            && document.body_bytes_max.is_none()
-        {
-            lose(Some("body_bytes_max"), format!("requests with a body above {most} bytes"));
+        if document.body_bytes_max.is_none() && may_shrink(was.body_bytes_max, body_bytes_max) {
+            let most = body_bytes_max.map_or("the node's maximum".to_owned(), |most| format!("{most} bytes"));
+            lose(Some("body_bytes_max"), format!("requests with a body above {most}"));
         }
-        let is_shorter = |most: &Span| was.response_timeout.is_none_or(|was| *most < was);
-        if let Some(most) = is.response_timeout.filter(is_shorter).filter(|_| document.response_timeout.is_none()) {
+        if document.response_timeout.is_none() && may_shrink(was.response_timeout, response_timeout) {
+            let most = response_timeout.map_or("the upstream's timeout".to_owned(), |most| most.to_string());
             lose(Some("response_timeout"), format!("requests whose response takes more than {most}"));
+        }
+        if let Some(most) = allowance_wait.filter(|_| may_shrink(was.allowance_wait, allowance_wait))
+            && document.charged_limits().next().is_some()
+        {
+            lose(Some("allowance_wait"), format!("requests that wait more than {most} for a limit"));
+        }
+        if let Some(most) = isolated_max.filter(|_| may_shrink(was.isolated_max, isolated_max))
+            && document.isolated_max.is_none()
+            && new.serves_isolated
+        {
+            lose(Some("isolated_max"), format!("requests to a node that is isolated for more than {most}"));
+        }
+        if old.serves_isolated && !new.serves_isolated && old_document.when_isolated == document.when_isolated {
+            lose(Some("when_isolated"), "requests to an isolated node".to_owned());
+        }
+        if !old.cuts_on_revoke && new.cuts_on_revoke && old_document.on_revoke == document.on_revoke {
+            lose(Some("on_revoke"), "requests in flight whose credential is revoked".to_owned());
         }
     }
     losses
+}
+
+/// Without a default, a bound applies that is not known here.
+fn may_shrink<T: PartialOrd>(was: Option<T>, is: Option<T>) -> bool {
+    was != is && was.zip(is).is_none_or(|(was, is)| is < was)
 }
 
 /// For each limit that stops listing a plan which callers have: its name and a warning. `after` is the registry with

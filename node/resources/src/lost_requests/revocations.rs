@@ -1,177 +1,208 @@
-//! Tells a withdrawal of access from a mistake, for `apply --watch`. A change that names the caller is meant: it edits
-//! or deletes a consumer, excludes a caller in a policy, stops accepting a team, or takes away an issuer or its keys.
-//! The watch does not count those rejections, and its rollback leaves those resources as they are.
+//! Tells whether a change withdraws access by name, claim or address, which `apply --watch` never rolls back. A change
+//! has two halves: *access* says who callers are and what they may do, and *routing* is the rest. In doubt, a change
+//! withdraws. The crate `access` decides from this what a rollback may restore.
 
+use super::touched::{changed_keys, moved};
 use crate::{
-    Diagnostic, Removal, ResourceKind,
-    document::{Issuer, Resource},
+    Removal, ResourceKind,
+    compile::{Compiled, CompiledRoute},
+    document::{Issuer, Method, Resource, Route},
     history::RollbackDraft,
-    parse::path_of,
     resource_set,
     route::is_judged,
 };
-use machine::{
-    Name, Registry,
-    history::ReplacedResources,
-    resource::{Document, Kind},
-};
+use machine::{Name, Registry, resource::Kind};
 use policy::{NamedCaller, Policy, StatementCallers};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 impl RollbackDraft {
-    /// This draft without what could admit a caller again whose access the revision withdrew. `registry` is the
-    /// current one.
+    /// This draft without the access half.
     #[must_use]
-    pub fn keeping_revocations(mut self, registry: &Registry) -> Self {
-        let created = if let Removal::These(created) = &self.removal { Some(created) } else { None };
-        let undone = self.file.resources.keys().chain(created.into_iter().flatten());
-        let policies = undone.filter(|(kind, _)| *kind == ResourceKind::Document(Kind::Policy));
-        let has_policies = policies.clone().next().is_some();
-        let exclusions = Exclusions::of_all(policies.map(|id| (&id.1, self.file.resources.get(id).cloned())), registry);
-        // A `forbid` holds whatever else is restored, but any restored `permit` could replace a narrowed one.
-        let narrows_permit = exclusions.values().any(|found| found.narrows_permit);
-        // Consumers are kept, and the earlier policies were not written for their new roles and attributes.
-        let is_edited = |((_, name), earlier): (&(ResourceKind, Name), &Resource)| {
-            matches!((earlier, registry.consumers.get(name).map(|it| it.spec())), (Resource::Consumer(old), Some(new))
-                if (&old.roles, &old.attributes) != (&new.roles, &new.attributes))
-        };
-        let keeps_all_policies = narrows_permit || self.file.resources.iter().any(is_edited);
-        let excluding: BTreeSet<Name> = exclusions.into_keys().cloned().collect();
-        // The policies that are kept may lack the `forbid` for a deleted route, or for a route's earlier attributes.
-        let is_unguarded = |((_, name), earlier): (&(ResourceKind, Name), &Resource)| {
-            let Resource::Route(old) = earlier else { return false };
-            let current = read(Kind::Route, name, registry.document(Kind::Route, name));
-            is_judged(old) && !matches!(current, Some(Resource::Route(new)) if new.attributes == old.attributes)
-        };
-        let keeps_a_policy = (has_policies && keeps_all_policies) || !excluding.is_empty();
-        let keeps_everything = keeps_a_policy && self.file.resources.iter().any(is_unguarded);
-        let is_kept = |(kind, name): &(ResourceKind, Name), earlier: Option<&Resource>| match kind {
-            _ if keeps_everything => true,
-            ResourceKind::Consumer | ResourceKind::Document(Kind::Team) => true,
-            ResourceKind::Document(Kind::Policy) => keeps_all_policies || excluding.contains(name),
-            ResourceKind::Document(Kind::Issuer) => {
-                revokes_tokens(earlier, read(Kind::Issuer, name, registry.document(Kind::Issuer, name)).as_ref())
-            }
-            ResourceKind::Document(Kind::Route) => matches!(
-                (earlier, read(Kind::Route, name, registry.document(Kind::Route, name))),
-                (Some(Resource::Route(old)), Some(Resource::Route(new)))
-                    if old.accept_teams.iter().any(|team| !new.accept_teams.contains(team))
-                        || (!excluding.is_empty() && is_judged(&new) && !is_judged(old))
-            ),
-            ResourceKind::Document(_) => false,
-        };
-        let restored = self.file.resources.iter().filter(|(id, earlier)| is_kept(id, Some(earlier)));
-        let mut kept: BTreeSet<(ResourceKind, Name)> = restored.map(|(id, _)| id.clone()).collect();
-        if let Removal::These(created) = &mut self.removal {
-            kept.extend(created.iter().filter(|id| is_kept(id, None)).cloned());
-            created.retain(|id| !kept.contains(id));
+    pub fn routing_half(&self) -> Self {
+        let (mut file, mut removal, mut warnings) = (self.file.clone(), self.removal.clone(), self.warnings.clone());
+        file.resources.retain(|id, _| !is_of_access(id.0));
+        file.owners.retain(|id, _| !is_of_access(id.0));
+        if let Removal::These(created) = &mut removal {
+            created.retain(|id| !is_of_access(id.0));
         }
-        self.file.resources.retain(|id, _| !kept.contains(id));
-        self.file.owners.retain(|id, _| !kept.contains(id));
-        let fields: BTreeSet<String> = kept.iter().map(|(kind, name)| path_of(*kind, name, "")).collect();
-        self.warnings.retain(|warning| !fields.contains(&warning.field));
-        let (file, message) = (self.file.name(), "is not rolled back, so that no caller regains access");
-        let warning = |field| Diagnostic { file: file.clone(), line: 0, column: 0, field, message: message.to_owned() };
-        self.warnings.extend(fields.into_iter().map(warning));
-        self
+        warnings.retain(|one| !one.field.split('.').next().and_then(|it| it.parse().ok()).is_some_and(is_of_access));
+        Self { file, removal, warnings }
     }
 }
 
-/// The callers that a change excluded in a policy. `registry` is a later state.
+const fn is_of_access(kind: ResourceKind) -> bool {
+    let ResourceKind::Document(kind) = kind else { return true };
+    match kind {
+        Kind::Policy | Kind::Issuer | Kind::Team | Kind::Suspension => true,
+        Kind::Route | Kind::Defaults | Kind::Upstream | Kind::Limit | Kind::Schema | Kind::Api | Kind::Certificate => {
+            false
+        }
+    }
+}
+
+/// Whether the access half of a change may withdraw access by name, claim or address.
 #[must_use]
-pub fn excluded_callers(change: &ReplacedResources, registry: &Registry) -> BTreeSet<NamedCaller> {
-    let policies = change.documents.iter().filter(|(kind, ..)| *kind == Kind::Policy);
-    let earlier = policies.map(|(kind, name, earlier)| (name, read(*kind, name, earlier.as_ref())));
-    Exclusions::of_all(earlier, registry).into_values().flat_map(|found| found.callers).collect()
-}
-
-/// Whether an issuer is deleted, or may no longer trust a key that it trusted.
-pub(super) fn revokes_tokens(before: Option<&Resource>, after: Option<&Resource>) -> bool {
-    let keeps_keys = |old: &Issuer, new: &Issuer| {
-        (&old.jwks_url, &old.shared_secret, &old.saml) == (&new.jwks_url, &new.shared_secret, &new.saml)
-            && old.introspection.is_some() == new.introspection.is_some()
-            && old.public_keys.is_empty() == new.public_keys.is_empty()
-            && old.public_keys.iter().all(|key| new.public_keys.contains(key))
+pub fn withdraws_by_name(before: &Registry, after: &Registry) -> bool {
+    let tokens_name_consumers = issuers(after).any(|(_, issuer)| issuer.consumer.is_some());
+    // A new consumer restricts the credentials that it takes over, unless none can stand for it.
+    let of_consumer = |name: &Name| {
+        let has_certificate = after.consumers.get(name).is_some_and(|new| !new.certificates.is_empty());
+        before.consumers.contains_key(name)
+            || tokens_name_consumers
+            || has_certificate
+            || after.keys_of(name).next().is_some()
     };
-    match (before, after) {
-        (Some(Resource::Issuer(old)), Some(Resource::Issuer(new))) => !keeps_keys(old, new),
-        (Some(Resource::Issuer(_)), _) => true,
-        _ => false,
-    }
+    let of_document = |(kind, name): &(Kind, Name)| match kind {
+        Kind::Policy => false,
+        Kind::Issuer => revokes_tokens(before, after, name),
+        other => is_of_access(ResourceKind::Document(*other)),
+    };
+    changed_keys(&before.consumers, &after.consumers).any(of_consumer)
+        || changed_keys(&before.documents, &after.documents).any(of_document)
+        || moved(before, after).next().is_some()
+        || StatementChange::of_policies(before, after).withdraws_by_name()
 }
 
-pub(super) fn read(kind: Kind, name: &Name, document: Option<&Document>) -> Option<Resource> {
-    resource_set::stored(kind, name, document?).ok()
+/// Whether an issuer is deleted, loses a key or an audience, or lets its tokens stand for other consumers.
+pub(super) fn revokes_tokens(before: &Registry, after: &Registry, name: &Name) -> bool {
+    let Some(Resource::Issuer(new)) = read(after, Kind::Issuer, name) else { return true };
+    let Some(Resource::Issuer(old)) = read(before, Kind::Issuer, name) else { return false };
+    #[rustfmt::skip]
+    let Issuer {
+        jwks_url, shared_secret, saml, introspection, public_keys, audiences, consumer, as_consumer,
+        // These apply to all its tokens alike.
+        issuer: _, issuer_claim: _, any_audience: _, any_lifetime: _, algorithms: _, profile: _, bound_tokens: _,
+        roles: _, scopes: _, clock_skew: _, ca: _,
+    } = &old;
+    (jwks_url, shared_secret, saml) != (&new.jwks_url, &new.shared_secret, &new.saml)
+        || (consumer, as_consumer) != (&new.consumer, &new.as_consumer)
+        || (old.has_stored_keys() && (!new.has_stored_keys() || old.key_source() != new.key_source()))
+        || introspection.is_some() != new.introspection.is_some()
+        || public_keys.iter().any(|key| !new.public_keys.contains(key))
+        || (1..audiences.len()).contains(&audiences.iter().filter(|one| new.audiences.contains(one)).count())
 }
 
-/// The callers that the change of one policy excludes.
-struct Exclusions {
-    callers: BTreeSet<NamedCaller>,
-    /// Whether one of them only lacks a `permit`, and no `forbid` names it.
-    narrows_permit: bool,
+/// The issuers that this release can read.
+pub fn issuers(registry: &Registry) -> impl Iterator<Item = (&Name, Issuer)> {
+    registry.documents_of(Kind::Issuer).filter_map(|(name, _)| match read(registry, Kind::Issuer, name)? {
+        Resource::Issuer(issuer) => Some((name, issuer)),
+        _ => None,
+    })
 }
 
-impl Exclusions {
-    /// Those of each policy that has any, compared with its `earlier` text. A `permit` that has only moved to another
-    /// policy excludes no caller. A moved `forbid` does, because restoring only its new policy would lose it.
-    fn of_all<'n>(
-        earlier: impl Iterator<Item = (&'n Name, Option<Resource>)>,
-        registry: &Registry,
-    ) -> BTreeMap<&'n Name, Self> {
-        let (mut policies, mut added) = (Vec::new(), BTreeMap::<String, i64>::new());
-        for (name, earlier) in earlier {
-            let current = read(Kind::Policy, name, registry.document(Kind::Policy, name));
-            let versions = [(earlier, -1), (current, 1)].map(|(policy, step)| {
-                let Some(Resource::Policy(text)) = policy else { return Vec::new() };
+pub(super) fn read(registry: &Registry, kind: Kind, name: &Name) -> Option<Resource> {
+    resource_set::stored(kind, name, registry.document(kind, name)?).ok()
+}
+
+/// The statements that a change removes and adds. An edited one is in both lists, and one that only moves is in neither.
+pub struct StatementChange {
+    /// Those that exist only before.
+    pub removed: Vec<StatementCallers>,
+    /// Those that exist only afterwards.
+    pub added: Vec<StatementCallers>,
+}
+
+impl StatementChange {
+    /// Compares all policies. The same statement in another team's policy applies to other routes.
+    #[must_use]
+    pub fn of_policies(before: &Registry, after: &Registry) -> Self {
+        Self::between([before, after].map(|registry| {
+            let mut all = BTreeSet::new();
+            for (kind, name) in changed_keys(&before.documents, &after.documents).filter(|key| key.0 == Kind::Policy) {
+                let Some(Resource::Policy(text)) = read(registry, *kind, name) else { continue };
                 let statements = Policy::read(name, &text).map(|it| it.named_callers()).unwrap_or_default();
-                statements.iter().for_each(|statement| *added.entry(statement.form.clone()).or_default() += step);
-                statements
-            });
-            policies.push((name, versions));
-        }
-        let found = policies.into_iter().map(|(name, [mut before, mut after])| {
-            for statements in [&mut before, &mut after] {
-                statements.retain(|statement| !statement.permits || added.get(&statement.form) != Some(&0));
+                all.extend(statements.into_iter().map(|one| (one, registry.team_of_document(*kind, name))));
             }
-            (name, Self::between(&before, &after, registry))
-        });
-        found.filter(|(_, found)| !found.callers.is_empty()).collect()
+            all
+        }))
     }
 
-    /// A caller is excluded if a new or edited `forbid` names it, or if it is named less often in its favour or more often
-    /// against it. If the policy also begins to favour a consumer that does not exist, a name may only be mistyped, so
-    /// other consumers count only if they are named against.
-    fn between(before: &[StatementCallers], after: &[StatementCallers], registry: &Registry) -> Self {
-        let unchanged: BTreeSet<&str> = before.iter().map(|statement| statement.form.as_str()).collect();
-        let forbids =
-            after.iter().filter(|statement| !statement.permits && !unchanged.contains(statement.form.as_str()));
-        let against = forbids.flat_map(|statement| &statement.mentions).filter(|(_, favours)| !favours);
-        let mut callers: BTreeSet<NamedCaller> = against.map(|(caller, _)| caller.clone()).collect();
-        let forbidden = callers.len();
+    /// Compares the statements that apply to two routes. One that reads the route differs with the route.
+    #[must_use]
+    pub fn of_routes(old: &CompiledRoute, new: &CompiledRoute) -> Self {
+        Self::between([old, new].map(|route| {
+            let all = route.policies.iter().flat_map(|policies| policies.named_callers());
+            let read = |one: &StatementCallers| one.reads_route.then_some((&route.name, &route.source.1.attributes));
+            all.map(|one| (read(&one), one)).map(|(read, one)| (one, read)).collect()
+        }))
+    }
 
-        let (before, after) = (favour(before), favour(after));
-        let is_unknown = |caller: &NamedCaller| {
-            !before.contains_key(caller)
-                && matches!(caller, NamedCaller::Consumer(name) if !registry.consumers.contains_key(name.as_str()))
+    fn between<Scope: Ord>([old, new]: [BTreeSet<(StatementCallers, Scope)>; 2]) -> Self {
+        let [removed, added] =
+            [old.difference(&new), new.difference(&old)].map(|only| only.map(|it| it.0.clone()).collect());
+        Self { removed, added }
+    }
+
+    /// Whether a request may pass only afterwards.
+    #[must_use]
+    pub fn widens(&self) -> bool {
+        self.added.iter().any(|one| one.permits) || self.removed.iter().any(|one| !one.permits)
+    }
+
+    /// Access ends only where a `forbid` is added or a `permit` is removed. An added `permit` can be its narrower form.
+    fn withdraws_by_name(&self) -> bool {
+        self.removed.iter().any(|one| one.permits && !one.mentions.is_empty()) || self.adds_names(false)
+    }
+
+    fn adds_names(&self, was_open: bool) -> bool {
+        let narrows = was_open || self.removed.iter().any(|one| one.permits);
+        self.added.iter().any(|one| !one.mentions.is_empty() && (narrows || !one.permits))
+    }
+
+    /// The callers whose rejections are meant: those named against, and those no longer named in favour. If the change
+    /// begins to favour a consumer that does not exist, one of the latter may only be mistyped.
+    #[must_use]
+    pub fn excluded_callers(&self, registry: &Registry) -> BTreeSet<NamedCaller> {
+        let named = |statements: &[StatementCallers], favours: bool| -> BTreeSet<NamedCaller> {
+            statements
+                .iter()
+                .flat_map(|one| &one.mentions)
+                .filter(|it| it.1 == favours)
+                .map(|it| it.0.clone())
+                .collect()
         };
-        let is_mistyped = !before.is_empty() && after.iter().any(|(caller, count)| *count > 0 && is_unknown(caller));
-        for caller in before.keys().chain(after.keys()) {
-            let [was, is] = [&before, &after].map(|counts| counts.get(caller).copied().unwrap_or(0));
-            if is < was && (is < 0 || !is_mistyped || !matches!(caller, NamedCaller::Consumer(_))) {
-                callers.insert(NamedCaller::clone(caller));
-            }
-        }
-        Self { narrows_permit: callers.len() > forbidden, callers }
+        let (was, is) = (named(&self.removed, true), named(&self.added, true));
+        let is_mistyped = is
+            .difference(&was)
+            .any(|one| matches!(one, NamedCaller::Consumer(name) if !registry.consumers.contains_key(name.as_str())));
+        was.difference(&is).filter(|_| !is_mistyped).cloned().chain(named(&self.added, false)).collect()
     }
 }
 
-/// For each caller, the mentions in its favour less those against it.
-fn favour(statements: &[StatementCallers]) -> BTreeMap<&NamedCaller, i64> {
-    let mut counts = BTreeMap::new();
-    for (caller, favours) in statements.iter().flat_map(|statement| &statement.mentions) {
-        *counts.entry(caller).or_default() += if *favours { 1 } else { -1 };
+impl CompiledRoute {
+    /// The route as it was written.
+    #[must_use]
+    pub fn written(&self) -> &Route {
+        &self.source.1
     }
-    counts
+
+    /// Whether two versions of a route admit the same callers, given the same access half.
+    #[must_use]
+    pub fn is_guarded_like(&self, other: &Self) -> bool {
+        let (one, two) = (self.written(), other.written());
+        (&self.name, &self.authenticate, &one.conditions) == (&other.name, &other.authenticate, &two.conditions)
+            && (&one.policies, &one.attributes, &one.forward_auth) == (&two.policies, &two.attributes, &two.forward_auth)
+            && self.accepts_teams_like(other)
+            // A key that is not read makes its caller anonymous.
+            && (self.key_headers == other.key_headers || !self.authenticate.admits_anonymous())
+    }
+
+    /// Whether this route of `state` shuts out a team, an issuer, or a caller by name, claim or address, and `old` does not.
+    #[must_use]
+    pub fn excludes_more_than(&self, old: &Self, state: &Compiled) -> bool {
+        let drops_issuer = |name: &Name| {
+            let is_listed =
+                old.authenticate.methods().iter().flat_map(Method::each).any(|it| it.issuer() == Some(name));
+            (is_listed || (self.authenticate.takes_tokens() && old.authenticate.takes_tokens_of(name)))
+                && !self.authenticate.takes_tokens_of(name)
+        };
+        let tests_caller = self.conditions().filter(|own| own.read_caller());
+        let was_open = !is_judged(old.written());
+        old.written().accept_teams.iter().chain(&old.team).any(|team| !self.accepts_team(Some(team)))
+            || state.issuers.iter().any(|issuer| drops_issuer(&issuer.settings.name))
+            || tests_caller.is_some_and(|own| old.conditions().is_none_or(|earlier| !earlier.imply(own)))
+            || StatementChange::of_routes(old, self).adds_names(was_open)
+    }
 }
 
 #[cfg(test)]
@@ -180,29 +211,31 @@ mod tests {
 
     const ALL: &str = "permit(principal, action, resource)";
 
-    fn excluded(before: &str, after: &str) -> Vec<NamedCaller> {
-        let [before, after] =
-            [before, after].map(|text| Policy::read(&Name::new("p").unwrap(), text).unwrap().named_callers());
-        Exclusions::between(&before, &after, &Registry::default()).callers.into_iter().collect()
+    fn change(before: &str, after: &str) -> StatementChange {
+        let read = |text| Policy::read(&Name::new("p").unwrap(), text).unwrap().named_callers();
+        StatementChange::between([before, after].map(|text| read(text).into_iter().map(|one| (one, ())).collect()))
     }
 
     #[test]
-    fn only_a_policy_that_turns_against_a_named_consumer_excludes_it() {
+    fn a_possible_typo_in_a_name_is_kept_but_its_rejections_count() {
         let rule =
             |effect: &str, name: &str| format!(r#"{effect}(principal == Consumer::"{name}", action, resource);"#);
         let (acme, beta, barred) = (rule("permit", "acme"), rule("permit", "beta"), rule("forbid", "acme"));
-        for (before, after, is_excluded) in [
-            (format!("{acme}{beta}"), beta.clone(), true),
-            (format!("{ALL};"), barred.clone(), true),
-            (barred.replace("action", r#"action == Action::"PUT""#), barred.clone(), true),
-            (barred.clone(), format!("// A comment.\n{barred}{ALL};"), false),
-            (acme.clone(), rule("permit", "acne"), false),
-            (beta.clone(), format!("{beta}{barred}{}", rule("permit", "new")), true),
-            (acme.clone(), acme.replace("resource", r#"resource == Route::"typo""#), false),
-            (format!("{ALL};"), "forbid(principal, action, resource);".to_owned(), false),
+        for (before, after, withdraws, is_meant) in [
+            (format!("{acme}{beta}"), beta.clone(), true, true),
+            (format!("{ALL};"), barred.clone(), true, true),
+            (barred.replace("action", r#"action == Action::"PUT""#), barred.clone(), true, true),
+            (beta.clone(), format!("{beta}{barred}{}", rule("permit", "new")), true, true),
+            (acme.clone(), rule("permit", "acne"), true, false),
+            (acme.clone(), acme.replace("resource", r#"resource == Route::"typo""#), true, false),
+            (barred.clone(), format!("// A comment.\n{barred}{ALL};"), false, false),
+            (barred.clone(), acme.clone(), false, false),
+            (format!("{ALL};"), "forbid(principal, action, resource);".to_owned(), false, false),
         ] {
-            let expected = Vec::from_iter(is_excluded.then(|| NamedCaller::Consumer("acme".to_owned())));
-            assert_eq!(excluded(&before, &after), expected, "{before} -> {after}");
+            let change = change(&before, &after);
+            let excluded = BTreeSet::from_iter(is_meant.then(|| NamedCaller::Consumer("acme".to_owned())));
+            let found = (change.withdraws_by_name(), change.excluded_callers(&Registry::default()));
+            assert_eq!(found, (withdraws, excluded), "{before} -> {after}");
         }
     }
 
@@ -223,14 +256,15 @@ mod tests {
             for form in [
                 "forbid(principal, action, resource) when { TEST }",
                 "forbid(principal, action, resource) unless { !(TEST) }",
+                "forbid(principal, action, resource) unless { TEST }",
+                "ALL when { TEST }",
                 "ALL unless { false || TEST }",
                 "ALL when { true && !(TEST) }",
                 "ALL when { (TEST) == false }",
                 "ALL when { if TEST then false else true }",
             ] {
                 let (open, closed) = (format!("{ALL};"), form.replace("ALL", ALL).replace("TEST", test) + ";");
-                assert_eq!(excluded(&open, &closed).len(), usize::from(is_named), "{closed}");
-                assert_eq!(excluded(&closed, &open), [], "{closed}");
+                assert_eq!(change(&open, &closed).withdraws_by_name(), is_named, "{closed}");
             }
         }
     }

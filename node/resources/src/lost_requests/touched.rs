@@ -8,12 +8,15 @@ use super::{
 };
 use crate::{
     compile::{Compiled, CompiledRoute},
+    document::{Resource, Route},
     route::mcp::OTHER_TOOLS,
 };
-use imbl::ordmap::DiffItem;
-use machine::{Name, Registry, history::ResourceHistory, resource::Kind};
-use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use imbl::{OrdMap, ordmap::DiffItem};
+use machine::{Name, Registry, owner::Ownable, resource::Kind};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Why a request failed or was rejected. The admin API has these names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,25 +79,31 @@ pub struct RouteExposure {
     pub steady_upstreams: Vec<Name>,
 }
 
-/// The documents and owners as they were at a revision. The history must reach back to it.
+/// Whether two states differ only in documents that act through the routes that use them. Only then does an empty
+/// [`exposed_routes`] prove that no request can fail.
 #[must_use]
-pub fn documents_at(registry: &Registry, history: &ResourceHistory, revision: u64) -> Registry {
-    fn restore<K: Ord + Clone, V: Clone>(map: &mut imbl::OrdMap<K, V>, key: K, value: Option<&V>) {
-        match value {
-            Some(value) => map.insert(key, value.clone()),
-            None => map.remove(&key),
-        };
-    }
-    let mut past = registry.clone();
-    let later = history.changes.range(..=registry.revision).rev().take_while(|(later, _)| **later > revision);
-    for (_, change) in later {
-        for (kind, name, document) in &change.documents {
-            restore(&mut past.documents, (*kind, name.clone()), document.as_ref());
-        }
-        change.limits.iter().for_each(|(name, limit)| restore(&mut past.limits, name.clone(), limit.as_ref()));
-        change.owners.iter().for_each(|(one, owner)| restore(&mut past.owners, one.clone(), owner.as_ref()));
-    }
-    past
+pub fn acts_only_through_routes(before: &Registry, after: &Registry) -> bool {
+    let is_of_routes = |(kind, _): &(Kind, Name)| match kind {
+        Kind::Route | Kind::Policy | Kind::Upstream | Kind::Limit | Kind::Schema | Kind::Api => true,
+        Kind::Defaults | Kind::Issuer | Kind::Team | Kind::Suspension | Kind::Certificate => false,
+    };
+    changed_keys(&before.documents, &after.documents).all(is_of_routes)
+        && before.consumers == after.consumers
+        && moved(before, after).next().is_none()
+}
+
+/// The keys that two maps have with different values, or that one lacks.
+pub fn changed_keys<'m, K: Ord, V: PartialEq>(
+    old: &'m OrdMap<K, V>,
+    new: &'m OrdMap<K, V>,
+) -> impl Iterator<Item = &'m K> {
+    old.diff(new).map(|(DiffItem::Add(key, _) | DiffItem::Remove(key, _) | DiffItem::Update { old: (key, _), .. })| key)
+}
+
+/// The resources that get another team with their owner.
+pub fn moved<'r>(before: &'r Registry, after: &'r Registry) -> impl Iterator<Item = &'r Ownable> {
+    changed_keys(&before.owners, &after.owners)
+        .filter(|one| before.has_resource(one) && after.has_resource(one) && before.team_of(one) != after.team_of(one))
 }
 
 /// The routes that the change from `before` to `after` can affect, deleted ones included. One of the compiled forms is
@@ -108,9 +117,10 @@ pub fn exposed_routes(before: (&Registry, &Compiled), after: (&Registry, &Compil
         found.map(|other| other.name.clone()).filter(|other| *other != route.name).collect()
     };
     let mut moves = Vec::new();
-    for (name, [old, new]) in recompiled(before.1, after.1, !change.issuers.is_empty()) {
+    for (name, versions) in recompiled(before.1, after.1, !change.issuers.is_empty()) {
+        let [old, new] = versions.map(|route| route.map(Arc::as_ref));
         let mut exposure = match (old, new) {
-            (Some(old), Some(new)) => change.exposure(before.1, old, new),
+            (Some(old), Some(new)) => change.exposure([before.1, after.1], old, new),
             _ => RouteExposure::default(),
         };
         if let Some(old) =
@@ -159,118 +169,131 @@ pub fn routes_by_upstream(compiled: &Compiled) -> BTreeMap<&Name, Vec<&Name>> {
 }
 
 /// Both versions of each route that had to be compiled again, or of all routes.
-pub(super) fn recompiled<'c>(
+#[must_use]
+pub fn recompiled<'c>(
     old: &'c Compiled,
     new: &'c Compiled,
     all: bool,
-) -> BTreeMap<&'c Name, [Option<&'c CompiledRoute>; 2]> {
+) -> BTreeMap<&'c Name, [Option<&'c Arc<CompiledRoute>>; 2]> {
     let mut indexes: BTreeSet<usize> = old.routes.differences(&new.routes).collect();
     indexes.extend(old.routes.iter().take_while(|_| all).map(|route| route.index));
-    let mut routes: BTreeMap<&Name, [Option<&CompiledRoute>; 2]> = BTreeMap::new();
+    let mut routes: BTreeMap<&Name, [Option<&Arc<CompiledRoute>>; 2]> = BTreeMap::new();
     for route in indexes.iter().filter_map(|index| old.routes.get(*index)) {
         let [before, _] = routes.entry(&route.name).or_default();
-        *before = Some(&**route);
+        *before = Some(route);
     }
     for route in indexes.iter().filter_map(|index| new.routes.get(*index)) {
         let [_, after] = routes.entry(&route.name).or_default();
-        *after = Some(&**route);
+        *after = Some(route);
     }
     routes
 }
 
-/// The documents that differ between two states.
+/// The documents that differ between two states, or that have another team.
 struct DocumentChange<'r> {
     documents: BTreeSet<(Kind, &'r Name)>,
     policies: BTreeSet<&'r str>,
-    /// The issuers whose settings change. Without those that revoke tokens, which is no mistake.
+    /// The issuers that can take or reject tokens that passed before. Without those that revoke tokens on purpose.
     issuers: Vec<&'r Name>,
 }
 
 impl<'r> DocumentChange<'r> {
     fn between(before: &'r Registry, after: &'r Registry) -> Self {
-        let keys = before.documents.diff(&after.documents).map(|difference| {
-            let (DiffItem::Add(key, _) | DiffItem::Remove(key, _) | DiffItem::Update { old: (key, _), .. }) =
-                difference;
-            (key.0, &key.1)
-        });
-        let documents: BTreeSet<(Kind, &Name)> = keys.collect();
+        let written = changed_keys(&before.documents, &after.documents).map(|(kind, name)| (*kind, name));
+        let moved = moved(before, after)
+            .filter_map(|one| if let Ownable::Document(kind, name) = one { Some((*kind, name)) } else { None });
+        let documents: BTreeSet<(Kind, &Name)> = written.chain(moved).collect();
         let of_kind = |wanted: Kind| documents.iter().filter(move |(kind, _)| *kind == wanted).map(|(_, name)| *name);
-        let is_edited = |name: &&Name| {
-            let [old, new] = [before, after].map(|it| read(Kind::Issuer, name, it.document(Kind::Issuer, name)));
-            old.is_some() && !revokes_tokens(old.as_ref(), new.as_ref())
+        let has_effect = |name: &&Name| match read(after, Kind::Issuer, name) {
+            Some(Resource::Issuer(new)) if before.document(Kind::Issuer, name).is_none() => {
+                super::revocations::issuers(before).any(|(_, old)| old.issuer == new.issuer)
+            }
+            _ => !revokes_tokens(before, after, name),
         };
         let policies = of_kind(Kind::Policy).map(Name::as_str).collect();
-        let issuers = of_kind(Kind::Issuer).filter(is_edited).collect();
+        let issuers = of_kind(Kind::Issuer).filter(has_effect).collect();
         Self { documents, policies, issuers }
     }
 
-    fn exposure(&self, before: &Compiled, old: &CompiledRoute, new: &CompiledRoute) -> RouteExposure {
-        use FailureCause::{Forbidden, Invalid, Limited, NoRoute, Token, Unauthenticated, Unreachable, Upstream};
-        let mut causes: BTreeSet<FailureCause> = BTreeSet::new();
-        if self.documents.contains(&(Kind::Route, &new.name)) {
-            // Every edited route is watched, so that the verdict counts its traffic.
-            causes.insert(NoRoute);
-            causes.extend(changed_fields(old, new).iter().flat_map(|field| causes_of_field(field)));
-        }
+    fn exposure(&self, states: [&Compiled; 2], old: &CompiledRoute, new: &CompiledRoute) -> RouteExposure {
+        use FailureCause::{Forbidden, Invalid, Limited, NoRoute, Token, Unreachable, Upstream};
+        let mut causes = causes_of_fields(old, new);
         let references = new.source.1.references().into_iter();
         for (_, kind, _) in references.filter(|(_, kind, name)| self.documents.contains(&(*kind, *name))) {
             causes.extend(match kind {
-                Kind::Upstream => [Unreachable, Upstream].as_slice(),
-                Kind::Limit => &[Limited],
+                Kind::Limit => [Limited].as_slice(),
                 Kind::Schema | Kind::Api => &[Invalid, Upstream],
-                _ => &[],
+                // Compared below.
+                Kind::Upstream | Kind::Issuer | Kind::Policy | Kind::Route => &[],
+                // No route refers to these.
+                Kind::Defaults | Kind::Team | Kind::Suspension | Kind::Certificate => &[],
             });
         }
         let has_changed =
             |route: &CompiledRoute| route.policies.as_ref().is_some_and(|it| it.are_of_any(&self.policies));
-        let has_other_issuer = self
-            .issuers
-            .iter()
-            .any(|issuer| old.authenticate.takes_tokens_of(issuer) && before.accepts_issuer(old, issuer));
-        let [old_upstreams, upstreams] =
-            [old, new].map(|route| Vec::from_iter(route.source.1.upstreams().map(|(name, _)| name.clone())));
+        let [before, after] = states;
+        let takes = |issuer: &&Name| old.authenticate.takes_tokens_of(issuer) && after.accepts_issuer(old, issuer);
+        // An upstream is compiled again if its document or the targets of its team change.
+        let upstreams = |state: &Compiled, route: &CompiledRoute| {
+            let find =
+                |name: &Name| state.upstreams.get(state.upstreams.binary_search_by(|it| it.name.cmp(name)).ok()?);
+            Vec::from_iter(route.source.1.upstreams().map(|(name, _)| find(name).map(Arc::as_ptr)))
+        };
         for (applies, more) in [
-            (has_changed(old) || has_changed(new), [Forbidden].as_slice()),
-            (has_other_issuer, &[Token, Forbidden]),
-            (old_upstreams != upstreams, &[Unreachable, Upstream]),
-            // These three can follow from the defaults.
-            (old.key_headers != new.key_headers, &[Unauthenticated]),
-            (old.body_bytes_max != new.body_bytes_max, &[Invalid]),
-            (old.response_timeout != new.response_timeout, &[Upstream]),
+            // Every edited route is watched, so that the verdict counts its traffic.
+            (self.documents.contains(&(Kind::Route, &new.name)), [NoRoute].as_slice()),
+            (has_changed(old) || has_changed(new), &[Forbidden]),
+            (self.issuers.iter().any(takes), &[Token, Forbidden]),
+            (upstreams(before, old) != upstreams(after, new), &[Unreachable, Upstream]),
+            (old.source.1.headers.request != new.source.1.headers.request, &[Invalid, Upstream]),
         ] {
             causes.extend(more.iter().filter(|_| applies));
         }
-        let steady_upstreams = if causes.contains(&Unreachable) { Vec::new() } else { upstreams };
+        let steady = new.source.1.upstreams().filter(|_| !causes.contains(&Unreachable));
+        let steady_upstreams = steady.map(|(name, _)| name.clone()).collect();
         RouteExposure { causes, predecessors: BTreeSet::new(), steady_upstreams }
     }
 }
 
-/// The stored fields in which two versions of a route differ. Rules for response headers do not count.
-fn changed_fields(old: &CompiledRoute, new: &CompiledRoute) -> BTreeSet<String> {
-    let [old, new] = [old, new].map(|route| match serde_json::to_value(&*route.source.1) {
-        Ok(Value::Object(mut fields)) => {
-            let request = fields.remove("headers").and_then(|mut rules| rules.get_mut("request").map(Value::take));
-            fields.extend(request.map(|rules| ("headers".to_owned(), rules)));
-            fields
-        }
-        _ => serde_json::Map::new(),
-    });
-    old.keys().chain(new.keys()).filter(|field| old.get(*field) != new.get(*field)).cloned().collect()
-}
-
-/// The failures that a change of a route's field can cause. A field that is not listed can cause those of the request's
-/// form and of the upstream.
-fn causes_of_field(field: &str) -> &'static [FailureCause] {
-    use FailureCause::{Forbidden, Invalid, Limited, Token, Unauthenticated, Unreachable, Upstream};
-    match field {
-        "upstream" | "split" | "split_by" => &[Unreachable, Upstream],
-        "authenticate" => &[Unauthenticated, Token, Forbidden, Limited, Upstream],
-        "key_headers" => &[Unauthenticated],
-        "policies" | "attributes" => &[Forbidden],
-        "forward_auth" => &[Forbidden, Unreachable, Upstream],
-        "limits" | "anonymous_limits" | "limit_messages" => &[Limited],
-        "cost" => &[Limited, Invalid],
-        "cors" | "deprecated" | "errors" | "accept_teams" | "on_revoke" | "when_isolated" | "isolated_max" => &[],
-        _ => &[Invalid, Upstream],
+/// The failures that the differing fields of two versions of a route can cause.
+///
+/// INVARIANT: every field is named, so that a new one does not compile until its effect is stated.
+fn causes_of_fields(old: &CompiledRoute, new: &CompiledRoute) -> BTreeSet<FailureCause> {
+    let mut causes = BTreeSet::new();
+    macro_rules! compare {
+        ($kind:ident($old:expr, $new:expr) $([$($field:ident),+] => $($cause:ident),+;)+ except $($other:ident),+) => {
+            let $kind { $($($field,)+)+ $($other: _),+ } = $old;
+            $(if $(*$field != $new.$field)||+ {
+                causes.extend([$(FailureCause::$cause),+]);
+            })+
+        };
     }
+    compare! {
+        CompiledRoute(old, new)
+        [authenticate] => Unauthenticated, Token, Forbidden, Limited, Upstream;
+        [key_headers] => Unauthenticated;
+        [team] => Forbidden;
+        [allowance_wait] => Limited;
+        [body_bytes_max, response_timeout, paths_may_hold] => Invalid, Upstream;
+        // These act only during an isolation or a revocation.
+        except serves_isolated, isolated_max, cuts_on_revoke,
+        // These follow from the document and from what it refers to.
+        name, index, source, policies, limits, anonymous_limits, cost, upstream, split, mirror, masks, mask_policies,
+        cache, cors, deprecated, validation
+    }
+    compare! {
+        Route(&*old.source.1, new.source.1)
+        [destination, split_by, split_return, priority] => Invalid, Unreachable, Upstream;
+        [policies, attributes] => Forbidden;
+        [forward_auth] => Forbidden, Unreachable, Upstream;
+        [limits, anonymous_limits, limit_messages, cost] => Limited, Invalid;
+        [hosts, paths, methods, conditions, mcp, validate, firewall, translate, cors] => Invalid, Upstream;
+        [mirror, rewrite, mask, cache, compress, forward_key, keep_request_id] => Invalid, Upstream;
+        // These change only responses, or withdraw access by name.
+        except errors, deprecated, accept_teams,
+        // These are compared in their compiled form, or by the caller.
+        authenticate, key_headers, body_bytes_max, response_timeout, paths_may_hold, when_isolated, isolated_max,
+        on_revoke, headers
+    }
+    causes
 }

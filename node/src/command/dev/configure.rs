@@ -12,6 +12,7 @@ use super::{
     source::{FileVersions, ResourceSource},
     warn,
 };
+use crate::command_line::Dev;
 use pki::store::{Permissions, write};
 use proto::admin::{ApplyReply, ResourceName};
 use resources::ResourceKind;
@@ -53,12 +54,13 @@ pub(super) struct CurrentFile {
 pub(super) struct DevConfiguration<'d> {
     home: &'d DevDirectory,
     operator: &'d DevOperator,
+    options: &'d Dev,
     applied: AppliedFile,
 }
 
 impl<'d> DevConfiguration<'d> {
-    pub(super) fn new(home: &'d DevDirectory, operator: &'d DevOperator) -> Result<Self, DevError> {
-        Ok(Self { home, operator, applied: home.applied()? })
+    pub(super) fn new(home: &'d DevDirectory, operator: &'d DevOperator, options: &'d Dev) -> Result<Self, DevError> {
+        Ok(Self { home, operator, options, applied: home.applied()? })
     }
 
     /// Whether the cluster has the example, with the echo servers as its upstreams.
@@ -96,8 +98,11 @@ impl<'d> DevConfiguration<'d> {
                 if let Some(written) = self.apply_example(options, layout, is_new).await? {
                     return Ok(Some(written));
                 }
-                // Only a regular file: the last run may have read a pipe.
-                let last = self.file().filter(|file| file.is_file()).map(ResourceSource::read);
+                // Only a regular file or a folder: the last run may have read a pipe.
+                let last = self
+                    .file()
+                    .filter(|file| file.is_file() || file.is_dir())
+                    .map(|file| ResourceSource::read(file, self.options));
                 if !is_watched {
                     say("The resources are as the last run left them.\n");
                     let last = last.and_then(|(versions, source)| Some((versions, source.ok()?)));
@@ -138,7 +143,7 @@ impl<'d> DevConfiguration<'d> {
             say(&format!("The options have changed. Your edits of the resource file are in {}\n", edited.display()));
         }
         write(&file, text.as_bytes(), Permissions::Readable)?;
-        let (versions, source) = ResourceSource::read(&file);
+        let (versions, source) = ResourceSource::read(&file, self.options);
         let source = source?;
         let is_shown = options != ExampleOptions::default();
         self.applied.example = options;
@@ -179,7 +184,7 @@ impl<'d> DevConfiguration<'d> {
         let (consumers, deleted): (Vec<_>, Vec<_>) =
             removed.into_iter().partition(|(kind, _)| kind == ResourceKind::Consumer.as_str());
         let deleted = deleted.into_iter().map(|(kind, name)| ResourceName { kind, name }).collect();
-        let reply = self.operator.apply(&source.message, deleted).await?;
+        let reply = self.operator.apply(source.request.clone(), deleted).await?;
         reply.warnings.iter().for_each(|place| warn(&place_text(place)));
         for (_, name) in consumers {
             warn(&format!(
@@ -204,7 +209,7 @@ impl<'d> DevConfiguration<'d> {
             if !is_saved {
                 continue;
             }
-            let (read, source) = ResourceSource::read(file);
+            let (read, source) = ResourceSource::read(file, self.options);
             let applied = match source {
                 Ok(source) => self.apply(&source, true).await,
                 Err(error) => Err(error),

@@ -55,10 +55,10 @@ impl DevOperator {
         .await
     }
 
-    /// Applies a resource file, and deletes other resources in the same revision.
-    pub(super) async fn apply(&self, file: &ResourceFile, delete: Vec<ResourceName>) -> Result<ApplyReply, DevError> {
+    /// Applies resource files, and deletes other resources in the same revision.
+    pub(super) async fn apply(&self, files: ApplyRequest, delete: Vec<ResourceName>) -> Result<ApplyReply, DevError> {
         let (write, deletions_agreed) = (Some(write()?), delete.len() as u64);
-        let request = ApplyRequest { write, files: vec![file.clone()], delete, deletions_agreed, ..Default::default() };
+        let request = ApplyRequest { write, delete, deletions_agreed, ..files };
         self.ask(async |channel| Ok(ResourcesClient::new(channel).apply(request.clone()).await?.into_inner())).await
     }
 
@@ -100,7 +100,7 @@ impl DevOperator {
             None => {
                 let text = format!("consumers:\n  {}: {{}}\n", example::CONSUMER);
                 let file = ResourceFile { name: "consumer.yaml".to_owned(), text, attached: Vec::new() };
-                self.apply(&file, Vec::new()).await?;
+                self.apply(ApplyRequest { files: vec![file], ..ApplyRequest::default() }, Vec::new()).await?;
                 example::CONSUMER.to_owned()
             }
         };

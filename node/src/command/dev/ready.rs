@@ -36,6 +36,8 @@ pub(super) struct ReadyGuide {
     pub file: Option<PathBuf>,
     /// The file's text, if dev has just written it for the user's options.
     pub written: Option<String>,
+    /// The options that fill its variables, each after a space.
+    pub variables: String,
     /// Whether the file is applied when it is saved.
     pub is_watched: bool,
 }
@@ -170,7 +172,12 @@ impl ReadyGuide {
         let _ = match self.is_watched {
             true => writeln!(text, "It is applied again each time you save it.\n"),
             false => {
-                writeln!(text, "Apply your edits with this, or use --watch:\n\n  {ctl} apply -f {}\n", quoted(&name))
+                writeln!(
+                    text,
+                    "Apply your edits with this, or use --watch:\n\n  {ctl} apply -f {}{}\n",
+                    quoted(&name),
+                    self.variables
+                )
             }
         };
     }

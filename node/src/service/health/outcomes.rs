@@ -10,8 +10,9 @@ use machine::{Name, history::ResourceHistory, resource::Kind};
 use policy::NamedCaller;
 use proto::admin::{CauseCount, NodeOutcomes, RouteOutcomes};
 use reasons::Reason;
-use resources::lost_requests::{
-    LostRequests, revocations::excluded_callers, stored_route, takers, touched::FailureCause,
+use resources::{
+    history::Timeline,
+    lost_requests::{LostRequests, revocations::StatementChange, stored_route, takers, touched::FailureCause},
 };
 use std::{
     cell::LazyCell,
@@ -194,7 +195,10 @@ fn since_revision(gateway: &GatewayHandle, history: &ResourceHistory, revision: 
         record.failures.iter().map(|one| (record.wall_ms(one.began_us), &**one)).collect();
     failures.sort_by_key(|(at_ms, _)| std::cmp::Reverse(*at_ms));
 
-    let excluded = LazyCell::new(|| excluded_callers(change, &view.registry));
+    let excluded = LazyCell::new(|| {
+        let before = Timeline { registry: &view.registry, history }.without(revision..=revision);
+        StatementChange::of_policies(&before, &view.registry).excluded_callers(&view.registry)
+    });
     let is_withdrawn = |failure: &RequestFailure| {
         let of_consumer = |name: &Name| {
             view.registry.consumers.get(name).is_none_or(|one| one.revision >= revision)
