@@ -190,7 +190,7 @@ fn may(view: &View, policies: &RoutePolicies, identity: &Identity, action: &str,
         key_id: key_id.as_ref().map_or(&"", |id| id),
         host: &request.target.host,
         path: &request.target.path,
-        scheme: request.client_scheme(),
+        scheme: request.scheme,
         client: request.client,
     };
     evaluate(view, policies, identity, action, &attributes).allowed

@@ -2,12 +2,12 @@
 
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
-    by_caller,
     identify::{self, ClientCertificate, CredentialLocation, Identity, KeyCache, Presented, TokenCache, Unidentified},
+    lookup::RouteLookup,
     mcp::{self, McpMessage},
     pending::{PendingCredential, ResolvedCredentials},
     problem::{ProblemType, Rejection},
-    readings,
+    readings::{self, ReadingError},
     target::{self, RequestTarget},
 };
 use http::{HeaderMap, Method};
@@ -80,7 +80,7 @@ pub struct AccessRequest<'r> {
     pub presented: Presented<'r>,
     /// The headers, for the conditions of routes.
     pub headers: &'r HeaderMap,
-    /// `http` or `https`: the scheme of the connection to this gateway.
+    /// `http` or `https`: the scheme that the client used, to this gateway or to a trusted proxy.
     pub scheme: &'r str,
     /// Whether the peer is a trusted proxy.
     pub is_trusted: bool,
@@ -101,6 +101,8 @@ pub struct Access<'s> {
     pub identity: Option<Identity>,
     /// Where in the request the credential was found.
     pub credential: CredentialLocation<'s>,
+    /// The other paths that an upstream may read the request's as. They are permitted too.
+    pub other_paths: Box<[String]>,
     /// The policy decision, if policies were evaluated.
     pub policy: Option<Box<PolicyDecision>>,
 }
@@ -127,8 +129,7 @@ pub struct Denied {
 }
 
 impl<'r> AccessRequest<'r> {
-    /// The route that this request would take if its canonical path were `path`. Routing and the readings of an
-    /// ambiguous path both go through here, so that they apply the same conditions.
+    /// The route that stands for a canonical path while the caller is unknown: conditions on the caller fail.
     #[inline]
     #[must_use]
     pub fn route_at<'c>(&self, compiled: &'c Compiled, path: &str) -> RouteMatch<'c> {
@@ -143,8 +144,7 @@ impl<'r> AccessRequest<'r> {
         path: &str,
         inputs: &mut Option<ConditionInputs<'r>>,
     ) -> RouteMatch<'c> {
-        let check =
-            |route: &'c ConditionalPath| self.check(compiled, route, path, inputs.get_or_insert_with(|| self.inputs()));
+        let check = |route: &'c ConditionalPath| route.check(path, inputs.get_or_insert_with(|| self.inputs()));
         compiled.table.find_by(&self.target.host, path, self.method, check)
     }
 
@@ -157,12 +157,6 @@ impl<'r> AccessRequest<'r> {
             let cors = compiled.routes.get(route.route).and_then(|route| route.cors.as_ref());
             route.check_preflight(&self.target.path, &inputs, cors.is_some_and(|cors| cors.allows(origin)))
         })
-    }
-
-    /// The scheme that the client used, to this gateway or to a trusted proxy.
-    #[inline]
-    pub(crate) fn client_scheme(&self) -> &'r str {
-        if self.is_trusted { self.inputs().scheme() } else { self.scheme }
     }
 
     pub(crate) fn inputs(&self) -> ConditionInputs<'r> {
@@ -204,11 +198,8 @@ pub fn decide<'s>(
     now: impl Fn() -> Wall,
 ) -> Result<Access<'s>, Box<Denied>> {
     let compiled = rules.compiled;
-    let found = match compiled.table.reads_callers() {
-        true => by_caller::find(&rules, &request, &now),
-        false => target::find(compiled, &request).map(|index| (index, None)),
-    };
-    let (index, unidentified) = match found {
+    let lookup = RouteLookup { rules: &rules, request: &request, now: &now };
+    let (index, unidentified) = match lookup.own() {
         // Without a lease the snapshot may be stale, so the route might exist after all.
         Err(_) if !rules.has_lease && !compiled.serves_isolated => return Err(Denied::at(None).into()),
         Err(rejection) => return Err(Denied::at(None).because(rejection)),
@@ -218,21 +209,20 @@ pub fn decide<'s>(
         return Err(Denied::at(Some(index)).because(Rejection::new(ProblemType::NoRoute, Reason::UnknownRoute)));
     };
     if route.mcp().is_some() {
-        return mcp::decide(&rules, &request, &now, route, unidentified);
+        return mcp::decide(lookup, route, unidentified);
     }
-    decide_on(&rules, &request, now, (route, index), unidentified)
+    decide_on(lookup, (route, index), unidentified)
 }
 
 /// Authenticates and authorizes a request on `route`. `found` is the index that the lookup has returned: that of `route`,
 /// or of its base route if `route` is a group of tools.
 #[inline(always)]
 pub(crate) fn decide_on<'s>(
-    rules: &Rules<'_>,
-    request: &AccessRequest<'_>,
-    now: impl Fn() -> Wall,
+    lookup: RouteLookup<'_, '_>,
     (route, found): (&'s CompiledRoute, usize),
     unidentified: Option<Unidentified>,
 ) -> Result<Access<'s>, Box<Denied>> {
+    let RouteLookup { rules, request, now } = lookup;
     let (compiled, index) = (rules.compiled, route.index);
     let mut denied = Denied::at(Some(index));
     if !rules.has_lease && !route.serves_isolated {
@@ -243,9 +233,10 @@ pub(crate) fn decide_on<'s>(
         let rejection = Rejection::new(ProblemType::BadRequest, Reason::AmbiguousMatch);
         return Err(denied.because(rejection.telling("the credential in the form selects another route")));
     }
-    let mut readings = match readings::find(compiled, request, index) {
-        Ok(readings) => readings,
-        Err(error) => return Err(denied.because(target::rejected_path(error))),
+    let (readings, unidentified) = match readings::find(lookup, index) {
+        Ok(readings) => (readings, unidentified),
+        Err(ReadingError::Path(error)) => return Err(denied.because(target::rejected_path(error))),
+        Err(ReadingError::Pending(error)) => (Vec::new(), Some(error)),
     };
     if route.upstream.is_err() {
         return Err(denied.because(Rejection::new(ProblemType::RouteUnavailable, Reason::UnreadableDocument)));
@@ -266,32 +257,27 @@ pub(crate) fn decide_on<'s>(
         }
     };
 
-    if compiled.table.reads_callers() {
-        // Another reading of the path may have a route for this caller.
-        readings = match readings::find(compiled, &request.of_caller(identity.as_ref()), index) {
-            Ok(readings) => readings,
-            Err(error) => return Err(denied.because(target::rejected_path(error))),
-        };
-    }
-
     denied.stage = Stage::Authorize;
     let facts = RequestFacts {
         method: request.method,
         host: &request.target.host,
         path: &request.target.path,
-        scheme: request.client_scheme(),
+        scheme: request.scheme,
         client: request.client,
     };
     let (is_permitted, policy) =
         authorize::is_permitted(rules.view, compiled, rules.cache, route, identity.as_ref(), &facts);
     denied.policy = policy;
     let permitted = if is_permitted {
-        readings::authorize(rules.view, compiled, rules.cache, (route, found), readings, identity.as_ref(), &facts)
+        match readings.is_empty() {
+            true => Ok(Box::default()),
+            false => readings::authorize(rules, (route, found), readings, identity.as_ref(), &facts),
+        }
     } else {
         Err(Rejection::new(ProblemType::Forbidden, Reason::NotPermitted))
     };
     match permitted {
-        Ok(()) => Ok(Access { route, identity, credential, policy: denied.policy }),
+        Ok(other_paths) => Ok(Access { route, identity, credential, other_paths, policy: denied.policy }),
         // A credential may help an anonymous caller.
         Err(_) if identity.is_none() && route.authenticate.identifies() => {
             let rejection = Rejection::new(ProblemType::Unauthenticated, Reason::NoCredential);

@@ -176,9 +176,9 @@ fn explained(
     if let Some((policy, team)) = policy.zip(team) {
         team::hide_policies(policy, registry, team);
     }
-    let caller = decided.as_ref().map_or_else(|denied| denied.identity.as_ref(), |access| access.identity.as_ref());
-    let skipped_routes = routing::skipped_routes(compiled, &asked.of_caller(caller));
-    let base = tool.and_then(|_| target::find(compiled, &asked.of_caller(caller)).ok());
+    let lookup = crate::RouteLookup { rules: &rules, request: &asked, now: &|| now };
+    let skipped_routes = routing::skipped_routes(lookup);
+    let base = tool.and_then(|_| Some(lookup.own().ok()?.0));
     let base = base.and_then(|index| compiled.routes.get(index)).map(|route| &route.name);
     let explanation = match decided {
         Ok(access) => {

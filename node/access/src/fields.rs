@@ -12,6 +12,8 @@ pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 pub struct FieldsSeen {
     /// Total bytes of all names and values, including the HTTP/1 separators.
     pub bytes: usize,
+    /// `X-Api-Key`.
+    pub api_key: bool,
     /// `Authorization`.
     pub authorization: bool,
     /// See [`CDN_LOOP`].
@@ -41,10 +43,12 @@ impl FieldsSeen {
                 header::EXPECT => seen.expect = true,
                 header::ORIGIN => seen.origin = true,
                 header::UPGRADE => seen.upgrade = true,
-                _ => {
-                    seen.cdn_loop |= *name == CDN_LOOP;
-                    seen.traceparent |= *name == TRACEPARENT;
-                }
+                _ => match name.as_str() {
+                    "cdn-loop" => seen.cdn_loop = true,
+                    "traceparent" => seen.traceparent = true,
+                    "x-api-key" => seen.api_key = true,
+                    _ => {}
+                },
             }
         }
         seen

@@ -16,7 +16,7 @@ mod token;
 pub(crate) use anonymous::presents_nothing;
 pub use api_key::{KeyCache, accepts_canary};
 pub use client_certificate::ClientCertificate;
-pub use spare::{remove_credentials_of, remove_spare_credentials};
+pub use spare::take_credentials;
 pub use subprotocol::remove_subprotocol_token;
 pub use token::{ASSERTION_SCHEME, KnownToken, TokenCache};
 
@@ -140,10 +140,19 @@ pub enum Presented<'a> {
     Id(KeyId),
     /// Several credentials. A method that requires two looks at all of them, any other only at the first.
     Several(&'a [Presented<'a>]),
-    /// The caller of a request that is decided again, as [`Identity::confirmed`] has just returned it.
-    Proven(&'a Identity),
+    /// The caller of a request that is decided again.
+    Proven(ProvenCaller<'a>),
     /// No credential.
     Nothing,
+}
+
+/// The result of an earlier decision about the same request.
+#[derive(Clone, Copy)]
+pub struct ProvenCaller<'a> {
+    /// The route that identified the caller.
+    pub route: &'a CompiledRoute,
+    /// The caller, as [`Identity::confirmed`] has just returned it.
+    pub identity: Option<&'a Identity>,
 }
 
 /// Where a credential was found, so that it can be removed before forwarding.
@@ -176,7 +185,7 @@ pub(crate) fn identify<'r>(
         return Ok((None, CredentialLocation::Nowhere));
     }
     let mut refused = Unidentified::from(Reason::NoCredential);
-    if let Presented::Proven(identity) = request.presented {
+    if let Presented::Proven(ProvenCaller { identity: Some(identity), .. }) = request.presented {
         let accepted =
             identity.is_known_on(rules.compiled, route).then(|| (Some(identity.clone()), CredentialLocation::Nowhere));
         return accepted.ok_or(refused);
@@ -315,6 +324,22 @@ impl Identity {
     #[must_use]
     pub fn is_accepted_on(&self, route: &CompiledRoute) -> bool {
         route.authenticate.methods().iter().any(|method| self.credential.is_accepted_by(method))
+    }
+
+    /// Whether one of a route's methods looks for this caller's credential in a place.
+    #[must_use]
+    pub fn is_read_at(&self, route: &CompiledRoute, location: CredentialLocation<'_>) -> bool {
+        let accepting = route.authenticate.methods().iter().filter(|method| self.credential.is_accepted_by(method));
+        let mut methods = accepting.flat_map(Method::each);
+        let name = match location {
+            CredentialLocation::Nowhere => return true,
+            CredentialLocation::Outside(place) => return methods.any(|method| method.place() == Some(place)),
+            CredentialLocation::ApiKey => API_KEY,
+            CredentialLocation::Authorization => http::header::AUTHORIZATION,
+            CredentialLocation::Elsewhere(name) => name.clone(),
+        };
+        let has_key_header = route.key_headers.iter().any(|place| place.name == name);
+        methods.any(|method| method.header().as_ref() == Some(&name) || (*method == Method::ApiKey && has_key_header))
     }
 
     /// Whether a route takes this kind of credential, and the callers of its team.

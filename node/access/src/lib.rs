@@ -6,7 +6,6 @@
 //! part of it.
 
 mod authorize;
-mod by_caller;
 mod caller_token;
 pub mod credential;
 mod decide;
@@ -17,6 +16,7 @@ mod identify;
 mod impact;
 mod kept_until;
 mod limits;
+mod lookup;
 pub mod manual_suspension;
 pub mod mcp;
 pub mod password;
@@ -34,11 +34,12 @@ pub use decide::{Access, AccessRequest, Denied, Rules, Stage, decide};
 pub use fields::{CDN_LOOP, FieldsSeen, TRACEPARENT};
 pub use identify::{
     API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialLocation, CredentialRef, Identity, KeyCache,
-    KnownToken, Presented, ProvenCredential, TokenCache, accepts_canary, is_caller_of, remove_credentials_of,
-    remove_spare_credentials, remove_subprotocol_token,
+    KnownToken, Presented, ProvenCaller, ProvenCredential, TokenCache, accepts_canary, is_caller_of,
+    remove_subprotocol_token, take_credentials,
 };
-pub use impact::{AccessDifference, AccessImpact, access_impact};
+pub use impact::{AccessDifference, AccessImpact, RollbackStates, access_impact};
 pub use limits::{LimitSelection, billed_consumer, select_limits};
+pub use lookup::RouteLookup;
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};
 pub use traded::{ExchangeOptions, exchange_claims, inherit_claims};
 pub use who_could::{MethodsAllowed, RouteAccess, RouteCaller, who_could};

@@ -3,22 +3,19 @@
 
 use crate::{
     authorize::active_masks,
-    by_caller::CallerTrials,
     decide::{Access, AccessRequest, Denied, Rules, Stage, decide_on},
     identify::{Identity, KnownToken, Unidentified},
+    lookup::{CallerTrials, RouteLookup},
     problem::{ProblemType, Rejection},
     target, traded,
 };
 use http::header;
-use machine::{Wall, resource::Kind};
+use machine::resource::Kind;
 use parking_lot::Mutex;
 use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
-    route::{
-        conditions::{ConditionInputs, ConditionOutcome, ConditionalPath},
-        mcp::OTHER_TOOLS,
-    },
+    route::{conditions::ConditionOutcome, mcp::OTHER_TOOLS},
     table::RouteMatch,
 };
 use tokens::TokenError;
@@ -58,97 +55,75 @@ pub fn is_read_alike(one: &str, other: &str) -> bool {
     folded(one).eq(folded(other))
 }
 
-impl AccessRequest<'_> {
-    /// The route that serves this request, if the lookup has found the route `found`. They differ for a tool call.
-    ///
-    /// # Errors
-    /// If no route serves the tool.
-    pub fn serving_route(&self, compiled: &Compiled, found: usize) -> Result<usize, Rejection> {
-        self.serving_route_by(compiled, found, |tried, inputs| self.check(compiled, tried, &self.target.path, inputs))
-    }
-
-    fn serving_route_by<'c>(
-        &self,
-        compiled: &'c Compiled,
-        found: usize,
-        mut check: impl FnMut(&'c ConditionalPath, &ConditionInputs<'_>) -> ConditionOutcome<'c>,
-    ) -> Result<usize, Rejection> {
-        let mcp_of = |index: usize| compiled.routes.get(index).and_then(|route| route.mcp());
-        let Some(tool) = self.mcp.and_then(|message| message.tool.as_deref()).filter(|_| mcp_of(found).is_some())
-        else {
-            return Ok(found);
-        };
-        let groups = || compiled.table.tool_groups(&self.target.host, &self.target.path, found);
-        let lists = |index: usize, tool: &str| mcp_of(index).is_some_and(|mcp| mcp.lists(tool));
-        // Neither a failed condition nor another spelling may move a listed tool to the group of all others.
-        let mut listed = groups().filter_map(|(index, _)| mcp_of(index)).flat_map(|mcp| &mcp.tools);
-        let wanted = if listed.any(|listed| is_read_alike(listed, tool)) { tool } else { OTHER_TOOLS };
-        let inputs = self.inputs();
-        for (index, conditional) in groups().filter(|(index, _)| lists(*index, wanted)) {
-            match conditional.map(|tried| check(tried, &inputs)) {
-                None | Some(ConditionOutcome::Met) => return Ok(index),
-                Some(ConditionOutcome::Unmet(_)) => {}
-                Some(ConditionOutcome::Ambiguous(condition)) => {
-                    return target::route_of(RouteMatch::Ambiguous(condition), self.target, Some(&inputs));
-                }
-            }
+/// The group that serves a tool beside the route `base`, as [`RouteLookup::own`] returns a route.
+fn group_of(
+    lookup: RouteLookup<'_, '_>,
+    base: &CompiledRoute,
+    tool: &str,
+) -> Result<(usize, Option<Unidentified>), Rejection> {
+    let (compiled, target) = (lookup.rules.compiled, lookup.request.target);
+    let mcp_of = |index: usize| compiled.routes.get(index).and_then(|route| route.mcp());
+    let groups = || compiled.table.tool_groups(&target.host, &target.path, base.index);
+    // Neither a failed condition nor another spelling may move a listed tool to the group of all others.
+    let mut listed = groups().filter_map(|(index, _)| mcp_of(index)).flat_map(|mcp| &mcp.tools);
+    let wanted = if listed.any(|listed| is_read_alike(listed, tool)) { tool } else { OTHER_TOOLS };
+    let (inputs, mut trials) = (lookup.request.inputs(), CallerTrials::default());
+    let mut listing = groups().filter(|(index, _)| mcp_of(*index).is_some_and(|mcp| mcp.lists(wanted)));
+    let found = listing.find_map(|(index, conditional)| {
+        match conditional.map(|tried| trials.check(lookup, tried, &target.path, &inputs)) {
+            None | Some(ConditionOutcome::Met) => Some(RouteMatch::Route(index)),
+            Some(ConditionOutcome::Ambiguous(condition)) => Some(RouteMatch::Ambiguous(condition)),
+            Some(ConditionOutcome::Unmet(_)) => None,
         }
-        Err(Rejection::new(ProblemType::Forbidden, Reason::McpToolNotListed).telling("no route serves this tool"))
+    });
+    let found = found.unwrap_or(RouteMatch::Nothing);
+    // Any other base route has already judged the credential.
+    let failure = trials.failure(lookup, &found).filter(|(_, it)| base.authenticate.is_open() || it.pending.is_some());
+    match (failure, found) {
+        (Some((index, error)), _) => Ok((index, Some(error))),
+        (None, RouteMatch::Nothing) => {
+            Err(Rejection::new(ProblemType::Forbidden, Reason::McpToolNotListed).telling("no route serves this tool"))
+        }
+        (None, found) => Ok((target::route_of(found, target, Some(&inputs))?, None)),
     }
 }
 
 /// Decides a request whose lookup has found the base route `base`.
 #[inline(never)]
 pub(crate) fn decide<'s>(
-    rules: &Rules<'s>,
-    request: &AccessRequest<'_>,
-    now: &dyn Fn() -> Wall,
+    lookup: RouteLookup<'_, 's>,
     base: &'s CompiledRoute,
     unidentified: Option<Unidentified>,
 ) -> Result<Access<'s>, Box<Denied>> {
+    let RouteLookup { rules, request, .. } = lookup;
     let compiled = rules.compiled;
     if !allows_origin(base, request) {
         return Err(denied(base, None, FOREIGN_ORIGIN));
     }
-    let is_call = request.mcp.is_some_and(|message| message.tool.is_some());
+    let tool = request.mcp.and_then(|message| message.tool.as_deref());
     // A proof of possession is valid once, so only the last decision about a request uses it up.
     let unused = Mutex::default();
     let on_trial = Rules { proofs: rules.proofs.map(|_| &unused), ..*rules };
-    let of_base = if request.mcp.is_none() || is_call { on_trial } else { *rules };
-    let decided = decide_on(&of_base, request, now, (base, base.index), unidentified);
+    let of_base = if request.mcp.is_none() || tool.is_some() { on_trial } else { *rules };
+    let decided = decide_on(RouteLookup { rules: &of_base, ..lookup }, (base, base.index), unidentified);
     let access = for_server(compiled, base, base, decided)?;
-    if !is_call {
+    let Some(tool) = tool else {
         if escapes_masks(rules, request, base, access.identity.as_ref()) {
             return Err(denied(base, access.identity, MASKED_RESULT));
         }
         return Ok(access);
-    }
+    };
     // INVARIANT: the group identifies this caller too, so its decision can replace that of the base route:
     // `apply_checks_the_routes_of_a_server`.
     let caller = access.identity;
-    let found = if base.authenticate.is_open() {
-        let mut trials = CallerTrials::default();
-        let found = request
-            .serving_route_by(compiled, base.index, |tried, inputs| trials.check(rules, request, now, tried, inputs));
-        match trials.failure(
-            compiled,
-            request,
-            &found.as_ref().map_or(RouteMatch::Nothing, |index| RouteMatch::Route(*index)),
-        ) {
-            Some((index, error)) => Ok((index, Some(error))),
-            None => found.map(|index| (index, None)),
-        }
-    } else {
-        request.of_caller(caller.as_ref()).serving_route(compiled, base.index).map(|index| (index, None))
-    };
-    let (group, unidentified) = match found {
+    let (group, unidentified) = match group_of(lookup, base, tool) {
         Ok((index, unidentified)) => (compiled.routes.get(index).map_or(base, |group| &**group), unidentified),
         Err(rejection) => return Err(denied(base, caller, rejection)),
     };
     if group.cors.is_some() && !allows_origin(group, request) {
         return Err(denied(group, caller, FOREIGN_ORIGIN));
     }
-    for_server(compiled, base, group, decide_on(rules, request, now, (group, base.index), unidentified))
+    for_server(compiled, base, group, decide_on(lookup, (group, base.index), unidentified))
 }
 
 /// Applies the `resource` and `scopes` of a server to the decision on one of its routes.
@@ -219,10 +194,7 @@ fn escapes_masks(
     let groups = rules.compiled.table.tool_groups(&request.target.host, &request.target.path, base.index);
     groups.filter_map(|(index, _)| rules.compiled.routes.get(index)).any(|group| {
         let of_group = active_masks(rules.view, group, caller, request);
-        group.mask_settings().iter().enumerate().any(|(index, mask)| {
-            let same = base.mask_settings().iter().position(|own| own == mask);
-            same.is_none_or(|same| of_group >> index & 1 == 1 && of_base >> same & 1 == 0)
-        })
+        !base.has_masks_of(u64::MAX, group, u64::MAX) || !base.has_masks_of(of_base, group, of_group)
     })
 }
 

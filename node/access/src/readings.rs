@@ -3,19 +3,14 @@
 //! an upstream that decodes it through the route `/{*rest}`, bypassing the route `/admin/{*rest}`.
 
 use crate::{
-    authorize::{self, DecisionCache, RequestFacts},
-    decide::AccessRequest,
-    identify::{Identity, is_caller_of},
+    authorize::{self, RequestFacts},
+    decide::Rules,
+    identify::{Identity, Unidentified, is_caller_of},
+    lookup::RouteLookup,
     problem::{ProblemType, Rejection},
 };
 use reasons::Reason;
-
-use machine::View;
-use parking_lot::Mutex;
-use resources::{
-    compile::{Compiled, CompiledRoute},
-    table::RouteMatch,
-};
+use resources::{compile::CompiledRoute, route::guards::RouteGuard, table::RouteMatch};
 use std::collections::BTreeSet;
 use strict_http::path::{self, PathError, ambiguity};
 
@@ -31,11 +26,16 @@ pub(crate) struct PathReading {
     route: usize,
 }
 
-impl AccessRequest<'_> {
-    /// The other interpretations of the path of a request that was admitted on the route with this index.
-    #[must_use]
-    pub fn other_paths(&self, compiled: &Compiled, route: usize) -> BTreeSet<String> {
-        find(compiled, self, route).unwrap_or_default().into_iter().map(|reading| reading.path).collect()
+/// Why the interpretations of a path are not known.
+pub(crate) enum ReadingError {
+    Path(PathError),
+    /// The route of one depends on a credential that must be resolved first.
+    Pending(Unidentified),
+}
+
+impl From<PathError> for ReadingError {
+    fn from(error: PathError) -> Self {
+        Self::Path(error)
     }
 }
 
@@ -43,24 +43,20 @@ impl AccessRequest<'_> {
 ///
 /// # Errors
 /// The route does not permit the ambiguity, or an interpretation matches another route that does not.
-pub(crate) fn find(
-    compiled: &Compiled,
-    request: &AccessRequest<'_>,
-    index: usize,
-) -> Result<Vec<PathReading>, PathError> {
-    let target = request.target;
-    let mut readings = ambiguous(compiled, request, index)?;
+pub(crate) fn find(lookup: RouteLookup<'_, '_>, index: usize) -> Result<Vec<PathReading>, ReadingError> {
+    let (compiled, target) = (lookup.rules.compiled, lookup.request.target);
+    let mut readings = ambiguous(lookup, index)?;
     if let Some(route) = compiled.routes.get(index).filter(|route| route.rewrite().is_some()) {
         let paths = readings.iter().map(|one| one.path.as_str()).chain([&*target.path]);
         for path in paths.filter_map(|path| route.rewritten_alike(path)).collect::<Vec<_>>() {
             // The rewrite would turn `/api../x` into `/../x`.
             path::canonical(&path)?;
-            readings.push(PathReading { route: route_of(compiled, request, &path, index)?, path });
+            readings.push(PathReading { route: route_of(lookup, &path, index)?, path });
         }
     }
     if target.path.contains('+') || target.path.contains(ENCODED_PLUS) {
         let own = PathReading { path: target.path.to_string(), route: index };
-        let others = readings.iter().chain([&own]).flat_map(|one| of_plus(compiled, request, one));
+        let others = readings.iter().chain([&own]).flat_map(|one| of_plus(lookup, one));
         let others: Vec<PathReading> = others.collect::<Result<_, _>>()?;
         readings.extend(others);
     }
@@ -69,18 +65,14 @@ pub(crate) fn find(
 
 /// The readings of a path with its plus signs in the other spelling. The canonical form keeps `+` and `%2B` apart,
 /// but most upstreams do not. The encoded spelling counts only if a route names it.
-fn of_plus(
-    compiled: &Compiled,
-    request: &AccessRequest<'_>,
-    of: &PathReading,
-) -> impl Iterator<Item = Result<PathReading, PathError>> {
-    let routed = |path: String| match request.route_at(compiled, &path) {
+fn of_plus(lookup: RouteLookup<'_, '_>, of: &PathReading) -> impl Iterator<Item = Result<PathReading, ReadingError>> {
+    let routed = |path: String| match lookup.at(&path).map_err(ReadingError::Pending)? {
         RouteMatch::Route(route) => Ok(PathReading { path, route }),
         RouteMatch::Nothing | RouteMatch::OtherMethods(_) => Ok(PathReading { path, route: of.route }),
-        RouteMatch::Ambiguous(_) => Err(PathError::OtherRoute),
+        RouteMatch::Ambiguous(_) => Err(PathError::OtherRoute.into()),
     };
     let is_named = |one: &PathReading| {
-        compiled.routes.get(one.route).is_some_and(|route| route.matches_by(&one.path, ENCODED_PLUS))
+        lookup.rules.compiled.routes.get(one.route).is_some_and(|route| route.matches_by(&one.path, ENCODED_PLUS))
     };
     let decoded = (of.path.contains(ENCODED_PLUS) && !is_named(of)).then(|| routed(of.path.replace(ENCODED_PLUS, "+")));
     let encoded = of.path.contains('+').then(|| routed(of.path.replace('+', ENCODED_PLUS)));
@@ -88,23 +80,23 @@ fn of_plus(
 }
 
 /// The readings of `%2F`, `;` and `//`.
-fn ambiguous(compiled: &Compiled, request: &AccessRequest<'_>, index: usize) -> Result<Vec<PathReading>, PathError> {
-    let target = request.target;
+fn ambiguous(lookup: RouteLookup<'_, '_>, index: usize) -> Result<Vec<PathReading>, ReadingError> {
+    let (compiled, target) = (lookup.rules.compiled, lookup.request.target);
     if target.holds.is_empty() {
         return Ok(Vec::new());
     }
     let permitted = |index: usize| compiled.routes.get(index).map(|route| route.paths_may_hold).unwrap_or_default();
     target.holds.check(permitted(index))?;
     if target.path.len() > PATH_BYTES_MAX {
-        return Err(PathError::TooLong);
+        return Err(PathError::TooLong.into());
     }
     let read = |path: String| {
         let holds = path::canonical(&path)?.holds;
-        let route = route_of(compiled, request, &path, index)?;
+        let route = route_of(lookup, &path, index)?;
         if route == index {
             holds.check(permitted(index))?;
         } else if (target.holds | holds).check(permitted(route)).is_err() {
-            return Err(PathError::OtherRoute);
+            return Err(PathError::OtherRoute.into());
         }
         Ok(PathReading { path, route })
     };
@@ -112,26 +104,26 @@ fn ambiguous(compiled: &Compiled, request: &AccessRequest<'_>, index: usize) -> 
 }
 
 /// The route that authorizes a reading of a request whose route is `own`.
-fn route_of(compiled: &Compiled, request: &AccessRequest<'_>, path: &str, own: usize) -> Result<usize, PathError> {
-    match request.route_at(compiled, path) {
+fn route_of(lookup: RouteLookup<'_, '_>, path: &str, own: usize) -> Result<usize, ReadingError> {
+    match lookup.at(path).map_err(ReadingError::Pending)? {
         RouteMatch::Route(route) => Ok(route),
         // No route matches this interpretation, so only the request's own route leads there.
         RouteMatch::Nothing => Ok(own),
-        RouteMatch::OtherMethods(_) | RouteMatch::Ambiguous(_) => Err(PathError::OtherRoute),
+        RouteMatch::OtherMethods(_) | RouteMatch::Ambiguous(_) => Err(PathError::OtherRoute.into()),
     }
 }
 
 /// Rejects a request if the caller is not permitted one of the interpretations of its path, or if one of them has
-/// a guard that the request's `own` route lacks. `own` also serves the interpretations that lead to `found`.
+/// a guard that the request's `own` route lacks. `own` also serves the interpretations that lead to `found`. Returns their
+/// distinct paths.
 pub(crate) fn authorize(
-    view: &View,
-    compiled: &Compiled,
-    cache: Option<&Mutex<DecisionCache>>,
+    &Rules { view, compiled, cache, .. }: &Rules<'_>,
     (own, found): (&CompiledRoute, usize),
     readings: Vec<PathReading>,
     identity: Option<&Identity>,
     facts: &RequestFacts<'_>,
-) -> Result<(), Rejection> {
+) -> Result<Box<[String]>, Rejection> {
+    let mut paths = BTreeSet::new();
     for PathReading { path, route } in readings {
         let Some(route) = compiled.routes.get(if route == found { own.index } else { route }) else { continue };
         let is_permitted = is_caller_of(route, identity)
@@ -142,9 +134,10 @@ pub(crate) fn authorize(
         if !is_permitted {
             return Err(Rejection::new(ProblemType::Forbidden, Reason::NotPermittedAsRead));
         }
-        if !own.has_guards_of(route) {
+        if !own.has_guards_of(route, RouteGuard::OF_CONTENT) {
             return Err(Rejection::new(ProblemType::Forbidden, Reason::GuardedAsRead));
         }
+        paths.insert(path);
     }
-    Ok(())
+    Ok(paths.into_iter().collect())
 }

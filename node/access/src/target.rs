@@ -2,7 +2,7 @@
 //! requests are rejected before any other stage sees them.
 
 use crate::{
-    AccessRequest,
+    AccessRequest, RouteLookup,
     fields::FieldsSeen,
     problem::{ProblemType, Rejection},
 };
@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request::Parts,
 use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
-    route::conditions::ConditionInputs,
+    route::{conditions::ConditionInputs, guards::RouteGuard},
     table::RouteMatch,
 };
 use std::borrow::Cow;
@@ -90,7 +90,7 @@ pub fn malformed(fault: Fault) -> Rejection {
     Rejection::new(problem, fault.reason()).telling(fault.detail())
 }
 
-/// Finds the route.
+/// Finds the route that stands for a request while its caller is unknown.
 pub fn find(compiled: &Compiled, request: &AccessRequest<'_>) -> Result<usize, Rejection> {
     let target = request.target;
     let mut inputs = None;
@@ -131,30 +131,17 @@ pub(crate) fn route_of(
 /// path, and the encoded one belongs to a route that needs a credential, the upstream gets the decoded one. The same
 /// holds if that route has an authorization service that this one does not ask.
 #[must_use]
-pub fn forwarded_path<'p>(
-    compiled: &Compiled,
-    route: &CompiledRoute,
-    request: &AccessRequest<'p>,
-    raw: &'p str,
-) -> Cow<'p, str> {
-    let target = request.target;
-    if raw == target.path {
-        return Cow::Borrowed(raw);
-    }
+pub fn forwarded_path(lookup: RouteLookup<'_, '_>, route: &CompiledRoute, raw: &str) -> String {
     let spelled = path::forwarded(raw);
-    let skips_check_of = |other: &CompiledRoute| {
-        (route.authenticate.may_lack_caller() && !other.authenticate.is_open() && other.index != route.index)
-            || other.forward_auth().is_some_and(|service| route.forward_auth() != Some(service))
+    let skips_check_of =
+        |other: &CompiledRoute| !route.has_guards_of(other, &[RouteGuard::Caller, RouteGuard::Service]);
+    let may_skip_check = match lookup.at(&spelled) {
+        Ok(RouteMatch::Route(other)) => lookup.rules.compiled.routes.get(other).is_some_and(|it| skips_check_of(it)),
+        Ok(RouteMatch::Ambiguous(_)) => route.authenticate.may_lack_caller(),
+        Ok(RouteMatch::Nothing | RouteMatch::OtherMethods(_)) => false,
+        Err(_) => true,
     };
-    let may_skip_check = match request.route_at(compiled, &spelled) {
-        RouteMatch::Route(other) => compiled.routes.get(other).is_some_and(|other| skips_check_of(other)),
-        RouteMatch::Ambiguous(_) => route.authenticate.may_lack_caller(),
-        RouteMatch::Nothing | RouteMatch::OtherMethods(_) => false,
-    };
-    if may_skip_check {
-        return Cow::Borrowed(&target.path);
-    }
-    spelled
+    if may_skip_check { lookup.request.target.path.to_string() } else { spelled.into_owned() }
 }
 
 /// The URI to send upstream: this path, and the unchanged query.

@@ -6,6 +6,7 @@
 
 pub(crate) mod asked;
 pub(crate) mod authorize;
+pub(crate) mod clearance;
 pub(crate) mod cost;
 pub(crate) mod credential;
 pub(crate) mod facts;

@@ -31,7 +31,7 @@ pub use throttle::UpstreamLoad;
 pub(crate) use upstream_body::UpstreamBody;
 
 use crate::io::memory::PooledBuffer;
-use deadline::Watch;
+pub(crate) use deadline::Watch;
 use http::{HeaderMap, Method, Response, Uri, request::Parts};
 use pool::{PooledConnection, SendFailure};
 use reasons::Reason;

@@ -62,13 +62,12 @@ pub fn forwarded(bytes: &[u8]) {
             scheme: "https",
             version: parts.version,
             host: &HeaderValue::from_static("api.test"),
-            credential: CredentialLocation::ApiKey,
-            key_headers: &[],
             caller: Some(&Caller::Subject("corp/alice".into())),
             request_id: b"the-request-id",
             trace: &trace,
         };
         let mut lines = Vec::new();
+        headers::remove_accepted(&mut headers, FieldsSeen::of(&sent), CredentialLocation::ApiKey, &[]);
         headers::for_upstream(&mut headers, is_beside.then_some(&mut lines), facts);
         for line in String::from_utf8_lossy(&lines).lines() {
             let (name, value) = line.split_once(": ").unwrap_or_default();

@@ -9,4 +9,4 @@ pub(crate) mod form;
 pub(crate) mod mcp;
 pub(crate) mod media;
 
-pub(crate) use content::{BodyTransform, ResponseContent, add_vary, drop_body, remove_body_headers};
+pub(crate) use content::{BodyTransform, ResponseContent, add_vary, drop_body, find_empty_body, remove_body_headers};

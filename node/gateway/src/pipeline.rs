@@ -21,7 +21,7 @@ use crate::{
     admission::{
         self,
         authorize::{Unauthorized, authorize},
-        credential, isolation,
+        clearance, credential, isolation,
         limit::LimitsPassed,
     },
     client::{client_body::ClientBody, in_flight},
@@ -53,7 +53,8 @@ pub(crate) async fn handle(
         // Boxed so that the future stays small.
         Box::pin(isolation::wait_for_lease(&connection.worker, facts, record, &parts.headers)).await;
     }
-    let mut response = match pass(&mut context, parts, &mut incoming).await {
+    let passed = clearance::noting_waits(pin!(pass(&mut context, parts, &mut incoming))).await;
+    let mut response = match passed {
         Ok(response) => {
             context.record.settle_quotas(&context.connection.worker, None);
             response
@@ -253,7 +254,7 @@ async fn fetch(
             return response::of_upgrade(context, routed, answer, wants_websocket);
         }
         // Boxed so that the future stays small on routes without inspection.
-        Ok(answer) if routed.access.state.filters.inspects() => {
+        Ok(answer) if routed.access.state.filters.inspects() || context.record.masks.bodies != 0 => {
             Box::pin(response::checked(context, routed, answer)).await
         }
         answered => answered.map(|answer| answer.response.map(ResponseContent::upstream)),

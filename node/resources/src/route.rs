@@ -14,7 +14,7 @@ pub(crate) mod destination;
 pub(crate) mod errors;
 pub(crate) mod firewall;
 pub(crate) mod forward_auth;
-mod guards;
+pub mod guards;
 pub(crate) mod headers;
 pub(crate) mod mask;
 pub mod mcp;

@@ -1,8 +1,8 @@
 //! The part of an explanation that concerns the conditions of routes.
 
-use crate::decide::AccessRequest;
+use crate::lookup::{CallerTrials, RouteLookup};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use resources::{compile::Compiled, route::conditions::ConditionOutcome};
+use resources::route::conditions::ConditionOutcome;
 
 /// Maximum headers of an explained request.
 const HEADERS_MAX: usize = 100;
@@ -27,10 +27,11 @@ pub(super) fn header_map(lines: &[String]) -> Result<HeaderMap, String> {
 }
 
 /// The routes that the lookup tries in order, each with a condition that the request fails.
-pub(super) fn skipped_routes(compiled: &Compiled, request: &AccessRequest<'_>) -> Vec<String> {
+pub(super) fn skipped_routes(lookup: RouteLookup<'_, '_>) -> Vec<String> {
+    let (compiled, request, mut trials) = (lookup.rules.compiled, lookup.request, CallerTrials::default());
     let (target, inputs, mut skipped) = (request.target, request.inputs(), Vec::new());
     compiled.table.find_by(&target.host, &target.path, request.method, |tried| {
-        let outcome = request.check(compiled, tried, &target.path, &inputs);
+        let outcome = trials.check(lookup, tried, &target.path, &inputs);
         if let ConditionOutcome::Unmet(condition) = outcome {
             skipped.extend(compiled.routes.get(tried.route).map(|route| (&route.name, condition)));
         }

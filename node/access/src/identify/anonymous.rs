@@ -12,7 +12,8 @@ pub(crate) fn presents_nothing(route: &CompiledRoute, request: &AccessRequest<'_
         (Method::ClientCertificate, _) => request.certificate.is_none(),
         (_, Presented::Headers(headers)) => !is_in(method, route, request.target.query, headers),
         (_, Presented::Nothing | Presented::Several([])) => true,
-        (_, Presented::Text(_) | Presented::Id(_) | Presented::Several(_) | Presented::Proven(_)) => false,
+        (_, Presented::Text(_) | Presented::Id(_) | Presented::Several(_)) => false,
+        (_, Presented::Proven(first)) => first.identity.is_none(),
     })
 }
 

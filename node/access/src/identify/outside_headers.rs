@@ -48,7 +48,7 @@ fn may_use_cookie(route: &CompiledRoute, request: &AccessRequest<'_>) -> bool {
     }
     let mut origins = request.headers.get_all(header::ORIGIN).iter();
     let (Some(origin), None) = (origins.next(), origins.next()) else { return false };
-    let (scheme, authority) = (request.inputs().scheme(), request.target.authority.to_str().unwrap_or_default());
+    let (scheme, authority) = (request.scheme, request.target.authority.to_str().unwrap_or_default());
     let authority = authority.strip_suffix(if scheme == "https" { ":443" } else { ":80" }).unwrap_or(authority);
     origin.as_bytes().eq_ignore_ascii_case(format!("{scheme}://{authority}").as_bytes())
         || route.cors.as_ref().is_some_and(|cors| !cors.allows_any() && cors.allows(origin))

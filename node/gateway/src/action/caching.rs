@@ -19,7 +19,7 @@ mod filling;
 mod refresh;
 
 use crate::{
-    action::{header_rules::ForwardedKey, routed::RoutedRequest},
+    action::{credentials::ForwardedKey, routed::RoutedRequest},
     admission::trace_notes::TracedStage,
     client::in_flight::unless_cancelled,
     forward::UpstreamPool,

@@ -1,23 +1,18 @@
-//! Applies a route's header rules with the values of one request, and keeps the key that a route forwards. Response
-//! rules are only filled in here: `filter.rs` applies them.
+//! Applies a route's header rules with the values of one request. Response rules are only filled in here: `filter.rs`
+//! applies them.
 
-use crate::{
-    action::routed::RoutedRequest, admission::authorize::AuthorizedRequest, forward::headers,
-    request::context::RequestContext,
-};
+use crate::{action::routed::RoutedRequest, forward::headers, request::context::RequestContext};
 use access::{
-    API_KEY, AccessRequest, Caller, CredentialLocation,
+    Caller,
     problem::{ProblemType, Rejection},
     target,
 };
-use http::{HeaderMap, HeaderName, HeaderValue, header};
-use machine::key::{KeyId, KeyOrigin};
+use http::{HeaderMap, HeaderName};
 use reasons::Reason;
 use resources::{
     compile::CompiledUpstream,
-    document::{Credentials, HeaderChanges, RequestVariable},
+    document::{HeaderChanges, RequestVariable},
     header_pattern::covers,
-    route::conditions::ConditionInputs,
 };
 use serde_json::Value;
 use std::{cell::Cell, io::Write as _};
@@ -125,16 +120,16 @@ impl RequestValues<'_> {
         let query = self.routed.uri.query();
         match variable {
             RequestVariable::Ip => write!(text, "{}", facts.client).ok()?,
-            RequestVariable::Scheme => text.extend(self.scheme().bytes()),
+            RequestVariable::Scheme => text.extend(facts.client_scheme.bytes()),
             RequestVariable::Host => text.extend(target::host_of(authority)?.bytes()),
             RequestVariable::Port => {
                 let named = authority.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-                write!(text, "{}", named.unwrap_or(if self.scheme() == "https" { 443 } else { 80 })).ok()?;
+                write!(text, "{}", named.unwrap_or(if facts.client_scheme == "https" { 443 } else { 80 })).ok()?;
             }
             RequestVariable::Authority => text.extend(authority.bytes()),
             RequestVariable::Url if authority.is_empty() => return None,
             RequestVariable::Url => {
-                write!(text, "{}://{authority}", self.scheme()).ok()?;
+                write!(text, "{}://{authority}", facts.client_scheme).ok()?;
                 self.write(&RequestVariable::Uri, text)?;
             }
             RequestVariable::Method => text.extend(facts.method.as_str().bytes()),
@@ -172,13 +167,6 @@ impl RequestValues<'_> {
             }
         }
         Some(())
-    }
-
-    /// The scheme that the client used, as reported by a trusted proxy if there is one.
-    fn scheme(&self) -> &'static str {
-        let facts = &self.context.facts;
-        let (is_tls, is_trusted) = (facts.scheme == "https", facts.is_trusted);
-        ConditionInputs { headers: Some(self.headers), is_tls, is_trusted, ..ConditionInputs::default() }.scheme()
     }
 }
 
@@ -218,52 +206,6 @@ fn write_escaped(value: &str, is_item: bool, text: &mut Vec<u8>) {
             text.push(byte);
         } else {
             text.extend(percent_encoding::percent_encode_byte(byte).bytes());
-        }
-    }
-}
-
-/// The header with the key or password that identified the caller. It is kept apart from the request's headers, so that
-/// only the route's upstream gets it.
-pub(crate) struct ForwardedKey {
-    pub(crate) id: KeyId,
-    name: HeaderName,
-    value: HeaderValue,
-}
-
-impl ForwardedKey {
-    /// `None` if no key identified the caller, or the route or the upstream has its own rule for the key's header.
-    pub(crate) fn of(
-        access: &AuthorizedRequest<'_>,
-        upstream: &CompiledUpstream,
-        request: &AccessRequest<'_>,
-    ) -> Option<Box<Self>> {
-        let (route, (key, _)) = (access.route, access.identity.as_ref()?.credential.key()?);
-        let name = match access.credential {
-            _ if key.origin == KeyOrigin::Password => header::AUTHORIZATION,
-            CredentialLocation::Authorization => header::AUTHORIZATION,
-            CredentialLocation::ApiKey | CredentialLocation::Outside(_) => API_KEY,
-            CredentialLocation::Elsewhere(name) => name.clone(),
-            CredentialLocation::Nowhere => return None,
-        };
-        let rules = &route.headers().request;
-        let has_rule = rules.displaces(&name) || rules.0.iter().any(|(listed, _)| *listed == name);
-        let copied = route.forward_auth().into_iter().flat_map(|service| &service.copy_headers);
-        let own = upstream.credentials.as_ref().map(Credentials::header);
-        if has_rule || copied.chain(&upstream.remove_headers).chain(&own).any(|other| covers(other.as_str(), &name)) {
-            return None;
-        }
-        let mut value = match access.credential {
-            CredentialLocation::Outside(place) if name == API_KEY => request.as_header(place, "")?,
-            _ => request.headers.get(&name)?.clone(),
-        };
-        value.set_sensitive(true);
-        Some(Box::new(Self { id: key.id, name, value }))
-    }
-
-    /// Adds the header. It replaces a key that the client sent beside the accepted one, but not a forwarded token.
-    pub(crate) fn write(&self, headers: &mut HeaderMap) {
-        if self.name == API_KEY || !headers.contains_key(&self.name) {
-            headers.insert(&self.name, self.value.clone());
         }
     }
 }

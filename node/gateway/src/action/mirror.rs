@@ -3,16 +3,17 @@
 
 use super::{
     background::{self, BackgroundError},
-    caller_token, header_rules,
+    caller_token, credentials, header_rules,
 };
 use crate::{
     action::routed::RoutedRequest,
+    admission::clearance::Clearance,
     forward::{body::UploadBody, headers, pool::UpstreamPool},
     request::context::RequestContext,
     state::{mirror::Mirror, worker::Worker},
 };
 use access::CDN_LOOP;
-use http::{HeaderMap, Method, Request, Uri, Version, header};
+use http::{HeaderMap, Method, Request, Uri, Version};
 use http_body_util::BodyExt;
 use std::{
     net::IpAddr,
@@ -50,20 +51,13 @@ impl Mirror {
         context: &RequestContext,
         routed: &RoutedRequest<'_>,
         fields: &HeaderMap,
-        holds_token: bool,
     ) -> Option<Box<MirroredRequest>> {
-        let (route, snapshot) = (routed.access.route, &context.record.snapshot);
         if context.connection.worker.random.next() % 100 >= u64::from(self.percent) {
             return None;
         }
         let upstream = self.pool.upstream();
         let mut fields = fields.clone();
-        if holds_token && !upstream.forwards_token {
-            fields.remove(header::AUTHORIZATION);
-            routed.access.route.authenticate.token_headers().for_each(|name| drop(fields.remove(name)));
-        }
-        let (registry, compiled) = (&snapshot.view.registry, &snapshot.plan.compiled);
-        access::remove_spare_credentials(&mut fields, route, registry, compiled, upstream.forwards_token);
+        credentials::clean_for_mirror(context, routed, &mut fields, upstream.forwards_token);
         header_rules::change_request(context, routed, upstream, &mut fields).ok()?;
         if let Some(credential) = self.pool.targets().credential() {
             credential.write(&mut fields).ok()?;
@@ -75,7 +69,7 @@ impl Mirror {
 
 impl MirroredRequest {
     /// Sends the copy, if the whole body has arrived.
-    pub(crate) fn send(self, context: &RequestContext, method: &Method, uri: &Uri, body: &UploadBody) {
+    pub(crate) fn send(self, _: Clearance, context: &RequestContext, method: &Method, uri: &Uri, body: &UploadBody) {
         let worker = Arc::clone(&context.connection.worker);
         let counted = MirrorPermit(Arc::clone(&worker.mirrored));
         let others = worker.mirrored.fetch_add(1, Relaxed);

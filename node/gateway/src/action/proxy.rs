@@ -3,9 +3,9 @@
 
 use crate::{
     action::{mirror::MirroredRequest, routed::RoutedRequest},
-    admission::{limit::LimitsPassed, trace_notes::TracedStage},
+    admission::{clearance::Clearance, limit::LimitsPassed, standing::OUTDATED, trace_notes::TracedStage},
     forward::{
-        NO_ANSWER_IN_TIME, UpstreamHead, UpstreamResponse,
+        NO_ANSWER_IN_TIME, UpstreamHead, UpstreamResponse, Watch,
         body::UploadBody,
         buffer,
         connect::{self, ConnectError, ConnectOptions},
@@ -49,6 +49,21 @@ pub(crate) struct UpstreamRequest<'r> {
     pub(crate) routed: Option<&'r RoutedRequest<'r>>,
 }
 
+/// What the attempts to send one request share.
+struct Forwarding<'f> {
+    worker: &'f Worker,
+    pool: &'f Arc<UpstreamPool>,
+    watch: Watch,
+    retry: RetryState,
+    /// The request's place under the upstream's concurrency limit.
+    place: Option<ThrottlePermit>,
+    /// Whether the connection is tied to this client's identity, and so must serve no other client.
+    logs_in: bool,
+    may_share: bool,
+    /// When the current attempt began.
+    now_us: u64,
+}
+
 /// Sends a request and waits for the response head.
 pub(crate) async fn forward(
     context: &mut RequestContext,
@@ -56,11 +71,7 @@ pub(crate) async fn forward(
     request: &mut UpstreamRequest<'_>,
     _: LimitsPassed,
 ) -> Result<UpstreamResponse, Rejection> {
-    let UpstreamRequest { has_host, logs_in, affinity, response_timeout, is_timeout_shortened, routed, .. } = *request;
-    let UpstreamRequest { head, body, mirrored, .. } = request;
     let worker = Arc::clone(&context.connection.worker);
-    let watch = worker.deadlines.watch(response_timeout);
-    let mut retry = RetryState::new(head.method, !body.is_empty());
     let found = if pool.upstream().targets.is_empty() {
         // Boxed because it is rare: the upstream's names were applied only a moment ago.
         Box::pin(found(&worker, Arc::clone(&context.record.snapshot), context.record.route, pool)).await
@@ -68,71 +79,139 @@ pub(crate) async fn forward(
         None
     };
     let pool = found.as_ref().unwrap_or(pool);
-    let upstream = pool.upstream();
-    // A connection that is tied to one client's identity must serve no other client.
-    let logs_in = logs_in || upstream.proxy_protocol.is_some();
-    let may_share = pool.can_share() && !logs_in && !head.headers.contains_key(header::UPGRADE);
-    let mut has_waited = false;
     overload::shed_for_upstream(&worker, || pool.busy())?;
-    // A gRPC call may expect a response to its first message, so its body is not buffered.
-    if let Some(upload) = context.upload.as_ref().filter(|_| !(context.facts.is_grpc && may_share)) {
-        let waiting = buffer::buffer_body(body, &watch, pool, context.facts.counted_client(), response_timeout);
-        if let Err(refused) = waiting.await {
-            let broken = || upload.rejection().unwrap_or(Rejection::new(ProblemType::BadRequest, Reason::BodyBrokeOff));
-            return Err(refused.unwrap_or_else(broken));
-        }
-        watch.rearm(response_timeout);
-        has_waited = true;
+    let mut forwarding = Forwarding::new(&worker, pool, request, context.record.decided_us);
+    if context.upload.is_some() || pool.targets().throttle().is_some() || request.mirrored.is_some() {
+        forwarding.prepare(context, request).await?;
     }
-
-    let mut place = match pool.targets().throttle() {
-        // Boxed so that the future stays small for upstreams without a throttle.
-        Some(throttle) => {
-            let rank = (context.priority(), context.queued_caller());
-            Some(Box::pin(throttle.enter(rank, &*worker.shared.clock)).await?)
-        }
-        None => None,
-    };
-    if let Some(routed) = routed.filter(|_| has_waited || place.is_some() || found.is_some()) {
-        context.confirm(routed.waiting_to_be_sent(head.headers)).await?;
-    }
-    if place.is_some() {
-        // Time spent in the queue or on connecting does not count against the response timeout.
-        watch.rearm(response_timeout);
-    }
-
-    if let Some(mirrored) = mirrored.take() {
-        mirrored.send(context, head.method, head.uri, body);
-    }
-
-    while retry.begin_attempt(pool) {
+    while forwarding.retry.begin_attempt(pool) {
         context.enter(TracedStage::Upstream);
-        let mut now_us = if retry.is_first_attempt() && !has_waited {
-            context.record.decided_us
-        } else {
-            worker.shared.clock.boot_us()
+        let (taken, is_pinned) = forwarding.check_out(context, request.affinity);
+        let mut pooled = match taken {
+            PoolCheckout::Idle(pooled) if forwarding.retry.may_repeat() => pooled,
+            other => match forwarding.make_ready(context, other, request.response_timeout).await? {
+                Some(pooled) => pooled,
+                None => continue,
+            },
         };
-        let pinned = context.connection.pinned.take(pool);
-        let is_pinned = logs_in || pinned.is_some();
-        let taken = match pinned {
-            Some(pooled) => PoolCheckout::Idle(pooled),
-            None => {
-                let (client, fresh, tried) =
-                    (context.facts.counted_client(), retry.wants_new_connection(), retry.tried());
-                pool.take(now_us, PoolRequest { client, fresh, may_share, affinity, tried })
+        if request.clearance(context).is_none() {
+            request.confirm(context).await?;
+        }
+        if is_pinned {
+            pooled.pin_to(&context.connection.pinned, context.connection.is_trusted);
+        }
+        let (is_call, was_sent) = (is_grpc_call(context, &pooled, &request.head), context.record.was_sent);
+        if context.facts.is_grpc {
+            request.body.limit_each_message(is_call);
+        }
+        begin_request(request.clearance(context).ok_or(OUTDATED)?, context, pool, &mut pooled, request);
+        if !pooled.is_shared() {
+            batch::join().await;
+        }
+        match wait_for_answer(&mut pooled, &forwarding.watch, context.upload.as_deref(), request.response_timeout).await
+        {
+            Ok(response) => {
+                record_answer(context, pool, &pooled, &mut forwarding.place, &response, forwarding.now_us);
+                let idle_timeout =
+                    if is_call { pool.upstream().call_idle_timeout } else { pool.upstream().idle_timeout };
+                let body = UpstreamBody::new(pooled, forwarding.watch, idle_timeout, context.record.answered_us);
+                return Ok(UpstreamResponse::new(response, body));
             }
-        };
-        let is_at_once = retry.is_first_attempt() && matches!(taken, PoolCheckout::Idle(_));
+            Err(failure) => forwarding.classify(context, request, &pooled, failure, was_sent)?,
+        }
+    }
+    Err(forwarding.retry.rejection())
+}
+
+impl UpstreamRequest<'_> {
+    /// `None` if the request has waited, until [`Self::confirm`].
+    #[inline]
+    fn clearance(&self, context: &RequestContext) -> Option<Clearance> {
+        self.routed.map_or(Some(Clearance::OF_QUESTION), |_| Clearance::of(&context.record))
+    }
+
+    async fn confirm(&mut self, context: &mut RequestContext) -> Result<(), Rejection> {
+        let Some(routed) = self.routed else { return Ok(()) };
+        context.confirm(routed.waiting_to_be_sent(self.head.headers)).await
+    }
+}
+
+impl<'f> Forwarding<'f> {
+    #[inline]
+    fn new(worker: &'f Worker, pool: &'f Arc<UpstreamPool>, request: &UpstreamRequest<'_>, now_us: u64) -> Self {
+        let logs_in = request.logs_in || pool.upstream().proxy_protocol.is_some();
+        Self {
+            worker,
+            pool,
+            watch: worker.deadlines.watch(request.response_timeout),
+            retry: RetryState::new(request.head.method, !request.body.is_empty()),
+            place: None,
+            logs_in,
+            may_share: pool.can_share() && !logs_in && !request.head.headers.contains_key(header::UPGRADE),
+            now_us,
+        }
+    }
+
+    /// Waits for the start of the body and for a place at the upstream, and sends the mirror's copy.
+    async fn prepare(
+        &mut self,
+        context: &mut RequestContext,
+        request: &mut UpstreamRequest<'_>,
+    ) -> Result<(), Rejection> {
+        let (clock, timeout) = (&*self.worker.shared.clock, request.response_timeout);
+        // A gRPC call may expect a response to its first message, so its body is not buffered.
+        if let Some(upload) = context.upload.as_ref().filter(|_| !(context.facts.is_grpc && self.may_share)) {
+            let client = context.facts.counted_client();
+            let buffered = buffer::buffer_body(&mut request.body, &self.watch, self.pool, client, timeout).await;
+            let broken = Rejection::new(ProblemType::BadRequest, Reason::BodyBrokeOff);
+            buffered.map_err(|refused| refused.or_else(|| upload.rejection()).unwrap_or(broken))?;
+            self.now_us = clock.boot_us();
+        }
+        if let Some(throttle) = self.pool.targets().throttle() {
+            // Boxed so that the future stays small for upstreams without a throttle.
+            self.place = Some(Box::pin(throttle.enter((context.priority(), context.queued_caller()), clock)).await?);
+        }
+        if request.clearance(context).is_none() {
+            request.confirm(context).await?;
+        }
+        // These waits do not count against the response timeout.
+        self.watch.rearm(timeout);
+        if let Some(mirrored) = request.mirrored.take() {
+            let clearance = request.clearance(context).ok_or(OUTDATED)?;
+            mirrored.send(clearance, context, request.head.method, request.head.uri, &request.body);
+        }
+        Ok(())
+    }
+
+    /// Takes a connection, or the permit for a new one. Also returns whether it must stay with the client's connection.
+    #[inline(always)]
+    fn check_out(&mut self, context: &RequestContext, affinity: u64) -> (PoolCheckout, bool) {
+        if !self.retry.is_first_attempt() {
+            self.now_us = self.worker.shared.clock.boot_us();
+        }
+        if let Some(pinned) = context.connection.pinned.take(self.pool) {
+            return (PoolCheckout::Idle(pinned), true);
+        }
+        let (client, fresh, tried) =
+            (context.facts.counted_client(), self.retry.wants_new_connection(), self.retry.tried());
+        let wanted = PoolRequest { client, fresh, may_share: self.may_share, affinity, tried };
+        (self.pool.take(self.now_us, wanted), self.logs_in)
+    }
+
+    /// Waits until the connection can take the request. `None` if this attempt has failed.
+    async fn make_ready(
+        &mut self,
+        context: &mut RequestContext,
+        taken: PoolCheckout,
+        timeout: Duration,
+    ) -> Result<Option<PooledConnection>, Rejection> {
+        let pool = self.pool;
         let mut pooled = match taken {
             PoolCheckout::Idle(pooled) => pooled,
             PoolCheckout::Connect(permit) => {
-                let connecting = connect::connect(
-                    permit,
-                    upstream.connect_timeout,
-                    connect_options(context, pool, may_share, now_us),
-                );
-                let connected = connecting.await;
-                watch.rearm(response_timeout);
+                let options = connect_options(context, pool, self.may_share, self.now_us);
+                let connected = connect::connect(permit, pool.upstream().connect_timeout, options).await;
+                self.watch.rearm(timeout);
                 match connected {
                     Ok(pooled) => {
                         pool.connected.increment(u64::from(!pooled.is_reused()));
@@ -140,80 +219,74 @@ pub(crate) async fn forward(
                     }
                     Err(error) => {
                         not_connected(context, pool, &error);
-                        retry.not_connected(&error);
-                        continue;
+                        self.retry.not_connected(&error);
+                        return Ok(None);
                     }
                 }
             }
             PoolCheckout::Full(reason) => return Err(Rejection::new(ProblemType::Overloaded, reason)),
-            PoolCheckout::NoTarget => break,
+            PoolCheckout::NoTarget => return Err(self.retry.rejection()),
         };
-        if let Some(routed) = routed.filter(|_| !is_at_once) {
-            context.confirm(routed.waiting_to_be_sent(head.headers)).await?;
-        }
         // A request that cannot be resent must not be sent on a connection that the upstream is closing.
-        if !retry.may_repeat() {
-            if let Some(until_us) = pooled.doubt_us().filter(|until_us| *until_us > now_us) {
+        if !self.retry.may_repeat() {
+            if let Some(until_us) = pooled.doubt_us().filter(|until_us| *until_us > self.now_us) {
                 // Boxed because it is rare: most targets soon prove that they keep connections open.
-                Box::pin(pooled.wait_for_close(Duration::from_micros(until_us - now_us))).await;
-                now_us = worker.shared.clock.boot_us();
-                watch.rearm(response_timeout);
+                Box::pin(pooled.wait_for_close(Duration::from_micros(until_us - self.now_us))).await;
+                self.now_us = self.worker.shared.clock.boot_us();
+                self.watch.rearm(timeout);
             }
             if !pooled.is_open_now() {
                 pool.note_closed(pooled.target());
-                continue;
+                return Ok(None);
             }
         }
-        if is_pinned {
-            pooled.pin_to(&context.connection.pinned, context.connection.is_trusted);
-        }
-        let is_call = is_grpc_call(context, &pooled, head);
-        if context.facts.is_grpc {
-            body.limit_each_message(is_call);
-        }
-        // Without a client's request, this is a question to an authorization service, or a refresh of the cache.
-        let was_sent = context.record.was_sent;
-        context.record.was_sent |= routed.is_some();
-        begin_request(context, pool, &mut pooled, head, body, has_host);
-        if !pooled.is_shared() {
-            batch::join().await;
-        }
-        match wait_for_answer(&mut pooled, &watch, context.upload.as_deref(), response_timeout).await {
-            Ok(response) => {
-                record_answer(context, pool, &pooled, &mut place, &response, now_us);
-                let idle_timeout = if is_call { upstream.call_idle_timeout } else { upstream.idle_timeout };
-                let body = UpstreamBody::new(pooled, watch, idle_timeout, context.record.answered_us);
-                return Ok(UpstreamResponse::new(response, body));
-            }
-            Err(SendFailure::NotSent(unsent)) => {
-                (*body, context.record.was_sent) = (unsent, was_sent);
-                if pooled.is_shared() && retry.refused(pool, pooled.target()) {
-                    no_answer(&worker, pool, pooled.target(), CLOSED_WITHOUT_ANSWER);
+        Ok(Some(pooled))
+    }
+
+    /// Records a failed attempt, and rejects the request unless it may be sent again. `was_sent` is whether an earlier
+    /// attempt may have arrived.
+    #[cold]
+    fn classify(
+        &mut self,
+        context: &mut RequestContext,
+        request: &mut UpstreamRequest<'_>,
+        pooled: &PooledConnection,
+        failure: SendFailure,
+        was_sent: bool,
+    ) -> Result<(), Rejection> {
+        let (worker, pool, target) = (self.worker, self.pool, pooled.target());
+        match failure {
+            SendFailure::NotSent(unsent) => {
+                (request.body, context.record.was_sent) = (unsent, was_sent);
+                if pooled.is_shared() && self.retry.refused(pool, target) {
+                    no_answer(worker, pool, target, CLOSED_WITHOUT_ANSWER);
                 }
+                Ok(())
             }
-            Err(SendFailure::TimedOut) => {
-                return Err(timed_out(&worker, pool, &pooled, &mut place, is_timeout_shortened));
+            SendFailure::TimedOut => {
+                Err(timed_out(worker, pool, pooled, &mut self.place, request.is_timeout_shortened))
             }
-            Err(SendFailure::Malformed(reason)) => {
-                pool.note_failure(pooled.target());
-                return Err(Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason));
+            SendFailure::Malformed(reason) => {
+                pool.note_failure(target);
+                Err(Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason))
             }
-            Err(SendFailure::Broken) => {
-                check_caller_fault(context, pool, is_timeout_shortened.then_some(response_timeout), now_us)?;
+            SendFailure::Broken => {
+                let deadline = request.is_timeout_shortened.then_some(request.response_timeout);
+                check_caller_fault(context, pool, deadline, self.now_us)?;
                 let was_stale = pooled.may_have_been_closed();
                 if was_stale {
                     // In doubt, the caller does not pay for it.
                     context.record.was_sent = was_sent;
-                    pool.note_closed(pooled.target());
+                    pool.note_closed(target);
                 } else {
-                    no_answer(&worker, pool, pooled.target(), CLOSED_WITHOUT_ANSWER);
+                    no_answer(worker, pool, target, CLOSED_WITHOUT_ANSWER);
                 }
-                retry.closed(pool, pooled.target(), was_stale)?;
+                self.retry.closed(pool, target, was_stale)?;
                 context.leave_failed(CLOSED_WITHOUT_ANSWER);
+                Ok(())
             }
         }
     }
-    Err(retry.rejection())
 }
 
 /// The options for a connection that is opened for this request.
@@ -226,17 +299,19 @@ fn connect_options(context: &RequestContext, pool: &UpstreamPool, may_share: boo
 
 /// Addresses the request to the connection's target, and moves the body to the connection.
 fn begin_request(
+    _: Clearance,
     context: &mut RequestContext,
     pool: &UpstreamPool,
     pooled: &mut PooledConnection,
-    head: &mut UpstreamHead<'_>,
-    body: &mut UploadBody,
-    has_host: bool,
+    request: &mut UpstreamRequest<'_>,
 ) {
+    let UpstreamRequest { head, body, has_host, routed, .. } = request;
+    // Without a client's request, this is a question to an authorization service.
+    context.record.was_sent |= routed.is_some();
     let upstream = pool.upstream();
     let target = upstream.targets.get(pooled.target());
     context.record.upstream = target.map(|target| target.text.clone());
-    if let Some(target) = target.filter(|_| !upstream.keeps_host || !has_host) {
+    if let Some(target) = target.filter(|_| !upstream.keeps_host || !*has_host) {
         head.headers.insert(header::HOST, target.authority.clone());
     }
     context.trace_attempt(&upstream.name, head.headers);

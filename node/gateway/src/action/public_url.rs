@@ -185,7 +185,8 @@ impl UrlMapper<'_> {
         let compiled = &self.context.record.snapshot.plan.compiled;
         let host = self.routed.authority.to_str().ok().and_then(target::host_of).unwrap_or_default();
         // The client's next request is assumed to meet the conditions that this one met, and to have no other headers.
-        let inputs = ConditionInputs { is_tls: self.context.facts.scheme == "https", ..ConditionInputs::default() };
+        let inputs =
+            ConditionInputs { is_tls: self.context.facts.client_scheme == "https", ..ConditionInputs::default() };
         let found = [&Method::GET, &self.context.facts.method].map(|method| {
             let found = compiled.table.find_by(&host, canonical, method, |other| {
                 let is_own = other.route == self.routed.access.route.index;

@@ -18,7 +18,8 @@ use strict_http::path;
 /// The content type of a fixed body if the route sets none.
 const PLAIN_TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
-/// Whether the client sent its request without TLS, to this gateway or to a trusted proxy.
+/// Whether the client sent its request without TLS, to this gateway or to a trusted proxy. A proxy must say so
+/// plainly: a redirect for a mixed or missing report could repeat without end.
 pub(crate) fn is_plaintext(connection: &Connection, headers: &HeaderMap) -> bool {
     let says_plain =
         || headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme.as_bytes().eq_ignore_ascii_case(b"http"));

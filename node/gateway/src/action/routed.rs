@@ -3,30 +3,28 @@
 use crate::{
     action::{
         caching::{CacheLookup, CacheTarget},
-        header_rules::ForwardedKey,
+        credentials::{ForwardedKey, TakenCredentials},
         public_url::PublicUrl,
     },
     admission::{
-        authorize::{AuthorizedRequest, UNREADABLE},
+        authorize::{self, AuthorizedRequest, UNREADABLE},
         standing::WaitingRequest,
     },
     client::{client_body::ClientBody, in_flight::unless_cancelled},
     filter::FilterContext,
     forward::{self, UploadBody, UpstreamPool},
-    request::context::RequestContext,
+    request::{context::RequestContext, upload::read_whole},
     state::worker::Worker,
 };
 use access::{
-    Caller, Stage,
+    Caller, RouteLookup, Stage,
     problem::{ProblemType, Rejection},
     target::{self, RequestTarget},
 };
 use http::{HeaderMap, HeaderValue, Method, Uri, header, request::Parts};
 use http_body::Body as _;
-use machine::Registry;
 use reasons::Reason;
 use resources::{
-    compile::{Compiled, CompiledRoute},
     document::{Balance, Per, UpstreamProtocol},
     subject::{self, SubjectInputs},
 };
@@ -49,58 +47,8 @@ pub(crate) struct RoutedRequest<'s> {
     pub(crate) public_url: Option<Box<PublicUrl>>,
     /// The caller's key, if the route forwards it.
     pub(crate) forwarded_key: Option<Box<ForwardedKey>>,
-    /// What the upstream gets in place of the gateway's request id, or of a token that was not in a header.
-    pub(crate) kept: Option<Box<KeptHeaders>>,
-    /// The client's headers, if routes on its path test them or its route replaces some.
-    arrived: Option<Box<HeaderMap>>,
-}
-
-/// Values of the client that are written after the request's headers have been cleaned.
-#[derive(Default)]
-pub(crate) struct KeptHeaders {
-    pub(crate) request_id: Option<HeaderValue>,
-    /// The `Authorization` for a token from the query or a cookie.
-    pub(crate) token: Option<HeaderValue>,
-    /// The accepted credential from the query or a cookie, and those for `other_groups`,
-    /// which the client may have repeated in a header.
-    pub(crate) outside: Vec<HeaderValue>,
-    /// The groups of an MCP server that identify callers in another way. Its clients send their credential with every
-    /// message.
-    pub(crate) other_groups: Vec<Arc<CompiledRoute>>,
-}
-
-impl KeptHeaders {
-    /// Removes the credentials that the usual cleaning does not know of.
-    #[inline(never)]
-    pub(crate) fn remove_credentials(
-        &self,
-        headers: &mut HeaderMap,
-        route: &CompiledRoute,
-        (registry, compiled): (&Registry, &Compiled),
-        forwards_token: bool,
-    ) {
-        for accepted in self.outside.iter().chain(&self.token) {
-            for name in
-                route.key_headers.iter().map(|place| &place.name).chain(&[header::AUTHORIZATION, access::API_KEY])
-            {
-                forward::headers::remove_keys(headers, name, Some(accepted));
-            }
-        }
-        for group in &self.other_groups {
-            access::remove_credentials_of(headers, group, registry, compiled, forwards_token);
-            group.key_headers.iter().for_each(|place| forward::headers::remove_keys(headers, &place.name, None));
-        }
-    }
-
-    #[inline(never)]
-    pub(crate) fn write(&self, headers: &mut HeaderMap, keeps_token: bool) {
-        if let Some(id) = &self.request_id {
-            headers.insert(forward::headers::REQUEST_ID, id.clone());
-        }
-        if let Some(token) = self.token.as_ref().filter(|_| keeps_token) {
-            headers.insert(header::AUTHORIZATION, token.clone());
-        }
-    }
+    /// The credentials outside the route's own headers, if the request can have any.
+    pub(crate) taken: Option<Box<TakenCredentials<'s>>>,
 }
 
 impl<'s> RoutedRequest<'s> {
@@ -111,26 +59,28 @@ impl<'s> RoutedRequest<'s> {
     #[inline]
     pub(crate) fn new(
         context: &RequestContext,
-        access: AuthorizedRequest<'s>,
+        mut access: AuthorizedRequest<'s>,
         target: &RequestTarget<'_>,
         parts: &Parts,
     ) -> Result<Self, Rejection> {
         let (connection, snapshot, route, state) =
             (&context.connection, &context.record.snapshot, access.route, access.state);
         let (worker, shared) = (&connection.worker, &connection.worker.shared);
-        let request = context.facts.access_request(target, &parts.headers);
+        if context.facts.vary.is_some() || !route.headers().request.is_empty() || state.auth_service.is_some() {
+            access.arrived.get_or_insert_with(|| Box::new(parts.headers.clone()));
+        }
         let spelled = match parts.uri.path() {
             raw if raw == target.path => Cow::Borrowed(raw),
             raw => {
-                let request = request.of_caller(access.identity.as_ref());
-                target::forwarded_path(&snapshot.plan.compiled, route, &request, raw).into_owned().into()
+                let request = context.facts.access_request(target, access.arrived.as_deref().unwrap_or(&parts.headers));
+                let rules = authorize::rules(worker, &context.facts, snapshot, true);
+                let lookup = RouteLookup { rules: &rules, request: &request, now: &|| shared.clock.presumed() };
+                target::forwarded_path(lookup, route, raw).into()
             }
         };
         let rewritten = route.rewritten(&target.path, &spelled);
         let uri = target::upstream_uri(&parts.uri, rewritten.as_deref().unwrap_or(&spelled));
         let may_matter = snapshot.plan.has_cache && (route.cache.is_some() || !parts.method.is_safe());
-        let keeps_headers =
-            context.facts.vary.is_some() || !route.headers().request.is_empty() || state.auth_service.is_some();
         let mut routed = Self {
             access,
             pool: None,
@@ -140,19 +90,20 @@ impl<'s> RoutedRequest<'s> {
             cache_target: may_matter.then(|| Box::new(CacheTarget::new(shared, target, &parts.uri))),
             public_url: None,
             forwarded_key: None,
-            kept: None,
-            arrived: keeps_headers.then(|| Box::new(parts.headers.clone())),
+            taken: None,
         };
         if !matches!(route.upstream, Ok(None)) {
             let choice = || match route.split_by() {
                 Some(by) => {
-                    hash(by.per(), &routed.access.traits(&context.facts, &context.record, &parts.headers), worker)
+                    let headers = routed.access.arrived.as_deref().unwrap_or(&parts.headers);
+                    hash(by.per(), &routed.access.traits(&context.facts, &context.record, headers), worker)
                 }
                 None => context.facts.mcp_session().unwrap_or_else(|| worker.random.next()),
             };
             let pool = state.pool(&snapshot.view.registry, choice).ok_or(UNREADABLE)?;
             routed.pool = Some(pool);
             if route.forwards_key() {
+                let request = context.facts.access_request(target, &parts.headers);
                 routed.forwarded_key = ForwardedKey::of(&routed.access, pool.upstream(), &request);
             }
             routed.public_url =
@@ -167,13 +118,12 @@ impl<'s> RoutedRequest<'s> {
 
     /// The request as it is decided again after a wait. `headers` are its headers, which a stage may have changed.
     pub(crate) fn waiting<'r>(&'r self, headers: &'r HeaderMap) -> WaitingRequest<'r> {
-        let headers = self.arrived.as_deref().unwrap_or(headers);
         WaitingRequest { access: &self.access, host: Some(&self.authority), headers, are_headers_changed: false }
     }
 
     /// Like [`Self::waiting`], once `headers` have been prepared for the upstream.
     pub(crate) fn waiting_to_be_sent<'r>(&'r self, headers: &'r HeaderMap) -> WaitingRequest<'r> {
-        WaitingRequest { are_headers_changed: self.arrived.is_none(), ..self.waiting(headers) }
+        WaitingRequest { are_headers_changed: true, ..self.waiting(headers) }
     }
 
     /// Rejects a body whose declared length is over the limit.
@@ -242,6 +192,15 @@ impl<'s> RoutedRequest<'s> {
         // Validation skips a header that `Connection` lists, but the upstream gets one that was counted.
         forward::headers::keep_counted(&mut parts.headers, &self.access.state.caller_headers.counted);
         let is_grpc = self.is_grpc(context);
+        if !is_grpc
+            && !body.is_empty()
+            && ![header::CONTENT_LENGTH, header::EXPECT].iter().any(|it| parts.headers.contains_key(it))
+        {
+            // The filters must know whether there is a body, however it is framed.
+            if read_whole(context, body, 0, self.access.guard.as_ref()).await?.is_ok() {
+                (*body, context.upload) = (UploadBody::empty(), None);
+            }
+        }
         {
             let cx = FilterContext::new(context, self.access.route);
             let filtering = pin!(self.access.state.filters.request(cx, (&self.authority, is_grpc), parts, body));

@@ -32,6 +32,10 @@ pub(crate) struct AuthorizedRequest<'s> {
     pub(crate) identity: Option<Identity>,
     /// Where in the request the credential was found.
     pub(crate) credential: CredentialLocation<'s>,
+    /// The other paths that an upstream may read the request's as.
+    pub(crate) other_paths: Box<[String]>,
+    /// The client's headers, if a later stage changes some that a decision or a credential's removal reads.
+    pub(crate) arrived: Option<Box<HeaderMap>>,
     /// Cancels the request when its credential becomes invalid, if the route enables that.
     pub(crate) guard: Option<RevocationGuard>,
     /// The headers that `forward_auth` copies from its service's response.
@@ -70,7 +74,7 @@ pub(crate) fn authorize<'s>(
     headers: &HeaderMap,
 ) -> Result<AuthorizedRequest<'s>, Unauthorized> {
     let request = facts.access_request(target, headers);
-    let Access { route, identity, credential, .. } = permit(worker, facts, record, snapshot, request)?;
+    let Access { route, identity, credential, other_paths, .. } = permit(worker, facts, record, snapshot, request)?;
     record.masks = ActiveMasks::of(&snapshot.view, route, identity.as_ref(), &request);
     if identity.is_some() && snapshot.plan.compiled.watches_callers {
         note_caller(worker, facts, record);
@@ -102,6 +106,8 @@ pub(crate) fn authorize<'s>(
         limits,
         identity,
         credential,
+        other_paths,
+        arrived: None,
         guard,
         supplied: None,
         registry: &snapshot.view.registry,
@@ -122,17 +128,7 @@ pub(super) fn permit<'s>(
     request: AccessRequest<'_>,
 ) -> Result<Access<'s>, Unauthorized> {
     let has_lease = record.has_lease || isolation::waives_lease(worker, record, &request)?;
-    let rules = Rules {
-        view: &snapshot.view,
-        compiled: &snapshot.plan.compiled,
-        cache: Some(&snapshot.plan.decisions),
-        keys: Some(&snapshot.keys),
-        tokens: Some(&worker.tokens),
-        resolved: Some(&worker.shared.resolver.known),
-        proofs: Some(&worker.shared.proofs),
-        is_exchange: facts.exchange.is_some(),
-        has_lease,
-    };
+    let rules = rules(worker, facts, snapshot, has_lease);
     let access = match access::decide(rules, request, || worker.shared.clock.presumed()) {
         Ok(access) if asked::is_served(access.route, facts) => access,
         Err(mut denied) if !asked::is_of_other_listener(&denied, snapshot, facts, request) => {
@@ -165,6 +161,27 @@ pub(super) fn permit<'s>(
         suspension::check_caller(worker, facts, record, Some(identity))?;
     }
     Ok(access)
+}
+
+/// The state against which a request is decided.
+#[inline(always)]
+pub(crate) fn rules<'s>(
+    worker: &'s Worker,
+    facts: &AdmissionFacts,
+    snapshot: &'s Snapshot,
+    has_lease: bool,
+) -> Rules<'s> {
+    Rules {
+        view: &snapshot.view,
+        compiled: &snapshot.plan.compiled,
+        cache: Some(&snapshot.plan.decisions),
+        keys: Some(&snapshot.keys),
+        tokens: Some(&worker.tokens),
+        resolved: Some(&worker.shared.resolver.known),
+        proofs: Some(&worker.shared.proofs),
+        is_exchange: facts.exchange.is_some(),
+        has_lease,
+    }
 }
 
 impl AuthorizedRequest<'_> {

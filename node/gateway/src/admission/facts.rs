@@ -35,8 +35,10 @@ pub(crate) struct AdmissionFacts {
     pub(crate) mcp: Option<Box<McpFacts>>,
     /// How a proxy or an application asked about this request. `None` unless it came to the decisions listener.
     pub(crate) asked: Option<super::asked::DecisionQuestion>,
-    /// `http` or `https`.
+    /// `http` or `https`: that of the connection.
     pub(crate) scheme: &'static str,
+    /// The scheme that the client used, to this gateway or to a trusted proxy.
+    pub(crate) client_scheme: &'static str,
     /// The client's certificate, if it presented one.
     pub(crate) certificate: Option<Arc<ClientCertificate>>,
     /// Whether the peer is a trusted proxy.
@@ -96,7 +98,7 @@ impl AdmissionFacts {
             method: &self.method,
             presented: Presented::Headers(headers),
             headers,
-            scheme: self.scheme,
+            scheme: self.client_scheme,
             is_trusted: self.is_trusted,
             client: self.client,
             certificate: self.certificate.as_ref(),

@@ -1,6 +1,7 @@
 //! What was decided about a request, what it holds, and how it ended. The stages fill the record in, and the access log,
 //! the metrics and the trace are written from it.
 
+use super::clearance::Turn;
 use super::{
     cost::{self, MeteredCall, Metering},
     isolation::OptOuts,
@@ -30,6 +31,8 @@ pub(crate) struct AccessRecord {
     pub(crate) snapshot: Arc<Snapshot>,
     /// Whether the node held a valid lease when the request began. The view was read after this check.
     pub(crate) has_lease: bool,
+    /// When the lease and the view were last read for this request.
+    pub(super) decided_in: Turn,
     pub(crate) opt_outs: OptOuts,
     /// The last stage that the request entered. See [`Self::is_admitted`] for the outcome.
     pub(crate) stage: Stage,
@@ -101,6 +104,7 @@ impl AccessRecord {
         Self {
             snapshot: current.snapshot,
             has_lease: current.has_lease,
+            decided_in: Turn::current(),
             opt_outs: OptOuts::default(),
             stage: Stage::Route,
             decision: RequestDecision::NotAdmitted,
@@ -139,6 +143,7 @@ impl AccessRecord {
     /// revocation that was acknowledged during the wait did not find the request.
     pub(crate) fn renew(&mut self, worker: &Worker) {
         CurrentView { has_lease: self.has_lease, snapshot: self.snapshot, .. } = worker.current_view();
+        self.decided_in = Turn::current();
         self.opt_outs = OptOuts::default();
         self.route = None;
         self.stage = Stage::Route;

@@ -6,6 +6,7 @@
 
 use super::{
     authorize::{self, AuthorizedRequest, Unauthorized},
+    clearance::Turn,
     credential,
     facts::AdmissionFacts,
     isolation,
@@ -20,21 +21,20 @@ use crate::{
     },
 };
 use access::{
-    Access, Caller, Identity, KnownToken, Stage,
+    Access, AccessRequest, Caller, Identity, KnownToken, Presented, ProvenCaller, Stage,
     problem::{ProblemType, Rejection},
-    target,
 };
 use http::{HeaderMap, HeaderValue};
 use machine::Name;
 use reasons::Reason;
-use resources::compile::CompiledRoute;
+use resources::{compile::CompiledRoute, route::guards::RouteGuard};
 use std::{collections::HashSet, pin::pin, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// The interval of [`check_running`].
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The request might be permitted, but not in the way that it was prepared. Its client can send it again.
-const OUTDATED: Rejection = Rejection::new(ProblemType::RouteUnavailable, Reason::ChangedWhileWaiting);
+pub(crate) const OUTDATED: Rejection = Rejection::new(ProblemType::RouteUnavailable, Reason::ChangedWhileWaiting);
 
 /// An authorized request that may have to wait before it is forwarded.
 #[derive(Clone, Copy)]
@@ -42,7 +42,7 @@ pub(crate) struct WaitingRequest<'r> {
     pub(crate) access: &'r AuthorizedRequest<'r>,
     /// The client's `Host` header.
     pub(crate) host: Option<&'r HeaderValue>,
-    /// The credential is not read again from these.
+    /// Used unless [`AuthorizedRequest::arrived`] has the client's.
     pub(crate) headers: &'r HeaderMap,
     /// Whether `headers` are those for the upstream. No condition can be decided by them.
     pub(crate) are_headers_changed: bool,
@@ -55,6 +55,8 @@ pub(crate) struct Recheck<'r> {
     request: WaitingRequest<'r>,
     /// The slow credential checks that were waited for.
     checks: u8,
+    /// The caller's tokens that were asked about again.
+    tokens_asked: usize,
 }
 
 /// Cancels the requests in flight whose credentials have expired or were withdrawn, and those that the node must not
@@ -79,22 +81,26 @@ pub(crate) fn check_running(worker: &Worker) -> Vec<Arc<KnownToken>> {
 }
 
 impl WaitingRequest<'_> {
-    /// Whether everything that the first decision read is certainly still the same. It nearly always is.
-    pub(crate) fn is_unchanged(&self, worker: &Worker, record: &AccessRecord) -> bool {
+    /// Whether everything that the first decision read is certainly still the same, which confirms that decision. It
+    /// nearly always is.
+    pub(crate) fn is_unchanged(&self, worker: &Worker, record: &mut AccessRecord) -> bool {
         let CurrentView { has_lease, snapshot, .. } = worker.current_view();
         let holds = |Identity { credential, .. }: &Identity| {
             // An issuer can report other claims for a token without any change of the view.
             !credential.tokens().any(|known| known.is_introspected())
                 && !credential.has_ended(&snapshot.view, &worker.shared.resolver.known, worker.shared.clock.presumed())
         };
-        has_lease
+        let is_unchanged = has_lease
             && record.has_lease
             && Arc::ptr_eq(&snapshot, &record.snapshot)
-            && self.access.identity.as_ref().is_none_or(holds)
+            && self.access.identity.as_ref().is_none_or(holds);
+        if is_unchanged {
+            record.decided_in = Turn::current();
+        }
+        is_unchanged
     }
 
-    /// Decides the request again. Every wait between its authorization and its forwarding must end with this, or with
-    /// a [`Recheck`] of its own.
+    /// Decides the request again. Sending it after a wait [needs](super::clearance) this.
     ///
     /// # Errors
     /// If the request would be rejected were it to arrive now.
@@ -123,14 +129,14 @@ impl WaitingRequest<'_> {
 
 impl<'r> Recheck<'r> {
     pub(crate) const fn new(worker: &'r Worker, facts: &'r AdmissionFacts, request: WaitingRequest<'r>) -> Self {
-        Self { worker, facts, request, checks: 0 }
+        Self { worker, facts, request, checks: 0, tokens_asked: 0 }
     }
 
     /// Reads the clock, the lease and the view, and decides the request by them.
     ///
     /// # Errors
     /// If it may not go on, or not yet: pass the error to [`Self::wait_out`].
-    pub(crate) fn check(&self, record: &mut AccessRecord) -> Result<(), Unauthorized> {
+    pub(crate) fn check(&mut self, record: &mut AccessRecord) -> Result<(), Unauthorized> {
         let Self { worker, facts, request: waiting, .. } = *self;
         if waiting.is_unchanged(worker, record) {
             return Ok(());
@@ -143,31 +149,43 @@ impl<'r> Recheck<'r> {
             None => None,
         };
         let target = isolation::target_of(&facts.uri, waiting.host).ok_or(OUTDATED)?;
-        if waiting.are_headers_changed && compiled.vary(&target.host, &target.path).is_some() {
+        let (first, arrived) = (waiting.access.route, waiting.access.arrived.as_deref());
+        let headers = arrived.unwrap_or(waiting.headers);
+        if waiting.are_headers_changed && arrived.is_none() && compiled.vary(&target.host, &target.path).is_some() {
             return Err(OUTDATED.into());
         }
-        suspension::check_client(worker, facts, &again, &target, waiting.headers)?;
-        let request = facts.access_request(&target, waiting.headers).of_caller(identity.as_ref());
-        let index = target::find(compiled, &request).and_then(|found| request.serving_route(compiled, found));
-        let route = index.ok().and_then(|index| compiled.routes.get(index));
-        if route.is_some_and(|route| !can_stand_for(route, waiting.access.route, identity.as_ref())) {
+        suspension::check_client(worker, facts, &again, &target, headers)?;
+        let presented = Presented::Proven(ProvenCaller { route: first, identity: identity.as_ref() });
+        let request = AccessRequest { presented, ..facts.access_request(&target, headers) };
+        let decided = authorize::permit(worker, facts, &mut again, &snapshot, request);
+        // Neither the base route of a tool call nor a route that waits for a credential has become the request's own.
+        let is_chosen = |route: &CompiledRoute| match &decided {
+            Ok(_) => true,
+            Err(Unauthorized::Unresolved(_)) => false,
+            Err(_) => facts.mcp.as_ref().is_none_or(|mcp| mcp.base_name != route.name),
+        };
+        if again
+            .route()
+            .is_some_and(|route| is_chosen(route) && !can_stand_for(route, waiting.access, identity.as_ref()))
+        {
             return Err(OUTDATED.into());
         }
-        let Access { route, .. } = authorize::permit(worker, facts, &mut again, &snapshot, request)?;
-        let mut masks = ActiveMasks::of(view, route, identity.as_ref(), &request).rules(route);
-        let has_new_masks = masks.any(|mask| !record.masks.rules(waiting.access.route).any(|first| first == mask));
+        let Access { route, .. } = decided?;
+        let has_new_masks =
+            !first.has_masks_of(record.masks.all, route, ActiveMasks::of(view, route, identity.as_ref(), &request).all);
         let identities = waiting.access.identity.as_ref().zip(identity.as_ref());
         if has_new_masks || identities.is_some_and(|(first, now)| misstates(first, now, waiting.access.route)) {
             return Err(OUTDATED.into());
         }
         record.opt_outs.include(again.opt_outs);
         // One wait for each token at most: a new result can expire again before the next check.
-        let mut tokens =
-            identity.iter().flat_map(|identity| identity.credential.tokens()).skip(usize::from(self.checks));
-        match tokens.find_map(|known| resolved.due(known, compiled, now)) {
-            Some(pending) => Err(Unauthorized::Unresolved(Box::new(pending))),
-            None => Ok(()),
+        let mut tokens = identity.iter().flat_map(|identity| identity.credential.tokens()).skip(self.tokens_asked);
+        if let Some(pending) = tokens.find_map(|known| resolved.due(known, compiled, now)) {
+            self.tokens_asked += 1;
+            return Err(Unauthorized::Unresolved(Box::new(pending)));
         }
+        record.decided_in = Turn::current();
+        Ok(())
     }
 
     /// Waits for the credential check that `obstacle` asks for, or until `until` for a lease. [`Self::check`] must follow.
@@ -196,21 +214,21 @@ impl<'r> Recheck<'r> {
 }
 
 /// Whether the decision of the route that matches now also holds for the route that the request was prepared for.
-fn can_stand_for(current: &CompiledRoute, first: &CompiledRoute, identity: Option<&Identity>) -> bool {
-    let is_identified = access::is_caller_of(current, identity);
+fn can_stand_for(current: &CompiledRoute, access: &AuthorizedRequest<'_>, identity: Option<&Identity>) -> bool {
+    let first = access.route;
+    let is_read = |it: &Identity| {
+        current.authenticate.is_open() || current.identifies_like(first) || it.is_read_at(current, access.credential)
+    };
+    let is_identified = access::is_caller_of(current, identity) && identity.is_none_or(is_read);
     let has_same_destination = current.destination() == first.destination();
     let is_equivalent = if current.name == first.name {
         let is_as_strict = current.authenticate.is_open() <= first.authenticate.is_open()
             && current.authenticate.may_lack_caller() <= first.authenticate.may_lack_caller()
             && current.policies.is_some() >= first.policies.is_some();
-        // A fixed response is a usual way to block a path.
-        let still_forwards = !matches!(current.upstream, Ok(None));
-        (has_same_destination || (is_as_strict && still_forwards))
-            && current.cuts_on_revoke <= first.cuts_on_revoke
-            && current.mcp().is_some() <= first.mcp().is_some()
-            && current.forward_auth().is_none_or(|service| first.forward_auth() == Some(service))
+        (has_same_destination || (is_as_strict && first.has_guards_of(current, &[RouteGuard::Blocking])))
+            && first.has_guards_of(current, &[RouteGuard::Message, RouteGuard::Service, RouteGuard::Revocation])
     } else {
-        has_same_destination && first.has_guards_of(current)
+        has_same_destination && first.has_guards_of(current, RouteGuard::OF_CONTENT)
     };
     is_identified && is_equivalent
 }

@@ -2,6 +2,7 @@
 //! headers that the upstream may rely on are added. This file has the names and the rules for both directions. Each
 //! direction, and the list of untrusted headers, has its own file.
 
+mod keys;
 mod origin;
 mod own;
 mod to_client;
@@ -9,10 +10,11 @@ mod to_upstream;
 pub(crate) mod trace;
 mod trailers;
 
+pub(crate) use keys::{remove_accepted, remove_keys};
 pub(crate) use origin::{client_address, kept_request_id, named_client};
 pub(crate) use own::OwnFields;
 pub(crate) use to_client::{add_key_expiry_header, add_ours, clean_answer, may_name_caller, may_pass, pass_fields};
-pub(crate) use to_upstream::{ForwardedRequest, add_subject, count_hop, for_upstream, frame_body, remove_keys};
+pub(crate) use to_upstream::{ForwardedRequest, add_subject, count_hop, for_upstream, frame_body};
 pub(crate) use trace::{SpanPlace, Trace, hex_id, trace};
 pub(crate) use trailers::clean_trailers;
 
@@ -151,6 +153,14 @@ pub(crate) fn keep_counted(headers: &mut HeaderMap, counted: &[HeaderName]) {
             headers.insert(header::CONNECTION, others);
         }
     }
+}
+
+/// The scheme that a trusted proxy reports. Behind a chain of proxies it is `https` only if every entry says so, because
+/// the client may have written the first one.
+pub(crate) fn reported_scheme(headers: &HeaderMap) -> Option<&'static str> {
+    let mut said = headers.get_all(FORWARDED_PROTO).into_iter().flat_map(items).peekable();
+    said.peek()?;
+    Some(if said.all(|one| is_named(one, b"https") || is_named(one, b"wss")) { "https" } else { "http" })
 }
 
 /// The items of a comma-separated list.

@@ -85,6 +85,14 @@ pub(crate) fn drop_body<B: Default>(response: &mut Response<B>) {
     *response.body_mut() = B::default();
 }
 
+/// Waits for the first byte of a body without a length, so that `is_end_stream` tells an empty one in every framing.
+pub(crate) async fn find_empty_body(response: &mut Response<ResponseContent>, held: HeldBytes) {
+    let is_known = response.body().is_end_stream() || response.headers().contains_key(header::CONTENT_LENGTH);
+    if !is_known && matches!(response.body_mut().peek(0, held).await, Ok((_, true))) {
+        *response.body_mut() = ResponseContent::default();
+    }
+}
+
 impl ResponseContent {
     pub(crate) const fn upstream(body: UpstreamBody) -> Self {
         Self(ContentSource::Upstream(body))

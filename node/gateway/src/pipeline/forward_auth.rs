@@ -129,12 +129,9 @@ pub(super) async fn check(
     else {
         return Err(UNREADABLE);
     };
-    let (compiled, route) = (&context.record.snapshot.plan.compiled, context.record.route.ok_or(UNREADABLE)?);
-    let arrived = context.facts.access_request(target, routed.waiting(&parts.headers).headers);
-    let others = arrived.of_caller(routed.access.identity.as_ref()).other_paths(compiled, route);
     let affinity = routed.affinity(context, pool, &parts.headers);
     let mut supplied = HeaderMap::new();
-    for path in others.iter().map(String::as_str).chain([&*target.path]) {
+    for path in routed.access.other_paths.iter().map(String::as_str).chain([&*target.path]) {
         let mut head = describe(context, routed, settings, pool, parts, path)?;
         head.uri = uri.clone();
         let guard = routed.access.guard.as_ref();

@@ -1,7 +1,9 @@
 //! Builds the request that is sent to the upstream.
 
 use crate::{
-    action::{caller_token, header_rules, mirror::MirroredRequest, proxy::UpstreamRequest, routed::RoutedRequest},
+    action::{
+        caller_token, credentials, header_rules, mirror::MirroredRequest, proxy::UpstreamRequest, routed::RoutedRequest,
+    },
     admission::limit::LimitsPassed,
     forward::{
         self, UploadBody, UpstreamHead, UpstreamPool,
@@ -10,7 +12,7 @@ use crate::{
     io::memory::PooledBuffer,
     request::{context::RequestContext, grpc, tunnel},
 };
-use access::{CDN_LOOP, CredentialLocation, Identity, problem::Rejection};
+use access::{CDN_LOOP, problem::Rejection};
 use http::{HeaderValue, header::SEC_WEBSOCKET_PROTOCOL, request::Parts};
 
 /// The state of an upstream request other than its head.
@@ -41,12 +43,12 @@ pub(crate) fn write_head(
     let wants_websocket =
         seen.upgrade && routed.access.state.filters.allows_websocket(context.record.masks) && tunnel::is_wanted(parts);
     let mut lines = can_write_raw_lines(context, routed, pool).then(PooledBuffer::take);
-    let keeps_token = clean_head(context, routed, pool, parts, lines.as_deref_mut());
+    clean_head(context, routed, pool, parts, lines.as_deref_mut());
     if let Some(public_url) = &routed.public_url {
         public_url.write_prefix(&mut parts.headers);
     }
     let mirror = routed.access.state.mirror.as_ref().filter(|_| !wants_websocket);
-    let mirrored = mirror.and_then(|mirror| mirror.copy(context, routed, &parts.headers, keeps_token));
+    let mirrored = mirror.and_then(|mirror| mirror.copy(context, routed, &parts.headers));
     header_rules::change_request(context, routed, pool.upstream(), &mut parts.headers)?;
     routed.access.state.filters.ask(context.record.masks, &mut parts.headers);
     if let Some(costs) = &routed.access.limits.told {
@@ -73,7 +75,6 @@ pub(crate) fn write_head(
 }
 
 /// Removes the credentials and the untrusted headers that `pool` must not get, and adds the gateway's own headers.
-/// Returns whether the caller's token was kept.
 #[inline(always)]
 pub(super) fn clean_head(
     context: &RequestContext,
@@ -81,8 +82,8 @@ pub(super) fn clean_head(
     pool: &UpstreamPool,
     parts: &mut Parts,
     lines: Option<&mut Vec<u8>>,
-) -> bool {
-    clean(context, routed, &context.connection.peer_header, pool.upstream().forwards_token, parts, lines)
+) {
+    clean(context, routed, &context.connection.peer_header, pool.upstream().forwards_token, parts, lines);
 }
 
 /// Cleans the head of a decision, if its response is built from it. That could otherwise copy a credential or a client's
@@ -108,12 +109,8 @@ fn clean(
     forwards_token: bool,
     parts: &mut Parts,
     lines: Option<&mut Vec<u8>>,
-) -> bool {
-    let route = routed.access.route;
-    let keeps_token = forwards_token && routed.access.identity.as_ref().and_then(Identity::token).is_some();
-    if context.facts.seen.upgrade {
-        access::remove_subprotocol_token(&mut parts.headers, route, keeps_token);
-    }
+) {
+    credentials::clean(context, routed, (&mut parts.headers, context.facts.seen), forwards_token);
     let caller_headers = &routed.access.state.caller_headers;
     if !caller_headers.checked.is_empty() {
         headers::remove_respelled(&mut parts.headers, &caller_headers.checked);
@@ -126,8 +123,6 @@ fn clean(
         scheme: context.facts.scheme,
         version: parts.version,
         host: &routed.authority,
-        credential: if keeps_token { CredentialLocation::Nowhere } else { routed.access.credential },
-        key_headers: &route.key_headers,
         caller: routed.caller(),
         request_id: &context.facts.request_id,
         trace: &context.facts.trace_parent,
@@ -136,13 +131,10 @@ fn clean(
     if let Some(subject) = routed.access.identity.as_ref().and_then(access::Identity::subject_behind_consumer) {
         headers::add_subject(&mut parts.headers, subject);
     }
-    let (registry, compiled) = (&context.record.snapshot.view.registry, &context.record.snapshot.plan.compiled);
-    access::remove_spare_credentials(&mut parts.headers, route, registry, compiled, forwards_token);
-    if let Some(kept) = &routed.kept {
-        kept.remove_credentials(&mut parts.headers, route, (registry, compiled), forwards_token);
-        kept.write(&mut parts.headers, keeps_token);
+    let arrived = routed.access.arrived.as_ref().filter(|_| routed.access.route.keeps_request_id());
+    if let Some(id) = arrived.and_then(|arrived| arrived.get(headers::REQUEST_ID)) {
+        parts.headers.insert(headers::REQUEST_ID, id.clone());
     }
-    keeps_token
 }
 
 /// Whether the gateway's headers can be written as raw lines: nothing reads or changes them later, and the upstream

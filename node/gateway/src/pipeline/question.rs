@@ -108,6 +108,7 @@ fn adopt(context: &mut RequestContext, parts: &mut Parts, original: OriginalRequ
     let OriginalRequest { method, scheme, host, uri } = original;
     let facts = &mut context.facts;
     (facts.method, facts.uri, facts.scheme) = (method.clone(), uri.clone(), scheme);
+    facts.client_scheme = scheme;
     (facts.client, facts.is_proxy) = (client.unwrap_or(context.connection.peer), client.is_none());
     (parts.method, parts.uri) = (method, uri);
     parts.headers.insert(HOST, host);

@@ -14,7 +14,7 @@ use crate::{
         UpstreamResponse,
         headers::{self, OwnFields},
     },
-    io::memory::PooledBuffer,
+    io::{held::HeldBytes, memory::PooledBuffer},
     message::{self, ResponseContent},
     pipeline::{forward_auth, unread},
     request::{
@@ -46,7 +46,14 @@ pub(crate) async fn checked(
     answer: UpstreamResponse,
 ) -> Result<Response<ResponseContent>, Rejection> {
     let mut response = answer.response.map(ResponseContent::upstream);
-    let checking = routed.access.state.filters.check(FilterContext::new(context, routed.access.route), &mut response);
+    let route = routed.access.route;
+    let checking = async {
+        if passes_only_if_empty(context, route, &response) {
+            let held = HeldBytes::new(&context.connection.worker.shared.held_bodies, context.counted_client());
+            message::find_empty_body(&mut response, held).await;
+        }
+        routed.access.state.filters.check(FilterContext::new(context, route), &mut response).await
+    };
     let Err(reason) = unless_cancelled(routed.access.guard.as_ref(), pin!(checking)).await? else {
         return Ok(response);
     };
@@ -56,6 +63,19 @@ pub(crate) async fn checked(
     context.record.reason = Some(reason);
     message::drop_body(&mut response);
     Ok(response)
+}
+
+/// Whether the route's filters could not read the body of this success. No other head waits for its body, which may
+/// begin hours later.
+fn passes_only_if_empty(context: &RequestContext, route: &CompiledRoute, response: &Response<ResponseContent>) -> bool {
+    let (masks, media) = (context.record.masks.bodies, response.headers().get(header::CONTENT_TYPE));
+    let is_unreadable = || match media.and_then(|media| media.to_str().ok()) {
+        // The status of a call is in its trailers.
+        Some(media) if media.starts_with("application/grpc") => false,
+        Some(media) => masks != 0 && route.masks.as_ref().is_some_and(|rules| rules.masker(masks, media).is_none()),
+        None => masks != 0 || route.validation.as_ref().is_some_and(|it| it.answers.is_some()),
+    };
+    response.status().is_success() && is_unreadable()
 }
 
 /// Turns the upstream's response, or its failure, into the response for the client.

@@ -96,6 +96,11 @@ impl RequestContext {
                 mcp: None,
                 asked: None,
                 scheme: connection.scheme(),
+                client_scheme: connection
+                    .is_trusted
+                    .then(|| headers::reported_scheme(&parts.headers))
+                    .flatten()
+                    .unwrap_or(connection.scheme()),
                 certificate: connection.tls.as_ref().and_then(|tls| tls.client.clone()),
                 is_trusted: connection.is_trusted,
                 vary: None,
@@ -124,7 +129,7 @@ impl RequestContext {
 
     /// See [`WaitingRequest::confirm`]. Boxed so that the futures of requests that do not wait stay small.
     pub(crate) async fn confirm(&mut self, waiting: WaitingRequest<'_>) -> Result<(), Rejection> {
-        if waiting.is_unchanged(&self.connection.worker, &self.record) {
+        if waiting.is_unchanged(&self.connection.worker, &mut self.record) {
             return Ok(());
         }
         Box::pin(waiting.confirm(&self.connection.worker, &self.facts, &mut self.record)).await

@@ -58,7 +58,7 @@ pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
         ended_us: now_us,
         revision: registry.revision,
         method: cut(&credential::without_secrets(facts.method.as_str()), METHOD_BYTES_MAX),
-        scheme: facts.scheme,
+        scheme: facts.client_scheme,
         path: cut(&scrubbed_path(context), TEXT_BYTES_MAX),
         route: record.route().map(|route| route.name.clone()),
         team: route.and_then(|route| registry.team_of_document(Kind::Route, &route.name)).cloned(),

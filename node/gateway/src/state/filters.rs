@@ -14,7 +14,7 @@ use machine::View;
 use masking::MaskRules;
 use resources::{
     compile::{CompiledRoute, DeprecationHeaders, RequestRules, RouteValidation},
-    document::{BodyForm, Mask, ValidationMode},
+    document::{BodyForm, ValidationMode},
     header_pattern,
 };
 use std::sync::Arc;
@@ -183,7 +183,7 @@ pub(crate) struct ActiveMasks {
     /// The masks that apply to bodies. If any is set, a body that cannot be parsed is stopped.
     pub(crate) bodies: u64,
     /// All masks that apply.
-    all: u64,
+    pub(crate) all: u64,
 }
 
 impl ActiveMasks {
@@ -196,12 +196,6 @@ impl ActiveMasks {
         let Some(rules) = &route.masks else { return Self::default() };
         let all = access::active_masks(view, route, identity, request);
         Self { bodies: all & rules.of_bodies(), all }
-    }
-
-    /// The settings of these masks of `route`.
-    pub(crate) fn rules(self, route: &CompiledRoute) -> impl Iterator<Item = &Mask> {
-        let is_active = move |index: u32| self.all.checked_shr(index).is_some_and(|bits| bits & 1 == 1);
-        (0..).zip(route.mask_settings()).filter(move |(index, _)| is_active(*index)).map(|(_, mask)| mask)
     }
 
     /// Masks the headers or trailers of a response.

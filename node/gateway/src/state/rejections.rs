@@ -54,6 +54,12 @@ struct CallerRejections {
 pub(crate) struct TooManyCallers;
 
 impl RejectionCounts {
+    /// Drops the counts of deleted consumers.
+    pub(crate) fn forget(&mut self, is_deleted: impl Fn(&Suspended) -> bool) {
+        self.young.retain(|(_, who), _| !is_deleted(who));
+        self.old.retain(|(_, who), _| !is_deleted(who));
+    }
+
     /// Counts a rejection. Returns how many rejections to report to the cluster now, or 0 for none.
     pub(crate) fn count(
         &mut self,

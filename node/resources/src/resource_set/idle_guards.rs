@@ -98,48 +98,9 @@ pub(super) fn check(name: &Name, route: &Route, findings: &mut Findings) {
         );
     }
     check_notation(route, &mut warn);
-    check_variables(route, &mut warn);
+    super::option_needs::check(route, &mut warn);
     check_request_rules(route, &mut warn);
     check_response_rules(route, &mut warn);
-}
-
-fn check_variables(route: &Route, warn: &mut impl FnMut(&str, String)) {
-    let of_service = route.forward_auth.iter().map(|service| ("forward_auth.headers", &service.headers));
-    for (field, rules) in
-        of_service.chain([("headers.request", &route.headers.request), ("headers.response", &route.headers.response)])
-    {
-        let mut variables = rules.0.iter().flat_map(|(_, action)| action.variables());
-        if let Some((variable, lack)) = variables.find_map(|variable| Some((variable, lack(variable, route)?))) {
-            warn(field, format!("{variable} never has a value, because the route {lack}: correct or remove the rule"));
-        }
-    }
-}
-
-/// What a variable needs, if the route lacks it.
-fn lack(variable: &RequestVariable, route: &Route) -> Option<&'static str> {
-    use RequestVariable as Is;
-    match variable {
-        Is::Consumer | Is::KeyId | Is::Roles | Is::Attribute(_) => {
-            (!route.authenticate.identifies()).then_some("identifies no caller")
-        }
-        Is::Subject | Is::Claim(_) => (!route.authenticate.takes_tokens()).then_some("takes no token"),
-        // A parameter that no path has is an error.
-        Is::PathParameter(_)
-        | Is::Ip
-        | Is::Scheme
-        | Is::Host
-        | Is::Port
-        | Is::Authority
-        | Is::Method
-        | Is::Path
-        | Is::Query
-        | Is::Uri
-        | Is::Url
-        | Is::RequestId
-        | Is::Route
-        | Is::Header(_)
-        | Is::QueryParameter(_) => None,
-    }
 }
 
 fn check_notation(route: &Route, warn: &mut impl FnMut(&str, String)) {

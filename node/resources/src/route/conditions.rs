@@ -155,6 +155,11 @@ impl RouteConditions {
         })
     }
 
+    /// Whether a condition tests a token's claim.
+    pub(crate) fn read_claims(&self) -> bool {
+        self.0.iter().any(|condition| matches!(condition.subject, ConditionSubject::Claim(_)))
+    }
+
     /// Whether a condition tests a path parameter.
     pub(crate) fn read_path(&self) -> bool {
         self.0.iter().any(|condition| matches!(condition.subject, ConditionSubject::Param(_)))
@@ -173,18 +178,15 @@ impl Compiled {
         self.table.vary(host, path, |index| self.routes.get(index).map(|it| it.credential_names()).unwrap_or_default())
     }
 
-    /// The parameters and cookies in which routes with conditions on the caller look for it on a host and path. Callers
-    /// send their credentials there, whichever route they then reach.
+    /// The routes with conditions on the caller that a lookup of a host and path can try. Callers send their credentials
+    /// to these, whichever route they then reach.
     #[must_use]
-    pub fn caller_places(&self, host: &str, path: &str) -> Vec<&CredentialPlace> {
-        let mut places = Vec::new();
+    pub fn caller_routes(&self, host: &str, path: &str) -> Vec<&CompiledRoute> {
+        let mut routes = Vec::new();
         self.table.each_conditional(host, path, &mut |one| {
-            let route = self.routes.get(one.route).filter(|_| one.conditions.read_caller());
-            places.extend(route.into_iter().flat_map(|route| route.authenticate.places()));
+            routes.extend(self.routes.get(one.route).filter(|_| one.conditions.read_caller()).map(|route| &**route));
         });
-        places.sort_unstable();
-        places.dedup();
-        places
+        routes
     }
 }
 

@@ -1,22 +1,72 @@
-//! Compares the guards of two routes, for a request that an upstream may read as belonging to the other one.
+//! The one comparison of two routes' strictness, for a request that is served by one and may belong to the other: its
+//! path is ambiguous, it fetches a tool's result, or the routes changed while it waited.
 
 use super::{CompiledRoute, HeaderChanges, Route};
 use machine::Name;
 
+/// One way in which a route can be stricter than another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RouteGuard {
+    /// It has no upstream. A fixed response is a usual way to block a path.
+    Blocking,
+    /// It rejects some requests that have no caller.
+    Caller,
+    /// The message, which another route may not even read, selects among the routes of an MCP server.
+    Message,
+    /// It asks an authorization service.
+    Service,
+    /// It aborts the requests of a revoked credential.
+    Revocation,
+    /// Its header rules, masks, checks, limits, cache, and behaviour in an outage.
+    Options,
+}
+
+impl RouteGuard {
+    /// All but those of the caller, which the crate `access` decides for each request.
+    pub const OF_CONTENT: &[Self] = &[Self::Blocking, Self::Message, Self::Service, Self::Revocation, Self::Options];
+}
+
 impl CompiledRoute {
-    /// Whether this route applies every guard of `other`, apart from authentication and policies.
+    /// Whether this route applies these guards of `other`.
     #[must_use]
-    pub fn has_guards_of(&self, other: &Self) -> bool {
+    pub fn has_guards_of(&self, other: &Self, guards: &[RouteGuard]) -> bool {
         let forwards =
             |route: &Self| !matches!(route.upstream, Ok(None)) || (route.decides_only() && self.decides_only());
-        if (self.index == other.index && self.source.1 == other.source.1) || !forwards(self) {
-            return true;
-        }
+        let is_same = self.name == other.name;
+        let has = |guard: &RouteGuard| match guard {
+            RouteGuard::Blocking => forwards(other),
+            RouteGuard::Caller => !self.authenticate.may_lack_caller() || other.authenticate.is_open(),
+            RouteGuard::Message => other.mcp().is_none() || (is_same && self.mcp().is_some()),
+            RouteGuard::Service => other.forward_auth().is_none_or(|service| self.forward_auth() == Some(service)),
+            RouteGuard::Revocation => self.cuts_on_revoke || !other.cuts_on_revoke,
+            RouteGuard::Options => self.has_options_of(other),
+        };
+        // A route that responds itself gives away nothing of another route.
+        std::ptr::eq(self, other) || (!is_same && !forwards(self)) || guards.iter().all(has)
+    }
+
+    /// Whether the masks of this route with a bit in `active` include those of `other` with a bit in `of_other`.
+    #[must_use]
+    pub fn has_masks_of(&self, active: u64, other: &Self, of_other: u64) -> bool {
+        let has = |bits: u64, index: u32| bits.checked_shr(index).is_some_and(|bits| bits & 1 == 1);
+        let mut needed = (0..).zip(other.mask_settings()).filter(|(index, _)| has(of_other, *index));
+        needed.all(|(_, mask)| (0..).zip(self.mask_settings()).any(|(index, own)| has(active, index) && own == mask))
+    }
+
+    /// Whether both routes find the same caller in every request.
+    #[must_use]
+    pub fn identifies_like(&self, other: &Self) -> bool {
+        self.authenticate == other.authenticate
+            && self.key_headers == other.key_headers
+            && self.accepts_teams_like(other)
+            && (self.authenticate.places().next().is_none() || self.cors_settings() == other.cors_settings())
+    }
+
+    fn has_options_of(&self, other: &Self) -> bool {
         let own = &*self.source.1;
         // Every field is named, so that a new one does not compile until it is classified here.
         let Route {
             headers,
-            forward_auth,
             mask,
             validate,
             firewall,
@@ -24,7 +74,9 @@ impl CompiledRoute {
             cost,
             limit_messages,
             cache,
-            mcp,
+            // Guards of their own.
+            forward_auth: _,
+            mcp: _,
             // Compared below in their compiled form, which includes the defaults.
             destination: _,
             when_isolated: _,
@@ -62,14 +114,9 @@ impl CompiledRoute {
         let is_charged_alike = own.cost == *cost && (own.limit_messages || !limit_messages);
         let charges = |own: &[Name], other: &[Name]| other.iter().all(|limit| is_charged_alike && own.contains(limit));
         let may_lack_caller = self.authenticate.may_lack_caller() && other.authenticate.may_lack_caller();
-        // A fixed response is a usual way to block a path.
-        forwards(other)
-            // The message, which this route may not even read, selects among the routes of an MCP server.
-            && mcp.is_none()
-            && changes(&own.headers.request, &headers.request)
+        changes(&own.headers.request, &headers.request)
             && changes(&own.headers.response, &headers.response)
             && changes(&own.headers.always, &headers.always)
-            && (forward_auth.is_none() || own.forward_auth == *forward_auth)
             // Policies may lift a mask on one route and not on the other.
             && mask.iter().all(|mask| mask.unless_permitted.is_none() && own.mask.contains(mask))
             && (validate.is_none() || own.validate == *validate)
@@ -80,7 +127,6 @@ impl CompiledRoute {
             && other.authenticate.places().all(|place| self.authenticate.places().any(|own| own == place))
             && (!self.shares_responses() || own.cache == *cache)
             && (!self.serves_isolated || (other.serves_isolated && is_within(self.isolated_max, other.isolated_max)))
-            && (self.cuts_on_revoke || !other.cuts_on_revoke)
             && is_within(self.body_bytes_max, other.body_bytes_max)
     }
 }

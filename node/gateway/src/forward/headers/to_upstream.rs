@@ -1,13 +1,12 @@
 //! Request headers: which of the client's are passed to the upstream, and which are added for the upstream to rely on.
 
 use super::{
-    API_KEY, CONSUMER, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, Names, OwnFields, REQUEST_ID, SUBJECT, Trace,
+    CONSUMER, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, Names, OwnFields, REQUEST_ID, SUBJECT, Trace,
     claims::is_untrusted_header, named_by_connection, remove, trace::TRACESTATE, trailers,
 };
-use access::{Caller, CredentialLocation, TRACEPARENT, credential};
+use access::{Caller, TRACEPARENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use resources::{key_header, key_header::KeyHeader};
 use std::borrow::Cow;
 
 /// Characters that a token's subject may contain but that are invalid or ambiguous in a header.
@@ -23,9 +22,6 @@ pub(crate) struct ForwardedRequest<'a> {
     pub(crate) version: Version,
     /// The host as the client named it, including the port.
     pub(crate) host: &'a HeaderValue,
-    pub(crate) credential: CredentialLocation<'a>,
-    /// Other headers that may carry credentials on this route.
-    pub(crate) key_headers: &'a [KeyHeader],
     pub(crate) caller: Option<&'a Caller>,
     pub(crate) request_id: &'a [u8],
     pub(crate) trace: &'a Trace,
@@ -37,8 +33,6 @@ pub(crate) struct ForwardedRequest<'a> {
 struct FieldScan {
     /// Headers to remove.
     unwanted: Names,
-    has_api_key: bool,
-    has_authorization: bool,
     has_connection: bool,
     has_expect: bool,
     /// Whether a trusted proxy or the client sent a header that the gateway also sets.
@@ -57,7 +51,6 @@ impl FieldScan {
         let mut scan = Self::default();
         for (name, value) in headers {
             match *name {
-                header::AUTHORIZATION => scan.has_authorization = true,
                 header::CONNECTION => scan.has_connection = true,
                 header::EXPECT => scan.has_expect = true,
                 header::HOST => scan.has_host = value == host,
@@ -68,7 +61,6 @@ impl FieldScan {
             match name.as_str() {
                 "x-request-id" | "traceparent" => scan.has_ours = true,
                 "tracestate" => scan.has_tracestate = true,
-                "x-api-key" => scan.has_api_key = true,
                 name if is_trusted && name.starts_with("x-forwarded-") => {
                     (scan.has_forwarded, scan.has_ours) = (true, true);
                 }
@@ -90,7 +82,6 @@ impl FieldScan {
 pub(crate) fn for_upstream(headers: &mut HeaderMap, lines: Option<&mut Vec<u8>>, facts: ForwardedRequest<'_>) {
     let scan = FieldScan::at(headers, facts.host, facts.is_trusted);
     remove(headers, &scan.unwanted);
-    remove_credentials(headers, &facts, &scan);
     if headers.len() > headers.keys_len() {
         join_cookies(headers);
     }
@@ -199,57 +190,6 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes the accepted credential. Also removes any copy of it, and any Quorate key, from the other headers that may
-/// carry keys. The upstream's operator could otherwise use them.
-fn remove_credentials(headers: &mut HeaderMap, facts: &ForwardedRequest<'_>, scan: &FieldScan) {
-    let (accepted, has_api_key, has_authorization) = match facts.credential {
-        CredentialLocation::ApiKey => (headers.remove(API_KEY), false, scan.has_authorization),
-        CredentialLocation::Authorization => (headers.remove(header::AUTHORIZATION), scan.has_api_key, false),
-        CredentialLocation::Elsewhere(name) => (headers.remove(name), scan.has_api_key, scan.has_authorization),
-        CredentialLocation::Nowhere | CredentialLocation::Outside(_) => {
-            (None, scan.has_api_key, scan.has_authorization)
-        }
-    };
-    if has_api_key {
-        remove_keys(headers, &API_KEY, accepted.as_ref());
-    }
-    if has_authorization {
-        remove_keys(headers, &header::AUTHORIZATION, accepted.as_ref());
-    }
-    for KeyHeader { name, .. } in facts.key_headers {
-        if *name != API_KEY && *name != header::AUTHORIZATION {
-            remove_keys(headers, name, accepted.as_ref());
-        }
-    }
-}
-
-/// Removes the values of a header that hold a Quorate key, or a copy of the `accepted` credential.
-pub(crate) fn remove_keys(headers: &mut HeaderMap, name: &HeaderName, accepted: Option<&HeaderValue>) {
-    let is_key = |value: &HeaderValue| {
-        let shown = key_header::without_scheme(value.as_bytes());
-        holds_key(value.as_bytes())
-            || (matches!(shown, Cow::Owned(_)) && holds_key(&shown))
-            || accepted.is_some_and(|accepted| shown == key_header::without_scheme(accepted.as_bytes()))
-    };
-    if !headers.get_all(name).iter().any(is_key) {
-        return;
-    }
-    let others: Vec<HeaderValue> = headers.get_all(name).iter().filter(|value| !is_key(value)).cloned().collect();
-    headers.remove(name);
-    for value in others {
-        headers.append(name.clone(), value);
-    }
-}
-
-/// Whether a value contains a Quorate key.
-fn holds_key(value: &[u8]) -> bool {
-    let is_delimiter = |byte: &u8| !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'_' | b'.' | b'~');
-    // Cheap substring search first: tokens of other issuers are long. A match can be accidental, so words are checked
-    // next.
-    std::str::from_utf8(value).map_or(true, |text| text.contains(credential::PREFIX))
-        && value.split(is_delimiter).any(|word| word.starts_with(credential::PREFIX.as_bytes()))
-}
-
 /// The `X-Forwarded-For` list from a trusted proxy, with the proxy's own address appended.
 fn appended(headers: &HeaderMap, peer: &HeaderValue) -> HeaderValue {
     let mut list: Vec<u8> = Vec::new();
@@ -264,7 +204,9 @@ fn appended(headers: &HeaderMap, peer: &HeaderValue) -> HeaderValue {
 #[cfg(test)]
 mod tests {
     use super::{super::tests::map, *};
+    use access::{CredentialLocation, FieldsSeen};
     use machine::{Name, consumer::Consumer};
+    use resources::key_header::KeyHeader;
     use std::{collections::BTreeSet, sync::Arc};
 
     fn sent(fields: &[(&str, &str)], is_trusted: bool, credential: CredentialLocation) -> Vec<String> {
@@ -301,14 +243,14 @@ mod tests {
         is_beside: bool,
     ) -> Vec<String> {
         let mut headers = map(fields);
+        let seen = FieldsSeen::of(&headers);
+        crate::forward::headers::remove_accepted(&mut headers, seen, credential, &KeyHeader::defaults());
         let facts = ForwardedRequest {
             is_trusted,
             peer: &HeaderValue::from_static("192.0.2.9"),
             scheme: "https",
             version: Version::HTTP_11,
             host: &HeaderValue::from_static("api.example.com:8443"),
-            credential,
-            key_headers: &KeyHeader::defaults(),
             caller: Some(caller),
             request_id: b"id-1",
             trace: &Trace { parent: *b"00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", continues: false },

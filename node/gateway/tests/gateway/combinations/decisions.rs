@@ -69,3 +69,21 @@ async fn decide(rig: &mut CombinationRig, probe: &GuardProbe, fields: &RouteFiel
     }
     ask(rig.cluster.gateway.addresses().decisions.unwrap(), request.body(full("")).unwrap()).await.status
 }
+
+#[tokio::test]
+async fn a_route_that_hides_one_of_the_other_listener_gets_a_warning() {
+    let mut rig = CombinationRig::start().await;
+    let (proxied, decided) = ("upstream: u", "decide_only: true");
+    for (broad, narrow, is_hidden) in [
+        (proxied, decided, true),
+        (decided, proxied, true),
+        ("respond: { body: ok }", decided, true),
+        ("respond: { status: 404 }", decided, false),
+        (decided, decided, false),
+    ] {
+        rig.cluster.apply(&format!("routes: {{ broad: {{ paths: ['/{{*rest}}'], {broad} }} }}")).await;
+        let file = resources::parse("test", &format!("routes: {{ narrow: {{ paths: [/a], {narrow} }} }}")).unwrap();
+        let warnings = resources::plan(&rig.cluster.state.registry, &file, false).unwrap().warnings;
+        assert_eq!(format!("{warnings:?}").contains("get 404"), is_hidden, "{broad}, {narrow}: {warnings:?}");
+    }
+}

@@ -7,14 +7,13 @@
 
 use super::{
     ConditionSubject, RouteCondition, RouteConditions, ValueTest,
-    readings::{ParsedParts, RequestReadings, items},
+    readings::{ParsedParts, RequestReadings},
 };
 use crate::pattern::PathPattern;
-use http::{HeaderMap, HeaderName};
+use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 use std::{borrow::Cow, cmp::Ordering};
 
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// Headers that a browser may send without naming them in its preflight.
 const UNANNOUNCED: [&str; 6] = ["accept", "accept-language", "content-language", "content-type", "cookie", "range"];
 /// The steps of starting a search or a comparison, in bytes that could be read meanwhile.
@@ -27,9 +26,9 @@ pub struct ConditionInputs<'r> {
     pub headers: Option<&'r HeaderMap>,
     /// The query as the client sent it, without the `?`.
     pub query: Option<&'r str>,
-    /// Whether the connection to this gateway uses TLS.
+    /// Whether the client used TLS, to this gateway or to a trusted proxy.
     pub is_tls: bool,
-    /// Whether the peer is a trusted proxy, whose `X-Forwarded-Proto` names the client's scheme.
+    /// Whether the peer is a trusted proxy, whose claims about its client count.
     pub is_trusted: bool,
     /// Starts empty. Use the same inputs for all routes of a lookup, so that the request is parsed once.
     pub readings: RequestReadings,
@@ -192,7 +191,7 @@ impl ConditionalPath {
                 parts.spend(test.steps(path.len()))?;
                 Some(test.of_param(name, &self.pattern, path))
             }
-            ConditionSubject::Scheme => Some(test.holds(Some(parts.scheme.get_or_init(|| inputs.scheme()).as_bytes()))),
+            ConditionSubject::Scheme => Some(test.holds(Some(if inputs.is_tls { b"https" } else { b"http" }))),
             ConditionSubject::Role | ConditionSubject::Attribute(_) | ConditionSubject::Claim(_) => Some(false),
         }
     }
@@ -205,21 +204,6 @@ impl RouteConditions {
             ConditionSubject::Param(name) => !condition.test.of_param(name, pattern, path),
             _ => false,
         })
-    }
-}
-
-impl ConditionInputs<'_> {
-    /// The scheme that the client used. Behind a chain of proxies it is `https` only if every entry says so, because the
-    /// client may have written the first one.
-    #[must_use]
-    pub fn scheme(&self) -> &'static str {
-        let of_proxy = self.headers.filter(|_| self.is_trusted);
-        let mut said = of_proxy.into_iter().flat_map(|headers| items(headers, FORWARDED_PROTO)).peekable();
-        let is_tls = match said.peek() {
-            Some(_) => said.all(|one| one.eq_ignore_ascii_case(b"https") || one.eq_ignore_ascii_case(b"wss")),
-            None => self.is_tls,
-        };
-        if is_tls { "https" } else { "http" }
     }
 }
 

@@ -26,7 +26,6 @@ pub struct RequestReadings(OnceCell<Box<ParsedParts>>);
 #[derive(Debug, Default)]
 pub(super) struct ParsedParts {
     steps: Cell<usize>,
-    pub(super) scheme: OnceCell<&'static str>,
     /// By the [`lookup_name`] of a parameter.
     query: OnceCell<BTreeMap<Vec<u8>, ValueReadings>>,
     headers: RefCell<BTreeMap<Box<str>, Rc<ValueReadings>>>,
@@ -234,7 +233,7 @@ fn folded(name: &[u8]) -> Vec<u8> {
 }
 
 /// The items of a header that holds a comma-separated list.
-pub(super) fn items(headers: &HeaderMap, list: HeaderName) -> impl Iterator<Item = &[u8]> {
+fn items(headers: &HeaderMap, list: HeaderName) -> impl Iterator<Item = &[u8]> {
     let values = headers.get_all(list).into_iter();
     values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }

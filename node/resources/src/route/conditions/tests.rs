@@ -120,9 +120,7 @@ fn a_route_whose_conditions_fail_counts_as_absent() {
             ("POST http://a.test/o/9|p:1", "only [PUT, GET]"),
             ("GET http://a.test/o/9/x", "nothing"),
             ("GET http://a.test/o/9|x-forwarded-proto:https", "any"),
-            ("GET http://a.test/o/9|x-forwarded-proto:HTTPS|trusted:", "below"),
             ("GET https://a.test/o/9|trusted:", "below"),
-            ("GET https://a.test/o/9|x-forwarded-proto:https, http|trusted:", "any"),
         ],
     );
     assert_eq!(compiled.vary("a.test", "/o/7").unwrap(), "p, r");
