@@ -42,6 +42,7 @@ mod limits;
 mod long_responses;
 mod loops;
 mod masking;
+mod oracle;
 mod passwords;
 mod paths;
 mod problems;

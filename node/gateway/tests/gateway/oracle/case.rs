@@ -1,0 +1,226 @@
+//! A case as plain data: routes and steps. Steps refer to names, so every shorter case is valid too.
+
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Declares an enum with the list of its variants, from which cases are drawn and reach is judged.
+macro_rules! choices {
+    ($(#[$doc:meta])* $name:ident: $($variant:ident),+) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum $name { $($variant),+ }
+
+        impl $name {
+            pub const ALL: &[Self] = &[$(Self::$variant),+];
+        }
+    };
+}
+
+choices!(
+    /// How a request reaches the gateway. The last four ask for a decision.
+    Via: Http1, Http2, WebSocket1, WebSocket2, Grpc, ForwardAuth, AuthRequest, ExtAuthz, Verify
+);
+choices!(
+    /// A method of `authenticate`. `Pair` is a key, and a token in `X-App`.
+    Login: Key, KeyInQuery, Token, TokenInHeader, TokenInCookie, TokenInQuery, Pair
+);
+choices!(
+    /// Where a request has a credential.
+    Spot: ApiKey, Bearer, App, Query, Cookie, Subprotocol
+);
+choices!(
+    /// `Ann` and `Bob` are subjects. `Stray` is a token for another service than the MCP server.
+    Proof: AcmeKey, BoltKey, CoraKey, WrongKey, Ann, Bob, AcmeToken, CoraToken, Stray, WrongToken
+);
+choices!(
+    /// A consumer. `Cora` belongs to the team `shop`.
+    Who: Acme, Bolt, Cora
+);
+choices!(
+    /// A route's `match`.
+    When: Tenant, Version, Https, Beta, Pro
+);
+choices!(
+    /// A template for a route's policy.
+    Permits: Off, Callers, Anyone, Readers, Gets, Acme, NotPath, Https
+);
+choices!(
+    /// A route's destination.
+    Goal: Upstream, Split, Respond, Redirect, Usage, Decide
+);
+choices!(
+    /// An option of a route or of its upstream. `files.rs` has its text.
+    Opt: TenantQuota, CallerQuota, ClusterQuota, OnePlace, CostInHeader, CostInBody, SetUser, DefaultUser, CopyKey,
+    RemoveSpelledKey, Public, AlwaysPublic, SetVary, Mask, MaskUnlessRole, MaskUnlessPermitted, Reveal, MaskVary, Cache,
+    SharedCache, Compress, Mirror, Service, ForwardKey, ForwardToken, Http2Upstream, KeyHeader, Schema, Api, Firewall,
+    OddPaths, Rewrite, Finish, AcceptShop, KeepId, Cors, Errors, Harmless
+);
+choices!(
+    /// A name that the resources mention.
+    Mention: Tenant, Cost, User, Consumer, Tool, Version, Path, Amount, ToolName, Framing
+);
+choices!(
+    /// Another way to write a name or a message. `spelling.rs` says to which names it applies.
+    Twist: Capitals, Underscore, Dot, RivalFirst, RivalLast, Connection, Trailer, Escaped, Brackets, Semicolon,
+    EncodedSlash, DoubleSlash, WithSecret, Utf7, Gzip, FormType, Chunks, Quotes, SplitCookies
+);
+choices!(
+    /// The body of a `POST`.
+    Content: Plain, NoId, Empty, Search, OtherTool, Task, Listen
+);
+choices!(
+    /// How the upstream responds.
+    Habit: Length, Chunks, LateBody, Gzip, Empty, EmptyChunks, Fails, BreaksOff
+);
+choices!(
+    /// Where a request is held.
+    Pause: Service, Body, Tokens, SecondAttempt
+);
+choices!(
+    /// A change of access. It concerns the step's consumer or its route.
+    Edit: Unrelated, RevokeKey, Disable, DropRoles, ChangePlan, Recreate, OnlyAcme, Block, MoveLogin, KeepFirstLogin, AddMask, AddService,
+    DropFinish, DropShop
+);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RequestCase {
+    /// Whether the client is a trusted proxy.
+    pub is_trusted: bool,
+    pub has_traces: bool,
+    pub routes: Vec<RouteSketch>,
+    pub steps: Vec<RequestStep>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RouteSketch {
+    pub name: String,
+    pub host: Option<String>,
+    pub path: String,
+    pub method: Option<String>,
+    pub when: Option<When>,
+    pub logins: Vec<Login>,
+    pub is_anonymous: bool,
+    pub permits: Permits,
+    pub goal: Goal,
+    pub is_mcp: bool,
+    /// Whether it is the group of the tool `search`.
+    pub is_group: bool,
+    pub options: BTreeSet<Opt>,
+}
+
+/// What a client means to ask.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Intent {
+    pub via: Via,
+    pub method: String,
+    pub host: String,
+    pub path: String,
+    pub proofs: BTreeMap<Spot, Proof>,
+    pub tenant: Option<String>,
+    pub version: Option<String>,
+    pub says_https: bool,
+    /// Whether `Origin` is the request's own.
+    pub origin: Option<bool>,
+    pub content: Content,
+    pub cost: u64,
+    /// Whether the firewall and the authorization service dislike it.
+    pub is_unwanted: bool,
+    pub forges: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RequestStep {
+    pub intent: Intent,
+    pub twists: Vec<(Mention, Twist)>,
+    pub habit: Habit,
+    /// Whether the upstream says that its response varies on the caller.
+    pub is_personal: bool,
+    /// Whether the client leaves once the upstream has the request.
+    pub leaves: bool,
+    pub pause: Option<Pause>,
+    /// Made during the pause, or else after the response.
+    pub edit: Option<(Edit, Who, String)>,
+}
+
+impl Via {
+    pub fn is_decision(self) -> bool {
+        self >= Self::ForwardAuth
+    }
+
+    pub const fn is_http2(self) -> bool {
+        matches!(self, Self::Http2 | Self::WebSocket2 | Self::Grpc)
+    }
+}
+
+impl Proof {
+    pub fn is_key(self) -> bool {
+        self <= Self::WrongKey
+    }
+
+    pub const fn consumer(self) -> Option<Who> {
+        match self {
+            Self::AcmeKey | Self::AcmeToken => Some(Who::Acme),
+            Self::BoltKey => Some(Who::Bolt),
+            Self::CoraKey | Self::CoraToken => Some(Who::Cora),
+            _ => None,
+        }
+    }
+
+    /// The roles that a token lists.
+    pub const fn roles(self) -> &'static [&'static str] {
+        match self {
+            Self::Ann => &["reader", "beta"],
+            Self::CoraToken | Self::Stray => &["reader"],
+            _ => &[],
+        }
+    }
+}
+
+impl Who {
+    pub fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
+impl RouteSketch {
+    pub fn has(&self, option: Opt) -> bool {
+        self.options.contains(&option)
+    }
+
+    pub fn has_any(&self, options: &[Opt]) -> bool {
+        options.iter().any(|option| self.has(*option))
+    }
+
+    pub const fn is_open(&self) -> bool {
+        self.logins.is_empty() && !self.is_anonymous
+    }
+
+    pub const fn needs_caller(&self) -> bool {
+        !self.logins.is_empty() && !self.is_anonymous
+    }
+
+    pub const fn forwards(&self) -> bool {
+        matches!(self.goal, Goal::Upstream | Goal::Split)
+    }
+
+    pub fn reads_body(&self) -> bool {
+        self.is_mcp || self.has_any(&[Opt::Schema, Opt::Api, Opt::Firewall, Opt::CostInBody])
+    }
+
+    pub fn mask(&self) -> Option<Opt> {
+        [Opt::Mask, Opt::MaskUnlessRole, Opt::MaskUnlessPermitted].into_iter().find(|mask| self.has(*mask))
+    }
+}
+
+impl Intent {
+    /// A decision is about a WebSocket if it offers a subprotocol, or has a foreign `Origin` on a `GET`.
+    pub fn is_websocket(&self) -> bool {
+        let looks_so = self.proofs.contains_key(&Spot::Subprotocol) || self.origin == Some(false);
+        matches!(self.via, Via::WebSocket1 | Via::WebSocket2)
+            || (self.via.is_decision() && self.method == "GET" && looks_so)
+    }
+
+    pub fn has_body(&self) -> bool {
+        self.method == "POST" && self.content != Content::Empty && !self.via.is_decision()
+    }
+}

@@ -1,0 +1,251 @@
+//! The resource file of a case, and which options a route can have together.
+
+use super::{
+    case::*,
+    model::{ModelState, SEE},
+};
+use crate::tokens::shared_secrets::SECRET;
+use serde_json::{Value, json};
+
+pub const MCP_URL: &str = "https://a.test/a/b";
+
+/// The fields of a route that no case has, each with the reason.
+const NOT_DRAWN: [(&str, &str); 5] = [
+    ("exchange", "needs the cluster's signing keys, so the history oracle has it"),
+    ("key_set", "needs the cluster's signing keys"),
+    ("rollback", "is decided by the leader"),
+    ("limit_messages", "concerns messages, and the oracle sends only handshakes"),
+    ("translate", "the readers know only JSON, and `combinations.rs` crosses it with all options"),
+];
+
+/// The name and the amount of an option's quota.
+pub fn quota(option: Opt) -> (String, u64) {
+    (format!("{option:?}").to_lowercase(), if option < Opt::ClusterQuota { 3 } else { 100_000 })
+}
+
+impl Opt {
+    fn fields(self) -> Value {
+        let limit = quota(self).0;
+        let request = |rules: Value| json!({ "headers": { "request": rules } });
+        let public = json!({ "set": { "Cache-Control": "public, max-age=60" } });
+        match self {
+            Self::TenantQuota | Self::CallerQuota | Self::ClusterQuota | Self::OnePlace => json!({ "limits": [limit] }),
+            Self::CostInHeader => {
+                json!({ "limits": [limit], "cost": [{ "limit": limit, "reserve": "header:x-cost or 1" }] })
+            }
+            Self::CostInBody => json!({ "limits": [limit], "cost": [{ "limit": limit, "reserve": "amount or 1" }] }),
+            Self::SetUser => {
+                request(json!({ "set": { "X-User": { "from": "consumer" }, "X-Used-Scheme": { "from": "scheme" } } }))
+            }
+            Self::DefaultUser => request(json!({ "set_if_absent": { "X-User": "guest" } })),
+            Self::CopyKey => {
+                request(json!({ "set": { "X-Copy": { "from": "header:x-api-key" }, "X-Uri": { "from": "uri" } } }))
+            }
+            Self::RemoveSpelledKey => request(json!({ "remove": ["X_Api_Key"] })),
+            Self::Public => json!({ "headers": { "response": public } }),
+            Self::AlwaysPublic => json!({ "headers": { "always": public } }),
+            Self::SetVary => json!({ "headers": { "response": { "set": { "Vary": "Accept" } } } }),
+            Self::Mask => json!({ "mask": [{ "fields": ["result.pin"] }] }),
+            Self::MaskUnlessRole => json!({ "mask": [{ "fields": ["result.pin"], "unless_roles": ["beta"] }] }),
+            Self::MaskUnlessPermitted => json!({ "mask": [{ "fields": ["result.pin"], "unless_permitted": SEE }] }),
+            Self::MaskVary => json!({ "mask": [{ "headers": ["V*"] }] }),
+            Self::Cache => json!({ "cache": {} }),
+            Self::SharedCache => json!({ "cache": { "shared": true, "vary": ["X_Api_Key"] } }),
+            Self::Compress => json!({ "compress": { "types": ["*/*"], "bytes_min": 0 } }),
+            Self::Mirror => json!({ "mirror": { "upstream": "mirror" } }),
+            Self::Service => json!({ "forward_auth": {
+                "upstream": "service", "copy_headers": ["X-User"], "headers": { "set": { "X-Plan": { "from": "attribute:plan" } } },
+            } }),
+            Self::ForwardKey => json!({ "forward_key": true }),
+            Self::KeyHeader => json!({ "key_headers": ["X-App", "X-Api-Key"] }),
+            Self::Schema => json!({ "validate": { "body": "order" } }),
+            Self::Api => json!({ "validate": { "api": "orders" } }),
+            Self::Firewall => json!({ "firewall": {} }),
+            Self::OddPaths => json!({ "allow_in_path": ["encoded-slash", "semicolon", "empty-segment"] }),
+            Self::Rewrite => json!({ "rewrite": { "path": "/v2/{rest}" } }),
+            Self::Finish => json!({ "on_revoke": "finish" }),
+            Self::AcceptShop => json!({ "accept_teams": ["shop"] }),
+            Self::KeepId => json!({ "keep_request_id": true }),
+            Self::Cors => json!({ "cors": { "origins": ["https://app.test"] } }),
+            Self::Errors => json!({ "errors": { "401": { "body": "no {status}" } } }),
+            Self::Harmless => json!({
+                "deprecated": { "since": "2026-01-01" }, "attributes": { "a": "b" }, "priority": "low", "response_timeout": "25s",
+                "when_isolated": "serve", "isolated_max": "1h", "body_bytes_max": 4096,
+            }),
+            // These are in the policy or the upstream.
+            Self::Reveal | Self::ForwardToken | Self::Http2Upstream => json!({}),
+        }
+    }
+
+    pub const fn decides(self) -> bool {
+        use Opt::*;
+        matches!(self, TenantQuota | CallerQuota | ClusterQuota | SetUser | CopyKey | KeyHeader | AcceptShop | Errors)
+    }
+
+    /// Whether a route can take this option beside those that it has.
+    pub fn suits(self, route: &RouteSketch) -> bool {
+        use Opt::*;
+        let is_of_any = matches!(
+            self,
+            TenantQuota
+                | CallerQuota
+                | KeyHeader
+                | AcceptShop
+                | Errors
+                | Public
+                | AlwaysPublic
+                | SetVary
+                | Service
+                | Cors
+        );
+        let has_goal = route.forwards() || if route.goal == Goal::Decide { self.decides() } else { is_of_any };
+        let rivals: [&[Self]; 5] = [
+            &[Mask, MaskUnlessRole, MaskUnlessPermitted],
+            &[Cache, SharedCache],
+            &[Schema, Api],
+            &[SetUser, DefaultUser],
+            &[CostInHeader, CostInBody],
+        ];
+        has_goal
+            && !rivals.iter().any(|set| set.contains(&self) && route.has_any(set))
+            && match self {
+                CallerQuota => route.needs_caller(),
+                MaskUnlessRole | MaskUnlessPermitted | AcceptShop => !route.logins.is_empty(),
+                Reveal => route.has(MaskUnlessPermitted),
+                MaskVary => !route.is_mcp,
+                Rewrite => route.path == "/{*rest}",
+                _ => true,
+            }
+    }
+}
+
+/// `targets` are those of the upstream, the mirror and the authorization service.
+pub fn file(state: &ModelState, [upstream, mirror, service]: &[String; 3]) -> Value {
+    let mut file = json!({
+        "teams": { "shop": {} },
+        "owners": { "shop": ["consumer/cora"] },
+        "upstreams": { "mirror": { "targets": [mirror] }, "service": { "targets": [service] } },
+        "defaults": { "allowance_wait": "10s" },
+        "issuers": { "app": { "issuer": "app", "shared_secret": format!("env:{SECRET}"), "audiences": ["api", MCP_URL], "consumer": "azp" } },
+        "limits": {
+            "clusterquota": { "quota": "100000/day", "per": "route" },
+            "shown": { "quota": "5/day", "per": "consumer" },
+            "oneplace": { "in_flight": 1, "per": "route", "scope": "node" },
+        },
+    });
+    for (option, per) in [
+        (Opt::TenantQuota, "header:x-tenant"),
+        (Opt::CallerQuota, "consumer"),
+        (Opt::CostInHeader, "ip"),
+        (Opt::CostInBody, "ip"),
+    ] {
+        let (name, amount) = quota(option);
+        file["limits"][name] = json!({ "quota": format!("{amount}/day"), "per": per, "scope": "node" });
+    }
+    for (who, consumer) in &state.consumers {
+        file["consumers"][who.name()] = json!({ "roles": consumer.roles, "plan": consumer.plan });
+    }
+    for route in &state.routes {
+        let protocol = if route.has(Opt::Http2Upstream) { "http2" } else { "http1" };
+        file["upstreams"][&route.name] = json!({ "targets": [upstream], "retries": 1, "forward_token": route.has(Opt::ForwardToken), "protocol": protocol });
+        file["routes"][&route.name] = fields(route);
+        file["policies"][&route.name] = policy(route).into();
+        if route.has(Opt::Schema) {
+            file["schemas"]["order"] = json!({ "required": ["id"] });
+        }
+        if route.has(Opt::Api) {
+            file["apis"]["orders"] = api();
+        }
+    }
+    file
+}
+
+fn fields(route: &RouteSketch) -> Value {
+    let mut logins = Vec::from_iter(route.logins.iter().map(|login| match login {
+        Login::Key => json!("api_key"),
+        Login::KeyInQuery => json!("api_key in query:k"),
+        Login::Token => json!("token"),
+        Login::TokenInHeader => json!("token in X-App"),
+        Login::TokenInCookie => json!("token in cookie:auth"),
+        Login::TokenInQuery => json!("token in query:k"),
+        Login::Pair => json!({ "all": ["api_key", "token in X-App"] }),
+    }));
+    logins.extend(route.is_anonymous.then(|| json!("anonymous")).or(route.is_open().then(|| json!("none"))));
+    let mut all = json!({
+        "paths": [route.path],
+        "hosts": route.host.as_ref().map(|host| [host]),
+        "methods": route.method.as_ref().map(|method| [method]),
+        "authenticate": logins,
+        "policies": (route.permits == Permits::Off).then_some("off"),
+        "mcp": route.is_mcp.then(|| if route.is_group { json!({ "tools": ["search"] }) } else { json!({ "resource": MCP_URL }) }),
+        "match": route.when.map(|when| match when {
+            When::Tenant => json!({ "headers": { "X-Tenant": "red" } }),
+            When::Version => json!({ "query": { "version": "1" } }),
+            When::Https => json!({ "scheme": "https" }),
+            When::Beta => json!({ "role": "beta" }),
+            When::Pro => json!({ "plan": "pro" }),
+        }),
+    });
+    let goal = match route.goal {
+        Goal::Upstream => json!({ "upstream": route.name }),
+        Goal::Split => json!({ "split": { &route.name: 1, "mirror": 0 }, "split_by": "header:x-tenant" }),
+        Goal::Respond => json!({ "respond": { "body": "fixed" } }),
+        Goal::Redirect => json!({ "redirect": { "to": "/new" } }),
+        Goal::Usage => json!({ "usage": ["shown"] }),
+        Goal::Decide => json!({ "decide_only": true }),
+    };
+    route.options.iter().map(|option| option.fields()).chain([goal]).for_each(|more| merge(&mut all, more));
+    if route.is_anonymous && !route.logins.is_empty() && route.has(Opt::TenantQuota) {
+        all["anonymous_limits"] = all["limits"].clone();
+    }
+    all.as_object_mut().unwrap().retain(|_, value| !value.is_null());
+    all
+}
+
+fn merge(into: &mut Value, more: Value) {
+    match (into, more) {
+        (into @ Value::Object(_), Value::Object(more)) => {
+            more.into_iter().for_each(|(key, value)| merge(&mut into[key], value))
+        }
+        (Value::Array(into), Value::Array(more)) => into.extend(more),
+        (into, more) => *into = more,
+    }
+}
+
+fn policy(route: &RouteSketch) -> String {
+    let mut text = match route.permits {
+        Permits::Off | Permits::Callers => "permit(principal, action, ROUTE);",
+        Permits::Anyone => "permit(principal, action, ROUTE); permit(principal is Anonymous, action, ROUTE);",
+        Permits::Readers => r#"permit(principal in Role::"reader", action, ROUTE);"#,
+        Permits::Gets => r#"permit(principal, action == Action::"GET", ROUTE);"#,
+        Permits::Acme => r#"permit(principal == Consumer::"acme", action, ROUTE);"#,
+        Permits::NotPath => r#"permit(principal, action, ROUTE) unless { context.path == "/a/c" };"#,
+        Permits::Https => r#"permit(principal, action, ROUTE) when { context.scheme == "https" };"#,
+    }
+    .to_owned();
+    if route.has(Opt::Reveal) && route.has(Opt::MaskUnlessPermitted) {
+        text += &format!(r#"permit(principal in Role::"beta", action == Action::"{SEE}", ROUTE);"#);
+    }
+    text.replace("ROUTE", &format!("resource == Route::{:?}", route.name))
+}
+
+fn api() -> Value {
+    let listed =
+        |name, place, values| json!({ "name": name, "in": place, "schema": { "type": "string", "enum": values } });
+    let get = json!({ "parameters": [listed("X-Tenant", "header", ["red", "blue"]), listed("version", "query", ["1", "2"])] });
+    let mut item = json!({ "get": get, "post": get });
+    item["post"]["requestBody"] = json!({ "content": { "application/json": { "schema": { "required": ["id"] } } } });
+    json!({ "openapi": "3.1.0", "paths": { "/a/b": item, "/a/c": item, "/a/b/c": item, "/c/b": item, "/d": item } })
+}
+
+#[test]
+fn every_field_of_a_route_is_drawn_or_has_a_reason() {
+    let routes = (0..300).flat_map(|seed| super::draw::case(seed).routes);
+    let drawn = Vec::from_iter(routes.map(|route| fields(&route)));
+    let listed =
+        resources::parse("test", "routes: { a: { paths: [/], upstream: u, zzz: 1 } }").err().unwrap()[0].to_string();
+    for field in listed.split_once("expected one of: ").unwrap().1.split(", ") {
+        let is_drawn = drawn.iter().any(|route| route.get(field).is_some());
+        assert_ne!(is_drawn, NOT_DRAWN.iter().any(|(name, _)| *name == field), "add `{field}` to oracle/files.rs");
+    }
+}
