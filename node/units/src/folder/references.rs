@@ -5,15 +5,12 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The sections of a resource file that can reference other files.
+/// The sections of a resource file that can reference other files. Each may be missing or empty.
 #[derive(Deserialize)]
 struct FileReferences {
-    #[serde(default)]
-    schemas: BTreeMap<String, Value>,
-    #[serde(default)]
-    apis: BTreeMap<String, Value>,
-    #[serde(default)]
-    certificates: BTreeMap<String, Value>,
+    schemas: Option<BTreeMap<String, Value>>,
+    apis: Option<BTreeMap<String, Value>>,
+    certificates: Option<BTreeMap<String, Value>>,
 }
 
 /// The paths that a resource file names, relative to it. One with an unknown variable is left out: the file's parser
@@ -42,6 +39,16 @@ fn named(text: &str) -> BTreeSet<String> {
         Some(fields) if fields.len() == 1 => fields.get("file")?.as_str().map(str::to_owned),
         _ => None,
     };
-    let chains = naming.certificates.values().filter_map(|certificate| certificate.get("chain"));
-    naming.schemas.values().chain(naming.apis.values()).chain(chains).filter_map(file).collect()
+    let [schemas, apis, certificates] =
+        [naming.schemas, naming.apis, naming.certificates].map(Option::unwrap_or_default);
+    let chains = certificates.values().filter_map(|certificate| certificate.get("chain"));
+    schemas.values().chain(apis.values()).chain(chains).filter_map(file).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_empty_section_hides_no_reference() {
+        assert_eq!(super::references("apis:\nschemas: { a: { file: a.json } }\ncertificates:\n", None), ["a.json"]);
+    }
 }
