@@ -80,7 +80,8 @@ fn route(name: &str, route: &Route) -> Value {
         (false, false) => json!(["none"]),
     };
     let path = format!("/{name}{}", if route.is_mistyped { "x" } else { "" });
-    let mut value = json!({ "hosts": [host(route.site)], "paths": [path], "authenticate": authenticate });
+    let paths = Vec::from_iter((!route.is_retired).then_some(path).into_iter().chain([format!("/{name}/spare")]));
+    let mut value = json!({ "hosts": [host(route.site)], "paths": paths, "authenticate": authenticate });
     if name == "exchange" {
         (value["methods"], value["exchange"]) = (json!(["POST"]), json!({ "issuer": "gateway", "lifetime": "1h" }));
     } else {
@@ -130,7 +131,8 @@ fn condition(who: Who, spelling: u8) -> String {
         Who::Role(role) => format!(r#"principal in Role::"{role}""#),
         Who::Plan(plan) => format!(r#"principal has plan && principal.plan == "{plan}""#),
         Who::Scope => r#"context.scopes.contains("write")"#.to_owned(),
-        Who::Claim(unit) => format!(r#"context.claims has unit && context.claims.unit == "{unit}""#),
+        Who::Claim(unit) if spelling > 0 => format!("context has claims.in_{unit}"),
+        Who::Claim(unit) => format!("context.claims has in_{unit} && context.claims.in_{unit}"),
         Who::Office => format!(r#"context.client.isInRange(ip("{OFFICE}"))"#),
         Who::Consumer(_) | Who::Subject(..) if spelling == 2 => {
             format!("[{}].contains(principal)", entity(who).unwrap())

@@ -276,6 +276,22 @@ impl Generator {
 
     /// A change that closes a cell by name. Most have a mistake too, or another edit.
     fn add_watch(&mut self) {
+        // Some callers have to lack a permit, or no change could let more of them in.
+        let is_wide = |id: &Id| matches!(id, Id::Policy(_)) && self.model.owner(*id).is_none();
+        let wide = self.model.resources.keys().copied().find(is_wide);
+        if let Some(id) = wide.filter(|_| self.chance(50)) {
+            let permit = |name: &Name| Statement {
+                permits: true,
+                who: Some(Who::Consumer(*name)),
+                except: None,
+                route: None,
+                spelling: 0,
+            };
+            self.add(
+                None,
+                Action::Apply(File::of(None, vec![(id, Spec::Policy(Name::ALL.iter().map(permit).collect()))])),
+            );
+        }
         let matrix = self.model.matrix();
         let closes = |it: &Self, owner, part: &[(Id, Spec)]| {
             let next = it.model.after(&it.step(None, Action::Apply(File::of(owner, part.to_vec()))));
@@ -289,9 +305,17 @@ impl Generator {
             let (owner, mistyped) = (self.model.owner(id), Id::Route(self.pick(Name::ALL)));
             let named = Vec::from_iter(self.withdrawal(id).map(|spec| (id, spec)));
             let mistake = self.model.route(mistyped).filter(|_| self.chance(80));
-            let mut others =
-                Vec::from_iter(mistake.map(|it| (mistyped, Spec::Route(Route { is_mistyped: true, ..it }))));
-            if other != mistyped && matches!(other, Id::Policy(_) | Id::Consumer(_) | Id::Issuer(_)) && self.chance(50)
+            let is_retired = self.chance(35);
+            let mut others = Vec::from_iter(
+                mistake.map(|it| (mistyped, Spec::Route(Route { is_mistyped: true, is_retired, ..it }))),
+            );
+            if is_retired {
+                // What remains of the route may be opened to more callers.
+                let wide = Statement { permits: true, who: None, except: None, route: None, spelling: 0 };
+                others.push((Id::Policy(self.name()), Spec::Policy(vec![wide])));
+            } else if other != mistyped
+                && matches!(other, Id::Policy(_) | Id::Consumer(_) | Id::Issuer(_))
+                && self.chance(50)
             {
                 others.push((other, self.spec(other, owner)));
             }
@@ -310,6 +334,7 @@ impl Generator {
         let forbid = Statement { permits: false, who, except: None, ..self.statement() };
         Some(match (id, self.model.spec(id).cloned()) {
             (_, Some(Spec::Route(route))) => Spec::Route(Route { accepts: None, ..route }),
+            (_, Some(Spec::Issuer { names_consumers, .. })) => Spec::Issuer { names_consumers, has_audience: false },
             (_, Some(Spec::Consumer(_))) => Spec::Consumer(self.consumer()),
             (_, Some(Spec::Policy(mut statements))) if who.is_some() => {
                 match self.below(3) {
@@ -353,6 +378,7 @@ impl Generator {
                 Spec::Route(Route {
                     site: owner.filter(|_| !is_edit || self.chance(90)),
                     is_mistyped: is_edit && self.chance(5),
+                    is_retired: false,
                     takes_keys,
                     takes_tokens,
                     uses_policies: (takes_keys || takes_tokens) && self.chance(70),

@@ -199,6 +199,9 @@ pub struct Route {
     pub site: Option<Owner>,
     /// Whether it has another path than its clients call.
     pub is_mistyped: bool,
+    /// With `is_mistyped`: whether that path is removed on purpose instead. Another one remains.
+    #[serde(default)]
+    pub is_retired: bool,
     /// A route that takes neither is open.
     pub takes_keys: bool,
     pub takes_tokens: bool,
@@ -292,6 +295,7 @@ impl Route {
     pub const PLAIN: Self = Self {
         site: None,
         is_mistyped: false,
+        is_retired: false,
         takes_keys: true,
         takes_tokens: true,
         uses_policies: false,

@@ -99,7 +99,10 @@ impl StatementCallers {
 }
 
 fn identifies(json: &Value) -> bool {
-    super::reach::attribute(json).is_some_and(|read| IDENTIFYING.contains(&read)) || children(json).any(identifies)
+    // `context has claims.banned` tests a claim without reading it.
+    let text = |pointer| json.pointer(pointer).and_then(Value::as_str);
+    let read = super::reach::attribute(json).or_else(|| text("/has/left/Var").zip(text("/has/attr/0")));
+    read.is_some_and(|read| IDENTIFYING.contains(&read)) || children(json).any(identifies)
 }
 
 fn reads_route(json: &Value) -> bool {

@@ -68,6 +68,7 @@ fn what_can_have_no_effect_is_named() {
         ("principal, action, resource) when { resource == Routes::\"a\" }", "unknown type Routes"),
         ("principal, action, resource is Key) when { true && resource has limits }", "unknown attribute \"limits\""),
         ("principal is Consumer, action, resource)", "has no caller"),
+        ("principal, action == Action::\"DELETE\", resource)", "has no request"),
         ("principal, action, resource == Route::“a”)", "curly"),
     ] {
         for command in ["audit policy --rules -", "cluster settings set --enforce-rules -"] {

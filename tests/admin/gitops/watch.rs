@@ -238,6 +238,24 @@ routes: { default: { paths: ['/{*rest}'], respond: { status: 404 }, authenticate
         watched(&cluster, &ctl, &get("/v1").host("shop.test"), &file.replace("v1", "vl"), "and was rolled back"),
         200
     );
+    // A deleted route has no team any more.
+    ctl.apply(&file.replace("{ a:", "{ b:").replace("v1", "v2"));
+    let _load = traffic(cluster.node(1), &[get("/v2").host("shop.test")]);
+    assert_says(&typed(&ctl, "apply --prune --yes --watch 20s", file), 1, "and was rolled back");
+}
+
+#[test]
+fn a_mistyped_claim_of_consumers_fails_the_watch() {
+    let secret = "a_secret_of_more_than_thirty_two_bytes";
+    let cluster = Cluster::start_with(1, &[("APP_SECRET", secret)]);
+    let file = "issuers: { id: { issuer: id, audiences: [api], shared_secret: 'env:APP_SECRET', consumer: azp } }
+consumers: { a: {} }\npolicies: { p: 'permit(principal is Consumer, action, resource);' }
+routes: { api: { paths: [/], respond: { status: 200 }, authenticate: [token] } }";
+    cluster.ctl().apply(file);
+    let expires = tests::admin::now_ms() / 1000 + 900;
+    let claims = serde_json::json!({ "iss": "id", "aud": "api", "sub": "ann", "azp": "a", "exp": expires });
+    let call = get("/").bearer(&tests::token::hs256(secret, claims));
+    assert_eq!(watched(&cluster, &cluster.ctl(), &call, &file.replace("azp", "apz"), "NOT rolled back"), 403);
 }
 
 #[test]

@@ -219,7 +219,7 @@ impl Model {
         skip_if(decided == Err(UNDEFINED))?;
         let caller = decided.map_err(|_| Not::Accepted("the route rejects the credential"))?;
         let gate = (self.route(Id::Exchange).ok_or(Not::Sent)?, None);
-        let reads = |it: &Statement| [it.who, it.except].iter().any(|who| matches!(who, Some(Who::Claim(_))));
+        let reads = |it: &Statement| [it.who, it.except].contains(&caller.unit.map(Who::Claim));
         let unit = caller.unit.filter(|_| self.statements().any(|(team, it)| accepts(gate, team) && reads(it)));
         let caller = Caller { unit, is_exchanged: true, ..caller };
         self.credentials.insert(number, Credential::Exchanged { source, caller, day: self.day });

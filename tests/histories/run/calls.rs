@@ -140,7 +140,7 @@ impl Run {
         let (Claims { issuer, subject, consumer, role, unit }, issued) = (claims, self.issued_at(number));
         let claims = json!({
             "iss": format!("id-{issuer}"), "aud": "api", "sub": subject, "azp": consumer, "roles": role.as_slice(),
-            "unit": unit, "jti": number.to_string(), "iat": issued, "exp": issued + 60 * DAY_MS / 1000,
+            (format!("in_{unit}")): true, "jti": number.to_string(), "iat": issued, "exp": issued + 60 * DAY_MS / 1000,
         });
         tests::token::hs256(&shared_secret(self.model.secrets[&issuer].0), claims)
     }

@@ -112,7 +112,7 @@ impl Run {
         left: &Model,
     ) -> Checked {
         let mut corrected = parts.concat();
-        corrected.retain(|(_, spec)| !matches!(spec, Spec::Route(route) if route.is_mistyped));
+        corrected.retain(|(_, spec)| !matches!(spec, Spec::Route(route) if route.is_mistyped && !route.is_retired));
         let matrices = [parts[0].to_vec(), corrected, parts.concat()].map(|resources| {
             let step = Step { action: Action::Apply(File::of(owner, resources)), ..*step };
             self.model.after(&step).as_ref().unwrap_or(&self.model).matrix()

@@ -2,12 +2,13 @@
 //! earlier routing with the present access half. No revision had the second, so sampled requests are decided on it.
 
 use super::RouteVersion;
-use machine::{Name, Registry, consumer::Consumer};
+use machine::{Name, Registry, consumer::Consumer, resource::Kind};
 use policy::Outlook;
 use resources::{
     compile::{Compiled, CompiledRoute},
     document::Destination,
     lost_requests::{
+        admission::lost_plans,
         is_narrowed,
         revocations::{StatementChange, withdraws_by_name},
         takers,
@@ -23,6 +24,8 @@ use std::{
 const CONSUMERS_MAX: usize = 200;
 /// The same for all routes together, so that a large change takes seconds.
 const PAIRS_MAX: usize = 10_000;
+
+const REOPENS: &str = "an earlier route would admit a caller that is now shut out by name, claim or address";
 
 /// The resources before a watched change, now, and after a rollback.
 pub struct RollbackStates {
@@ -58,11 +61,17 @@ impl RollbackStates {
         if is_named && !keeps_access {
             return Some("the change may withdraw access by name, claim or address");
         }
+        if self.reopens_deleted(is_named, stop) {
+            return Some(REOPENS);
+        }
+        if keeps_access && self.strands_consumers() {
+            return Some("the earlier routes and limits read plans or attributes that consumers no longer have");
+        }
         let pairs = self.handovers();
         let consumers = self.sample(CONSUMERS_MAX.min(PAIRS_MAX / pairs.len().max(1)));
         pairs.into_iter().find_map(|(restored, current)| {
             if stop() || current.is_some_and(|current| self.reopens(restored, current, is_named)) {
-                return Some("an earlier route would admit a caller that is now shut out by name, claim or address");
+                return Some(REOPENS);
             }
             (keeps_access && self.misfits(restored, current, &consumers))
                 .then_some("the earlier routes do not fit the present policies and consumers")
@@ -85,10 +94,7 @@ impl RollbackStates {
                 pairs.extend(self.result.others(current).map(|other| (other, Some(current))));
             }
         }
-        // A default route that only responds with an error admits no caller.
-        pairs.retain(
-            |(route, _)| !matches!(route.destination(), Destination::Respond(fixed) if fixed.status.as_u16() >= 400),
-        );
+        pairs.retain(|(route, _)| !only_rejects(route));
         pairs
     }
 
@@ -102,9 +108,61 @@ impl RollbackStates {
             let renames_callers = restored.authenticate.takes_tokens() && !restored.accepts_teams_like(current);
             return renames_callers
                 || (is_named && restored.authenticate.may_lack_caller() && current.authenticate.identifies())
-                || current.excludes_more_than(restored, &self.now.compiled);
+                || current.excludes_more_than(restored, &self.now.compiled, is_named);
         };
-        [&**earlier, restored].iter().all(|old| current.excludes_more_than(old, &self.now.compiled))
+        [&**earlier, restored].iter().all(|old| current.excludes_more_than(old, &self.now.compiled, is_named))
+    }
+
+    /// Whether a deleted route served certain claims, or may have become a stricter one with another name and path.
+    fn reopens_deleted(&self, is_named: bool, stop: &dyn Fn() -> bool) -> bool {
+        let routes = recompiled(&self.result.compiled, &self.now.compiled, false);
+        let created = Vec::from_iter(routes.values().filter_map(|[old, new]| new.filter(|_| old.is_none())));
+        let mut compared = 0;
+        routes.values().filter_map(|[old, new]| old.filter(|it| new.is_none() && !only_rejects(it))).any(|deleted| {
+            if deleted.matches_claims() && !self.now.others(deleted).any(|heir| heir.matches_claims()) {
+                return true;
+            }
+            // `handovers` has a route that is only renamed.
+            if self.now.others(deleted).any(|heir| self.result.compiled.route_named(&heir.name).is_none()) {
+                return false;
+            }
+            created.iter().filter(|new| new.destination() == deleted.destination()).any(|new| {
+                compared += 1;
+                compared > PAIRS_MAX || stop() || self.reopens(deleted, new, is_named)
+            })
+        })
+    }
+
+    /// Whether the change renames a plan or an attribute both in consumers and in the routing half.
+    fn strands_consumers(&self) -> bool {
+        let (now, result) = (&self.now.registry, &self.result.registry);
+        let changed = changed_keys(&self.before.registry.consumers, &now.consumers);
+        let edited = Vec::from_iter(changed.filter_map(|name| self.before.consumer(name).zip(self.now.consumer(name))));
+        if edited.iter().all(|(old, new)| old.attributes == new.attributes) {
+            return false;
+        }
+        let removed =
+            edited.iter().flat_map(|(old, new)| old.attributes.keys().filter(|it| new.attributes.get(*it).is_none()));
+        // A stored document is compact JSON. Its fields name an attribute in one of these two ways.
+        let mentions =
+            BTreeSet::from_iter(removed.flat_map(|name| [format!("attribute:{name}"), format!(":\"{name}\"")]));
+        changed_keys(&now.documents, &result.documents).any(|(kind, name)| {
+            let [is, will] =
+                [now, result].map(|state| state.document(*kind, name).map(|it| String::from_utf8_lossy(&it.bytes)));
+            is.zip(will).is_some_and(|(is, will)| {
+                mentions.iter().any(|mention| will.contains(mention) && !is.contains(mention))
+                    || (*kind == Kind::Limit && !lost_plans(now, result, std::slice::from_ref(name), None).is_empty())
+            })
+        })
+    }
+
+    /// Whether a route takes the tokens of an issuer that the change creates or edits.
+    fn takes_changed_issuer(&self, route: &CompiledRoute) -> bool {
+        self.now.registry.documents_of(Kind::Issuer).any(|(name, issuer)| {
+            route.authenticate.takes_tokens_of(name)
+                && self.result.compiled.accepts_issuer(route, name)
+                && self.before.registry.document(Kind::Issuer, name).is_none_or(|old| old.bytes != issuer.bytes)
+        })
     }
 
     /// The earlier version of a route that only gets the requests which another one has lost, as after a typo.
@@ -122,10 +180,14 @@ impl RollbackStates {
     ) -> bool {
         let Some(earlier) = self.before.compiled.route_named(&restored.name) else { return true };
         let bystander = current.and_then(|current| self.bystander(restored, current));
-        // Tokens cannot be sampled. So a route must get its `forbid`s back, and with other guards all its statements.
-        let has_other_guards = bystander.is_none() && current.is_none_or(|current| !current.is_guarded_like(restored));
+        // Tokens cannot be sampled. So a route must get its `forbid`s back. If the present access half was not written
+        // for its guards or its requests, it must get all its statements and issuers back.
+        let is_unforeseen = bystander.is_none()
+            && current.is_none_or(|current| !current.is_guarded_like(restored) || has_shrunk(restored, current));
         let change = StatementChange::of_routes(earlier, restored);
-        if change.removed.iter().any(|one| has_other_guards || !one.permits) || (has_other_guards && change.widens()) {
+        if change.removed.iter().any(|one| is_unforeseen || !one.permits)
+            || (is_unforeseen && (change.widens() || self.takes_changed_issuer(restored)))
+        {
             return true;
         }
         let sides = [
@@ -171,6 +233,19 @@ impl ResourceState {
     }
 }
 
+/// A default route that only responds with an error admits no caller.
+fn only_rejects(route: &CompiledRoute) -> bool {
+    matches!(route.destination(), Destination::Respond(fixed) if fixed.status.as_u16() >= 400)
+}
+
+/// Whether a route loses requests other than by a typo, which puts one host, path or tool in the place of another.
+fn has_shrunk(old: &Arc<CompiledRoute>, new: &Arc<CompiledRoute>) -> bool {
+    let [was, is] = [old, new]
+        .map(|route| route.written())
+        .map(|it| (it.hosts.len(), it.paths.len(), it.tools().len(), &it.methods));
+    has_more_requests(old, Some(new)) && (was != is || !has_more_requests(new, Some(old)))
+}
+
 fn has_more_requests(route: &CompiledRoute, other: Option<&Arc<CompiledRoute>>) -> bool {
     let other = other.map(|other| other.written());
     is_narrowed(route.written(), other) || other.is_some_and(|other| other.tools() != route.written().tools())
@@ -191,19 +266,22 @@ mod tests {
 
     const ACCESS: &str = r#"
 teams: { bank: { hosts: [bank.test] }, shop: { hosts: [shop.test] } }
-issuers: { a: { issuer: 'https://a.test', audiences: [x, y] }, b: { issuer: 'https://b.test', audiences: [x] } }
-consumers: { ann: { roles: [user] }, bob: { roles: [user, staff] } }
+issuers: { a: { issuer: 'https://a.test', audiences: [x, y] }, b: { issuer: 'https://b.test', any_audience: true } }
+consumers: { ann: { roles: [user] }, bob: { roles: [user, staff], plan: gold, org: o } }
 policies:
   users: permit(principal in Role::"user", action, resource);
   barred: forbid(principal == Subject::"a/eve", action, resource) when { resource has strict };
 "#;
     const ROUTING: &str = "
 defaults: { key_headers: [old] }
+limits: { l: { quota: 1/day, per: consumer, plans: { gold: { quota: 9/day } } }, m: { rate: 1/s, per: 'attribute:org' } }
 routes:
   api: { paths: ['/v1/{*r}'], respond: { status: 200 }, authenticate: [api_key, 'token:a', 'token:b'], accept_teams: [bank] }
   free: { paths: [/free], respond: { status: 200 }, policies: off }
   guest: { paths: [/guest], respond: { status: 200 }, authenticate: [api_key, anonymous] }
   staff: { paths: [/staff], respond: { status: 200 }, match: { role: staff } }
+  two: { paths: [/a, /b], respond: { status: 201 }, authenticate: [token] }
+  own: { paths: [/own], respond: { status: 202 }, authenticate: [token], match: { claims: { sub: joe } } }
   rest: { paths: ['/{*r}'], respond: { status: 404 }, authenticate: [none], policies: off }
 ";
 
@@ -237,11 +315,27 @@ routes:
             (&[("[old]", "[new]")], [true, true]),
             (&[("[old]", "[new]"), demoted], [false, false]),
             (&[(", match: { role: staff }", ""), (", staff]", "]")], [false, false]),
+            (&[("role: staff", "role: staf")], [true, true]),
+            (&[typo, ("[x, y]", "[z]")], [true, false]),
+            (&[typo, ("any_audience: true", "audiences: [x]")], [true, false]),
+            (&[typo, ("gold", "premium")], [false, false]),
+            (&[typo, ("org", "tenant")], [false, false]),
+            (&[typo, ("plan: gold, org: o", "plan: free")], [true, false]),
+            (&[("/a, /b", "/a"), broader], [false, true]),
+            (&[("  two:", "#")], [true, true]),
+            (&[("  two:", "#"), ("[x, y]", "[x, y, z]")], [false, true]),
+            (&[("  own:", "#")], [false, false]),
+            (&[("free", "gift")], [true, true]),
+            (
+                &[("free", "gift"), ("[/gift]", "[/gift], authenticate: [token], match: { claims: { sub: bob } }")],
+                [false, false],
+            ),
         ] {
             let text = format!("{ACCESS}{ROUTING}");
             let before = changed(&empty, &text);
             let edit = |text: &str| edits.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
-            let now = changed(&before, &edit(&text));
+            let plan = resources::plan(&before, &resources::parse("f", &edit(&text)).unwrap(), true).unwrap();
+            let now = before.preview(&plan.changes, machine::Tick(0)).unwrap();
             let compiled = Compiled::new(&now, &Compiled::default());
             let found = [(changed(&before, &edit(ACCESS)), true), (before.clone(), false)].map(|(result, keeps)| {
                 RollbackStates::new([before.clone(), now.clone(), result], &compiled).objection(keeps, &|| false)

@@ -23,8 +23,18 @@ fn unknown_in_rule(rule: &Value, kinds: AuditedKinds<'_>) -> Option<String> {
     if type_in(rule.get("principal")?).is_some_and(|kind| kind != "Audit") {
         return Some("a rule has no caller: write `principal` alone, and test `resource`".to_owned());
     }
+    if names_other_action(rule) {
+        return Some("a rule has no request: write `action` alone, and test `resource.methods`".to_owned());
+    }
     let scope = type_in(rule.get("resource")?);
     scope.and_then(|kind| unknown_type(kind, kinds)).or_else(|| unknown_in(rule.get("conditions")?, scope, kinds))
+}
+
+/// Every audit has the action `keep`.
+fn names_other_action(node: &Value) -> bool {
+    let fields = node.as_object().into_iter().flat_map(|fields| fields.values());
+    node.get("type").zip(node.get("id")).is_some_and(|(kind, id)| kind == "Action" && id != "keep")
+        || fields.chain(node.as_array().into_iter().flatten()).any(names_other_action)
 }
 
 /// The type that a scope, an `is` or an entity names.

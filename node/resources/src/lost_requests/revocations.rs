@@ -54,7 +54,7 @@ pub fn withdraws_by_name(before: &Registry, after: &Registry) -> bool {
     };
     let of_document = |(kind, name): &(Kind, Name)| match kind {
         Kind::Policy => false,
-        Kind::Issuer => revokes_tokens(before, after, name),
+        Kind::Issuer => revokes_tokens(before, after, name) || may_revoke_tokens(before, after, name),
         other => is_of_access(ResourceKind::Document(*other)),
     };
     changed_keys(&before.consumers, &after.consumers).any(of_consumer)
@@ -63,19 +63,29 @@ pub fn withdraws_by_name(before: &Registry, after: &Registry) -> bool {
         || StatementChange::of_policies(before, after).withdraws_by_name()
 }
 
-/// Whether an issuer is deleted, loses a key or an audience, or lets its tokens stand for other consumers.
+/// Whether an issuer loses an audience, or lets its tokens stand for other consumers. That can be a typo too, so it is
+/// kept, but its rejections count.
+fn may_revoke_tokens(before: &Registry, after: &Registry, name: &Name) -> bool {
+    let versions = [before, after].map(|registry| read(registry, Kind::Issuer, name));
+    let [Some(Resource::Issuer(old)), Some(Resource::Issuer(new))] = versions else { return false };
+    (&old.consumer, &old.as_consumer) != (&new.consumer, &new.as_consumer)
+        || (!new.any_audience && (old.any_audience || old.audiences.iter().any(|one| !new.audiences.contains(one))))
+}
+
+/// Whether an issuer is deleted, or loses a key or one of several audiences. These rejections are meant.
 pub(super) fn revokes_tokens(before: &Registry, after: &Registry, name: &Name) -> bool {
     let Some(Resource::Issuer(new)) = read(after, Kind::Issuer, name) else { return true };
     let Some(Resource::Issuer(old)) = read(before, Kind::Issuer, name) else { return false };
     #[rustfmt::skip]
     let Issuer {
-        jwks_url, shared_secret, saml, introspection, public_keys, audiences, consumer, as_consumer,
+        jwks_url, shared_secret, saml, introspection, public_keys, audiences,
+        // Compared in `may_revoke_tokens`.
+        consumer: _, as_consumer: _, any_audience: _,
         // These apply to all its tokens alike.
-        issuer: _, issuer_claim: _, any_audience: _, any_lifetime: _, algorithms: _, profile: _, bound_tokens: _,
+        issuer: _, issuer_claim: _, any_lifetime: _, algorithms: _, profile: _, bound_tokens: _,
         roles: _, scopes: _, clock_skew: _, ca: _,
     } = &old;
     (jwks_url, shared_secret, saml) != (&new.jwks_url, &new.shared_secret, &new.saml)
-        || (consumer, as_consumer) != (&new.consumer, &new.as_consumer)
         || (old.has_stored_keys() && (!new.has_stored_keys() || old.key_source() != new.key_source()))
         || introspection.is_some() != new.introspection.is_some()
         || public_keys.iter().any(|key| !new.public_keys.contains(key))
@@ -176,6 +186,12 @@ impl CompiledRoute {
         &self.source.1
     }
 
+    /// Whether the route takes only tokens with certain claims.
+    #[must_use]
+    pub fn matches_claims(&self) -> bool {
+        self.conditions().is_some_and(|own| own.read_claims())
+    }
+
     /// Whether two versions of a route admit the same callers, given the same access half.
     #[must_use]
     pub fn is_guarded_like(&self, other: &Self) -> bool {
@@ -188,15 +204,16 @@ impl CompiledRoute {
     }
 
     /// Whether this route of `state` shuts out a team, an issuer, or a caller by name, claim or address, and `old` does not.
+    /// A condition on a role or an attribute counts only with `is_named`: it can enforce the edit of a consumer.
     #[must_use]
-    pub fn excludes_more_than(&self, old: &Self, state: &Compiled) -> bool {
+    pub fn excludes_more_than(&self, old: &Self, state: &Compiled, is_named: bool) -> bool {
         let drops_issuer = |name: &Name| {
             let is_listed =
                 old.authenticate.methods().iter().flat_map(Method::each).any(|it| it.issuer() == Some(name));
             (is_listed || (self.authenticate.takes_tokens() && old.authenticate.takes_tokens_of(name)))
                 && !self.authenticate.takes_tokens_of(name)
         };
-        let tests_caller = self.conditions().filter(|own| own.read_caller());
+        let tests_caller = self.conditions().filter(|own| own.read_claims() || (is_named && own.read_caller()));
         let was_open = !is_judged(old.written());
         old.written().accept_teams.iter().chain(&old.team).any(|team| !self.accepts_team(Some(team)))
             || state.issuers.iter().any(|issuer| drops_issuer(&issuer.settings.name))
@@ -248,6 +265,7 @@ mod tests {
             (r#"[Consumer::"a"].contains(principal)"#, true),
             (r#"principal.subject like "a*""#, true),
             (r#"context.claims["email"] == "a@example.com""#, true),
+            ("context has claims.banned", true),
             (r#"context.key_id == "a""#, true),
             (r#"context.client.isInRange(ip("192.0.2.0/24"))"#, true),
             (r#"principal in Role::"a""#, false),

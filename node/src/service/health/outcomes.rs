@@ -195,10 +195,9 @@ fn since_revision(gateway: &GatewayHandle, history: &ResourceHistory, revision: 
         record.failures.iter().map(|one| (record.wall_ms(one.began_us), &**one)).collect();
     failures.sort_by_key(|(at_ms, _)| std::cmp::Reverse(*at_ms));
 
-    let excluded = LazyCell::new(|| {
-        let before = Timeline { registry: &view.registry, history }.without(revision..=revision);
-        StatementChange::of_policies(&before, &view.registry).excluded_callers(&view.registry)
-    });
+    let before = LazyCell::new(|| Timeline { registry: &view.registry, history }.without(revision..=revision));
+    let excluded =
+        LazyCell::new(|| StatementChange::of_policies(&before, &view.registry).excluded_callers(&view.registry));
     let is_withdrawn = |failure: &RequestFailure| {
         let of_consumer = |name: &Name| {
             view.registry.consumers.get(name).is_none_or(|one| one.revision >= revision)
@@ -233,7 +232,8 @@ fn since_revision(gateway: &GatewayHandle, history: &ResourceHistory, revision: 
     let losses = former.filter_map(|(_, name, document)| {
         let document = document.as_ref()?;
         let route = stored_route(name, document)?;
-        let mut foreign = if has_team(name) { takers(&compiled.table, &route) } else { BTreeSet::new() };
+        let is_of_team = has_team(name) || before.team_of_document(Kind::Route, name).is_some();
+        let mut foreign = if is_of_team { takers(&compiled.table, &route) } else { BTreeSet::new() };
         foreign.retain(|index| compiled.routes.get(*index).is_some_and(|taker| !has_team(&taker.name)));
         Some((name, document.revision, LostRequests::without(&route, &compiled.table, &foreign)?, foreign))
     });
