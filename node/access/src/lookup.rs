@@ -38,7 +38,7 @@ impl<'s> RouteLookup<'_, 's> {
             return target::find(self.rules.compiled, self.request).map(|index| (index, None));
         }
         let inputs = self.request.inputs();
-        let (found, trials) = self.search(&self.request.target.path, &inputs);
+        let (found, trials) = self.search(&self.request.target.path, self.request.method, &inputs);
         match trials.failure(self, &found) {
             Some((index, error)) => Ok((index, Some(error))),
             None => Ok((target::route_of(found, self.request.target, Some(&inputs))?, None)),
@@ -48,15 +48,26 @@ impl<'s> RouteLookup<'_, 's> {
     /// The route that the request would take if its canonical path were `path`. Fails if that depends on a credential
     /// that must be resolved first.
     pub(crate) fn at(self, path: &str) -> Result<RouteMatch<'s>, Unidentified> {
-        let (found, trials) = self.search(path, &self.request.inputs());
+        let (found, trials) = self.search(path, self.request.method, &self.request.inputs());
         trials.pending.map_or(Ok(found), |(_, error)| Err(error))
     }
 
+    /// The route that would take another method of this request's caller.
+    #[must_use]
+    pub fn with_method(self, method: &http::Method) -> Option<usize> {
+        let (found, _) = self.search(&self.request.target.path, method, &self.request.inputs());
+        if let RouteMatch::Route(index) = found { Some(index) } else { None }
+    }
+
     #[inline(never)]
-    fn search(self, path: &str, inputs: &ConditionInputs<'_>) -> (RouteMatch<'s>, CallerTrials<'s>) {
+    fn search(
+        self,
+        path: &str,
+        method: &http::Method,
+        inputs: &ConditionInputs<'_>,
+    ) -> (RouteMatch<'s>, CallerTrials<'s>) {
         let (table, request, mut trials) = (&self.rules.compiled.table, self.request, CallerTrials::default());
-        let found =
-            table.find_by(&request.target.host, path, request.method, |tried| trials.check(self, tried, path, inputs));
+        let found = table.find_by(&request.target.host, path, method, |tried| trials.check(self, tried, path, inputs));
         (found, trials)
     }
 

@@ -24,9 +24,9 @@ const VALUES_MAX: usize = 4;
 pub(crate) struct TakenCredentials<'s> {
     /// The other routes that look for a credential in this request.
     other_routes: Vec<&'s CompiledRoute>,
-    /// The keys from the query, which the client may have repeated in a header.
+    /// The accepted key from the query, which the client may have repeated in a header.
     keys: Vec<HeaderValue>,
-    /// Likewise, the tokens from the query and from cookies.
+    /// Likewise, all other values from the query and from cookies. Any of them may be a token.
     tokens: Vec<HeaderValue>,
     /// The `Authorization` for the caller's own token, if that is one of `tokens`.
     authorization: Option<HeaderValue>,
@@ -58,7 +58,8 @@ pub(crate) fn take<'s>(
             places.push(place);
             if rules_usual_headers(route, access.route) {
                 let values = place.values(target.query, &parts.headers);
-                let found = if method.is_token() { &mut tokens } else { &mut keys };
+                let is_key = access.credential == CredentialLocation::Outside(place) && own != Some(place);
+                let found = if is_key { &mut keys } else { &mut tokens };
                 found.extend(values.iter().take(VALUES_MAX).filter_map(|value| HeaderValue::from_bytes(value).ok()));
             }
         }

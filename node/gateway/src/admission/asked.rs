@@ -2,11 +2,9 @@
 //! other route is served there.
 
 use super::facts::AdmissionFacts;
-use crate::state::worker::Snapshot;
 use access::{
-    AccessRequest, Denied,
+    Denied, RouteLookup,
     problem::{ProblemType, Rejection},
-    target,
 };
 use http::{HeaderMap, HeaderName, Method};
 use reasons::Reason;
@@ -33,20 +31,15 @@ pub(super) fn is_served(route: &CompiledRoute, facts: &AdmissionFacts) -> bool {
 
 /// Whether a rejection comes from routes that the request's listener does not serve.
 #[cold]
-pub(super) fn is_of_other_listener(
-    denied: &Denied,
-    snapshot: &Snapshot,
-    facts: &AdmissionFacts,
-    request: AccessRequest<'_>,
-) -> bool {
-    let compiled = &snapshot.plan.compiled;
+pub(super) fn is_of_other_listener(denied: &Denied, facts: &AdmissionFacts, lookup: RouteLookup<'_, '_>) -> bool {
+    let compiled = lookup.rules.compiled;
     let is_other = |index: usize| compiled.routes.get(index).is_some_and(|route| !is_served(route, facts));
     match (denied.rejection.problem, denied.route) {
         // Without a lease, the route may have moved to this listener.
         (ProblemType::Isolated, _) => false,
         (_, Some(index)) => is_other(index),
         (ProblemType::MethodNotAllowed, None) => denied.rejection.allowed_methods().split(", ").all(|method| {
-            let found = |method: Method| target::find(compiled, &AccessRequest { method: &method, ..request }).ok();
+            let found = |method: Method| lookup.with_method(&method);
             method.parse().ok().and_then(found).is_some_and(is_other)
         }),
         (_, None) => false,

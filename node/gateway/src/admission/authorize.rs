@@ -10,7 +10,7 @@ use crate::{
     },
 };
 use access::{
-    Access, AccessRequest, CredentialLocation, Identity, PendingCredential, Rules, Stage,
+    Access, AccessRequest, CredentialLocation, Identity, PendingCredential, RouteLookup, Rules, Stage,
     problem::{ProblemType, Rejection},
     target::RequestTarget,
 };
@@ -129,9 +129,16 @@ pub(super) fn permit<'s>(
 ) -> Result<Access<'s>, Unauthorized> {
     let has_lease = record.has_lease || isolation::waives_lease(worker, record, &request)?;
     let rules = rules(worker, facts, snapshot, has_lease);
-    let access = match access::decide(rules, request, || worker.shared.clock.presumed()) {
+    let now = || worker.shared.clock.presumed();
+    let access = match access::decide(rules, request, now) {
         Ok(access) if asked::is_served(access.route, facts) => access,
-        Err(mut denied) if !asked::is_of_other_listener(&denied, snapshot, facts, request) => {
+        Err(mut denied)
+            if !asked::is_of_other_listener(
+                &denied,
+                facts,
+                RouteLookup { rules: &rules, request: &request, now: &now },
+            ) =>
+        {
             let (pending, caller) = (denied.pending.take(), denied.identity.clone());
             let rejection = record.denied(worker, *denied);
             return Err(match pending {

@@ -77,6 +77,11 @@ fn shows_nothing(route: &RouteSketch, intent: &Intent) -> bool {
     !intent.proofs.keys().any(|spot| reads(route, *spot))
 }
 
+/// A credential that an earlier route has found `invalid` must not pass as none.
+fn unless_invalid<'m>(route: &'m RouteSketch, invalid: Option<&'m RouteSketch>, intent: &Intent) -> &'m RouteSketch {
+    invalid.filter(|_| route.is_anonymous && shows_nothing(route, intent)).unwrap_or(route)
+}
+
 impl ModelCaller {
     pub fn name(&self) -> String {
         self.consumer.map_or_else(|| format!("app/{:?}", self.proofs[0].1), |(who, _)| who.name())
@@ -133,13 +138,14 @@ impl ModelState {
         if !base.is_mcp {
             return Ok(permitted);
         }
+        let mut invalid = None;
         let mut groups = self.routes.iter().filter(|route| route.is_group);
         match (intent.method == "POST").then_some(intent.content) {
             _ if intent.is_websocket() => Err(400),
             Some(Content::Empty) => Err(400),
             Some(Content::OtherTool) => Err(403),
-            Some(Content::Search) => match self.first_met(groups.collect(), intent, &mut None) {
-                Ok(Some(group)) => self.permit(base, group, intent),
+            Some(Content::Search) => match self.first_met(groups.collect(), intent, &mut invalid) {
+                Ok(Some(group)) => self.permit(base, unless_invalid(group, invalid, intent), intent),
                 Err(_) if base.is_open() => Err(401),
                 _ => Err(403),
             },
@@ -174,15 +180,22 @@ impl ModelState {
         for routes in self.candidates(intent) {
             let (taking, others): (Vec<_>, Vec<_>) =
                 routes.into_iter().partition(|route| route.method.as_ref().is_none_or(|one| *one == intent.method));
-            for (routes, takes_method) in [(taking, true), (others, false)] {
-                match self.first_met(routes, intent, &mut invalid) {
-                    Ok(Some(route)) if takes_method => return Ok(route),
+            match self.first_met(taking, intent, &mut invalid) {
+                Ok(Some(route)) => return Ok(unless_invalid(route, invalid, intent)),
+                failed => unidentified = unidentified.or(failed.err()),
+            }
+            let mut statuses = Vec::new();
+            for method in ["GET", "POST"] {
+                let routes = others.iter().copied().filter(|route| route.method.as_deref() == Some(method));
+                match self.first_met(routes.collect(), intent, &mut invalid) {
                     Ok(Some(route)) => {
-                        return Err(if (route.goal == Goal::Decide) == intent.via.is_decision() { 405 } else { 404 });
+                        statuses.push(if (route.goal == Goal::Decide) == intent.via.is_decision() { 405 } else { 404 })
                     }
-                    Ok(None) => {}
-                    Err(route) => unidentified = unidentified.or(Some(route)),
+                    failed => unidentified = unidentified.or(failed.err()),
                 }
+            }
+            if let Some(status) = statuses.into_iter().max() {
+                return Err(status);
             }
         }
         // That route then rejects the credential.
@@ -190,7 +203,7 @@ impl ModelState {
     }
 
     /// The first route whose condition holds. Without one, fails with the first that could not identify the caller.
-    /// `invalid` is the first that has found an invalid credential, which must not pass as none.
+    /// `invalid` is the first that has found an invalid credential.
     fn first_met<'m>(
         &self,
         mut routes: Vec<&'m RouteSketch>,
@@ -214,7 +227,7 @@ impl ModelState {
                 }
             };
             if is_met {
-                return Ok(invalid.filter(|_| route.is_anonymous && shows_nothing(route, intent)).or(Some(route)));
+                return Ok(Some(route));
             }
         }
         unidentified.map_or(Ok(None), Err)
