@@ -255,13 +255,16 @@ impl Model {
 
     /// A retry changes nothing, except that a key gets a new secret in place of the one that was lost.
     fn retry(&mut self, number: Number, first: Number) -> Result<(), Not> {
-        if let Some((name, rights)) = *self.writes.get(&first).ok_or(Not::Sent)? {
+        let author = *self.writes.get(&first).ok_or(Not::Sent)?;
+        if let Some((name, rights)) = author {
             skip_if(self.operators[&name] != rights || self.revoked_operators.contains(&name))?;
         }
         require(!self.certificates.contains_key(&first), LOST_SECRET.1)?;
         if let Some(&Credential::Key(id)) = self.credentials.get(&first) {
             require(id == first, LOST_SECRET.1)?;
-
+            if let Some((_, rights)) = author {
+                self.managed_key(rights, id)?;
+            }
             let key = self.keys.get_mut(&id).ok_or(Not::Accepted("the key is deleted"))?;
             require(key.current == first && !key.is_revoked, "the key was rotated or revoked since")?;
             key.current = number;

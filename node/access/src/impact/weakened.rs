@@ -77,7 +77,14 @@ pub(super) fn of_route(
 pub(super) fn of_callers(scope: ComparedScope<'_>, has_moved: bool) -> Vec<String> {
     let (ComparedScope { before, after, .. }, mut notes) = (scope, Vec::new());
     let [old, new] = [before, after].map(|registry| LazyCell::new(move || BTreeMap::from_iter(issuers(registry))));
-    for (_, name) in changed_keys(&before.documents, &after.documents).filter(|key| key.0 == Kind::Issuer) {
+    let edited = changed_keys(&before.documents, &after.documents).filter(|key| key.0 == Kind::Issuer);
+    // An issuer's team decides which consumers its tokens can name, and its rank among the issuers of a route.
+    let moved = before
+        .documents_of(Kind::Issuer)
+        .take_while(|_| has_moved)
+        .map(|(name, _)| name)
+        .filter(|name| before.team_of_document(Kind::Issuer, name) != after.team_of_document(Kind::Issuer, name));
+    for name in BTreeSet::from_iter(edited.map(|(_, name)| name).chain(moved)) {
         let (was, is) = (old.get(name), new.get(name));
         let consumer = is.and_then(|is| is.as_consumer.as_ref());
         if let Some(consumer) = consumer.filter(|_| consumer != was.and_then(|was| was.as_consumer.as_ref())) {

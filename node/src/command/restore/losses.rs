@@ -232,6 +232,7 @@ impl Comparison<'_> {
             } else if team != self.backup.team_of_operator(name) {
                 match team {
                     Some(team) if is_kept && self.backup.is_team(team) && *role <= old.role => return None,
+                    None if is_kept && !role.fits_team() && *role < old.role => return None,
                     Some(team) if is_kept && !self.backup.is_team(team) => {
                         format!("revoked, because its team {team} is lost")
                     }

@@ -34,6 +34,14 @@ pub(super) fn narrowed(backup: &Registry, survivors: &[Survivor], first_operator
             let role = if new.role <= old.role { new.role } else { Role::Viewer };
             commands.push(Command::MoveOperator { name, role, team: Some(team.clone()), precondition });
         } else if new.role < old.role {
+            if !new.role.fits_team() && backup.team_of_operator(&old.name).is_some() {
+                commands.push(Command::MoveOperator {
+                    name: old.name.clone(),
+                    role: new.role,
+                    team: None,
+                    precondition,
+                });
+            }
             let allowed_roles = later.allowed_roles.get(&old.name).cloned().unwrap_or_default();
             commands.push(Command::SetOperatorRole {
                 name: old.name.clone(),
