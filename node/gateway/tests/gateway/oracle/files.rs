@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 pub const MCP_URL: &str = "https://a.test/a/b";
 
 /// The fields of a route that no case has, each with the reason.
-const NOT_DRAWN: [(&str, &str); 5] = [
+const NOT_DRAWN: [(&str, &str); 7] = [
+    ("paths_may_hold", "is the older name of `allow_in_path`"),
+    ("split_return", "is the older name of `rollback`"),
     ("exchange", "needs the cluster's signing keys, so the history oracle has it"),
     ("key_set", "needs the cluster's signing keys"),
     ("rollback", "is decided by the leader"),
