@@ -13,8 +13,8 @@ use crate::session::Session;
 use crate::written::Written;
 use judgement::{Regression, TrafficVerdict, WatchedCounts, WatchedRoute, judge};
 use proto::admin::{
-    ApplyReply, CauseCount, Place, ResourceChange, RollbackRequest, TouchedRoute, WatchReply, WatchRequest,
-    WriteOptions,
+    ApplyReply, BrokenRoute, CauseCount, Place, ResourceChange, RollbackRequest, TouchedRoute, WatchReply,
+    WatchRequest, WriteOptions,
 };
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -307,8 +307,10 @@ async fn conclude(session: &Session, revision: u64, time: Duration, end: WatchEn
 
 async fn roll_back(session: &Session, revision: u64, regressions: Vec<Regression>) -> (WatchData, Option<Failure>) {
     let why = sentences(&regressions);
-    let broken = regressions.iter().map(|one| (one.route.clone(), vec![one.cause.clone()]));
-    let broken = broken.map(|(route, causes)| TouchedRoute { route, causes, ..TouchedRoute::default() }).collect();
+    let broken = regressions
+        .iter()
+        .map(|one| BrokenRoute { route: one.route.clone(), causes: vec![one.cause.clone()] })
+        .collect();
     let message = format!("apply --watch: {why}");
     let request = RollbackRequest { revision, keep_revocations: true, broken, message, ..RollbackRequest::default() };
     session.client.restart();
