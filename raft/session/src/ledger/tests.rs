@@ -484,7 +484,7 @@ fn concurrent_workers_never_spend_more_than_granted_or_reported() {
     let mut ledger = Ledger::new(1, 77, pace);
     let names = ["a", "b", "c"];
     let slots: Vec<Arc<Slot>> = names.iter().map(|name| ledger.slot(&id(name), 100, 0)).collect();
-    let (now, stop) = (AtomicU64::new(1), AtomicBool::new(false));
+    let (now, stop, attempts) = (AtomicU64::new(1), AtomicBool::new(false), AtomicU64::new(0));
     let mut closed: BTreeMap<u64, (BucketId, u64)> = BTreeMap::new();
     let mut granted: BTreeMap<u64, (BucketId, u64)> = BTreeMap::new();
     let note = |acquire: &Acquire, closed: &mut BTreeMap<u64, (BucketId, u64)>| {
@@ -494,7 +494,7 @@ fn concurrent_workers_never_spend_more_than_granted_or_reported() {
     };
     let admitted = std::thread::scope(|scope| {
         let worker = |seed: u64| {
-            let (slots, now, stop) = (&slots, &now, &stop);
+            let (slots, now, stop, attempts) = (&slots, &now, &stop, &attempts);
             move || {
                 let (mut admitted, mut random) = ([0_u64; 3], seed);
                 while !stop.load(Ordering::Relaxed) {
@@ -511,6 +511,7 @@ fn concurrent_workers_never_spend_more_than_granted_or_reported() {
                     if matches!(admit(&parts, now.load(Ordering::Relaxed)), TokenResult::Admitted { .. }) {
                         places.iter().for_each(|(place, cost)| admitted[*place] += cost);
                     }
+                    attempts.fetch_add(1, Ordering::Relaxed);
                 }
                 admitted
             }
@@ -520,7 +521,13 @@ fn concurrent_workers_never_spend_more_than_granted_or_reported() {
         let mut allowance = 0;
         for step in 1..500_u64 {
             let time = step * 20;
-            (0..8).for_each(|_| std::thread::yield_now());
+            // On a busy machine, yielding alone does not let the workers run.
+            let due = attempts.load(Ordering::Relaxed) + 16;
+            while attempts.load(Ordering::Relaxed) < due
+                && !workers.iter().any(std::thread::ScopedJoinHandle::is_finished)
+            {
+                std::thread::yield_now();
+            }
             now.store(time, Ordering::Relaxed);
             if step % 3 == 0 {
                 ledger.wait(&parts);
