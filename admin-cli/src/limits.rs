@@ -27,7 +27,9 @@ pub async fn run(session: &Session, verb: LimitsVerb) -> Result<CommandOutput, F
     match verb {
         LimitsVerb::Resource(verb) => resources::run(session, KindArg::Limit, verb).await,
         LimitsVerb::Usage(asked) => usage(session, asked).await,
-        LimitsVerb::Reset { bucket, unconfirmed } => reset(session, bucket, unconfirmed).await,
+        LimitsVerb::Reset { bucket, unconfirmed, all_subjects } => {
+            reset(session, bucket, unconfirmed, all_subjects).await
+        }
         LimitsVerb::Override(asked) if asked.show => show_override(session, asked.bucket).await,
         LimitsVerb::Override(asked) => set_override(session, asked).await,
         LimitsVerb::Grant(asked) => grant(session, asked).await,
@@ -178,9 +180,17 @@ async fn take_back(session: &Session, asked: LimitTakeBack) -> Result<CommandOut
     Ok(Written::from(result).answer(format!("What was unspent of this grant of {} is taken back.", request.name)))
 }
 
-async fn reset(session: &Session, asked: LimitUsage, unconfirmed: bool) -> Result<CommandOutput, Failure> {
-    let LimitUsageRequest { name, subject, overflow, .. } = bucket(session, asked).await?;
-    let request = ResetLimitRequest { write: None, name, subject, overflow, unconfirmed };
+async fn reset(
+    session: &Session,
+    asked: LimitUsage,
+    unconfirmed: bool,
+    all_subjects: bool,
+) -> Result<CommandOutput, Failure> {
+    let LimitUsageRequest { name, subject, overflow, .. } = match all_subjects {
+        true => LimitUsageRequest { name: asked.name, ..LimitUsageRequest::default() },
+        false => bucket(session, asked).await?,
+    };
+    let request = ResetLimitRequest { write: None, name, subject, overflow, unconfirmed, all_subjects };
     let result = session
         .client
         .write("quoratectl limits usage", async |channel, write| {
@@ -188,7 +198,8 @@ async fn reset(session: &Session, asked: LimitUsage, unconfirmed: bool) -> Resul
         })
         .await?;
     let what = if unconfirmed { "unconfirmed tokens" } else { "tokens" };
-    Ok(Written::from(result).answer(format!("The subject's {what} of {} are available again.", request.name)))
+    let whose = if all_subjects { "Every" } else { "The" };
+    Ok(Written::from(result).answer(format!("{whose} subject's {what} of {} are available again.", request.name)))
 }
 
 async fn bucket(session: &Session, asked: LimitUsage) -> Result<LimitUsageRequest, Failure> {

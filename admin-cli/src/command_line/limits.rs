@@ -28,6 +28,9 @@ pub enum LimitsVerb {
         /// exceeded by their number.
         #[arg(long)]
         unconfirmed: bool,
+        /// Reset the unconfirmed tokens of every subject.
+        #[arg(long, requires = "unconfirmed", conflicts_with_all = ["subject", "overflow"])]
+        all_subjects: bool,
     },
     /// List what each subject has used of a quota in one window.
     Report(LimitReport),
