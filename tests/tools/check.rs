@@ -16,7 +16,7 @@ impl Repository {
         programs::installed("git").and(programs::installed("rsync"))?;
         let repository = Self(tempfile::tempdir().unwrap());
         fs::create_dir_all(repository.0.path().join("first/.ci")).unwrap();
-        for script in [".ci/warm", ".ci/rustc", ".ci/steps.sh"] {
+        for script in [".ci/warm", ".ci/rustc", ".ci/steps.sh", ".ci/release"] {
             fs::copy(root().join(script), repository.0.path().join("first").join(script)).unwrap();
         }
         repository.done(
@@ -136,5 +136,23 @@ fn a_killed_check_neither_passes_nor_frees_the_copy() {
             flock --nonblock ../kept/lock printf free || printf held; echo >../ends"
         );
         assert_eq!(repository.done(&script).0, "held", "{signal}");
+    }
+}
+
+#[test]
+fn the_release_check_resumes_and_lists_what_did_not_run() {
+    let Some(repository) = Repository::create() else { return };
+    repository.done(r"printf 'once mkdir ../ran\nlate test -e ../fixed; true\ncut [ -e ../fixed ] || kill $PPID\n' >.ci/release-steps");
+    for (script, code, listed) in [
+        (".ci/release", 2, ""),
+        ("git add .; git commit -qm steps; .ci/release typo", 2, ""),
+        (".ci/release once", 1, "passed once NOT RUN late NOT RUN cut"),
+        (".ci/release || .ci/release --list", 1, "passed once FAILED late INTERRUPTED cut"),
+        ("touch ../fixed; .ci/release", 0, "passed once passed late passed cut"),
+        ("git commit -qm next --allow-empty; .ci/release --list", 1, "NOT RUN once NOT RUN late NOT RUN cut"),
+    ] {
+        let output = repository.run(script);
+        let words = String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!((output.status.code(), words.as_str()), (Some(code), listed), "{script}: {output:?}");
     }
 }
