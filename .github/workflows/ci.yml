@@ -23,12 +23,12 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # .ci/lint-scripts compares with an old commit.
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
           init-shell: none
@@ -46,29 +46,32 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The version depends on the tags.
           fetch-depth: 0
           persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
+          init-shell: none
       # The package needs the glibc that it was built with, or a later one.
       - name: Build the package and the images on Debian 12
         run: |
           mkdir packages
-          docker run --rm --init --volume "$PWD:/source:ro" --volume "$PWD/packages:/packages" rust:1.95-bookworm bash -euc '
+          docker run --rm --init --volume "$PWD:/source:ro" --volume "$PWD/packages:/packages" \
+            --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" rust:1.95-bookworm bash -euc '
               cp -r /source /quorate
               cd /quorate
-              apt-get update
-              apt-get install --yes --no-install-recommends busybox-static jq modsecurity-crs nodejs npm
+              tests/prerequisites/install.sh
               rustup component add llvm-tools
-              npm ci --prefix tests/identity_provider --ignore-scripts
               deploy/pgo/build.sh target/dist
               deploy/debian/build.sh target/dist /packages
               deploy/image/build.sh target/dist /packages/image
               install -D --target-directory /packages/programs target/dist/quorate target/dist/quoratectl'
       - name: Package the chart
         run: deploy/helm/build.sh packages/programs packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages
           path: |

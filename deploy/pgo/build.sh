@@ -14,7 +14,8 @@ command -v "$profdata" >/dev/null || { echo "$profdata is missing: run \`rustup 
 # The format of the counts changes with LLVM. A wrong version would fail only after the first build and the training.
 llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 [[ $("$profdata" --version 2>&1) = *"version $llvm."* ]] || { echo "$profdata is not of LLVM $llvm, which rustc uses: set LLVM_PROFDATA to one that is" >&2; exit 1; }
-[ -d tests/identity_provider/node_modules ] || { echo 'the identity provider is missing: run `npm ci --prefix tests/identity_provider --ignore-scripts`' >&2; exit 1; }
+node=${QUORATE_TEST_TOOLS:-${CARGO_HOME:-$HOME/.cargo}/quorate-tools}/bin/node
+[[ -x $node && -d tests/identity_provider/node_modules ]] || { echo 'Node.js or the identity provider is missing: run tests/prerequisites/install.sh' >&2; exit 1; }
 [ -d /usr/share/modsecurity-crs/rules ] || { echo 'the firewall rules are missing: run `apt-get install modsecurity-crs`' >&2; exit 1; }
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 # Kept afterwards, so that a step that fails does not take the counts with it.
@@ -42,7 +43,7 @@ install "$built/quorate" "$target/debug/quoratectl" "$work/"
 # Code that no benchmark reaches is optimised for size, so a feature whose speed matters needs a benchmark here.
 # The rows of `peers` cover HTTP/1.1, small HTTP/2 requests and unary gRPC calls. train.mjs adds the other shapes.
 train peers --peers quorate --rounds 1 --seconds 3
-LLVM_PROFILE_FILE=$work/counts/shapes/%m.profraw node deploy/pgo/train.mjs "$work" 3
+LLVM_PROFILE_FILE=$work/counts/shapes/%m.profraw "$node" deploy/pgo/train.mjs "$work" 3
 QUORATE_BENCH_ROUNDS=1000 train limits settle fence
 QUORATE_BENCH_ROUNDS=30 train credentials
 QUORATE_BENCH_ROUNDS=100 train content

@@ -25,13 +25,6 @@ if [ ${#missing[@]} != 0 ]; then
 fi
 
 # Each list is recorded after its installation, so an interrupted or outdated one is repeated.
-for driver in ../identity_provider ../browser ../mcp ../../.ci; do
-  if ! cmp --silent <(cat "$driver"/package{,-lock}.json) "$driver/node_modules/.installed"; then
-    npm ci --prefix "$driver" --ignore-scripts --no-audit --no-fund --loglevel=error
-    cat "$driver"/package{,-lock}.json >"$driver/node_modules/.installed"
-  fi
-done
-
 if ! cmp --silent <(packages pypi) "$tools/pypi.txt" || [ ! -x "$tools/bin/python3" ]; then
   python3 -m venv "$tools"
   packages pypi | xargs "$tools/bin/pip" install --quiet --disable-pip-version-check
@@ -51,3 +44,10 @@ if ! cmp --silent <(packages conda) "$tools/conda.txt"; then
   rows conda | while read -r program _; do ln -sf "../conda/bin/$program" "$tools/bin"; done
   packages conda >"$tools/conda.txt"
 fi
+
+for driver in ../identity_provider ../browser ../mcp ../../.ci; do
+  if ! cmp --silent <(cat "$driver"/package{,-lock}.json) "$driver/node_modules/.installed"; then
+    PATH=$tools/bin:$PATH npm ci --prefix "$driver" --ignore-scripts --no-audit --no-fund --loglevel=error
+    cat "$driver"/package{,-lock}.json >"$driver/node_modules/.installed"
+  fi
+done

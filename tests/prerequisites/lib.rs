@@ -118,9 +118,9 @@ mod tests {
 
     #[test]
     fn a_skip_is_visible_and_names_the_test_and_the_package() {
-        let report = "SKIPPED tests::probe: node is not installed: run apt-get install nodejs\n";
-        assert_eq!(look_for("node", ("path/node", 0o644), &[]), (true, report.to_owned()));
-        assert_eq!(look_for("node", ("path/node", 0o755), &[]), (true, String::new()));
+        let report = "SKIPPED tests::probe: xz is not installed: run apt-get install xz-utils\n";
+        assert_eq!(look_for("xz", ("path/xz", 0o644), &[]), (true, report.to_owned()));
+        assert_eq!(look_for("xz", ("path/xz", 0o755), &[]), (true, String::new()));
     }
 
     #[test]
