@@ -2,6 +2,7 @@
 """Sends the new usage records of one quota to a Stripe meter, each once. See docs/billing.md.
 
 Needs `pip install stripe`, quoratectl with the context of a viewer, and the key in STRIPE_API_KEY.
+The key should be allowed to read meters and customers, which are checked first.
 
 The state file has the cursor on its first line, and then the ids of the records after it that Stripe has accepted.
 Stripe rejects a repeated identifier only for 24 hours, so a run that resumes later needs those ids.
@@ -45,6 +46,7 @@ def send_new_records(client: stripe.StripeClient, options: argparse.Namespace) -
     customers = json.loads(options.customers.read_text())
     if unknown := {payer(record) for record in records} - customers.keys():
         sys.exit(f"{options.customers} has no Stripe customer for {sorted(unknown)}: nothing was sent")
+    check_recipients(client, options.event, {customers[payer(record)] for record in records} - {None, ""})
     with options.state.open("a") as state:
         for record in records:
             if customer := customers[payer(record)]:
@@ -66,6 +68,23 @@ def read_records(limit: str, cursor: str) -> Any:
 def payer(record: dict[str, Any]) -> str:
     """An organisation's record has no consumer."""
     return str(record["consumer"] or record["subject"])
+
+
+def check_recipients(client: stripe.StripeClient, event: str, customers: set[str]) -> None:
+    """Stripe accepts an event for an unknown meter or customer, and discards it later."""
+    if not customers:
+        return
+    try:
+        meters = client.v1.billing.meters.list({"status": "active", "limit": 100}).auto_paging_iter()
+        if not any(meter.event_name == event for meter in meters):
+            sys.exit(f"Stripe has no active meter for the event {event}: nothing was sent")
+        for customer in sorted(customers):
+            if getattr(client.v1.customers.retrieve(customer), "deleted", False):
+                sys.exit(f"the Stripe customer {customer} is deleted: nothing was sent")
+    except stripe.PermissionError:
+        print("warning: the key may not read meters and customers, so they were not checked", file=sys.stderr)
+    except stripe.StripeError as error:
+        sys.exit(f"{error}: nothing was sent")
 
 
 def send(client: stripe.StripeClient, event: str, record_id: str, customer: str, value: int) -> None:

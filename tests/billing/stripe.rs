@@ -18,10 +18,25 @@ use tests::{
 /// The customer and the value of each event, by its identifier.
 type Events = Arc<Mutex<BTreeMap<String, (String, i64)>>>;
 
+const EVENTS: &str = "/v1/billing/meter_events";
+
+fn look_up(target: &str) -> Reply {
+    let (status, body) = match target.strip_prefix("/v1/customers/") {
+        None => (200, json!({ "object": "list", "has_more": false, "data": [{ "event_name": "calls" }] })),
+        Some("cus_typo") => (404, json!({ "error": { "message": "No such customer: cus_typo" } })),
+        Some("cus_gone") => (200, json!({ "object": "customer", "deleted": true })),
+        Some("cus_b") => (403, json!({ "error": { "message": "The key is restricted." } })),
+        Some(_) => (200, json!({ "object": "customer" })),
+    };
+    Reply { status, body: body.to_string().into(), ..Reply::default() }
+}
+
 /// Rejects an identifier that it knows. Its second event is stored, but gets an error.
 fn meter(events: Events) -> Upstream {
     Upstream::with(move |seen| {
-        assert_eq!(seen.target, "/v1/billing/meter_events");
+        if seen.target != EVENTS {
+            return look_up(&seen.target);
+        }
         let body = String::from_utf8_lossy(&seen.body).replace("%5B", "[").replace("%5D", "]");
         let form: BTreeMap<&str, &str> = body.split('&').filter_map(|pair| pair.split_once('=')).collect();
         let (id, mut events) = (form["identifier"], events.lock().unwrap());
@@ -51,20 +66,27 @@ fn the_stripe_recipe_sends_each_record_and_correction_once() {
 
     let (events, folder) = (Events::default(), tempfile::tempdir().unwrap());
     let stripe = meter(Arc::clone(&events));
-    let send = |customers: &str| {
+    let send_as = |event: &str, customers: &str| {
         fs::write(folder.path().join("customers.json"), customers).unwrap();
         let mut job = Command::new(&python);
         job.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/stripe/send_usage.py"));
-        job.args(["--limit=calls", "--event=calls", "--customers=customers.json", "--state=state"]);
+        job.args(["--limit=calls", "--event", event, "--customers=customers.json", "--state=state"]);
         job.args(["--api-base", &stripe.url()]).current_dir(&folder).env_clear().env("HOME", folder.path());
         job.env("PATH", programs::quoratectl().parent().unwrap()).env("QUORATE_CONTEXT", shop.ctl().context());
         let output = job.env("STRIPE_API_KEY", "sk_test_local").output().unwrap();
         if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
     };
+    let send = |customers: &str| send_as("calls", customers);
+    let sent = || stripe.seen().iter().filter(|seen| seen.target == EVENTS).count();
     assert!(send(r#"{"acme": "cus_a"}"#).unwrap_err().contains("no Stripe customer for ['bolt', 'staff']"));
     assert!(stripe.seen().is_empty());
 
     let all = r#"{"acme": "cus_a", "bolt": "cus_b", "staff": null}"#;
+    assert!(send_as("cals", all).unwrap_err().contains("no active meter"));
+    for wrong in ["cus_typo", "cus_gone"] {
+        assert!(send(&all.replace("cus_b", wrong)).unwrap_err().contains(wrong));
+    }
+    assert_eq!(sent(), 0);
     assert!(send(all).unwrap_err().contains("The response was lost."));
     send(all).unwrap();
     shop.run(&format!("usage correct {} --by -2 --id ticket-1 --reason outage", text(&records[0], "id"))).done();
@@ -75,5 +97,5 @@ fn the_stripe_recipe_sends_each_record_and_correction_once() {
     let expected = [(0, "cus_a", 5), (1, "cus_b", 3), (3, "cus_a", -2)]
         .map(|(place, customer, value)| (text(&records[place], "id").to_owned(), (customer.to_owned(), value)));
     assert_eq!(*events.lock().unwrap(), BTreeMap::from(expected));
-    assert_eq!(stripe.seen().len(), 4, "only the event whose response was lost is sent twice");
+    assert_eq!(sent(), 4, "only the event whose response was lost is sent twice");
 }
