@@ -104,6 +104,20 @@ routes:
         changed if changed == ["Basic Z2F0ZXdheTpjaGFuZ2Vk"] => Ok(()),
         other => Err(other.join(", ")),
     });
+    // A vault's agent renames a new file into place, and a Kubernetes volume a link. Neither need look newer.
+    let (staged, modified) = (files.path().join("staged"), fs::metadata(&file).unwrap().modified().unwrap());
+    for (value, header) in [("renamed", "Basic Z2F0ZXdheTpyZW5hbWVk"), ("linking", "Basic Z2F0ZXdheTpsaW5raW5n")] {
+        let written = files.path().join(value);
+        fs::write(&written, value).unwrap();
+        fs::File::open(&written).unwrap().set_modified(modified).unwrap();
+        if value == "linking" { std::os::unix::fs::symlink(&written, &staged) } else { fs::rename(&written, &staged) }
+            .unwrap();
+        fs::rename(&staged, &file).unwrap();
+        eventually("the replaced file is read", || match received(&client, "/billing", "authorization") {
+            replaced if replaced == [header] => Ok(()),
+            other => Err(other.join(", ")),
+        });
+    }
     fs::remove_file(&file).unwrap();
     eventually("requests without a credential are refused", || {
         let answer = client.send(get("/billing"));
