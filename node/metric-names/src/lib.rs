@@ -188,6 +188,8 @@ metrics! {
             "Rejections that no rule could count: the cluster did not respond in time, or too many callers were rejected at once.";
         UNUSUAL_CALLERS_TOTAL: "quorate_unusual_callers_total", ["kind"],
             "Times that a caller [behaved unusually](suspensions.md#unusual-callers): it called from a new `network`, or sent ten times the `traffic`.";
+        UNWATCHED_REQUESTS_TOTAL: "quorate_unwatched_requests_total", [],
+            "Requests of callers that `unusual_callers` ignored, because the node already watched 10,000 others.";
     }
     "Consensus" {
         RAFT_ROLE: "quorate_raft_role", ["role"],

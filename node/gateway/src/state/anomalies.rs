@@ -83,21 +83,22 @@ impl Habits {
         self.0.retain(|caller, _| !is_deleted(caller));
     }
 
-    /// Merges a worker's observations and returns the anomalies. A caller has none until it has been tracked for
-    /// `after_us`.
-    fn learn(&mut self, seen: SeenCallers, now_us: u64, after_us: u64) -> Vec<(Suspended, Anomaly)> {
-        let mut unusual = Vec::new();
+    /// Merges a worker's observations and returns the anomalies, and the number of requests whose callers had no room.
+    /// A caller has no anomalies until it has been tracked for `after_us`.
+    fn learn(&mut self, seen: SeenCallers, now_us: u64, after_us: u64) -> (Vec<(Suspended, Anomaly)>, u64) {
+        let (mut unusual, mut unwatched) = (Vec::new(), 0);
         if self.0.len() >= CALLERS_MAX {
             self.0.retain(|_, habit| now_us.saturating_sub(habit.seen_us) < 2 * DAY_US);
         }
         for (caller, seen) in seen.0 {
             if self.0.len() >= CALLERS_MAX && !self.0.contains_key(&caller) {
+                unwatched += seen.requests;
                 continue;
             }
             let habit = self.0.entry(caller.clone()).or_insert_with(|| Habit::new(now_us));
             unusual.extend(habit.learn(&seen, now_us, after_us).into_iter().map(|what| (caller.clone(), what)));
         }
-        unusual
+        (unusual, unwatched)
     }
 }
 
@@ -156,7 +157,8 @@ pub(crate) fn check(worker: &Worker) {
         return;
     }
     let after_us = u64::try_from(worker.shared.settings.habits_after.as_micros()).unwrap_or(u64::MAX);
-    let unusual = worker.shared.habits.lock().learn(seen, worker.shared.clock.boot_us(), after_us);
+    let (unusual, unwatched) = worker.shared.habits.lock().learn(seen, worker.shared.clock.boot_us(), after_us);
+    counter!(metric_names::UNWATCHED_REQUESTS_TOTAL).increment(unwatched);
     for (caller, what) in unusual {
         let kind = match what {
             Anomaly::Network(network) => {
@@ -196,7 +198,7 @@ mod tests {
         if let Some(seen) = seen.0.get_mut(&caller) {
             seen.requests = requests;
         }
-        habits.learn(seen, now_us, DAY_US).into_iter().map(|(_, what)| what).collect()
+        habits.learn(seen, now_us, DAY_US).0.into_iter().map(|(_, what)| what).collect()
     }
 
     #[test]
@@ -228,6 +230,21 @@ mod tests {
             learn(&mut habits, &format!("10.0.{number}.1"), 1, 0);
         }
         assert_eq!(learn(&mut habits, "192.0.2.1", 1, 2 * DAY_US), []);
+    }
+
+    #[test]
+    fn requests_of_callers_beyond_the_maximum_are_counted() {
+        let mut habits = Habits::default();
+        let mut unwatched = |callers: std::ops::Range<usize>, now_us| {
+            let mut seen = SeenCallers::default();
+            for number in callers.clone().chain(callers) {
+                seen.note(Suspended::Subject(format!("corp/{number}").as_str().into()), [192, 0, 2, 1].into());
+            }
+            habits.learn(seen, now_us, DAY_US).1
+        };
+        assert_eq!(unwatched(0..CALLERS_MAX, 0), 0);
+        assert_eq!(unwatched(CALLERS_MAX - 5..CALLERS_MAX + 3, 1), 6);
+        assert_eq!(unwatched(CALLERS_MAX..CALLERS_MAX + 3, 3 * DAY_US), 0, "idle callers make room");
     }
 
     #[test]

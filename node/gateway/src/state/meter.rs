@@ -179,6 +179,7 @@ fn register_zero_counters() {
     for waiting_for in ["handshake", "head", "body", "answer"] {
         counter!(metric_names::CLIENTS_STALLED_TOTAL, "waiting_for" => waiting_for).increment(0);
     }
+    counter!(metric_names::UNWATCHED_REQUESTS_TOTAL).increment(0);
     for kind in ["network", "traffic"] {
         counter!(metric_names::UNUSUAL_CALLERS_TOTAL, "kind" => kind).increment(0);
     }
