@@ -251,7 +251,12 @@ fn listen_in(node: &Node, real: String) -> (String, mpsc::Receiver<Stolen>) {
     let mut chain = vec![CertificateDer::from_pem_slice(&read("node.pem")).unwrap()];
     chain.extend(CertificateDer::pem_slice_iter(&read("authorities.pem")).map(Result::unwrap));
     let key = PrivateKeyDer::from_pem_slice(&read("node.pem")).unwrap();
-    let mut config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap();
+    let mut config = rustls::ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports them")
+        .with_no_client_auth()
+        .with_single_cert(chain, key)
+        .unwrap();
     config.alpn_protocols = vec![b"h2".to_vec()];
     let context = context(&node.directory, "thief", node, &node.data_dir().join("pki/node.pem"));
     let (send, receive) = mpsc::channel();

@@ -112,7 +112,13 @@ fn connector_with(
         roots.add(certificate.expect("a certificate")).expect("an authority");
     }
     let own = [pem(context.certificate_pem, context.certificate), pem(context.key_pem, context.key)];
-    let mut config = finish(ClientConfig::builder().with_root_certificates(roots), own);
+    let mut config = finish(
+        ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("the provider supports them")
+            .with_root_certificates(roots),
+        own,
+    );
     config.alpn_protocols = vec![b"h2".to_vec()];
     TlsConnector::from(Arc::new(config))
 }

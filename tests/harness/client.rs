@@ -142,7 +142,13 @@ impl Client {
     /// Enables TLS, trusting only the certificates in a PEM file. The server name is `localhost`.
     #[must_use]
     pub fn tls(self, authorities: &Path) -> Self {
-        self.over(ClientConfig::builder().with_root_certificates(roots(authorities)).with_no_client_auth())
+        self.over(
+            ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+                .with_safe_default_protocol_versions()
+                .expect("the provider supports them")
+                .with_root_certificates(roots(authorities))
+                .with_no_client_auth(),
+        )
     }
 
     /// Sets the TLS server name.
@@ -160,7 +166,10 @@ impl Client {
         let key = PrivateKeyDer::from_pem_file(own).expect("a private key");
         let key = aws_lc_rs::sign::any_supported_type(&key).expect("a key that can sign");
         let shown = SingleCertAndKey::from(CertifiedKey::new(chain.collect(), key));
-        let builder = ClientConfig::builder().with_root_certificates(roots(authorities));
+        let builder = ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("the provider supports them")
+            .with_root_certificates(roots(authorities));
         self.over(builder.with_client_cert_resolver(Arc::new(shown)))
     }
 
