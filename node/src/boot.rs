@@ -49,7 +49,6 @@ use pki::{
     },
     identity::NodeIdentity,
     members::MemberKeys,
-    question::LookAdapter,
     renewal,
     store::Store,
     trust::Trust,
@@ -61,7 +60,7 @@ use proto::{
     },
     peer::{
         key_uses_server::KeyUsesServer, node_health_server::NodeHealthServer, nodes_server::NodesServer,
-        stored_answers_server::StoredAnswersServer, targets_server::TargetsServer,
+        stored_answers_server::StoredAnswersServer,
     },
 };
 use publishing::Publishing;
@@ -241,7 +240,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
         Err(ended) => (None, ended),
     };
     condition.drains();
-    systemd::stopping();
+    systemd::stopping(settings.drain_delay.saturating_add(settings.drain_timeout));
     let was_away = ended == ShutdownReason::Removed && (gateway.is_none() || raft.lease().expiry_us() == 0);
     let ended = tokio::select! {
         ended = end(&settings, ended, gateway, &local, port, &isolation) => ended,
@@ -484,7 +483,6 @@ pub(crate) fn routes(
         .add_service(issuers.server())
         .add_service(NodeHealthServer::new(local.clone()))
         .add_service(NodesServer::new(local.clone()))
-        .add_service(TargetsServer::new(LookAdapter(local.clone())))
         .add_service(TrafficServer::new(local.clone()))
         .add_service(RequestsServer::new(local.clone()))
         .add_service(FirewallServer::new(local.clone()))

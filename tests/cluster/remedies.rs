@@ -67,6 +67,7 @@ remedies! {
         StatesDiffer => "only a bug in the state machine causes it; the life test replaces nodes as its remedy says",
         ResourcesUnreadable => "it needs a later release than the one under test",
         OlderRelease => "it needs a release before 0.4.0, which cannot run beside this one",
+        UnsupportedMix => "it needs the programs of 0.7.0, so its test is in `upgrade::rolling`",
     }
 }
 

@@ -11,8 +11,6 @@ use std::{
 /// A past release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
-    /// The version that it reports. Several releases may report the same one.
-    pub version: String,
     /// The commit that it was built from.
     pub commit: String,
 }
@@ -21,10 +19,14 @@ pub struct Release {
 static BUILDING: Mutex<()> = Mutex::new(());
 
 impl Release {
-    /// The newest release that is frozen in `tests/releases`, or the commit in `QUORATE_RELEASE`.
+    /// The newest release that is frozen in `tests/releases`, or the one whose commit is in `QUORATE_RELEASE`.
     pub fn last() -> Self {
-        let commit = std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| "1e71800".to_owned());
-        Self { version: "0.8.0".to_owned(), commit }
+        Self::of(&std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| "1e71800".to_owned()))
+    }
+
+    /// The release of a commit.
+    pub fn of(commit: &str) -> Self {
+        Self { commit: commit.to_owned() }
     }
 
     /// The release's gateway binary. It is built on first use, which takes minutes.

@@ -149,7 +149,7 @@ fn a_node_notifies_systemd_and_drains_on_sigterm() {
     eventually("the request is in flight", || if upstream.seen().is_empty() { Err("not yet") } else { Ok(()) });
     let process = cluster.node_mut(1).process.as_mut().unwrap();
     process.signal(rustix::process::Signal::TERM);
-    hears(&systemd, "STOPPING=1");
+    hears(&systemd, "STOPPING=1\nEXTEND_TIMEOUT_USEC=");
     let mut seen_not_ready = false;
     eventually("the node has exited", || {
         match ops.try_send(get("/readyz")) {

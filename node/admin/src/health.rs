@@ -10,15 +10,14 @@ use super::{Admin, ReadFrom};
 use facts::HealthFacts;
 use futures::future::{BoxFuture, join_all};
 use machine::member::{Member, NodeId};
-use pki::{ask::ask_members, enrol::Registrar, question::ask};
+use pki::{ask::ask_members, enrol::Registrar};
 use proto::{
     admin::{HealthReply, NodeOutcomes, ResourceInfo},
-    peer::{MetricsRequest, NodeHealthReport, NodeHealthRequest, node_health_client::NodeHealthClient},
+    peer::{NodeHealthReport, NodeHealthRequest, node_health_client::NodeHealthClient},
 };
 use raft::Observation;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status, transport::Channel};
 
 /// How long a node that reports to the leader may take for its own report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -132,26 +131,7 @@ async fn report(registrar: &Registrar, source: &dyn HealthSource, member: &Arc<M
     }
     let asking = async {
         let channel = registrar.dial(member).await?;
-        match NodeHealthClient::new(channel.clone()).report(NodeHealthRequest {}).await {
-            // The cluster port denies a method that it does not know.
-            Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => {
-                report_from_metrics(channel).await
-            }
-            reply => reply.map(tonic::Response::into_inner),
-        }
+        NodeHealthClient::new(channel).report(NodeHealthRequest {}).await.map(tonic::Response::into_inner)
     };
     timeout(REPORT_TIMEOUT, asking).await.ok()?.ok()
-}
-
-/// The part of a report that an older release has in its metrics. The rest counts as healthy, so that a rolling
-/// upgrade can wait for `ok` after each node.
-async fn report_from_metrics(channel: Channel) -> Result<NodeHealthReport, Status> {
-    let metrics = [metric_names::DISK_LOW, metric_names::LEASE_REMAINING_SECONDS].map(str::to_owned).into();
-    let values = ask(channel, MetricsRequest { metrics }).await?.values;
-    let value = |metric: &str| values.iter().find(|one| one.metric == metric).map(|one| one.value);
-    Ok(NodeHealthReport {
-        disk_low: value(metric_names::DISK_LOW).is_some_and(|low| low > 0.0),
-        rejects_requests: value(metric_names::LEASE_REMAINING_SECONDS).is_some_and(|left| left <= 0.0),
-        ..NodeHealthReport::default()
-    })
 }

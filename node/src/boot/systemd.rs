@@ -9,6 +9,8 @@ use tokio::time::Instant;
 /// A node that has waited this long for a majority counts as started. Otherwise, when a cluster is started one machine
 /// at a time, `systemctl start` would hang on the first machines and finally kill their nodes.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time for the rest of a stop: handing over leadership, returning tokens, and closing the storage.
+const STOP_MARGIN: Duration = Duration::from_secs(55);
 /// How often the node's condition is polled.
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -56,9 +58,11 @@ pub(super) fn reloaded() {
     notify(&[NotifyState::Ready]);
 }
 
-/// Reports that the node is stopping.
-pub(super) fn stopping() {
-    notify(&[NotifyState::Stopping]);
+/// Reports that the node is stopping, and asks for enough time to drain, even beyond the unit's `TimeoutStopSec`.
+pub(super) fn stopping(drain: Duration) {
+    // The library's own variant ends at 71 minutes.
+    let extension = format!("EXTEND_TIMEOUT_USEC={}", drain.saturating_add(STOP_MARGIN).as_micros());
+    notify(&[NotifyState::Stopping, NotifyState::Custom(&extension)]);
 }
 
 fn notify(state: &[NotifyState<'_>]) {

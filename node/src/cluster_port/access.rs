@@ -65,8 +65,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::NodesMetrics
         | Method::NodesCanary
         | Method::NodesFailures
-        | Method::NodesTraffic
-        | Method::TargetsLook => MethodAccess::Member,
+        | Method::NodesTraffic => MethodAccess::Member,
         // Raft checks the command: a learner may only report what it has served without the cluster.
         Method::LeaderPropose => MethodAccess::Member,
         Method::LeaderTransferTo

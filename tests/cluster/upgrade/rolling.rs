@@ -2,15 +2,16 @@
 //!
 //!     cargo test -p tests --test cluster upgrade::rolling -- --ignored
 
-use std::path::Path;
+use std::{net::Ipv4Addr, path::Path, process::Command};
 use tests::{
     Client, Cluster, Upstream,
     balancer::Balancer,
     client::get,
     cluster::{Node, PATIENT},
     eventually,
-    json::{number, text},
+    json::{list, number, text},
     load::Load,
+    occupancy::Occupancy,
     partition::Links,
     releases::Release,
     streams::{Backend, PIECES, Talker},
@@ -63,6 +64,117 @@ fn a_leader_behind_a_closed_port_hands_over_beside_older_voters() {
     }
 }
 
+#[test]
+#[ignore = "builds an earlier release, which takes minutes"]
+fn health_names_an_unsupported_mix_until_all_nodes_are_upgraded() {
+    let older = Release::of("c7c14c6").quorate();
+    let mut cluster = Cluster::start_changed(3, |node| {
+        if node.name != "n3" {
+            node.program.clone_from(&older);
+        }
+    });
+    let named = |cluster: &Cluster, count: usize| {
+        eventually("health names the nodes", || {
+            let health = cluster.ctl_at(3).run_json(["cluster", "health"]);
+            if health.stdout.matches("unsupported_mix").count() == count && !health.stdout.contains("no_leader") {
+                Ok(())
+            } else {
+                Err(health)
+            }
+        })
+    };
+    named(&cluster, 2);
+    for node in &mut cluster.nodes {
+        node.stop();
+        node.program = tests::programs::quorate().into();
+    }
+    cluster.nodes.iter_mut().for_each(Node::run);
+    cluster.node_mut(3).wait_ready();
+    named(&cluster, 0);
+}
+
+#[test]
+#[ignore = "builds the release before, which takes minutes"]
+fn credit_teams_and_places_outlast_an_upgrade_that_loses_a_member() {
+    const CREDIT: u64 = 1_000_000;
+    let (older, today) = (Release::last().quorate(), tests::programs::quorate());
+    let mut cluster = Cluster::start_changed(4, |node| {
+        node.program.clone_from(&older);
+        node.environment.push(("QUORATE_TIMING", "wan".to_owned()));
+    });
+    let Some(balancer) = Balancer::haproxy(&cluster.nodes) else { return };
+    let (echo, upstream) = (Upstream::echo(), Occupancy::start(Ipv4Addr::LOCALHOST.into()));
+    cluster.apply_example(&echo.url());
+    cluster.ctl().apply("teams: { web: { hosts: [web.test], targets: [127.0.0.1] } }");
+    let resources = format!(
+        r#"
+upstreams: {{ site: {{ targets: ["{}"] }} }}
+consumers: {{ buyer: {{}} }}
+limits:
+  paid: {{ quota: 10/month, per: consumer }}
+  places: {{ in_flight: 2, per: consumer }}
+routes:
+  paid: {{ hosts: [web.test], paths: [/paid/length], upstream: site, limits: [paid] }}
+  places: {{ hosts: [web.test], paths: [/places/slow], upstream: site, limits: [places] }}
+policies: {{ visitors: "permit(principal, action, resource);" }}
+"#,
+        upstream.url()
+    );
+    cluster.ctl().run_file("apply", &resources, &["--owner", "web"]).done();
+    cluster.ctl().json(format!("limits grant paid --subject buyer --amount {CREDIT} --id order-1 --credit").split(' '));
+    let (key, client) = (cluster.ctl().key("buyer"), Client::new(&balancer.address));
+    eventually("the balancer has found the nodes", || {
+        let answer = client.try_send(get("/open/x"))?;
+        if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
+    });
+    let loads = [
+        (2, "web.test", "/paid/length", [200, 200]),
+        (4, "web.test", "/places/slow", [200, 429]),
+        (1, "other.test", "/guarded/x", [401, 403]),
+    ]
+    .map(|(callers, host, path, expected)| {
+        Load::start(callers, |_| {
+            let (client, key) = (client.clone(), key.clone());
+            move || {
+                let answer = client.try_send(get(path).host(host).key(&key))?;
+                if expected.contains(&answer.status) { Ok(()) } else { Err(format!("{path}: {answer}")) }
+            }
+        })
+    });
+    change(&mut cluster, 1, today, &loads);
+    change(&mut cluster, 4, today, &loads);
+    // A voter of the older release leaves half way.
+    assert_eq!(cluster.nodes.remove(2).stop(), Some(0));
+    cluster.ctl().json_soon(&["members", "remove", "n3"]);
+    cluster.wait_until_voting(3);
+    for (place, program) in [(2, today), (1, older.as_path()), (1, today)] {
+        change(&mut cluster, place, program, &loads);
+    }
+    cluster.ctl().json_soon(&["cluster", "finalize-upgrade", "--yes"]);
+    change(&mut cluster, 2, today, &loads);
+    for load in loads {
+        assert_eq!(load.stop().failures, Vec::<String>::new());
+    }
+    assert_eq!(upstream.take_peak("places"), 2);
+    let served = upstream.arrived("paid");
+    eventually("the bill and the balance match what was served", || {
+        let report = cluster.ctl().json(["limits", "report", "paid"]);
+        let sum = |figure| list(&report, "rows").iter().map(|row| number(row, figure)).sum::<u64>();
+        let usage = cluster.ctl().json(["limits", "usage", "paid", "--subject", "buyer"]);
+        let found = [sum("used"), sum("credit_used"), number(&usage, "credit_left")];
+        if found == [served, served - 10, CREDIT + 10 - served] {
+            Ok(())
+        } else {
+            Err(format!("{served}: {report} {usage}"))
+        }
+    });
+}
+
+fn version(program: &Path) -> String {
+    let printed = Command::new(program).arg("--version").output().unwrap().stdout;
+    String::from_utf8(printed).unwrap().split_whitespace().nth(1).unwrap().to_owned()
+}
+
 /// Gracefully restarts a node with `program`. Then checks that revocation works on all nodes and that traffic flows.
 fn change(cluster: &mut Cluster, place: usize, program: &Path, loads: &[Load]) {
     assert_eq!(cluster.node_mut(place).stop(), Some(0));
@@ -80,8 +192,7 @@ fn change(cluster: &mut Cluster, place: usize, program: &Path, loads: &[Load]) {
 #[test]
 #[ignore = "builds the release before, which takes minutes"]
 fn a_rolling_upgrade_and_its_rollback_fail_no_request() {
-    let (release, today) = (Release::last(), tests::programs::quorate());
-    let older = release.quorate();
+    let (older, today) = (Release::last().quorate(), tests::programs::quorate());
     let mut cluster = Cluster::start_changed(3, |node| {
         node.program.clone_from(&older);
         // Longer timeouts, so that a busy machine does not isolate a node.
@@ -147,11 +258,11 @@ policies:
     change(&mut cluster, 1, today, &loads);
     let told = cluster.ctl_at(1).run(["cluster", "status"]);
     println!("{told}");
-    assert!(told.stdout.contains(&release.version) && told.stdout.contains(env!("CARGO_PKG_VERSION")), "{told}");
+    assert!(told.stdout.contains(&version(&older)) && told.stdout.contains(&version(today)), "{told}");
     let raises_level = cluster.status()["feature_level"] != machine::FEATURE_LEVEL_MAX;
     if raises_level {
         // Nodes of the previous release do not support the new feature level.
-        let waits = format!("the upgrade waits for n2 ({0}), n3 ({0})", release.version);
+        let waits = format!("the upgrade waits for n2 ({0}), n3 ({0})", version(&older));
         assert!(told.stderr.contains(&waits), "{told}");
         let early = cluster.ctl_at(1).run_json(["cluster", "finalize-upgrade", "--yes"]);
         assert!(early.code != 0 && early.stderr.contains("feature_level"), "{early}");

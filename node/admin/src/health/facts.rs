@@ -61,6 +61,8 @@ pub(super) struct NodeFacts {
     pub role: NodeRole,
     pub is_leaving: bool,
     pub joined_ms: u64,
+    /// The version that it last reported, and the highest feature level of that version.
+    pub release: (String, u32),
     /// Whether it reports to the leader or, if there is none, responds to this node.
     pub is_reachable: bool,
     /// The address that it advertises, if it runs and cannot be dialed there.
@@ -192,6 +194,7 @@ impl NodeFacts {
             role,
             is_leaving: member.is_leaving(),
             joined_ms: member.joined_at.0,
+            release: (member.version.clone(), member.feature_level_max),
             entries_behind: both.map_or(0, |(settled, one)| settled.expected_index.saturating_sub(one.enforced)),
             clock_offset_ms: observed.and_then(|observed| observed.clock_offset_ms),
             certificate_end_ms: observed.map(|observed| observed.certificate_not_after_ms).filter(|end| *end > 0),

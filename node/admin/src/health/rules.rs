@@ -27,6 +27,8 @@ const JOIN_MS: u64 = MINUTE_MS;
 const ROTATION_MS: u64 = 2 * MINUTE_MS;
 /// Fewer requests a minute without a route are stray ones.
 const UNROUTED_MIN: u64 = 3;
+/// The feature level of 0.8.0, the oldest release that runs beside this one.
+const PEER_LEVEL_MIN: u32 = 20;
 /// Maximum problems with one code: one for each member.
 const PER_CODE_MAX: usize = MEMBERS_MAX;
 
@@ -119,6 +121,13 @@ fn membership(facts: &HealthFacts, found: &mut FoundProblems) {
 fn nodes(facts: &HealthFacts, found: &mut FoundProblems) {
     for node in facts.nodes.iter().filter(|node| !node.is_leaving) {
         let name = &node.name;
+        // Without a leader, an upgraded node cannot report its new release.
+        if let (version, ..PEER_LEVEL_MIN) = &node.release
+            && facts.has_leader
+            && node.is_reachable
+        {
+            found.add(Code::UnsupportedMix, name, format!("{name} runs {version}, but its peers need 0.8.0 or later"));
+        }
         if let Some(address) = &node.unreachable_address {
             found.add(Code::AddressUnreachable, name, format!("{name} runs, but cannot be dialed at {address}"));
             // Its silence and its lag have this cause.

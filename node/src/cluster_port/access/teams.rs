@@ -151,7 +151,6 @@ pub const fn team_scope(method: Method) -> TeamScope {
         | Method::NodesMetrics
         | Method::NodesCanary
         | Method::NodesFailures
-        | Method::NodesTraffic
-        | Method::TargetsLook => TeamScope::Denied,
+        | Method::NodesTraffic => TeamScope::Denied,
     }
 }

@@ -7,7 +7,7 @@ use crate::ops::{
     start_metrics,
 };
 use console::{CounterReading, NoReport, NodeReport, ReportCursor, TrafficReport, TrafficReporter};
-use machine::{Feature, member::Member};
+use machine::member::Member;
 use parking_lot::Mutex;
 use pki::{enrol::Registrar, question::ask};
 use prost::Message;
@@ -48,13 +48,8 @@ impl ReportCollector {
         let reports = members.iter().map(|member| {
             let (channel, after) = (channels.remove(&member.id), cursors.get(&member.id).copied().unwrap_or_default());
             async move {
-                let report =
-                    if member.id != self.registrar.node && !Feature::TrafficReports.is_at(member.feature_level_max) {
-                        Err(NoReport::OlderRelease)
-                    } else {
-                        let asked = tokio::time::timeout(PATIENCE, self.ask(member, channel, after)).await;
-                        asked.unwrap_or(Err(NoReport::Unreachable))
-                    };
+                let asked = tokio::time::timeout(PATIENCE, self.ask(member, channel, after)).await;
+                let report = asked.unwrap_or(Err(NoReport::Unreachable));
                 NodeReport { id: member.id, name: member.name.to_string(), report }
             }
         });
