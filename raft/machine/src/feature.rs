@@ -172,9 +172,10 @@ features! {
         "The team returns without them.";
     WholeTeamAudit: 21, "A [team's audit log](teams.md#operators) has what others did to its usage records, tokens, issuer keys and operators",
         "Only operators without a team read these entries.";
-    PathForms: 21, "Backslashes, percent signs and repeated slashes in [paths](routes.md)";
-    ProxyOptions: 21, "Affinity by cookie, retries after a status, method overrides, and closing an abandoned stream";
-    McpOptions: 21, "Scopes of [MCP groups](mcp.md)";
+    PathForms: 21, "`encoded-backslash` and `encoded-percent` in [`allow_in_path`](http.md#ambiguous-paths), and that field with `decide_only`";
+    ProxyOptions: 21, "[`retry_on`, `hash:cookie:NAME`](upstreams.md), `method_override`, `rewrite.cookies`, `forward_auth.use_errors` and `cost.on_disconnect`";
+    McpOptions: 21, "`scopes` on [MCP groups](mcp.md#scopes), and ids of sessions and tasks that [name their target](mcp.md#sessions)",
+        "The target is chosen by the caller, so a login or a change of targets can lose a session or a task.";
 }
 
 impl Feature {
