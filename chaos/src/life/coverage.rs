@@ -133,7 +133,6 @@ pub const fn method(method: Method) -> Option<Row> {
         | Method::NodesCanary
         | Method::NodesFailures
         | Method::NodesTraffic
-        | Method::TargetsLook
         | Method::LeaderPropose
         | Method::LeaderTransferTo
         | Method::EnrolAuthorityKey
